@@ -28,6 +28,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let served = serve(&cluster, &std::env::temp_dir().join("pitstop-sim-start")).await?;
         let ready = started.elapsed();
         tokio::time::sleep(IDLE / 2).await; // what was put off until after the start
+
         let before = cpu_time()?;
         tokio::time::sleep(IDLE).await;
         let idle = cpu_time()?.saturating_sub(before).as_secs_f64() / IDLE.as_secs_f64() * 100.0;

@@ -1,5 +1,5 @@
-//! The API server processes of the simulated cluster. Each control-plane node runs one, which serves TLS and stops with
-//! its machine.
+//! The API server processes of the simulated cluster. Each control-plane node runs one, which serves TLS and
+//! stops with its machine.
 
 use std::convert::Infallible;
 use std::io;
@@ -32,8 +32,8 @@ use crate::{Ensemble, Machine, Pace, Status, spawn_until};
 const STARTUP_DELAY: Duration = Duration::from_secs(3);
 /// The time that a newly started API server needs to load RBAC roles, at speed 1.
 const RBAC_SYNC_DELAY: Duration = Duration::from_secs(2);
-/// How long an API server survives without etcd before eight failed liveness probes make the kubelet kill it, at speed
-/// 1.
+/// How long an API server survives without etcd before eight failed liveness probes make the kubelet kill it,
+/// at speed 1.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(80);
 
 /// The lifecycle state of an API server, which determines how it handles requests.
@@ -56,18 +56,21 @@ pub struct ApiProcess {
 }
 
 impl ApiProcess {
-    /// Starts the API server on `machine`. Its state follows the machine and the local etcd member until `stop` is
-    /// cancelled.
+    /// Starts the API server on `machine`. Its state follows the machine and the local etcd member until
+    /// `stop` is cancelled.
     pub fn start(machine: &Machine, etcd: &Ensemble, pace: Pace, stop: &CancellationToken) -> Self {
         let node = machine.name().to_owned();
         let check_dependencies = {
-            let (machine, etcd) = (machine.clone(), etcd.clone());
+            let machine = machine.clone();
+            let etcd = etcd.clone();
             move || (machine.power().borrow().is_serving(), etcd.is_up(machine.name()))
         };
         let mut previous = check_dependencies();
         let initial = if previous == (true, true) { ProcessState::Up } else { ProcessState::Down };
         let (sender, state) = watch::channel(initial);
-        let (mut power, mut health) = (machine.power(), etcd.watch());
+
+        let mut power = machine.power();
+        let mut health = etcd.watch();
         let state_machine = async move {
             let mut since = Instant::now();
             loop {
@@ -75,6 +78,7 @@ impl ApiProcess {
                 if std::mem::replace(&mut previous, dependencies) != dependencies {
                     since = Instant::now();
                 }
+
                 let current = *sender.borrow();
                 let next = next_transition(current, dependencies);
                 let deadline = since + pace.scale(next.map_or(Duration::ZERO, |(delay, _)| delay));
@@ -120,10 +124,12 @@ impl ApiProcess {
         let is_watch = request.uri().query().is_some_and(|query| query.contains("watch="));
         let is_early = self.wait_until_responsive().await? == ProcessState::Starting;
         request.extensions_mut().insert(Server { node: self.node.clone(), is_starting: is_early });
+
         let response = router.oneshot(request).await.unwrap_or_else(|never| match never {});
         if !is_watch {
             return Some(response);
         }
+
         // Open watches also stall while the server is unresponsive.
         let (parts, body) = response.into_parts();
         let chunks =
@@ -150,8 +156,8 @@ fn next_transition(current: ProcessState, dependencies: (bool, bool)) -> Option<
     }
 }
 
-/// A connection through a load balancer with a TCP-only health check. It sticks to one server for as long as that
-/// server is listening.
+/// A connection through a load balancer with a TCP-only health check. It sticks to one server for as long as
+/// that server is listening.
 #[derive(Clone, Debug)]
 pub struct BalancedConnection {
     servers: Arc<[ApiProcess]>,
@@ -164,9 +170,11 @@ impl BalancedConnection {
         Self { servers: servers.into(), current: Arc::new(first.into()) }
     }
 
-    /// Returns the current server, failing over to the next one that is listening. Returns `None` if all are down.
+    /// Returns the current server, failing over to the next one that is listening. Returns `None` if all are
+    /// down.
     pub fn server(&self) -> Option<&ApiProcess> {
-        let (first, count) = (self.current.load(Ordering::Relaxed), self.servers.len());
+        let first = self.current.load(Ordering::Relaxed);
+        let count = self.servers.len();
         let mut indexes = (first..first + count).map(|index| index % count);
         let index = indexes.find(|index| self.servers[*index].is_listening())?;
         self.current.store(index, Ordering::Relaxed);
@@ -208,7 +216,8 @@ impl ApiListener {
 
     /// Waits until the process stops or an injected fault drops all connections.
     async fn wait_until_down(&self) {
-        let (mut process, mut connection) = (self.process.watch(), self.faults.connection());
+        let mut process = self.process.watch();
+        let mut connection = self.faults.connection();
         tokio::select! {
             biased;
             _ = process.wait_for(|current| *current == ProcessState::Down) => {}
@@ -224,8 +233,10 @@ impl ApiListener {
             name: name.common_name,
             groups: name.organizations.into_iter().chain(["system:authenticated".to_owned()]).collect(),
         });
+
         let (held, mut tunnels) = ConnectionGuard::new();
-        let (listener, disconnect) = (self.clone(), disconnect.clone());
+        let listener = self.clone();
+        let disconnect = disconnect.clone();
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
             let mut request = request.map(Body::new);
             request.extensions_mut().insert(held.clone());
@@ -234,6 +245,7 @@ impl ApiListener {
                 .handle_request(request, user.clone(), disconnect.clone())
                 .map(Ok::<_, Infallible>)
         });
+
         // Ignore the error that an abrupt client disconnect causes.
         let server = auto::Builder::new(TokioExecutor::new());
         let _ = server.serve_connection_with_upgrades(TokioIo::new(stream), service).await;
@@ -260,8 +272,8 @@ impl ApiListener {
     }
 }
 
-/// Handles a request without a client certificate. Tokens are always rejected, and anonymous users can access only the
-/// paths that kubeadm makes public.
+/// Handles a request without a client certificate. Tokens are always rejected, and anonymous users can access
+/// only the paths that kubeadm makes public.
 async fn handle_anonymous(router: Router, mut request: Request<Body>) -> Response {
     const PUBLIC_PATHS: &[&str] = &["/livez", "/readyz", "/healthz", "/version"];
     if request.headers().contains_key(header::AUTHORIZATION) {

@@ -55,8 +55,8 @@ impl Cluster {
         Self::start_with_progress(scenario, pace, &|_| ())
     }
 
-    /// Starts the cluster like `start`, and periodically calls `on_progress` with the number of pods created so far.
-    /// Large clusters take a while to build.
+    /// Starts the cluster like `start`, and periodically calls `on_progress` with the number of pods created
+    /// so far. Large clusters take a while to build.
     pub fn start_with_progress(
         scenario: Scenario,
         pace: Pace,
@@ -71,24 +71,29 @@ impl Cluster {
             .filter(|(machine, spec)| machine.is_control_plane() && !spec.is_spare())
             .map(|(machine, spec)| (machine.clone(), spec.etcd.clone()))
             .collect();
+
         let ensemble = Ensemble::start(scenario.etcd.clone(), &scenario.cluster.etcd, &members, pace, &stop);
         let control_planes = machines.iter().filter(|machine| machine.is_control_plane());
         let processes: Vec<ApiProcess> =
             control_planes.map(|machine| ApiProcess::start(machine, &ensemble, pace, &stop)).collect();
         let store = Store::new();
         scenario::populate(&store, &scenario, &machines, on_progress);
+
         let faults = Faults::new();
         scenario.webhooks.iter().cloned().for_each(|webhook| faults.add_webhook(webhook));
         let mut context = Context::new(store.clone(), &machines, &scenario, pace);
         context.faults = faults.clone();
         context.etcd = Some(ensemble.clone());
+
         let world = world::start(context, &machines, &scenario, ensemble.writable(), &stop);
         let hosts = specs.iter().map(|spec| (spec.name.clone(), SharedFaults::new(spec.host.clone().into())));
         let fault_injector = FaultInjector::new(ensemble.clone(), hosts.collect());
         fault_injector.schedule(&scenario.events, pace, &stop);
+
         let infra = Infrastructure { machines, ensemble, world, faults: fault_injector, store };
         let hosts = Hosts::new(specs, &scenario.cluster, &infra, pace, &stop);
-        let (machines, provisioner) = (infra.clone(), infra.clone());
+        let machines = infra.clone();
+        let provisioner = infra.clone();
         let options = Options {
             version: scenario.cluster.version.clone(),
             quorum: Some(infra.ensemble.watch_serving()),
@@ -99,9 +104,11 @@ impl Cluster {
             metrics: scenario.cluster.metrics,
             ..Options::default()
         };
+
         let api = Api::new(infra.store.clone(), faults.clone(), options);
         actors::start(&scenario, &api.endpoint(), &infra, pace, &stop);
         spawn_until(&stop, sync_connection_state(faults, infra.world.api_down(), processes.clone()));
+
         let services = NodeServices::start(&scenario.cluster, &infra, &processes, &api, hosts, &stop)?;
         Ok(Self {
             scenario,
@@ -163,14 +170,14 @@ impl Cluster {
         self.pace
     }
 
-    /// Returns an in-memory router for the Kubernetes API that is always available. Use `endpoint` for one that can be
-    /// down.
+    /// Returns an in-memory router for the Kubernetes API that is always available. Use `endpoint` for one
+    /// that can be down.
     pub fn router(&self) -> Router {
         self.api.router()
     }
 
-    /// Opens an in-memory client connection to the Kubernetes API. Successive connections go to the API servers in
-    /// round-robin order. Requests fail while no server is listening.
+    /// Opens an in-memory client connection to the Kubernetes API. Successive connections go to the API
+    /// servers in round-robin order. Requests fail while no server is listening.
     pub fn endpoint(&self) -> Endpoint {
         let first = self.connections.fetch_add(1, Ordering::Relaxed);
         self.api.endpoint().through(BalancedConnection::new(&self.processes, first))
@@ -204,10 +211,11 @@ impl Cluster {
         &self.stop
     }
 
-    /// Connects to `ADDRESS:PORT`, where the address is a machine's internal IP or name and the port is 22 (SSH), 2379
-    /// (etcd over TLS) or 6443 (API over TLS).
+    /// Connects to `ADDRESS:PORT`, where the address is a machine's internal IP or name and the port is 22
+    /// (SSH), 2379 (etcd over TLS) or 6443 (API over TLS).
     ///
-    /// Fails with `ConnectionRefused` if nothing listens on the port, or with `HostUnreachable` if the machine is off.
+    /// Fails with `ConnectionRefused` if nothing listens on the port, or with `HostUnreachable` if the
+    /// machine is off.
     #[expect(clippy::unused_async, reason = "callers treat it as a connection attempt")]
     pub async fn dial(&self, address: &str) -> io::Result<DuplexStream> {
         let (name, port) = address.rsplit_once(':').ok_or(io::ErrorKind::InvalidInput)?;
@@ -217,9 +225,11 @@ impl Cluster {
         let machine =
             found.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("no such host: {name}")))?;
         let plane = || self.control_plane(machine).map_err(io::Error::other);
+
         if !machine.is_on() {
             return Err(io::ErrorKind::HostUnreachable.into());
         }
+
         let (client, server) = wire::pair();
         match port {
             SSH_PORT => self.host(machine.name()).map_err(io::Error::other)?.accept(server)?,
@@ -263,6 +273,7 @@ async fn sync_connection_state(
             faults.set_connection(if is_down { Connection::Down } else { Connection::Open });
             was_down = is_down;
         }
+
         let changes = servers.iter_mut().map(|server| Box::pin(server.changed()));
         tokio::select! {
             biased;

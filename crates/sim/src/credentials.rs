@@ -1,4 +1,5 @@
-//! The credentials of the simulated cluster: certificate authorities, the operator's client certificates and SSH keys.
+//! The credentials of the simulated cluster: certificate authorities, the operator's client certificates and
+//! SSH keys.
 
 use std::fmt::Write as _;
 
@@ -14,7 +15,8 @@ use crate::Error;
 /// The SSH user on the simulated hosts.
 pub const SSH_USER: &str = "ops";
 
-/// The secrets of a simulated cluster. They are persisted so that clients configured in an earlier run keep working.
+/// The secrets of a simulated cluster. They are persisted so that clients configured in an earlier run keep
+/// working.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Credentials {
     /// The CA for API servers, kubelets and users.
@@ -76,8 +78,8 @@ impl Credentials {
         Ok(PrivateKey::from_openssh(&self.ssh_key)?)
     }
 
-    /// Renders a `known_hosts` file with one line per pair of node name and host pattern, such as `127.10.0.11` or
-    /// `[127.0.0.1]:40001`.
+    /// Renders a `known_hosts` file with one line per pair of node name and host pattern, such as
+    /// `127.10.0.11` or `[127.0.0.1]:40001`.
     pub fn known_hosts<'a>(
         &self,
         hosts: impl IntoIterator<Item = (&'a str, String)>,

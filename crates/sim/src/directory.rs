@@ -1,5 +1,5 @@
-//! The directory of a served cluster. It holds client configuration files, and the state that keeps them valid across
-//! restarts.
+//! The directory of a served cluster. It holds client configuration files, and the state that keeps them
+//! valid across restarts.
 
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -74,6 +74,7 @@ impl Directory {
         self.write("etcd/ca.crt", credentials.etcd_ca())?;
         self.write("etcd/client.crt", &credentials.etcd_client.cert)?;
         self.write("etcd/client.key", &credentials.etcd_client.key)?;
+
         let hosts = service_addresses(addresses, "ssh/").map(|(node, address)| match address.port() {
             SSH_PORT => (node, address.ip().to_string()),
             port => (node, format!("[{}]:{port}", address.ip())),
@@ -136,12 +137,15 @@ fn service_addresses<'a>(
     addresses.iter().filter_map(move |(name, address)| name.strip_prefix(prefix).map(|node| (node, *address)))
 }
 
-/// Renders a kubeconfig with one context for the load-balanced endpoint and one (`CONTEXT-NODE`) per API server.
+/// Renders a kubeconfig with one context for the load-balanced endpoint and one (`CONTEXT-NODE`) per API
+/// server.
 fn render_kubeconfig(credentials: &Credentials, addresses: &Addresses) -> String {
     let ca = STANDARD.encode(credentials.api_ca());
     let cert = STANDARD.encode(&credentials.api_client.cert);
     let key = STANDARD.encode(&credentials.api_client.key);
-    let (mut clusters, mut contexts) = (String::new(), String::new());
+
+    let mut clusters = String::new();
+    let mut contexts = String::new();
     for (service, address) in addresses {
         let name = match service.split_once('/') {
             None => CONTEXT.to_owned(),
@@ -152,6 +156,7 @@ fn render_kubeconfig(credentials: &Credentials, addresses: &Addresses) -> String
         clusters += &format!("    certificate-authority-data: {ca}\n");
         contexts += &format!("- name: {name}\n  context:\n    cluster: {name}\n    user: {CONTEXT}-admin\n");
     }
+
     format!(
         "apiVersion: v1\nkind: Config\ncurrent-context: {CONTEXT}\nclusters:\n{clusters}contexts:\n{contexts}users:\n\
          - name: {CONTEXT}-admin\n  user:\n    client-certificate-data: {cert}\n    client-key-data: {key}\n"

@@ -18,8 +18,8 @@ thread_local! {
     static SEEDED: RefCell<Option<Seeded>> = const { RefCell::new(None) };
 }
 
-/// Derives this thread's UIDs, pod names and boot IDs from `seed`, and starts its wall clock at `epoch`. Call it inside a
-/// current-thread runtime, before the cluster is started.
+/// Derives this thread's UIDs, pod names and boot IDs from `seed`, and starts its wall clock at `epoch`. Call
+/// it inside a current-thread runtime, before the cluster is started.
 pub fn seed_thread(seed: u64, epoch: Timestamp) {
     SEEDED.set(Some(Seeded { rng: StdRng::seed_from_u64(seed), epoch, started: Instant::now() }));
 }

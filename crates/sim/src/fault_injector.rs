@@ -1,5 +1,5 @@
-//! Applies a scenario's etcd member and host faults. The `world` module handles events that affect objects and
-//! machines.
+//! Applies a scenario's etcd member and host faults. The `world` module handles events that affect objects
+//! and machines.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -53,7 +53,8 @@ impl FaultInjector {
         true
     }
 
-    /// Spawns a task that applies the etcd and host events at their scheduled times, until `stop` is cancelled.
+    /// Spawns a task that applies the etcd and host events at their scheduled times, until `stop` is
+    /// cancelled.
     pub fn schedule(&self, events: &[Event], pace: Pace, stop: &CancellationToken) {
         let is_fault_event =
             |event: &&Event| matches!(event.action, Action::EtcdMember { .. } | Action::Host { .. });
@@ -61,8 +62,10 @@ impl FaultInjector {
         if pending.is_empty() {
             return;
         }
+
         pending.sort_by_key(|event| event.at.0);
-        let (injector, start) = (self.clone(), Instant::now());
+        let injector = self.clone();
+        let start = Instant::now();
         spawn_until(stop, async move {
             for event in pending {
                 tokio::time::sleep_until(start + pace.scale(event.at.0)).await;

@@ -46,7 +46,9 @@ impl Hosts {
         stop: &CancellationToken,
     ) -> Self {
         let specs = specs.into_iter().map(|spec| (spec.name.clone(), spec)).collect();
-        let (cluster, infra, stop) = (cluster.clone(), infra.clone(), stop.clone());
+        let cluster = cluster.clone();
+        let infra = infra.clone();
+        let stop = stop.clone();
         Self { inner: Arc::new(Inner { specs, cluster, infra, pace, stop, cache: Mutex::default() }) }
     }
 
@@ -69,6 +71,7 @@ impl Hosts {
         if let Some(host) = cache().get(machine.name()) {
             return Ok(host.clone());
         }
+
         let HostContents { files, etcd, ports } = make_contents()?;
         let Inner { infra, cluster, specs, .. } = &*self.inner;
         let spec = specs.get(machine.name());
@@ -77,7 +80,9 @@ impl Hosts {
             os: cluster.os.clone(),
             version: spec.and_then(|spec| spec.version.as_ref()).unwrap_or(&cluster.version).clone(),
         };
-        let (faults, infra) = (infra.faults.host_faults(machine.name()), Some(infra.clone()));
+
+        let faults = infra.faults.host_faults(machine.name());
+        let infra = Some(infra.clone());
         let parts = HostParts { machine: machine.clone(), facts, faults, files, etcd, ports, infra };
         let host = Host::new(parts, credentials, self.inner.pace, self.inner.stop.clone())?;
         Ok(cache().entry(machine.name().to_owned()).or_insert(host).clone())

@@ -1,5 +1,5 @@
-//! A simulated Kubernetes cluster that speaks the real API, etcd and SSH protocols and shares no logic with pitstop
-//! itself.
+//! A simulated Kubernetes cluster that speaks the real API, etcd and SSH protocols and shares no logic with
+//! pitstop itself.
 
 mod actors;
 pub mod api;

@@ -118,6 +118,7 @@ impl Machine {
             boots: 1,
             generation: 1,
         };
+
         let outcome = Mutex::new(spec.reboot);
         let inner = Inner {
             spec,
@@ -151,7 +152,8 @@ impl Machine {
         self.inner.spec.control_plane
     }
 
-    /// Returns the content of `/etc/machine-id`: 32 hexadecimal digits that change only when the machine is replaced.
+    /// Returns the content of `/etc/machine-id`: 32 hexadecimal digits that change only when the machine is
+    /// replaced.
     pub fn machine_id(&self) -> String {
         let generation = self.inner.power.borrow().generation;
         let suffix = (generation > 1).then(|| generation.to_string());
@@ -189,7 +191,8 @@ impl Machine {
         *self.inner.on_boot.lock() = Some(Box::new(hook));
     }
 
-    /// Sets a function to call whenever the host accepts a disruptive command, before the command takes effect.
+    /// Sets a function to call whenever the host accepts a disruptive command, before the command takes
+    /// effect.
     pub fn on_disruption(&self, hook: impl Fn(Disruption) + Send + 'static) {
         *self.inner.on_disruption.lock() = Some(Box::new(hook));
     }
@@ -200,7 +203,8 @@ impl Machine {
         }
     }
 
-    /// Starts a graceful reboot and returns immediately. Does nothing while the machine is off or shutting down.
+    /// Starts a graceful reboot and returns immediately. Does nothing while the machine is off or shutting
+    /// down.
     pub fn reboot(&self) {
         let outcome = *self.inner.outcome.lock();
         if outcome == RebootOutcome::Ignored || !self.begin_shutdown() {
@@ -225,13 +229,14 @@ impl Machine {
         self.boot(None, true);
     }
 
-    /// Replaces the machine with one that has a fresh disk and the same name and address. Returns immediately while the
-    /// new machine boots.
+    /// Replaces the machine with one that has a fresh disk and the same name and address. Returns immediately
+    /// while the new machine boots.
     pub fn replace(&self) {
         self.set_reboot_outcome(RebootOutcome::Normal);
         self.power_off();
         self.inner.power.send_modify(|power| power.generation += 1);
-        let (machine, off_since) = (self.clone(), self.inner.power.borrow().since);
+        let machine = self.clone();
+        let off_since = self.inner.power.borrow().since;
         spawn_until(&self.inner.stop, async move {
             tokio::time::sleep(machine.inner.pace.scale(machine.inner.spec.boot)).await;
             machine.boot(Some(off_since), true);
@@ -261,7 +266,8 @@ impl Machine {
         self.boot(Some(off_since), outcome != RebootOutcome::KeepsBootId);
     }
 
-    /// Turns the machine on. If `off_since` is given, does nothing if the machine was power-cycled after that time.
+    /// Turns the machine on. If `off_since` is given, does nothing if the machine was power-cycled after that
+    /// time.
     fn boot(&self, off_since: Option<Instant>, new_kernel: bool) {
         let has_booted = self.inner.power.send_if_modified(|power| {
             if power.on || off_since.is_some_and(|since| since != power.since) {
@@ -324,7 +330,8 @@ mod tests {
 
     #[tokio::test]
     async fn same_name_machines_have_distinct_ids() {
-        let (first, second) = (machine(RebootOutcome::Normal), machine(RebootOutcome::Normal));
+        let first = machine(RebootOutcome::Normal);
+        let second = machine(RebootOutcome::Normal);
         assert!(first.boot_id() != second.boot_id() && first.machine_id() != second.machine_id());
     }
 

@@ -9,8 +9,8 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// Creates a pace of `speed` simulated seconds per real second. Falls back to 1 unless `speed` is finite and
-    /// positive.
+    /// Creates a pace of `speed` simulated seconds per real second. Falls back to 1 unless `speed` is finite
+    /// and positive.
     pub fn new(speed: f64) -> Self {
         let is_valid = speed.is_finite() && speed > 0.0;
         Self { speed: if is_valid { speed } else { 1.0 } }

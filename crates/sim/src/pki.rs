@@ -16,8 +16,8 @@ pub struct ControlPlanePki {
 }
 
 impl ControlPlanePki {
-    /// Issues the certificates for the node `name` at `address`. `api_names` are additional names for the API server's
-    /// certificate.
+    /// Issues the certificates for the node `name` at `address`. `api_names` are additional names for the API
+    /// server's certificate.
     pub fn issue(
         credentials: &Credentials,
         name: &str,
@@ -30,7 +30,9 @@ impl ControlPlanePki {
         let server =
             |name, names, client| Subject { names, server: true, client, ..Subject::client(name, None) };
         let proxy_ca = &credentials.front_proxy_authority;
-        let (api_ca, etcd_ca) = (&credentials.api_authority, &credentials.etcd_authority);
+        let api_ca = &credentials.api_authority;
+
+        let etcd_ca = &credentials.etcd_authority;
         let masters = Some("system:masters");
         Ok(Self {
             apiserver: api_ca.issue(&server("kube-apiserver", &api_sans, false))?,

@@ -44,14 +44,15 @@ impl ServedCluster {
 /// Serves or resets a newly accepted connection.
 type ConnectionHandler = Arc<dyn Fn(TcpStream) + Send + Sync>;
 
-/// Serves `cluster` until the result is dropped, and writes its client files to `dir`. Keys and ports saved there by an
-/// earlier run are reused if possible, so that existing clients keep working.
+/// Serves `cluster` until the result is dropped, and writes its client files to `dir`. Keys and ports saved
+/// there by an earlier run are reused if possible, so that existing clients keep working.
 pub async fn serve(cluster: &Cluster, dir: &Path) -> Result<ServedCluster, Error> {
     let directory = Directory::open(dir)?;
     let saved = directory.load_state();
     if let Some(SavedState { credentials, .. }) = &saved {
         cluster.adopt_credentials(credentials.clone());
     }
+
     let saved_ports = saved.map(|saved| saved.ports).unwrap_or_default();
     let mut listeners = JoinSet::new();
     let mut addresses = Addresses::new();
@@ -66,6 +67,7 @@ pub async fn serve(cluster: &Cluster, dir: &Path) -> Result<ServedCluster, Error
             .spawn(cluster.stop_token().clone().run_until_cancelled_owned(accept_loop(listener, accept)));
     }
     directory.save_state(cluster.credentials(), &addresses)?;
+
     let ClientFiles { kubeconfig, config, known_hosts, identity } =
         directory.write_client_files(cluster, &addresses)?;
     let api = addresses.get(API_SERVICE).copied().unwrap_or_else(|| (Ipv4Addr::LOCALHOST, 0).into());
@@ -75,8 +77,8 @@ pub async fn serve(cluster: &Cluster, dir: &Path) -> Result<ServedCluster, Error
 /// A service that listens on its own port: `api`, `api/NODE`, `etcd/NODE` or `ssh/NODE`.
 struct Service {
     name: String,
-    /// The address to bind. It matches the node's reported address, so that clients can discover the service from the
-    /// Node.
+    /// The address to bind. It matches the node's reported address, so that clients can discover the service
+    /// from the Node.
     ip: IpAddr,
     accept: ConnectionHandler,
 }
@@ -85,11 +87,13 @@ fn services(cluster: &Cluster) -> Result<Vec<Service>, Error> {
     let mut services = Vec::new();
     let mut servers = Vec::new();
     for machine in cluster.machines() {
-        let (name, ip) = (machine.name(), machine_ip(machine));
+        let name = machine.name();
+        let ip = machine_ip(machine);
         if machine.is_control_plane() {
             let plane = cluster.control_plane(machine)?;
             servers.push(plane.api.clone());
-            let (api, etcd) = (plane.api, plane.etcd);
+            let api = plane.api;
+            let etcd = plane.etcd;
             let accept = move |stream| accept_or_reset(stream, api.is_open(), |stream| api.accept(stream));
             services.push(Service { name: format!("api/{name}"), ip, accept: Arc::new(accept) });
             let accept = move |stream| accept_or_reset(stream, etcd.is_open(), |stream| etcd.accept(stream));
@@ -97,6 +101,7 @@ fn services(cluster: &Cluster) -> Result<Vec<Service>, Error> {
         }
         services.push(Service { name: format!("ssh/{name}"), ip, accept: ssh_handler(cluster, machine)? });
     }
+
     let ip = IpAddr::V4(Ipv4Addr::LOCALHOST);
     services.push(Service { name: API_SERVICE.to_owned(), ip, accept: load_balancer(servers) });
     Ok(services)
@@ -110,8 +115,10 @@ fn ssh_handler(cluster: &Cluster, machine: &Machine) -> Result<ConnectionHandler
             accept_or_reset(stream, host.is_open(), |stream| host.accept(stream));
         }));
     }
-    let (hosts, machine, credentials) =
-        (cluster.hosts().clone(), machine.clone(), Arc::clone(cluster.credentials()));
+
+    let hosts = cluster.hosts().clone();
+    let machine = machine.clone();
+    let credentials = Arc::clone(cluster.credentials());
     Ok(Arc::new(move |stream| {
         let host = hosts.worker(&machine, &credentials).ok();
         let is_open = host.as_ref().is_some_and(Host::is_open);
@@ -134,9 +141,9 @@ fn machine_ip(machine: &Machine) -> IpAddr {
     machine.address().parse().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST))
 }
 
-/// Binds all API servers to the same port, each on its node's address, because the `kubernetes` Service has only one
-/// target port. Returns an empty map if that fails, as on systems with a single loopback address, and the caller then
-/// binds any free ports.
+/// Binds all API servers to the same port, each on its node's address, because the `kubernetes` Service has
+/// only one target port. Returns an empty map if that fails, as on systems with a single loopback address,
+/// and the caller then binds any free ports.
 async fn bind_api_servers(cluster: &Cluster, saved_ports: &Ports) -> BTreeMap<String, TcpListener> {
     let control_planes = cluster.machines().iter().filter(|machine| machine.is_control_plane());
     let control_planes: Vec<(String, IpAddr)> =
@@ -158,8 +165,8 @@ async fn bind_api_servers(cluster: &Cluster, saved_ports: &Ports) -> BTreeMap<St
     BTreeMap::new()
 }
 
-/// Binds a service to its saved port, else its standard port, else any free port. Falls back to 127.0.0.1 if `ip`
-/// cannot be bound.
+/// Binds a service to its saved port, else its standard port, else any free port. Falls back to 127.0.0.1 if
+/// `ip` cannot be bound.
 async fn bind(ip: IpAddr, saved_ports: &Ports, service: &str) -> Result<TcpListener, Error> {
     let default_port = match service.split_once('/').map(|(kind, _)| kind) {
         Some("etcd") => Some(ETCD_PORT),

@@ -72,6 +72,7 @@ impl NodeServices {
             hosts,
             stop: stop.clone(),
         });
+
         let weak = Arc::downgrade(&services);
         api.loopbacks().set_hosts(move |node| weak.upgrade()?.host(node).ok());
         Ok(services)
@@ -107,9 +108,12 @@ impl NodeServices {
         let etcd = EtcdListener::new(&self.infra.ensemble, machine.name(), tls, self.stop.clone());
         let alpn: &[&[u8]] = &[b"h2", b"http/1.1"];
         let tls = server_config(&pki.apiserver, credentials.api_ca(), ClientAuth::Optional, alpn)?;
+
         let process = self.processes.iter().find(|process| process.node() == machine.name());
         let process = process.ok_or_else(no_member)?.clone();
-        let (router, faults, stop) = (self.api.router(), self.api.faults().clone(), self.stop.clone());
+        let router = self.api.router();
+        let faults = self.api.faults().clone();
+        let stop = self.stop.clone();
         let api = ApiListener { process, router, faults, tls, stop };
         let plane = ControlPlane { pki, api, etcd };
         self.api.loopbacks().listen(machine.name(), &self.local_ports(machine, plane.clone()));
@@ -118,8 +122,9 @@ impl NodeServices {
 
     /// Returns the services on a control-plane node's loopback interface, by port.
     fn local_ports(&self, machine: &Machine, plane: ControlPlane) -> BTreeMap<u16, Dial> {
-        let (ensemble, node, stop) =
-            (self.infra.ensemble.clone(), machine.name().to_owned(), self.stop.clone());
+        let ensemble = self.infra.ensemble.clone();
+        let node = machine.name().to_owned();
+        let stop = self.stop.clone();
         let accept_health = move |stream| {
             if !ensemble.is_up(&node) {
                 return Err(connection_refused());
@@ -127,6 +132,7 @@ impl NodeServices {
             spawn_until(&stop, http::serve(stream, ensemble.clone(), node.clone()));
             Ok(())
         };
+
         BTreeMap::from([
             (ETCD_PORT, wire::dialer(move |stream| plane.etcd.accept(stream))),
             (HEALTH_PORT, wire::dialer(accept_health)),

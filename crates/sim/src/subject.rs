@@ -27,10 +27,12 @@ pub fn parse(der: &[u8]) -> Option<SubjectName> {
     if fields.first() == Some(&EXPLICIT_0) {
         fields = skip_element(fields)?;
     }
+
     // Skip the serial number, signature algorithm, issuer and validity.
     for _ in 0..4 {
         fields = skip_element(fields)?;
     }
+
     let (mut subject, _) = expect_element(fields, SEQUENCE)?;
     let mut name = SubjectName::default();
     while !subject.is_empty() {
@@ -93,10 +95,12 @@ mod tests {
             server: false,
             client: true,
         };
+
         let der = parse_certificates(&authority.issue(&subject).unwrap().cert).unwrap().remove(0);
         let name = parse(&der).unwrap();
         assert_eq!(name.common_name, "jané");
         assert_eq!(name.organizations, ["system:masters"]);
+
         for end in 0..der.len() {
             let _ = parse(&der[..end]);
         }

@@ -1,5 +1,5 @@
-//! Certificate authorities and TLS configuration for the simulated API servers and etcd members, using ECDSA P-256 and
-//! ring.
+//! Certificate authorities and TLS configuration for the simulated API servers and etcd members, using ECDSA
+//! P-256 and ring.
 
 use std::sync::Arc;
 
@@ -78,10 +78,12 @@ impl Authority {
         let mut params = CertificateParams::new(subject.names)?;
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, subject.common_name);
+
         if let Some(organization) = subject.organization {
             params.distinguished_name.push(DnType::OrganizationName, organization);
         }
         params.key_usages = vec![DigitalSignature, KeyEncipherment];
+
         if subject.server {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
@@ -90,6 +92,7 @@ impl Authority {
         }
         params.use_authority_key_identifier_extension = true;
         set_validity(&mut params, LEAF_YEARS);
+
         let key = KeyPair::generate()?;
         let cert = params.signed_by(&key, &issuer)?;
         Ok(Pair { cert: cert.pem(), key: key.serialize_pem() })
@@ -127,8 +130,8 @@ pub enum ClientAuth {
     Optional,
 }
 
-/// Builds a TLS server configuration that presents `identity` and verifies clients against the PEM certificate
-/// `client_ca`.
+/// Builds a TLS server configuration that presents `identity` and verifies clients against the PEM
+/// certificate `client_ca`.
 pub fn server_config(
     identity: &Pair,
     client_ca: &str,
@@ -140,6 +143,7 @@ pub fn server_config(
     for cert in parse_certificates(client_ca)? {
         roots.add(cert)?;
     }
+
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
     let verifier = match client_auth {
         ClientAuth::Required => verifier,
@@ -182,9 +186,11 @@ mod tests {
             server: true,
             client: true,
         };
+
         let leaf = restored.issue(&subject).unwrap();
         let mut roots = RootCertStore::empty();
         roots.add(parse_certificates(&original.pair.cert).unwrap().remove(0)).unwrap();
+
         let provider = Arc::new(crypto_provider());
         let verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build().unwrap();

@@ -28,8 +28,8 @@ pub fn dialer(accept: impl Fn(DuplexStream) -> io::Result<()> + Send + Sync + 's
     })
 }
 
-/// Drives a connection until `serve` finishes, the server is `down` or `disconnect` is cancelled. Then cancels
-/// `disconnect`, which resets the connection.
+/// Drives a connection until `serve` finishes, the server is `down` or `disconnect` is cancelled. Then
+/// cancels `disconnect`, which resets the connection.
 pub async fn run_connection(serve: impl Future, down: impl Future, disconnect: &CancellationToken) {
     tokio::select! {
         biased;

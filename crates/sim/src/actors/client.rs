@@ -1,4 +1,5 @@
-//! An actor's Kubernetes client, which sends JSON to the in-memory API server and retries while it is unavailable.
+//! An actor's Kubernetes client, which sends JSON to the in-memory API server and retries while it is
+//! unavailable.
 
 use std::time::Duration;
 
@@ -71,8 +72,8 @@ impl Client {
         response["items"].items().to_vec()
     }
 
-    /// Applies a merge patch, ignoring errors. An empty `manager` leaves the field manager to default to the user
-    /// agent.
+    /// Applies a merge patch, ignoring errors. An empty `manager` leaves the field manager to default to the
+    /// user agent.
     pub async fn patch(&self, resource: &Resource, key: &Key, patch: &Value, manager: &str) {
         let query = if manager.is_empty() { String::new() } else { format!("?fieldManager={manager}") };
         let path = format!("{}{query}", resource.path(&key.namespace, &key.name));

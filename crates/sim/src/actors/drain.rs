@@ -1,5 +1,5 @@
-//! Drains a node as kubectl does: evicts every pod that is not tied to the node, retries refusals after five seconds
-//! and waits for the pods to terminate.
+//! Drains a node as kubectl does: evicts every pod that is not tied to the node, retries refusals after five
+//! seconds and waits for the pods to terminate.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -30,6 +30,7 @@ impl Actor {
             if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
                 return Err(ActorError::Drain(node.to_owned()));
             }
+
             for pod in pods.iter().filter(|pod| !read::is_deleting(pod)) {
                 if retry_at.get(read::uid(pod)).is_some_and(|at| *at > Instant::now()) {
                     continue;
@@ -41,6 +42,7 @@ impl Actor {
                     retry_at.insert(read::uid(pod).to_owned(), due);
                 }
             }
+
             retry_at.retain(|uid, _| pods.iter().any(|pod| read::uid(pod) == uid));
             refused_since = (!retry_at.is_empty()).then(|| refused_since.unwrap_or_else(Instant::now));
             self.apply_relief_if_due(refused_since).await;

@@ -82,12 +82,12 @@ impl Infrastructure {
         }
     }
 
-    /// Replaces a failed machine as a provisioner would. The new one has a fresh disk, keeps the name, address and host
-    /// key, and joins the cluster automatically.
+    /// Replaces a failed machine as a provisioner would. The new one has a fresh disk, keeps the name,
+    /// address and host key, and joins the cluster automatically.
     ///
     /// # Errors
-    /// Fails if the machine does not exist, or if its Node or etcd member still does, which would make `kubeadm join`
-    /// fail.
+    /// Fails if the machine does not exist, or if its Node or etcd member still does, which would make
+    /// `kubeadm join` fail.
     pub fn replace(&self, name: &str) -> Result<(), String> {
         let machine = self.machine(name).ok_or_else(|| format!("there is no machine {name:?}"))?;
         if self.store.get(&NODES, "", name).is_some() {
@@ -95,18 +95,20 @@ impl Infrastructure {
                 "a new {name} could not join: the Node {name} of the old machine still exists"
             ));
         }
+
         if let Some(id) = self.ensemble.member_id(name) {
             return Err(format!(
                 "a new {name} could not join: etcd still has the old machine's member {id:x}"
             ));
         }
+
         self.faults.update_host_faults(name, HostFaults::reinstall);
         machine.replace();
         Ok(())
     }
 
-    /// Starts or stops a node's etcd member. Does nothing if there are fewer than three members, since stopping one
-    /// would lose quorum.
+    /// Starts or stops a node's etcd member. Does nothing if there are fewer than three members, since
+    /// stopping one would lose quorum.
     pub fn set_member_running(&self, node: &str, running: bool) {
         if self.ensemble.nodes().len() > 2 {
             self.ensemble.update_faults(node, |faults| faults.stopped = !running);
@@ -120,7 +122,8 @@ impl Infrastructure {
         }
     }
 
-    /// Sets whether a host requires a reboot (`/run/reboot-required`) and, if `kernel` is given, its running kernel.
+    /// Sets whether a host requires a reboot (`/run/reboot-required`) and, if `kernel` is given, its running
+    /// kernel.
     pub fn set_host_state(&self, name: &str, reboot_required: bool, kernel: Option<&str>) {
         self.faults.update_host_faults(name, |host| {
             host.reboot_required = reboot_required;

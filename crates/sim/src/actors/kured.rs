@@ -1,7 +1,8 @@
-//! Simulates kured, which reboots each node that has a sentinel file, one at a time, under a lock on its DaemonSet.
+//! Simulates kured, which reboots each node that has a sentinel file, one at a time, under a lock on its
+//! DaemonSet.
 //!
-//! The annotations and the order of cordon, drain, reboot, uncordon and release follow kured's `cmd/kured` and
-//! `pkg/daemonsetlock`. The backoff after a refused eviction is kubectl's, not kured's.
+//! The annotations and the order of cordon, drain, reboot, uncordon and release follow kured's `cmd/kured`
+//! and `pkg/daemonsetlock`. The backoff after a refused eviction is kubectl's, not kured's.
 
 use serde_json::{Value, json};
 
@@ -35,6 +36,7 @@ async fn reboot(actor: &mut Actor, name: &str) -> Result<(), ActorError> {
         "nodeID": name, "metadata": { "unschedulable": was_cordoned }, "created": now, "TTL": 0,
     });
     set_lock(actor, &holder.to_string().into()).await;
+
     let annotations = json!({ "metadata": { "annotations": { (REBOOT_NEEDED_ANNOTATION): now, (IN_PROGRESS_ANNOTATION): now } } });
     actor.patch_node(name, &annotations, "").await;
     actor.cordon(name, "").await;
@@ -42,9 +44,11 @@ async fn reboot(actor: &mut Actor, name: &str) -> Result<(), ActorError> {
     actor.reboot(name).await?;
     // The kured pod restarts, finds its own lock and reverts its changes.
     actor.sleep(std::time::Duration::from_secs(5)).await;
+
     if !was_cordoned {
         actor.uncordon(name, "").await;
     }
+
     let finished = json!({ "metadata": { "annotations": { (IN_PROGRESS_ANNOTATION): null } } });
     actor.patch_node(name, &finished, "").await;
     set_lock(actor, &Value::Null).await;

@@ -1,5 +1,5 @@
-//! Simulates an administrator who uses kubectl and a shell to cordon, drain, reboot or upgrade, and uncordon each node,
-//! with pauses in between.
+//! Simulates an administrator who uses kubectl and a shell to cordon, drain, reboot or upgrade, and uncordon
+//! each node, with pauses in between.
 
 use super::{Actor, ActorError};
 use crate::scenario::Work;
@@ -19,12 +19,14 @@ async fn maintain_node(actor: &mut Actor, name: &str) -> Result<(), ActorError> 
     actor.sleep(pause).await;
     actor.drain(name).await?;
     actor.sleep(pause).await;
+
     if actor.spec.work == Work::Upgrade {
         actor.install_software(name, true).await;
         actor.wait_for_boot(name, "").await?;
     } else {
         actor.reboot(name).await?;
     }
+
     actor.sleep(pause).await;
     actor.uncordon(name, "kubectl-cordon").await;
     Ok(())

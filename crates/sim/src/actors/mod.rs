@@ -1,8 +1,9 @@
-//! Simulated third parties that maintain nodes on their own, as configured by a scenario's `[[actor]]` tables.
+//! Simulated third parties that maintain nodes on their own, as configured by a scenario's `[[actor]]`
+//! tables.
 //!
-//! Each actor is a task that interacts with the simulation only through the API, with its own user agent and field
-//! manager, and through `Infrastructure`. Its evictions are therefore subject to PDBs, and its requests appear in the
-//! history.
+//! Each actor is a task that interacts with the simulation only through the API, with its own user agent and
+//! field manager, and through `Infrastructure`. Its evictions are therefore subject to PDBs, and its requests
+//! appear in the history.
 
 mod client;
 mod drain;
@@ -81,7 +82,8 @@ impl Actor {
     }
 }
 
-/// Spawns a task for each of the scenario's actors. The tasks use `endpoint` and run until `stop` is canceled.
+/// Spawns a task for each of the scenario's actors. The tasks use `endpoint` and run until `stop` is
+/// canceled.
 pub fn start(
     scenario: &Scenario,
     endpoint: &Endpoint,

@@ -40,8 +40,9 @@ impl Actor {
 
     /// Installs the actor's target versions on a node, and optionally restarts its kubelet.
     pub(super) async fn install_software(&self, name: &str, restart: bool) {
-        let (version, kernel, os) =
-            (self.spec.version.clone(), self.spec.kernel.clone(), self.spec.os.clone());
+        let version = self.spec.version.clone();
+        let kernel = self.spec.kernel.clone();
+        let os = self.spec.os.clone();
         self.infra.perform(Action::Software { node: name.to_owned(), version, kernel, os, restart }).await;
     }
 

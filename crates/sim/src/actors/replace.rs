@@ -1,8 +1,9 @@
 //! Simulates tools that replace each machine with a new one: `kops rolling-update cluster` and Cluster API.
 //!
-//! The kops sequence (taint, cordon, label, drain, terminate, wait, validate twice) follows its `pkg/instancegroups`.
-//! Cluster API's machine deployments taint the outdated nodes and start a new machine before draining the old one. A
-//! new control-plane node inherits the old one's etcd volume, as with etcd-manager.
+//! The kops sequence (taint, cordon, label, drain, terminate, wait, validate twice) follows its
+//! `pkg/instancegroups`. Cluster API's machine deployments taint the outdated nodes and start a new machine
+//! before draining the old one. A new control-plane node inherits the old one's etcd volume, as with
+//! etcd-manager.
 
 use std::time::Duration;
 
@@ -58,6 +59,7 @@ pub async fn roll(actor: &mut Actor, strategy: &Strategy) -> Result<(), ActorErr
             actor.patch_node(name, &patch, "").await;
         }
     }
+
     for is_control_plane in [true, false] {
         let group: Vec<&String> =
             targets.iter().filter(|name| actor.node(name).control_plane == is_control_plane).collect();
@@ -72,9 +74,11 @@ pub async fn roll(actor: &mut Actor, strategy: &Strategy) -> Result<(), ActorErr
 }
 
 async fn replace(actor: &mut Actor, strategy: &Strategy, old: &str, count: usize) -> Result<(), ActorError> {
-    let (spec, new) = (actor.node(old), actor.successor(old));
+    let spec = actor.node(old);
+    let new = actor.successor(old);
     // Control-plane nodes never surge, because their etcd member moves to the new machine.
     let surges = strategy.surges && !spec.control_plane;
+
     // If the node is set to never return from a reboot, its replacement never starts.
     let will_launch = spec.reboot != RebootOutcome::NeverReturns;
     if surges && will_launch {
@@ -83,12 +87,14 @@ async fn replace(actor: &mut Actor, strategy: &Strategy, old: &str, count: usize
         actor.wait_for_boot(&new.name, "").await?;
     }
     actor.cordon(old, "").await;
+
     let patch = json!({ "metadata": { "labels": { "node.kubernetes.io/exclude-from-external-load-balancers": "" } } });
     actor.patch_node(old, &patch, "").await;
     actor.drain(old).await?;
     actor.sleep(POST_DRAIN_DELAY).await;
     actor.infra.terminate(old).await;
     actor.client.delete(&NODES, &Key::cluster(old)).await;
+
     if spec.control_plane {
         actor.infra.transfer_member(old, &new.name);
     }

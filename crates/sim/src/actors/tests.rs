@@ -36,8 +36,8 @@ struct PeakUnavailable {
     workers: usize,
 }
 
-/// Waits until the nodes satisfy `predicate`, asserting quorum and PDBs throughout. Returns the elapsed time and the
-/// peak unavailability.
+/// Waits until the nodes satisfy `predicate`, asserting quorum and PDBs throughout. Returns the elapsed time
+/// and the peak unavailability.
 async fn wait_until(
     cluster: &Cluster,
     description: &str,
@@ -52,6 +52,7 @@ async fn wait_until(
             if predicate(&current) {
                 return;
             }
+
             let count_not_ready = |has_role: &dyn Fn(&Value) -> bool| {
                 current.iter().filter(|n| has_role(n) && !is_ready(n)).count()
             };
@@ -59,6 +60,7 @@ async fn wait_until(
             peak.workers = peak.workers.max(count_not_ready(&|node| !is_control_plane(node)));
             assert!(cluster.ensemble().has_quorum());
             assert_eq!(violated_budgets(cluster), Vec::<String>::new(), "while waiting for: {description}");
+
             while let Some(change) = changes.next().await {
                 if *change.resource == NODES || *change.resource == DEPLOYMENTS {
                     break;
@@ -127,6 +129,7 @@ async fn kops_replaces_every_node_once_control_planes_first() {
     .await;
     assert!((1200..2400).contains(&took.as_secs()), "one to two minutes at speed 20: {took:?}");
     assert_eq!((peak.control_planes, peak.workers), (1, 1));
+
     let history = cluster.store().audit_log();
     let order = cordon_order(&history);
     assert_eq!(order.iter().cloned().collect::<BTreeSet<_>>(), old);
@@ -138,10 +141,12 @@ async fn kops_replaces_every_node_once_control_planes_first() {
         "the PDB blocks for two minutes: {}",
         count_refused_evictions(&history)
     );
+
     let agents: BTreeSet<&str> = history.iter().map(|entry| entry.agent.as_str()).collect();
     assert_eq!(agents, BTreeSet::from(["kops/v1.34.0"]));
     let members: BTreeSet<String> = cluster.ensemble().nodes().into_iter().collect();
     assert!(members.len() == 3 && members.is_disjoint(&old), "{members:?}");
+
     for control_plane in &members {
         for port in [2379, 6443, 22] {
             assert!(cluster.dial(&format!("{control_plane}:{port}")).await.is_ok(), "{control_plane}:{port}");
@@ -156,15 +161,18 @@ async fn kops_taints_pending_nodes_by_group() {
         items(node, "/spec/taints").iter().any(|taint| taint["key"] == "kops.k8s.io/scheduled-for-update")
     };
     wait_until(&cluster, "the control planes are marked", |nodes| nodes.iter().any(is_cordoned)).await;
+
     for node in nodes(&cluster) {
         assert_eq!(is_tainted(&node), is_control_plane(&node), "the workers are not due yet");
         assert!(node["metadata"]["annotations"]["kops.k8s.io/needs-update"].is_string());
     }
+
     wait_until(&cluster, "a worker is being updated", |nodes| {
         nodes.iter().any(|node| is_cordoned(node) && !is_control_plane(node))
     })
     .await;
     assert_eq!(nodes(&cluster).iter().filter(|node| is_tainted(node)).count(), 9);
+
     wait_until(&cluster, "the end", |nodes| nodes.iter().all(|node| version(node) == "v1.35.1")).await;
     assert!(!nodes(&cluster).iter().any(is_tainted));
 }
@@ -195,14 +203,17 @@ async fn kured_reboots_every_node_once_under_its_lock() {
     let before = names(&cluster);
     assert_eq!(kured_lock_holder(&cluster), None);
     wait_until(&cluster, "the first node is cordoned", |nodes| nodes.iter().any(is_cordoned)).await;
+
     let first = kured_lock_holder(&cluster).unwrap();
     let node = cluster.store().get(&NODES, "", &first).unwrap();
     assert!(!annotation(&node, "weave.works/kured-reboot-in-progress").is_empty());
+
     let (_, peak) = wait_until(&cluster, "every node has the new kernel", |nodes| {
         nodes.iter().all(|node| kernel(node) == "6.8.0-101-generic" && is_ready(node) && !is_cordoned(node))
     })
     .await;
     assert!(peak.control_planes + peak.workers <= 2, "{peak:?}");
+
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!((kured_lock_holder(&cluster), names(&cluster)), (None, before.clone()));
     assert!(cluster.machines().iter().all(|machine| machine.reboots() == 1));
@@ -264,6 +275,7 @@ async fn flapping_node_delays_roll_until_stable() {
         nodes.len() == 9 && nodes.iter().all(|node| is_ready(node) && version(node) == "v1.35.1")
     })
     .await;
+
     let mut losses: BTreeMap<String, u32> = BTreeMap::new();
     while let Ok(Some(change)) = changes.try_next() {
         let Some(before) = &change.previous else { continue };
@@ -271,6 +283,7 @@ async fn flapping_node_delays_roll_until_stable() {
             *losses.entry(name(&change.object).to_owned()).or_default() += 1;
         }
     }
+
     let pods = cluster.store().list(&PODS, None);
     let flapping_pods = pods.iter().filter(|pod| losses.contains_key(text(pod, "/spec/nodeName")));
     assert_eq!(
@@ -287,10 +300,12 @@ async fn cluster_api_surges_before_removing_worker() {
     let (_, peak) =
         wait_until(&cluster, "a new one", |nodes| nodes.len() == 4 && nodes.iter().all(is_ready)).await;
     assert!(nodes(&cluster).iter().all(|node| !is_cordoned(node)), "the old one is still there: {peak:?}");
+
     let is_done = |nodes: &[Value]| {
         nodes.iter().filter(|node| version(node) == "v1.35.1" && is_ready(node)).count() == 2
     };
     wait_until(&cluster, "two new ones", |nodes| is_done(nodes) && nodes.len() == 3).await;
+
     let zones: BTreeSet<String> = nodes(&cluster)
         .iter()
         .map(|node| text(node, "/metadata/labels/topology.kubernetes.io~1zone").to_owned())

@@ -25,7 +25,8 @@ pub(super) struct Attributes {
 impl Attributes {
     /// Extracts the attributes of `call`.
     pub(super) fn from_call(call: &Call) -> Attributes {
-        let (verb, user) = (call.verb.to_owned(), call.user.name.clone());
+        let verb = call.verb.to_owned();
+        let user = call.user.name.clone();
         let base = Attributes { verb, user, ..Attributes::default() };
         match &call.route {
             Route::Proxy(proxy) => Attributes {
@@ -43,7 +44,8 @@ impl Attributes {
                 name: target.name().to_owned(),
                 ..base
             },
-            // The path sets the request apart from a list of Node objects, for fault rules and request counts.
+            // The path sets the request apart from a list of Node objects, for fault rules and request
+            // counts.
             Route::NodeMetrics => {
                 let [verb, group, plural] = ["list", "metrics.k8s.io", "nodes"].map(str::to_owned);
                 Attributes { verb, group, plural, path: call.path.clone(), ..base }
@@ -64,12 +66,14 @@ impl Attributes {
     /// Builds a 403 error with the authorizer's message (`responsewriters/errors.go`).
     pub(super) fn forbidden(&self) -> Status {
         let Attributes { verb, group, plural, namespace, name, user, path, .. } = self;
-        let (mut subject, mut details) = (qualify(plural, group), object_details(group, plural, name));
+        let mut subject = qualify(plural, group);
+        let mut details = object_details(group, plural, name);
         if name.is_empty() {
             details.remove_field("name");
         } else {
             subject = format!("{subject} {name:?}");
         }
+
         let scope = match namespace.as_str() {
             "" => "at the cluster scope".to_owned(),
             _ => format!("in the namespace {namespace:?}"),
@@ -93,12 +97,14 @@ pub(super) fn authorize(api: &Api, call: &Call) -> Result<(), Status> {
         Route::Objects(_) | Route::Proxy(_) | Route::NodeMetrics => {}
         _ => attributes = unserved_attributes(call, attributes),
     }
+
     if matches!(attributes.verb.as_str(), "list" | "watch") && attributes.name.is_empty() {
         // A list that selects one name is subject to `resourceNames`.
         let mut terms = call.param("fieldSelector").unwrap_or_default().split(',');
         let name = terms.find_map(|term| term.strip_prefix("metadata.name="));
         name.unwrap_or_default().trim_start_matches('=').clone_into(&mut attributes.name);
     }
+
     // A WebSocket that opens a stream to a pod needs `create` in addition to `get`, since Kubernetes 1.35.
     let is_stream = matches!(attributes.subresource.as_str(), "portforward" | "exec" | "attach");
     let create = is_stream.then(|| Attributes { verb: "create".to_owned(), ..attributes.clone() });
@@ -106,8 +112,8 @@ pub(super) fn authorize(api: &Api, call: &Call) -> Result<(), Status> {
     denied.map_or(Ok(()), |attributes| Err(attributes.forbidden()))
 }
 
-/// Fails with a 403 unless the user may create the object that a server-side apply names. Unlike a POST, this request
-/// has a name, so a rule with `resourceNames` can allow it.
+/// Fails with a 403 unless the user may create the object that a server-side apply names. Unlike a POST, this
+/// request has a name, so a rule with `resourceNames` can allow it.
 pub(super) fn authorize_create_on_apply(api: &Api, call: &Call) -> Result<(), Status> {
     let create = Attributes { verb: "create".to_owned(), ..Attributes::from_call(call) };
     if api.faults.roles_forbid(&create) { Err(create.forbidden()) } else { Ok(()) }
@@ -125,6 +131,7 @@ fn unserved_attributes(call: &Call, base: Attributes) -> Attributes {
         ["namespaces", namespace, rest @ ..] if !rest.is_empty() => (*namespace, rest),
         all => ("", all),
     };
+
     let [plural, name, subresource] = [0, 1, 2].map(|index| rest.get(index).copied().unwrap_or_default());
     let verb = match call.method.as_str() {
         "POST" => "create",
@@ -136,6 +143,7 @@ fn unserved_attributes(call: &Call, base: Attributes) -> Attributes {
         _ if call.flag("watch") => "watch",
         _ => "list",
     };
+
     let [verb, group, plural, subresource, namespace, name] =
         [verb, group, plural, subresource, namespace, name].map(str::to_owned);
     Attributes { verb, group, plural, subresource, namespace, name, ..base }
@@ -146,10 +154,12 @@ pub(super) fn review(api: &Api, call: &Call, kind: &str) -> Result<Response, Sta
     if call.method != http::Method::POST {
         return Err(super::method_not_allowed());
     }
+
     let mut body = call.json()?;
     if !body.is_object() {
         return Err(Status::bad_request("the body is not an object"));
     }
+
     match kind {
         "selfsubjectaccessreviews" => {
             let forbidden = api.faults.forbids(&reviewed_attributes(call, &body["spec"]));

@@ -29,6 +29,7 @@ pub(super) fn apply_defaults(store: &Store, resource: &Resource, object: &mut Va
     if resource.is_custom() {
         return Ok(());
     }
+
     match resource.kind {
         "Pod" => default_pod(store, object)?,
         "Namespace" => default_namespace(object),
@@ -41,6 +42,7 @@ pub(super) fn apply_defaults(store: &Store, resource: &Resource, object: &mut Va
             }
         }
     }
+
     if let Some(template) = object.pointer_mut("/spec/template/spec").filter(|spec| spec.is_object()) {
         default_pod_spec(template);
     }
@@ -121,9 +123,12 @@ fn default_job(object: &mut Value) {
         "manualSelector": false, "podReplacementPolicy": "TerminatingOrFailed",
     });
     fill_missing(&mut object["spec"], &defaults);
-    let (uid, name) = (meta::uid(object).to_owned(), meta::name(object).to_owned());
+
+    let uid = meta::uid(object).to_owned();
+    let name = meta::name(object).to_owned();
     let selector = json!({ "matchLabels": { "batch.kubernetes.io/controller-uid": uid } });
     fill_missing(&mut object["spec"], &json!({ "selector": selector }));
+
     let labels = json!({
         "batch.kubernetes.io/controller-uid": uid, "controller-uid": uid,
         "batch.kubernetes.io/job-name": name, "job-name": name,
@@ -141,6 +146,7 @@ fn default_pod_spec(spec: &mut Value) {
     if !service_account.is_empty() {
         spec["serviceAccount"] = json!(service_account);
     }
+
     for list in ["containers", "initContainers"] {
         for container in spec.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
             let latest = image_is_latest(container["image"].text());
@@ -179,6 +185,7 @@ fn resolve_priority(store: &Store, spec: &Value, pod: &str) -> Result<Value, Sta
         "" => store.list(&PRIORITY_CLASSES, None).into_iter().find(|c| c["globalDefault"] == true),
         name => store.get(&PRIORITY_CLASSES, "", name),
     };
+
     match (found, class) {
         (Some(class), _) => Ok(json!({
             "priority": class["value"], "priorityClassName": meta::name(&class),
@@ -222,8 +229,10 @@ pub(super) fn qos_class(spec: &Value) -> &'static str {
     if containers.iter().all(|c| amounts(c, "requests").is_empty() && amounts(c, "limits").is_empty()) {
         return "BestEffort";
     }
+
     let guaranteed = containers.iter().all(|c| {
-        let (requests, limits) = (amounts(c, "requests"), amounts(c, "limits"));
+        let requests = amounts(c, "requests");
+        let limits = amounts(c, "limits");
         limits.len() == 2 && requests.iter().all(|(name, amount)| limits.get(name) == Some(amount))
     });
     if guaranteed { "Guaranteed" } else { "Burstable" }

@@ -74,7 +74,8 @@ fn describe_manager(entry: &Value) -> String {
 }
 
 fn conflict_error(causes: &[Value]) -> Status {
-    let (first, count) = (causes[0]["message"].text(), causes.len());
+    let first = causes[0]["message"].text();
+    let count = causes.len();
     let list = |line: fn(&Value) -> String| causes.iter().map(line).collect::<Vec<_>>().join("\n");
     let summary = if count == 1 {
         format!("1 conflict: {first}: {}", causes[0]["field"].text())
@@ -95,6 +96,7 @@ fn leaf_paths(set: &Value, path: &str) -> Vec<String> {
     if map.is_empty() {
         return if path.is_empty() { Vec::new() } else { vec![path.to_owned()] };
     }
+
     map.iter()
         .filter(|(name, _)| *name != ".")
         .flat_map(|(name, inner)| {

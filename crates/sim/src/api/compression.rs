@@ -1,4 +1,5 @@
-//! Compresses large responses for clients that accept gzip, as the API server does (`responsewriters/writers.go`).
+//! Compresses large responses for clients that accept gzip, as the API server does
+//! (`responsewriters/writers.go`).
 
 use std::io::Write as _;
 
@@ -15,7 +16,8 @@ use crate::Status;
 /// Responses up to this size are sent uncompressed.
 const THRESHOLD_BYTES: u64 = 128 << 10;
 
-/// Compresses a JSON response if the client accepts that and it is large enough. Streams, such as watches, are unchanged.
+/// Compresses a JSON response if the client accepts that and it is large enough. Streams, such as watches,
+/// are unchanged.
 pub(super) async fn compress(call: &Call, response: Response) -> Response {
     let encodings = call.header(header::ACCEPT_ENCODING.as_str()).unwrap_or_default();
     let is_accepted = encodings.split(',').any(|encoding| encoding.trim() == "gzip");
@@ -24,6 +26,7 @@ pub(super) async fn compress(call: &Call, response: Response) -> Response {
     if !(is_accepted && is_json && is_large) {
         return response;
     }
+
     let (mut parts, body) = response.into_parts();
     let plain = axum::body::to_bytes(body, usize::MAX).await.map_err(std::io::Error::other);
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());

@@ -1,4 +1,5 @@
-//! The simulator's control endpoints under `/sim/`, which are outside the Kubernetes API but work with `kubectl --raw`.
+//! The simulator's control endpoints under `/sim/`, which are outside the Kubernetes API but work with
+//! `kubectl --raw`.
 //!
 //! - `POST /sim/faults` injects a fault.
 //! - `GET /sim/history` lists the mutating requests.
@@ -36,7 +37,8 @@ enum Mode {
 struct FaultRequest {
     /// The API server's behavior: `up`, `down`, `hang`, `throttle`, `fail` or `slow`.
     api: Option<Mode>,
-    /// The duration of the fault. Required for `down` and `hang`, which could not otherwise be ended remotely.
+    /// The duration of the fault. Required for `down` and `hang`, which could not otherwise be ended
+    /// remotely.
     seconds: Option<f64>,
     /// The `Retry-After` value for `throttle`, in seconds.
     retry_after: Option<u32>,
@@ -110,6 +112,7 @@ fn inject_fault(api: &Api, call: &Call) -> Result<(), Status> {
     let request: FaultRequest = parse_body(call)?;
     let duration = request.seconds.map(Duration::try_from_secs_f64).transpose();
     let duration = duration.map_err(|_| Status::bad_request("seconds must be a positive number"))?;
+
     if request.clear {
         api.faults.clear();
     }
@@ -119,6 +122,7 @@ fn inject_fault(api: &Api, call: &Call) -> Result<(), Status> {
     if let Some(matching) = request.forbid {
         api.faults.add(Rule { times: request.times, duration, ..Rule::always(matching, Effect::Forbid) });
     }
+
     let required_duration = || duration.ok_or_else(|| Status::bad_request("down and hang need seconds"));
     let add_rule =
         |effect| api.faults.add(Rule { matching: request.matching, effect, times: request.times, duration });

@@ -31,6 +31,7 @@ pub(super) fn decode(call: &Call, target: &Target, body: Value) -> Result<Value,
             resource.kind
         )));
     }
+
     let kind = body["kind"].as_str().unwrap_or(resource.kind);
     let version = body["apiVersion"].as_str().map_or_else(|| resource.api_version(), str::to_owned);
     if kind != resource.kind || version != resource.api_version() {
@@ -42,6 +43,7 @@ pub(super) fn decode(call: &Call, target: &Target, body: Value) -> Result<Value,
             resource.kind
         )));
     }
+
     let object = events::to_stored(target, body);
     typed::check_schema(call, target.stored, &object)?;
     Ok(object)
@@ -60,14 +62,17 @@ pub(super) fn create_object(
     if !meta::text(&object, "resourceVersion").is_empty() {
         return Err(Status::new(500, "", "resourceVersion should not be set on objects to be created"));
     }
+
     if resource.namespaced {
         admission::check_namespace(api, target, meta::namespace(&object), meta::name(&object))?;
     }
     clear_system_fields(&mut object);
+
     // The server sets the initial status, except for a Node, whose status comes from its kubelet.
     if resource.status && *resource != NODES {
         object.remove_field("status");
     }
+
     let dry_run = call.dry_run("CreateOptions")?;
     admission::apply_defaults(&api.store, resource, &mut object)?;
     admission::omit_empty(&mut object);
@@ -76,6 +81,7 @@ pub(super) fn create_object(
     }
     webhook::admit(api, call, target, dry_run)?;
     validation::validate_create(resource, &object)?;
+
     let mut tracked = if writer.operation == "Apply" {
         apply::apply_to_new(resource, &object, writer)
     } else {
@@ -84,6 +90,7 @@ pub(super) fn create_object(
         fields::track_update(resource, &json!({}), &mut tracked, writer);
         tracked
     };
+
     if tracked["status"].is_null() && resource.status && !resource.is_custom() {
         tracked["status"] = initial_status(resource.kind, &tracked);
     }

@@ -71,6 +71,7 @@ impl DeleteRequest {
             (None, _) | (Some("Background"), None) => Propagation::Background,
             (Some(other), _) => return Err(invalid_policy_error(other)),
         };
+
         let Preconditions { uid, resource_version } = self.preconditions.unwrap_or_default();
         Ok(DeleteOptions {
             grace: self.grace_period_seconds,
@@ -91,7 +92,8 @@ fn invalid_policy_error(policy: &str) -> Status {
     Status::invalid_options("DeleteOptions", &error)
 }
 
-/// Parses an eviction's `deleteOptions`. Also returns the `dryRun` values, which the server does not validate here.
+/// Parses an eviction's `deleteOptions`. Also returns the `dryRun` values, which the server does not validate
+/// here.
 pub(super) fn from_eviction(options: &Value) -> Result<(DeleteOptions, Vec<String>), Status> {
     if options.is_null() {
         return Ok((DeleteOptions::default(), Vec::new()));
@@ -107,6 +109,7 @@ pub(super) fn delete(api: &Api, call: &Call, target: &Target) -> Result<Response
     if *target.stored == NAMESPACES && matches!(target.name(), "default" | "kube-system" | "kube-public") {
         return Err(Status::forbidden(&NAMESPACES, target.name(), "this namespace may not be deleted"));
     }
+
     webhook::admit(api, call, target, deletion.dry_run)?;
     let (object, is_removed) =
         api.store.delete_with_outcome(target.stored, target.namespace(), target.name(), &deletion)?;
@@ -114,12 +117,14 @@ pub(super) fn delete(api: &Api, call: &Call, target: &Target) -> Result<Response
     let returns_object =
         [&PODS, &NAMESPACES, &PERSISTENT_VOLUMES, &PERSISTENT_VOLUME_CLAIMS, &SERVICE_ACCOUNTS]
             .contains(&resource);
+
     if !is_removed && deletion.propagation == Propagation::Foreground {
         return Ok(read::object_response(api, call, target, 202, &object));
     }
     if !is_removed || returns_object {
         return Ok(read::object_response(api, call, target, 200, &object));
     }
+
     let mut details = object_details(resource.group, resource.plural, target.name());
     details["uid"] = json!(meta::uid(&object));
     Ok(response::success(200, Some(details)))

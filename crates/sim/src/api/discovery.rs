@@ -1,4 +1,5 @@
-//! API discovery: `/version`, `/api`, `/apis` and the resource lists under them, including aggregated discovery.
+//! API discovery: `/version`, `/api`, `/apis` and the resource lists under them, including aggregated
+//! discovery.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -31,7 +32,8 @@ struct Subresource {
 }
 
 fn subresources(resource: &'static Resource) -> Vec<Subresource> {
-    let (is_pod, verbs) = (*resource == PODS, &["get", "patch", "update"][..]);
+    let is_pod = *resource == PODS;
+    let verbs = &["get", "patch", "update"][..];
     let all = [
         (is_pod, "eviction", "Eviction", Some(("policy", "v1")), &["create"][..]),
         (is_pod, "log", "Pod", None, &["get"]),
@@ -52,6 +54,7 @@ pub(super) fn handle(api: &Api, call: &Call) -> Result<Response, Status> {
             && choice.contains("as=APIGroupDiscoveryList")
             && choice.split(';').any(|p| p.trim() == "v=v2")
     });
+
     let segments: Vec<&str> = call.path.trim_matches('/').split('/').collect();
     let kinds = &*api.store.kinds();
     let body = match segments.as_slice() {
@@ -138,6 +141,7 @@ fn resource_list(kinds: &Kinds, group: &str, version: &str) -> Result<Value, Sta
         });
         add_aliases(&mut entry, resource);
         resources.push(entry);
+
         for sub in subresources(resource) {
             let mut entry = json!({
                 "name": format!("{}/{}", resource.plural, sub.name), "singularName": "", "namespaced": resource.namespaced,
@@ -150,6 +154,7 @@ fn resource_list(kinds: &Kinds, group: &str, version: &str) -> Result<Value, Sta
             resources.push(entry);
         }
     }
+
     if version == "v1" {
         for (_, plural, kind) in REVIEWS.iter().filter(|review| review.0 == group) {
             resources.push(json!({
@@ -158,9 +163,11 @@ fn resource_list(kinds: &Kinds, group: &str, version: &str) -> Result<Value, Sta
             }));
         }
     }
+
     if resources.is_empty() {
         return Err(Status::no_such_path());
     }
+
     let group_version = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
     Ok(json!({
         "kind": "APIResourceList", "apiVersion": "v1", "groupVersion": group_version, "resources": resources,
@@ -169,7 +176,8 @@ fn resource_list(kinds: &Kinds, group: &str, version: &str) -> Result<Value, Sta
 
 fn aggregated_discovery(kinds: &Kinds, groups: &[&str]) -> Response {
     let item = |group: &&str| {
-        let (version, resources) = (version_of(kinds, group), aggregated_resources(kinds, group));
+        let version = version_of(kinds, group);
+        let resources = aggregated_resources(kinds, group);
         json!({
             "metadata": { "name": group, "creationTimestamp": null },
             "versions": [{ "version": version, "freshness": "Current", "resources": resources }],
@@ -199,6 +207,7 @@ fn aggregated_resources(kinds: &Kinds, group: &str) -> Vec<Value> {
         }
         entries.push(entry);
     }
+
     for (_, plural, kind) in REVIEWS.iter().filter(|review| review.0 == group) {
         entries.push(json!({
             "resource": plural, "scope": "Cluster", "singularResource": kind.to_lowercase(), "verbs": ["create"],

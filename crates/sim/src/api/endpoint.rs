@@ -18,7 +18,8 @@ use crate::wire::connection_reset;
 
 /// A tower service that wraps the router, for use with `kube::Client::new(endpoint, "default")`.
 ///
-/// Calls fail with `ConnectionRefused` while the server is down, and with `ConnectionReset` if the request is dropped.
+/// Calls fail with `ConnectionRefused` while the server is down, and with `ConnectionReset` if the request is
+/// dropped.
 #[derive(Debug, Clone)]
 pub struct Endpoint {
     router: Router,
@@ -69,13 +70,16 @@ impl Endpoint {
         if let Some(user) = &self.user {
             request.extensions_mut().insert(user.clone());
         }
-        let (router, line) = (self.router.clone(), self.line.clone());
+
+        let router = self.router.clone();
+        let line = self.line.clone();
         let mut connection = self.faults.connection();
         Box::pin(async move {
             let refused = || io::Error::new(io::ErrorKind::ConnectionRefused, "connection refused");
             if *connection.borrow() == Connection::Down {
                 return Err(refused());
             }
+
             let respond = async {
                 let Some(line) = &line else {
                     return Ok(router.oneshot(request).await.unwrap_or_else(|never| match never {}));
@@ -83,6 +87,7 @@ impl Endpoint {
                 let server = line.server().ok_or_else(refused)?;
                 server.serve(router, request).await.ok_or_else(connection_reset)
             };
+
             let response = tokio::select! {
                 biased;
                 response = respond => response?,

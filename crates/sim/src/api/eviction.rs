@@ -48,6 +48,7 @@ fn read_body(call: &Call, target: &Target, body: &Value) -> Result<DeleteOptions
     if meta::name(body) != target.name() {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
     }
+
     super::create::check_body_namespace(body, target.namespace())?;
     let in_query = call.dry_run("CreateOptions")?;
     let (mut options, in_body) = deletion::from_eviction(&body["deleteOptions"])?;
@@ -56,6 +57,7 @@ fn read_body(call: &Call, target: &Target, body: &Value) -> Result<DeleteOptions
             format!("Non-matching dry-run options in request and content: [All] and [{}]", in_body.join(" "));
         return Err(Status::new(500, "", message));
     }
+
     options.dry_run |= in_query;
     Ok(options)
 }
@@ -77,12 +79,14 @@ async fn try_delete_without_budget(
         if !can_ignore_budgets(&pod) {
             return Ok(false);
         }
+
         let mut guarded = options.clone();
         let pending = pod["status"]["phase"] == "Pending" && !meta::is_deleting(&pod);
         if pending && options.resource_version.is_none() {
             guarded.resource_version = Some(meta::text(&pod, "resourceVersion").to_owned());
         }
         attempts += 1;
+
         let may_retry = options.resource_version.is_none() && attempts < MAX_ATTEMPTS;
         match mark_and_delete(&api.store, target, guarded) {
             Err(status) if status.code == 409 && may_retry => tokio::time::sleep(RETRY_INTERVAL).await,
@@ -109,6 +113,7 @@ fn evict(store: &Store, target: &Target, options: &DeleteOptions) -> Result<(), 
             if is_own_precondition { stale_budget_error(meta::name(budget)) } else { status }
         });
     }
+
     consume_disruption(store, budget, meta::name(&pod), options.dry_run)?;
     mark_and_delete(store, target, options.clone())
 }
@@ -122,7 +127,8 @@ fn matching_budgets(store: &Store, pod: &Value) -> Vec<Object> {
 
 /// Returns `true` if an unready pod may be evicted without consuming a disruption.
 fn allows_unready_eviction(budget: &Value) -> bool {
-    let (current, desired) = (status_count(budget, "currentHealthy"), status_count(budget, "desiredHealthy"));
+    let current = status_count(budget, "currentHealthy");
+    let desired = status_count(budget, "desiredHealthy");
     let always = budget["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow";
     always || (current >= desired && desired > 0)
 }
@@ -133,7 +139,8 @@ fn status_count(budget: &Value, field: &str) -> i64 {
 
 /// Consumes one of the PDB's allowed disruptions (`checkAndDecrement`).
 fn consume_disruption(store: &Store, budget: &Object, pod: &str, dry_run: bool) -> Result<(), Status> {
-    let (namespace, name) = (meta::namespace(budget), meta::name(budget));
+    let namespace = meta::namespace(budget);
+    let name = meta::name(budget);
     let now = store.now();
     let decrement = |budget: &mut Value| {
         check_disruption_allowed(budget)?;
@@ -157,10 +164,12 @@ fn check_disruption_allowed(budget: &Value) -> Result<(), Status> {
     if status_count(budget, "observedGeneration") < generation(budget) {
         return Err(stale_budget_error(name));
     }
+
     let allowed = status_count(budget, "disruptionsAllowed");
     if allowed < 0 {
         return Err(forbidden_error(name, "pdb disruptions allowed is negative"));
     }
+
     let disrupted = budget["status"]["disruptedPods"].as_object().map_or(0, serde_json::Map::len);
     if disrupted > MAX_DISRUPTED_PODS {
         let message = "DisruptedPods map too big - too many evictions not confirmed by PDB controller";
@@ -177,7 +186,8 @@ fn forbidden_error(name: &str, message: &str) -> Status {
 fn describe_violation(budget: &Value) -> String {
     let condition = condition(budget, "DisruptionAllowed").filter(|c| c["status"] == "False");
     let detail = condition.map(|c| (c["reason"].text(), c["message"].text()));
-    let (current, desired) = (status_count(budget, "currentHealthy"), status_count(budget, "desiredHealthy"));
+    let current = status_count(budget, "currentHealthy");
+    let desired = status_count(budget, "desiredHealthy");
     let refusal = "does not allow evicting pods currently";
     let problem = match detail.filter(|(_, message)| !message.is_empty()) {
         Some(("SyncFailed", message)) => format!("{refusal} because it failed sync: {message}"),
@@ -215,7 +225,8 @@ fn replace_condition(object: &mut Value, mut condition: Value, now: &str) {
 ///
 /// The client's preconditions are checked only here, after the disruption has been consumed.
 fn mark_and_delete(store: &Store, target: &Target, mut options: DeleteOptions) -> Result<(), Status> {
-    let (namespace, name) = (target.namespace(), target.name());
+    let namespace = target.namespace();
+    let name = target.name();
     if !options.dry_run {
         let now = store.now();
         let marked = store.try_modify(&PODS, namespace, name, |pod| {
@@ -227,6 +238,7 @@ fn mark_and_delete(store: &Store, target: &Target, mut options: DeleteOptions) -
             replace_condition(pod, condition, &now);
             Ok(())
         })?;
+
         if options.resource_version.is_some() {
             options.resource_version = Some(meta::text(&marked, "resourceVersion").to_owned());
         }

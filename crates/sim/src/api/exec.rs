@@ -1,5 +1,5 @@
-//! `pods/NAME/exec` over WebSocket. A privileged pod in the host's PID namespace can run commands on its host with
-//! `nsenter`. No other program exists in a simulated container.
+//! `pods/NAME/exec` over WebSocket. A privileged pod in the host's PID namespace can run commands on its host
+//! with `nsenter`. No other program exists in a simulated container.
 //!
 //! The channels and the final `Status` follow the kubelet's `pkg/kubelet/cri/streaming/remotecommand`.
 
@@ -37,6 +37,7 @@ pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response
         let message = format!("cannot exec into a container in a completed pod; current phase is {phase}");
         return Err(Status::bad_request(message));
     }
+
     let container = &pod["spec"]["containers"][0];
     let host = api.options.loopbacks.host(reach_kubelet(api, &pod)?);
     let is_running = pod["status"]["containerStatuses"][0]["state"]["running"].is_object();
@@ -45,15 +46,18 @@ pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response
             format!("unable to upgrade connection: container not found ({:?})", container["name"].text());
         return Err(Status::new(500, "InternalError", message));
     };
+
     let is_privileged = pod["spec"]["hostPID"] == true && container["securityContext"]["privileged"] == true;
     let command: Vec<String> = call.params("command").map(str::to_owned).collect();
-    let (store, name) = (api.store.clone(), (target.namespace().to_owned(), target.name().to_owned()));
+    let store = api.store.clone();
+    let name = (target.namespace().to_owned(), target.name().to_owned());
     let is_alive = move || {
         let current = store.get(&PODS, &name.0, &name.1);
         current.is_some_and(|it| {
             it["metadata"]["uid"] == pod["metadata"]["uid"] && it["status"]["phase"] == "Running"
         })
     };
+
     upgrade.serve(move |mut socket| async move {
         tokio::select! {
             biased;
@@ -73,6 +77,7 @@ async fn run(
 ) -> Option<()> {
     // The first channel that the server writes to starts with an empty message.
     socket.send(Message::Binary(frame(STDOUT, &[]))).await.ok()?;
+
     let separator = command.iter().position(|arg| arg == "--");
     let output = match (command.first().map(String::as_str), separator) {
         (Some("nsenter"), Some(separator)) if is_privileged => {
@@ -87,10 +92,12 @@ async fn run(
             )
         }
     };
+
     if output.drops_connection {
         return None;
     }
     send_output(socket, &output).await?;
+
     let status = match output.status {
         0 => json!({"metadata": {}, "status": "Success"}),
         code => json!({
@@ -105,7 +112,8 @@ async fn run(
     socket.send(Message::Close(None)).await.ok()
 }
 
-/// Runs `argv` as root. If it ends by starting a shell, that shell runs lines from the input, and ends with the first `{ ... }` group.
+/// Runs `argv` as root. If it ends by starting a shell, that shell runs lines from the input, and ends with
+/// the first `{ ... }` group.
 async fn run_on_host(
     socket: &mut Socket,
     host: &Host,
@@ -117,6 +125,7 @@ async fn run_on_host(
     };
     script.truncate(script.len() - READS_INPUT.len());
     send_output(socket, &host.run_as_root(&argv).await).await?;
+
     let mut input = Vec::new();
     loop {
         if let [STDIN, data @ ..] = &socket.next().await?.ok()?.into_data()[..] {
@@ -125,6 +134,7 @@ async fn run_on_host(
         if !is_alive() {
             return Some(Output { status: 137, ..Output::default() });
         }
+
         let text = String::from_utf8_lossy(&input).into_owned();
         if let Some(output) = run_line(host, &text).await {
             if output.drops_connection {
@@ -133,9 +143,11 @@ async fn run_on_host(
             send_output(socket, &output).await?;
             input.clear();
         }
+
         if let Some(group) = text.strip_prefix("{ ").and_then(|text| text.strip_suffix("}; exit\n")) {
             return run_with_input(socket, host, group).await;
         }
+
         if let Some(group) =
             text.strip_prefix("{ ").and_then(|text| text.strip_suffix("} </dev/null; exit\n"))
         {
@@ -148,7 +160,8 @@ async fn run_on_host(
     }
 }
 
-/// Runs `input` if it is a complete line that leaves the shell running: an `echo`, or a subshell and the marks of its end.
+/// Runs `input` if it is a complete line that leaves the shell running: an `echo`, or a subshell and the
+/// marks of its end.
 async fn run_line(host: &Host, input: &str) -> Option<Output> {
     if let Some(text) = input.strip_prefix("echo ").filter(|text| text.ends_with('\n')) {
         return Some(Output::text(text));
@@ -164,7 +177,8 @@ async fn run_line(host: &Host, input: &str) -> Option<Output> {
 
 /// Runs a command line that reads the rest of the input.
 async fn run_with_input(socket: &mut Socket, host: &Host, line: &str) -> Option<Output> {
-    let (length, mut input) = (storage::expected_input(line)?, Vec::new());
+    let length = storage::expected_input(line)?;
+    let mut input = Vec::new();
     socket.send(Message::Binary(frame(STDOUT, storage::PROMPT))).await.ok()?;
     while input.len() < length {
         if let [STDIN, data @ ..] = &socket.next().await?.ok()?.into_data()[..] {

@@ -1,8 +1,8 @@
-//! Fault injection for the API server: outages, hangs, throttling, errors, delays, missing permissions and denying
-//! webhooks.
+//! Fault injection for the API server: outages, hangs, throttling, errors, delays, missing permissions and
+//! denying webhooks.
 //!
-//! The scenario and the server share one `Faults`. A `Rule` applies to matching requests a number of times or for a
-//! duration. `Connection` affects the whole server and is also read by its listeners.
+//! The scenario and the server share one `Faults`. A `Rule` applies to matching requests a number of times or
+//! for a duration. `Connection` affects the whole server and is also read by its listeners.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -40,8 +40,8 @@ pub enum Connection {
 #[derive(Debug, Clone, Copy)]
 pub struct Dropped;
 
-/// Selects the requests that a rule applies to. Unset fields match everything, and `*` matches any sequence of
-/// characters.
+/// Selects the requests that a rule applies to. Unset fields match everything, and `*` matches any sequence
+/// of characters.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RequestFilter {
@@ -242,7 +242,8 @@ impl Faults {
         self.set_connection(Connection::Open);
     }
 
-    /// Returns `true` if the user's role or a `Forbid` rule denies the request. A rule consumes one of its uses.
+    /// Returns `true` if the user's role or a `Forbid` rule denies the request. A rule consumes one of its
+    /// uses.
     pub(super) fn forbids(&self, attributes: &Attributes) -> bool {
         self.roles_forbid(attributes)
             || self.take_effect(attributes, |effect| *effect == Effect::Forbid).is_some()
@@ -253,7 +254,8 @@ impl Faults {
         self.state.lock().roles.forbid(attributes)
     }
 
-    /// Returns the effect of the first active, matching rule that `predicate` accepts, consuming one of its uses.
+    /// Returns the effect of the first active, matching rule that `predicate` accepts, consuming one of its
+    /// uses.
     fn take_effect(&self, attributes: &Attributes, predicate: impl Fn(&Effect) -> bool) -> Option<Effect> {
         let mut state = self.state.lock();
         state
@@ -279,11 +281,13 @@ impl Faults {
         if *connection.borrow() == Connection::Down {
             return Err(Rejection::Raw(dropped()));
         }
+
         let attributes = Attributes::from_call(call);
         let delay = self.take_delay(&attributes);
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
+
         match self.take_effect(&attributes, |effect| !matches!(effect, Effect::Forbid | Effect::DelayMs(_))) {
             None | Some(Effect::Forbid | Effect::DelayMs(_)) => Ok(()),
             Some(Effect::Throttle(seconds)) => Err(Rejection::Raw(throttled(seconds))),
@@ -300,7 +304,8 @@ impl Faults {
         rule.map_or(Ok(()), |_| Err(attributes.forbidden()))
     }
 
-    /// Returns the webhooks that review a change, in order, up to the first that denies it. Consumes one use of each.
+    /// Returns the webhooks that review a change, in order, up to the first that denies it. Consumes one use
+    /// of each.
     pub(super) fn take_webhooks(&self, attributes: &Attributes, labels: &Value) -> Vec<Webhook> {
         let mut state = self.state.lock();
         let mut webhooks = Vec::new();

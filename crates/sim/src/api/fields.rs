@@ -1,5 +1,5 @@
-//! Tracks `managedFields`, which record the manager that last set each field. Field sets use the `FieldsV1` tree
-//! format.
+//! Tracks `managedFields`, which record the manager that last set each field. Field sets use the `FieldsV1`
+//! tree format.
 
 use serde_json::{Map, Value, json};
 
@@ -36,7 +36,8 @@ pub(super) struct Writer {
 impl Writer {
     /// Creates the writer for a request other than an apply.
     pub(super) fn new(api: &Api, call: &Call, target: &Target) -> Writer {
-        let (subresource, time) = (target.subresource.clone().unwrap_or_default(), api.store.now());
+        let subresource = target.subresource.clone().unwrap_or_default();
+        let time = api.store.now();
         Writer { manager: call.field_manager(), operation: "Update", subresource, time }
     }
 
@@ -118,6 +119,7 @@ fn changed_at(old: &Value, new: &Value, depth: usize, parent: &str, name: &str) 
             set.insert(label, Value::Object(inner));
         }
     };
+
     match (old, new) {
         (Value::Object(before), Value::Object(after)) => {
             for (field, value) in after.iter().filter(|(field, _)| !is_system(depth, name, field)) {
@@ -196,11 +198,11 @@ fn is_leaf(set: &Value) -> bool {
     set.as_object().is_none_or(Map::is_empty)
 }
 
-/// Updates the `managedFields` of `new` after a write other than an apply. The writer takes ownership of the fields it
-/// changed.
+/// Updates the `managedFields` of `new` after a write other than an apply. The writer takes ownership of the
+/// fields it changed.
 pub(super) fn track_update(resource: &Resource, old: &Value, new: &mut Value, writer: &Writer) {
-    let (previous, submitted) =
-        (&old["metadata"]["managedFields"], new["metadata"]["managedFields"].as_array());
+    let previous = &old["metadata"]["managedFields"];
+    let submitted = new["metadata"]["managedFields"].as_array();
     let reset =
         !previous.is_null() && submitted.is_some_and(|all| all.iter().all(|entry| *entry == json!({})));
     let mut entries = if reset { Vec::new() } else { previous.items().to_vec() };
@@ -209,6 +211,7 @@ pub(super) fn track_update(resource: &Resource, old: &Value, new: &mut Value, wr
         // The status belongs to whoever writes `/status`, even if the server set its initial value.
         written.remove_field("f:status");
     }
+
     if !is_leaf(&written) && !reset {
         let before = entries.iter().find(|entry| writer.owns(entry)).map(|entry| entry["fieldsV1"].clone());
         let owned = before.map_or_else(|| written.clone(), |before| union(&before, &written));
@@ -236,8 +239,8 @@ fn set_managed_fields(object: &mut Value, mut entries: Vec<Value>) {
     }
 }
 
-/// Updates `managedFields` after an apply. The writer owns exactly `applied`, and other managers lose the `forced`
-/// fields.
+/// Updates `managedFields` after an apply. The writer owns exactly `applied`, and other managers lose the
+/// `forced` fields.
 pub(super) fn track_apply(
     resource: &Resource,
     old: &Value,

@@ -1,8 +1,9 @@
 //! `pods/NAME/portforward` over WebSocket, with a data channel and an error channel per port.
 //!
-//! The channels and their first frames follow the kubelet's `pkg/kubelet/cri/streaming/portforward/websocket.go`.
-//! Errors follow apimachinery's `pkg/util/proxy/upgradeaware.go` and containerd's
-//! `internal/cri/server/podsandbox_portforward_linux.go`. SPDY, which kubectl requests, is not supported.
+//! The channels and their first frames follow the kubelet's
+//! `pkg/kubelet/cri/streaming/portforward/websocket.go`. Errors follow apimachinery's
+//! `pkg/util/proxy/upgradeaware.go` and containerd's `internal/cri/server/podsandbox_portforward_linux.go`.
+//! SPDY, which kubectl requests, is not supported.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -31,8 +32,8 @@ const MAX_PORTS: usize = 128;
 
 type FindHost = Box<dyn Fn(&str) -> Option<Host> + Send + Sync>;
 
-/// What the API server reaches through the kubelets: each node's host and the listeners on its loopback interface.
-/// Clones share state.
+/// What the API server reaches through the kubelets: each node's host and the listeners on its loopback
+/// interface. Clones share state.
 #[derive(Clone, Default)]
 pub struct Loopbacks {
     /// The listeners, keyed by node and port.
@@ -79,7 +80,8 @@ impl ConnectionGuard {
     }
 }
 
-/// Upgrades the request to a WebSocket and forwards the requested ports. Only host-network pods are reachable.
+/// Upgrades the request to a WebSocket and forwards the requested ports. Only host-network pods are
+/// reachable.
 pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response, Status> {
     let pod = api.get_target(target)?;
     let upgrade = Upgrade::accept(call)?;
@@ -91,6 +93,7 @@ pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response
     if ports.len() > MAX_PORTS {
         return Err(Status::bad_request(format!("cannot forward more than {MAX_PORTS} ports")));
     }
+
     let node = reach_kubelet(api, &pod)?;
     let is_host_network = pod["spec"]["hostNetwork"] == true;
     let dial = |port: &u16| {
@@ -138,12 +141,14 @@ async fn relay(
             }
         }
     }
+
     drop(sender);
     for frame in opening {
         if sink.send(Message::Binary(frame)).await.is_err() {
             return;
         }
     }
+
     loop {
         tokio::select! {
             frame = frames.recv() => match frame {
@@ -164,6 +169,7 @@ async fn relay(
             },
         }
     }
+
     // The client may already have disconnected.
     let _ = sink.send(Message::Close(None)).await;
 }
@@ -199,18 +205,22 @@ mod tests {
                 streams
                     .push((port.into(), if port % 2 == 0 { Ok(stream) } else { Err(connection_refused()) }));
             }
+
             let (client, server) = pair();
             tokio::spawn(relay(WebSocketStream::from_raw_socket(server, Role::Server, None).await, streams));
+
             let client = WebSocketStream::from_raw_socket(client, Role::Client, None).await;
             let frames =
                 client.take_while(|message| std::future::ready(matches!(message, Ok(Message::Binary(_)))));
             let frames = frames.map(|message| message.unwrap().into_data()).collect::<Vec<_>>();
             let frames = tokio::time::timeout(std::time::Duration::from_secs(5), frames).await.unwrap();
+
             for port in 0..count {
                 let received = |channel: u8| -> Vec<&[u8]> {
                     frames.iter().filter(|frame| frame[0] == channel).map(|frame| &frame[1..]).collect()
                 };
-                let (data, errors) = (received(2 * port), received(2 * port + 1));
+                let data = received(2 * port);
+                let errors = received(2 * port + 1);
                 assert_eq!([data[0], errors[0]], [[port, 0]; 2]);
                 if port % 2 == 0 {
                     assert_eq!(data[1..], [[port]]);

@@ -1,11 +1,13 @@
-//! The `/healthz`, `/livez` and `/readyz` endpoints, including `?verbose`, `?exclude=CHECK` and individual check paths.
+//! The `/healthz`, `/livez` and `/readyz` endpoints, including `?verbose`, `?exclude=CHECK` and individual
+//! check paths.
 
 use axum::response::Response;
 
 use super::request::Call;
 use super::{Api, response};
 
-/// The checks that a v1.33 server lists, in order. `readyz` adds `etcd-readiness`, `informer-sync` and `shutdown`.
+/// The checks that a v1.33 server lists, in order. `readyz` adds `etcd-readiness`, `informer-sync` and
+/// `shutdown`.
 const CHECKS: &[&str] = &[
     "ping",
     "log",
@@ -49,6 +51,7 @@ pub(super) fn handle(api: &Api, path: &str, call: &Call) -> Response {
         checks.insert(4, "informer-sync");
         checks.push("shutdown");
     }
+
     if !single.is_empty() {
         return match checks.iter().find(|check| **check == single) {
             None => response::text(404, "404 page not found\n"),
@@ -56,6 +59,7 @@ pub(super) fn handle(api: &Api, path: &str, call: &Call) -> Response {
             Some(_) => response::text(500, "internal server error: reason withheld\n"),
         };
     }
+
     let mut lines = String::new();
     let mut healthy = true;
     for check in checks {
@@ -67,6 +71,7 @@ pub(super) fn handle(api: &Api, path: &str, call: &Call) -> Response {
         healthy &= sign == '+';
         lines.push_str(&format!("[{sign}]{check} {result}\n"));
     }
+
     match (healthy, call.flag("verbose")) {
         (true, false) => response::text(200, "ok"),
         (true, true) => response::text(200, format!("{lines}{kind} check passed\n")),

@@ -37,18 +37,23 @@ struct Entry {
 impl ListCache {
     /// Returns the text of `object`, and calls `serialize` only if it is not kept.
     pub(super) fn text_of(&self, object: &Object, serialize: fn(&Value) -> String) -> Arc<str> {
-        let (mut state, address) = (self.state.lock(), Arc::as_ptr(object).addr());
+        let mut state = self.state.lock();
+        let address = Arc::as_ptr(object).addr();
         if let Some(entry) = state.entries.get(&address) {
             return entry.text.clone();
         }
+
         state.misses += 1;
         if state.misses.is_multiple_of(PRUNE_INTERVAL) {
             state.prune();
         }
-        // The watch history keeps old versions alive, so they would fill the cache before they could be pruned.
+
+        // The watch history keeps old versions alive, so they would fill the cache before they could be
+        // pruned.
         if let Some(old) = state.versions.remove(uid(object)).and_then(|old| state.entries.remove(&old)) {
             state.bytes -= old.text.len();
         }
+
         let text: Arc<str> = serialize(object).into();
         if state.bytes + text.len() <= MAX_BYTES {
             state.bytes += text.len();

@@ -1,8 +1,8 @@
 //! The `pods/NAME/log` subresource.
 //!
-//! Logs are not stored. Each line is derived from the container's name and the line's time, so every reader sees the
-//! same log. Error messages match those of the kubelet (`validateContainerLogStatus`) and the API server (`LogLocation`
-//! in `registry/core/pod/strategy.go`).
+//! Logs are not stored. Each line is derived from the container's name and the line's time, so every reader
+//! sees the same log. Error messages match those of the kubelet (`validateContainerLogStatus`) and the API
+//! server (`LogLocation` in `registry/core/pod/strategy.go`).
 
 use std::io;
 use std::time::Duration;
@@ -63,6 +63,7 @@ pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response
     if node.is_empty() {
         return Err(Status::bad_request(format!("pod {} does not have a host assigned", target.name())));
     }
+
     if !api.options.network.is_reachable(&node) {
         let host = text(&pod, "/status/hostIP");
         let log_path = format!("{}/{}/{container}", target.namespace(), target.name());
@@ -71,6 +72,7 @@ pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response
         );
         return Err(Status::new(500, "", message));
     }
+
     let run = select_run(&pod, &container, call.flag("previous"))?;
     let now = api.store.clock().timestamp();
     let options = LogOptions::from_call(call, now)?;
@@ -78,6 +80,7 @@ pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response
     if !call.flag("follow") || run.ended.is_some() {
         return Ok(response::text(200, text));
     }
+
     let follower =
         Follower { api: api.clone(), target: target.clone(), run, next, timestamps: options.timestamps };
     let later =
@@ -89,7 +92,8 @@ pub(super) fn handle(api: &Api, call: &Call, target: &Target) -> Result<Response
 /// Returns the requested container's name, defaulting to the pod's only container.
 fn select_container(pod: &Value, name: &str, requested: Option<&str>) -> Result<String, Status> {
     let names = |list: &str| pod["spec"][list].items().iter().map(|c| c["name"].text()).collect::<Vec<_>>();
-    let (main, init) = (names("containers"), names("initContainers"));
+    let main = names("containers");
+    let init = names("initContainers");
     match (requested, main.as_slice()) {
         (Some(wanted), _) if main.contains(&wanted) || init.contains(&wanted) => Ok(wanted.to_owned()),
         (Some(wanted), _) => {
@@ -114,7 +118,9 @@ fn select_run(pod: &Value, container: &str, previous: bool) -> Result<ContainerR
     let statuses = ["containerStatuses", "initContainerStatuses"].map(|list| pod["status"][list].items());
     let status =
         statuses.into_iter().flatten().find(|status| status["name"] == container).unwrap_or(&Value::Null);
-    let (last, state) = (&status["lastState"]["terminated"], &status["state"]);
+    let last = &status["lastState"]["terminated"];
+    let state = &status["state"];
+
     let run = |container_state: &Value| {
         let time = |field: &str| container_state[field].as_str().and_then(clock::parse);
         let started = time("startedAt")?;
@@ -126,6 +132,7 @@ fn select_run(pod: &Value, container: &str, previous: bool) -> Result<ContainerR
         let message = format!("previous terminated container {container:?} in pod {name:?} not found");
         return run(last).ok_or_else(|| Status::bad_request(message));
     }
+
     run(&state["running"]).or_else(|| run(&state["terminated"])).or_else(|| run(last)).ok_or_else(|| {
         let reason = state["waiting"]["reason"].as_str().unwrap_or("ContainerCreating");
         Status::bad_request(format!("container {container:?} in pod {name:?} is waiting to start: {reason}"))
@@ -141,6 +148,7 @@ impl LogOptions {
                 _ => Err(Status::bad_request(format!("{name}: Invalid value: {text:?}: must be 0 or more"))),
             },
         };
+
         let since = number("sinceSeconds")?.map(|seconds| clock::add_seconds(now, -seconds));
         Ok(LogOptions {
             since: since.or_else(|| call.param("sinceTime").and_then(clock::parse)),
@@ -168,6 +176,7 @@ impl ContainerRun {
         if let Some(tail) = options.tail {
             first = first.max(next - tail);
         }
+
         let mut text: String = (first..next).map(|line| self.line(line, next, options.timestamps)).collect();
         if let Some(limit) = options.limit.filter(|limit| *limit < text.len()) {
             text.truncate(text.floor_char_boundary(limit));
@@ -188,6 +197,7 @@ impl ContainerRun {
                 DEFAULT_LINES[usize::try_from(hash).unwrap_or_default() % count].to_owned()
             }
         };
+
         if timestamps {
             format!("{} {message}\n", clock::format_micros(self.line_time(line)))
         } else {
@@ -206,7 +216,8 @@ struct Follower {
 }
 
 impl Follower {
-    /// Waits for the next line. Returns `None` if the container has ended, the pod is gone or its node is unreachable.
+    /// Waits for the next line. Returns `None` if the container has ended, the pod is gone or its node is
+    /// unreachable.
     async fn next(&mut self) -> Option<io::Result<Bytes>> {
         let due = self.run.line_time(self.next).duration_since(self.api.store.clock().timestamp());
         let mut connection = self.api.faults.connection();
@@ -216,12 +227,14 @@ impl Follower {
             }
             () = tokio::time::sleep(Duration::try_from(due).unwrap_or_default()) => {}
         }
+
         let pod = self.api.store.get(&PODS, self.target.namespace(), self.target.name())?;
         let is_same = select_run(&pod, &self.run.container, false).is_ok_and(|run| run == self.run);
         let is_reachable = self.api.options.network.is_reachable(text(&pod, "/spec/nodeName"));
         if !is_same || !is_reachable {
             return None;
         }
+
         self.next += 1;
         Some(Ok(Bytes::from(self.run.line(self.next - 1, i64::MAX, self.timestamps))))
     }

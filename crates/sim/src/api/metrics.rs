@@ -24,7 +24,9 @@ pub(super) fn list_nodes(api: &Api) -> Response {
         *cpu += 20 + seed % 200;
         *memory += 100 + seed % 600;
     }
-    let (nodes, now) = (api.store.list(&NODES, None), api.store.now());
+
+    let nodes = api.store.list(&NODES, None);
+    let now = api.store.now();
     let items = nodes.iter().filter(|node| is_ready(node)).map(|node| {
         let (cpu, memory) = usage.get(name(node)).copied().unwrap_or(BASE_USAGE);
         json!({
@@ -33,6 +35,7 @@ pub(super) fn list_nodes(api: &Api) -> Response {
             "usage": { "cpu": format!("{}n", cpu * 1_000_000), "memory": format!("{}Ki", memory * 1024) },
         })
     });
+
     let items: Vec<Value> = items.collect();
     let list = json!({
         "kind": "NodeMetricsList", "apiVersion": "metrics.k8s.io/v1beta1", "metadata": {}, "items": items,

@@ -1,8 +1,8 @@
 //! The simulated Kubernetes API server, implemented as an axum router over the store.
 //!
-//! Each request is parsed into a `Call` and passes through injected faults, authorization and the etcd quorum check
-//! before it reaches its verb's handler. Errors are `Status` objects with the real API server's messages. Mutating
-//! requests are recorded in the store's audit log.
+//! Each request is parsed into a `Call` and passes through injected faults, authorization and the etcd quorum
+//! check before it reaches its verb's handler. Errors are `Status` objects with the real API server's
+//! messages. Mutating requests are recorded in the store's audit log.
 
 mod access;
 mod admission;
@@ -66,7 +66,8 @@ use request::{Call, Route};
 pub use request::{Server, UserInfo};
 pub use request_counter::RequestCount;
 
-/// The `/metrics` output, which reports requests to deprecated APIs. Any `kubectl get endpoints` produces this series.
+/// The `/metrics` output, which reports requests to deprecated APIs. Any `kubectl get endpoints` produces
+/// this series.
 const METRICS: &str = "# TYPE apiserver_requested_deprecated_apis gauge\n\
     apiserver_requested_deprecated_apis{group=\"\",removed_release=\"\",resource=\"endpoints\",subresource=\"\",version=\"v1\"} 1\n";
 
@@ -150,8 +151,8 @@ impl Api {
         &self.faults
     }
 
-    /// Returns the server as a router. The `UserInfo` request extension identifies the caller, who defaults to
-    /// `kubernetes-admin`.
+    /// Returns the server as a router. The `UserInfo` request extension identifies the caller, who defaults
+    /// to `kubernetes-admin`.
     pub fn router(&self) -> Router {
         Router::new().fallback(handle_request).with_state(self.clone())
     }
@@ -191,6 +192,7 @@ async fn handle_request(State(api): State<Api>, request: Request) -> Response {
     let code = status_code(&result);
     api.tally.record(&call, code);
     record_audit(&api, &call, &result, code);
+
     let mut response = result.unwrap_or_else(Rejection::into_response);
     // Use the simulation's clock, which a test may have advanced.
     let date = api.store.clock().timestamp().strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
@@ -227,6 +229,7 @@ async fn respond(api: &Api, call: &Call) -> Result<Response, Rejection> {
     if call.server.is_starting {
         return Err(access::Attributes::from_call(call).forbidden().into());
     }
+
     access::authorize(api, call)?;
     match &call.route {
         Route::Health(check) => return Ok(health::handle(api, check, call)),
@@ -252,16 +255,19 @@ async fn respond(api: &Api, call: &Call) -> Result<Response, Rejection> {
         }
         Route::Objects(_) | Route::Control(_) => {}
     }
+
     let Route::Objects(target) = &call.route else { return Err(Status::no_such_path().into()) };
     api.faults.authorize(call)?;
     if !(call.is_watch() || call.reads_from_cache()) {
         api.wait_for_etcd().await?;
     }
+
     let stores = matches!(call.verb, "create" | "update" | "patch")
         && !matches!(target.subresource.as_deref(), Some("portforward" | "exec"));
     if stores && api.options.writable.as_ref().is_some_and(|writable| !*writable.borrow()) {
         return Err(Status::new(500, "", "etcdserver: mvcc: database space exceeded").into());
     }
+
     let result = match (call.verb, target.subresource.as_deref()) {
         ("get" | "create", Some("portforward")) => forward::handle(api, call, target),
         ("get" | "create", Some("exec")) => exec::handle(api, call, target),
@@ -298,6 +304,7 @@ fn record_audit(api: &Api, call: &Call, result: &Result<Response, Rejection>, co
     if !call.is_mutating() || (call.path.ends_with("/pods") && call.param("dryRun").is_some()) {
         return;
     }
+
     let message = match result {
         Ok(_) | Err(Rejection::Raw(_)) => String::new(),
         Err(Rejection::Status(status)) => status.message.clone(),

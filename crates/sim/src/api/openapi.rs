@@ -1,5 +1,5 @@
-//! A minimal `/openapi/v3` that lets kubectl detect support for `dryRun` and `fieldValidation`. It has no schemas, and
-//! `/openapi/v2` is not served.
+//! A minimal `/openapi/v3` that lets kubectl detect support for `dryRun` and `fieldValidation`. It has no
+//! schemas, and `/openapi/v2` is not served.
 
 use axum::response::Response;
 use serde_json::{Map, Value, json};
@@ -17,6 +17,7 @@ pub(super) fn handle(kinds: &Kinds, rest: &str, call: &Call) -> Result<Response,
         let message = "only the following media types are accepted: application/json";
         return Err(Status::new(406, "NotAcceptable", message));
     }
+
     match rest.trim_end_matches('/') {
         "v3" => {
             let entry = |name: String| {
@@ -48,9 +49,11 @@ fn build_document(kinds: &Kinds, name: &str) -> Result<Value, Status> {
         let operations = json!({ "patch": operation("patch"), "put": operation("put") });
         paths.insert(resource.path("{namespace}", "{name}"), operations);
     }
+
     if paths.is_empty() {
         return Err(Status::no_such_path());
     }
+
     Ok(json!({
         "openapi": "3.0.0", "info": { "title": "Kubernetes", "version": "unversioned" }, "paths": paths,
         "components": { "schemas": {} },

@@ -117,6 +117,7 @@ fn validate_version_match(call: &Call) -> Result<(), FieldError> {
         return Err(FieldError::forbidden("sendInitialEvents", "sendInitialEvents is forbidden for list"));
     }
     let Some(mode) = call.param("resourceVersionMatch") else { return Ok(()) };
+
     match (mode, call.param("resourceVersion")) {
         (_, None) => forbidden("resourceVersionMatch is forbidden unless resourceVersion is provided"),
         _ if call.param("continue").is_some() => {
@@ -150,6 +151,7 @@ pub(super) fn list_page(
         }
         return pager.resume(&ContinueToken::decode(token)?);
     }
+
     let (revision, items) = list_at_revision(api, call, target, selection)?;
     // Revision "0" is served from the watch cache, which does not paginate.
     let limit = if call.param("resourceVersion") == Some("0") { 0 } else { limit };
@@ -170,10 +172,12 @@ fn list_at_revision(
             None => api.store.list_with_revision(target.stored, namespace),
         };
     let Some(text) = call.param("resourceVersion") else { return Ok((current, items)) };
+
     let requested = parse_revision(text)?;
     if requested > current {
         return Err(revision_too_large(requested, current));
     }
+
     let exact = match call.param("resourceVersionMatch") {
         Some(mode) => mode == "Exact",
         None => call.param("limit").is_some() && requested > 0,
@@ -181,6 +185,7 @@ fn list_at_revision(
     if !exact {
         return Ok((current, items));
     }
+
     let gone = || Status::expired("The resourceVersion for the provided list is too old.");
     let items = api.store.list_exact(target.stored, namespace, requested).map_err(|_| gone())?;
     Ok((requested, items))
@@ -202,7 +207,8 @@ impl Pager<'_> {
 
     /// Returns the page at `offset`. If more pages follow, saves a snapshot unless `id` already names one.
     fn page(&self, revision: u64, items: &Arc<Vec<Object>>, id: Option<u64>, offset: usize) -> Page {
-        let (rest, limit) = (items.get(offset..).unwrap_or_default(), self.limit);
+        let rest = items.get(offset..).unwrap_or_default();
+        let limit = self.limit;
         if limit == 0 || rest.len() <= limit {
             return Page { revision, items: rest.to_vec(), continue_token: None, remaining: None };
         }

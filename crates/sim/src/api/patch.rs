@@ -69,8 +69,8 @@ pub(super) fn apply_patch(
     if next.is_object() { Ok(next) } else { Err(Status::bad_request("the patched object is not an object")) }
 }
 
-/// Builds the 422 error for a JSON patch that cannot be applied, including a failed `test` (`NewGenericServerResponse`
-/// in `patch.go`).
+/// Builds the 422 error for a JSON patch that cannot be applied, including a failed `test`
+/// (`NewGenericServerResponse` in `patch.go`).
 fn rejected(resource: &Resource, current: &Value, message: &str) -> Status {
     let details = json!({
         "group": resource.group, "kind": resource.plural, "name": current["metadata"]["name"],

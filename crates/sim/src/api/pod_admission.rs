@@ -1,4 +1,5 @@
-//! The `ServiceAccount`, `RuntimeClass`, `PodSecurity` and `ResourceQuota` admission plugins, which apply to every new pod.
+//! The `ServiceAccount`, `RuntimeClass`, `PodSecurity` and `ResourceQuota` admission plugins, which apply to
+//! every new pod.
 
 use crate::world::quotas;
 use serde_json::Value;
@@ -7,19 +8,22 @@ use crate::store::meta;
 use crate::store::resources::{NAMESPACES, PODS, RESOURCE_QUOTAS, RUNTIME_CLASSES, SERVICE_ACCOUNTS};
 use crate::{JsonExt, Status, Store};
 
-/// The annotation that exempts a namespace from Pod Security, because its pods were captured without their security
-/// contexts.
+/// The annotation that exempts a namespace from Pod Security, because its pods were captured without their
+/// security contexts.
 pub const EXEMPT: &str = "sim.pitstop.dev/pod-security-exempt";
 
 /// The capabilities that the baseline level allows a container to add.
 const BASELINE_CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE SETFCAP \
                                      SETGID SETPCAP SETUID SYS_CHROOT";
 
-/// Fails with the API server's 403 if the pod would not be admitted. Every namespace has a `default` service account.
+/// Fails with the API server's 403 if the pod would not be admitted. Every namespace has a `default` service
+/// account.
 pub fn admit(store: &Store, pod: &Value) -> Result<(), Status> {
-    let (namespace, spec) = (meta::namespace(pod), &pod["spec"]);
+    let namespace = meta::namespace(pod);
+    let spec = &pod["spec"];
     let name = pod["metadata"]["name"].as_str().unwrap_or(pod["metadata"]["generateName"].text());
-    let (account, runtime) = (spec["serviceAccountName"].text(), spec["runtimeClassName"].text());
+    let account = spec["serviceAccountName"].text();
+    let runtime = spec["runtimeClassName"].text();
     let denial = if !["", "default"].contains(&account)
         && store.get(&SERVICE_ACCOUNTS, namespace, account).is_none()
     {
@@ -31,6 +35,7 @@ pub fn admit(store: &Store, pod: &Value) -> Result<(), Status> {
     } else {
         store.get(&NAMESPACES, "", namespace).and_then(|namespace| check_security(&namespace, spec))
     };
+
     let denial = denial.or_else(|| {
         // A capture lacks the LimitRanges that may supply missing requests.
         let is_captured = || {
@@ -60,6 +65,7 @@ fn check_quota(quota: &Value, spec: &Value) -> Option<String> {
             containers(spec).filter(lacks).map(|container| container["name"].text()).collect();
         (!lacking.is_empty()).then(|| format!("{name} for: {}", lacking.join(",")))
     };
+
     let missing: Vec<String> =
         names.into_iter().filter(|name| hard.contains_key(*name)).filter_map(describe).collect();
     (!missing.is_empty())
@@ -112,6 +118,7 @@ fn baseline_violations(spec: &Value) -> Vec<String> {
         contexts(spec, |context| context["capabilities"]["add"].items().iter().any(|one| is_forbidden(&one)));
     let shared = ["hostNetwork", "hostPID", "hostIPC"].into_iter().filter(|field| spec[*field] == true);
     let shared: Vec<String> = shared.map(|field| format!("{field}=true")).collect();
+
     let host_ports = |container: &Value| -> Vec<String> {
         let ports = container["ports"].items().iter().filter_map(|port| port["hostPort"].as_u64());
         ports.filter(|port| *port > 0).map(|port| port.to_string()).collect()
@@ -174,15 +181,18 @@ mod tests {
                 spec,
             )
         };
+
         let plain = json!({ "containers": [{ "name": "main" }] });
         assert_eq!(check("baseline", &plain), None);
         let expected = "violates PodSecurity \"restricted:latest\": allowPrivilegeEscalation != false (container \"main\"";
         assert!(check("restricted", &plain).unwrap().starts_with(expected));
+
         let hardened = json!({
             "securityContext": { "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" } },
             "containers": [{ "securityContext": { "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] } } }],
         });
         assert_eq!(check("restricted", &hardened), None);
+
         let host = json!({ "hostPID": true, "containers": [{ "name": "a", "securityContext": { "privileged": true } }] });
         assert!(
             check("baseline", &host)

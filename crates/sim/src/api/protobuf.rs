@@ -1,9 +1,9 @@
 //! Decodes the protobuf request bodies that `kubectl create` and `kubectl auth` send.
 //!
-//! A body is the four bytes `k8s\0` followed by a `runtime.Unknown` with the kind and the raw message. The tables below
-//! cover the messages that kubectl's subcommands build, with field numbers from the API's `generated.proto` files.
-//! Unknown kinds and fields are rejected rather than dropped. Empty strings and zero counts are how Go encodes unset
-//! fields, so they are omitted.
+//! A body is the four bytes `k8s\0` followed by a `runtime.Unknown` with the kind and the raw message. The
+//! tables below cover the messages that kubectl's subcommands build, with field numbers from the API's
+//! `generated.proto` files. Unknown kinds and fields are rejected rather than dropped. Empty strings and zero
+//! counts are how Go encodes unset fields, so they are omitted.
 
 use crate::JsonExt;
 use serde_json::{Value, json};
@@ -190,7 +190,8 @@ fn schema_for(kind: &str) -> Option<Message> {
 pub(super) fn decode(body: &[u8]) -> Result<Value, String> {
     let unknown =
         body.strip_prefix(b"k8s\0").ok_or("provided data does not appear to be a protobuf message")?;
-    let ([mut api_version, mut kind], mut raw) = (<[String; 2]>::default(), &[][..]);
+    let [mut api_version, mut kind] = <[String; 2]>::default();
+    let mut raw = &[][..];
     for field in parse_fields(unknown)? {
         match field {
             (1, Wire::Bytes(meta)) => [api_version, kind] = decode_pair(meta)?,
@@ -198,6 +199,7 @@ pub(super) fn decode(body: &[u8]) -> Result<Value, String> {
             _ => {}
         }
     }
+
     let message =
         schema_for(&kind).ok_or_else(|| format!("{kind} in protobuf is not supported here, send JSON"))?;
     let mut object = decode_message(message, raw, &kind)?;
@@ -262,6 +264,7 @@ fn decode_message(message: Message, data: &[u8], parent_path: &str) -> Result<Va
             }
             return Err(format!("field {tag} of {parent_path} in protobuf is not supported here, send JSON"));
         };
+
         let path = format!("{parent_path}.{name}");
         match (kind, content) {
             (Ignored, _) | (Text, Wire::Bytes([])) | (Count, Wire::Number(0)) => {}
@@ -296,7 +299,9 @@ fn decode_pair(data: &[u8]) -> Result<[String; 2], String> {
 }
 
 fn decode_int_or_string(data: &[u8]) -> Result<Value, String> {
-    let (mut is_text, mut int, mut text) = (false, 0, String::new());
+    let mut is_text = false;
+    let mut int = 0;
+    let mut text = String::new();
     for field in parse_fields(data)? {
         match field {
             (1, Wire::Number(kind)) => is_text = kind == 1,

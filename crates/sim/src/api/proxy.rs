@@ -1,7 +1,7 @@
 //! `services/NAME/proxy`: simulates an HTTP service behind the API server, served by its ready pods.
 //!
-//! Error messages match the API server's (`ResourceLocation` in `pkg/registry/core/service/storage/storage.go`, and
-//! apimachinery's `pkg/util/proxy/transport.go`).
+//! Error messages match the API server's (`ResourceLocation` in
+//! `pkg/registry/core/service/storage/storage.go`, and apimachinery's `pkg/util/proxy/transport.go`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -33,7 +33,8 @@ pub(super) struct ProxyTarget {
 }
 
 impl ProxyTarget {
-    /// Parses the Service segment of a proxy path, or returns `None` if it is invalid (`SplitSchemeNamePort`).
+    /// Parses the Service segment of a proxy path, or returns `None` if it is invalid
+    /// (`SplitSchemeNamePort`).
     pub(super) fn parse(namespace: &str, name: &str, path: &[&str]) -> Option<ProxyTarget> {
         let parts: Vec<&str> = name.split(':').collect();
         let (scheme, service, port) = match parts.as_slice() {
@@ -42,6 +43,7 @@ impl ProxyTarget {
             [scheme, service, port] => (*scheme, *service, *port),
             _ => return None,
         };
+
         let is_valid = !service.is_empty() && matches!(scheme, "" | "http" | "https");
         is_valid.then(|| ProxyTarget {
             namespace: namespace.to_owned(),
@@ -86,13 +88,16 @@ pub(super) async fn handle(api: &Api, call: &Call, target: &ProxyTarget) -> Resu
     if !has_port(&service, port) {
         return Err(unavailable(format!("no service port {port:?} found for service {name:?}")));
     }
+
     let endpoints = ready_endpoints(api, target);
     let network = &api.options.network;
     let request_index = network.request_count.fetch_add(1, Ordering::Relaxed);
     let Some(endpoint) = endpoints.get(request_index % endpoints.len().max(1)) else {
         return Err(unavailable(format!("no endpoints available for service {name:?}")));
     };
-    let (node, address) = (text(endpoint, "/nodeName"), text(endpoint, "/addresses/0"));
+
+    let node = text(endpoint, "/nodeName");
+    let address = text(endpoint, "/addresses/0");
     if !(network.is_reachable)(node) {
         tokio::time::sleep(network.pace.scale(NO_ROUTE_DELAY)).await;
         let port = service["spec"]["ports"][0]["port"].as_u64().unwrap_or(80);
@@ -100,15 +105,18 @@ pub(super) async fn handle(api: &Api, call: &Call, target: &ProxyTarget) -> Resu
             "error trying to reach service: dial tcp {address}:{port}: connect: no route to host"
         )));
     }
+
     let fault = api.faults.service_fault(namespace, name);
     // The jitter looks random but is the same in every run.
     let jitter = u32::try_from(request_index.wrapping_mul(7919) % 100).unwrap_or_default();
     let latency = network.pace.scale(BASE_LATENCY + BASE_LATENCY * jitter / 100) + fault.latency;
     tokio::time::sleep(latency).await;
+
     let percentile = u32::try_from(request_index.wrapping_mul(37) % 100).unwrap_or_default();
     if percentile < fault.failure_percent {
         return Ok(response::text(fault.code, format!("{} fails\n", text(endpoint, "/targetRef/name"))));
     }
+
     let body = if call.method == http::Method::HEAD {
         String::new()
     } else {

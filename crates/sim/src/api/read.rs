@@ -54,13 +54,16 @@ pub(super) fn list_response(api: &Api, call: &Call, target: &Target, page: &Page
     if let Some(remaining) = page.remaining {
         metadata["remainingItemCount"] = json!(remaining);
     }
+
     let representation = response::negotiate(call);
     if representation == Representation::Table {
         let options = table::Options::from_call(call);
         return response::json(200, &table::build_table(api, target, &page.items, &options, &metadata));
     }
+
     let (kind, api_version) = response::list_kind(target.served, representation);
-    let (kind, api_version) = (json!(kind), json!(api_version));
+    let kind = json!(kind);
+    let api_version = json!(api_version);
     let mut text = format!(r#"{{"kind":{kind},"apiVersion":{api_version},"metadata":{metadata},"items":["#);
     for (index, object) in page.items.iter().enumerate() {
         if index > 0 {
@@ -73,6 +76,7 @@ pub(super) fn list_response(api: &Api, call: &Call, target: &Target, page: &Page
             (_, Cow::Borrowed(_)) => text.push_str(&api.list_cache.text_of(object, item_text)),
         }
     }
+
     text.push_str("]}");
     response::build(200, "application/json", Body::from(text))
 }

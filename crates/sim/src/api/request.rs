@@ -19,7 +19,8 @@ const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 /// The request body limit, matching the real API server's.
 const MAX_BODY_BYTES: usize = 3 * 1024 * 1024;
 
-/// The authenticated user. A listener adds it to the request's extensions after verifying a client certificate.
+/// The authenticated user. A listener adds it to the request's extensions after verifying a client
+/// certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserInfo {
     /// The user name, from the certificate's common name.
@@ -117,12 +118,14 @@ impl Call {
             let message = format!("Request entity too large: limit is {MAX_BODY_BYTES}");
             Status::new(413, "RequestEntityTooLarge", message)
         })?;
+
         let mut user: UserInfo = parts.extensions.get().cloned().unwrap_or_default();
         if let Some(name) = header(&parts.headers, "impersonate-user") {
             let groups = parts.headers.get_all("impersonate-group").iter();
             let groups = groups.filter_map(|g| g.to_str().ok()).map(str::to_owned).collect();
             user = UserInfo { name: name.to_owned(), groups };
         }
+
         let route = resolve_route(&path, kinds);
         let mut call = Call {
             verb: "",
@@ -157,6 +160,7 @@ impl Call {
             });
         }
         let Route::Objects(target) = &self.route else { return Ok("get") };
+
         Ok(match (&self.method, &target.name) {
             (&Method::GET | &Method::HEAD, _) if self.flag("watch") => "watch",
             (&Method::GET | &Method::HEAD, Some(_)) => "get",
@@ -335,12 +339,14 @@ fn resolve_object_route(kinds: &Kinds, group: &str, version: &str, rest: &[&str]
     if !kinds.all().any(|r| r.group == group && r.version == version) {
         return Route::Unknown;
     }
+
     let (namespace, rest) = match rest {
         ["namespaces", namespace, plural, rest @ ..] if !matches!(*plural, "status" | "finalize") => {
             (Some(percent_decode(namespace)), [&[*plural], rest].concat())
         }
         all => (None, all.to_vec()),
     };
+
     let (plural, name, subresource) = match rest.as_slice() {
         [plural] => (*plural, None, None),
         [plural, name] => (*plural, Some(percent_decode(name)), None),
@@ -348,6 +354,7 @@ fn resolve_object_route(kinds: &Kinds, group: &str, version: &str, rest: &[&str]
         _ => return Route::NoResource,
     };
     let Some(served) = kinds.find(group, version, plural) else { return Route::NoResource };
+
     let misplaced =
         if served.namespaced { name.is_some() && namespace.is_none() } else { namespace.is_some() };
     let has_subresource = match subresource.as_deref() {
@@ -357,9 +364,11 @@ fn resolve_object_route(kinds: &Kinds, group: &str, version: &str, rest: &[&str]
         Some("eviction" | "exec" | "log" | "portforward") => *served == resources::PODS,
         Some(_) => false,
     };
+
     if misplaced || !has_subresource {
         return Route::NoResource;
     }
+
     let stored = if *served == EVENTS_V1 { &EVENTS } else { served };
     Route::Objects(Target { served, stored, namespace, name, subresource })
 }

@@ -17,7 +17,8 @@ pub(super) enum Representation {
     Partial,
 }
 
-/// Picks the first supported representation in `Accept`. Anything else, including protobuf, falls back to JSON objects.
+/// Picks the first supported representation in `Accept`. Anything else, including protobuf, falls back to
+/// JSON objects.
 pub(super) fn negotiate(call: &Call) -> Representation {
     let accept = call.header(header::ACCEPT.as_str()).unwrap_or_default();
     for choice in accept.split(',') {
@@ -26,6 +27,7 @@ pub(super) fn negotiate(call: &Call) -> Representation {
         if !matches!(media_type, "application/json" | "application/*" | "*/*") {
             continue;
         }
+
         let params: Vec<(&str, &str)> = parts.filter_map(|p| p.split_once('=')).collect();
         let value = |name: &str| params.iter().find(|(key, _)| *key == name).map(|(_, value)| *value);
         let is_meta_v1 = value("g") == Some("meta.k8s.io") && value("v") == Some("v1");
@@ -110,6 +112,7 @@ mod tests {
                 http::Request::get("/api/v1/pods").header("accept", accept).body(Body::empty()).unwrap();
             negotiate(&Call::from_request(request, &Kinds::default()).await.unwrap())
         };
+
         let kubectl = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
         assert_eq!(negotiated(kubectl).await, Representation::Table);
         assert_eq!(negotiated("application/vnd.kubernetes.protobuf").await, Representation::Object);
@@ -117,6 +120,7 @@ mod tests {
             negotiated("application/vnd.kubernetes.protobuf,application/json").await,
             Representation::Object
         );
+
         let partial = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
         assert_eq!(negotiated(partial).await, Representation::Partial);
         assert_eq!(

@@ -1,7 +1,7 @@
 //! Enforces pitstop's shipped RBAC roles for the users `viewer`, `oncall`, `operator` and `host-operator`.
 //!
-//! Use `--as viewer` or the `Impersonate-User` header to see what the console can do under `assets/rbac.yaml`, with a
-//! real API server's error messages.
+//! Use `--as viewer` or the `Impersonate-User` header to see what the console can do under
+//! `assets/rbac.yaml`, with a real API server's error messages.
 
 use std::sync::{Arc, LazyLock};
 
@@ -128,15 +128,18 @@ mod tests {
     #[test]
     fn viewer_is_read_only_and_operator_is_limited_to_own_lease() {
         let shipped = Roles::parse(MANIFEST).unwrap();
-        let (roles, is_forbidden) = (&shipped.0, |request: &Attributes| shipped.forbid(request));
+        let roles = &shipped.0;
+        let is_forbidden = |request: &Attributes| shipped.forbid(request);
         let named = |name: &str| roles.iter().filter(|role| role.metadata.name == name).collect::<Vec<_>>();
         assert_eq!((named("pitstop-viewer").len(), named("pitstop-operator").len()), (1, 2), "{roles:?}");
+
         for role in named("pitstop-viewer") {
             let verbs = role.rules.iter().flat_map(|rule| &rule.verbs);
             assert!(verbs.clone().all(|verb| ["get", "list", "watch"].contains(&verb.as_str())), "{role:?}");
             let mut resources = role.rules.iter().flat_map(|rule| &rule.resources);
             assert!(!resources.any(|resource| resource == "secrets" || resource == "*"), "{role:?}");
         }
+
         let lease = |user: &str, verb: &str, name: &str, namespace: &str| Attributes {
             verb: verb.into(),
             group: "coordination.k8s.io".into(),
@@ -146,6 +149,7 @@ mod tests {
             user: user.into(),
             ..Attributes::default()
         };
+
         assert!(!is_forbidden(&lease("operator", "patch", "pitstop", "kube-system")));
         assert!(is_forbidden(&lease("operator", "patch", "kube-scheduler", "kube-system")));
         assert!(is_forbidden(&lease("operator", "patch", "pitstop", "default")));

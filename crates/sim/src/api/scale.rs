@@ -35,6 +35,7 @@ fn update_scale(
     write::commit_update(api, call, target, dry_run, |current| {
         let scale = next(current)?;
         Status::check_version(target.served, current, &scale)?;
+
         let replicas = &scale["spec"]["replicas"];
         let desired = match replicas {
             Value::Null => 0,
@@ -44,10 +45,12 @@ fn update_scale(
                 ))
             })?,
         };
+
         if desired < 0 {
             let error = FieldError::invalid("spec.replicas", replicas, "must be greater than or equal to 0");
             return Err(Status::invalid(target.served, target.name(), &[error]));
         }
+
         let mut object = current.clone();
         object["spec"]["replicas"] = json!(desired);
         Ok(object)
@@ -62,6 +65,7 @@ fn to_scale(object: &Value) -> Value {
     } else {
         selector::format_label_selector(selector)
     };
+
     let metadata = &object["metadata"];
     json!({
         "kind": "Scale", "apiVersion": "autoscaling/v1",

@@ -58,12 +58,15 @@ fn parse_requirement(part: &str) -> Result<Requirement, String> {
     if let Some(key) = part.strip_prefix('!') {
         return Ok(Requirement::DoesNotExist(parse_label_key(key)?));
     }
+
     for (operator, positive) in [("!=", false), ("==", true), ("=", true)] {
         if let Some((key, value)) = part.split_once(operator) {
-            let (key, values) = (parse_label_key(key)?, vec![parse_label_value(value)?]);
+            let key = parse_label_key(key)?;
+            let values = vec![parse_label_value(value)?];
             return Ok(if positive { Requirement::In(key, values) } else { Requirement::NotIn(key, values) });
         }
     }
+
     for (operator, above) in [('>', true), ('<', false)] {
         if let Some((key, value)) = part.split_once(operator) {
             let bound = value.trim().parse().map_err(|_| {
@@ -73,9 +76,11 @@ fn parse_requirement(part: &str) -> Result<Requirement, String> {
             return Ok(requirement(parse_label_key(key)?, bound));
         }
     }
+
     let mut tokens = part.splitn(2, char::is_whitespace);
     let key = parse_label_key(tokens.next().unwrap_or_default())?;
     let Some(rest) = tokens.next().map(str::trim) else { return Ok(Requirement::Exists(key)) };
+
     let negative = rest.starts_with("notin");
     let list = rest.strip_prefix(if negative { "notin" } else { "in" }).ok_or_else(|| {
         format!("unable to parse requirement: found '{rest}', expected: in, notin, =, ==, !=, gt, lt")
@@ -112,8 +117,8 @@ fn parse_label_value(text: &str) -> Result<String, String> {
     ))
 }
 
-/// Returns whether `labels` match a `LabelSelector` object. Null matches nothing and `{}` matches everything. Fails if
-/// the selector is malformed.
+/// Returns whether `labels` match a `LabelSelector` object. Null matches nothing and `{}` matches everything.
+/// Fails if the selector is malformed.
 pub fn matches_label_selector(selector: &Value, labels: &Value) -> Result<bool, String> {
     let mut is_match =
         selector.is_object() && crate::world::select::contains(labels, &selector["matchLabels"]);
@@ -139,6 +144,7 @@ pub(super) fn format_label_selector(selector: &Value) -> String {
     for (key, value) in selector["matchLabels"].fields() {
         parts.push(format!("{key}={}", value.text()));
     }
+
     for expression in selector["matchExpressions"].items() {
         let key = expression["key"].text();
         let values: Vec<&str> = expression["values"].items().iter().filter_map(Value::as_str).collect();
@@ -316,6 +322,7 @@ mod tests {
         ] {
             assert!(matches(yes, &labels), "{yes}");
         }
+
         for no in
             ["app=db", "app!=web", "app in (db)", "app notin (web,db)", "gone", "!app", "size<3", "gone=x"]
         {

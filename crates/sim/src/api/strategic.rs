@@ -74,13 +74,16 @@ fn merge_map(target: &mut Map<String, Value>, patch: &Map<String, Value>, name: 
         }
         Some(other) => return Err(format!("Unknown patch type found: {other}")),
     }
+
     if let Some(retained) = patch.get(RETAIN_KEYS_DIRECTIVE).and_then(Value::as_array) {
         target.retain(|key, _| retained.iter().any(|k| k == key));
     }
+
     for (key, value) in patch {
         if key == PATCH_DIRECTIVE || key == RETAIN_KEYS_DIRECTIVE || key.starts_with(ORDER_PREFIX) {
             continue;
         }
+
         if let Some(field) = key.strip_prefix(DELETE_FROM_PREFIX) {
             let removed = value.items();
             if let Some(list) = target.get_mut(field).and_then(Value::as_array_mut) {
@@ -88,6 +91,7 @@ fn merge_map(target: &mut Map<String, Value>, patch: &Map<String, Value>, name: 
             }
             continue;
         }
+
         match value {
             Value::Null => {
                 target.remove(key);
@@ -105,6 +109,7 @@ fn merge_map(target: &mut Map<String, Value>, patch: &Map<String, Value>, name: 
             }
         }
     }
+
     reorder(target, patch, name);
     Ok(())
 }
@@ -133,6 +138,7 @@ fn merge_list(
     if patch.iter().any(|element| replaces(&element)) {
         return Ok(patch.iter().filter(|element| !replaces(element)).map(strip_directives).collect());
     }
+
     let mut list = old.to_vec();
     match kind {
         ListKind::Atomic => return Ok(patch.iter().map(strip_directives).collect()),
@@ -149,6 +155,7 @@ fn merge_list(
             }
         }
     }
+
     Ok(match order.and_then(Value::as_array) {
         Some(order) => apply_order(list, old, order, kind),
         None => list,
@@ -166,6 +173,7 @@ fn merge_element(list: &mut Vec<Value>, element: &Value, key: &str, field: &str)
     if let Some(existing) = list.iter_mut().find(|existing| existing.get(key) == Some(id)) {
         return merge_map(existing.ensure_object(), map, field);
     }
+
     let mut fresh = Map::new();
     merge_map(&mut fresh, map, field)?;
     list.push(Value::Object(fresh));
@@ -183,6 +191,7 @@ fn apply_order(list: Vec<Value>, before: &[Value], order: &[Value], kind: ListKi
     let old_index = |element: &Value| before.iter().position(|b| id(b) == id(element));
     let (mut named, others): (Vec<Value>, Vec<Value>) = list.into_iter().partition(|e| rank(e).is_some());
     named.sort_by_key(|element| rank(element));
+
     let mut result = Vec::with_capacity(named.len() + others.len());
     let mut others = others.into_iter().peekable();
     for element in named {
@@ -193,6 +202,7 @@ fn apply_order(list: Vec<Value>, before: &[Value], order: &[Value], kind: ListKi
         }
         result.push(element);
     }
+
     result.extend(others);
     result
 }
@@ -270,14 +280,17 @@ mod tests {
         }, "metadata": { "finalizers": ["x", "y"] } });
         let delete = json!({ "spec": { "containers": [{ "name": "a", "$patch": "delete" }] } });
         assert_eq!(merged(base.clone(), &delete)["spec"]["containers"].as_array().unwrap().len(), 2);
+
         let replace = json!({ "spec": { "containers": [{ "$patch": "replace" }, { "name": "z" }] } });
         assert_eq!(merged(base.clone(), &replace)["spec"]["containers"], json!([{ "name": "z" }]));
         let retain = json!({ "spec": { "strategy": { "$retainKeys": ["type"], "type": "Recreate" } } });
         assert_eq!(merged(base.clone(), &retain)["spec"]["strategy"], json!({ "type": "Recreate" }));
+
         let map = json!({ "spec": { "strategy": { "$patch": "replace", "type": "Q" } } });
         assert_eq!(merged(base.clone(), &map)["spec"]["strategy"], json!({ "type": "Q" }));
         let primitive = json!({ "metadata": { "$deleteFromPrimitiveList/finalizers": ["x"] } });
         assert_eq!(merged(base.clone(), &primitive)["metadata"]["finalizers"], json!(["y"]));
+
         let order = json!({ "spec": {
             "$setElementOrder/containers": [{ "name": "c" }, { "name": "n" }, { "name": "a" }],
             "containers": [{ "name": "n" }],

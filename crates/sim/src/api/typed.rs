@@ -56,16 +56,19 @@ pub(super) fn check_schema(call: &Call, resource: &Resource, object: &Value) -> 
     if call.param("fieldValidation") != Some("Strict") {
         return Ok(());
     }
+
     let mut unknown = Vec::new();
     collect_unknown_fields(object, &decoded, "", &mut unknown);
     if unknown.is_empty() {
         return Ok(());
     }
+
     let list: Vec<String> = unknown.iter().map(|field| format!("unknown field {field:?}")).collect();
     Err(reject(format!("strict decoding error: {}", list.join(", "))))
 }
 
-/// Collects the paths of the fields that decoding dropped. Empty values are ignored because the types omit them.
+/// Collects the paths of the fields that decoding dropped. Empty values are ignored because the types omit
+/// them.
 fn collect_unknown_fields(original: &Value, decoded: &Value, path: &str, unknown: &mut Vec<String>) {
     match (original, decoded) {
         (Value::Object(original), Value::Object(decoded)) => {

@@ -33,7 +33,8 @@ pub(super) struct Upgrade {
 }
 
 impl Upgrade {
-    /// Takes the upgrade from `call`, or fails with a 400 if the client requests another protocol, such as SPDY.
+    /// Takes the upgrade from `call`, or fails with a 400 if the client requests another protocol, such as
+    /// SPDY.
     pub(super) fn accept(call: &Call) -> Result<Self, Status> {
         let offered = call.header("sec-websocket-protocol").unwrap_or_default();
         let is_supported = offered.split(',').any(|protocol| protocol.trim() == PROTOCOL);
@@ -52,6 +53,7 @@ impl Upgrade {
         let Self { accept_key, pending, guard } = self;
         let accept =
             HeaderValue::from_str(&accept_key).map_err(|_| Status::bad_request("invalid WebSocket key"))?;
+
         tokio::spawn(async move {
             if let Ok(upgraded) = pending.await {
                 session(WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, None).await)
@@ -59,8 +61,10 @@ impl Upgrade {
             }
             drop(guard);
         });
+
         let mut response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
+
         let headers = response.headers_mut();
         headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
         headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
@@ -70,17 +74,21 @@ impl Upgrade {
     }
 }
 
-/// Sends an upgrade request to `endpoint` over an in-memory HTTP connection, which is reset once its server is down.
+/// Sends an upgrade request to `endpoint` over an in-memory HTTP connection, which is reset once its server
+/// is down.
 pub(super) async fn send_in_memory(endpoint: Endpoint, request: Request<Body>) -> io::Result<Response> {
     let (client, server) = pair();
     let disconnect = CancellationToken::new();
     let stream = TokioIo::new(ResettableStream::new(server, disconnect.clone()));
     let (guard, mut sessions) = ConnectionGuard::new();
-    let (watched, reset) = (endpoint.clone(), disconnect.clone());
+    let watched = endpoint.clone();
+
+    let reset = disconnect.clone();
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(guard.clone());
-        let (response, reset) = (endpoint.respond(request), reset.clone());
+        let response = endpoint.respond(request);
+        let reset = reset.clone();
         async move {
             Ok::<_, Infallible>(response.await.unwrap_or_else(|_| {
                 reset.cancel();
@@ -88,6 +96,7 @@ pub(super) async fn send_in_memory(endpoint: Endpoint, request: Request<Body>) -
             }))
         }
     });
+
     tokio::spawn(async move {
         let serve = async {
             let server = auto::Builder::new(TokioExecutor::new());
@@ -96,6 +105,7 @@ pub(super) async fn send_in_memory(endpoint: Endpoint, request: Request<Body>) -
         };
         run_connection(serve, watched.wait_until_down(), &disconnect).await;
     });
+
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(client)).await;
     let (mut sender, connection) = handshake.map_err(|_| connection_reset())?;
     tokio::spawn(connection.with_upgrades());

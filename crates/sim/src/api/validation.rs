@@ -1,5 +1,5 @@
-//! Validates names, required fields and immutable fields of the kinds that the console uses. Violations are rejected
-//! with 422.
+//! Validates names, required fields and immutable fields of the kinds that the console uses. Violations are
+//! rejected with 422.
 
 use serde_json::{Value, json};
 
@@ -48,12 +48,14 @@ fn template_errors(object: &Value) -> Vec<FieldError> {
     if spec["selector"].is_null() {
         return vec![FieldError::required("spec.selector", "")];
     }
+
     let mut errors = Vec::new();
     if selector::matches_label_selector(&spec["selector"], labels) != Ok(true) {
         let message = "`selector` does not match template `labels`";
         errors.push(FieldError::invalid("spec.template.metadata.labels", labels, message));
     }
     errors.extend(container_errors(&spec["template"]["spec"], "spec.template.spec"));
+
     if spec["replicas"].int() < 0 {
         errors.push(FieldError::invalid("spec.replicas", &spec["replicas"], NEGATIVE_MESSAGE));
     }
@@ -81,6 +83,7 @@ fn pdb_errors(spec: &Value) -> Vec<FieldError> {
     if !spec["minAvailable"].is_null() && !spec["maxUnavailable"].is_null() {
         errors.push(FieldError::invalid("spec", spec, "minAvailable and maxUnavailable cannot be both set"));
     }
+
     for field in ["minAvailable", "maxUnavailable"] {
         let message = match &spec[field] {
             Value::String(text) => match text.strip_suffix('%').and_then(|n| n.parse::<u32>().ok()) {
@@ -129,7 +132,8 @@ fn kind_errors(resource: &Resource, object: &Value) -> Vec<FieldError> {
 }
 
 fn event_namespace_error(event: &Value) -> Option<FieldError> {
-    let (involved, own) = (event["involvedObject"]["namespace"].text(), meta::namespace(event));
+    let involved = event["involvedObject"]["namespace"].text();
+    let own = meta::namespace(event);
     let is_valid =
         if involved.is_empty() { matches!(own, "default" | "kube-system") } else { involved == own };
     let message = "does not match event.namespace";
@@ -161,10 +165,12 @@ pub(super) fn validate_update(resource: &Resource, old: &Value, new: &Value) -> 
             errors.push(FieldError::forbidden("metadata.finalizers", &message));
         }
     }
+
     let has_selector = [&DEPLOYMENTS, &REPLICA_SETS, &DAEMON_SETS, &JOBS].contains(&resource);
     if has_selector && old["spec"]["selector"] != new["spec"]["selector"] {
         errors.push(FieldError::invalid("spec.selector", &new["spec"]["selector"], "field is immutable"));
     }
+
     if *resource == STATEFUL_SETS && !is_equal_ignoring(&old["spec"], &new["spec"], STATEFUL_SET_MUTABLE) {
         errors.push(FieldError::forbidden(
             "spec",
@@ -172,6 +178,7 @@ pub(super) fn validate_update(resource: &Resource, old: &Value, new: &Value) -> 
              'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden",
         ));
     }
+
     if *resource == PODS && !is_pod_update_allowed(&old["spec"], &new["spec"]) {
         errors.push(FieldError::forbidden(
             "spec",
@@ -209,6 +216,7 @@ fn is_pod_update_allowed(old: &Value, new: &Value) -> bool {
         }
         spec
     };
+
     let kept =
         old["tolerations"].items().iter().all(|toleration| new["tolerations"].items().contains(toleration));
     kept && is_equal_ignoring(

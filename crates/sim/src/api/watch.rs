@@ -1,5 +1,5 @@
-//! Serves watch requests: the initial state if requested, then changes and bookmarks until the client disconnects or
-//! the watch times out.
+//! Serves watch requests: the initial state if requested, then changes and bookmarks until the client
+//! disconnects or the watch times out.
 
 use std::collections::VecDeque;
 use std::io;
@@ -35,6 +35,7 @@ pub(super) fn watch(api: &Api, call: &Call, target: &Target) -> Result<Response,
         .number("timeoutSeconds")?
         .filter(|seconds| *seconds > 0)
         .map_or(DEFAULT_TIMEOUT, Duration::from_secs);
+
     let revision = call.param("resourceVersion").map(parse_revision).transpose()?.unwrap_or(0);
     let now = Instant::now();
     let mut watcher = Watcher {
@@ -52,12 +53,14 @@ pub(super) fn watch(api: &Api, call: &Call, target: &Target) -> Result<Response,
         connection: api.faults.connection(),
         quorum: api.options.quorum.clone(),
     };
+
     match send_initial_events {
         Some(true) => watcher.start_with_list(true),
         None if revision == 0 => watcher.start_with_list(false),
         Some(false) if revision == 0 => watcher.start_at(api.store.revision()),
         None | Some(false) => watcher.start_at(revision),
     }
+
     let frames =
         stream::unfold(watcher, async |mut watcher| watcher.next().await.map(|frame| (frame, watcher)));
     Ok(response::build(200, "application/json", Body::from_stream(frames)))
@@ -126,8 +129,8 @@ impl Watcher {
         }
     }
 
-    /// Ends the watch with an `ERROR` event, which is how the API server's cacher reports errors once a watch has
-    /// started.
+    /// Ends the watch with an `ERROR` event, which is how the API server's cacher reports errors once a watch
+    /// has started.
     fn fail(&mut self, status: &Status) {
         self.ended = true;
         self.pending.push_back(encode_event("ERROR", &status.to_value()));
@@ -141,6 +144,7 @@ impl Watcher {
             if self.ended {
                 return None;
             }
+
             match self.wait().await {
                 Wakeup::Disconnected => {
                     self.ended = true;
@@ -173,6 +177,7 @@ impl Watcher {
             }
             subscription.next().await
         };
+
         tokio::select! {
             biased;
             _ = self.connection.wait_for(|state| *state == Connection::Down) => Wakeup::Disconnected,
@@ -191,12 +196,13 @@ impl Watcher {
         }
     }
 
-    /// Queues the event for a change. An object that enters the selection is reported as added, and one that leaves it
-    /// as deleted.
+    /// Queues the event for a change. An object that enters the selection is reported as added, and one that
+    /// leaves it as deleted.
     fn queue_change(&mut self, change: &Change) {
         if self.target.namespace.as_deref().is_some_and(|ns| ns != meta::namespace(&change.object)) {
             return;
         }
+
         let accepts = |object: &Value| self.selection.matches(object);
         let is_selected = change.kind != ChangeKind::Deleted && accepts(&change.object);
         let was_selected = change.previous.as_ref().is_some_and(|object| accepts(object));
@@ -235,6 +241,7 @@ impl Watcher {
         if initial_end {
             metadata["annotations"] = json!({ INITIAL_EVENTS_END: "true" });
         }
+
         let object = match self.form {
             Representation::Object => json!({
                 "kind": self.target.served.kind, "apiVersion": self.target.served.api_version(), "metadata": metadata,

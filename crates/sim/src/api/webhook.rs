@@ -1,7 +1,8 @@
-//! Simulates admission webhooks and ValidatingAdmissionPolicies, wrapping their denials in the API server's messages.
+//! Simulates admission webhooks and ValidatingAdmissionPolicies, wrapping their denials in the API server's
+//! messages.
 //!
-//! Some webhooks, like those of KubeVirt and Strimzi, deny an eviction but have an operator move the pod instead. In
-//! that case the pod is annotated, and the simulated operator (`world::operators`) moves it.
+//! Some webhooks, like those of KubeVirt and Strimzi, deny an eviction but have an operator move the pod
+//! instead. In that case the pod is annotated, and the simulated operator (`world::operators`) moves it.
 
 use std::collections::BTreeMap;
 
@@ -76,8 +77,8 @@ impl Webhook {
             && self.labels.iter().all(|(key, value)| labels[key.as_str()] == value.as_str())
     }
 
-    /// Returns the status that the API server sends for a denial (see `statuserror.go` for webhooks and `dispatcher.go`
-    /// for policies).
+    /// Returns the status that the API server sends for a denial (see `statuserror.go` for webhooks and
+    /// `dispatcher.go` for policies).
     fn denial(&self, target: &Target) -> Status {
         if self.policy {
             let name = &self.name;
@@ -85,16 +86,19 @@ impl Webhook {
                 "ValidatingAdmissionPolicy '{name}' with binding '{name}' denied request: {}",
                 self.message
             );
+
             let (code, reason) = match self.code {
                 Some(401) => (401, "Unauthorized"),
                 Some(403) => (403, "Forbidden"),
                 Some(413) => (413, "RequestEntityTooLarge"),
                 _ => (422, "Invalid"),
             };
+
             let details = json!({ "name": target.name(), "kind": target.served.plural, "causes": [{ "message": detail }] });
             let status = Status::forbidden(target.served, target.name(), &detail);
             return Status { code, reason, details: Some(details), ..status };
         }
+
         let denied = format!("admission webhook {:?} denied the request", self.name);
         let message = if self.message.is_empty() {
             format!("{denied} without explanation")
@@ -106,8 +110,8 @@ impl Webhook {
     }
 }
 
-/// Runs the matching webhooks and policies, and fails with the first denial. A dry run gets the same result but does
-/// not move the pod.
+/// Runs the matching webhooks and policies, and fails with the first denial. A dry run gets the same result
+/// but does not move the pod.
 pub(super) fn admit(api: &Api, call: &Call, target: &Target, dry_run: bool) -> Result<(), Status> {
     let attributes = Attributes::from_call(call);
     let object = api.store.get(target.stored, target.namespace(), target.name());

@@ -15,6 +15,7 @@ pub(super) fn update(api: &Api, call: &Call, target: &Target) -> Result<Response
     let resource = target.stored;
     let body = create::decode(call, target, call.json()?)?;
     check_name(target, &body)?;
+
     let dry_run = call.dry_run("UpdateOptions")?;
     let absent = api.store.get(resource, target.namespace(), target.name()).is_none();
     if absent && target.subresource.is_none() && validation::allows_create_on_update(resource) {
@@ -22,11 +23,13 @@ pub(super) fn update(api: &Api, call: &Call, target: &Target) -> Result<Response
         let created = create::create_object(api, call, target, body, &writer)?;
         return Ok(read::object_response(api, call, target, 201, &created));
     }
+
     if meta::text(&body, "resourceVersion").is_empty() && validation::requires_resource_version(resource) {
         let message = "Invalid value: 0x0: must be specified for an update";
         let error = FieldError::new("FieldValueInvalid", "metadata.resourceVersion", message);
         return Err(Status::invalid(resource, target.name(), &[error]));
     }
+
     let written = commit_update(api, call, target, dry_run, |current| prepare_update(target, current, body))?;
     Ok(read::object_response(api, call, target, 200, &written))
 }
@@ -38,10 +41,12 @@ pub(super) fn patch(api: &Api, call: &Call, target: &Target) -> Result<Response,
     if kind == PatchKind::Apply {
         return server_side_apply(api, call, target, dry_run);
     }
+
     let resource = target.stored;
     if kind == PatchKind::Strategic && resource.is_custom() {
         return Err(PatchKind::unsupported());
     }
+
     let written = commit_update(api, call, target, dry_run, |current| {
         let served = events::to_served(target, current);
         let next = events::to_stored(target, apply_patch(kind, target.served, &served, &call.body)?);
@@ -58,6 +63,7 @@ fn server_side_apply(api: &Api, call: &Call, target: &Target, dry_run: bool) -> 
         let error = FieldError::required("fieldManager", "is required for apply patch");
         return Err(Status::invalid_options("PatchOptions", &error));
     };
+
     let body: Value = serde_json::from_slice(&call.body).map_err(|error| {
         Status::bad_request(format!("error decoding YAML: {error} (this server reads JSON only)"))
     })?;
@@ -66,11 +72,13 @@ fn server_side_apply(api: &Api, call: &Call, target: &Target, dry_run: bool) -> 
     if !body["metadata"]["managedFields"].is_null() {
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }
+
     let writer = Writer { manager: manager.to_owned(), operation: "Apply", ..Writer::new(api, call, target) };
     if api.store.get(resource, target.namespace(), target.name()).is_none() {
         if target.subresource.is_some() {
             return Err(Status::not_found(target.served, target.name()));
         }
+
         let uid = meta::uid(&body);
         if !uid.is_empty() {
             let message = format!(
@@ -78,11 +86,13 @@ fn server_side_apply(api: &Api, call: &Call, target: &Target, dry_run: bool) -> 
             );
             return Err(Status::conflict(resource, target.name(), &message));
         }
+
         super::access::authorize_create_on_apply(api, call)?;
         meta::metadata_mut(&mut body).insert("name".into(), json!(target.name()));
         let created = create::create_object(api, call, target, body, &writer)?;
         return Ok(read::object_response(api, call, target, 201, &created));
     }
+
     webhook::admit(api, call, target, dry_run)?;
     let force = call.flag("force");
     let written =
@@ -96,8 +106,8 @@ fn server_side_apply(api: &Api, call: &Call, target: &Target, dry_run: bool) -> 
     Ok(read::object_response(api, call, target, 200, &written))
 }
 
-/// Runs admission, then atomically changes the target object and records the writer in its managed fields. A dry run
-/// returns the result without storing it.
+/// Runs admission, then atomically changes the target object and records the writer in its managed fields. A
+/// dry run returns the result without storing it.
 pub(super) fn commit_update(
     api: &Api,
     call: &Call,
@@ -129,17 +139,19 @@ fn check_name(target: &Target, body: &Value) -> Result<(), Status> {
     Ok(())
 }
 
-/// Returns the object to store for a write. Checks the resource version and UID, and keeps the fields of `current` that
-/// the request's path cannot change.
+/// Returns the object to store for a write. Checks the resource version and UID, and keeps the fields of
+/// `current` that the request's path cannot change.
 pub(super) fn prepare_update(target: &Target, current: &Value, desired: Value) -> Result<Value, Status> {
     let resource = target.stored;
     Status::check_version(target.served, current, &desired)?;
+
     let (uid, actual) = (meta::uid(&desired), meta::uid(current));
     if !uid.is_empty() && uid != actual {
         let message =
             format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {actual}");
         return Err(Status::conflict(target.served, meta::name(current), &message));
     }
+
     let mut next = if target.subresource.as_deref() == Some("status") {
         apply_status_update(current, &desired)
     } else {
@@ -150,6 +162,7 @@ pub(super) fn prepare_update(target: &Target, current: &Value, desired: Value) -
         next
     };
     admission::omit_empty(&mut next);
+
     let metadata = &mut next["metadata"];
     metadata.ensure_object();
     for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "selfLink"] {

@@ -33,8 +33,8 @@ pub struct Database {
 }
 
 impl Database {
-    /// Creates a database of `size` bytes, a multiple of `PAGE_SIZE`, for the cluster ID `seed` at `revision`. Each
-    /// member is given as its ID, name and learner flag.
+    /// Creates a database of `size` bytes, a multiple of `PAGE_SIZE`, for the cluster ID `seed` at
+    /// `revision`. Each member is given as its ID, name and learner flag.
     pub fn new(seed: u64, revision: u64, size: u64, members: &[(u64, String, bool)]) -> Self {
         let entry = |(id, name, learner): &(u64, String, bool)| {
             let value = serde_json::json!({ "id": id, "name": name, "isLearner": learner });
@@ -77,10 +77,12 @@ impl Database {
             2 => FLAG_FREELIST,
             _ => FLAG_LEAF,
         };
+
         out.put_u64_le(page);
         out.put_u16_le(flags);
         out.put_u16_le(0);
         out.put_u32_le(0);
+
         match flags {
             FLAG_META => self.write_meta(page, out),
             FLAG_LEAF if page == ROOT_PAGE => {
@@ -108,8 +110,8 @@ impl Database {
         out.put_u64_le(checksum);
     }
 
-    /// Builds the root page. Its only bucket is small enough to be stored inline, as a zero page ID and sequence
-    /// followed by one leaf page.
+    /// Builds the root page. Its only bucket is small enough to be stored inline, as a zero page ID and
+    /// sequence followed by one leaf page.
     fn root_page(&self) -> Vec<u8> {
         let members: Vec<_> =
             self.members.iter().map(|(key, value)| (key.as_bytes(), value.as_bytes())).collect();
@@ -137,6 +139,7 @@ fn leaf_page(page: u64, flags: u32, entries: &[(&[u8], &[u8])]) -> Vec<u8> {
     out.put_u16_le(FLAG_LEAF);
     out.put_u16_le(u16::try_from(entries.len()).unwrap_or_default());
     out.put_u32_le(0);
+
     // The offset from each element to its key.
     let mut key_offset = u32::try_from(entries.len() * HEADER_SIZE).unwrap_or_default();
     for (key, value) in entries {
@@ -146,6 +149,7 @@ fn leaf_page(page: u64, flags: u32, entries: &[(&[u8], &[u8])]) -> Vec<u8> {
         out.put_u32_le(length(value));
         key_offset = key_offset + length(key) + length(value) - 16;
     }
+
     for (key, value) in entries {
         out.extend([*key, *value].concat());
     }

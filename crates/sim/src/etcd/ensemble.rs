@@ -1,5 +1,5 @@
-//! Drives the simulated etcd cluster: starts and stops members with their machines, holds elections and transfers
-//! leadership.
+//! Drives the simulated etcd cluster: starts and stops members with their machines, holds elections and
+//! transfers leadership.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
@@ -44,7 +44,8 @@ struct Inner {
 }
 
 impl Ensemble {
-    /// Starts an etcd cluster of `version` with one member per machine. Its tasks end when `stop` is cancelled.
+    /// Starts an etcd cluster of `version` with one member per machine. Its tasks end when `stop` is
+    /// cancelled.
     pub fn start(
         spec: EtcdSpec,
         version: &str,
@@ -66,6 +67,7 @@ impl Ensemble {
                 .map(|(machine, _)| watch::Sender::new(machine.clone()))
                 .collect(),
         };
+
         let ensemble = Self { inner: Arc::new(inner) };
         for (index, home) in ensemble.inner.member_machines.iter().enumerate() {
             spawn_until(stop, ensemble.clone().follow_machine(index, home.subscribe()));
@@ -140,8 +142,8 @@ impl Ensemble {
         });
     }
 
-    /// Moves the data directory of the member on `node` to `machine`. The member keeps its ID and takes that machine's
-    /// name and address.
+    /// Moves the data directory of the member on `node` to `machine`. The member keeps its ID and takes that
+    /// machine's name and address.
     pub fn move_member(&self, node: &str, machine: &Machine) {
         let moved = self.update(|state| {
             let index = state.position(node)?;
@@ -154,8 +156,8 @@ impl Ensemble {
         }
     }
 
-    /// Waits until the cluster can serve linearizable requests. Returns `false` if etcd's request timeout expires
-    /// first.
+    /// Waits until the cluster can serve linearizable requests. Returns `false` if etcd's request timeout
+    /// expires first.
     pub async fn wait_until_serving(&self) -> bool {
         let mut health = self.watch();
         let wait = health.wait_for(|health| health.serving);
@@ -198,7 +200,8 @@ impl Ensemble {
         let mut state = self.lock();
         let result = change(&mut state);
         state.sync_progress();
-        let (health, writable) = (state.health(), state.is_writable());
+        let health = state.health();
+        let writable = state.is_writable();
         drop(state);
         self.inner.writable.send_if_modified(|current| std::mem::replace(current, writable) != writable);
         // Notify even if the summary is unchanged, because a follower may have stopped.
@@ -229,6 +232,7 @@ impl Ensemble {
                     self.stop_member(state, index, current.on);
                 });
             }
+
             tokio::select! {
                 biased;
                 changed = power.changed() => if changed.is_err() { return },
@@ -249,8 +253,8 @@ impl Ensemble {
         }
     }
 
-    /// Joins a new member as `kubeadm join` does: adds it as a learner, starts it, and promotes it once it has caught
-    /// up.
+    /// Joins a new member as `kubeadm join` does: adds it as a learner, starts it, and promotes it once it
+    /// has caught up.
     async fn join(&self, index: usize, generation: u32) {
         let _ = self.watch_serving().wait_for(|serving| *serving).await;
         self.update(|state| state.add_learner(index, generation));

@@ -1,7 +1,7 @@
 //! Serves a member's health checks and metrics over plain HTTP, as etcd does on 127.0.0.1:2381.
 //!
-//! Sources: etcd `server/etcdserver/api/etcdhttp/health.go` (checks and messages), and `metrics.go` in the packages
-//! that define each metric.
+//! Sources: etcd `server/etcdserver/api/etcdhttp/health.go` (checks and messages), and `metrics.go` in the
+//! packages that define each metric.
 
 use std::convert::Infallible;
 use std::fmt::Write as _;
@@ -21,7 +21,8 @@ const INITIAL_UPTIME: std::time::Duration = std::time::Duration::from_hours(9 * 
 /// Serves one connection to the member on `node` until it closes.
 pub async fn serve(stream: impl Socket, ensemble: Ensemble, node: String) {
     let service = hyper::service::service_fn(move |request: http::Request<Incoming>| {
-        let (ensemble, node) = (ensemble.clone(), node.clone());
+        let ensemble = ensemble.clone();
+        let node = node.clone();
         async move {
             let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
             let (status, text) = respond(&ensemble, &node, path).await;
@@ -30,6 +31,7 @@ pub async fn serve(stream: impl Socket, ensemble: Ensemble, node: String) {
             Ok::<_, Infallible>(response)
         }
     });
+
     let server = hyper_util::server::conn::auto::Builder::new(hyper_util::rt::TokioExecutor::new());
     // Ignore the error that an abrupt client disconnect causes.
     let _ = server.serve_connection(TokioIo::new(stream), service).await;
@@ -40,6 +42,7 @@ pub async fn respond(ensemble: &Ensemble, node: &str, path: &str) -> (u16, Strin
     if ensemble.is_hung(node) {
         std::future::pending::<()>().await;
     }
+
     let (path, query) = path.split_once('?').unwrap_or((path, ""));
     let has_alarm = |alarm| ensemble.has_alarm(alarm);
     let checks: Vec<(&str, bool)> = match path {
@@ -53,6 +56,7 @@ pub async fn respond(ensemble: &Ensemble, node: &str, path: &str) -> (u16, Strin
         "/health" => return health_response(ensemble).await,
         _ => return (404, "404 page not found\n".to_owned()),
     };
+
     let is_healthy = checks.iter().all(|(_, passed)| *passed);
     let mut text = String::new();
     if query.contains("verbose") || !is_healthy {
@@ -61,6 +65,7 @@ pub async fn respond(ensemble: &Ensemble, node: &str, path: &str) -> (u16, Strin
                 &if passed { format!("[+]{name} ok\n") } else { format!("[-]{name} failed: unhealthy\n") };
         }
     }
+
     text.push_str(if is_healthy { "ok\n" } else { "health check failed\n" });
     (if is_healthy { 200 } else { 503 }, text)
 }
@@ -86,8 +91,11 @@ pub(super) fn dated_metrics(ensemble: &Ensemble, node: &str) -> ([(http::HeaderN
 }
 
 fn render_metrics(ensemble: &Ensemble, node: &str) -> String {
-    let (state, spec, now) = (ensemble.lock(), ensemble.spec(), Instant::now());
+    let state = ensemble.lock();
+    let spec = ensemble.spec();
+    let now = Instant::now();
     let Some(index) = state.position(node) else { return String::new() };
+
     let member = &state.members[index];
     let mut text = format!(
         "# TYPE etcd_server_id gauge\netcd_server_id{{server_id=\"{:x}\"}} 1\netcd_server_version{{server_version=\"{}\"}} 1\n",
@@ -98,6 +106,7 @@ fn render_metrics(ensemble: &Ensemble, node: &str) -> String {
         // Writing to a `String` cannot fail.
         let _ = writeln!(text, "etcd_network_peer_sent_bytes_total{{To=\"{:x}\"}} 1.048576e+06", peer.id);
     }
+
     let uptime = member.started.map_or(INITIAL_UPTIME, |started| now - started);
     let started = crate::entropy::now().as_duration().as_secs_f64() - uptime.as_secs_f64();
     let _ = writeln!(text, "process_start_time_seconds {started:e}");
@@ -112,6 +121,7 @@ fn render_metrics(ensemble: &Ensemble, node: &str) -> String {
         ("etcd_server_proposals_committed_total", state.member_committed(index, now)),
         ("etcd_server_quota_backend_bytes", spec.quota_kib * 1024),
     ];
+
     for (name, value) in samples {
         let _ = writeln!(text, "{name} {value}");
     }

@@ -29,8 +29,8 @@ pub struct EtcdListener {
 }
 
 impl EtcdListener {
-    /// Creates a listener for the member on `node`. It refuses connections while the node has no member, and closes
-    /// them when `stop` is cancelled.
+    /// Creates a listener for the member on `node`. It refuses connections while the node has no member, and
+    /// closes them when `stop` is cancelled.
     pub fn new(ensemble: &Ensemble, node: &str, tls: Arc<ServerConfig>, stop: CancellationToken) -> Self {
         Self { ensemble: ensemble.clone(), node: node.to_owned(), tls, stop }
     }
@@ -64,8 +64,10 @@ impl EtcdListener {
         let acceptor = TlsAcceptor::from(Arc::clone(&self.tls));
         let Ok(stream) = acceptor.accept(stream).await else { return };
         let Some(index) = self.ensemble.lock().position(&self.node) else { return };
+
         let service = MemberService::new(self.ensemble.clone(), index);
-        let (ensemble, node) = (self.ensemble.clone(), self.node.clone());
+        let ensemble = self.ensemble.clone();
+        let node = self.node.clone();
         let metrics = move || std::future::ready(super::http::dated_metrics(&ensemble, &node));
         let routes = Routes::new(MaintenanceServer::new(service.clone()))
             .add_service(ClusterServer::new(service.clone()))
@@ -74,6 +76,7 @@ impl EtcdListener {
             .prepare()
             .into_axum_router()
             .route("/metrics", axum::routing::get(metrics));
+
         let server = auto::Builder::new(TokioExecutor::new());
         // Ignore the error that an abrupt client disconnect causes.
         let _ = server.serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes)).await;

@@ -1,4 +1,5 @@
-//! Membership changes in the simulated etcd: removing a member under etcd's rules, and adding its replacement.
+//! Membership changes in the simulated etcd: removing a member under etcd's rules, and adding its
+//! replacement.
 //!
 //! Sources: etcd `server/etcdserver/server.go` (`mayRemoveMember`, with the default strict check) and
 //! `api/membership/cluster.go` (`IsReadyToRemoveVotingMember`).
@@ -17,8 +18,8 @@ impl Ensemble {
     /// Permanently removes the member with this ID and stops its process.
     ///
     /// # Errors
-    /// Returns etcd's status code and message if the ID is unknown, too few members would remain, or there is no
-    /// quorum.
+    /// Returns etcd's status code and message if the ID is unknown, too few members would remain, or there is
+    /// no quorum.
     pub async fn remove(&self, member: u64) -> Result<(), Status> {
         self.lock().check_removal(member)?;
         self.require_consensus().await?;
@@ -28,7 +29,8 @@ impl Ensemble {
 }
 
 impl State {
-    /// Runs etcd's safety checks for removing a member. An unknown ID passes here and is rejected after consensus.
+    /// Runs etcd's safety checks for removing a member. An unknown ID passes here and is rejected after
+    /// consensus.
     fn check_removal(&self, member: u64) -> Result<(), Status> {
         let voters = || self.members.iter().filter(|candidate| candidate.is_voter());
         let Some(target) = voters().find(|candidate| candidate.id == member) else { return Ok(()) };
@@ -39,8 +41,10 @@ impl State {
                 "etcdserver: re-configuration failed due to not enough started members",
             ));
         }
+
         // Removing an inactive member does not reduce the active quorum.
-        let (count, active) = (voters().count(), voters().filter(|candidate| candidate.is_active()).count());
+        let count = voters().count();
+        let active = voters().filter(|candidate| candidate.is_active()).count();
         if target.is_active() && active - 1 < 1 + (count - 1) / 2 {
             return Err(Status::unavailable("etcdserver: unhealthy cluster"));
         }
@@ -65,7 +69,8 @@ impl State {
         self.append();
         let member = &mut self.members[index];
         member.id = derive_id(&format!("member/{}/{generation}", member.id));
-        (member.is_removed, member.machine_generation) = (false, generation);
+        member.is_removed = false;
+        member.machine_generation = generation;
         member.faults = MemberFaults { learner: true, unstarted: true, ..MemberFaults::default() };
         member.catch_up = Some(CatchUp { since: now, from, duration: CATCH_UP_DURATION });
     }

@@ -1,10 +1,10 @@
 //! A simulated etcd cluster whose members hold elections, lag, hang and respond like etcd 3.6.
 //!
-//! `Ensemble` holds the state of all members, and `EtcdListener` serves one member's gRPC API over TLS on any byte
-//! stream.
+//! `Ensemble` holds the state of all members, and `EtcdListener` serves one member's gRPC API over TLS on any
+//! byte stream.
 //!
-//! Sources: etcd's `server/etcdserver/api/v3rpc` (responses) and `api/v3rpc/rpctypes/error.go` (error codes and
-//! messages).
+//! Sources: etcd's `server/etcdserver/api/v3rpc` (responses) and `api/v3rpc/rpctypes/error.go` (error codes
+//! and messages).
 
 mod database;
 mod ensemble;

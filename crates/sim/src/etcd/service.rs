@@ -76,7 +76,8 @@ impl MemberService {
         // Since 3.6, etcd reports its storage version as `MAJOR.MINOR.0`.
         let mut parts =
             self.ensemble.version().split('.').map(|part| part.parse::<u32>().unwrap_or_default());
-        let (major, minor) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+        let major = parts.next().unwrap_or_default();
+        let minor = parts.next().unwrap_or_default();
         if (major, minor) >= (3, 6) { format!("{major}.{minor}.0") } else { String::new() }
     }
 
@@ -84,6 +85,7 @@ impl MemberService {
         let now = Instant::now();
         let member = &state.members[self.index];
         let spec = self.ensemble.spec();
+
         let mut errors = Vec::new();
         if state.leader.is_none() {
             errors.push("etcdserver: no leader".to_owned());
@@ -92,6 +94,7 @@ impl MemberService {
             let name = AlarmType::try_from(*alarm).map_or("NONE", |alarm| alarm.as_str_name());
             errors.push(format!("memberID:{id} alarm:{name} "));
         }
+
         let is_at_least_3_6 = !self.storage_version().is_empty();
         pb::StatusResponse {
             header: Some(self.header(state)),
@@ -138,11 +141,13 @@ impl Kv for MemberService {
         if request.key.is_empty() {
             return Err(Status::invalid_argument("etcdserver: key is not provided"));
         }
+
         if request.serializable {
             self.require_running().await?;
         } else {
             self.require_consensus().await?;
         }
+
         let state = self.ensemble.lock();
         let page = if request.range_end.is_empty() {
             pb::RangeResponse::default()
@@ -235,6 +240,7 @@ impl Maintenance for MemberService {
                 }
                 AlarmAction::Activate => matched.clear(),
             }
+
             let alarms = matched.into_iter().map(|(member_id, alarm)| AlarmMember { member_id, alarm });
             pb::AlarmResponse { header: Some(self.header(state)), alarms: alarms.collect() }
         })))
@@ -270,6 +276,7 @@ impl Maintenance for MemberService {
         if revision > newest {
             return Err(Status::out_of_range(FUTURE_REVISION));
         }
+
         Ok(Response::new(pb::HashKvResponse {
             header: Some(self.header(&state)),
             hash: state.hash(self.index, revision),
@@ -288,6 +295,7 @@ impl Maintenance for MemberService {
         };
         let zombie = |name: &String| (derive_id(&format!("member/{seed}/{name}")), name.clone(), false);
         members.extend(self.ensemble.spec().zombies.iter().map(zombie));
+
         let stream = SnapshotStream {
             database: Database::new(seed, revision.unsigned_abs(), member.db_size, &members),
             version: self.storage_version(),
@@ -311,6 +319,7 @@ impl Maintenance for MemberService {
             target.ok_or_else(|| Status::failed_precondition("etcdserver: bad leader transferee"))?
         };
         tokio::time::sleep(self.ensemble.pace().scale(MOVE_LEADER_DURATION)).await;
+
         let moved = self.ensemble.update(|state| {
             let can_transfer =
                 state.is_serving() && state.leader == Some(self.index) && state.can_lead(target);
@@ -319,6 +328,7 @@ impl Maintenance for MemberService {
             }
             can_transfer
         });
+
         if !moved {
             self.ensemble.require_consensus().await?;
             return Err(Status::unavailable("etcdserver: request timed out, leader transfer took too long"));
@@ -350,13 +360,16 @@ impl Iterator for SnapshotStream {
             self.ended = true;
             return Some(Err(Status::unavailable("error reading from server: EOF")));
         }
+
         let blob = if let Some(blob) = self.database.next_blob() {
             self.maybe_corrupt(blob)
         } else {
             self.ended = true;
             self.database.digest()
         };
-        let (remaining_bytes, version) = (self.database.remaining(), self.version.clone());
+
+        let remaining_bytes = self.database.remaining();
+        let version = self.version.clone();
         Some(Ok(pb::SnapshotResponse { header: None, remaining_bytes, blob, version }))
     }
 }

@@ -70,7 +70,8 @@ impl MemberState {
 pub struct State {
     pub cluster_id: u64,
     pub term: u64,
-    /// The index of the member that the others consider the leader. It may have failed without them noticing yet.
+    /// The index of the member that the others consider the leader. It may have failed without them noticing
+    /// yet.
     pub leader: Option<usize>,
     pub members: Vec<MemberState>,
     /// The active alarms, as member ID and `AlarmType`.
@@ -81,8 +82,8 @@ pub struct State {
 }
 
 impl State {
-    /// Creates one member per machine with the given faults. Members start out running if their machine is on and their
-    /// faults allow it.
+    /// Creates one member per machine with the given faults. Members start out running if their machine is on
+    /// and their faults allow it.
     pub fn new(spec: &EtcdSpec, machines: &[(Machine, MemberFaults)]) -> Self {
         let names: Vec<&str> = machines.iter().map(|(machine, _)| machine.name()).collect();
         let cluster_id = derive_id(&format!("cluster/{}", names.join("/")));
@@ -100,6 +101,7 @@ impl State {
             has_temp_file: false,
             catch_up: None,
         };
+
         let mut state = Self {
             cluster_id,
             term: INITIAL_TERM,
@@ -111,6 +113,7 @@ impl State {
             compacted: INITIAL_REVISION - COMPACTION_LAG,
         };
         (0..machines.len()).for_each(|index| state.sync_alarms(index));
+
         let preferred = state.members.iter().position(|member| member.node == spec.leader);
         if state.has_quorum() {
             state.leader = preferred.filter(|index| state.can_lead(*index)).or_else(|| state.candidate());
@@ -205,7 +208,8 @@ impl State {
         {
             member.up = up;
             member.started = Some(now);
-            // `from` is the applied index when the member stopped, and it does not advance while the member is down.
+            // `from` is the applied index when the member stopped, and it does not advance while the member
+            // is down.
             member.catch_up = Some(match member.catch_up {
                 Some(catch_up) if up => CatchUp { since: now, duration: catch_up_time, ..catch_up },
                 _ => CatchUp { since: now, from: applied, duration: catch_up_time },
@@ -258,8 +262,8 @@ impl State {
         self.progress.append();
     }
 
-    /// Returns a 32-bit hash of a member's keyspace at `revision`. It is the same on all members that have not
-    /// diverged.
+    /// Returns a 32-bit hash of a member's keyspace at `revision`. It is the same on all members that have
+    /// not diverged.
     pub fn hash(&self, index: usize, revision: i64) -> u32 {
         let salt = if self.members[index].faults.diverged { self.members[index].id } else { 0 };
         let hash = derive_id(&format!("hash/{}/{revision}/{salt}", self.cluster_id));

@@ -45,6 +45,7 @@ impl TestCluster {
             };
             Machine::new(spec, Pace::default(), stop.clone())
         };
+
         let machines: Vec<Machine> = (1..=faults.len()).map(machine).collect();
         let members: Vec<_> = machines.iter().cloned().zip(faults.iter().cloned()).collect();
         let spec = EtcdSpec { size_kib: 100, used_kib: 60, ..EtcdSpec::default() };
@@ -71,6 +72,7 @@ impl TestCluster {
             .ca_certificate(Certificate::from_pem(&self.ca.pair.cert))
             .identity(Identity::from_pem(&self.client.cert, &self.client.key))
             .domain_name("127.0.0.1");
+
         Endpoint::from_static("https://etcd.invalid:2379")
             .tls_config(tls)
             .unwrap()
@@ -101,9 +103,11 @@ async fn members_agree_on_leader_and_log_grows() {
     assert_eq!(first.header.as_ref().unwrap().member_id, cluster.id("cp-1"));
     assert_eq!(first.db_size, 100 * 1024);
     assert_eq!((first.storage_version.as_str(), first.errors.len()), ("3.6.0", 0));
+
     sleep(Duration::from_secs(10)).await;
     let later = cluster.status("cp-1").await.unwrap();
     assert!(later.raft_index >= first.raft_index + 50);
+
     let mut client = ClusterClient::new(cluster.channel("cp-3"));
     let list = client.member_list(MemberListRequest { linearizable: true }).await.unwrap().into_inner();
     assert_eq!(list.members.len(), 3);
@@ -162,9 +166,11 @@ async fn quorum_loss_fails_linearizable_but_not_local_requests() {
     cluster.machines[1].power_off();
     sleep(Duration::from_secs(3)).await;
     assert!(!cluster.ensemble.has_quorum());
+
     let status = cluster.status("cp-3").await.unwrap();
     assert_eq!(status.leader, 0);
     assert_eq!(status.errors, ["etcdserver: no leader"]);
+
     let before = Instant::now();
     let mut kv = KvClient::new(cluster.channel("cp-3"));
     let range = RangeRequest { key: b"health".to_vec(), ..RangeRequest::default() };
@@ -172,11 +178,13 @@ async fn quorum_loss_fails_linearizable_but_not_local_requests() {
     assert_eq!((error.code(), error.message()), (Code::Unavailable, "etcdserver: request timed out"));
     assert!(before.elapsed() >= Duration::from_secs(7));
     kv.range(RangeRequest { serializable: true, ..range }).await.unwrap();
+
     let mut maintenance = MaintenanceClient::new(cluster.channel("cp-3"));
     let error = maintenance.move_leader(MoveLeaderRequest { target_id: 1 }).await.unwrap_err();
     assert_eq!((error.code(), error.message()), (Code::FailedPrecondition, "etcdserver: not leader"));
     let mut stream = maintenance.snapshot(SnapshotRequest {}).await.unwrap().into_inner();
     assert!(stream.message().await.unwrap().is_some());
+
     cluster.machines[1].power_on();
     sleep(Duration::from_secs(15)).await;
     let status = cluster.status("cp-2").await.unwrap();
@@ -189,14 +197,19 @@ async fn rebooted_leader_transfers_leadership_and_catches_up() {
     let before = cluster.status("cp-2").await.unwrap();
     cluster.machines[0].reboot();
     sleep(Duration::from_millis(10)).await;
+
     let during = cluster.status("cp-2").await.unwrap();
     assert_eq!((during.leader, during.raft_term), (cluster.id("cp-2"), before.raft_term + 1));
     assert_eq!(cluster.status("cp-1").await.unwrap_err().code(), Code::Unavailable);
     sleep(SHUTDOWN_DURATION + BOOT_DURATION + Duration::from_millis(6500)).await;
-    let (leader, rebooted) = (cluster.status("cp-2").await.unwrap(), cluster.status("cp-1").await.unwrap());
+
+    let leader = cluster.status("cp-2").await.unwrap();
+    let rebooted = cluster.status("cp-1").await.unwrap();
     assert!(rebooted.raft_applied_index < leader.raft_applied_index, "it starts behind");
     sleep(Duration::from_secs(3)).await;
-    let (leader, rebooted) = (cluster.status("cp-2").await.unwrap(), cluster.status("cp-1").await.unwrap());
+
+    let leader = cluster.status("cp-2").await.unwrap();
+    let rebooted = cluster.status("cp-1").await.unwrap();
     assert_eq!(rebooted.raft_applied_index, leader.raft_applied_index);
     assert_eq!(rebooted.header.unwrap().member_id, cluster.id("cp-1"));
 }
@@ -302,14 +315,19 @@ async fn removed_member_stays_out_until_machine_is_replaced() {
         client.member_list(MemberListRequest { linearizable: true }).await.unwrap().into_inner().members
     };
     sleep(BOOT_DURATION + Duration::from_millis(6500)).await;
+
     let members = list().await;
     assert!(members[1].is_learner && members[1].name.is_empty(), "{members:?}");
     assert_ne!(members[1].id, lost);
     sleep(Duration::from_millis(1500)).await;
-    let (leader, new) = (cluster.status("cp-1").await.unwrap(), cluster.status("cp-2").await.unwrap());
+
+    let leader = cluster.status("cp-1").await.unwrap();
+    let new = cluster.status("cp-2").await.unwrap();
     assert!(new.is_learner && new.raft_applied_index < leader.raft_applied_index, "it starts behind");
     sleep(Duration::from_secs(3)).await;
-    let (leader, new) = (cluster.status("cp-1").await.unwrap(), cluster.status("cp-2").await.unwrap());
+
+    let leader = cluster.status("cp-1").await.unwrap();
+    let new = cluster.status("cp-2").await.unwrap();
     assert!(!new.is_learner && new.raft_applied_index == leader.raft_applied_index);
     assert_eq!(list().await[1].name, "cp-2");
 }

@@ -31,6 +31,7 @@ pub fn write<'a>(entries: impl IntoIterator<Item = Entry<'a>>) -> (Vec<u8>, Vec<
             out.resize(out.len().next_multiple_of(BLOCK_SIZE), 0);
         }
     }
+
     out.resize(out.len() + 2 * BLOCK_SIZE, 0);
     out.resize(out.len().next_multiple_of(RECORD_SIZE), 0);
     (out, too_long)
@@ -45,7 +46,8 @@ pub struct TarArgs<'a> {
     pub excludes: Vec<&'a str>,
 }
 
-/// Parses the arguments of `tar`. Returns `None` unless they create an uncompressed archive on standard output.
+/// Parses the arguments of `tar`. Returns `None` unless they create an uncompressed archive on standard
+/// output.
 pub fn parse_args<'a>(arguments: &[&'a str]) -> Option<TarArgs<'a>> {
     let mut parsed = TarArgs { directory: "/", paths: Vec::new(), excludes: Vec::new() };
     let mut creates = false;
@@ -97,12 +99,14 @@ fn encode_header(entry: &Entry<'_>) -> [u8; BLOCK_SIZE] {
     put(108, b"0000000\0");
     put(116, b"0000000\0");
     put(124, format!("{size:011o}\0").as_bytes());
+
     put(136, format!("{:011o}\0", entry.modified).as_bytes());
     put(148, b"        ");
     put(156, if entry.content.is_some() { b"0" } else { b"5" });
     put(257, b"ustar\x0000");
     put(265, b"root");
     put(297, b"root");
+
     let sum: u32 = block.iter().map(|byte| u32::from(*byte)).sum();
     block[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
     block
@@ -131,6 +135,7 @@ mod tests {
         assert_eq!((bytes[156], bytes[BLOCK_SIZE + 156]), (b'5', b'0'));
         assert_eq!(&bytes[BLOCK_SIZE + 124..BLOCK_SIZE + 135], b"00000000005");
         assert_eq!(&bytes[2 * BLOCK_SIZE..2 * BLOCK_SIZE + 5], b"hello");
+
         let sum: u32 = (0..BLOCK_SIZE)
             .map(|offset| {
                 if (148..156).contains(&offset) {

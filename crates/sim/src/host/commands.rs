@@ -8,8 +8,8 @@ use super::shell::{self, Connector, SimpleCommand};
 use super::{Host, etcd_disk, etcd_health, kubeadm, packages, storage, sudo, systemd, units};
 use crate::credentials::SSH_USER;
 
-/// The `pgrep` line of a process that idles until shutdown on every Ubuntu host. Its name resembles that of a running
-/// upgrade.
+/// The `pgrep` line of a process that idles until shutdown on every Ubuntu host. Its name resembles that of a
+/// running upgrade.
 const UPGRADE_WATCHER: &str =
     "612 /usr/bin/python3 /usr/share/unattended-upgrades/unattended-upgrade-shutdown --wait-for-signal";
 
@@ -82,6 +82,7 @@ impl Host {
             Ok(commands) => commands,
             Err(error) => return Output::failure(2, format!("sh: 1: Syntax error: {}", error.0)),
         };
+
         let mut combined = Output::default();
         let mut piped = input;
         for (index, command) in commands.iter().enumerate() {
@@ -93,17 +94,20 @@ impl Host {
             if is_skipped {
                 continue;
             }
+
             let reads = index == 0 || command.connector == Connector::Pipe;
             let stdin = if reads { std::mem::take(&mut piped) } else { Vec::new() };
             let mut output =
                 Box::pin(self.execute(&as_strs(&command.argv), &Caller { is_root, stdin })).await;
             apply_redirections(command, &mut output);
+
             if commands.get(index + 1).is_some_and(|next| next.connector == Connector::Pipe) {
                 piped = std::mem::take(&mut output.stdout);
             }
             combined.stdout.append(&mut output.stdout);
             combined.stderr.append(&mut output.stderr);
             combined.status = output.status;
+
             if output.drops_connection {
                 return Output { drops_connection: true, ..combined };
             }
@@ -269,8 +273,10 @@ impl Host {
     fn os_release(&self) -> String {
         let os = &self.inner.facts.os;
         let mut parts = os.split(' ');
-        let (name, version) = (parts.next().unwrap_or("Linux"), parts.next().unwrap_or_default());
-        let (id, short) = (name.to_lowercase(), version.split('.').take(2).collect::<Vec<_>>().join("."));
+        let name = parts.next().unwrap_or("Linux");
+        let version = parts.next().unwrap_or_default();
+        let id = name.to_lowercase();
+        let short = version.split('.').take(2).collect::<Vec<_>>().join(".");
         format!(
             "PRETTY_NAME=\"{os}\"\nNAME=\"{name}\"\nVERSION_ID=\"{short}\"\nVERSION=\"{version}\"\nID={id}\n"
         )
@@ -282,6 +288,7 @@ impl Host {
         if paths.clone().next().is_none() {
             return Output { stdout: caller.stdin.clone(), ..output };
         }
+
         for path in paths {
             match self.read_file(path, caller) {
                 Ok(content) => output.stdout.extend(content),
@@ -342,7 +349,9 @@ impl Host {
             return Output::line(since.strftime("%Y-%m-%d %H:%M:%S").to_string());
         }
         let minutes = uptime.as_secs() / 60;
-        let (days, hours, rest) = (minutes / 1440, minutes / 60 % 24, minutes % 60);
+        let days = minutes / 1440;
+        let hours = minutes / 60 % 24;
+        let rest = minutes % 60;
         Output::line(format!("up {days} days, {hours} hours, {rest} minutes"))
     }
 
@@ -359,6 +368,7 @@ impl Host {
             path if path.starts_with('/') => ("/dev/sda3", 81_106_868, 23_447_120, "/"),
             path => return Output::failure(1, format!("df: {path}: No such file or directory")),
         };
+
         let used = etcd_disk::free_kib(self, path).map_or(used, |free| total - free);
         let percent = (used * 100_u64).div_ceil(total);
         let available = total - used;
@@ -386,6 +396,7 @@ impl Host {
         let Some(tar_args) = archive::parse_args(arguments) else {
             return Output::failure(2, "tar: only -c to standard output, without compression, is simulated");
         };
+
         let mut errors = Vec::new();
         let mut entries: Vec<(String, u32, Option<&[u8]>)> = Vec::new();
         let prefix = format!("{}/", tar_args.directory.trim_end_matches('/'));
@@ -405,19 +416,23 @@ impl Host {
                 archive::add_parents(&mut entries, stored, path);
                 entries.push((stored.to_owned(), file.mode, Some(&file.content)));
             }
+
             if !found {
                 errors.push(format!("{path}: Cannot stat: No such file or directory"));
             }
         }
+
         let modified = u64::try_from(crate::entropy::now().as_second()).unwrap_or_default();
         let modified = modified - modified % 86_400;
         let entries =
             entries.iter().map(|&(ref path, mode, content)| Entry { path, mode, modified, content });
         let (stdout, too_long) = archive::write(entries);
         errors.extend(too_long.iter().map(|path| format!("{path}: file name is too long; not dumped")));
+
         if !errors.is_empty() {
             errors.push("Exiting with failure status due to previous errors".to_owned());
         }
+
         let status = if errors.is_empty() { 0 } else { 2 };
         let stderr = join_lines(errors.iter().map(|error| format!("tar: {error}")));
         Output { stdout, stderr: stderr.into_bytes(), status, drops_connection: false }

@@ -15,16 +15,19 @@ pub async fn curl(host: &Host, arguments: &[&str]) -> Output {
     let Some(path) = rest else {
         return unreachable(url);
     };
+
     let node = host.machine().name();
     let Some(etcd) = host.inner.etcd.as_ref().filter(|etcd| etcd.is_up(node)) else {
         return unreachable("127.0.0.1 port 2381 after 0 ms");
     };
+
     let (status, mut text) = http::respond(etcd, node, path).await;
     let is_short_flag = |argument: &&&str| argument.starts_with('-') && !argument.starts_with("--");
     let fail_on_error = arguments.iter().filter(is_short_flag).any(|argument| argument.contains('f'));
     if fail_on_error && status >= 400 {
         return Output::failure(22, format!("curl: (22) The requested URL returned error: {status}"));
     }
+
     if let Some(template) = arguments.iter().skip_while(|argument| **argument != "-w").nth(1) {
         text.push_str(&template.replace("\\n", "\n").replace("%{http_code}", &status.to_string()));
     }

@@ -25,8 +25,8 @@ pub struct Files {
 }
 
 impl Files {
-    /// Generates the files of a control-plane node. `etcd` and `kubernetes` are the versions in its static pod
-    /// manifests.
+    /// Generates the files of a control-plane node. `etcd` and `kubernetes` are the versions in its static
+    /// pod manifests.
     pub fn for_control_plane(
         credentials: &Credentials,
         pki: &ControlPlanePki,
@@ -42,12 +42,14 @@ impl Files {
         files.add_pair("pki/front-proxy-ca", &credentials.front_proxy_authority.pair);
         files.add_pair("pki/etcd/ca", &credentials.etcd_authority.pair);
         files.add_pair("pki/apiserver", &pki.apiserver);
+
         files.add_pair("pki/apiserver-kubelet-client", &pki.apiserver_kubelet_client);
         files.add_pair("pki/apiserver-etcd-client", &pki.apiserver_etcd_client);
         files.add_pair("pki/front-proxy-client", &pki.front_proxy_client);
         files.add_pair("pki/etcd/server", &pki.etcd_server);
         files.add_pair("pki/etcd/peer", &pki.etcd_peer);
         files.add_pair("pki/etcd/healthcheck-client", &pki.etcd_healthcheck_client);
+
         let local = format!("https://{}:6443", machine.address());
         let users: &[(&str, &str, Option<&str>)] = &[
             ("admin.conf", Credentials::API_USER, Some(Credentials::API_GROUP)),
@@ -57,6 +59,7 @@ impl Files {
         for (file, user, group) in users {
             files.add_kubeconfig(file, credentials, user, *group, &local)?;
         }
+
         // A backup from an earlier upgrade.
         files.add("tmp/kubeadm-backup-etcd-2026-03-02-09-30-00/etcd/member/snap/db", 0o600, "old");
         for (component, text) in static_pod_manifests(machine, etcd, kubernetes) {
@@ -141,11 +144,13 @@ fn static_pod_manifests(machine: &Machine, etcd: &str, kubernetes: &str) -> [(&'
              priorityClassName: system-node-critical\n"
         )
     };
+
     let image_for = |component: &str| format!("registry.k8s.io/{component}:{kubernetes}");
     let controller = |component: &str, file: &str| {
         let conf = format!("--kubeconfig=/etc/kubernetes/{file}");
         pod(component, &image_for(component), &[conf, "--leader-elect=true".to_owned()])
     };
+
     let etcd_arguments = [
         format!("--name={name}"),
         format!("--advertise-client-urls=https://{address}:2379"),
@@ -157,6 +162,7 @@ fn static_pod_manifests(machine: &Machine, etcd: &str, kubernetes: &str) -> [(&'
         format!("--trusted-ca-file={pki}/etcd/ca.crt"),
         "--client-cert-auth=true".to_owned(),
     ];
+
     let api_arguments = [
         format!("--advertise-address={address}"),
         "--etcd-servers=https://127.0.0.1:2379".to_owned(),
@@ -167,6 +173,7 @@ fn static_pod_manifests(machine: &Machine, etcd: &str, kubernetes: &str) -> [(&'
         format!("--tls-cert-file={pki}/apiserver.crt"),
         format!("--tls-private-key-file={pki}/apiserver.key"),
     ];
+
     [
         ("etcd", pod("etcd", &format!("registry.k8s.io/etcd:{etcd}-0"), &etcd_arguments)),
         ("kube-apiserver", pod("kube-apiserver", &image_for("kube-apiserver"), &api_arguments)),

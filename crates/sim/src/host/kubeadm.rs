@@ -10,8 +10,8 @@ use crate::actors::Infrastructure;
 
 /// The time from writing a component's new manifest until its pod runs.
 const POD_RESTART_DELAY: Duration = Duration::from_secs(4);
-/// How long etcd is down during its upgrade. It is slow because the kubelet deletes the old pod through the API server,
-/// which hangs without etcd.
+/// How long etcd is down during its upgrade. It is slow because the kubelet deletes the old pod through the
+/// API server, which hangs without etcd.
 const ETCD_DOWNTIME: Duration = Duration::from_secs(45);
 /// How long kubeadm waits for a static pod to restart.
 const STATIC_POD_TIMEOUT: Duration = Duration::from_mins(5);
@@ -110,9 +110,12 @@ async fn upgrade(host: &Host, infra: &Infrastructure, version: &str, is_apply: b
     if !run_preflight(host, infra, version, log) {
         return 1;
     }
+
     host.machine().report(crate::machine::Disruption::Kubeadm);
     let node = host.machine().name().to_owned();
-    let (pace, fault) = (host.inner.pace, host.faults().upgrade);
+    let pace = host.inner.pace;
+    let fault = host.faults().upgrade;
+
     if !host.machine().is_control_plane() {
         log.push("[upgrade/control-plane] Skipping phase. Not a control plane node.");
         log.push(
@@ -120,6 +123,7 @@ async fn upgrade(host: &Host, infra: &Infrastructure, version: &str, is_apply: b
         );
         return 0;
     }
+
     if fault == Some(UpgradeFault::DiskFull) {
         log_error(
             log,
@@ -127,6 +131,7 @@ async fn upgrade(host: &Host, infra: &Infrastructure, version: &str, is_apply: b
         );
         return 1;
     }
+
     for component in ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"] {
         log.push(format!("[upgrade/staticpods] Preparing for \"{component}\" upgrade"));
         log.push("[upgrade/staticpods] This can take up to 5m0s");
@@ -140,6 +145,7 @@ async fn upgrade(host: &Host, infra: &Infrastructure, version: &str, is_apply: b
             log_error(log, &message);
             return 1;
         }
+
         if component == "etcd" {
             // The API server on this node hangs while etcd is down.
             infra.set_member_running(&node, false);
@@ -149,10 +155,12 @@ async fn upgrade(host: &Host, infra: &Infrastructure, version: &str, is_apply: b
         tokio::time::sleep(pace.scale(POD_RESTART_DELAY)).await;
         log.push(format!("[upgrade/staticpods] Component \"{component}\" upgraded successfully!"));
     }
+
     infra.perform(Action::ControlPlane { node, version: version.to_owned() }).await;
     log.push("[upgrade/control-plane] The control plane instance for this node was successfully upgraded!");
     log.push("[upgrade] Backing up kubelet config file to /etc/kubernetes/tmp/kubeadm-kubelet-config-2026-01-01-03-00-00/config.yaml");
     log.push("[upgrade/kubelet-config] The kubelet configuration for this node was successfully upgraded!");
+
     if is_apply {
         infra.set_configured_version(version);
         log.push(format!(

@@ -1,5 +1,5 @@
-//! The hosts of the simulated cluster. Each machine runs an SSH server that supports the commands used in node
-//! maintenance.
+//! The hosts of the simulated cluster. Each machine runs an SSH server that supports the commands used in
+//! node maintenance.
 
 mod archive;
 mod commands;
@@ -98,7 +98,8 @@ pub struct HostFaults {
     pub reboot_required: bool,
     /// Amazon Linux's `/run/smart-restart/reboot-hint-marker` exists until the next boot.
     pub reboot_hint: bool,
-    /// The contents of `/lib/modules`, if they are not just the running kernel. A boot does not change the kernel.
+    /// The contents of `/lib/modules`, if they are not just the running kernel. A boot does not change the
+    /// kernel.
     pub installed_kernels: Option<Vec<String>>,
     /// How many seconds ago the marker files were written and the kernels installed.
     pub pending_for: u64,
@@ -126,7 +127,8 @@ pub struct HostFaults {
     pub corrupts_writes: bool,
     /// The host accepts connections but never responds.
     pub hang: bool,
-    /// The fault that fails an upgrade: `image-pull`, `pod-hash`, `disk-full`, `package-lock` or `no-version`.
+    /// The fault that fails an upgrade: `image-pull`, `pod-hash`, `disk-full`, `package-lock` or
+    /// `no-version`.
     pub upgrade: Option<UpgradeFault>,
     /// `crictl` is not installed, as on hosts provisioned with 1.32 or later.
     pub no_crictl: bool,
@@ -137,8 +139,8 @@ pub struct HostFaults {
 }
 
 impl HostFaults {
-    /// Resets the faults as if the host had a new disk, keeping only the sudo and forwarding settings that the
-    /// provisioner applies.
+    /// Resets the faults as if the host had a new disk, keeping only the sudo and forwarding settings that
+    /// the provisioner applies.
     pub fn reinstall(&mut self) {
         *self =
             Self { sudo: self.sudo, forwarding_prohibited: self.forwarding_prohibited, ..Self::default() };
@@ -196,8 +198,8 @@ pub struct HostParts {
 }
 
 impl Host {
-    /// Creates a host that accepts the operator's key from `credentials`. Its connections close when `stop` is
-    /// cancelled.
+    /// Creates a host that accepts the operator's key from `credentials`. Its connections close when `stop`
+    /// is cancelled.
     pub fn new(
         parts: HostParts,
         credentials: &Credentials,
@@ -216,8 +218,10 @@ impl Host {
                 fault.begin(node.clone(), breakage.clone(), etcd.clone(), pace);
             }
             // `/run` is a tmpfs.
-            (faults.reboot_required, faults.reboot_hint) = (false, false);
+            faults.reboot_required = false;
+            faults.reboot_hint = false;
         });
+
         let inner = Inner {
             machine: parts.machine,
             pace,

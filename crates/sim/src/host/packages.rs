@@ -51,8 +51,8 @@ impl Host {
     /// Restarts the kubelet with the installed version.
     pub(super) fn restart_kubelet(&self) {
         let Some(infra) = self.inner.infra.clone() else { return };
-        let (node, version) =
-            (self.machine().name().to_owned(), Some(self.inner.software.version("kubelet")));
+        let node = self.machine().name().to_owned();
+        let version = Some(self.inner.software.version("kubelet"));
         let action = Action::Software { node, version, kernel: None, os: None, restart: true };
         tokio::spawn(async move { infra.perform(action).await });
     }
@@ -66,7 +66,8 @@ impl Host {
     }
 }
 
-/// Runs a package management command, or the `ls`, `grep` or `sed` call that inspects or edits the repository setup.
+/// Runs a package management command, or the `ls`, `grep` or `sed` call that inspects or edits the repository
+/// setup.
 pub fn run(host: &Host, program: &str, arguments: &[&str], caller: &Caller) -> Output {
     let mut state = host.inner.software.state.lock();
     match (program, arguments) {
@@ -111,7 +112,8 @@ pub fn run(host: &Host, program: &str, arguments: &[&str], caller: &Caller) -> O
     }
 }
 
-/// Returns the apt listing of available versions for each minor version in a shell loop such as `for m in 34 35; do`.
+/// Returns the apt listing of available versions for each minor version in a shell loop such as
+/// `for m in 34 35; do`.
 pub fn list_available_versions(line: &str) -> Output {
     let minors = line.split("for m in ").nth(1).and_then(|rest| rest.split(';').next()).unwrap_or_default();
     let versions_for = |minor: &str| {
@@ -124,6 +126,7 @@ pub fn list_available_versions(line: &str) -> Output {
 fn install(state: &mut State, arguments: &[&str], fault: Option<UpgradeFault>) -> Output {
     let mut requested: Vec<(&str, &str)> = arguments.iter().filter_map(|arg| arg.split_once('=')).collect();
     requested.retain(|(name, _)| state.installed.contains_key(*name));
+
     let mut messages = Vec::new();
     for (name, pattern) in requested {
         let version = pattern.trim_end_matches("-*");
@@ -131,12 +134,14 @@ fn install(state: &mut State, arguments: &[&str], fault: Option<UpgradeFault>) -
         if !is_available || fault == Some(UpgradeFault::NoVersion) {
             return Output::failure(100, format!("E: Version '{pattern}' for '{name}' was not found"));
         }
+
         let is_held = state.held.contains(name);
         if is_held && !arguments.contains(&"--allow-change-held-packages") {
             let message =
                 "E: Held packages were changed and -y was used without --allow-change-held-packages.";
             return Output::failure(100, message);
         }
+
         state.held.remove(name);
         let old = state.installed.insert(name.to_owned(), version.to_owned()).unwrap_or_default();
         messages.push(format!("Unpacking {name} ({version}-1.1) over ({old}-1.1) ..."));

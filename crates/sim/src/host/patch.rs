@@ -1,4 +1,5 @@
-//! Simulates the scripts that start a detached patch command and report its state. They are recognized by name, not interpreted.
+//! Simulates the scripts that start a detached patch command and report its state. They are recognized by
+//! name, not interpreted.
 
 use parking_lot::{Mutex, MutexGuard};
 
@@ -43,14 +44,20 @@ impl Host {
     }
 
     pub(super) fn start_patch(&self, directory: &str, command: &str, in_unit: bool, is_root: bool) -> Output {
-        let (boots, mut patches) = (self.boots(), self.patches());
+        let boots = self.boots();
+        let mut patches = self.patches();
         if patches.iter().any(|run| run.directory == directory) {
             return Output::failure(1, format!("mkdir: cannot create directory '{directory}': File exists"));
         }
+
         self.machine().report(crate::machine::Disruption::Patch);
-        let (index, host, line) = (patches.len(), self.clone(), command.to_owned());
-        let (directory, command) = (directory.to_owned(), command.to_owned());
+        let index = patches.len();
+        let host = self.clone();
+        let line = command.to_owned();
+        let directory = directory.to_owned();
+        let command = command.to_owned();
         patches.push(PatchRun { in_unit, status: None, directory, command, log: Vec::new(), boots });
+
         let work = async move {
             let output = host.run_as(&line, is_root).await;
             if let Some(run) = host.patches().get_mut(index).filter(|_| host.boots() == boots) {

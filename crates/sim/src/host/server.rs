@@ -68,7 +68,8 @@ impl Host {
         }
     }
 
-    /// Waits until sessions must close, which is shortly after a shutdown starts or immediately on power loss.
+    /// Waits until sessions must close, which is shortly after a shutdown starts or immediately on power
+    /// loss.
     pub(crate) async fn wait_until_down(&self) {
         let mut power = self.machine().power();
         if power.wait_for(|power| !power.is_serving()).await.is_err() || !self.machine().is_on() {
@@ -96,7 +97,9 @@ struct Upload {
 
 impl SessionHandler {
     fn spawn_command(&self, line: String, input: Vec<u8>, channel: ChannelId, session: &Session) {
-        let (host, disconnect, handle) = (self.host.clone(), self.disconnect.clone(), session.handle());
+        let host = self.host.clone();
+        let disconnect = self.disconnect.clone();
+        let handle = session.handle();
         spawn_until(&self.disconnect, async move {
             let output = host.run_with_input(&line, false, input).await;
             if output.drops_connection {
@@ -154,6 +157,7 @@ impl Handler for SessionHandler {
             reply.reject(ChannelOpenFailure::AdministrativelyProhibited).await;
             return Ok(());
         }
+
         let machine = self.host.machine();
         let is_local = matches!(host_to_connect, "127.0.0.1" | "localhost" | "::1")
             || host_to_connect == machine.address()
@@ -164,6 +168,7 @@ impl Handler for SessionHandler {
             reply.reject(ChannelOpenFailure::ConnectFailed).await;
             return Ok(());
         };
+
         reply.accept().await;
         spawn_until(&self.disconnect, async move {
             // Ignore the error from either side closing abruptly.

@@ -1,5 +1,5 @@
-//! Parses the subset of POSIX shell syntax that maintenance commands use: words, quotes, `;`, `&&`, `||`, `|` and
-//! redirections to `/dev/null`.
+//! Parses the subset of POSIX shell syntax that maintenance commands use: words, quotes, `;`, `&&`, `||`, `|`
+//! and redirections to `/dev/null`.
 
 use std::mem::replace;
 
@@ -64,6 +64,7 @@ pub fn parse(line: &str) -> Result<Vec<SimpleCommand>, SyntaxError> {
             Token::Operator(_) => commands.push(replace(&mut command, new(Connector::Always))),
         }
     }
+
     commands.push(command);
     commands.retain(|command| !command.argv.is_empty());
     Ok(commands)
@@ -115,6 +116,7 @@ fn split_word(text: &str) -> Result<(String, &str), SyntaxError> {
             _ => word.push(c),
         }
     }
+
     match quote {
         Some(_) => Err(SyntaxError("Unterminated quoted string".to_owned())),
         None => Ok((word, "")),

@@ -20,7 +20,8 @@ pub enum Component {
     Etcd,
 }
 
-/// The component that currently fails on a machine. As on kubeadm, a kubelet cannot report without its own node's etcd.
+/// The component that currently fails on a machine. As on kubeadm, a kubelet cannot report without its own
+/// node's etcd.
 #[derive(Clone, Default)]
 pub struct Breakage(Arc<Mutex<Option<Component>>>);
 
@@ -107,10 +108,12 @@ impl Host {
         if !self.is_broken(Component::Etcd) || !arguments.iter().any(|argument| argument.contains("_etcd-")) {
             return Output::default();
         }
+
         let now = crate::entropy::now();
         if program == "tail" {
             return Output::text(join_lines(BAD_FLAG.map(|line| format!("{now} stderr F {line}"))));
         }
+
         let directory = format!("/var/log/pods/kube-system_etcd-{}_5f1c/etcd", self.machine().name());
         Output::text(join_lines(
             [1, 2].map(|attempt| format!("{}.{attempt} {directory}/{attempt}.log", now.as_second())),

@@ -56,6 +56,7 @@ impl Host {
         if !caller.is_root {
             return Output::failure(1, format!("{name}: {ROOT}: Permission denied"));
         }
+
         let mut entries = self.inner.storage.0.lock();
         let missing = |path: &str| Output::failure(1, format!("{name}: {path}: No such file or directory"));
         match (name, arguments) {

@@ -14,6 +14,7 @@ pub async fn sudo(host: &Host, arguments: &[&str], stdin: &[u8]) -> Output {
     let (options, command) = arguments.split_at(options);
     let list_flags = options.iter().filter(|option| option.starts_with("-l") || **option == "--list").count()
         + options.iter().filter(|option| **option == "-ll").count();
+
     if !options.iter().any(|option| matches!(*option, "-n" | "--non-interactive")) {
         return Output::failure(
             1,
@@ -21,6 +22,7 @@ pub async fn sudo(host: &Host, arguments: &[&str], stdin: &[u8]) -> Output {
              standard input or configure an askpass helper\nsudo: a password is required",
         );
     }
+
     if list_flags > 0 {
         return list_privileges(host, sudo, list_flags > 1, command);
     }
@@ -47,14 +49,17 @@ fn list_privileges(host: &Host, sudo: Sudo, is_long: bool, command: &[&str]) -> 
     if !command.is_empty() && !is_passwordless(sudo, command) {
         return Output::status(1);
     }
+
     let (users, commands) = match sudo {
         Sudo::RebootOnly => ("root", "/usr/bin/systemctl reboot"),
         _ => ("ALL", "ALL"),
     };
+
     if !command.is_empty() && !is_long {
         let program = command[0].rsplit('/').next().unwrap_or(command[0]);
         return Output::line(format!("/usr/bin/{program} {}", command[1..].join(" ")).trim_end().to_owned());
     }
+
     let name = host.machine().name();
     let entry = if is_long {
         format!(
@@ -63,6 +68,7 @@ fn list_privileges(host: &Host, sudo: Sudo, is_long: bool, command: &[&str]) -> 
     } else {
         format!("    ({users}) NOPASSWD: {commands}\n")
     };
+
     Output::text(format!(
         "Matching Defaults entries for {SSH_USER} on {name}:\n    env_reset, mail_badpass, use_pty\n\n\
          User {SSH_USER} may run the following commands on {name}:\n{entry}"

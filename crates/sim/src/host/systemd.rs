@@ -58,6 +58,7 @@ pub fn reboot(host: &Host, caller: &Caller) -> Output {
              See system logs and 'systemctl status reboot.target' for details.",
         );
     }
+
     if faults.reboot_inhibited {
         return Output::failure(
             1,
@@ -66,10 +67,12 @@ pub fn reboot(host: &Host, caller: &Caller) -> Output {
              other users.\nAlternatively, ignore inhibitors and users with 'systemctl reboot -i'.",
         );
     }
+
     host.machine().report(Disruption::Reboot);
     if faults.stop_job > 0 {
         host.inner.stop_job_running.store(true, Ordering::Relaxed);
-        let (host, delay) = (host.clone(), Duration::from_secs(faults.stop_job));
+        let host = host.clone();
+        let delay = Duration::from_secs(faults.stop_job);
         let boots = host.boots();
         tokio::spawn(async move {
             tokio::time::sleep(host.inner.pace.scale(delay)).await;
@@ -81,6 +84,7 @@ pub fn reboot(host: &Host, caller: &Caller) -> Output {
         });
         return Output::default();
     }
+
     host.machine().reboot();
     if faults.reboot_denied_in_vain {
         return Output::failure(1, "Failed to start reboot.target: Connection timed out");
@@ -99,6 +103,7 @@ fn is_active(host: &Host, units: &[&str], arguments: &[&str]) -> Output {
             "inactive"
         }
     };
+
     let states: Vec<&str> = units.iter().map(|unit| state(unit)).collect();
     let code = if states.contains(&"active") { 0 } else { 3 };
     if arguments.iter().any(|argument| matches!(*argument, "-q" | "--quiet")) {

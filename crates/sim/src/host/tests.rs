@@ -35,12 +35,14 @@ fn setup(faults: HostFaults) -> Fixture {
         reboot: RebootOutcome::Normal,
         boot: BOOT_DURATION,
     };
+
     let machine = Machine::new(spec, Pace::default(), stop.clone());
     let credentials = Credentials::generate().unwrap();
     let pki = ControlPlanePki::issue(&credentials, "cp-1", "127.10.0.11", &[]).unwrap();
     let files = Files::for_control_plane(&credentials, &pki, &machine, "3.6.5", "v1.34.2").unwrap();
     let members = [(machine.clone(), MemberFaults::default())];
     let etcd = Ensemble::start(EtcdSpec::default(), "3.6.5", &members, Pace::default(), &stop);
+
     let echo: Dial = Arc::new(|| {
         let (client_end, mut server_end) = wire::pair();
         tokio::spawn(async move {
@@ -50,11 +52,13 @@ fn setup(faults: HostFaults) -> Fixture {
         });
         Ok(client_end)
     });
+
     let facts = Facts {
         kernel: "6.8.0-87-generic".into(),
         os: "Ubuntu 24.04.3 LTS".into(),
         version: "v1.34.2".into(),
     };
+
     let services = BTreeMap::from([(2379, echo)]);
     let faults = SharedFaults::new(faults.into());
     let parts = HostParts { machine, facts, faults, files, etcd: Some(etcd), ports: services, infra: None };
@@ -98,11 +102,15 @@ impl Fixture {
     }
 }
 
-/// Runs a command and returns its stdout, stderr and exit status. The status is `None` if the connection dropped.
+/// Runs a command and returns its stdout, stderr and exit status. The status is `None` if the connection
+/// dropped.
 async fn exec(session: &client::Handle<AcceptAnyHostKey>, line: &str) -> (Vec<u8>, Vec<u8>, Option<u32>) {
     let mut channel = session.channel_open_session().await.unwrap();
     channel.exec(true, line).await.unwrap();
-    let (mut stdout, mut stderr, mut status) = (Vec::new(), Vec::new(), None);
+
+    let mut stdout = Vec::new();
+    let mut stderr = Vec::new();
+    let mut status = None;
     while let Some(message) = channel.wait().await {
         match message {
             ChannelMsg::Data { data } => stdout.extend_from_slice(&data),
@@ -210,6 +218,7 @@ async fn supports_pre_reboot_inspection_commands() {
     ] {
         assert_eq!(fixture.run_ok(line).await, expected, "{line}");
     }
+
     assert!(fixture.run_ok("df -P /boot").await.contains("/dev/sda2"));
     assert!(fixture.run_ok("cat /etc/os-release").await.contains("VERSION_ID=\"24.04\""));
     let (status, text) = fixture.run_failing("cat /etc/kubernetes/pki/ca.key").await;
@@ -223,6 +232,7 @@ async fn tar_archives_kubernetes_directory() {
     let session = fixture.login().await;
     let (stdout, stderr, status) = exec(&session, "sudo -n tar -C / -cf - etc/kubernetes").await;
     assert_eq!((status, stderr.len(), stdout.len() % 10_240), (Some(0), 0, 0));
+
     let names: Vec<String> = stdout
         .chunks(512)
         .filter(|block| &block[257..262] == b"ustar")
@@ -231,6 +241,7 @@ async fn tar_archives_kubernetes_directory() {
     for name in ["etc/kubernetes/", "etc/kubernetes/pki/etcd/ca.key", "etc/kubernetes/manifests/etcd.yaml"] {
         assert!(names.iter().any(|entry| entry == name), "{name} is not in {names:?}");
     }
+
     let (_, stderr, status) = exec(&session, "tar -C / -cf - etc/kubernetes").await;
     assert_eq!(status, Some(2));
     assert!(String::from_utf8(stderr).unwrap().contains("Permission denied"));
@@ -243,11 +254,13 @@ async fn forwards_only_to_open_local_ports() {
     let channel = session.channel_open_direct_tcpip("127.0.0.1", 2379, "127.0.0.1", 1).await.unwrap();
     let mut stream = channel.into_stream();
     stream.write_all(b"ping").await.unwrap();
+
     let mut buf = [0; 4];
     stream.read_exact(&mut buf).await.unwrap();
     assert_eq!(&buf, b"ping");
     let error = session.channel_open_direct_tcpip("127.0.0.1", 80, "127.0.0.1", 1).await.unwrap_err();
     assert!(matches!(error, russh::Error::ChannelOpenFailure(ChannelOpenFailure::ConnectFailed)));
+
     fixture.host.update_faults(|faults| faults.forwarding_prohibited = true);
     let error = session.channel_open_direct_tcpip("127.0.0.1", 2379, "127.0.0.1", 1).await.unwrap_err();
     let expected = ChannelOpenFailure::AdministrativelyProhibited;

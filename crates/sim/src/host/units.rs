@@ -1,4 +1,5 @@
-//! Transient systemd units, which keep a command running after the SSH connection closes and record its output.
+//! Transient systemd units, which keep a command running after the SSH connection closes and record its
+//! output.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -68,11 +69,13 @@ impl Units {
         let boots = host.boots();
         let mut units = self.by_name.lock();
         units.retain(|_, unit| unit.boots == boots);
+
         let Some(unit) = units.get(name) else {
             return Output::text(
                 "LoadState=not-found\nActiveState=inactive\nSubState=dead\nExecMainStatus=0\n",
             );
         };
+
         let status = *unit.status.lock();
         let (active, sub, result) = match status {
             None => ("active", "running", "success"),
@@ -104,20 +107,25 @@ pub fn systemd_run(host: &Host, arguments: &[&str], caller: &Caller) -> Output {
     if !caller.is_root {
         return failure("Interactive authentication required.");
     }
+
     let name = arguments.iter().find_map(|arg| arg.strip_prefix("--unit=")).unwrap_or("run-u1").to_owned();
     let argv = arguments.iter().skip_while(|arg| arg.starts_with('-'));
     let argv: Vec<String> = argv.map(|arg| (*arg).to_owned()).collect();
     let is_install = argv.iter().any(|arg| arg.contains("apt-get") && arg.contains(" install "));
     let needrestart_suspended = arguments.contains(&"--setenv=NEEDRESTART_SUSPEND=1");
-    let (log, status) = (Log::default(), Arc::new(Mutex::new(None)));
+    let log = Log::default();
+    let status = Arc::new(Mutex::new(None));
     let boots = host.boots();
+
     let mut units = host.inner.software.units.by_name.lock();
     if units.contains_key(&name) {
         return failure(&format!("Unit {name}.service was already loaded."));
     }
+
     let invocation = format!("{:032x}", crate::world::fingerprint(&format!("{name}{}", units.len())));
     let unit = Unit { command: argv.join(" "), log: log.clone(), status: status.clone(), invocation, boots };
     units.insert(name, unit);
+
     let (host, stop) = (host.clone(), host.inner.stop.clone());
     let task = async move {
         let exit_status = run_unit_command(&host, &as_strs(&argv), &log).await;

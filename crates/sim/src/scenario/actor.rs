@@ -7,7 +7,8 @@ use super::node::NodeSpec;
 use super::settings::Span;
 use crate::world::name_hash;
 
-/// A tool or person that updates nodes independently of pitstop. A tool behaves as it does with its default settings.
+/// A tool or person that updates nodes independently of pitstop. A tool behaves as it does with its default
+/// settings.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ActorSpec {

@@ -20,12 +20,14 @@ pub fn create_configuration(context: &Context, webhook: &Webhook) {
         }));
         return;
     }
+
     let reason = if webhook.code == Some(403) { "Forbidden" } else { "Invalid" };
     let spec = json!({
         "failurePolicy": "Fail", "matchConstraints": { "resourceRules": [admission_rule(webhook)] },
         "validations": [{ "expression": "false", "message": webhook.message, "reason": reason }],
     });
     context.create(&VALIDATING_POLICIES, json!({ "metadata": metadata, "spec": spec }));
+
     let spec = json!({ "policyName": webhook.name, "validationActions": ["Deny"] });
     context.create(&VALIDATING_POLICY_BINDINGS, json!({ "metadata": metadata, "spec": spec }));
 }

@@ -18,8 +18,8 @@ use crate::{JsonExt, Machine, Store};
 
 const PODS_PER_DEPLOYMENT: u32 = 10;
 
-/// Fills `store` with the scenario's cluster in a steady state, as if it had been running for the scenario's age.
-/// Periodically calls `on_progress` with the number of pods created so far.
+/// Fills `store` with the scenario's cluster in a steady state, as if it had been running for the scenario's
+/// age. Periodically calls `on_progress` with the number of pods created so far.
 pub fn populate(store: &Store, scenario: &Scenario, machines: &[Machine], on_progress: &dyn Fn(usize)) {
     let context = Context::new(store.clone(), machines, scenario, crate::pace::Pace::default()).settling();
     if let Some(capture) = &scenario.captured {
@@ -28,9 +28,11 @@ pub fn populate(store: &Store, scenario: &Scenario, machines: &[Machine], on_pro
         captured::restore_restart_counts(&context, capture);
         return;
     }
+
     for namespace in system::SYSTEM_NAMESPACES {
         ensure_namespace(&context, namespace);
     }
+
     for (index, (name, spec)) in context.specs.iter().enumerate() {
         if let Some(machine) = context.machines.get(name).filter(|_| !spec.is_spare()) {
             let node = nodes::build_node(spec, machine, &context.cluster, index, &context.stamp(name));
@@ -39,6 +41,7 @@ pub fn populate(store: &Store, scenario: &Scenario, machines: &[Machine], on_pro
             }
         }
     }
+
     system::create_objects(&context);
     for namespace in &scenario.namespaces {
         ensure_namespace(&context, &namespace.name);
@@ -46,6 +49,7 @@ pub fn populate(store: &Store, scenario: &Scenario, machines: &[Machine], on_pro
     for object in &scenario.objects {
         custom::create_object(&context, object);
     }
+
     for webhook in &scenario.webhooks {
         admission::create_configuration(&context, webhook);
     }
@@ -55,14 +59,15 @@ pub fn populate(store: &Store, scenario: &Scenario, machines: &[Machine], on_pro
     for budget in &scenario.budgets {
         create_pdb(&context, budget);
     }
+
     settle(store, machines, scenario, on_progress);
     for namespace in scenario.namespaces.iter().filter(|namespace| namespace.terminating) {
         terminate_namespace(store, namespace);
     }
 }
 
-/// Generates Deployments with `pods` pods in total. Each has up to ten pods and a PDB with `maxUnavailable: 1`, and
-/// each namespace has up to ten Deployments.
+/// Generates Deployments with `pods` pods in total. Each has up to ten pods and a PDB with
+/// `maxUnavailable: 1`, and each namespace has up to ten Deployments.
 fn generate_workloads(pods: u32) -> Vec<Workload> {
     let workload = |number: u32| Workload {
         replicas: PODS_PER_DEPLOYMENT.min(pods - number * PODS_PER_DEPLOYMENT),
@@ -103,21 +108,25 @@ pub fn create_workload(context: &Context, workload: &Workload) {
         let claim = attachments::bound_claim(&workload.namespace, &format!("{}-data", workload.name), &spec);
         context.create(&PERSISTENT_VOLUME_CLAIMS, claim);
     }
+
     if let Some(class) = workload.priority_class.as_ref().filter(|class| !class.starts_with("system-")) {
         context.create(&PRIORITY_CLASSES, json!({ "metadata": { "name": class }, "value": 0 }));
     }
+
     let (resource, mut object) = workload_object(context, workload);
     if let Some(manager) = &workload.managed_by {
         object["metadata"]["managedFields"] =
             managed_fields(context, manager, resource, &json!({ "f:replicas": {} }));
     }
     context.create(resource, object);
+
     if let Some(port) = workload.port {
         create_service(context, workload, port);
         if workload.webhook {
             create_webhook(context, workload, port);
         }
     }
+
     if let Some(bounds) = &workload.autoscale {
         let hpa = json!({
             "metadata": { "name": workload.name, "namespace": workload.namespace },
@@ -130,6 +139,7 @@ pub fn create_workload(context: &Context, workload: &Workload) {
         });
         context.create(&HORIZONTAL_POD_AUTOSCALERS, hpa);
     }
+
     if let Some(budget) = &workload.budget {
         let mut budget = budget.clone();
         budget.namespace.clone_from(&workload.namespace);
@@ -161,7 +171,9 @@ pub fn custom_object_uid(name: &str) -> String {
 fn parse_owner_reference(text: &str) -> Value {
     let mut parts = text.split_whitespace();
     let mut next = || parts.next().unwrap_or_default();
-    let (api_version, kind, name) = (next(), next(), next());
+    let api_version = next();
+    let kind = next();
+    let name = next();
     json!([{ "apiVersion": api_version, "kind": kind, "name": name, "uid": custom_object_uid(name),
              "controller": true, "blockOwnerDeletion": true }])
 }
@@ -183,6 +195,7 @@ fn workload_object(context: &Context, workload: &Workload) -> (&'static Resource
         Kind::CronJob => return (&CRON_JOBS, cron_job(context, workload, &metadata, &template)),
         Kind::Pod => return (&PODS, bare_pod(context, workload, template)),
     };
+
     let mut object = json!({ "metadata": metadata, "spec": spec });
     object["spec"]["selector"] = json!({ "matchLabels": { "app": workload.name } });
     object["spec"]["template"] = template;
@@ -280,6 +293,7 @@ fn pod_annotations(workload: &Workload) -> Vec<(String, String)> {
     if !workload.log.is_empty() {
         all.push((pods::LOG.to_owned(), workload.log.join("\n")));
     }
+
     if workload.local {
         all.push((attachments::LOCAL_VOLUME_ANNOTATION.to_owned(), "true".to_owned()));
     }
@@ -301,12 +315,14 @@ fn pod_spec(workload: &Workload) -> Value {
         container["ports"] = json!([{ "containerPort": port, "protocol": "TCP" }]);
         container["readinessProbe"] = json!({ "tcpSocket": { "port": port }, "periodSeconds": 10 });
     }
+
     let mut volumes = Vec::new();
     let mut mounts = Vec::new();
     if workload.empty_dir {
         volumes.push(json!({ "name": "scratch", "emptyDir": {} }));
         mounts.push(json!({ "name": "scratch", "mountPath": "/scratch" }));
     }
+
     if workload.claim && workload.kind != Kind::StatefulSet {
         let claim = json!({ "claimName": format!("{}-data", workload.name) });
         volumes.push(json!({ "name": "data", "persistentVolumeClaim": claim }));
@@ -315,11 +331,13 @@ fn pod_spec(workload: &Workload) -> Value {
         mounts.push(json!({ "name": "data", "mountPath": "/data" }));
     }
     container["volumeMounts"] = mounts.into();
+
     for (resource, quantity) in [("cpu", &workload.cpu), ("memory", &workload.memory)] {
         if let Some(quantity) = quantity {
             container["resources"]["requests"][resource] = quantity.clone().into();
         }
     }
+
     let mut spec = json!({
         "containers": [container], "volumes": volumes,
         "terminationGracePeriodSeconds": workload.grace.unwrap_or(30),
@@ -328,6 +346,7 @@ fn pod_spec(workload: &Workload) -> Value {
     if !workload.node_selector.is_empty() {
         spec["nodeSelector"] = json!(workload.node_selector);
     }
+
     if let Some(class) = &workload.priority_class {
         spec["priorityClassName"] = class.clone().into();
     }
@@ -344,23 +363,27 @@ fn add_scheduling_constraints(workload: &Workload, spec: &mut Value) {
         spec["tolerations"] =
             json!([{ "key": nodes::CONTROL_PLANE, "operator": "Exists", "effect": "NoSchedule" }]);
     }
+
     for key in &workload.tolerates {
         spec["tolerations"].push_item(match key.as_str() {
             "*" => json!({ "operator": "Exists" }),
             key => json!({ "key": key, "operator": "Exists" }),
         });
     }
+
     let own_pods = json!({ "matchLabels": { "app": workload.name } });
     if workload.spread {
         spec["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"] =
             json!([{ "labelSelector": own_pods, "topologyKey": "kubernetes.io/hostname" }]);
     }
+
     if !workload.affinity.is_empty() {
         let to_expression = |(key, values): (&String, &Vec<String>)| json!({ "key": key, "operator": "In", "values": values });
         let expressions: Vec<Value> = workload.affinity.iter().map(to_expression).collect();
         spec["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"] =
             json!({ "nodeSelectorTerms": [{ "matchExpressions": expressions }] });
     }
+
     if let Some(label) = &workload.spread_over {
         spec["topologySpreadConstraints"] = json!([{
             "maxSkew": 1, "topologyKey": label, "whenUnsatisfiable": "DoNotSchedule", "labelSelector": own_pods,
@@ -404,12 +427,14 @@ fn create_pdb(context: &Context, budget: &Budget) {
     if let Some(amount) = &budget.min_available {
         spec["minAvailable"] = json!(amount);
     }
+
     if let Some(amount) = &budget.max_unavailable {
         spec["maxUnavailable"] = json!(amount);
     }
     if let Some(policy) = budget.unhealthy {
         spec["unhealthyPodEvictionPolicy"] = json!(policy);
     }
+
     let mut metadata = json!({ "name": budget.name, "namespace": budget.namespace });
     if let Some(manager) = &budget.managed_by {
         let fields: Value = spec.fields().map(|(key, _)| (format!("f:{key}"), json!({}))).collect();

@@ -49,10 +49,12 @@ pub fn create_object(context: &Context, object: &CustomObject) {
     let Some(crd) = build_crd(&object.kind, plural, object.namespace.is_some(), object.scale) else {
         return;
     };
+
     // Another object of this kind may already have installed the definition.
     context.create(&CUSTOM_RESOURCE_DEFINITIONS, crd);
     let (api_version, kind) = object.kind.split_once(' ').unwrap_or_default();
     let Some(resource) = context.store.kinds().find_kind(api_version, kind) else { return };
+
     let mut manifest = json!({
         "metadata": { "name": object.name, "uid": custom_object_uid(&object.name), "labels": object.labels,
                       "annotations": object.annotations },

@@ -63,14 +63,15 @@ pub enum Action {
         #[serde(default)]
         restart: bool,
     },
-    /// Changes the version of a control-plane node's static pods, as `kubeadm upgrade` does. etcd is unchanged.
+    /// Changes the version of a control-plane node's static pods, as `kubeadm upgrade` does. etcd is
+    /// unchanged.
     ControlPlane {
         node: String,
         /// The Kubernetes version, with a `v` prefix.
         version: String,
     },
-    /// Adds latency or failures to requests to a Service through the API server's proxy. With neither set, the Service
-    /// recovers.
+    /// Adds latency or failures to requests to a Service through the API server's proxy. With neither set,
+    /// the Service recovers.
     Service {
         namespace: String,
         name: String,

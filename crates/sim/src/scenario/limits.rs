@@ -19,6 +19,7 @@ pub(super) fn check(scenario: &Scenario) -> Result<(), String> {
     let listed = scenario.nodes.iter().filter(|node| !is_generated(&node.name, "cp-", size.control_planes));
     let control_planes = u64::from(size.control_planes)
         + listed.clone().map(|node| u64::from(node.control_plane)).sum::<u64>();
+
     let added = listed.map(|node| u64::from(!is_generated(&node.name, "worker-", size.workers))).sum::<u64>();
     let nodes = u64::from(size.control_planes) + u64::from(size.workers) + added;
     let workloads = scenario.workloads.iter().map(|workload| peak_pods(scenario, workload, nodes));

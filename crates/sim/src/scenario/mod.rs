@@ -1,7 +1,8 @@
 //! Scenarios: TOML files that describe a simulated cluster and the events that occur in it.
 //!
-//! The schema is documented in `assets/scenarios/README.md`. `populate` creates a scenario's objects in a steady state,
-//! so pods are running, PDBs are computed and leases are fresh before the first request is served.
+//! The schema is documented in `assets/scenarios/README.md`. `populate` creates a scenario's objects in a
+//! steady state, so pods are running, PDBs are computed and leases are fresh before the first request is
+//! served.
 
 pub mod actor;
 mod admission;
@@ -121,8 +122,8 @@ pub struct NamespaceSpec {
 }
 
 impl Scenario {
-    /// Loads a built-in scenario by name, or a file if `reference` contains a path separator or ends in `.toml` or
-    /// `.json`. Size parameters may follow a colon, as in `big:workers=50,pods=2000`.
+    /// Loads a built-in scenario by name, or a file if `reference` contains a path separator or ends in
+    /// `.toml` or `.json`. Size parameters may follow a colon, as in `big:workers=50,pods=2000`.
     pub fn load(reference: &str) -> Result<Scenario, ScenarioError> {
         let Some(path) = Self::file_path(reference) else { return Self::built_in(reference) };
         let text = std::fs::read_to_string(path)
@@ -130,7 +131,8 @@ impl Scenario {
         Self::from_file_content(reference, &text)
     }
 
-    /// Returns the file that `reference` points to, or `None` if it should be treated as a built-in scenario's name.
+    /// Returns the file that `reference` points to, or `None` if it should be treated as a built-in
+    /// scenario's name.
     pub fn file_path(reference: &str) -> Option<&Path> {
         let (name, _) = params::split(reference);
         let path = Path::new(name);
@@ -173,6 +175,7 @@ impl Scenario {
             }
             return Capture::parse(text).map(Capture::into_scenario).map_err(invalid);
         }
+
         let mut scenario: Scenario = toml::from_str(text).map_err(|error| invalid(error.to_string()))?;
         params::apply(&mut scenario.size, parameters).map_err(invalid)?;
         limits::check(&scenario).map_err(invalid)?;
@@ -183,8 +186,8 @@ impl Scenario {
         Ok(scenario)
     }
 
-    /// Limits workloads that run once per control-plane node to the number of such nodes, as kubeadm and its add-ons
-    /// do.
+    /// Limits workloads that run once per control-plane node to the number of such nodes, as kubeadm and its
+    /// add-ons do.
     fn cap_control_plane_replicas(&mut self) {
         let control_planes = self.node_specs().iter().filter(|node| node.control_plane).count();
         let control_planes = u32::try_from(control_planes).unwrap_or(u32::MAX);
@@ -212,15 +215,18 @@ impl Scenario {
         if !nodes.iter().any(|node| node.control_plane) {
             return Err("at least one control-plane node is required".to_owned());
         }
+
         let mut targets = self.events.iter().filter_map(|event| event.action.node());
         if let Some(node) = targets.find(|node| !nodes.iter().any(|spec| spec.name == *node)) {
             return Err(format!("an event refers to unknown node {node:?}"));
         }
+
         self.validate_actors(&nodes)?;
         self.objects.iter().try_for_each(CustomObject::validate)?;
         if self.workloads.iter().any(|workload| workload.name.is_empty() || workload.namespace.is_empty()) {
             return Err("a workload requires a name and a namespace".to_owned());
         }
+
         for budget in self.budgets.iter().chain(self.workloads.iter().filter_map(|w| w.budget.as_ref())) {
             if budget.min_available.is_some() && budget.max_unavailable.is_some() {
                 return Err(format!("PDB {:?} sets both min_available and max_unavailable", budget.name));

@@ -1,4 +1,5 @@
-//! The nodes of a scenario, which are generated from its size and overridden or extended by `[[node]]` entries.
+//! The nodes of a scenario, which are generated from its size and overridden or extended by `[[node]]`
+//! entries.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -14,15 +15,16 @@ use crate::machine::{BOOT_DURATION, MachineSpec, RebootOutcome};
 /// The label that holds a node's zone.
 pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
-/// A node and its machine. A `[[node]]` entry overrides the generated node of the same name, or adds a new one.
+/// A node and its machine. A `[[node]]` entry overrides the generated node of the same name, or adds a new
+/// one.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct NodeSpec {
     pub name: String,
     /// Whether this is a control-plane node with an etcd member.
     pub control_plane: bool,
-    /// The internal IP address. Anything but a loopback address is replaced with a generated one, so that no real host
-    /// is ever dialed.
+    /// The internal IP address. Anything but a loopback address is replaced with a generated one, so that no
+    /// real host is ever dialed.
     pub address: String,
     pub labels: BTreeMap<String, String>,
     pub annotations: BTreeMap<String, String>,
@@ -93,7 +95,8 @@ impl NodeSpec {
     }
 }
 
-/// Assigns zones round-robin from `zone-a` to the nodes that have none, separately for control-plane nodes and workers.
+/// Assigns zones round-robin from `zone-a` to the nodes that have none, separately for control-plane nodes
+/// and workers.
 fn assign_zones(nodes: &mut [NodeSpec], zones: u32) {
     for control_plane in [true, false] {
         let same_role = nodes.iter_mut().filter(|node| node.control_plane == control_plane);
@@ -104,8 +107,8 @@ fn assign_zones(nodes: &mut [NodeSpec], zones: u32) {
     }
 }
 
-/// Returns all nodes: control-plane nodes, then workers, then the actors' replacement machines. Addresses start at
-/// 127.10.0.11 for control-plane nodes and 127.10.1.11 for workers.
+/// Returns all nodes: control-plane nodes, then workers, then the actors' replacement machines. Addresses
+/// start at 127.10.0.11 for control-plane nodes and 127.10.1.11 for workers.
 pub fn expand(scenario: &Scenario) -> Vec<NodeSpec> {
     let generated = |name: String, control_plane| NodeSpec { name, control_plane, ..NodeSpec::default() };
     let mut nodes: Vec<NodeSpec> = (1..=scenario.size.control_planes)
@@ -113,6 +116,7 @@ pub fn expand(scenario: &Scenario) -> Vec<NodeSpec> {
         .chain((1..=scenario.size.workers).map(|n| generated(format!("worker-{n}"), false)))
         .chain(scenario.captured.iter().flat_map(|capture| captured::node_specs(capture)))
         .collect();
+
     for spec in &scenario.nodes {
         match nodes.iter_mut().find(|node| node.name == spec.name) {
             Some(node) => {
@@ -123,6 +127,7 @@ pub fn expand(scenario: &Scenario) -> Vec<NodeSpec> {
             None => nodes.push(spec.clone()),
         }
     }
+
     nodes.sort_by_key(|node| !node.control_plane);
     assign_zones(&mut nodes, scenario.size.zones);
     for actor in scenario.actors.iter().filter(|actor| actor.kind.replaces_machines()) {
@@ -131,7 +136,9 @@ pub fn expand(scenario: &Scenario) -> Vec<NodeSpec> {
         let replacements: Vec<NodeSpec> = old.map(|old| actor.replacement_for(old)).collect();
         nodes.extend(replacements);
     }
-    let (mut control_planes, mut workers) = (10, 0);
+
+    let mut control_planes = 10;
+    let mut workers = 0;
     for node in &mut nodes {
         let counter = if node.control_plane { &mut control_planes } else { &mut workers };
         *counter += 1;

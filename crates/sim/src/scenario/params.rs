@@ -2,7 +2,8 @@
 
 use super::settings::Size;
 
-/// Splits `NAME:PARAMETERS`. The parameters are empty if there is no colon, or if the colon is part of a path.
+/// Splits `NAME:PARAMETERS`. The parameters are empty if there is no colon, or if the colon is part of a
+/// path.
 pub fn split(reference: &str) -> (&str, &str) {
     match reference.rsplit_once(':') {
         Some((name, parameters)) if parameters.is_empty() || parameters.contains('=') => (name, parameters),

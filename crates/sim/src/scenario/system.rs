@@ -12,8 +12,8 @@ use crate::world::context::Context;
 pub const SYSTEM_NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];
 const KUBE_SYSTEM: &str = "kube-system";
 
-/// Creates the objects that a capture lacks: the system namespaces, the kubeadm configuration and the `kubernetes`
-/// Service.
+/// Creates the objects that a capture lacks: the system namespaces, the kubeadm configuration and the
+/// `kubernetes` Service.
 pub fn create_base_objects(context: &Context) {
     for namespace in SYSTEM_NAMESPACES {
         ensure_namespace(context, namespace);
@@ -24,7 +24,8 @@ pub fn create_base_objects(context: &Context) {
     create_kubeadm_config(context);
 }
 
-/// Creates the priority classes, default storage class, `kubernetes` Service, kubeadm configuration and add-ons.
+/// Creates the priority classes, default storage class, `kubernetes` Service, kubeadm configuration and
+/// add-ons.
 pub fn create_objects(context: &Context) {
     for (name, value) in
         [("system-cluster-critical", 2_000_000_000_u32), ("system-node-critical", 2_000_001_000)]
@@ -35,6 +36,7 @@ pub fn create_objects(context: &Context) {
             "description": "Used for system critical pods that must not be moved from their current node.",
         }));
     }
+
     let class = json!({
         "metadata": { "name": "standard", "annotations": { "storageclass.kubernetes.io/is-default-class": "true" } },
         "provisioner": DRIVER, "reclaimPolicy": "Delete", "volumeBindingMode": "WaitForFirstConsumer",
@@ -42,6 +44,7 @@ pub fn create_objects(context: &Context) {
     context.create(&STORAGE_CLASSES, class);
     create_base_objects(context);
     create_coredns(context);
+
     let proxy = format!("registry.k8s.io/kube-proxy:{}", context.cluster.version);
     create_daemon_set(context, KUBE_SYSTEM, "kube-proxy", &proxy, "k8s-app");
     let flannel = "ghcr.io/flannel-io/flannel:v0.27.4";
@@ -58,6 +61,7 @@ fn create_coredns(context: &Context) {
     dns.max_unavailable = Some(Amount::Count(1));
     dns.budget = Some(Budget { max_unavailable: Some(Amount::Count(1)), ..Budget::default() });
     create_workload(context, &dns);
+
     let spec = json!({
         "type": "ClusterIP", "clusterIP": "127.96.0.10", "selector": { "k8s-app": "kube-dns" },
         "ports": [{ "name": "dns", "port": 53, "protocol": "TCP", "targetPort": 53 }],

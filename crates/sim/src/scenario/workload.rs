@@ -134,8 +134,8 @@ pub struct Budget {
     pub name: String,
     /// The PDB's namespace. When defined on a workload, the workload's namespace is used.
     pub namespace: String,
-    /// The labels to select, where `{}` selects every pod in the namespace. When defined on a workload, its `app` label
-    /// is added.
+    /// The labels to select, where `{}` selects every pod in the namespace. When defined on a workload, its
+    /// `app` label is added.
     pub selector: BTreeMap<String, String>,
     /// Whether to omit the selector, so that the PDB matches nothing.
     pub no_selector: bool,

@@ -1,5 +1,5 @@
-//! The simulated cluster's wall clock. It starts at the real time and advances with Tokio's clock, so tests with paused
-//! time control it.
+//! The simulated cluster's wall clock. It starts at the real time and advances with Tokio's clock, so tests
+//! with paused time control it.
 
 use jiff::{Span, Timestamp};
 use tokio::time::Instant;

@@ -1,7 +1,8 @@
-//! Deletes objects as the API server does (the registry's `BeforeDelete` and the pod strategy's `CheckGracefulDelete`).
+//! Deletes objects as the API server does (the registry's `BeforeDelete` and the pod strategy's
+//! `CheckGracefulDelete`).
 //!
-//! The work of the garbage collector and namespace controller follows synchronously: dependents of a removed owner are
-//! deleted, and a terminating namespace is emptied and then removed.
+//! The work of the garbage collector and namespace controller follows synchronously: dependents of a removed
+//! owner are deleted, and a terminating namespace is emptied and then removed.
 
 use std::sync::Arc;
 
@@ -59,7 +60,9 @@ impl DeleteOptions {
             );
             Err(conflict.clone())
         };
-        let (uid, version) = (meta::uid(object), meta::text(object, "resourceVersion"));
+
+        let uid = meta::uid(object);
+        let version = meta::text(object, "resourceVersion");
         if let Some(expected) = self.uid.as_deref().filter(|expected| *expected != uid) {
             return reject("UID", expected, uid, "The object might have been deleted and then recreated");
         }
@@ -105,6 +108,7 @@ fn evaluate_deletion(
     if is_foreground && !meta::finalizers(current).contains(&FOREGROUND_FINALIZER) {
         meta::add_finalizer(&mut next, FOREGROUND_FINALIZER);
     }
+
     let has_finalizers = !meta::finalizers(&next).is_empty();
     let mut grace = grace_period(resource, current, options.grace);
     if meta::is_deleting(current) {
@@ -129,6 +133,7 @@ fn evaluate_deletion(
             next["metadata"]["generation"] = json!(generation + 1);
         }
     }
+
     if !has_finalizers && grace.unwrap_or(0) == 0 {
         DeleteOutcome::Removed
     } else {
@@ -155,10 +160,12 @@ impl State {
         if *resource == NAMESPACES {
             return Ok(self.delete_namespace(&current, options));
         }
+
         let uid = meta::uid(&current).to_owned();
         if options.propagation == Propagation::Orphan && !options.dry_run {
             self.orphan_dependents(&uid);
         }
+
         match evaluate_deletion(resource, &current, options, self.dependents.contains_key(&uid), self.now) {
             DeleteOutcome::Pending => Ok((current, false)),
             DeleteOutcome::Marked(next) if options.dry_run => Ok((Object::new(next), false)),
@@ -174,14 +181,15 @@ impl State {
         }
     }
 
-    /// Removes an object, then deletes its dependents and finishes any foreground owner or terminating namespace that
-    /// was waiting for it.
+    /// Removes an object, then deletes its dependents and finishes any foreground owner or terminating
+    /// namespace that was waiting for it.
     pub(super) fn remove(&mut self, resource: &'static Resource, key: &Key) -> Option<Object> {
         let removed = self.take(resource, key)?;
         self.collect_dependents(meta::uid(&removed));
         for owner in meta::owner_uids(&removed) {
             self.finish_foreground_deletion(&owner);
         }
+
         if is_crd(resource)
             && let Some(kind) = Arc::make_mut(&mut self.kinds).unregister(&removed)
         {
@@ -189,6 +197,7 @@ impl State {
                 self.remove(kind, &key_of(&object));
             }
         }
+
         if *resource == NAMESPACES {
             self.delete_namespace_content(&key.1);
         } else if resource.namespaced {
@@ -273,6 +282,7 @@ impl State {
         if !meta::is_deleting(namespace) || !meta::finalizers(namespace).is_empty() {
             return;
         }
+
         let has_other_finalizer = namespace["spec"]["finalizers"].items().iter().any(|f| f != "kubernetes");
         // Events emitted during termination do not keep a namespace alive.
         let is_empty = |resource: &Resource| {

@@ -25,7 +25,8 @@ pub struct Change {
     pub revision: u64,
     pub kind: ChangeKind,
     pub resource: &'static Resource,
-    /// The object after the write. For a deletion, this is its last state with the deletion's `resourceVersion`.
+    /// The object after the write. For a deletion, this is its last state with the deletion's
+    /// `resourceVersion`.
     pub object: Object,
     pub previous: Option<Object>,
 }
@@ -37,8 +38,8 @@ pub struct Gone {
     pub oldest: u64,
 }
 
-/// The most recent changes. Each kind has its own window, so that a busy kind, such as a thousand leases, does not
-/// evict the changes that other watches still need.
+/// The most recent changes. Each kind has its own window, so that a busy kind, such as a thousand leases,
+/// does not evict the changes that other watches still need.
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// The changes of all kinds, with consecutive revisions. Controllers read these.
@@ -139,8 +140,8 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Waits for the next change. Returns `None` if the subscriber fell behind the history, in which case it must list
-    /// and subscribe again. This method is cancel safe.
+    /// Waits for the next change. Returns `None` if the subscriber fell behind the history, in which case it
+    /// must list and subscribe again. This method is cancel safe.
     pub async fn next(&mut self) -> Option<Change> {
         loop {
             if let Some(change) = self.try_next().ok()? {

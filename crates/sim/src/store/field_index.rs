@@ -6,7 +6,8 @@ use crate::JsonExt;
 use serde_json::Value;
 use std::collections::{BTreeSet, HashMap};
 
-/// Returns the one field by which a kind is indexed, if any. Both kinds grow far beyond what such a list returns.
+/// Returns the one field by which a kind is indexed, if any. Both kinds grow far beyond what such a list
+/// returns.
 pub fn indexed_field(resource: &Resource) -> Option<&'static str> {
     let kind = group_resource(resource);
     if kind == group_resource(&PODS) {

@@ -42,18 +42,25 @@ impl Kinds {
     }
 }
 
-/// Returns the resource for a CRD's storage version. Resources are leaked to get a static lifetime, and interned so
-/// that each leaks only once.
+/// Returns the resource for a CRD's storage version. Resources are leaked to get a static lifetime, and
+/// interned so that each leaks only once.
 fn intern_resource(definition: &Value) -> Option<&'static Resource> {
     static INTERNED: Mutex<Vec<&'static Resource>> = Mutex::new(Vec::new());
+
     let (spec, names) = (&definition["spec"], &definition["spec"]["names"]);
     let version = spec["versions"].as_array()?.iter().find(|version| version["storage"] == true)?;
     let text = |value: &Value| value.text().to_owned();
     let list = |value: &Value| value.items().iter().map(text).collect::<Vec<String>>();
-    let (group, plural, kind) = (text(&spec["group"]), text(&names["plural"]), text(&names["kind"]));
+    let group = text(&spec["group"]);
+    let plural = text(&names["plural"]);
+    let kind = text(&names["kind"]);
     let version_name = text(&version["name"]);
+
     let has = |subresource: &str| !version["subresources"][subresource].is_null();
-    let (status, scale, namespaced) = (has("status"), has("scale"), spec["scope"] == "Namespaced");
+    let status = has("status");
+    let scale = has("scale");
+    let namespaced = spec["scope"] == "Namespaced";
+
     let mut interned = INTERNED.lock();
     let is_same = |r: &&&'static Resource| {
         (r.group, r.version, r.plural, r.kind) == (&*group, &*version_name, &*plural, &*kind)
@@ -62,6 +69,7 @@ fn intern_resource(definition: &Value) -> Option<&'static Resource> {
     if let Some(existing) = interned.iter().find(is_same) {
         return Some(existing);
     }
+
     let leak = |text: String| &*Box::leak(text.into_boxed_str());
     let leak_all = |all: Vec<String>| &*Box::leak(all.into_iter().map(leak).collect::<Box<[&str]>>());
     let resource = Resource {
@@ -77,6 +85,7 @@ fn intern_resource(definition: &Value) -> Option<&'static Resource> {
         scale,
         generation: true,
     };
+
     let resource: &'static Resource = Box::leak(Box::new(resource));
     interned.push(resource);
     Some(resource)
@@ -88,10 +97,12 @@ pub fn build_crd(type_name: &str, plural: Option<&str>, namespaced: bool, scale:
     let (group, version) = api_version.split_once('/')?;
     let singular = kind.to_lowercase();
     let plural = plural.map_or_else(|| format!("{singular}s"), str::to_owned);
+
     let mut subresources = serde_json::json!({ "status": {} });
     if scale {
         subresources["scale"] = serde_json::json!({ "specReplicasPath": ".spec.replicas", "statusReplicasPath": ".status.replicas" });
     }
+
     Some(serde_json::json!({
         "metadata": { "name": format!("{plural}.{group}") },
         "spec": {

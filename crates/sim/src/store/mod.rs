@@ -1,8 +1,10 @@
-//! The versioned object store of the simulated cluster, and the only state that the API server and controllers share.
+//! The versioned object store of the simulated cluster, and the only state that the API server and
+//! controllers share.
 //!
-//! One mutex guards the store and is never held across an await. Each write gets the next revision, which becomes the
-//! object's `resourceVersion`, and is recorded in the history that watches read. Removing an object immediately does
-//! the work that the garbage collector and namespace controller do asynchronously in a real cluster (see `deletion`).
+//! One mutex guards the store and is never held across an await. Each write gets the next revision, which
+//! becomes the object's `resourceVersion`, and is recorded in the history that watches read. Removing an
+//! object immediately does the work that the garbage collector and namespace controller do asynchronously in
+//! a real cluster (see `deletion`).
 
 pub mod audit;
 pub mod clock;
@@ -168,7 +170,8 @@ impl Store {
         Ok(objects.into_values().collect())
     }
 
-    /// Creates an object, setting its UID, resource version, creation timestamp, generation and generated name.
+    /// Creates an object, setting its UID, resource version, creation timestamp, generation and generated
+    /// name.
     pub fn create(&self, resource: &'static Resource, object: Value) -> Result<Object, Status> {
         self.write(|state| state.prepare_create(resource, object).map(|object| state.put(resource, object)))
     }
@@ -178,8 +181,8 @@ impl Store {
         self.write(|state| state.prepare_create(resource, object))
     }
 
-    /// Replaces an object. Fails with a conflict if it has a stale `resourceVersion`. A changed `spec` increments the
-    /// generation.
+    /// Replaces an object. Fails with a conflict if it has a stale `resourceVersion`. A changed `spec`
+    /// increments the generation.
     pub fn replace(&self, resource: &'static Resource, object: Value) -> Result<Object, Status> {
         let (namespace, name) = key_of(&object);
         self.try_modify(resource, &namespace, &name, |current| {
@@ -237,8 +240,8 @@ impl Store {
         })
     }
 
-    /// Deletes an object as the API server does, honoring grace periods, finalizers, preconditions and the propagation
-    /// policy. Returns the updated object, or its last state if it was removed.
+    /// Deletes an object as the API server does, honoring grace periods, finalizers, preconditions and the
+    /// propagation policy. Returns the updated object, or its last state if it was removed.
     ///
     /// Kubelets remove a stopped pod with `DeleteOptions::now`, which still respects finalizers.
     pub fn delete(
@@ -262,12 +265,14 @@ impl Store {
         self.write(|state| state.delete(resource, &key(namespace, name), options))
     }
 
-    /// Removes an object immediately, ignoring its grace period and finalizers, and garbage-collects its dependents.
+    /// Removes an object immediately, ignoring its grace period and finalizers, and garbage-collects its
+    /// dependents.
     pub fn remove(&self, resource: &'static Resource, namespace: &str, name: &str) -> Option<Object> {
         self.write(|state| state.remove(resource, &key(namespace, name)))
     }
 
-    /// Subscribes to all changes after `since`, or from now on. Fails if the history no longer reaches back that far.
+    /// Subscribes to all changes after `since`, or from now on. Fails if the history no longer reaches back
+    /// that far.
     pub fn subscribe(&self, since: Option<u64>) -> Result<Subscription, Gone> {
         let state = self.state();
         let since = since.unwrap_or(state.current_revision());
@@ -280,8 +285,8 @@ impl Store {
         })
     }
 
-    /// Subscribes to the changes of one kind after `since`. Other kinds do not wake the subscriber. Fails if the
-    /// history no longer reaches back that far.
+    /// Subscribes to the changes of one kind after `since`. Other kinds do not wake the subscriber. Fails if
+    /// the history no longer reaches back that far.
     pub fn subscribe_to(&self, resource: &'static Resource, since: u64) -> Result<Subscription, Gone> {
         let mut state = self.state();
         state.history.first_after(Some(resource), since)?;
@@ -378,21 +383,25 @@ impl State {
         if name.is_empty() && !base.is_empty() {
             name = meta::generate_name(&base);
         }
+
         let namespace = if resource.namespaced {
             metadata.get("namespace").and_then(Value::as_str).unwrap_or("default").to_owned()
         } else {
             metadata.remove("namespace");
             String::new()
         };
+
         if self.get(resource, &key(&namespace, &name)).is_some() {
             return Err(Status::already_exists(resource, &name));
         }
+
         metadata.insert("name".into(), json!(name));
         if resource.namespaced {
             metadata.insert("namespace".into(), json!(namespace));
         }
         metadata.entry("uid").or_insert_with(|| json!(meta::new_uid()));
         metadata.entry("creationTimestamp").or_insert_with(|| json!(clock::format_seconds(self.now)));
+
         if resource.generation {
             metadata.insert("generation".into(), json!(1));
         }
@@ -418,10 +427,12 @@ impl State {
     fn put(&mut self, resource: &'static Resource, mut object: Value) -> Object {
         self.revision = self.current_revision() + 1;
         meta::metadata_mut(&mut object).insert("resourceVersion".into(), json!(self.revision.to_string()));
+
         let key = key_of(&object);
         if kinds::is_crd(resource) {
             Arc::make_mut(&mut self.kinds).register(&object);
         }
+
         let object = Arc::new(object);
         let previous =
             self.objects.entry(group_resource(resource)).or_default().insert(key.clone(), object.clone());
@@ -431,6 +442,7 @@ impl State {
         }
         self.fields.insert(resource, &key, &object);
         self.index_owners(resource, key, &object);
+
         let kind = if previous.is_some() { ChangeKind::Modified } else { ChangeKind::Added };
         self.record(Change { revision: self.revision, kind, resource, object: object.clone(), previous });
         object
@@ -453,7 +465,8 @@ impl State {
         let mut last = Value::clone(&previous);
         meta::metadata_mut(&mut last).insert("resourceVersion".into(), json!(self.revision.to_string()));
         let object = Arc::new(last);
-        let (kind, previous) = (ChangeKind::Deleted, Some(previous));
+        let kind = ChangeKind::Deleted;
+        let previous = Some(previous);
         self.record(Change { revision: self.revision, kind, resource, object: object.clone(), previous });
         Some(object)
     }

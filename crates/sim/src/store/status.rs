@@ -208,6 +208,7 @@ impl Status {
         if !self.reason.is_empty() {
             value["reason"] = json!(self.reason);
         }
+
         if let Some(details) = &self.details {
             value["details"] = details.clone();
         }

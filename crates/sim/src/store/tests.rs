@@ -61,14 +61,17 @@ fn replace_checks_version_and_increments_generation() {
     let object = json!({ "metadata": { "name": "d", "namespace": "a" }, "spec": { "replicas": 1 } });
     let first = store.create(&DEPLOYMENTS, object).unwrap();
     assert_eq!(first["metadata"]["generation"], 1);
+
     let mut next = Value::clone(&first);
     next["spec"]["replicas"] = json!(2);
     let second = store.replace(&DEPLOYMENTS, next.clone()).unwrap();
     assert_eq!(second["metadata"]["generation"], 2);
+
     let stale = store.replace(&DEPLOYMENTS, next).unwrap_err();
     assert_eq!((stale.code, stale.reason), (409, "Conflict"));
     let status = store.modify(&DEPLOYMENTS, "a", "d", |d| d["status"] = json!({ "replicas": 2 })).unwrap();
     assert_eq!(status["metadata"]["generation"], 2);
+
     let before = store.revision();
     store.modify(&DEPLOYMENTS, "a", "d", |_| {}).unwrap();
     assert_eq!(store.revision(), before);
@@ -171,14 +174,17 @@ async fn subscription_receives_changes_in_order() {
     store.create(&NODES, json!({ "metadata": { "name": "n" } })).unwrap();
     store.modify(&NODES, "", "n", |n| n["spec"]["unschedulable"] = json!(true)).unwrap();
     store.remove(&NODES, "", "n");
+
     let mut seen = Vec::new();
     for _ in 0..3 {
         seen.push(subscription.next().await.unwrap());
     }
+
     let kinds: Vec<ChangeKind> = seen.iter().map(|c| c.kind).collect();
     assert_eq!(kinds, [ChangeKind::Added, ChangeKind::Modified, ChangeKind::Deleted]);
     assert!(seen[1].previous.as_ref().unwrap()["spec"]["unschedulable"].is_null());
     assert_eq!(seen[2].object["metadata"]["resourceVersion"], seen[2].revision.to_string());
+
     let mut replay = store.subscribe(Some(seen[0].revision)).unwrap();
     assert_eq!(replay.next().await.unwrap().revision, seen[1].revision);
     store.compact();

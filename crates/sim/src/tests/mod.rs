@@ -53,6 +53,7 @@ async fn etcd_is_reachable_through_ssh_tunnel() {
     let mut session = client::connect_stream(Arc::default(), stream, KnownHost(key)).await.unwrap();
     let operator = PrivateKeyWithHashAlg::new(Arc::new(cluster.credentials().operator_key().unwrap()), None);
     assert!(session.authenticate_publickey("ops", operator).await.unwrap().success());
+
     let session = Arc::new(session);
     let endpoint = Endpoint::from_static("https://etcd.invalid:2379").tls_config(etcd_tls(&cluster)).unwrap();
     let channel = endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
@@ -73,12 +74,14 @@ async fn reboot_stops_services_and_restarts_them_in_order() {
         assert!(cluster.dial(&format!("cp-1:{port}")).await.is_ok());
     }
     assert!(cluster.dial("worker-1:2379").await.is_err(), "nothing listens there");
+
     cluster.machine("cp-1").unwrap().reboot();
     sleep(Duration::from_secs(7)).await;
     for port in ["22", "2379", "6443"] {
         assert!(cluster.dial(&format!("127.10.0.11:{port}")).await.is_err());
         assert!(cluster.dial(&format!("cp-2:{port}")).await.is_ok());
     }
+
     let mut delays = Vec::new();
     for port in ["22", "2379", "6443"] {
         let since = tokio::time::Instant::now();
@@ -104,6 +107,7 @@ async fn scenario_sets_initial_faults() {
     "#;
     let cluster = start_cluster(text);
     assert_eq!(cluster.ensemble().leader().as_deref(), Some("cp-2"));
+
     let host = cluster.host("cp-3").unwrap();
     assert_eq!(host.faults().sudo, Sudo::RebootOnly);
     assert_eq!(host.run("cat /sys/kernel/kexec_loaded").await.stdout, b"1\n");
@@ -123,11 +127,13 @@ async fn events_inject_etcd_and_host_faults_on_schedule() {
         at = "5s"
         action = { do = "host", node = "worker-1", faults = { reboot_inhibited = true } }
     "#;
+
     let cluster = start_cluster(text);
     sleep(Duration::from_secs(6)).await;
     let host = cluster.host("worker-1").unwrap();
     assert_eq!(host.run("sudo -n systemctl reboot").await.status, 1);
     assert!(!cluster.ensemble().is_hung("cp-1"));
+
     sleep(Duration::from_secs(5)).await;
     assert!(cluster.ensemble().is_hung("cp-1"));
     sleep(Duration::from_secs(10)).await;
@@ -162,6 +168,7 @@ async fn service_proxy_balances_pods_and_applies_faults() {
         action = { do = "service", namespace = "shop", name = "web", latency = "800ms", failing = 50, code = 502, for = "20s" }
     "#;
     let cluster = start_cluster(&format!("{WEB}{fault_event}"));
+
     let mut pods = std::collections::BTreeSet::new();
     for _ in 0..4 {
         let (code, text, latency) = proxy_get(&cluster, "web:8080").await;
@@ -170,6 +177,7 @@ async fn service_proxy_balances_pods_and_applies_faults() {
         pods.insert(text.split(' ').next().unwrap_or_default().to_owned());
     }
     assert_eq!(pods.len(), 2, "both take part: {pods:?}");
+
     sleep(Duration::from_secs(11)).await;
     let mut codes = Vec::new();
     for _ in 0..10 {
@@ -178,6 +186,7 @@ async fn service_proxy_balances_pods_and_applies_faults() {
         codes.push(code);
     }
     assert!(codes.contains(&200) && codes.contains(&502), "{codes:?}");
+
     sleep(Duration::from_secs(20)).await;
     assert_eq!(proxy_get(&cluster, "web").await.0, 200);
     assert_eq!(proxy_get(&cluster, "web:81").await.0, 503);
@@ -206,6 +215,7 @@ async fn serves_api_on_loopback_and_reuses_keys_and_ports() {
     let served = serve(&first, dir.path()).await.unwrap();
     let mode = |path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;
     assert_eq!((mode(&served.kubeconfig), mode(&served.identity)), (0o600, 0o600));
+
     let kubeconfig = kube::config::Kubeconfig::read_from(&served.kubeconfig).unwrap();
     let config =
         kube::Config::from_custom_kubeconfig(kubeconfig, &kube::config::KubeConfigOptions::default())
@@ -213,18 +223,22 @@ async fn serves_api_on_loopback_and_reuses_keys_and_ports() {
             .unwrap();
     let client = kube::Client::try_from(config.clone()).unwrap();
     assert_eq!(client.apiserver_version().await.unwrap().git_version, first.scenario().cluster.version);
+
     let port = served.api.port();
     served.shutdown().await;
     drop(first);
+
     let second = start_cluster("");
     let served = serve(&second, dir.path()).await.unwrap();
     assert_eq!(served.api.port(), port);
     let client = kube::Client::try_from(config).unwrap();
     assert!(client.apiserver_version().await.is_ok(), "a client of the first run finds the second");
+
     for machine in ["cp-1", "cp-2", "cp-3"] {
         second.machine(machine).unwrap().power_off();
     }
     tokio::task::yield_now().await;
+
     let api_down = tokio::time::timeout(Duration::from_secs(5), async {
         while client.apiserver_version().await.is_ok() {
             tokio::task::yield_now().await;

@@ -1,5 +1,5 @@
-//! Tests replacing a lost control-plane node: removing its etcd member, deleting its Node, and provisioning a machine
-//! with the same name.
+//! Tests replacing a lost control-plane node: removing its etcd member, deleting its Node, and provisioning a
+//! machine with the same name.
 
 use std::time::Duration;
 
@@ -46,16 +46,19 @@ async fn lost_node_starts_unknown_and_stays_down() {
         let then: jiff::Timestamp = time.as_str().unwrap().parse().unwrap();
         cluster.store().clock().timestamp().duration_since(then).as_secs()
     };
+
     let lost_node = get_node(&cluster).unwrap();
     let ready = condition(&lost_node, "Ready").unwrap();
     assert_eq!(text(ready, "/status"), "Unknown");
     assert!((419..=421).contains(&age(&ready["lastTransitionTime"])), "{ready}");
     assert!(age(&ready["lastHeartbeatTime"]) >= 419, "{ready}");
+
     let lease = cluster.store().get(&LEASES, "kube-node-lease", "cp-2").unwrap();
     assert!((419..=421).contains(&age(&lease["spec"]["renewTime"])), "{lease}");
     sleep(10 * MINUTE).await;
     assert!(!cluster.machine("cp-2").unwrap().is_on() && !cluster.ensemble().is_up("cp-2"));
     assert!(cluster.dial("cp-2:22").await.is_err());
+
     let pods = cluster.store().list(&PODS, None);
     assert!(pods.iter().filter(|pod| node_of(pod) == "cp-2").all(|pod| !is_ready(pod)));
 }
@@ -63,9 +66,11 @@ async fn lost_node_starts_unknown_and_stays_down() {
 #[tokio::test(start_paused = true)]
 async fn replacement_requires_removing_node_and_member() {
     let cluster = cluster_with_lost_node();
-    let (old, member) = (get_node(&cluster).unwrap(), cluster.ensemble().member_id("cp-2").unwrap());
+    let old = get_node(&cluster).unwrap();
+    let member = cluster.ensemble().member_id("cp-2").unwrap();
     let machine = cluster.machine("cp-2").unwrap();
-    let (boot, id) = (machine.boot_id(), machine.machine_id());
+    let boot = machine.boot_id();
+    let id = machine.machine_id();
     assert!(cluster.replace("cp-2").unwrap_err().contains("the Node cp-2"));
     assert!(cluster.replace("nobody").unwrap_err().contains("no machine"));
     cluster.store().delete(&NODES, "", "cp-2", &DeleteOptions::default()).unwrap();
@@ -76,6 +81,7 @@ async fn replacement_requires_removing_node_and_member() {
 
     cluster.replace("cp-2").unwrap();
     wait_until(&cluster, "registered", |cluster| get_node(cluster).is_some()).await;
+
     let new = get_node(&cluster).unwrap();
     assert!(!is_ready(&new), "it has no network yet");
     assert_ne!(uid(&new), uid(&old));
@@ -83,6 +89,7 @@ async fn replacement_requires_removing_node_and_member() {
     assert_ne!((machine.boot_id(), machine.machine_id()), (boot, id));
     assert_eq!(text(&new, "/status/nodeInfo/bootID"), machine.boot_id());
     wait_until(&cluster, "ready", |cluster| get_node(cluster).is_some_and(|node| is_ready(&node))).await;
+
     let is_pod_ready = |cluster: &Cluster, name: &str| {
         cluster.store().get(&PODS, "kube-system", name).is_some_and(|pod| is_ready(&pod))
     };
@@ -90,12 +97,14 @@ async fn replacement_requires_removing_node_and_member() {
         is_pod_ready(c, "etcd-cp-2") && is_pod_ready(c, "kube-apiserver-cp-2")
     })
     .await;
+
     let proxies = |cluster: &Cluster| {
         let pods = cluster.store().list(&PODS, Some("kube-system"));
         pods.iter()
             .filter(|pod| text(pod, "/metadata/name").starts_with("kube-proxy") && is_ready(pod))
             .count()
     };
+
     wait_until(&cluster, "its kube-proxy", |cluster| proxies(cluster) == 6).await;
     assert_ne!(cluster.ensemble().member_id("cp-2").unwrap(), member);
     assert!(cluster.dial("cp-2:22").await.is_ok() && cluster.dial("cp-2:2379").await.is_ok());
@@ -109,8 +118,8 @@ async fn repeated_replace_creates_one_machine() {
     sleep(Duration::from_secs(5)).await;
     cluster.replace("cp-2").unwrap();
     wait_until(&cluster, "ready", |cluster| get_node(cluster).is_some_and(|node| is_ready(&node))).await;
-    let (first_uid, boots) =
-        (uid(&get_node(&cluster).unwrap()).to_owned(), cluster.machine("cp-2").unwrap().reboots());
+    let first_uid = uid(&get_node(&cluster).unwrap()).to_owned();
+    let boots = cluster.machine("cp-2").unwrap().reboots();
     sleep(5 * MINUTE).await;
     assert_eq!(uid(&get_node(&cluster).unwrap()), first_uid);
     assert_eq!((boots, cluster.machine("cp-2").unwrap().reboots()), (1, 1));

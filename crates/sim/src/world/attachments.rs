@@ -1,5 +1,5 @@
-//! Attaches a claim's volume to a node while any of its pods uses it, and detaches it a short time after the last one
-//! is gone.
+//! Attaches a claim's volume to a node while any of its pods uses it, and detaches it a short time after the
+//! last one is gone.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -34,6 +34,7 @@ impl Controller for Attachments {
         for volume in desired.difference(&present) {
             attach(context, &key.name, volume);
         }
+
         for volume in present.difference(&desired) {
             let attachment = attachment_name(&key.name, volume);
             let since = self.unused_since.entry(attachment.clone());
@@ -43,6 +44,7 @@ impl Controller for Attachments {
                 context.store.remove(&VOLUME_ATTACHMENTS, "", &attachment);
             }
         }
+
         for volume in &desired {
             self.unused_since.remove(&attachment_name(&key.name, volume));
         }
@@ -62,13 +64,15 @@ fn volumes_in_use(context: &Context, node: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// Returns a `ReadWriteOnce` volume of a pending pod that a pod on another node is using, and the name of that pod.
+/// Returns a `ReadWriteOnce` volume of a pending pod that a pod on another node is using, and the name of
+/// that pod.
 pub fn blocked_claim(context: &Context, pod: &Value) -> Option<(String, String)> {
     fn claims(pod: &Value) -> impl Iterator<Item = &str> {
         items(pod, "/spec/volumes")
             .iter()
             .filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
     }
+
     let namespace = text(pod, "/metadata/namespace");
     claims(pod).filter(|_| pod["status"]["phase"] != "Running").find_map(|name| {
         let claim = context.get(&PERSISTENT_VOLUME_CLAIMS, &Key::new(namespace, name))?;
@@ -109,10 +113,12 @@ pub fn provision_local_volumes(context: &Context, pod: &Value, node: &str) {
     if annotation(pod, LOCAL_VOLUME_ANNOTATION) != "true" {
         return;
     }
+
     for volume in items(pod, "/spec/volumes") {
         let name = text(volume, "/persistentVolumeClaim/claimName");
         let key = Key::new(text(pod, "/metadata/namespace"), name);
         let Some(claim) = context.get(&PERSISTENT_VOLUME_CLAIMS, &key) else { continue };
+
         // An existing volume stays on its original node.
         context.create(&PERSISTENT_VOLUMES, json!({
             "metadata": { "name": claim["spec"]["volumeName"] },

@@ -1,5 +1,5 @@
-//! A horizontal pod autoscaler without metrics. It keeps a workload at the replica count that it first observed,
-//! clamped to its bounds. As in a real cluster, it reverts manual scaling.
+//! A horizontal pod autoscaler without metrics. It keeps a workload at the replica count that it first
+//! observed, clamped to its bounds. As in a real cluster, it reverts manual scaling.
 
 use serde_json::json;
 
@@ -42,17 +42,20 @@ fn reconcile_scale(context: &mut Context, key: &Key, hpa: &Object) {
         context.modify(&HORIZONTAL_POD_AUTOSCALERS, key, |hpa| set_condition(hpa, state, &now));
         return;
     };
+
     let current = replicas(&owner);
     let min_replicas = int(hpa, "/spec/minReplicas").unwrap_or(1);
     let max_replicas = int(hpa, "/spec/maxReplicas").unwrap_or(current);
     let load = annotation(hpa, LOAD_ANNOTATION).parse().unwrap_or(current);
     let desired = if current == 0 { 0 } else { load.clamp(min_replicas, max_replicas.max(min_replicas)) };
+
     if desired != current {
         context.modify(resource, &target_key, |owner| owner["spec"]["replicas"] = desired.into());
         let reason = if desired > current { "below Spec.MinReplicas" } else { "above target" };
         let message = format!("New size: {desired}; reason: Current number of replicas {reason}");
         context.record_normal(hpa, "SuccessfulRescale", &message, COMPONENT);
     }
+
     let running = int(&owner, "/status/replicas").unwrap_or_default();
     let target_name = name(&owner).to_owned();
     context.modify(&HORIZONTAL_POD_AUTOSCALERS, key, |hpa| {

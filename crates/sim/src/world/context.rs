@@ -17,8 +17,8 @@ use crate::store::resources::{self, Resource};
 use crate::store::{DeleteOptions, clock};
 use crate::{JsonExt, Machine, NodeSpec, Object, Pace, Scenario, Store};
 
-/// The environment in which a controller runs. Writes to the store are delivered as changes before the next work item
-/// is processed.
+/// The environment in which a controller runs. Writes to the store are delivered as changes before the next
+/// work item is processed.
 #[derive(Default)]
 pub struct Context {
     pub store: Store,
@@ -56,7 +56,8 @@ pub struct Context {
     pub(super) events: EventRecorder,
     pace: Pace,
     jitter_seed: Option<u64>,
-    /// Whether a scenario is being populated. While settling, all delays are zero and periodic work is skipped.
+    /// Whether a scenario is being populated. While settling, all delays are zero and periodic work is
+    /// skipped.
     is_settling: bool,
 }
 
@@ -110,8 +111,8 @@ impl Context {
         if self.is_settling { Duration::ZERO } else { self.pace.scale(duration.into()) }
     }
 
-    /// Scales `base` by a factor from 0.5 to 3 that is fixed for each seed, stage and pod owner. Returns `base` if
-    /// there is no jitter seed.
+    /// Scales `base` by a factor from 0.5 to 3 that is fixed for each seed, stage and pod owner. Returns
+    /// `base` if there is no jitter seed.
     pub fn jittered(&self, pod: &Value, stage: &str, base: Duration) -> Duration {
         let Some(seed) = self.jitter_seed else { return base };
         let owner = super::read::controller_uid(pod);
@@ -169,14 +170,14 @@ impl Context {
         self.resume_requested = true;
     }
 
-    /// Returns the timestamp for fields such as `lastTransitionTime`. While settling, it is a time in the past derived
-    /// from `key`.
+    /// Returns the timestamp for fields such as `lastTransitionTime`. While settling, it is a time in the
+    /// past derived from `key`.
     pub fn stamp(&self, key: &str) -> String {
         clock::format_seconds(self.stamp_at(key))
     }
 
-    /// Returns the unformatted time behind `stamp`. While settling, a lost node's key yields the time when its machine
-    /// failed.
+    /// Returns the unformatted time behind `stamp`. While settling, a lost node's key yields the time when
+    /// its machine failed.
     pub fn stamp_at(&self, key: &str) -> jiff::Timestamp {
         let now = self.store.clock().timestamp();
         let lost = self.specs.get(key).and_then(|spec| spec.lost).filter(|_| !self.kubelets.contains(key));
@@ -208,13 +209,14 @@ impl Context {
         self.store.create(resource, object).ok()
     }
 
-    /// Creates a pod. While settling, returns `None` and defers creation until before the next sync (see `settle`).
+    /// Creates a pod. While settling, returns `None` and defers creation until before the next sync (see
+    /// `settle`).
     pub fn create_pod(&mut self, pod: Value) -> Option<Object> {
         self.create_pods(pod, 1).pop()
     }
 
-    /// Creates `count` pods that differ only in their generated names. Like `create_pod`, it defers creation while
-    /// settling.
+    /// Creates `count` pods that differ only in their generated names. Like `create_pod`, it defers creation
+    /// while settling.
     pub fn create_pods(&mut self, pod: Value, count: usize) -> Vec<Object> {
         if self.is_settling {
             self.pending_pods.push_back(PodBatch::new(pod, count));
@@ -231,7 +233,8 @@ impl Context {
         created
     }
 
-    /// Records a `FailedCreate` event for the owner of a pod that was not admitted, and queues the owner for a retry.
+    /// Records a `FailedCreate` event for the owner of a pod that was not admitted, and queues the owner for
+    /// a retry.
     fn report_denied_pod(&mut self, pod: &Value, message: &str) {
         let reference = &pod["metadata"]["ownerReferences"][0];
         let key = Key::new(namespace(pod), reference["name"].text());
@@ -280,7 +283,8 @@ impl Context {
         }
     }
 
-    /// Copies `fields` from `object` to the stored object of the same name, or creates `object` if there is none.
+    /// Copies `fields` from `object` to the stored object of the same name, or creates `object` if there is
+    /// none.
     pub fn upsert(&self, resource: &'static Resource, object: Value, fields: &[&str]) -> Option<Object> {
         let update = |stored: &mut Value| fields.iter().for_each(|field| stored.copy_field(&object, field));
         self.modify(resource, &Key::of(&object), update).or_else(|| self.create(resource, object))
@@ -320,8 +324,8 @@ impl Context {
     }
 }
 
-/// Returns an object's age in thousandths of the cluster's age. Cluster-scoped objects are the oldest and pods the
-/// youngest.
+/// Returns an object's age in thousandths of the cluster's age. Cluster-scoped objects are the oldest and
+/// pods the youngest.
 fn age_permille(resource: &Resource, name: &str) -> u32 {
     if !resource.namespaced {
         1000

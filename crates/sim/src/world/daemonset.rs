@@ -47,6 +47,7 @@ impl Controller for DaemonSets {
         for pod in context.index.pods_of(uid(&set)) {
             misscheduled.entry(target_node(pod)).or_default().push(pod.clone());
         }
+
         // Moving each eligible node's pods out leaves only the misscheduled ones.
         let names = nodes.iter().filter(|node| is_eligible(&spec, node)).map(|node| name(node));
         let eligible =
@@ -67,7 +68,8 @@ fn is_eligible(spec: &Value, node: &Value) -> bool {
     matches_node(spec, node) && find_untolerated_taint(spec, node).is_none()
 }
 
-/// Returns whether a change to a node may alter the nodes on which `set` runs. A cordon, for example, does not.
+/// Returns whether a change to a node may alter the nodes on which `set` runs. A cordon, for example, does
+/// not.
 fn changes_eligibility(change: &Change, set: &Value) -> bool {
     let Some(previous) = change.previous.as_ref().filter(|_| change.kind == ChangeKind::Modified) else {
         return true;
@@ -146,10 +148,12 @@ fn roll_out(context: &mut Context, set: &Object, eligible: &PodsByNode) {
     if text(set, "/spec/updateStrategy/type") == "OnDelete" {
         return;
     }
+
     let max_unavailable = &set["spec"]["updateStrategy"]["rollingUpdate"]["maxUnavailable"];
     let total = i64::try_from(eligible.len()).unwrap_or(i64::MAX);
     let max_unavailable = resolve_int_or_percent(max_unavailable, total, true).unwrap_or(1).max(1);
     let revision = revision_hash(set);
+
     let pods = eligible.values().filter_map(|pods| pods.first());
     let available: i64 = pods.clone().map(|pod| i64::from(!is_deleting(pod) && is_ready(pod))).sum();
     let mut remaining = max_unavailable - (total - available);
@@ -164,12 +168,15 @@ fn roll_out(context: &mut Context, set: &Object, eligible: &PodsByNode) {
 
 fn write_status(context: &Context, set: &Object, eligible: &PodsByNode, misscheduled: usize) {
     let revision = revision_hash(set);
-    let (mut current, mut ready, mut updated) = (0, 0, 0);
+    let mut current = 0;
+    let mut ready = 0;
+    let mut updated = 0;
     for pod in eligible.values().filter_map(|pods| pods.first()) {
         current += 1;
         ready += i64::from(is_ready(pod));
         updated += i64::from(pod["metadata"]["labels"][REVISION_LABEL] == revision.as_str());
     }
+
     let observed = generation(set);
     let desired = i64::try_from(eligible.len()).unwrap_or(i64::MAX);
     context.modify(&DAEMON_SETS, &Key::of(set), |set| {

@@ -42,10 +42,12 @@ impl Controller for Deployments {
         if is_deleting(&deployment) {
             return;
         }
+
         let owned =
             context.index.owned_by(uid(&deployment)).filter(|(plural, _)| *plural == REPLICA_SETS.plural);
         let mut sets: Vec<Object> = owned.filter_map(|(_, key)| context.get(&REPLICA_SETS, key)).collect();
         sets.retain(|set| is_owned_by(set, &deployment));
+
         let position = sets.iter().position(|set| is_same_template(set, &deployment));
         let paused = deployment["spec"]["paused"] == true;
         let new = match position {
@@ -53,6 +55,7 @@ impl Controller for Deployments {
             None if paused => None,
             None => create_replica_set(context, &deployment, &sets),
         };
+
         if !paused && let Some(new) = &new {
             sync_revision(context, &deployment, new, &sets);
             advance_rollout(context, &deployment, new, &sets);
@@ -65,9 +68,11 @@ impl Controller for Deployments {
     }
 }
 
-/// Returns whether the ReplicaSet has the Deployment's current pod template, like upstream's `EqualIgnoreHash`.
+/// Returns whether the ReplicaSet has the Deployment's current pod template, like upstream's
+/// `EqualIgnoreHash`.
 fn is_same_template(set: &Value, deployment: &Value) -> bool {
-    let (actual, desired) = (&set["spec"]["template"], &deployment["spec"]["template"]);
+    let actual = &set["spec"]["template"];
+    let desired = &deployment["spec"]["template"];
     let (metadata, other) = (&actual["metadata"], &desired["metadata"]);
     actual["spec"] == desired["spec"]
         && fields_except(&metadata["labels"], HASH_LABEL).eq(fields_except(&other["labels"], HASH_LABEL))
@@ -98,6 +103,7 @@ fn create_replica_set(context: &mut Context, deployment: &Object, others: &[Obje
     template["metadata"]["labels"][HASH_LABEL] = hash.clone().into();
     let mut selector = deployment["spec"]["selector"].clone();
     selector["matchLabels"][HASH_LABEL] = hash.clone().into();
+
     let revision = others.iter().map(|set| revision(set)).max().unwrap_or_default() + 1;
     let set = json!({
         "metadata": {
@@ -148,6 +154,7 @@ fn advance_rollout(context: &mut Context, deployment: &Object, new: &Object, old
         }
         return;
     }
+
     let limits = rollout::resolve_limits(strategy, desired);
     let old_sets: Vec<ReplicaCounts> = old.iter().map(replica_counts).collect();
     let total = replicas(new) + old_sets.iter().map(|set| set.desired).sum::<i64>();
@@ -156,6 +163,7 @@ fn advance_rollout(context: &mut Context, deployment: &Object, new: &Object, old
         scale(context, deployment, new, grown);
         return; // The rollout continues once this change is observed.
     }
+
     let targets = rollout::scale_down_targets(desired, limits, &replica_counts(new), &old_sets);
     for (set, target) in old.iter().zip(targets) {
         scale(context, deployment, set, target);
@@ -198,11 +206,14 @@ fn write_status(context: &mut Context, key: &Key, deployment: &Object, new: Opti
     let desired = replicas(deployment);
     let limits = rollout::resolve_limits(&deployment["spec"]["strategy"], desired);
     let sum = |field: &str| new.into_iter().chain(old).map(|set| set["status"][field].int()).sum::<i64>();
-    let (total, ready, available) = (sum("replicas"), sum("readyReplicas"), sum("availableReplicas"));
+    let total = sum("replicas");
+    let ready = sum("readyReplicas");
+    let available = sum("availableReplicas");
     let updated = new.map_or(0, |set| set["status"]["replicas"].int());
     let observed = generation(deployment);
     let now = context.stamp(&key.name);
     let is_available = available >= desired - limits.unavailable;
+
     let is_complete = updated == desired && total == desired && available == desired;
     let set_name = new.map_or("", |set| name(set)).to_owned();
     context.modify(&DEPLOYMENTS, key, |deployment| {
@@ -219,6 +230,7 @@ fn write_status(context: &mut Context, key: &Key, deployment: &Object, new: Opti
                 status[field] = count.into();
             }
         }
+
         status["conditions"] = conditions;
         deployment["status"] = status;
         set_condition(deployment, available_condition(is_available), &now);

@@ -17,13 +17,13 @@ use super::{Change, Controller};
 use crate::store::resources::{POD_DISRUPTION_BUDGETS, PODS};
 use crate::{ChangeKind, JsonExt, Object};
 
-/// How long an evicted pod may stay undeleted before the eviction is forgotten (upstream's `DeletionTimeout`). A stale
-/// `DisruptionTarget` condition is reset after the same time.
+/// How long an evicted pod may stay undeleted before the eviction is forgotten (upstream's
+/// `DeletionTimeout`). A stale `DisruptionTarget` condition is reset after the same time.
 const DELETION_TIMEOUT: Duration = Duration::from_mins(2);
 const COMPONENT: &str = "controllermanager";
 
-/// The disruption controller. Its work queue keys identify either a PDB or a pod whose `DisruptionTarget` condition may
-/// be stale.
+/// The disruption controller. Its work queue keys identify either a PDB or a pod whose `DisruptionTarget`
+/// condition may be stale.
 #[derive(Default)]
 pub struct Disruption {
     /// Keys that came due while the controller was stalled.
@@ -83,7 +83,8 @@ impl Controller for Disruption {
     }
 }
 
-/// Returns the PDBs that select `pod`, sorted by name. A missing selector matches no pods and an empty one matches all.
+/// Returns the PDBs that select `pod`, sorted by name. A missing selector matches no pods and an empty one
+/// matches all.
 fn matching_budgets(context: &Context, pod: &Value) -> Vec<Object> {
     let mut budgets = context.store.list(&POD_DISRUPTION_BUDGETS, Some(text(pod, "/metadata/namespace")));
     budgets.retain(|budget| matches(&budget["spec"]["selector"], labels(pod)));
@@ -105,6 +106,7 @@ fn sync_budget(context: &mut Context, key: &Key, budget: &Object) {
     if pods.is_empty() {
         context.record_normal(budget, "NoPods", "No matching pods found", COMPONENT);
     }
+
     match compute_pod_counts(context, budget, &pods) {
         Ok((counts, unmanaged)) => {
             if !unmanaged.is_empty() {
@@ -130,20 +132,21 @@ fn warn_unmanaged_pods(context: &mut Context, budget: &Object) {
     context.record_warning(budget, "UnmanagedPods", &message, COMPONENT);
 }
 
-/// Computes `expectedPods` and `desiredHealthy`, and also returns the pods that have no controller. Percentages round
-/// up for both `maxUnavailable` and `minAvailable`.
+/// Computes `expectedPods` and `desiredHealthy`, and also returns the pods that have no controller.
+/// Percentages round up for both `maxUnavailable` and `minAvailable`.
 pub fn compute_pod_counts(
     scales: &impl OwnerLookup,
     budget: &Value,
     pods: &[Object],
 ) -> Result<(PodCounts, Vec<String>), String> {
-    let (max_unavailable, min_available) =
-        (&budget["spec"]["maxUnavailable"], &budget["spec"]["minAvailable"]);
+    let max_unavailable = &budget["spec"]["maxUnavailable"];
+    let min_available = &budget["spec"]["minAvailable"];
     if !max_unavailable.is_null() {
         let (expected, unmanaged) = expected_scale(scales, pods)?;
         let allowed_unavailable = resolve_int_or_percent(max_unavailable, expected, true)?;
         return Ok((PodCounts { expected, desired: (expected - allowed_unavailable).max(0) }, unmanaged));
     }
+
     if let Some(desired) = min_available.as_i64() {
         let expected = i64::try_from(pods.len()).unwrap_or(i64::MAX);
         return Ok((PodCounts { expected, desired }, Vec::new()));
@@ -151,6 +154,7 @@ pub fn compute_pod_counts(
     if min_available.is_null() {
         return Ok((PodCounts { expected: 0, desired: 0 }, Vec::new()));
     }
+
     let (expected, unmanaged) = expected_scale(scales, pods)?;
     Ok((PodCounts { expected, desired: resolve_int_or_percent(min_available, expected, true)? }, unmanaged))
 }
@@ -162,8 +166,10 @@ fn disrupted_pods(
     pods: &[Object],
 ) -> (BTreeMap<String, Value>, Option<Duration>) {
     let timeout = context.delay(DELETION_TIMEOUT);
-    let (mut pending, mut recheck) = (BTreeMap::new(), None::<Duration>);
+    let mut pending = BTreeMap::new();
+    let mut recheck = None::<Duration>;
     let Some(entries) = budget["status"]["disruptedPods"].as_object() else { return (pending, None) };
+
     for pod in pods.iter().filter(|pod| !is_deleting(pod)) {
         let Some(since) = entries.get(name(pod)) else { continue };
         let age = context.age(since.text());
@@ -186,21 +192,25 @@ fn write_status(context: &mut Context, key: &Key, counts: &PodCounts, pods: &[Ob
     let healthy: i64 = pods.iter().map(|pod| i64::from(is_healthy(pod))).sum();
     let allowed = if counts.expected <= 0 { 0 } else { (healthy - counts.desired).max(0) };
     let now = context.stamp(&key.name);
+
     let mut updated = (*budget).clone();
     let observed = generation(&budget);
     updated["status"] = json!({
     "currentHealthy": healthy, "desiredHealthy": counts.desired, "expectedPods": counts.expected,
     "disruptionsAllowed": allowed, "observedGeneration": observed, "conditions": budget["status"]["conditions"],
     });
+
     if !disrupted.is_empty() {
         updated["status"]["disruptedPods"] = json!(disrupted);
     }
+
     let (status, reason) =
         if allowed > 0 { ("True", "SufficientPods") } else { ("False", "InsufficientPods") };
     let state = json!({
         "type": "DisruptionAllowed", "status": status, "reason": reason, "message": "", "observedGeneration": observed,
     });
     set_condition(&mut updated, state, &now);
+
     if let Some(remaining) = recheck {
         let due = tokio::time::Instant::now() + remaining + Duration::from_millis(10);
         context.enqueue_at(key.clone(), due);
@@ -208,7 +218,8 @@ fn write_status(context: &mut Context, key: &Key, counts: &PodCounts, pods: &[Ob
     replace_or_requeue(context, &budget, updated);
 }
 
-/// Writes a changed status if the PDB's resource version is unchanged. A conflict requeues it, as it does upstream.
+/// Writes a changed status if the PDB's resource version is unchanged. A conflict requeues it, as it does
+/// upstream.
 fn replace_or_requeue(context: &mut Context, budget: &Value, updated: Value) {
     if updated["status"] != budget["status"]
         && context.store.replace(&POD_DISRUPTION_BUDGETS, updated).is_err_and(|error| error.code == 409)
@@ -225,6 +236,7 @@ fn fail_safe(context: &mut Context, key: &Key, error: &str) {
     if updated["status"].is_null() {
         updated["status"] = json!({ "currentHealthy": 0, "desiredHealthy": 0, "expectedPods": 0 });
     }
+
     let observed = int(&budget, "/status/observedGeneration").unwrap_or_default();
     updated["status"]["disruptionsAllowed"] = 0.into();
     let state = json!({
@@ -247,7 +259,8 @@ fn has_stale_target(pod: &Value) -> bool {
 fn reset_stale_target(context: &mut Context, key: &Key) {
     let Some(pod) = context.index.pod(key).filter(|pod| has_stale_target(pod)).cloned() else { return };
     let since = condition(&pod, "DisruptionTarget").map_or("", |target| text(target, "/lastTransitionTime"));
-    let (age, timeout) = (context.age(since), context.delay(DELETION_TIMEOUT));
+    let age = context.age(since);
+    let timeout = context.delay(DELETION_TIMEOUT);
     if age < timeout {
         let due = tokio::time::Instant::now() + timeout.saturating_sub(age) + Duration::from_millis(10);
         context.enqueue_at(pod_key(&pod), due);

@@ -54,8 +54,8 @@ fn kubernetes_service_key() -> Key {
     Key::new("default", "kubernetes")
 }
 
-/// Publishes the addresses of the running API servers. If all are down, no controller runs and the old addresses
-/// remain.
+/// Publishes the addresses of the running API servers. If all are down, no controller runs and the old
+/// addresses remain.
 fn write_api_server_endpoints(context: &Context, key: &Key, service: &Object) {
     let port = &service["spec"]["ports"][0]["targetPort"];
     let addresses: Vec<String> = context.api_servers().map(|machine| machine.address().to_owned()).collect();
@@ -68,6 +68,7 @@ fn write_api_server_endpoints(context: &Context, key: &Key, service: &Object) {
         "ports": [{ "name": "https", "port": port, "protocol": "TCP" }],
     });
     context.upsert(&ENDPOINT_SLICES, slice, &["endpoints", "ports"]);
+
     let subsets = json!([{
         "addresses": addresses.iter().map(|ip| json!({ "ip": ip })).collect::<Vec<_>>(),
         "ports": [{ "name": "https", "port": port, "protocol": "TCP" }],
@@ -84,6 +85,7 @@ fn write_slice(context: &Context, service: &Object) {
         let target = if port["targetPort"].is_number() { &port["targetPort"] } else { &port["port"] };
         json!({ "name": text(port, "/name"), "port": target, "protocol": "TCP" })
     };
+
     let ports: Vec<Value> = items(service, "/spec/ports").iter().map(target_port).collect();
     let key = Key::new(namespace(service), &format!("{}-{}", name(service), name_hash(uid(service), 5)));
     let slice = json!({
@@ -101,9 +103,11 @@ fn write_slice(context: &Context, service: &Object) {
     context.upsert(&ENDPOINT_SLICES, slice, &["endpoints", "ports"]);
 }
 
-/// Builds the endpoint for `pod`. A terminating pod is not `ready`, but is `serving` for as long as it is Ready.
+/// Builds the endpoint for `pod`. A terminating pod is not `ready`, but is `serving` for as long as it is
+/// Ready.
 fn endpoint(pod: &Value) -> Value {
-    let (serving, terminating) = (is_ready(pod), is_deleting(pod));
+    let serving = is_ready(pod);
+    let terminating = is_deleting(pod);
     json!({
         "addresses": [text(pod, "/status/podIP")],
         "conditions": { "ready": serving && !terminating, "serving": serving, "terminating": terminating },

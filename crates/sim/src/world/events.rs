@@ -38,6 +38,7 @@ impl EventRecorder {
         let NewEvent { kind, reason, message, component } = *new_event;
         let id = format!("{}|{reason}|{message}|{component}", text(&involved, "/uid"));
         let now = store.now();
+
         if let Some((namespace, name)) = self.names.get(&id) {
             let result = store.modify(&EVENTS, namespace, name, |event| {
                 event["count"] = (event["count"].as_i64().unwrap_or(1) + 1).into();
@@ -47,15 +48,18 @@ impl EventRecorder {
                 return;
             }
         }
+
         let event_namespace = match text(&involved, "/namespace") {
             "" => "default",
             namespace => namespace,
         };
+
         let name = format!("{}.{:08x}{}", text(&involved, "/name"), fingerprint(&id), &meta::new_uid()[..8]);
         let mut source = json!({ "component": component });
         if component == "kubelet" && involved["kind"] == "Node" {
             source["host"] = involved["name"].clone();
         }
+
         let event = json!({
             "apiVersion": "v1", "kind": "Event",
             "metadata": { "name": name, "namespace": event_namespace },
@@ -63,9 +67,11 @@ impl EventRecorder {
             "source": source, "firstTimestamp": now, "lastTimestamp": now, "count": 1, "eventTime": null,
             "reportingComponent": component, "reportingInstance": source["host"].text(),
         });
+
         if store.create(&EVENTS, event).is_err() {
             return;
         }
+
         self.names.insert(id.clone(), (event_namespace.to_owned(), name));
         self.order.push_back(id);
         if self.order.len() > MAX_EVENTS

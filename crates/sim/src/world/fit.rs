@@ -36,6 +36,7 @@ pub fn parse_micros(quantity: &Value) -> i128 {
         ("e9", 1_000_000_000),
         ("n", -1_000_000_000),
     ];
+
     let text = quantity.as_str().map_or_else(|| quantity.to_string(), str::to_owned);
     let end = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
     let Some((_, factor)) = SUFFIXES.iter().find(|(suffix, _)| *suffix == &text[end..]) else { return 0 };
@@ -49,7 +50,8 @@ pub fn parse_micros(quantity: &Value) -> i128 {
 /// Returns the most of `resource` that the pod's containers have as `requests` or `limits` at any time.
 pub fn total_amount(pod: &Value, field: &str, resource: &str) -> i128 {
     let amount = |container: &Value| parse_micros(&container["resources"][field][resource]);
-    let (mut sidecars, mut peak) = (0, 0);
+    let mut sidecars = 0;
+    let mut peak = 0;
     for container in items(pod, "/spec/initContainers") {
         peak = peak.max(sidecars + amount(container));
         if container["restartPolicy"] == "Always" {
@@ -79,7 +81,8 @@ pub fn ports_collide(first: &Value, second: &Value) -> bool {
         && (addresses[0] == addresses[1] || addresses.contains(&"0.0.0.0"))
 }
 
-/// Returns kube-scheduler's message for the first resource that `node` lacks for `pod`, or `None` if the pod fits.
+/// Returns kube-scheduler's message for the first resource that `node` lacks for `pod`, or `None` if the pod
+/// fits.
 pub fn insufficient_resource(
     pod: &Value,
     node: &Value,
@@ -119,7 +122,8 @@ impl Volumes {
         Self { objects: volumes.collect(), names }
     }
 
-    /// Returns kube-scheduler's message if the volumes' node affinity or the node's attachment limit rules out `node`.
+    /// Returns kube-scheduler's message if the volumes' node affinity or the node's attachment limit rules
+    /// out `node`.
     pub fn rejection_reason(&self, node: &Value, context: &Context) -> Option<String> {
         if self.names.is_empty() {
             return None;
@@ -127,11 +131,13 @@ impl Volumes {
         if self.objects.iter().any(|volume| !matches_node_affinity(volume, node)) {
             return Some("node(s) had volume node affinity conflict".to_owned());
         }
+
         let limit = volume_limit(name(node), context)?;
         let mut attached = context.index.attached_to(name(node)).cloned().unwrap_or_default();
         for pod in context.index.pods_on(name(node)).filter(|pod| !is_terminal(pod)) {
             attached.extend(claimed_volumes(pod, context));
         }
+
         let additional = self.names.difference(&attached).count();
         (additional > 0 && attached.len() + additional > limit)
             .then(|| "node(s) exceed max volume count".to_owned())
@@ -199,13 +205,15 @@ pub fn required_domains(
 ) -> Vec<(String, BTreeSet<String>)> {
     let mut required = Vec::new();
     for term in items(pod, AFFINITY_TERMS) {
-        let (key, namespaces) = (text(term, "/topologyKey"), resolve_namespaces(term, pod, context));
+        let key = text(term, "/topologyKey");
+        let namespaces = resolve_namespaces(term, pod, context);
         let selects = |other: &Value| !is_terminal(other) && matches(&term["labelSelector"], labels(other));
         let partners =
             namespaces.iter().flat_map(|name| context.index.pods_in(name)).filter(|other| selects(other));
         let domains: BTreeSet<String> = partners
             .filter_map(|other| Some(labels(nodes.get(node_of(other))?)[key].as_str()?.to_owned()))
             .collect();
+
         // The first of the pods that attract each other can start anywhere.
         let is_first =
             domains.is_empty() && selects(pod) && namespaces.iter().any(|name| name == namespace(pod));
@@ -218,8 +226,8 @@ pub fn required_domains(
 
 /// Returns the topology domains that anti-affinity rules out for `pod`, as node label keys and values.
 ///
-/// This covers the pod's own terms and the terms of other pods that select it. `anti_affinity_pods` lists the pods
-/// whose terms apply to the pod's namespace.
+/// This covers the pod's own terms and the terms of other pods that select it. `anti_affinity_pods` lists the
+/// pods whose terms apply to the pod's namespace.
 pub fn forbidden_domains(
     pod: &Value,
     context: &Context,
@@ -232,6 +240,7 @@ pub fn forbidden_domains(
         let value = nodes.get(node_of(other)).and_then(|node| labels(node)[key].as_str());
         domains.extend(value.map(|value| (key.to_owned(), value.to_owned())));
     };
+
     for term in items(pod, ANTI_AFFINITY_TERMS) {
         for term_namespace in resolve_namespaces(term, pod, context) {
             for other in context.index.pods_in(&term_namespace) {
@@ -241,6 +250,7 @@ pub fn forbidden_domains(
             }
         }
     }
+
     let anti_affinity_pods =
         anti_affinity_pods.into_iter().flatten().flatten().filter_map(|key| context.index.pod(key));
     for other in anti_affinity_pods.filter(|other| !is_terminal(other)) {
@@ -280,6 +290,7 @@ impl SpreadConstraint {
             (rule["nodeAffinityPolicy"] == "Ignore" || matches_node(&pod["spec"], node))
                 && !(rule["nodeTaintsPolicy"] == "Honor" && is_tainted())
         };
+
         let eligible = nodes.values().filter(is_eligible);
         let domains: BTreeSet<&str> = eligible.filter_map(|node| labels(node)[key].as_str()).collect();
         let mut counts: BTreeMap<String, i64> =
@@ -294,6 +305,7 @@ impl SpreadConstraint {
                 *count += 1;
             }
         }
+
         Self {
             topology_key: key.to_owned(),
             counts,
@@ -302,8 +314,8 @@ impl SpreadConstraint {
         }
     }
 
-    /// Returns whether placing the pod on `node` would exceed `maxSkew`. Also true if the node lacks the topology
-    /// label.
+    /// Returns whether placing the pod on `node` would exceed `maxSkew`. Also true if the node lacks the
+    /// topology label.
     pub fn is_violated_by(&self, node: &Value) -> bool {
         let Some(domain) = labels(node)[self.topology_key.as_str()].as_str() else { return true };
         let min_count = self.counts.values().min().copied().unwrap_or_default();

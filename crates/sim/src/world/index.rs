@@ -1,4 +1,5 @@
-//! Lookup tables for the controllers: nodes, pods by namespace, node and owner, and objects of any kind by owner.
+//! Lookup tables for the controllers: nodes, pods by namespace, node and owner, and objects of any kind by
+//! owner.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -28,8 +29,8 @@ pub struct Index {
 }
 
 impl Index {
-    /// Applies a change from the store. A replaced or deleted pod is removed as it was indexed, so `change` may be
-    /// older than the indexed state.
+    /// Applies a change from the store. A replaced or deleted pod is removed as it was indexed, so `change`
+    /// may be older than the indexed state.
     pub fn apply(&mut self, change: &Change) {
         self.remove(change.resource, change.previous.as_ref().unwrap_or(&change.object));
         if change.kind != ChangeKind::Deleted {
@@ -42,6 +43,7 @@ impl Index {
         for owner in owner_uids(object) {
             self.by_owner.entry(owner).or_default().insert((resource.plural, Key::of(object)));
         }
+
         if *resource == resources::NODES {
             self.node_cache.insert_node(object);
             self.adjust_pod_count(name(object), 0);
@@ -75,6 +77,7 @@ impl Index {
                 }
             }
         }
+
         let node = node_of(object);
         if indexed.is_some() && !node.is_empty() {
             if let Some(pods) = self.by_node.get_mut(node) {
@@ -87,6 +90,7 @@ impl Index {
                 used.remove(&octet);
             }
         }
+
         if *resource == resources::NODES {
             self.node_cache.remove_node(name(object));
         } else if *resource == resources::VOLUME_ATTACHMENTS {
@@ -130,7 +134,8 @@ impl Index {
         self.pod_counts.get(node).copied().unwrap_or_default()
     }
 
-    /// Returns the number of active pods per node for the controller with the given UID. Nodes with none are omitted.
+    /// Returns the number of active pods per node for the controller with the given UID. Nodes with none are
+    /// omitted.
     pub fn replicas_by_node(&self, controller: &str) -> Option<&HashMap<String, usize>> {
         self.replicas_by_node.get(controller)
     }

@@ -1,7 +1,7 @@
 //! Simulated Job controller. Creates pods until enough have succeeded or too many have failed.
 //!
-//! A finalizer keeps each pod until it has been counted, so a pod deleted while running counts as failed (upstream's
-//! `isPodFailed`). With a `backoffLimit` of 0, a single eviction therefore fails the Job.
+//! A finalizer keeps each pod until it has been counted, so a pod deleted while running counts as failed
+//! (upstream's `isPodFailed`). With a `backoffLimit` of 0, a single eviction therefore fails the Job.
 
 use serde_json::{Value, json};
 
@@ -48,6 +48,7 @@ impl Controller for Jobs {
             remove_tracking_finalizers(context, &orphans);
             return;
         };
+
         let pods: Vec<Object> = context.index.pods_of(uid(&job)).cloned().collect();
         let finished: Vec<Object> = pods.iter().filter(|pod| needs_counting(&job, pod)).cloned().collect();
         if !(is_deleting(&job) || has_condition(&job, "Complete") || has_condition(&job, "Failed")) {
@@ -57,7 +58,8 @@ impl Controller for Jobs {
     }
 }
 
-/// Creates missing pods, or deletes the active ones once the backoff limit is exceeded, and updates the Job's status.
+/// Creates missing pods, or deletes the active ones once the backoff limit is exceeded, and updates the Job's
+/// status.
 fn reconcile_job(context: &mut Context, job: &Object, pods: &[Object], finished: &[Object]) {
     let progress = count_pods(job, pods, finished);
     let completions = int(job, "/spec/completions").unwrap_or(1);
@@ -77,8 +79,8 @@ fn reconcile_job(context: &mut Context, job: &Object, pods: &[Object], finished:
     write_status(context, job, &progress, progress.succeeded >= completions, is_failed);
 }
 
-/// Returns whether `pod` has finished or is being deleted, and has not been counted yet. If the Job replaces only
-/// failed pods, a deleted pod counts only once it has terminated.
+/// Returns whether `pod` has finished or is being deleted, and has not been counted yet. If the Job replaces
+/// only failed pods, a deleted pod counts only once it has terminated.
 fn needs_counting(job: &Value, pod: &Value) -> bool {
     let waits_for_termination =
         job["spec"]["podReplacementPolicy"] == "Failed" || !job["spec"]["podFailurePolicy"].is_null();
@@ -138,12 +140,14 @@ fn write_status(
     if is_complete {
         context.record_normal(job, "Completed", "Job completed", COMPONENT);
     }
+
     context.modify(&JOBS, &Key::of(job), |job| {
         let status = &mut job["status"];
         if status["startTime"].is_null() {
             status["startTime"] = now.clone().into();
         }
         status["ready"] = progress.ready.into();
+
         for (field, count) in
             [("active", progress.active), ("succeeded", progress.succeeded), ("failed", progress.failed)]
         {
@@ -153,6 +157,7 @@ fn write_status(
                 status.remove_field(field);
             }
         }
+
         if is_complete {
             status["completionTime"] = now.clone().into();
             let mut state =

@@ -21,7 +21,8 @@ const CRASH_AFTER: Duration = Duration::from_secs(2);
 const MAX_BACK_OFF: Duration = Duration::from_mins(5);
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The kubelets of all machines. A work queue key identifies a pod if it has a namespace, and a node otherwise.
+/// The kubelets of all machines. A work queue key identifies a pod if it has a namespace, and a node
+/// otherwise.
 #[derive(Default)]
 pub struct Kubelets {
     /// When each starting kubelet comes up, by node name.
@@ -101,8 +102,10 @@ impl Kubelets {
             if context.machines.get(name).is_some_and(|machine| machine.breakage().get().is_some()) {
                 return context.enqueue_after(Key::cluster(name), Duration::from_secs(5));
             }
+
             self.starting.remove(name);
             context.kubelets.insert(name.to_owned());
+
             let report_delay = node_status::start_kubelet(context, name);
             self.handle_lost_containers(name, context);
             if let Some(report_delay) = report_delay {
@@ -110,6 +113,7 @@ impl Kubelets {
                 return;
             }
         }
+
         if context.kubelets.contains(name) {
             node_status::send_heartbeat(context, name);
             probe_etcd(context, name);
@@ -117,8 +121,8 @@ impl Kubelets {
         }
     }
 
-    /// Handles the loss of all containers after a boot. Running pods restart, or fail if their restart policy is
-    /// `Never`, and terminating pods stop immediately.
+    /// Handles the loss of all containers after a boot. Running pods restart, or fail if their restart policy
+    /// is `Never`, and terminating pods stop immediately.
     fn handle_lost_containers(&mut self, node: &str, context: &mut Context) {
         let now = context.stamp("");
         let pods: Vec<Object> =
@@ -161,8 +165,8 @@ impl Kubelets {
     }
 }
 
-/// Returns whether the timer in `slot` has expired, and clears it if so. Otherwise requeues the pod for when it
-/// expires. An unset timer starts with the duration `after`.
+/// Returns whether the timer in `slot` has expired, and clears it if so. Otherwise requeues the pod for when
+/// it expires. An unset timer starts with the duration `after`.
 fn is_due(context: &mut Context, key: &Key, slot: &mut Option<Instant>, after: Duration) -> bool {
     let due = *slot.get_or_insert_with(|| context.deadline_after(after));
     slot.take_if(|_| context.is_due(key, due)).is_some()
@@ -182,6 +186,7 @@ fn start_pod(context: &mut Context, key: &Key, pod: &Object, state: &mut PodStat
         }
         return context.enqueue_periodic(key.clone(), PROBE_INTERVAL);
     }
+
     let after = stage_duration(context, pod, "start", context.timings.pod_start.0);
     if !is_due(context, key, &mut state.start_at, after) {
         return;
@@ -190,10 +195,12 @@ fn start_pod(context: &mut Context, key: &Key, pod: &Object, state: &mut PodStat
         context.modify(&PODS, key, pods::set_pull_failed);
         return;
     }
+
     state.is_interrupted = false;
     context.modify(&PODS, key, |pod| run_containers(context, pod));
     for container in items(pod, "/spec/containers") {
-        let (name, image) = (text(container, "/name"), text(container, "/image"));
+        let name = text(container, "/name");
+        let image = text(container, "/image");
         let pulled = format!("Container image {image:?} already present on machine");
         context.record_normal(pod, "Pulled", &pulled, COMPONENT);
         context.record_normal(pod, "Created", &format!("Created container: {name}"), COMPONENT);
@@ -201,8 +208,8 @@ fn start_pod(context: &mut Context, key: &Key, pod: &Object, state: &mut PodStat
     }
 }
 
-/// Marks the pod's containers as running. While the cluster is settling they also become Ready, unless the pod
-/// crash-loops.
+/// Marks the pod's containers as running. While the cluster is settling they also become Ready, unless the
+/// pod crash-loops.
 pub fn run_containers(context: &Context, pod: &mut Value) {
     let (host, address) = addresses(context, pod);
     let now = transition_time(context, pod);
@@ -295,7 +302,8 @@ fn advance_crash_loop(context: &mut Context, key: &Key, pod: &Object, state: &mu
     let is_waiting = !pod["status"]["containerStatuses"][0]["state"]["waiting"].is_null();
     if is_waiting {
         if !context.is_settling() && is_due(context, key, &mut state.crash_at, back_off) {
-            let (host, address) = (text(pod, "/status/hostIP"), text(pod, "/status/podIP"));
+            let host = text(pod, "/status/hostIP");
+            let address = text(pod, "/status/podIP");
             context.modify(&PODS, key, |pod| {
                 for status in pod["status"]["containerStatuses"].items_mut() {
                     status["restartCount"] = (count + 1).into();
@@ -318,7 +326,8 @@ fn back_off(restarts: i64) -> Duration {
     (Duration::from_secs(10) * 2_u32.pow(doublings)).min(MAX_BACK_OFF)
 }
 
-/// Removes a terminating pod once its containers have stopped or its grace period has expired, whichever comes first.
+/// Removes a terminating pod once its containers have stopped or its grace period has expired, whichever
+/// comes first.
 fn stop_pod(context: &mut Context, key: &Key, pod: &Object, state: &mut PodState) {
     let grace = int(pod, "/metadata/deletionGracePeriodSeconds").unwrap_or_default();
     let grace = Duration::from_secs(u64::try_from(grace).unwrap_or_default());
@@ -326,16 +335,19 @@ fn stop_pod(context: &mut Context, key: &Key, pod: &Object, state: &mut PodState
     let is_running = !is_mirror(pod) && phase(pod) == "Running";
     let until = context.deadline_after(if is_running { stop_duration.min(grace) } else { Duration::ZERO });
     let due = state.stop_at.map_or(until, |due| due.min(until));
+
     if state.stop_at.is_none() && is_running {
         for container in items(pod, "/spec/containers") {
             let message = format!("Stopping container {}", text(container, "/name"));
             context.record_normal(pod, "Killing", &message, COMPONENT);
         }
     }
+
     state.stop_at = Some(due);
     if !context.is_due(key, due) {
         return;
     }
+
     if !super::read::finalizers(pod).is_empty() && !is_terminal(pod) {
         let now = context.stamp("");
         context.modify(&PODS, key, |pod| pods::set_terminated(pod, true, &now));

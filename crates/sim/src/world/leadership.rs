@@ -1,5 +1,5 @@
-//! Simulated leader election for kube-controller-manager and kube-scheduler. One control-plane node renews each Lease,
-//! and another acquires it if the leader's machine goes down.
+//! Simulated leader election for kube-controller-manager and kube-scheduler. One control-plane node renews
+//! each Lease, and another acquires it if the leader's machine goes down.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -31,7 +31,8 @@ impl Controller for Leadership {
         }
     }
 
-    /// Gives each holder a full lease duration again, since no candidate could renew or acquire during the outage.
+    /// Gives each holder a full lease duration again, since no candidate could renew or acquire during the
+    /// outage.
     fn on_resume(&mut self, context: &mut Context) {
         self.renewed.clear();
         self.on_start(context);
@@ -41,11 +42,13 @@ impl Controller for Leadership {
         if context.stalled_leaders.contains(&key.name) && context.get(&LEASES, key).is_some() {
             return;
         }
+
         let lease = context.get(&LEASES, key);
         let holder = lease.as_ref().map_or("", |lease| text(lease, "/spec/holderIdentity"));
         let node = holder.split('_').next().unwrap_or_default().to_owned();
         let is_holder_alive =
             context.machines.get(&node).is_some_and(|m| m.is_control_plane() && can_lead(context, m));
+
         if is_holder_alive {
             renew(context, key);
             self.renewed.insert(key.name.clone(), Instant::now());
@@ -77,7 +80,10 @@ fn pick_successor(context: &Context, lease: &str) -> Option<String> {
 
 fn holder_identity(node: &str, lease: &str, transitions: i64) -> String {
     let part = |salt: &str| fingerprint(&format!("{node}{lease}{transitions}{salt}"));
-    let (a, b, c, d) = (part("a"), part("b"), part("c"), part("d"));
+    let a = part("a");
+    let b = part("b");
+    let c = part("c");
+    let d = part("d");
     format!("{node}_{a:08x}-{:04x}-4{:03x}-a{:03x}-{d:08x}{:04x}", b >> 16, b & 0xfff, c & 0xfff, c >> 16)
 }
 

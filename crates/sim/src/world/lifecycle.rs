@@ -1,7 +1,7 @@
 //! Simulated node lifecycle controller.
 //!
-//! Marks a node Unknown when its heartbeats stop for the grace period, keeps taints in sync with conditions and
-//! cordons, and deletes pods that do not tolerate those taints or whose node no longer exists.
+//! Marks a node Unknown when its heartbeats stop for the grace period, keeps taints in sync with conditions
+//! and cordons, and deletes pods that do not tolerate those taints or whose node no longer exists.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -24,7 +24,8 @@ const QUARANTINE: Duration = Duration::from_secs(40);
 /// The node conditions that become Unknown when the kubelet stops reporting.
 const KUBELET_CONDITIONS: [&str; 4] = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"];
 
-/// The node lifecycle controller. A work queue key identifies a pod if it has a namespace, and a node otherwise.
+/// The node lifecycle controller. A work queue key identifies a pod if it has a namespace, and a node
+/// otherwise.
 #[derive(Default)]
 pub struct Lifecycle {
     /// When each node's Lease was last renewed.
@@ -77,8 +78,8 @@ impl Controller for Lifecycle {
 }
 
 impl Lifecycle {
-    /// Returns whether the pod's node has no `NoExecute` taint and no deletion is scheduled for the pod. Most pods
-    /// qualify, and need no sync.
+    /// Returns whether the pod's node has no `NoExecute` taint and no deletion is scheduled for the pod. Most
+    /// pods qualify, and need no sync.
     fn is_steady(&self, pod: &Object, context: &Context) -> bool {
         let node = context.index.node_cache.nodes().get(node_of(pod));
         let is_untainted =
@@ -94,10 +95,12 @@ impl Lifecycle {
             enqueue_pods(context, &key.name);
             return;
         };
+
         let is_known = condition(&node, "Ready").is_none_or(|ready| ready["status"] != "Unknown");
         if self.is_heartbeat_expired(key, context) && is_known {
             mark_unreachable(context, key, &node);
         }
+
         let Some(node) = context.get(&NODES, key) else { return };
         let desired = desired_taints(context, &node);
         if desired != items(&node, "/spec/taints") {
@@ -108,8 +111,8 @@ impl Lifecycle {
         }
     }
 
-    /// Returns whether the node has had no heartbeat for the grace period. If not, requeues it for when the period
-    /// ends.
+    /// Returns whether the node has had no heartbeat for the grace period. If not, requeues it for when the
+    /// period ends.
     fn is_heartbeat_expired(&mut self, key: &Key, context: &mut Context) -> bool {
         if context.is_settling() {
             return !context.kubelets.contains(&key.name);
@@ -128,16 +131,20 @@ impl Lifecycle {
             return;
         };
         self.orphaned.remove(uid(pod));
-        // Like the pod garbage collector, do not wait for the kubelet of a node that was declared out of service.
+
+        // Like the pod garbage collector, do not wait for the kubelet of a node that was declared out of
+        // service.
         if is_out_of_service(&node) && !is_active(pod) {
             context.delete_now(pod);
             return;
         }
+
         let tolerated_for = if is_active(pod) { toleration_time(pod, &node) } else { None };
         let Some(tolerated_for) = tolerated_for else {
             self.evict_at.remove(uid(pod));
             return;
         };
+
         let timer = self.evict_at.entry(uid(pod).to_owned());
         if context.is_due(key, *timer.or_insert_with(|| context.deadline_after(tolerated_for))) {
             let message = format!("Marking for deletion Pod {key}");
@@ -166,14 +173,17 @@ fn mark_unreachable(context: &mut Context, key: &Key, node: &Object) {
             set_condition(node, state, &now);
         }
     });
+
     if context.is_settling() {
         let last = clock::format_micros(context.stamp_at(&key.name));
         context.modify(&LEASES, &Key::new(LEASE_NAMESPACE, &key.name), |lease| {
             lease["spec"]["renewTime"] = last.into();
         });
     }
+
     let message = format!("Node {} status is now: NodeNotReady", key.name);
     context.record_normal(node, "NodeNotReady", &message, COMPONENT);
+
     let pods: Vec<Object> = context.index.pods_on(&key.name).filter(|pod| is_ready(pod)).cloned().collect();
     for pod in pods {
         context.modify(&PODS, &Key::of(&pod), |pod| {
@@ -183,12 +193,13 @@ fn mark_unreachable(context: &mut Context, key: &Key, node: &Object) {
     }
 }
 
-/// Returns the taints that `node` should have. Those managed by this controller follow the cordon and the Ready
-/// condition, and all others are kept.
+/// Returns the taints that `node` should have. Those managed by this controller follow the cordon and the
+/// Ready condition, and all others are kept.
 fn desired_taints(context: &Context, node: &Value) -> Vec<Value> {
     let current = items(node, "/spec/taints");
     let ready = condition(node, "Ready").map_or("Unknown", |ready| text(ready, "/status"));
-    let (not_ready, unreachable) = (ready == "False", ready == "Unknown");
+    let not_ready = ready == "False";
+    let unreachable = ready == "Unknown";
     let managed = [
         ("node.kubernetes.io/unschedulable", "NoSchedule", node["spec"]["unschedulable"] == true),
         ("node.kubernetes.io/not-ready", "NoSchedule", not_ready),
@@ -196,6 +207,7 @@ fn desired_taints(context: &Context, node: &Value) -> Vec<Value> {
         ("node.kubernetes.io/unreachable", "NoSchedule", unreachable),
         ("node.kubernetes.io/unreachable", "NoExecute", unreachable),
     ];
+
     let is_managed = |taint: &Value| {
         managed.iter().any(|(key, effect, _)| taint["key"] == *key && taint["effect"] == *effect)
     };
@@ -222,8 +234,8 @@ fn set_taints(node: &mut Value, taints: Vec<Value>) {
     }
 }
 
-/// Returns how long `pod` tolerates the `NoExecute` taints of `node`: `None` if indefinitely, and zero if any of them
-/// is not tolerated.
+/// Returns how long `pod` tolerates the `NoExecute` taints of `node`: `None` if indefinitely, and zero if any
+/// of them is not tolerated.
 fn toleration_time(pod: &Value, node: &Value) -> Option<Duration> {
     let tolerations = items(pod, "/spec/tolerations");
     let mut shortest = None::<Duration>;

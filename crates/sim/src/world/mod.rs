@@ -1,9 +1,10 @@
-//! The time-driven part of the simulated cluster: controllers, kubelets, the scheduler and the scenario's script.
+//! The time-driven part of the simulated cluster: controllers, kubelets, the scheduler and the scenario's
+//! script.
 //!
-//! A single task runs all of them. It applies each store change to an index and passes it to every controller, which
-//! enqueues the objects to sync, either immediately or at a later time. The controllers then sync one object at a time.
-//! As a result, a controller's writes are indexed before the next decision, nothing polls, and tests that use tokio's
-//! paused clock are deterministic.
+//! A single task runs all of them. It applies each store change to an index and passes it to every
+//! controller, which enqueues the objects to sync, either immediately or at a later time. The controllers
+//! then sync one object at a time. As a result, a controller's writes are indexed before the next decision,
+//! nothing polls, and tests that use tokio's paused clock are deterministic.
 //!
 //! While the control plane is down (no quorum or no API server), queued work waits until it recovers.
 
@@ -64,8 +65,8 @@ pub trait Controller: Send {
     fn observe(&mut self, _change: &Change, _context: &mut Context) {}
     /// Reconciles the object identified by `key`.
     fn sync(&mut self, key: &Key, context: &mut Context);
-    /// Returns whether syncing `key` would only aggregate the work of other controllers. While the cluster is settling,
-    /// such syncs run after that work.
+    /// Returns whether syncing `key` would only aggregate the work of other controllers. While the cluster is
+    /// settling, such syncs run after that work.
     fn only_aggregates(&self, _key: &Key, _context: &Context) -> bool {
         false
     }
@@ -77,7 +78,8 @@ pub trait Controller: Send {
     fn on_resume(&mut self, _context: &mut Context) {}
 }
 
-/// A handle to the running simulation. Dropping it does not stop the simulation; use the cancellation token for that.
+/// A handle to the running simulation. Dropping it does not stop the simulation; use the cancellation token
+/// for that.
 #[derive(Clone)]
 pub struct World {
     actions: mpsc::Sender<Action>,
@@ -167,6 +169,7 @@ impl Engine {
             Box::new(quotas::Quotas::default()),
             Box::new(operated::Operated::default()),
         ];
+
         let mut engine = Self { context, controllers, script, changes: None, was_up: true };
         engine.for_each_controller(|controller, context| controller.on_start(context));
         engine.relist();
@@ -220,11 +223,12 @@ impl Engine {
         loop {
             self.catch_up();
             self.script.run_due(&mut self.context);
-            // Check after running the script. Otherwise an outage that it just ended would go unnoticed until the next
-            // external change.
+            // Check after running the script. Otherwise an outage that it just ended would go unnoticed until
+            // the next external change.
             self.check_control_plane();
             self.restart_kubelets();
             self.context.work.promote_due(Instant::now());
+
             if self.was_up
                 && let Some(item) = self.context.work.pop()
             {
@@ -233,6 +237,7 @@ impl Engine {
                 tokio::task::consume_budget().await;
                 continue;
             }
+
             let is_down = self.context.is_api_down;
             channels.api_down.send_if_modified(|down| std::mem::replace(down, is_down) != is_down);
             self.wait(&mut channels).await;
@@ -244,6 +249,7 @@ impl Engine {
         let work_due = self.context.work.next_due().filter(|_| self.was_up);
         let due = [work_due, self.script.next_due()].into_iter().flatten().min();
         let Some(changes) = self.changes.as_mut() else { return };
+
         tokio::select! {
             biased;
             change = changes.next() => match change {

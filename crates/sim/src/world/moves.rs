@@ -56,14 +56,16 @@ impl Controller for Moves {
 }
 
 impl Moves {
-    /// Returns whether the move's duration has elapsed, and requeues the pod if not. The first call starts the timer.
+    /// Returns whether the move's duration has elapsed, and requeues the pod if not. The first call starts
+    /// the timer.
     fn has_elapsed(&mut self, key: &Key, pod: &Object, context: &mut Context) -> bool {
         let duration = pods::annotated_duration(pod, "takes").unwrap_or(DEFAULT_DURATION);
         let due = *self.due.entry(uid(pod).to_owned()).or_insert_with(|| context.deadline_after(duration));
         context.is_due(key, due)
     }
 
-    /// Creates a replacement on another node, and completes and deletes `pod` once the replacement has taken over.
+    /// Creates a replacement on another node, and completes and deletes `pod` once the replacement has taken
+    /// over.
     fn migrate(&mut self, key: &Key, pod: &Object, context: &mut Context) {
         let is_successor = |other: &&Object| annotation(other, SUCCESSOR_OF) == key.name;
         let successor = context.index.pods_in(&key.namespace).find(is_successor).cloned();
@@ -97,8 +99,8 @@ impl Moves {
     }
 }
 
-/// Builds a replacement for `pod`. Like KubeVirt, it uses anti-affinity to the old pod's labels to avoid that pod's
-/// node.
+/// Builds a replacement for `pod`. Like KubeVirt, it uses anti-affinity to the old pod's labels to avoid that
+/// pod's node.
 fn build_successor(pod: &Value) -> Value {
     let base = name(pod).rsplit_once('-').map_or(name(pod), |(base, _)| base);
     let mut metadata = json!({
@@ -108,11 +110,13 @@ fn build_successor(pod: &Value) -> Value {
     if !pod["metadata"]["ownerReferences"].is_null() {
         metadata["ownerReferences"] = pod["metadata"]["ownerReferences"].clone();
     }
+
     if let Some(annotations) = metadata["annotations"].as_object_mut() {
         annotations.remove(MOVE);
         annotations.remove(MOVE_DURATION);
         annotations.insert(SUCCESSOR_OF.to_owned(), name(pod).into());
     }
+
     let mut spec = pod["spec"].clone();
     spec.remove_field("nodeName");
     spec["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"] = json!([{

@@ -1,5 +1,5 @@
-//! Node selection for the simulated scheduler. Applies kube-scheduler's filters to cached nodes and prefers the least
-//! loaded.
+//! Node selection for the simulated scheduler. Applies kube-scheduler's filters to cached nodes and prefers
+//! the least loaded.
 
 use super::fit::{SELECTED_NAMESPACES, host_ports, ports_collide, required_domains};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -89,12 +89,13 @@ impl NodeCache {
 
     /// Selects a node for `pod`, or returns the reasons why none is feasible.
     ///
-    /// Nodes are ranked first by untolerated `PreferNoSchedule` taints, which kube-scheduler weighs most heavily. Ties
-    /// go to the node with the fewest pods of the same owner, then to the zone with the fewest, then to the node with
-    /// the fewest pods overall.
+    /// Nodes are ranked first by untolerated `PreferNoSchedule` taints, which kube-scheduler weighs most
+    /// heavily. Ties go to the node with the fewest pods of the same owner, then to the zone with the fewest,
+    /// then to the node with the fewest pods overall.
     pub fn select_node(&self, pod: &Value, context: &Context) -> Result<String, Reasons> {
         let constraints = Constraints::for_pod(pod, context, self);
-        // A DaemonSet pod names its node. The other nodes are checked only to explain why the pod is unschedulable.
+        // A DaemonSet pod names its node. The other nodes are checked only to explain why the pod is
+        // unschedulable.
         if let Some(names) = named_nodes(&pod["spec"]) {
             // Scoring counts the siblings on all nodes, which would make a large DaemonSet quadratic.
             if let [name] = names[..]
@@ -122,6 +123,7 @@ impl NodeCache {
         let zones = self.count_by_zone(siblings);
         let min_zone_count =
             self.zones.keys().map(|zone| zones.get(zone.as_str()).copied().unwrap_or(0)).min();
+
         let mut reasons = Reasons::new();
         let mut best: Option<((usize, usize, usize), &str)> = None;
         let mut feasible = 0;
@@ -131,6 +133,7 @@ impl NodeCache {
                 *reasons.entry(reason).or_default() += 1;
                 continue;
             }
+
             let zone_siblings = zone(node).and_then(|zone| zones.get(zone)).copied().unwrap_or_default();
             let node_siblings = siblings.and_then(|siblings| siblings.get(name)).copied().unwrap_or_default();
             let score = (count_soft_taints(&constraints.pod["spec"], node), node_siblings, zone_siblings);
@@ -138,7 +141,9 @@ impl NodeCache {
                 best = Some((score, name));
             }
             feasible += 1;
-            // Candidates come emptiest first, so no later node can beat one with no siblings in the emptiest zone.
+
+            // Candidates come emptiest first, so no later node can beat one with no siblings in the emptiest
+            // zone.
             if score == (0, 0, min_zone_count.unwrap_or_default()) || feasible == MAX_FEASIBLE_NODES {
                 break;
             }
@@ -176,20 +181,22 @@ impl<'a> Constraints<'a> {
         }
     }
 
-    /// Returns why the pod cannot run on `node`, which already has `count` pods. The order of the filters and their
-    /// messages match kube-scheduler.
+    /// Returns why the pod cannot run on `node`, which already has `count` pods. The order of the filters and
+    /// their messages match kube-scheduler.
     fn rejection_reason(&self, node: &Object, count: usize, context: &Context) -> Option<String> {
         let spec = &self.pod["spec"];
         if node["spec"]["unschedulable"] == true && !self.tolerates_cordon {
             return Some("node(s) were unschedulable".to_owned());
         }
         if let Some(taint) = find_untolerated_taint(spec, node) {
-            let (key, value) = (text(taint, "/key"), text(taint, "/value"));
+            let key = text(taint, "/key");
+            let value = text(taint, "/value");
             return Some(format!("node(s) had untolerated taint {{{key}: {value}}}"));
         }
         if !matches_node(spec, node) {
             return Some("node(s) didn't match Pod's node affinity/selector".to_owned());
         }
+
         let taken = || {
             context
                 .index
@@ -197,6 +204,7 @@ impl<'a> Constraints<'a> {
                 .filter(|pod| !super::read::is_terminal(pod))
                 .flat_map(|pod| host_ports(pod))
         };
+
         if self.ports.iter().any(|port| taken().any(|other| ports_collide(port, other))) {
             return Some("node(s) didn't have free ports for the requested pod ports".to_owned());
         }
@@ -205,12 +213,14 @@ impl<'a> Constraints<'a> {
         }) {
             return Some("node(s) didn't match pod affinity rules".to_owned());
         }
+
         if count >= pod_capacity(node) {
             return Some("Too many pods".to_owned());
         }
         if self.forbidden_domains.iter().any(|(key, value)| labels(node)[key.as_str()] == value.as_str()) {
             return Some("node(s) didn't match pod anti-affinity rules".to_owned());
         }
+
         let on_node = || context.index.pods_on(name(node)).cloned().collect();
         insufficient_resource(self.pod, node, on_node)
             .or_else(|| self.volumes.rejection_reason(node, context))
@@ -262,6 +272,7 @@ mod tests {
             let node = Object::new(node("a", &node_spec));
             assert_eq!(constraints.rejection_reason(&node, count, &context).as_deref(), expected);
         }
+
         let pod = Object::new(json!({ "spec": {} }));
         let mut constraints = Constraints::for_pod(&pod, &context, &NodeCache::default());
         constraints.forbidden_domains.insert(("kubernetes.io/hostname".to_owned(), "a".to_owned()));

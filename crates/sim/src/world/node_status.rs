@@ -18,8 +18,8 @@ const REPORT_INTERVAL: Duration = Duration::from_mins(5);
 /// The time from a joining kubelet's first start until its node's network is ready.
 const NETWORK_SETUP_TIME: Duration = Duration::from_secs(8);
 
-/// Renews the node's Lease and reports its status if that is due. Does nothing if the Node was deleted, because a
-/// kubelet registers only at startup.
+/// Renews the node's Lease and reports its status if that is due. Does nothing if the Node was deleted,
+/// because a kubelet registers only at startup.
 pub fn send_heartbeat(context: &mut Context, name: &str) {
     let Some(node) = context.get(&NODES, &Key::cluster(name)) else { return };
     let skew =
@@ -32,6 +32,7 @@ pub fn send_heartbeat(context: &mut Context, name: &str) {
         let lease = nodes::lease(&node, &renewed);
         context.create(&LEASES, lease);
     }
+
     let reported = condition(&node, "Ready").map_or("", |ready| text(ready, "/lastHeartbeatTime"));
     if !is_ready(&node) || (!context.is_settling() && context.age(reported) >= context.delay(REPORT_INTERVAL))
     {
@@ -62,6 +63,7 @@ fn record_status(context: &mut Context, node: &Value, status: &str) {
 pub fn report_runtime_down(context: &mut Context, name: &str) {
     let Some(node) = context.get(&NODES, &Key::cluster(name)) else { return };
     context.kubelets.remove(name);
+
     let now = context.stamp("");
     let state = json!({
         "type": "Ready", "status": "False", "reason": "KubeletNotReady", "lastHeartbeatTime": now,
@@ -69,6 +71,7 @@ pub fn report_runtime_down(context: &mut Context, name: &str) {
     });
     context.modify(&NODES, &Key::cluster(name), |node| set_condition(node, state, &now));
     record_status(context, &node, "NodeNotReady");
+
     let pods: Vec<Key> =
         context.index.pods_on(name).filter(|pod| is_ready(pod)).map(|pod| Key::of(pod)).collect();
     for pod in pods {
@@ -78,10 +81,11 @@ pub fn report_runtime_down(context: &mut Context, name: &str) {
     }
 }
 
-/// Handles a kubelet start. Registers the node if necessary, reports its boot ID and software versions, and records the
-/// startup Events.
+/// Handles a kubelet start. Registers the node if necessary, reports its boot ID and software versions, and
+/// records the startup Events.
 ///
-/// For a node that has just joined, returns how long it takes until its network is up and it can report Ready.
+/// For a node that has just joined, returns how long it takes until its network is up and it can report
+/// Ready.
 pub fn start_kubelet(context: &mut Context, name: &str) -> Option<Duration> {
     let machine = context.machines.get(name).cloned()?;
     let boot_id = machine.boot_id();
@@ -89,10 +93,12 @@ pub fn start_kubelet(context: &mut Context, name: &str) -> Option<Duration> {
     let is_joining = existing.is_none() && is_new_machine(context, name);
     let node = existing.or_else(|| register(context, name))?;
     context.record_normal(&node, "Starting", "Starting kubelet.", COMPONENT);
+
     let has_booted = is_joining || text(&node, "/status/nodeInfo/bootID") != boot_id;
     if has_booted && let Some(unsteady) = context.specs.get_mut(name).and_then(|spec| spec.unsteady.take()) {
         context.unsteady.push((name.to_owned(), unsteady));
     }
+
     if text(&node, "/status/nodeInfo/bootID") != boot_id {
         context.modify(&NODES, &Key::cluster(name), |node| {
             node["status"]["nodeInfo"]["bootID"] = boot_id.clone().into();
@@ -100,6 +106,7 @@ pub fn start_kubelet(context: &mut Context, name: &str) -> Option<Duration> {
         let message = format!("Node {name} has been rebooted, boot id: {boot_id}");
         context.record_warning(&node, "Rebooted", &message, COMPONENT);
     }
+
     report_software(context, &node);
     for status in ["NodeHasSufficientMemory", "NodeHasNoDiskPressure", "NodeHasSufficientPID"] {
         record_status(context, &node, status);
@@ -107,11 +114,13 @@ pub fn start_kubelet(context: &mut Context, name: &str) -> Option<Duration> {
     if is_joining {
         return Some(NETWORK_SETUP_TIME);
     }
+
     report_healthy(context, &node);
     None
 }
 
-/// Returns whether the machine is a spare or a replacement, and so has nothing set up on its disk when it registers.
+/// Returns whether the machine is a spare or a replacement, and so has nothing set up on its disk when it
+/// registers.
 fn is_new_machine(context: &Context, name: &str) -> bool {
     let is_replacement =
         context.machines.get(name).is_some_and(|machine| machine.power().borrow().generation > 1);
@@ -136,10 +145,12 @@ fn report_software(context: &mut Context, node: &Object) {
         ("kernelVersion", spec.kernel.clone().unwrap_or_else(|| context.cluster.kernel.clone())),
         ("osImage", spec.os.clone().unwrap_or_else(|| context.cluster.os.clone())),
     ];
+
     let is_reported = |(field, value): &(&str, String)| node["status"]["nodeInfo"][*field] == value.as_str();
     if versions.iter().all(is_reported) {
         return;
     }
+
     // If kubeadm sets the control-plane version, a kubelet upgrade leaves the manifests unchanged.
     let is_upgraded = !is_reported(&versions[0]) && spec.control_plane_version.is_none();
     context.modify(&NODES, &Key::of(node), |node| {
@@ -153,7 +164,8 @@ fn report_software(context: &mut Context, node: &Object) {
 }
 
 fn register(context: &mut Context, name: &str) -> Option<Object> {
-    let (spec, machine) = (context.specs.get(name)?, context.machines.get(name)?);
+    let spec = context.specs.get(name)?;
+    let machine = context.machines.get(name)?;
     let now = context.stamp("");
     let fresh = NodeSpec { cordoned: false, ..spec.clone() };
     let mut object = nodes::build_node(&fresh, machine, &context.cluster, node_index(context, name), &now);
@@ -175,7 +187,8 @@ pub fn node_index(context: &Context, name: &str) -> usize {
 pub fn record_cordon_event(context: &mut Context, change: &super::Change) {
     let cordoned = |node: &Value| node["spec"]["unschedulable"] == true;
     let Some(previous) = &change.previous else { return };
-    let (before, after) = (cordoned(previous), cordoned(&change.object));
+    let before = cordoned(previous);
+    let after = cordoned(&change.object);
     if change.kind != ChangeKind::Modified || before == after {
         return;
     }

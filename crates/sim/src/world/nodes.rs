@@ -31,6 +31,7 @@ pub fn build_node(
     for (key, value) in &spec.labels {
         labels[key] = value.clone().into();
     }
+
     let mut annotations = json!({
         "kubeadm.alpha.kubernetes.io/cri-socket": "unix:///var/run/containerd/containerd.sock",
         "node.alpha.kubernetes.io/ttl": "0", "volumes.kubernetes.io/controller-managed-attach-detach": "true",
@@ -38,12 +39,14 @@ pub fn build_node(
     for (key, value) in &spec.annotations {
         annotations[key] = value.clone().into();
     }
+
     let mut node = json!({
         "apiVersion": "v1", "kind": "Node",
         "metadata": { "name": spec.name, "labels": labels, "annotations": annotations },
         "spec": { "podCIDR": pod_cidr(index), "podCIDRs": [pod_cidr(index)] },
         "status": status(spec, machine, cluster, now),
     });
+
     let taints = taints(spec);
     if !taints.is_empty() {
         node["spec"]["taints"] = taints.into();
@@ -76,6 +79,7 @@ fn status(spec: &NodeSpec, machine: &Machine, cluster: &ClusterSpec, now: &str) 
             "ephemeral-storage": "101430960Ki", "hugepages-1Gi": "0", "hugepages-2Mi": "0",
         })
     };
+
     let version = spec.version.as_ref().unwrap_or(&cluster.version);
     json!({
         "addresses": [
@@ -102,6 +106,7 @@ fn images(spec: &NodeSpec, cluster: &ClusterSpec) -> Vec<Value> {
         ("registry.k8s.io/pause:3.10.1".to_owned(), 320_000),
         ("registry.k8s.io/coredns/coredns:v1.12.1".to_owned(), 22_400_000),
     ];
+
     if spec.control_plane {
         names.push((format!("registry.k8s.io/etcd:{}-0", cluster.etcd), 62_500_000));
         for (component, size) in [
@@ -157,6 +162,7 @@ pub fn healthy_conditions(now: &str) -> [Value; 5] {
             "lastHeartbeatTime": now, "lastTransitionTime": now,
         })
     };
+
     let memory = "kubelet has sufficient memory available";
     [
         condition("NetworkUnavailable", "False", "FlannelIsUp", "Flannel is running on this node"),

@@ -1,4 +1,5 @@
-//! A stand-in for operators that are known only by their pods. Recreates each deleted pod under the same name.
+//! A stand-in for operators that are known only by their pods. Recreates each deleted pod under the same
+//! name.
 
 use serde_json::{Value, json};
 
@@ -11,7 +12,8 @@ use crate::{ChangeKind, JsonExt};
 /// The annotation that marks a pod as managed by such an operator.
 pub const OPERATED: &str = "sim.pitstop.dev/operated";
 
-/// Returns whether a workload is only a stand-in for one that was not captured, which its controller must ignore.
+/// Returns whether a workload is only a stand-in for one that was not captured, which its controller must
+/// ignore.
 pub fn is_stand_in(owner: &Value) -> bool {
     annotation(owner, OPERATED) == "true"
 }

@@ -13,7 +13,8 @@ use crate::{JsonExt, Span};
 /// (durations), `crash` and `unpullable` (`true`), and `restarts` (the initial count).
 pub const BEHAVIOUR: &str = "sim.pitstop.dev/";
 
-/// The annotation that requests a move by the pod's operator. Its value is one of the strategies in `api::webhook`.
+/// The annotation that requests a move by the pod's operator. Its value is one of the strategies in
+/// `api::webhook`.
 pub const MOVE: &str = "sim.pitstop.dev/move";
 /// The annotation that sets how long the move takes.
 pub const MOVE_DURATION: &str = "sim.pitstop.dev/takes";
@@ -43,11 +44,13 @@ pub fn from_template(context: &Context, resource: &Resource, owner: &Value, name
         "namespace": owner["metadata"]["namespace"], "ownerReferences": owner_reference(resource, owner),
     });
     metadata[if name.ends_with('-') { "generateName" } else { "name" }] = name.into();
+
     for field in ["labels", "annotations", "finalizers"] {
         if !template["metadata"][field].is_null() {
             metadata[field] = template["metadata"][field].clone();
         }
     }
+
     let mut pod = json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": template["spec"],
         "status": { "phase": "Pending", "qosClass": "BestEffort" },
@@ -73,11 +76,13 @@ pub fn apply_defaults(context: &Context, spec: &mut Value) {
             spec[field] = value;
         }
     }
+
     let class = spec["priorityClassName"].text();
     if spec["priority"].is_null() {
         let found = context.get(&PRIORITY_CLASSES, &Key::cluster(class));
         spec["priority"] = found.map_or(0.into(), |class| class["value"].clone());
     }
+
     for condition in ["not-ready", "unreachable"] {
         let key = format!("node.kubernetes.io/{condition}");
         let taint = json!({ "key": key, "effect": "NoExecute" });
@@ -99,10 +104,12 @@ pub fn set_running(pod: &mut Value, host: &str, address: &str, now: &str) {
             status["lastState"] = previous["lastState"].clone();
         }
     }
+
     pod["status"]["containerStatuses"] = statuses.into();
     set_addresses(pod, host, address);
     let status = &mut pod["status"];
     status["phase"] = "Running".into();
+
     if status["startTime"].is_null() {
         status["startTime"] = now.into();
     }
@@ -126,6 +133,7 @@ pub fn set_ready(pod: &mut Value, is_ready: bool, now: &str) {
     for status in pod["status"]["containerStatuses"].items_mut() {
         status["ready"] = is_ready.into();
     }
+
     for kind in ["ContainersReady", "Ready"] {
         let mut state = json!({ "type": kind, "status": if is_ready { "True" } else { "False" } });
         if is_ready {
@@ -150,7 +158,8 @@ fn drop_nulls(pod: &mut Value) {
     }
 }
 
-/// Marks the containers as killed by a reboot and waiting to be recreated, and increments their restart count.
+/// Marks the containers as killed by a reboot and waiting to be recreated, and increments their restart
+/// count.
 pub fn set_interrupted(pod: &mut Value, now: &str) {
     let count = restart_count(pod) + 1;
     let terminated = json!({ "terminated": {
@@ -172,9 +181,11 @@ pub fn set_pull_failed(pod: &mut Value) {
 
 /// Puts the containers in `CrashLoopBackOff` with a restart count of `count`.
 pub fn set_crashed(pod: &mut Value, count: i64, back_off: Duration, now: &str) {
-    let (minutes, seconds) = (back_off.as_secs() / 60, back_off.as_secs() % 60);
+    let minutes = back_off.as_secs() / 60;
+    let seconds = back_off.as_secs() % 60;
     let duration = if minutes > 0 { format!("{minutes}m{seconds}s") } else { format!("{seconds}s") };
-    let (container, name) = (text(pod, "/spec/containers/0/name"), kubelet_name(pod));
+    let container = text(pod, "/spec/containers/0/name");
+    let name = kubelet_name(pod);
     let message = format!("back-off {duration} restarting failed container={container} pod={name}");
     let terminated =
         json!({ "terminated": { "exitCode": 1, "reason": "Error", "startedAt": now, "finishedAt": now } });
@@ -207,7 +218,8 @@ pub fn set_terminated(pod: &mut Value, succeeded: bool, now: &str) {
     }
 }
 
-/// Returns the highest restart count among the containers, or the `restarts` annotation if they have no status yet.
+/// Returns the highest restart count among the containers, or the `restarts` annotation if they have no
+/// status yet.
 pub fn restart_count(pod: &Value) -> i64 {
     let statuses = items(pod, "/status/containerStatuses").iter();
     let highest = statuses.filter_map(|status| status["restartCount"].as_i64()).max();

@@ -45,8 +45,9 @@ impl Controller for Quotas {
 /// Returns the API server's message if `pod` does not fit into `quota`.
 pub fn excess(store: &Store, quota: &Value, pod: &Value) -> Option<String> {
     limits(quota).find_map(|(resource, hard)| {
-        let (requested, used, hard) =
-            (amount(pod, resource), usage(store, quota, resource), parse_micros(hard));
+        let requested = amount(pod, resource);
+        let used = usage(store, quota, resource);
+        let hard = parse_micros(hard);
         if requested == 0 || used + requested <= hard {
             return None;
         }

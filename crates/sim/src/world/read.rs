@@ -40,8 +40,8 @@ impl fmt::Display for Key {
     }
 }
 
-/// Looks up a JSON pointer. Avoids `Value::pointer` when possible, because its allocation per segment is costly on
-/// large clusters.
+/// Looks up a JSON pointer. Avoids `Value::pointer` when possible, because its allocation per segment is
+/// costly on large clusters.
 fn lookup<'a>(object: &'a Value, pointer: &str) -> Option<&'a Value> {
     if pointer.contains('~') {
         return object.pointer(pointer);
@@ -132,7 +132,8 @@ pub fn generation(object: &Value) -> i64 {
     int(object, "/metadata/generation").unwrap_or_default()
 }
 
-/// Sets a status condition like `meta.SetStatusCondition`, updating `lastTransitionTime` only if the status changes.
+/// Sets a status condition like `meta.SetStatusCondition`, updating `lastTransitionTime` only if the status
+/// changes.
 pub fn set_condition(object: &mut Value, mut condition: Value, now: &str) {
     object["status"].ensure_object();
     let conditions = &mut object["status"]["conditions"];
@@ -147,8 +148,8 @@ pub fn set_condition(object: &mut Value, mut condition: Value, now: &str) {
     existing.ensure_object().append(condition.ensure_object());
 }
 
-/// Resolves an integer or a percentage of `total`, like `intstr.GetScaledValueFromIntOrPercent`. Fails if `amount` is
-/// neither.
+/// Resolves an integer or a percentage of `total`, like `intstr.GetScaledValueFromIntOrPercent`. Fails if
+/// `amount` is neither.
 pub fn resolve_int_or_percent(amount: &Value, total: i64, round_up: bool) -> Result<i64, String> {
     if let Some(count) = amount.as_i64() {
         return Ok(count);
@@ -165,7 +166,8 @@ pub fn fingerprint(text: &str) -> u32 {
     text.bytes().fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
 
-/// Returns a hash of `text` with `count` characters, in the style of the suffixes that controllers add to names.
+/// Returns a hash of `text` with `count` characters, in the style of the suffixes that controllers add to
+/// names.
 pub fn name_hash(text: &str, count: usize) -> String {
     const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
     let mut number = (u64::from(fingerprint(text)) << 32) | u64::from(fingerprint(&format!("{text}.")));

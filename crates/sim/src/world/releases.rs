@@ -1,5 +1,5 @@
-//! Simulated operators that, like Longhorn, protect a pod with a PDB until it is safe to evict. They delete the PDB
-//! while the pod's node is cordoned and recreate it once the node is schedulable.
+//! Simulated operators that, like Longhorn, protect a pod with a PDB until it is safe to evict. They delete
+//! the PDB while the pod's node is cordoned and recreate it once the node is schedulable.
 
 use std::collections::BTreeMap;
 
@@ -38,6 +38,7 @@ impl Controller for Releases {
             }
             context.enqueue(key);
         }
+
         let is_relevant = [&PODS, &VOLUME_ATTACHMENTS].contains(&change.resource)
             || (*change.resource == NODES && affects_scheduling(change));
         if is_relevant {
@@ -53,6 +54,7 @@ impl Controller for Releases {
         let pods = context.index.pods_in(&key.namespace).filter(|pod| is_active(pod));
         let nodes: Vec<String> =
             pods.filter(|pod| matches(selector, labels(pod))).map(|pod| node_of(pod).to_owned()).collect();
+
         let waits_for_volumes = annotation(budget, RELEASE) == Release::Detached.as_str();
         let is_releasable = |node: &String| {
             let cached = context.index.node_cache.nodes().get(node);
@@ -60,6 +62,7 @@ impl Controller for Releases {
             let has_volumes = context.index.attached_to(node).is_some_and(|volumes| !volumes.is_empty());
             is_cordoned && !(waits_for_volumes && has_volumes)
         };
+
         let is_released = nodes.iter().all(is_releasable);
         let existing = context.get(&POD_DISRUPTION_BUDGETS, key);
         if is_released && existing.is_some() {

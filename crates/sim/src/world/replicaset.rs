@@ -41,14 +41,15 @@ impl Controller for ReplicaSets {
     }
 }
 
-/// Returns whether `change` left the generation and deletion state untouched. A controller need not sync again after
-/// its own status update.
+/// Returns whether `change` left the generation and deletion state untouched. A controller need not sync
+/// again after its own status update.
 pub fn is_status_only(change: &Change) -> bool {
     let spec_state = |object: &Object| (generation(object), is_deleting(object));
     change.previous.as_ref().is_some_and(|previous| spec_state(previous) == spec_state(&change.object))
 }
 
-/// Enqueues the changed object if it is a `resource`, or its controller if it is a pod controlled by a `resource`.
+/// Enqueues the changed object if it is a `resource`, or its controller if it is a pod controlled by a
+/// `resource`.
 pub fn enqueue_self_or_owner(change: &Change, context: &mut Context, resource: &Resource) {
     if *change.resource == *resource {
         context.enqueue(Key::of(&change.object));
@@ -85,12 +86,14 @@ pub fn sort_for_deletion(pods: &mut [Object]) {
     for pod in pods.iter() {
         *pods_per_node.entry(node_of(pod).to_owned()).or_default() += 1;
     }
+
     pods.sort_by_cached_key(|pod| {
         let phase_rank = match phase(pod) {
             "Pending" | "" => 0,
             "Unknown" => 1,
             _ => 2,
         };
+
         let cost: i64 =
             annotation(pod, "controller.kubernetes.io/pod-deletion-cost").parse().unwrap_or_default();
         let colocated = pods_per_node.get(node_of(pod)).copied().unwrap_or_default();
@@ -120,7 +123,8 @@ fn write_status(context: &mut Context, key: &Key, set: &Object) {
     });
 }
 
-/// Counts the pods that have been Ready for `minReadySeconds`, and requeues the owner for when the next one qualifies.
+/// Counts the pods that have been Ready for `minReadySeconds`, and requeues the owner for when the next one
+/// qualifies.
 pub fn count_available(context: &mut Context, key: &Key, owner: &Value, pods: &[Object]) -> usize {
     let min_ready = owner["spec"]["minReadySeconds"].as_u64().unwrap_or_default();
     let ready = pods.iter().filter(|pod| is_ready(pod));

@@ -1,4 +1,5 @@
-//! Replica arithmetic for a Deployment's rolling update, following upstream's `pkg/controller/deployment/rolling.go`.
+//! Replica arithmetic for a Deployment's rolling update, following upstream's
+//! `pkg/controller/deployment/rolling.go`.
 
 use serde_json::Value;
 
@@ -33,7 +34,8 @@ pub fn resolve_limits(strategy: &Value, replicas: i64) -> RolloutLimits {
     RolloutLimits { surge, unavailable: if is_stuck { 1 } else { unavailable.min(replicas.max(1)) } }
 }
 
-/// Returns the size to scale the new ReplicaSet to. `total` is the sum of the desired replicas of all ReplicaSets.
+/// Returns the size to scale the new ReplicaSet to. `total` is the sum of the desired replicas of all
+/// ReplicaSets.
 pub fn scale_up_target(replicas: i64, limits: RolloutLimits, new: &ReplicaCounts, total: i64) -> i64 {
     if new.desired >= replicas {
         return replicas;
@@ -45,8 +47,8 @@ pub fn scale_up_target(replicas: i64, limits: RolloutLimits, new: &ReplicaCounts
     new.desired + (max_total - total).min(replicas - new.desired)
 }
 
-/// Returns the size to scale each old ReplicaSet to. Removes unavailable pods first, then as many available pods as
-/// `maxUnavailable` allows.
+/// Returns the size to scale each old ReplicaSet to. Removes unavailable pods first, then as many available
+/// pods as `maxUnavailable` allows.
 pub fn scale_down_targets(
     replicas: i64,
     limits: RolloutLimits,
@@ -60,11 +62,13 @@ pub fn scale_down_targets(
     if removable <= 0 {
         return targets;
     }
+
     for (target, set) in targets.iter_mut().zip(old) {
         let unhealthy = (*target - set.available).clamp(0, removable);
         *target -= unhealthy;
         removable -= unhealthy;
     }
+
     let available: i64 = new.available + old.iter().map(|set| set.available).sum::<i64>();
     let mut removable = available - min_available;
     for target in &mut targets {

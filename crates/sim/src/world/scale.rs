@@ -1,5 +1,5 @@
-//! Finds the desired replica count of the controllers that own a set of pods, in the same order as the disruption
-//! controller.
+//! Finds the desired replica count of the controllers that own a set of pods, in the same order as the
+//! disruption controller.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,8 +28,8 @@ impl OwnerLookup for Context {
     }
 }
 
-/// Returns the sum of `spec.replicas` over the pods' distinct controllers, and the names of the pods that have no
-/// controller. Fails if a controller is missing or has no scale subresource.
+/// Returns the sum of `spec.replicas` over the pods' distinct controllers, and the names of the pods that
+/// have no controller. Fails if a controller is missing or has no scale subresource.
 pub fn expected_scale(lookup: &impl OwnerLookup, pods: &[Object]) -> Result<(i64, Vec<String>), String> {
     let mut unmanaged = Vec::new();
     let mut scale_by_uid: BTreeMap<String, i64> = BTreeMap::new();
@@ -49,19 +49,21 @@ pub fn expected_scale(lookup: &impl OwnerLookup, pods: &[Object]) -> Result<(i64
     Ok((scale_by_uid.values().sum(), unmanaged))
 }
 
-/// Returns the UID and replica count of `owner`, or of its Deployment if it is a managed ReplicaSet. Returns `None` if
-/// the owner no longer exists.
+/// Returns the UID and replica count of `owner`, or of its Deployment if it is a managed ReplicaSet. Returns
+/// `None` if the owner no longer exists.
 fn find_scale(
     lookup: &impl OwnerLookup,
     owner: &Value,
     namespace: &str,
 ) -> Result<Option<(String, i64)>, String> {
-    let (version, kind) = (text(owner, "/apiVersion"), text(owner, "/kind"));
+    let version = text(owner, "/apiVersion");
+    let kind = text(owner, "/kind");
     let Some(resource) = lookup.find_resource(version, kind) else {
         let group = version.split_once('/').map_or("", |(group, _)| group);
         let version = version.rsplit('/').next().unwrap_or_default();
         return Err(format!("no matches for kind {kind:?} in group {group:?} and version {version:?}"));
     };
+
     let owner_namespace = if resource.namespaced { namespace } else { "" };
     let found = lookup
         .find_owner(resource, &Key::new(owner_namespace, text(owner, "/name")))
@@ -70,6 +72,7 @@ fn find_scale(
         return Err(format!("{} does not implement the scale subresource", resource.qualified_name()));
     }
     let Some(found) = found else { return Ok(None) };
+
     if *resource == REPLICA_SETS
         && let Some(parent) = controller_of(&found).filter(|parent| text(parent, "/kind") == DEPLOYMENTS.kind)
     {

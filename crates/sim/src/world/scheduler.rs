@@ -40,6 +40,7 @@ impl Controller for Scheduler {
             self.unschedulable.remove(key);
             return;
         };
+
         match context.index.node_cache.select_node(&pod, context) {
             Ok(node) => {
                 self.unschedulable.remove(key);
@@ -96,8 +97,10 @@ fn unschedulable_message(total: usize, reasons: &Reasons) -> String {
     if total == 0 {
         return "no nodes available to schedule pods".to_owned();
     }
+
     let mut parts: Vec<String> = reasons.iter().map(|(reason, count)| format!("{count} {reason}")).collect();
     parts.sort();
+
     // Count the nodes where preemption could help but finds no victims. On all others it cannot help.
     let full: usize = [
         "Too many pods",
@@ -109,6 +112,7 @@ fn unschedulable_message(total: usize, reasons: &Reasons) -> String {
     .iter()
     .filter_map(|reason| reasons.get(*reason))
     .sum();
+
     let mut preemption = Vec::new();
     if full > 0 {
         preemption.push(format!("{full} No preemption victims found for incoming pod"));
@@ -116,6 +120,7 @@ fn unschedulable_message(total: usize, reasons: &Reasons) -> String {
     if total > full {
         preemption.push(format!("{} Preemption is not helpful for scheduling", total - full));
     }
+
     format!(
         "0/{total} nodes are available: {}. preemption: 0/{total} nodes are available: {}.",
         parts.join(", "),

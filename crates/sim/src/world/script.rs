@@ -61,6 +61,7 @@ impl Script {
             let task = Task::FailKubelet { node, every: unsteady.every, remaining: unsteady.times };
             self.schedule(context, unsteady.every.0 / 2, task);
         }
+
         while let Some(entry) = self.tasks.first_entry().filter(|entry| entry.key().0 <= Instant::now()) {
             match entry.remove() {
                 Task::Action(action) => self.apply(&action, context),
@@ -117,8 +118,8 @@ impl Script {
             Action::Flap { node, times, every } => {
                 for cycle in 0..*times {
                     let start = every.0 * cycle;
-                    let (off, on) =
-                        (Action::MachineOff { node: node.clone() }, Action::MachineOn { node: node.clone() });
+                    let off = Action::MachineOff { node: node.clone() };
+                    let on = Action::MachineOn { node: node.clone() };
                     self.schedule(context, start, Task::Action(off));
                     self.schedule(context, start + every.0 / 2, Task::Action(on));
                 }
@@ -202,7 +203,8 @@ fn apply_to_objects(action: &Action, context: &mut Context) {
     }
 }
 
-/// Upgrades a node's static pods. As with kubeadm, kube-proxy is upgraded along with the last control-plane node.
+/// Upgrades a node's static pods. As with kubeadm, kube-proxy is upgraded along with the last control-plane
+/// node.
 fn upgrade_control_plane(node: &str, version: &str, context: &mut Context) {
     if let Some(spec) = context.specs.get_mut(node) {
         spec.control_plane_version = Some(version.to_owned());
@@ -217,8 +219,8 @@ fn upgrade_control_plane(node: &str, version: &str, context: &mut Context) {
     }
 }
 
-/// Changes a node's kubelet version, kernel or OS. Takes effect at the next kubelet start, or immediately if `restart`
-/// is set.
+/// Changes a node's kubelet version, kernel or OS. Takes effect at the next kubelet start, or immediately if
+/// `restart` is set.
 fn change_software(action: &Action, context: &mut Context) {
     let Action::Software { node, version, kernel, os, restart } = action else { return };
     if let Some(spec) = context.specs.get_mut(node) {

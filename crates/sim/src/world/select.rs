@@ -9,8 +9,8 @@ use crate::JsonExt;
 const NODE_TERMS: &str =
     "/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
 
-/// Returns whether a `LabelSelector` matches `labels`. A missing selector matches nothing and `{}` matches everything.
-/// A selector with an unknown operator is invalid and matches nothing.
+/// Returns whether a `LabelSelector` matches `labels`. A missing selector matches nothing and `{}` matches
+/// everything. A selector with an unknown operator is invalid and matches nothing.
 pub fn matches(selector: &Value, labels: &Value) -> bool {
     let mut expressions = selector["matchExpressions"].items().iter();
     selector.is_object()
@@ -23,8 +23,8 @@ pub fn labels(object: &Value) -> &Value {
     &object["metadata"]["labels"]
 }
 
-/// Returns whether `labels` contains every pair in an equality selector, such as a `nodeSelector` or a Service's
-/// selector.
+/// Returns whether `labels` contains every pair in an equality selector, such as a `nodeSelector` or a
+/// Service's selector.
 pub fn contains(labels: &Value, required: &Value) -> bool {
     required.fields().all(|(key, value)| labels.get(key) == Some(value))
 }
@@ -59,7 +59,8 @@ pub fn matches_node(pod_spec: &Value, node: &Value) -> bool {
 }
 
 fn matches_term(term: &Value, node: &Value) -> bool {
-    let (expressions, fields) = (items(term, "/matchExpressions"), items(term, "/matchFields"));
+    let expressions = items(term, "/matchExpressions");
+    let fields = items(term, "/matchFields");
     !(expressions.is_empty() && fields.is_empty())
         && expressions.iter().all(|expression| matches_expression(expression, labels(node)))
         && fields.iter().all(|field| matches_field(field, node))

@@ -1,7 +1,8 @@
-//! Runs the controllers to a steady state with the clock stopped. This turns a scenario into a cluster that appears to
-//! have been running, or partly powered off, for a long time.
+//! Runs the controllers to a steady state with the clock stopped. This turns a scenario into a cluster that
+//! appears to have been running, or partly powered off, for a long time.
 //!
-//! Each new pod is bound and started before it is stored, which takes one write instead of the four in a live cluster.
+//! Each new pod is bound and started before it is stored, which takes one write instead of the four in a live
+//! cluster.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,8 @@ use crate::{JsonExt, Machine, Pace, Scenario, Store};
 /// The number of pods created between progress reports.
 const PROGRESS_INTERVAL: usize = 500;
 
-/// Runs the controllers until no work remains. Periodically calls `on_progress` with the number of pods created.
+/// Runs the controllers until no work remains. Periodically calls `on_progress` with the number of pods
+/// created.
 pub fn settle(store: &Store, machines: &[Machine], scenario: &Scenario, on_progress: &dyn Fn(usize)) {
     let powered_off: BTreeSet<&str> =
         machines.iter().filter(|machine| !machine.is_on()).map(Machine::name).collect();
@@ -30,6 +32,7 @@ pub fn settle(store: &Store, machines: &[Machine], scenario: &Scenario, on_progr
     if powered_on != stages[0] {
         stages.push(powered_on);
     }
+
     for kubelets in stages {
         let mut context = Context::new(store.clone(), machines, scenario, Pace::default()).settling();
         context.kubelets = kubelets;
@@ -50,18 +53,20 @@ impl PodBatch {
         Self { pod, count, status: None }
     }
 
-    /// Returns the next pod, already bound and running. Pods that are unschedulable or crash-loop are left for the
-    /// controllers to handle.
+    /// Returns the next pod, already bound and running. Pods that are unschedulable or crash-loop are left
+    /// for the controllers to handle.
     fn next_pod(&mut self, context: &mut Context) -> Value {
         self.count -= 1;
         let mut pod = if self.count == 0 { self.pod.take() } else { self.pod.clone() };
         context.backdate(&PODS, &mut pod);
+
         if node_of(&pod).is_empty() {
             let Ok(node) = context.index.node_cache.select_node(&pod, context) else { return pod };
             let since = pod["metadata"]["creationTimestamp"].text().to_owned();
             scheduler::apply_binding(&mut pod, &node, &since);
             attachments::provision_local_volumes(context, &pod, &node);
         }
+
         if context.kubelets.contains(node_of(&pod)) && !pods::is_crash_looping(&pod) {
             if let Some(status) = &self.status {
                 pod["status"] = status.clone();

@@ -1,5 +1,5 @@
-//! Simulated StatefulSet controller. Creates pods in ordinal order and reuses a name only after its previous pod is
-//! gone.
+//! Simulated StatefulSet controller. Creates pods in ordinal order and reuses a name only after its previous
+//! pod is gone.
 
 use serde_json::{Value, json};
 
@@ -43,8 +43,8 @@ fn ordinal(set: &Value, pod: &Value) -> Option<i64> {
     name(pod).strip_prefix(name(set))?.strip_prefix('-')?.parse().ok()
 }
 
-/// Takes the next step toward the desired pods. Acts on one pod at a time, in order, unless the pod management policy
-/// is `Parallel`.
+/// Takes the next step toward the desired pods. Acts on one pod at a time, in order, unless the pod
+/// management policy is `Parallel`.
 fn reconcile_pods(context: &mut Context, set: &Object, pods: &[Object]) {
     let start = int(set, "/spec/ordinals/start").unwrap_or_default();
     let end = start + replicas(set);
@@ -66,13 +66,16 @@ fn reconcile_pods(context: &mut Context, set: &Object, pods: &[Object]) {
             Some(pod) if is_deleting(pod) || !is_ready(pod) => is_settled = false,
             Some(_) => {}
         }
+
         if !is_settled && !is_parallel {
             return;
         }
     }
+
     let mut condemned: Vec<&Object> =
         pods.iter().filter(|pod| ordinal(set, pod).is_none_or(|n| n < start || n >= end)).collect();
     condemned.sort_by_key(|pod| std::cmp::Reverse(ordinal(set, pod)));
+
     for pod in condemned {
         if !is_deleting(pod) {
             delete_pod(context, set, pod);
@@ -81,6 +84,7 @@ fn reconcile_pods(context: &mut Context, set: &Object, pods: &[Object]) {
             return;
         }
     }
+
     if is_settled || is_parallel {
         roll_out(context, set, pods, start, end);
     }
@@ -91,6 +95,7 @@ fn roll_out(context: &mut Context, set: &Object, pods: &[Object], start: i64, en
     if text(set, "/spec/updateStrategy/type") == "OnDelete" {
         return;
     }
+
     let partition = int(set, "/spec/updateStrategy/rollingUpdate/partition").unwrap_or_default().max(start);
     let revision = revision_name(set);
     for index in (partition..end).rev() {
@@ -116,6 +121,7 @@ fn create_pod(context: &mut Context, set: &Object, index: i64) {
     labels["apps.kubernetes.io/pod-index"] = index.to_string().into();
     pod["spec"]["hostname"] = pod_name.clone().into();
     pod["spec"]["subdomain"] = set["spec"]["serviceName"].clone();
+
     for template in items(set, "/spec/volumeClaimTemplates") {
         add_claim(context, set, &mut pod, template, &pod_name);
     }
@@ -125,7 +131,8 @@ fn create_pod(context: &mut Context, set: &Object, index: i64) {
     }
 }
 
-/// Adds the volume for a claim template to `pod`. The claim is created once and reused by later pods of the same name.
+/// Adds the volume for a claim template to `pod`. The claim is created once and reused by later pods of the
+/// same name.
 fn add_claim(context: &Context, set: &Object, pod: &mut Value, template: &Value, pod_name: &str) {
     let volume = name(template);
     let claim_name = format!("{volume}-{pod_name}");
@@ -151,6 +158,7 @@ fn write_status(context: &mut Context, key: &Key, set: &Object) {
     let revision = revision_name(set);
     let is_updated = |pod: &&Object| pod["metadata"]["labels"][REVISION_LABEL] == revision.as_str();
     let updated = active.iter().filter(is_updated).count();
+
     let observed = generation(set);
     let is_complete = updated == usize::try_from(replicas(set)).unwrap_or_default() && ready == updated;
     context.modify(&STATEFUL_SETS, key, |set| {

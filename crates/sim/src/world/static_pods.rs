@@ -29,7 +29,8 @@ pub struct StaticPods {
 impl Controller for StaticPods {
     fn observe(&mut self, change: &Change, context: &mut Context) {
         if *change.resource == NODES && change.kind != ChangeKind::Deleted {
-            let (node, previous) = (&change.object, change.previous.as_ref());
+            let node = &change.object;
+            let previous = change.previous.as_ref();
             if previous.is_some_and(|previous| kubelet_minor_version(previous) != kubelet_minor_version(node))
             {
                 self.restart_static_pods(node, context);
@@ -51,6 +52,7 @@ impl Controller for StaticPods {
         if !is_control_plane || !context.kubelets.contains(&key.name) {
             return;
         }
+
         let excluded = context.specs.get(&key.name).map(|spec| spec.without.clone()).unwrap_or_default();
         for component in COMPONENTS.into_iter().filter(|name| !excluded.iter().any(|other| other == name)) {
             let pod_key = Key::new(NAMESPACE, &format!("{component}-{}", key.name));
@@ -64,23 +66,26 @@ impl Controller for StaticPods {
 }
 
 impl StaticPods {
-    /// Restarts the static pods after a kubelet minor upgrade, which changes their manifest hashes, and schedules the
-    /// replacement of their mirror pods.
+    /// Restarts the static pods after a kubelet minor upgrade, which changes their manifest hashes, and
+    /// schedules the replacement of their mirror pods.
     ///
-    /// Does nothing if the control-plane version follows the kubelet's, because the manifests themselves change in that
-    /// case.
+    /// Does nothing if the control-plane version follows the kubelet's, because the manifests themselves
+    /// change in that case.
     fn restart_static_pods(&mut self, node: &Object, context: &mut Context) {
         let key = Key::of(node);
         if context.specs.get(&key.name).is_none_or(|spec| spec.control_plane_version.is_none()) {
             return;
         }
+
         let share = u32::try_from(node_status::node_index(context, &key.name) % 3).unwrap_or_default() + 1;
         let due = context.deadline_after(MAX_REPLACEMENT_DELAY * share / 3);
         self.replace_at.insert(key.name.clone(), due);
         context.enqueue_at(key, due);
+
         let now = context.stamp("");
         for pod in mirror_pods(context, node) {
-            let (host, address) = (text(&pod, "/status/hostIP"), text(&pod, "/status/podIP"));
+            let host = text(&pod, "/status/hostIP");
+            let address = text(&pod, "/status/podIP");
             context.modify(&PODS, &Key::of(&pod), |pod| pods::set_running(pod, host, address, &now));
         }
     }
@@ -111,7 +116,8 @@ fn mirror_pods(context: &Context, node: &Object) -> Vec<Object> {
     COMPONENTS.into_iter().filter_map(get_pod).collect()
 }
 
-/// Deletes a node's mirror pods, except etcd's, after its manifests have changed. The kubelet then recreates them.
+/// Deletes a node's mirror pods, except etcd's, after its manifests have changed. The kubelet then recreates
+/// them.
 pub fn recreate_mirror_pods(context: &mut Context, node: &str) {
     for component in COMPONENTS {
         let key = Key::new(NAMESPACE, &format!("{component}-{node}"));
@@ -123,11 +129,13 @@ pub fn recreate_mirror_pods(context: &mut Context, node: &str) {
 
 /// Builds the mirror pod for `component`, already bound to `node` but not yet running.
 fn build_mirror_pod(context: &Context, node: &Object, component: &str) -> Value {
-    let (node_name, address) = (name(node), node_address(node));
+    let node_name = name(node);
+    let address = node_address(node);
     let configured = context.specs.get(node_name).and_then(|spec| spec.control_plane_version.as_deref());
     let version = configured.unwrap_or_else(|| text(node, "/status/nodeInfo/kubeletVersion"));
     let is_initial_version = component == "etcd" || version == context.cluster.version;
     let manifest = if is_initial_version { String::new() } else { version.to_owned() };
+
     // A member that joins an existing cluster starts with different flags than the initial members.
     let joined = if component == "etcd" { text(node, "/metadata/uid") } else { "" };
     let kubelet = kubelet_minor_version(node);
@@ -138,6 +146,7 @@ fn build_mirror_pod(context: &Context, node: &Object, component: &str) -> Value 
         "kubernetes.io/config.hash": hash, "kubernetes.io/config.mirror": hash,
         "kubernetes.io/config.seen": context.stamp(node_name), "kubernetes.io/config.source": "file",
     });
+
     match component {
         "etcd" => {
             annotations["kubeadm.kubernetes.io/etcd.advertise-client-urls"] =
@@ -149,10 +158,12 @@ fn build_mirror_pod(context: &Context, node: &Object, component: &str) -> Value 
         }
         _ => {}
     }
+
     let image = match component {
         "etcd" => format!("registry.k8s.io/etcd:{}-0", context.cluster.etcd),
         _ => format!("registry.k8s.io/{component}:{version}"),
     };
+
     json!({
         "apiVersion": "v1", "kind": "Pod",
         "metadata": {
@@ -210,6 +221,7 @@ fn etcd_flags(context: &Context, node: &str, address: &str) -> Vec<String> {
         })
         .map(|machine| format!("{}=https://{}:2380", machine.name(), machine.address()))
         .collect();
+
     vec![
         format!("--advertise-client-urls=https://{address}:2379"),
         "--cert-file=/etc/kubernetes/pki/etcd/server.crt".to_owned(),

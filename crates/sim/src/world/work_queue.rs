@@ -77,11 +77,13 @@ mod tests {
         queue.push(item.clone());
         assert_eq!(queue.pop(), Some(item.clone()));
         assert_eq!(queue.pop(), None);
+
         let now = Instant::now();
         queue.push_at(item.clone(), now + Duration::from_secs(5));
         queue.push_at(item.clone(), now + Duration::from_secs(2));
         queue.push_at(item.clone(), now + Duration::from_secs(9));
         assert_eq!(queue.next_due(), Some(now + Duration::from_secs(2)));
+
         queue.promote_due(now + Duration::from_secs(3));
         assert_eq!(queue.pop(), Some(item));
         assert_eq!(queue.next_due(), None);

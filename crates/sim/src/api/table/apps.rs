@@ -57,7 +57,8 @@ pub(super) fn stateful_set(object: &Value, now: Timestamp) -> Vec<Cell> {
 }
 
 pub(super) fn daemon_set(object: &Value, now: Timestamp) -> Vec<Cell> {
-    let (spec, status) = (&object["spec"], &object["status"]);
+    let spec = &object["spec"];
+    let status = &object["status"];
     let cells = vec![
         integer("Desired", status["desiredNumberScheduled"].int()),
         integer("Current", status["currentNumberScheduled"].int()),
@@ -70,7 +71,8 @@ pub(super) fn daemon_set(object: &Value, now: Timestamp) -> Vec<Cell> {
 }
 
 pub(super) fn job(object: &Value, now: Timestamp) -> Vec<Cell> {
-    let (spec, status) = (&object["spec"], &object["status"]);
+    let spec = &object["spec"];
+    let status = &object["status"];
     let has = |kind| has_condition(object, kind);
     let state = match () {
         () if has("Complete") => "Complete",
@@ -81,12 +83,14 @@ pub(super) fn job(object: &Value, now: Timestamp) -> Vec<Cell> {
         () if has("SuccessCriteriaMet") => "SuccessCriteriaMet",
         () => "Running",
     };
+
     let succeeded = status["succeeded"].int();
     let completions = match (spec["completions"].as_i64(), spec["parallelism"].int()) {
         (Some(desired), _) => format!("{succeeded}/{desired}"),
         (None, parallel) if parallel > 1 => format!("{succeeded}/1 of {parallel}"),
         (None, _) => format!("{succeeded}/1"),
     };
+
     let time = |field: &str| clock::parse(status[field].text());
     let elapsed = time("startTime").map(|start| time("completionTime").unwrap_or(now).duration_since(start));
     let duration = elapsed.map(|elapsed| format_duration(elapsed.as_secs())).unwrap_or_default();
@@ -96,7 +100,8 @@ pub(super) fn job(object: &Value, now: Timestamp) -> Vec<Cell> {
 }
 
 pub(super) fn cron_job(object: &Value, now: Timestamp) -> Vec<Cell> {
-    let (spec, last) = (&object["spec"], &object["status"]["lastScheduleTime"]);
+    let spec = &object["spec"];
+    let last = &object["status"]["lastScheduleTime"];
     let cells = vec![
         string("Schedule", spec["schedule"].text()),
         string("Timezone", text_or(&spec["timeZone"], "<none>")),

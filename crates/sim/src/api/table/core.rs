@@ -27,11 +27,13 @@ pub(super) fn node(node: &Value, now: Timestamp) -> Vec<Cell> {
         Some(_) => "NotReady",
         None => "Unknown",
     };
+
     let cordon = if node["spec"]["unschedulable"] == true { ",SchedulingDisabled" } else { "" };
     let address = |kind: &str| {
         let found = node["status"]["addresses"].items().iter().find(|a| a["type"] == kind);
         found.map_or("<none>", |a| text_or(&a["address"], "<none>"))
     };
+
     let info = |field: &str| text_or(&node["status"]["nodeInfo"][field], "<unknown>");
     vec![
         name(node),
@@ -60,6 +62,7 @@ pub(super) fn event(event: &Value, now: Timestamp) -> Vec<Cell> {
     let seen = if count > 1 { format!("{last} (x{count} over {first})") } else { last };
     let involved = &event["involvedObject"];
     let object = format!("{}/{}", involved["kind"].text().to_lowercase(), involved["name"].text());
+
     let component = text_or(&event["source"]["component"], event["reportingComponent"].text());
     let host = event["source"]["host"].text();
     let source = if host.is_empty() { component.to_owned() } else { format!("{component}, {host}") };
@@ -85,6 +88,7 @@ pub(super) fn service(service: &Value, now: Timestamp) -> Vec<Cell> {
             (node, protocol) => format!("{}:{node}/{protocol}", port["port"]),
         };
     let ports: Vec<String> = spec["ports"].items().iter().map(format_port).collect();
+
     let ingress = service["status"]["loadBalancer"]["ingress"].items().iter();
     let external: Vec<&str> = ingress.filter_map(|i| i["ip"].as_str().or(i["hostname"].as_str())).collect();
     let kind = spec["type"].as_str().unwrap_or("ClusterIP");
@@ -94,6 +98,7 @@ pub(super) fn service(service: &Value, now: Timestamp) -> Vec<Cell> {
         ("LoadBalancer", false) => external.join(","),
         _ => "<none>".to_owned(),
     };
+
     vec![
         name(service),
         string("Type", kind),
@@ -125,7 +130,8 @@ pub(super) fn service_account(object: &Value, now: Timestamp) -> Vec<Cell> {
 }
 
 pub(super) fn secret(object: &Value, now: Timestamp) -> Vec<Cell> {
-    let (kind, count) = (text_or(&object["type"], "Opaque"), object["data"].fields().count());
+    let kind = text_or(&object["type"], "Opaque");
+    let count = object["data"].fields().count();
     vec![name(object), string("Type", kind), integer("Data", count), age(object, now)]
 }
 

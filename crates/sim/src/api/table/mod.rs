@@ -128,6 +128,7 @@ pub(super) fn build_table<T: std::borrow::Borrow<Value>>(
         }
         rows.push(row);
     }
+
     let header = if options.omit_columns { Vec::new() } else { render_row(target.stored, &Value::Null, now) };
     let columns: Vec<Value> = header.iter().map(Cell::column_definition).collect();
     json!({
@@ -154,7 +155,10 @@ fn format_duration(seconds: i64) -> String {
         0 => format!("{major}{major_unit}"),
         _ => format!("{major}{major_unit}{minor}{minor_unit}"),
     };
-    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
+
+    let minutes = seconds / 60;
+    let hours = seconds / 3600;
+    let days = seconds / 86_400;
     match seconds {
         s if s < -1 => "<invalid>".to_owned(),
         s if s < 0 => "0s".to_owned(),

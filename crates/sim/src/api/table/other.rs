@@ -1,5 +1,5 @@
-//! Table rows for the remaining API groups: PDBs, leases, autoscalers, volume attachments, priority and storage
-//! classes, endpoint slices and CSI nodes.
+//! Table rows for the remaining API groups: PDBs, leases, autoscalers, volume attachments, priority and
+//! storage classes, endpoint slices and CSI nodes.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -26,15 +26,16 @@ pub(super) fn lease(object: &Value, now: Timestamp) -> Vec<Cell> {
     vec![name(object), string("Holder", object["spec"]["holderIdentity"].text()), age(object, now)]
 }
 
-/// Formats an HPA's metrics as current and target values, such as `cpu: 10%/80%`. Values of non-resource metrics are
-/// shown as `<unknown>`.
+/// Formats an HPA's metrics as current and target values, such as `cpu: 10%/80%`. Values of non-resource
+/// metrics are shown as `<unknown>`.
 fn format_targets(object: &Value) -> String {
     let format_value = |value: &Value| match value["averageUtilization"].as_i64() {
         Some(percent) => format!("{percent}%"),
         None => value["averageValue"].as_str().unwrap_or("<unknown>").to_owned(),
     };
     let format_metric = |metric: &Value| {
-        let (resource, metrics) = (&metric["resource"], object["status"]["currentMetrics"].items());
+        let resource = &metric["resource"];
+        let metrics = object["status"]["currentMetrics"].items();
         let current = metrics.iter().find(|c| c["resource"]["name"] == resource["name"]);
         let current = format_value(current.map_or(&Value::Null, |c| &c["resource"]["current"]));
         let label = resource["name"].as_str().unwrap_or("metric");

@@ -44,6 +44,7 @@ fn summarize_init_containers(pod: &Value, summary: &mut PodSummary) -> bool {
         if state["terminated"]["exitCode"] == 0 || (sidecar && status["started"] == true) {
             continue;
         }
+
         let waiting = state["waiting"]["reason"].text();
         summary.reason = if state["terminated"].is_object() {
             termination_reason("Init:", &state["terminated"])
@@ -73,6 +74,7 @@ fn summarize_containers(pod: &Value, summary: &mut PodSummary) {
             summary.ready += 1;
         }
     }
+
     if summary.reason == "Completed" && has_running {
         if is_ready(pod) { "Running" } else { "NotReady" }.clone_into(&mut summary.reason);
     }
@@ -89,6 +91,7 @@ fn summarize_pod(pod: &Value) -> PodSummary {
     if !summarize_init_containers(pod, &mut summary) {
         summarize_containers(pod, &mut summary);
     }
+
     if meta::is_deleting(pod) {
         if pod_reason == "NodeLost" {
             "Unknown".clone_into(&mut summary.reason);
@@ -106,6 +109,7 @@ pub(super) fn cells(pod: &Value, now: Timestamp) -> Vec<Cell> {
         Some(at) => format!("{restarts} ({} ago)", format_duration(now.duration_since(at).as_secs())),
         None => restarts.to_string(),
     };
+
     let gates = pod["spec"]["readinessGates"].items();
     let passed = gates.iter().filter(|gate| has_condition(pod, gate["conditionType"].text())).count();
     let gates = if gates.is_empty() { "<none>".to_owned() } else { format!("{passed}/{}", gates.len()) };
@@ -141,10 +145,12 @@ mod tests {
                 { "name": "a", "ready": true, "restartCount": 0, "state": { "running": {} } }] },
         });
         assert_eq!(ready_and_status(&pod), ("1/1".into(), "Running".into()));
+
         pod["status"]["containerStatuses"][0] = json!({ "name": "a", "restartCount": 3, "state": { "waiting": { "reason": "CrashLoopBackOff" } } });
         assert_eq!(ready_and_status(&pod), ("0/1".into(), "CrashLoopBackOff".into()));
         pod["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
         assert_eq!(ready_and_status(&pod).1, "Terminating");
+
         let init = json!({
             "spec": { "initContainers": [{ "name": "i" }], "containers": [{}] },
             "status": { "phase": "Pending", "initContainerStatuses": [{ "name": "i", "state": { "running": {} } }] },

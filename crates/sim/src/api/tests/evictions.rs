@@ -54,12 +54,15 @@ fn get_pdb(server: &TestServer) -> crate::store::Object {
 async fn rule_1_rejects_invalid_eviction_body() {
     let server = TestServer::new();
     server.add_pod("x");
+
     let other = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": "y" } });
     let response = server.send_json(Method::POST, PATH, &other).await;
     assert_eq!((response.code, response.body["reason"].as_str()), (400, Some("BadRequest")));
     assert_eq!(response.body["message"], "name in URL does not match name in Eviction object");
+
     let wrong = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "x" } });
     assert_eq!(server.send_json(Method::POST, PATH, &wrong).await.code, 400);
+
     let body = json!({ "metadata": { "name": "x" }, "deleteOptions": { "dryRun": ["Other"] } });
     let response = server.send_json(Method::POST, &format!("{PATH}?dryRun=All"), &body).await;
     assert_eq!(response.code, 500);
@@ -95,6 +98,7 @@ async fn rule_2_webhook_denies_with_custom_code() {
         times: Some(1),
         ..Webhook::default()
     });
+
     let response = evict(&server).await;
     assert_eq!(response.code, 500);
     assert_eq!(
@@ -120,9 +124,11 @@ async fn rule_2_admission_policy_denies_by_label() {
             policy: true,
             ..Webhook::default()
         });
+
         let body = json!({ "metadata": { "name": "x" }, "deleteOptions": { "dryRun": ["All"] } });
         let response = server.send_json(Method::POST, PATH, &body).await;
         assert_eq!(response.code, expected, "{}", response.text);
+
         if expected != 201 {
             assert_eq!(
                 response.body["message"],
@@ -144,6 +150,7 @@ async fn rule_2_denied_eviction_can_trigger_migration() {
         moves: Some(MoveStrategy::Migrate),
         ..Webhook::default()
     });
+
     let is_moving =
         || server.store.get(&PODS, "a", "x").unwrap()["metadata"]["annotations"][MOVE] == "migrate";
     let body = json!({ "metadata": { "name": "x" }, "deleteOptions": { "dryRun": ["All"] } });
@@ -151,6 +158,7 @@ async fn rule_2_denied_eviction_can_trigger_migration() {
     assert!(!is_moving(), "a dry run starts nothing");
     assert_eq!(evict(&server).await.code, 429);
     assert!(is_moving());
+
     server.store.modify(&PODS, "a", "x", |pod| pod["status"]["phase"] = json!("Succeeded")).unwrap();
     assert_eq!(evict(&server).await.code, 201, "there is nothing left to move");
 }
@@ -173,6 +181,7 @@ async fn rule_4_inactive_pods_bypass_pdb() {
         assert!(is_pod_deleted(&server), "{phase}");
         assert_eq!(get_pdb(&server)["status"], healthy_status(0));
     }
+
     let server = TestServer::new();
     server.add_pod("x");
     server.add_pdb("b", &healthy_status(0));
@@ -294,6 +303,7 @@ async fn rule_7_exhausted_pdb_omits_retry_after() {
     let server = TestServer::new();
     server.add_pod("x");
     server.add_pdb("b", &healthy_status(0));
+
     let response = evict(&server).await;
     assert_eq!(response.code, 429);
     assert_eq!(

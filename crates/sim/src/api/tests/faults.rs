@@ -1,5 +1,5 @@
-//! Tests for health endpoints, loss of etcd quorum, injected faults, access reviews, the `/sim` control endpoints and
-//! use with a kube client.
+//! Tests for health endpoints, loss of etcd quorum, injected faults, access reviews, the `/sim` control
+//! endpoints and use with a kube client.
 
 use std::time::Duration;
 
@@ -22,10 +22,12 @@ async fn quorum_loss_times_out_requests_and_fails_readiness() {
     let server = TestServer::with_options(Options { quorum: Some(receiver), ..Options::default() });
     server.add_node("n");
     assert_eq!(server.get("/readyz").await.text, "ok");
+
     let verbose = server.get("/readyz?verbose").await;
     assert!(verbose.text.starts_with("[+]ping ok\n[+]log ok\n[+]etcd ok\n"));
     assert!(verbose.text.ends_with("readyz check passed\n"));
     quorum.send(false).unwrap();
+
     let started = Instant::now();
     let failed = server.get("/api/v1/nodes").await;
     assert_eq!((failed.code, failed.body["message"].as_str()), (500, Some("etcdserver: request timed out")));
@@ -35,6 +37,7 @@ async fn quorum_loss_times_out_requests_and_fails_readiness() {
         200,
         "the watch cache still answers"
     );
+
     let unready = server.get("/readyz").await;
     assert_eq!(unready.code, 500);
     assert!(unready.text.contains("[-]etcd failed: reason withheld\n"));
@@ -51,16 +54,20 @@ async fn injected_faults_throttle_fail_delay_and_hang_requests() {
     let faults = server.api.faults();
     let once = |effect| Rule { times: Some(1), ..Rule::always(match_resource("nodes"), effect) };
     faults.add(once(Effect::Throttle(3)));
+
     let throttled = server.get("/api/v1/nodes").await;
     assert_eq!((throttled.code, throttled.headers["retry-after"].to_str().unwrap()), (429, "3"));
     assert!(throttled.headers.contains_key("x-kubernetes-pf-flowschema-uid"));
     assert_eq!(throttled.text, "Too many requests, please try again later.\n");
+
     faults.add(once(Effect::Fail(401)));
     assert_eq!(server.get("/api/v1/nodes").await.body["reason"], "Unauthorized");
     faults.add(once(Effect::DelayMs(1500)));
+
     let started = Instant::now();
     assert_eq!(server.get("/api/v1/nodes").await.code, 200);
     assert_eq!(started.elapsed().as_millis(), 1500);
+
     faults.add(once(Effect::Hang));
     assert!(tokio::time::timeout(Duration::from_mins(1), server.get("/api/v1/nodes")).await.is_err());
     assert_eq!(server.get("/api/v1/nodes").await.code, 200);
@@ -73,6 +80,7 @@ async fn missing_permission_is_enforced_and_shown_in_access_review() {
     let matching =
         RequestFilter { verbs: vec!["patch".into()], user: Some("jane".into()), ..match_resource("nodes") };
     server.api.faults().forbid(matching);
+
     let request = |user: &str| {
         let mut request = Request::patch("/api/v1/nodes/n")
             .header("content-type", "application/merge-patch+json")
@@ -81,6 +89,7 @@ async fn missing_permission_is_enforced_and_shown_in_access_review() {
         request.extensions_mut().insert(UserInfo { name: user.into(), groups: vec![] });
         request
     };
+
     let forbidden = server.send(request("jane")).await;
     assert_eq!((forbidden.code, forbidden.body["reason"].as_str()), (403, Some("Forbidden")));
     assert_eq!(
@@ -88,6 +97,7 @@ async fn missing_permission_is_enforced_and_shown_in_access_review() {
         "nodes \"n\" is forbidden: User \"jane\" cannot patch resource \"nodes\" in API group \"\" at the cluster scope"
     );
     assert_eq!(server.send(request("joe")).await.code, 200);
+
     let path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
     let review_access = async |user: &str| {
         let body = json!({ "spec": { "resourceAttributes": { "verb": "patch", "resource": "nodes" } } });
@@ -98,9 +108,11 @@ async fn missing_permission_is_enforced_and_shown_in_access_review() {
         request.extensions_mut().insert(UserInfo { name: user.into(), groups: vec![] });
         server.send(request).await
     };
+
     assert_eq!(review_access("jane").await.body["status"]["allowed"], false);
     let allowed = review_access("joe").await;
     assert_eq!((allowed.code, &allowed.body["status"]["allowed"]), (201, &json!(true)));
+
     let self_review =
         server.send_json(Method::POST, "/apis/authentication.k8s.io/v1/selfsubjectreviews", &json!({})).await;
     assert_eq!(self_review.body["status"]["userInfo"]["username"], "kubernetes-admin");
@@ -114,15 +126,18 @@ async fn control_endpoints_set_faults_and_return_history() {
     let post = async |body| server.send_json(Method::POST, "/sim/faults", &body).await;
     assert_eq!(post(json!({ "api": "throttle", "retry_after": 2, "seconds": 5 })).await.code, 200);
     assert_eq!(server.get("/api/v1/nodes").await.code, 429);
+
     tokio::time::advance(Duration::from_secs(6)).await;
     assert_eq!(server.get("/api/v1/nodes").await.code, 200);
     assert_eq!(post(json!({ "api": "down" })).await.code, 400, "it could not be undone");
     assert_eq!(post(json!({ "api": "up", "unknown": 1 })).await.code, 400);
     assert_eq!(post(json!({ "webhook": { "name": "w", "code": 403 } })).await.code, 200);
+
     server.add_pod("x");
     let eviction = json!({ "metadata": { "name": "x" } });
     let path = "/api/v1/namespaces/a/pods/x/eviction";
     assert_eq!(server.send_json(Method::POST, path, &eviction).await.code, 403);
+
     let history = server.get("/sim/history").await.body;
     assert_eq!((&history[0]["path"], &history[0]["code"]), (&json!(path), &json!(403)));
     assert_eq!(post(json!({ "clear": true })).await.code, 200);
@@ -161,6 +176,7 @@ async fn roles_apply_to_paths_subresources_and_names() {
         - {apiGroups: [apps], resources: ['*/scale'], verbs: [get]}\n\
         - {nonResourceURLs: ['/livez/*'], verbs: [get]}\n";
     server.api.faults().use_roles(manifest).unwrap();
+
     for (path, is_allowed) in [
         ("/readyz", true),
         ("/apis/apps/v1", true),

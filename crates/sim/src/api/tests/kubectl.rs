@@ -1,5 +1,5 @@
-//! Runs the real kubectl against the API server over plain HTTP on loopback. If kubectl is not installed, the test
-//! prints a notice and passes.
+//! Runs the real kubectl against the API server over plain HTTP on loopback. If kubectl is not installed, the
+//! test prints a notice and passes.
 
 use serde_json::{Value, json};
 use tokio::process::Command;
@@ -38,6 +38,7 @@ fn populate_store(fixture: &TestServer) {
             "spec": { "holderIdentity": name, "renewTime": fixture.store.now_micro() } });
         fixture.store.create(&LEASES, lease).unwrap();
     }
+
     let owner_refs = json!([{ "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": "u", "controller": true }]);
     for name in ["x", "y"] {
         fixture.add_pod(name);
@@ -46,6 +47,7 @@ fn populate_store(fixture: &TestServer) {
             .modify(&PODS, "a", name, |p| p["metadata"]["ownerReferences"] = owner_refs.clone())
             .unwrap();
     }
+
     let template = json!({ "metadata": { "labels": { "app": "web" } }, "spec": { "containers": [{ "name": "c", "image": "i" }] } });
     let spec =
         json!({ "replicas": 2, "selector": { "matchLabels": { "app": "web" } }, "template": template });
@@ -55,6 +57,7 @@ fn populate_store(fixture: &TestServer) {
         .unwrap();
     fixture.add_pdb("b", &json!({ "observedGeneration": 1, "disruptionsAllowed": 2, "currentHealthy": 2, "desiredHealthy": 0, "expectedPods": 2 }),
     );
+
     let event = json!({
         "metadata": { "name": "n.1", "namespace": "default" }, "reason": "Rebooted", "message": "Node n has been rebooted",
         "type": "Warning", "involvedObject": { "kind": "Node", "name": "n", "uid": "n" }, "count": 1,
@@ -110,26 +113,32 @@ async fn supports_kubectl_read_and_maintenance_commands() {
     assert_contains_all(&kubectl.run("describe pod x -n a").await, &["Node:", "app=web"]);
     assert_contains_all(&kubectl.run("describe deploy web -n a").await, &["Replicas:", "2 desired"]);
     assert_contains_all(&kubectl.run("get pods -n a -w --request-timeout=1s").await, &["NAME", "x", "y"]);
+
     kubectl.run("cordon m").await;
     assert_contains_all(&kubectl.run("get node m").await, &["Ready,SchedulingDisabled"]);
+
     kubectl.run("uncordon m").await;
     assert_contains_all(
         &kubectl.run("drain n --ignore-daemonsets --timeout=30s").await,
         &["pod/x evicted", "node/n drained"],
     );
     assert!(fixture.store.list(&PODS, Some("a")).is_empty());
+
     kubectl.run("scale deploy/web -n a --replicas=5").await;
     kubectl.run("rollout restart deploy/web -n a").await;
     let deployment = fixture.store.get(&DEPLOYMENTS, "a", "web").unwrap();
     assert_eq!(deployment["spec"]["replicas"], 5);
+
     let annotations = &deployment["spec"]["template"]["metadata"]["annotations"];
     assert_ne!(annotations["kubectl.kubernetes.io/restartedAt"], Value::Null);
     kubectl.run("delete pdb b -n a").await;
     assert!(fixture.store.get(&POD_DISRUPTION_BUDGETS, "a", "b").is_none());
+
     kubectl.run("create pdb c -n a --selector=app=web --min-available=1").await;
     kubectl.run("create deploy d -n a --image=i --replicas=2").await;
     assert_contains_all(&kubectl.run("auth can-i patch nodes").await, &["yes"]);
     assert_contains_all(&kubectl.run("auth whoami").await, &["kubernetes-admin"]);
+
     kubectl.run("delete ns a").await;
     assert!(fixture.store.get(&NAMESPACES, "", "a").is_none());
     assert_contains_all(
@@ -137,6 +146,7 @@ async fn supports_kubectl_read_and_maintenance_commands() {
         &["[+]etcd ok", "readyz check passed"],
     );
     assert_contains_all(&kubectl.run("get --raw /sim/history").await, &["/api/v1/nodes/n", "eviction"]);
+
     server_task.abort();
     kubelet_task.abort();
 }

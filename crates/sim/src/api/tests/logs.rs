@@ -32,6 +32,7 @@ async fn applies_tail_since_limit_and_timestamp_options() {
     assert_eq!(all.headers["content-type"], "text/plain; charset=utf-8");
     assert_eq!(all.text.lines().count(), 31);
     assert_eq!(all.text.lines().take(3).collect::<Vec<_>>(), ["one", "two", "one"]);
+
     for (query, lines) in
         [("tailLines=3", 3), ("tailLines=0", 0), ("sinceSeconds=9", 5), ("container=c&tailLines=1", 1)]
     {
@@ -39,6 +40,7 @@ async fn applies_tail_since_limit_and_timestamp_options() {
         assert_eq!(part.lines().count(), lines, "{query}: {part}");
         assert!(all.text.ends_with(&part), "{query}");
     }
+
     assert_eq!(server.get(&format!("{PATH}?limitBytes=5")).await.text, "one\nt");
     let timestamped = server.get(&format!("{PATH}?timestamps=true&tailLines=1")).await.text;
     assert!(timestamped.starts_with("20") && timestamped.ends_with("Z one\n"), "{timestamped}");
@@ -70,6 +72,7 @@ async fn matches_kubelet_errors_and_previous_logs() {
         let response = server.get(&format!("{PATH}?{query}")).await;
         assert_eq!((response.code, response.body["message"].as_str()), (400, Some(expected)));
     }
+
     let change = |change: fn(&mut serde_json::Value)| server.store.modify(&PODS, "a", "x", change).unwrap();
     change(|pod| {
         pod["status"]["containerStatuses"][0] = json!({
@@ -77,13 +80,16 @@ async fn matches_kubelet_errors_and_previous_logs() {
                 "exitCode": 1, "startedAt": "2026-01-01T00:00:00Z", "finishedAt": "2026-01-01T00:00:04Z" } },
         });
     });
+
     for query in ["", "?previous=true"] {
         let last = server.get(&format!("{PATH}{query}")).await.text;
         assert_eq!(last, "one\ntwo\nlevel=fatal msg=\"c ends\" code=1\n", "{query}");
     }
+
     change(|pod| {
         pod["spec"]["containers"].as_array_mut().unwrap().push(json!({ "name": "d", "image": "i" }));
     });
+
     let ambiguous = server.get(PATH).await;
     assert_eq!(
         ambiguous.body["message"],

@@ -25,15 +25,18 @@ async fn list_applies_selectors_and_omits_type_meta() {
         server.add_pod(name);
     }
     server.store.modify(&PODS, "a", "y", |pod| pod["spec"]["nodeName"] = json!("m")).unwrap();
+
     let all = server.get("/api/v1/pods").await.body;
     assert_eq!(names(&all), ["x", "y"]);
     assert!(all["items"][0].get("kind").is_none());
     assert_eq!(all["metadata"]["resourceVersion"], server.store.revision().to_string());
+
     let on_m = server
         .get("/api/v1/pods?fieldSelector=spec.nodeName%3Dm&labelSelector=app%20in%20(web,db)")
         .await
         .body;
     assert_eq!(names(&on_m), ["y"]);
+
     let rejected = server.get("/api/v1/pods?fieldSelector=spec.foo%3Dm").await;
     assert_eq!(
         (rejected.code, rejected.body["message"].as_str()),
@@ -60,19 +63,23 @@ async fn paginated_list_reads_one_snapshot() {
     for name in ["p1", "p2", "p3"] {
         server.add_pod(name);
     }
+
     let first = server.get(&format!("{PODS_PATH}?limit=2")).await.body;
     assert_eq!(names(&first), ["p1", "p2"]);
     assert_eq!(first["metadata"]["remainingItemCount"], 1);
     server.add_pod("p4");
+
     let token = first["metadata"]["continue"].as_str().unwrap();
     let path = format!("{PODS_PATH}?limit=2&continue={token}");
     let second = server.get(&path).await.body;
     assert_eq!(names(&second), ["p3"]);
     assert_eq!(second["metadata"]["resourceVersion"], first["metadata"]["resourceVersion"]);
     assert!(second["metadata"].get("continue").is_none());
+
     server.store.compact();
     let expired = server.get(&path).await;
     assert_eq!((expired.code, expired.body["reason"].as_str()), (410, Some("Expired")));
+
     let new_token = expired.body["metadata"]["continue"].as_str().unwrap();
     assert_eq!(names(&server.get(&format!("{PODS_PATH}?continue={new_token}")).await.body), ["p3", "p4"]);
     assert_eq!(server.get(&format!("{PODS_PATH}?limit=2&continue=xx!")).await.code, 400);
@@ -126,10 +133,12 @@ async fn events_are_served_in_both_groups() {
     let event = json!({ "metadata": { "name": "e", "namespace": "a" }, "message": "m", "reason": "R",
         "involvedObject": { "kind": "Pod", "name": "x", "namespace": "a" } });
     server.store.create(&EVENTS, event).unwrap();
+
     let new = server.get("/apis/events.k8s.io/v1/namespaces/a/events/e").await.body;
     assert_eq!((&new["note"], &new["regarding"]["name"]), (&json!("m"), &json!("x")));
     let path = "/api/v1/events?fieldSelector=involvedObject.kind%3DPod,involvedObject.name%3Dx";
     assert_eq!(names(&server.get(path).await.body), ["e"]);
+
     let new_event = json!({ "metadata": { "name": "f" }, "eventTime": "2026-01-01T00:00:00.000000Z", "note": "n", "action": "A",
         "reason": "R", "regarding": { "kind": "Pod", "name": "x", "namespace": "a" }, "reportingController": "c",
         "reportingInstance": "i", "type": "Normal" });
@@ -150,6 +159,7 @@ async fn discovery_lists_groups_kinds_and_subresources() {
     assert_eq!(find("pods/eviction")["version"], "v1");
     assert_eq!(find("pods")["shortNames"], json!(["po"]));
     assert_eq!(find("nodes")["namespaced"], false);
+
     let apps = server.get("/apis/apps/v1").await.body;
     let scale =
         apps["resources"].as_array().unwrap().iter().find(|r| r["name"] == "deployments/scale").unwrap();
@@ -158,6 +168,7 @@ async fn discovery_lists_groups_kinds_and_subresources() {
     assert_eq!(server.get("/apis/policy").await.body["preferredVersion"]["groupVersion"], "policy/v1");
     assert_eq!(server.get("/apis/none").await.code, 404);
     assert_eq!(server.get("/version").await.body["gitVersion"], "v1.33.4");
+
     let accept = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
     let all = server.send(Request::get("/apis").header("accept", accept).body(Body::empty()).unwrap()).await;
     assert_eq!(all.headers["content-type"], accept);

@@ -60,12 +60,15 @@ async fn selector_transitions_emit_added_and_deleted() {
     let mut watch =
         server.watch(&format!("{PATH}&labelSelector=app%3Dweb&fieldSelector=spec.nodeName%3Dn")).await;
     assert_eq!(watch.next_type_and_name().await, event("ADDED", "x"));
+
     server.store.modify(&PODS, "a", "x", |p| p["metadata"]["labels"]["app"] = json!("db")).unwrap();
     let deleted = watch.next().await.unwrap();
     assert_eq!(deleted["type"], "DELETED");
     assert_eq!(deleted["object"]["metadata"]["labels"]["app"], "web", "the last state that was selected");
+
     server.store.modify(&PODS, "a", "x", |p| p["metadata"]["labels"]["app"] = json!("web")).unwrap();
     assert_eq!(watch.next_type_and_name().await, event("ADDED", "x"));
+
     let mut other = pod("z");
     other["spec"]["nodeName"] = json!("m");
     server.store.create(&PODS, other).unwrap();
@@ -77,16 +80,20 @@ async fn selector_transitions_emit_added_and_deleted() {
 async fn initial_events_end_with_annotated_bookmark() {
     let server = TestServer::new();
     server.add_pod("x");
+
     let path =
         format!("{PATH}&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true");
     let mut watch = server.watch(&path).await;
     assert_eq!(watch.next_type_and_name().await, event("ADDED", "x"));
+
     let bookmark = watch.next().await.unwrap();
     assert_eq!(bookmark["type"], "BOOKMARK");
     assert_eq!(bookmark["object"]["kind"], "Pod");
     assert_eq!(bookmark["object"]["metadata"]["annotations"]["k8s.io/initial-events-end"], "true");
+
     server.add_pod("y");
     assert_eq!(watch.next_type_and_name().await, event("ADDED", "y"));
+
     for bad in [
         "sendInitialEvents=true",
         "resourceVersionMatch=NotOlderThan",
@@ -132,6 +139,7 @@ async fn table_watch_sends_column_definitions_once() {
     for name in ["x", "y"] {
         server.add_pod(name);
     }
+
     let accept = "application/json;as=Table;v=v1;g=meta.k8s.io";
     let request = Request::get(format!("{PATH}&timeoutSeconds=1"))
         .header("accept", accept)

@@ -1,7 +1,7 @@
 //! Anonymizes names consistently, so that selectors and owner references still match.
 //!
-//! Names are replaced word by word, so `shop-db-0` and its claim `data-shop-db-0` stay related. Versions and the words
-//! that Kubernetes itself uses are kept.
+//! Names are replaced word by word, so `shop-db-0` and its claim `data-shop-db-0` stay related. Versions and
+//! the words that Kubernetes itself uses are kept.
 
 use crate::JsonExt;
 use serde_json::{Map, Value};
@@ -130,8 +130,8 @@ impl Anonymizer {
         }
     }
 
-    /// Anonymizes a map of labels or annotations. Set `keep_keys` for annotations, because a capture contains only
-    /// well-known ones.
+    /// Anonymizes a map of labels or annotations. Set `keep_keys` for annotations, because a capture contains
+    /// only well-known ones.
     fn anonymize_labels(&mut self, labels: &mut Map<String, Value>, keep_keys: bool) {
         let replaced = std::mem::take(labels).into_iter().map(|(key, value)| {
             let is_sim_key = key.starts_with("sim.pitstop.dev/");
@@ -163,15 +163,14 @@ mod tests {
     #[test]
     fn anonymizes_related_names_consistently() {
         let mut anonymizer = Anonymizer::default();
-        let (set, pod, claim) = (
-            anonymizer.anonymize_name("acme-db"),
-            anonymizer.anonymize_name("acme-db-0"),
-            anonymizer.anonymize_name("data-acme-db-0"),
-        );
+        let set = anonymizer.anonymize_name("acme-db");
+        let pod = anonymizer.anonymize_name("acme-db-0");
+        let claim = anonymizer.anonymize_name("data-acme-db-0");
         assert!(!set.contains("acme"));
         assert_eq!(pod, format!("{set}-0"));
         assert_eq!(claim, format!("data-{pod}"));
         assert_eq!(anonymizer.anonymize_name("etcd-cp-1"), "etcd-cp-1");
+
         let mut object = json!({
             "apiVersion": "apps/v1", "kind": "Deployment", "metadata": { "name": "acme-db", "labels": { "acme/team": "acme" } },
             "spec": { "selector": { "matchLabels": { "acme/team": "acme" } },

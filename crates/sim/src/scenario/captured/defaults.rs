@@ -1,5 +1,5 @@
-//! Strips default values from captured pods so that equivalent pods compare equal. The simulated API server, scheduler
-//! and controllers add them back.
+//! Strips default values from captured pods so that equivalent pods compare equal. The simulated API server,
+//! scheduler and controllers add them back.
 
 use super::PodOverrides;
 use crate::JsonExt;
@@ -23,6 +23,7 @@ const REQUIRED_AFFINITY: &str = "requiredDuringSchedulingIgnoredDuringExecution"
 pub fn strip_spec_defaults(spec: &mut Value, owner: &str) {
     let Some(fields) = spec.as_object_mut() else { return };
     fields.remove("nodeName");
+
     let is_daemon = owner == "DaemonSet";
     if is_daemon && let Some(affinity) = fields.get_mut("affinity") {
         // This affinity pins a DaemonSet pod to its node.
@@ -31,6 +32,7 @@ pub fn strip_spec_defaults(spec: &mut Value, owner: &str) {
         }
         drop_empty(affinity);
     }
+
     if let Some(Value::Array(entries)) = fields.get_mut("tolerations") {
         entries.retain(|toleration| {
             let key = toleration["key"].text();
@@ -40,10 +42,12 @@ pub fn strip_spec_defaults(spec: &mut Value, owner: &str) {
             !is_default && !is_added
         });
     }
+
     if let Some(Value::Array(entries)) = fields.get_mut("volumes") {
         // For secrets, config maps and projected tokens, only the volume's name was captured.
         entries.retain(|volume| volume.as_object().is_some_and(|volume| volume.len() > 1));
     }
+
     for (field, value) in [
         ("restartPolicy", json!("Always")),
         ("schedulerName", json!("default-scheduler")),
@@ -54,6 +58,7 @@ pub fn strip_spec_defaults(spec: &mut Value, owner: &str) {
             fields.remove(field);
         }
     }
+
     for field in ["containers", "initContainers"] {
         for container in spec[field].items_mut() {
             drop_empty(container);
@@ -62,15 +67,16 @@ pub fn strip_spec_defaults(spec: &mut Value, owner: &str) {
     drop_empty(spec);
 }
 
-/// Removes nulls, empty maps and empty lists from a map. It does not recurse, so an `emptyDir: {}` volume is kept.
+/// Removes nulls, empty maps and empty lists from a map. It does not recurse, so an `emptyDir: {}` volume is
+/// kept.
 fn drop_empty(value: &mut Value) {
     if let Some(fields) = value.as_object_mut() {
         fields.retain(|_, value| !value.is_blank());
     }
 }
 
-/// Removes the fields that are specific to one pod and returns those that are not defaults. Returns `None` for a
-/// running, Ready pod with no such fields.
+/// Removes the fields that are specific to one pod and returns those that are not defaults. Returns `None`
+/// for a running, Ready pod with no such fields.
 pub fn take_overrides(pod: &mut Value) -> Option<PodOverrides> {
     let status = pod["status"].take();
     let mut own_metadata = Map::new();
@@ -84,6 +90,7 @@ pub fn take_overrides(pod: &mut Value) -> Option<PodOverrides> {
         }
         metadata.retain(|_, value| value.as_object().is_none_or(|map| !map.is_empty()));
     }
+
     let conditions = status["conditions"].items();
     let is_ready = conditions.iter().any(|entry| entry["type"] == "Ready" && entry["status"] == "True");
     let containers = status["containerStatuses"].items();

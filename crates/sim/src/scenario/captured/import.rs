@@ -32,6 +32,7 @@ pub fn create_objects(context: &Context, capture: &Capture) {
         create_object(context, object.clone());
     }
     omitted::create_stand_ins(context, capture);
+
     let operated = create_operator_owners(context, capture);
     let newest = newest_revisions(capture);
     let mut pods_per_node: HashMap<&str, usize> = HashMap::new();
@@ -43,6 +44,7 @@ pub fn create_objects(context: &Context, capture: &Capture) {
         }
         relabel_current_revision(context, &mut metadata, &newest);
         set_owner_uids(&mut metadata, text(&pods.metadata, "/namespace"));
+
         let spec = resolve_pod_spec(context, &metadata, &capture.specs[pods.spec]);
         // A running kubelet creates its static pods itself.
         let is_static = pod::is_kubeadm_static(pods);
@@ -54,6 +56,7 @@ pub fn create_objects(context: &Context, capture: &Capture) {
             context.create(&PODS, object);
         }
     }
+
     for namespace in capture.of_kind("Namespace").filter(|namespace| is_deleting(namespace)) {
         // Mark the namespace last, because nothing can be created in it afterwards.
         context.modify(&NAMESPACES, &Key::of(namespace), |object| {
@@ -70,6 +73,7 @@ fn create_object(context: &Context, mut object: Value) {
     if *resource == NAMESPACES {
         object["metadata"].remove_field("deletionTimestamp");
     }
+
     let namespace = text(&object, "/metadata/namespace").to_owned();
     set_owner_uids(&mut object["metadata"], &namespace);
     if *resource == NODES {
@@ -100,8 +104,8 @@ fn first_owner(metadata: &Value) -> Owner {
     (field("/ownerReferences/0/kind"), field("/namespace"), field("/ownerReferences/0/name"))
 }
 
-/// Returns the owners that no simulated controller manages, because they belong to an operator or were not captured.
-/// Creates a stand-in for each, with the replica count that PDBs need.
+/// Returns the owners that no simulated controller manages, because they belong to an operator or were not
+/// captured. Creates a stand-in for each, with the replica count that PDBs need.
 fn create_operator_owners(context: &Context, capture: &Capture) -> BTreeSet<Owner> {
     let mut owners: BTreeMap<Owner, (&str, usize)> = BTreeMap::new();
     for pods in &capture.pods {
@@ -116,10 +120,12 @@ fn create_operator_owners(context: &Context, capture: &Capture) -> BTreeSet<Owne
             owners.entry((kind, namespace, name)).or_insert((version, 0)).1 += pods.each.len();
         }
     }
+
     let needs_stand_in = |resource: &&Resource| {
         resource.is_custom()
             || matches!(resource.kind, "ReplicaSet" | "StatefulSet" | "Job" | "ReplicationController")
     };
+
     for ((kind, namespace, name), (version, count)) in &owners {
         if context.store.kinds().find_kind(version, kind).is_none()
             && let Some(crd) = build_crd(&format!("{version} {kind}"), None, true, true)
@@ -137,8 +143,8 @@ fn create_operator_owners(context: &Context, capture: &Capture) -> BTreeSet<Owne
     owners.into_keys().collect()
 }
 
-/// Relabels pods of the newest revision with the simulated controller's revision hash. Pods of older revisions stay
-/// outdated.
+/// Relabels pods of the newest revision with the simulated controller's revision hash. Pods of older
+/// revisions stay outdated.
 fn relabel_current_revision(context: &Context, metadata: &mut Value, newest: &BTreeMap<Owner, String>) {
     let owner = first_owner(metadata);
     let key = Key::new(&owner.1, &owner.2);
@@ -154,7 +160,8 @@ fn relabel_current_revision(context: &Context, metadata: &mut Value, newest: &BT
     }
 }
 
-/// Returns the target revision of each set: the one in its status, or else the most common one among its pods.
+/// Returns the target revision of each set: the one in its status, or else the most common one among its
+/// pods.
 fn newest_revisions(capture: &Capture) -> BTreeMap<Owner, String> {
     let mut counts: BTreeMap<Owner, BTreeMap<&str, usize>> = BTreeMap::new();
     for pods in &capture.pods {
@@ -163,12 +170,14 @@ fn newest_revisions(capture: &Capture) -> BTreeMap<Owner, String> {
                 pods.each.len();
         }
     }
+
     let mut newest: BTreeMap<Owner, String> = BTreeMap::new();
     for (owner, counts) in counts {
         if let Some((revision, _)) = counts.into_iter().max_by_key(|(_, count)| *count) {
             newest.insert(owner, revision.to_owned());
         }
     }
+
     for set in capture.of_kind("StatefulSet") {
         let key = Key::of(set);
         let update_revision = text(set, "/status/updateRevision");
@@ -179,7 +188,8 @@ fn newest_revisions(capture: &Capture) -> BTreeMap<Owner, String> {
     newest
 }
 
-/// Copies the captured restart counts to the control plane's static pods. Call it after the kubelets have created them.
+/// Copies the captured restart counts to the control plane's static pods. Call it after the kubelets have
+/// created them.
 pub fn restore_restart_counts(context: &Context, capture: &Capture) {
     for pods in capture.pods.iter().filter(|pods| pod::is_kubeadm_static(pods)) {
         for captured in &pods.each {

@@ -1,7 +1,8 @@
 //! Loads a capture of a real cluster, stored as JSON Lines, as a scenario.
 //!
-//! The format is documented in `assets/scenarios/README.md`. Pod specs and the metadata that an owner's pods share are
-//! stored only once. `Capture` holds the parsed file, and `create_objects` adds its content to a store.
+//! The format is documented in `assets/scenarios/README.md`. Pod specs and the metadata that an owner's pods
+//! share are stored only once. `Capture` holds the parsed file, and `create_objects` adds its content to a
+//! store.
 
 pub mod anonymize;
 pub mod defaults;
@@ -160,9 +161,11 @@ impl Capture {
                 .map_err(|error| format!("line {number} is not a valid capture record: {error}"))?;
             capture.add_line(line).map_err(|message| format!("line {number}: {message}"))?;
         }
+
         if capture.header.format == 0 {
             return Err("missing capture header".to_owned());
         }
+
         let lines = capture.header.lines;
         if lines > 0 && line_count != lines + 1 {
             let problem =
@@ -170,6 +173,7 @@ impl Capture {
             let found = line_count - 1;
             return Err(format!("{problem}: expected {lines} lines after the header, found {found}"));
         }
+
         // Pods come last and every cluster has some, so a file without pods is truncated.
         if lines == 0 && capture.pods.is_empty() && capture.of_kind("Pod").next().is_none() {
             return Err("the file is truncated: no pods found".to_owned());
@@ -203,8 +207,8 @@ impl Capture {
         Ok(())
     }
 
-    /// Replaces the spec numbers in an object's pod templates with the specs. Returns the first number that has no
-    /// spec, if any.
+    /// Replaces the spec numbers in an object's pod templates with the specs. Returns the first number that
+    /// has no spec, if any.
     pub fn resolve_specs(&self, object: &mut Value) -> Option<u64> {
         for pointer in ["/spec/template/spec", "/spec/jobTemplate/spec/template/spec"] {
             let Some(slot) = object.pointer_mut(pointer) else { continue };
@@ -233,6 +237,7 @@ impl Capture {
             let value = first.map_or("", |node| text(node, &format!("/status/nodeInfo/{field}")));
             Some(value.to_owned()).filter(|value| !value.is_empty())
         };
+
         let defaults = ClusterSpec::default();
         let cluster = ClusterSpec {
             metrics: true,
@@ -243,6 +248,7 @@ impl Capture {
             runtime: info("containerRuntimeVersion").unwrap_or(defaults.runtime),
             age: Span(defaults.age.0),
         };
+
         let description = format!("capture of {}, taken {}", self.header.context, self.header.taken);
         Scenario {
             description,

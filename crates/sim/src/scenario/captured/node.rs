@@ -23,7 +23,8 @@ pub(in crate::scenario) fn node_specs(capture: &Capture) -> Vec<NodeSpec> {
     };
     let mut specs: Vec<NodeSpec> = capture.of_kind("Node").map(to_spec).collect();
     if !specs.iter().any(|spec| spec.control_plane) {
-        let (name, without) = (HIDDEN_CONTROL_PLANE.to_owned(), COMPONENTS.map(str::to_owned).to_vec());
+        let name = HIDDEN_CONTROL_PLANE.to_owned();
+        let without = COMPONENTS.map(str::to_owned).to_vec();
         specs.push(NodeSpec { name, control_plane: true, without, ..NodeSpec::default() });
     }
     specs
@@ -39,7 +40,8 @@ fn node_spec(node: &Value, without: Vec<String>, capture: &Capture) -> NodeSpec 
         control_plane: roles.iter().any(|role| labels.get(role).is_some()),
         labels: labels.fields().map(|(key, value)| (key.clone(), value.text().to_owned())).collect(),
         cordoned: node["spec"]["unschedulable"] == true,
-        // A run cannot use a node whose kubelet is unreachable or NotReady, so its machine is simulated as off.
+        // A run cannot use a node whose kubelet is unreachable or NotReady, so its machine is simulated as
+        // off.
         lost: (!is_ready(node)).then(|| not_ready_duration(node, capture)),
         version: info("kubeletVersion"),
         kernel: info("kernelVersion"),
@@ -55,7 +57,8 @@ fn not_ready_duration(node: &Value, capture: &Capture) -> Span {
     Span(capture.age_of(since))
 }
 
-/// Rewrites a captured Node to use its simulated machine's IDs and address, so that it never points to a real host.
+/// Rewrites a captured Node to use its simulated machine's IDs and address, so that it never points to a real
+/// host.
 pub(super) fn adapt_node(mut node: Value, machine: &Machine, index: usize) -> Value {
     let host = text(&node, "/metadata/name").to_owned();
     let info = &mut node["status"]["nodeInfo"];
@@ -68,6 +71,7 @@ pub(super) fn adapt_node(mut node: Value, machine: &Machine, index: usize) -> Va
     node["status"]["daemonEndpoints"] = json!({ "kubeletEndpoint": { "Port": 10250 } });
     node["spec"]["podCIDR"] = pod_cidr(index).into();
     node["spec"]["podCIDRs"] = json!([pod_cidr(index)]);
+
     if items(&node, "/spec/taints").is_empty() {
         node["spec"].remove_field("taints");
     }

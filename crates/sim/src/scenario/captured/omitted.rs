@@ -1,4 +1,5 @@
-//! Creates stand-ins for the objects that a capture omits, so that a simulation does not report them as missing.
+//! Creates stand-ins for the objects that a capture omits, so that a simulation does not report them as
+//! missing.
 
 use serde_json::{Value, json};
 
@@ -9,11 +10,12 @@ use crate::world::attachments::bound_claim;
 use crate::world::context::Context;
 use crate::world::read::{Key, items, text};
 
-/// Creates the claims and priority classes of the pods if the capture has none of that kind, and exempts the namespaces
-/// from Pod Security.
+/// Creates the claims and priority classes of the pods if the capture has none of that kind, and exempts the
+/// namespaces from Pod Security.
 pub(super) fn create_stand_ins(context: &Context, capture: &Capture) {
     let lacks = |kind: &str| capture.of_kind(kind).next().is_none();
-    let (lacks_claims, lacks_classes) = (lacks("PersistentVolumeClaim"), lacks("PriorityClass"));
+    let lacks_claims = lacks("PersistentVolumeClaim");
+    let lacks_classes = lacks("PriorityClass");
     for pods in &capture.pods {
         let spec = &capture.specs[pods.spec];
         let class = text(spec, "/priorityClassName");
@@ -27,6 +29,7 @@ pub(super) fn create_stand_ins(context: &Context, capture: &Capture) {
             context.create(&PERSISTENT_VOLUME_CLAIMS, bound_claim(namespace, claim, &Value::Null));
         }
     }
+
     for namespace in capture.of_kind("Namespace") {
         let has_quota = capture
             .of_kind("ResourceQuota")

@@ -38,11 +38,13 @@ pub(super) fn build_pod(
     let mut metadata = metadata.clone();
     metadata["name"] = name.clone().into();
     metadata["creationTimestamp"] = created.clone().into();
+
     let mut object = json!({ "metadata": metadata, "spec": spec, "status": { "phase": "Pending" } });
     pods::apply_defaults(context, &mut object["spec"]);
     if !node.is_empty() {
         object["spec"]["nodeName"] = node.clone().into();
     }
+
     let status = overrides.as_ref().map_or(&Value::Null, |overrides| &overrides.status);
     let host = context.machines.get(node).map_or("", |machine| machine.address());
     let address = if object["spec"]["hostNetwork"] == true {
@@ -51,6 +53,7 @@ pub(super) fn build_pod(
         let index = context.node_indexes.get(node).copied().unwrap_or_default();
         format!("{}.{}", pod_prefix(index), 2 + number % 250)
     };
+
     if status.is_null() {
         pods::set_running(&mut object, host, &address, created);
         pods::set_ready(&mut object, true, created);
@@ -63,6 +66,7 @@ pub(super) fn build_pod(
         }
         preserve_failure(&mut object, capture);
     }
+
     for (field, value) in overrides.iter().flat_map(|overrides| overrides.metadata.fields()) {
         object["metadata"][field] = value.clone();
     }

@@ -14,11 +14,13 @@ fn rejects_malformed_capture() {
     );
     assert!(parse_error(r#"{"spec":{"number":1,"is":{}}}"#).contains("out of order"));
     assert!(parse_error("{\n\"spec\": 1}").contains("each object must be on one line"));
+
     let spec = r#"{"spec":{"number":0,"is":{}}}"#;
     assert!(parse_error(spec).contains("the file is truncated: no pods found"), "of an earlier version");
     let counted = HEADER.replace("\"format\":1", "\"format\":1,\"lines\":2");
     let truncated = Capture::parse(&format!("{counted}\n{spec}")).unwrap_err();
     assert_eq!(truncated, "the file is truncated: expected 2 lines after the header, found 1");
+
     let newer = HEADER.replace("\"format\":1", "\"format\":9");
     assert!(Capture::parse(&newer).unwrap_err().contains("requires a newer pitstop"));
     assert!(

@@ -99,6 +99,7 @@ async fn disrupted_pod_entry_expires_after_two_minutes() {
         (harness.disruptions_allowed("a", "web"), &harness.budget("a", "web")["status"]["currentHealthy"]),
         (0, &2.into())
     );
+
     let elapsed = harness.wait_until("forgotten", |h| h.disruptions_allowed("a", "web") == 1).await;
     assert!(elapsed.as_secs() <= 12, "{elapsed:?}");
     assert!(harness.budget("a", "web")["status"]["disruptedPods"].is_null());
@@ -138,6 +139,7 @@ async fn stalled_controller_leaves_observed_generation_stale() {
     harness.world.act(Action::StallDisruptionController { length: None }).await;
     harness.sleep_secs(1).await;
     harness.modify(&POD_DISRUPTION_BUDGETS, "a", "web", |budget| budget["spec"]["maxUnavailable"] = 2.into());
+
     harness
         .store
         .replace(&POD_DISRUPTION_BUDGETS, {
@@ -147,6 +149,7 @@ async fn stalled_controller_leaves_observed_generation_stale() {
         })
         .unwrap();
     harness.sleep_secs(60).await;
+
     let budget = harness.budget("a", "web");
     assert!(budget["status"]["observedGeneration"].as_i64().unwrap() < generation(&budget));
 }
@@ -161,9 +164,11 @@ async fn processes_deferred_work_when_stall_ends() {
     harness.delete_pod(&harness.pods("a", "web")[0].clone());
     harness.sleep_secs(20).await;
     assert_eq!(harness.disruptions_allowed("a", "web"), 1, "stale");
+
     harness.world.act(Action::Scale { namespace: "a".into(), name: "web".into(), replicas: 4 }).await;
     harness.sleep_secs(8).await;
     assert_eq!(harness.budget("a", "web")["status"]["expectedPods"], 2, "stale");
+
     // The end of the stall alone must wake the controller, without any other write.
     let elapsed =
         harness.wait_until("computed", |h| h.budget("a", "web")["status"]["expectedPods"] == 4).await;

@@ -43,12 +43,14 @@ async fn all_pods_recover_after_drain_and_reboot() {
     let cluster = Cluster::start(Scenario::built_in("default").unwrap(), Pace::default()).unwrap();
     cluster.world().act(Action::Cordon { node: "worker-1".into() }).await;
     assert!(!evictable_pods(&cluster, "worker-1").is_empty());
+
     let mut rejections = 0;
     for _ in 0..600 {
         let remaining = evictable_pods(&cluster, "worker-1");
         if remaining.is_empty() {
             break;
         }
+
         for pod in remaining.iter().filter(|pod| !is_deleting(pod)) {
             match evict(&cluster, pod).await {
                 201 => {}
@@ -56,6 +58,7 @@ async fn all_pods_recover_after_drain_and_reboot() {
                 other => panic!("{other} for {}", Key::of(pod)),
             }
         }
+
         for budget in cluster.store().list(&POD_DISRUPTION_BUDGETS, None) {
             let status = &budget["status"];
             assert!(status["currentHealthy"].as_i64() >= status["desiredHealthy"].as_i64(), "{status}");
@@ -63,13 +66,16 @@ async fn all_pods_recover_after_drain_and_reboot() {
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     assert!(evictable_pods(&cluster, "worker-1").is_empty());
+
     let machine = cluster.machine("worker-1").unwrap().clone();
     let before = machine.boot_id();
     machine.reboot();
     tokio::time::sleep(Duration::from_mins(1)).await;
+
     let node = cluster.store().get(&NODES, "", "worker-1").unwrap();
     assert_eq!(node["status"]["nodeInfo"]["bootID"], machine.boot_id().as_str());
     assert_ne!(machine.boot_id(), before);
+
     cluster.world().act(Action::Uncordon { node: "worker-1".into() }).await;
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert!(all_ready(&cluster), "{rejections} refusals on the way");

@@ -18,9 +18,11 @@ async fn fast_reboot_changes_boot_id_without_not_ready() {
     let harness = small_cluster(WEB);
     let machine = harness.machine("worker-1").clone();
     let pods = harness.pods("a", "web");
-    let (before, pod) = (machine.boot_id(), pod_on(&pods, "worker-1").clone());
+    let before = machine.boot_id();
+    let pod = pod_on(&pods, "worker-1").clone();
     let mut changes = harness.store.subscribe(None).unwrap();
     machine.reboot();
+
     let boot_id =
         |h: &Harness| h.node("worker-1")["status"]["nodeInfo"]["bootID"].as_str().unwrap().to_owned();
     let start = Instant::now();
@@ -30,9 +32,11 @@ async fn fast_reboot_changes_boot_id_without_not_ready() {
             assert_eq!(ready_status(&change.object), "True");
         }
     }
+
     assert_eq!(boot_id(&harness), machine.boot_id());
     assert_eq!(start.elapsed(), SHUTDOWN_DURATION + BOOT_DURATION + Duration::from_secs(4));
     assert_eq!(harness.events("Rebooted")[0]["involvedObject"]["name"], "worker-1");
+
     let restarted = harness.get(&PODS, "a", super::name(&pod));
     assert_eq!((restart_count(&restarted), is_ready(&restarted), phase(&restarted)), (1, false, "Running"));
     harness.wait_until("ready again", |h| is_ready(&h.get(&PODS, "a", super::name(&pod)))).await;
@@ -45,15 +49,19 @@ async fn lost_node_becomes_unknown_and_its_pods_are_evicted() {
     harness.machine("worker-1").power_off();
     let elapsed = harness.wait_until("unknown", |h| ready_status(&h.node("worker-1")) == "Unknown").await;
     assert!(elapsed > Duration::from_secs(29) && elapsed <= Duration::from_secs(41), "{elapsed:?}");
+
     harness.wait_until("tainted", |h| items(&h.node("worker-1"), "/spec/taints").len() == 2).await;
     let pods = harness.pods("a", "web");
     assert!(!is_ready(pod_on(&pods, "worker-1")));
+
     let elapsed =
         harness.wait_until("evicted", |h| h.pods("a", "web").iter().any(|pod| is_deleting(pod))).await;
     assert!((295..=305).contains(&elapsed.as_secs()), "{elapsed:?}");
+
     harness.wait_until("replaced", |h| h.ready_count("a", "web") == 2).await;
     harness.sleep_secs(600).await;
     assert_eq!(harness.pods("a", "web").len(), 3, "the old one cannot end while its machine is off");
+
     harness.machine("worker-1").power_on();
     harness.wait_until("ready", |h| ready_status(&h.node("worker-1")) == "True").await;
     harness.wait_until("untainted", |h| items(&h.node("worker-1"), "/spec/taints").is_empty()).await;
@@ -113,9 +121,11 @@ async fn controllers_pause_while_only_control_plane_is_down() {
     let harness = small_cluster(WEB);
     harness.machine("cp-1").power_off();
     harness.sleep_secs(1).await;
+
     let revision = harness.store.revision();
     harness.sleep_secs(120).await;
     assert_eq!(harness.store.revision(), revision);
+
     harness.machine("cp-1").power_on();
     harness
         .wait_until("it is back", |h| {
@@ -165,11 +175,13 @@ async fn leader_and_endpoints_fail_over_when_machine_is_lost() {
     };
     let old = holder(&harness, "kube-controller-manager");
     harness.machine(&old).power_off();
+
     harness
         .wait_until("another address set", |h| {
             items(&h.get(&ENDPOINT_SLICES, "default", "kubernetes"), "/endpoints").len() == 2
         })
         .await;
+
     let elapsed = harness.wait_until("another leader", |h| holder(h, "kube-controller-manager") != old).await;
     assert!(elapsed.as_secs() <= 16 && elapsed.as_secs() >= 12, "{elapsed:?}");
     let lease = harness.get(&LEASES, "kube-system", "kube-controller-manager");
@@ -185,16 +197,19 @@ async fn detaches_volume_after_pod_is_deleted() {
         let attachments = h.store.list(&VOLUME_ATTACHMENTS, None);
         attachments.iter().map(|a| text(a, "/spec/nodeName").to_owned()).collect::<Vec<_>>()
     };
+
     let pod = harness.get(&PODS, "a", "db-0");
     let node = node_of(&pod).to_owned();
     assert_eq!(attached(&harness), std::slice::from_ref(&node));
     harness.world.act(Action::Cordon { node: node.clone() }).await;
     harness.delete_pod(&pod);
+
     let time_to_delete = harness
         .wait_until("gone", |h| h.store.get(&PODS, "a", "db-0").is_none_or(|p| uid(&p) != uid(&pod)))
         .await;
     assert_eq!(time_to_delete.as_secs(), 3);
     assert!(attached(&harness).contains(&node));
+
     let elapsed = harness.wait_until("detached", |h| !attached(h).contains(&node)).await;
     assert_eq!(elapsed.as_secs(), 2);
 }
@@ -209,6 +224,7 @@ async fn deleted_node_loses_its_pods_and_registers_again_on_boot() {
             h.store.list(&PODS, None).iter().all(|pod| node_of(pod) != "worker-1")
         })
         .await;
+
     harness.wait_until("replaced", |h| h.ready_count("a", "web") == 2).await;
     harness.machine("worker-1").power_on();
     harness

@@ -36,7 +36,8 @@ pub fn small_cluster(text: &str) -> Harness {
 }
 
 pub fn start_cluster(scenario: &Scenario, speed: f64) -> Harness {
-    let (pace, cancel) = (Pace::new(speed), CancellationToken::new());
+    let pace = Pace::new(speed);
+    let cancel = CancellationToken::new();
     let machines: Vec<Machine> =
         scenario.machines().into_iter().map(|spec| Machine::new(spec, pace, cancel.clone())).collect();
     let store = Store::new();
@@ -102,8 +103,8 @@ impl Harness {
         self.store.delete(&PODS, &key.namespace, &key.name, &crate::store::DeleteOptions::default()).unwrap();
     }
 
-    /// Waits until `predicate` is true, checking after each store change, and returns the elapsed time. Panics after an
-    /// hour.
+    /// Waits until `predicate` is true, checking after each store change, and returns the elapsed time.
+    /// Panics after an hour.
     pub async fn wait_until(&self, description: &str, predicate: impl Fn(&Harness) -> bool) -> Duration {
         let start = Instant::now();
         let mut changes = self.store.subscribe(None).unwrap();

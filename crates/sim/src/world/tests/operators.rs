@@ -22,6 +22,7 @@ async fn migration_keeps_one_pod_ready() {
     );
     let old = harness.get(&PODS, "a", "vm-1");
     request_move(&harness, "vm-1", "migrate");
+
     let elapsed = harness
         .wait_until("the old one is gone", |h| {
             let serving = h.active_pods("a", "vm-1").iter().filter(|pod| is_ready(pod)).count();
@@ -30,10 +31,12 @@ async fn migration_keeps_one_pod_ready() {
         })
         .await;
     assert_eq!(elapsed.as_secs(), 25, "start, ready, move");
+
     let successors = harness.pods("a", "vm-1");
     assert_eq!(successors.len(), 1);
     assert_ne!(node_of(&successors[0]), node_of(&old));
     assert_eq!(successors[0]["metadata"]["ownerReferences"], old["metadata"]["ownerReferences"]);
+
     harness.sleep_secs(60).await;
     assert_eq!(names(&harness.pods("a", "vm-1")), names(&successors), "it stays");
 }
@@ -64,10 +67,12 @@ async fn operator_deletes_pdb_after_cordon_and_volume_detach() {
     let harness = small_cluster(text);
     let has_pdb = |h: &Harness| h.store.get(&POD_DISRUPTION_BUDGETS, "a", "disks").is_some();
     assert!(has_pdb(&harness));
+
     harness.world.act(Action::Cordon { node: "worker-1".into() }).await;
     harness.sleep_secs(30).await;
     assert!(has_pdb(&harness), "a volume is still attached");
     harness.delete_pod(&harness.get(&PODS, "a", "db-0"));
+
     let elapsed = harness.wait_until("released", |h| !has_pdb(h)).await;
     assert_eq!(elapsed.as_secs(), 5, "stop, detach");
     harness.world.act(Action::Uncordon { node: "worker-1".into() }).await;
@@ -83,13 +88,16 @@ async fn scheduler_respects_csi_volume_limit() {
     let limit = &harness.get(&CSI_NODES, "", "worker-1")["spec"]["drivers"][0]["allocatable"]["count"];
     assert_eq!(limit, 1);
     harness.world.act(Action::Scale { namespace: "a".into(), name: "db".into(), replicas: 3 }).await;
+
     let scheduling_message = |h: &Harness| {
         let pod = h.store.get(&PODS, "a", "db-2")?;
         Some(condition(&pod, "PodScheduled")?["message"].as_str()?.to_owned())
     };
     harness.wait_until("refused", |h| scheduling_message(h).is_some()).await;
+
     let message = scheduling_message(&harness).unwrap();
     assert!(message.contains("2 node(s) exceed max volume count"), "{message}");
+
     harness.modify(&CSI_NODES, "", "worker-2", |node| {
         node["spec"]["drivers"][0]["allocatable"]["count"] = 2.into();
     });
@@ -106,8 +114,10 @@ async fn job_fails_when_deleted_pods_exceed_backoff_limit() {
         harness.delete_pod(&pod);
         harness.wait_until("gone", |h| h.store.get(&PODS, "a", super::name(&pod)).is_none()).await;
         harness.sleep_secs(30).await;
+
         let job = harness.get(&JOBS, "a", "backup");
         assert_eq!(job["status"]["failed"], 1);
+
         let reason = condition(&job, "Failed").map(|failed| text(failed, "/reason"));
         assert_eq!(reason, (!is_replaced).then_some("BackoffLimitExceeded"));
         assert_eq!(harness.active_pods("a", "backup").len(), usize::from(is_replaced));

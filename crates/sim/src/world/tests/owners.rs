@@ -47,6 +47,7 @@ async fn rollout_restart_replaces_all_pods_within_max_unavailable() {
     let harness = small_cluster(WEB);
     let before = names(&harness.pods("a", "web"));
     harness.world.act(Action::Restart { namespace: "a".into(), name: "web".into() }).await;
+
     let is_done = |h: &Harness| {
         let deployment = h.get(&DEPLOYMENTS, "a", "web");
         let status = &deployment["status"];
@@ -55,6 +56,7 @@ async fn rollout_restart_replaces_all_pods_within_max_unavailable() {
             && status["replicas"] == 3
             && status["availableReplicas"] == 3
     };
+
     let mut changes = harness.store.subscribe(None).unwrap();
     harness.wait_until("the rollout has begun", |h| h.store.list(&REPLICA_SETS, Some("a")).len() == 2).await;
     while !is_done(&harness) {
@@ -70,11 +72,13 @@ async fn statefulset_rolls_out_in_reverse_ordinal_order() {
     let first = harness.get(&PODS, "a", "db-0");
     let second = harness.get(&PODS, "a", "db-1");
     harness.world.act(Action::Restart { namespace: "a".into(), name: "db".into() }).await;
+
     let is_replaced = |h: &Harness, old: &Object| {
         h.store.get(&PODS, "a", super::name(old)).is_some_and(|pod| uid(&pod) != uid(old) && is_ready(&pod))
     };
     harness.wait_until("db-1 anew", |h| is_replaced(h, &second)).await;
     assert_eq!(uid(&harness.get(&PODS, "a", "db-0")), uid(&first));
+
     harness.wait_until("db-0 anew", |h| is_replaced(h, &first)).await;
     harness
         .wait_until("the revision is current", |h| {
@@ -106,6 +110,7 @@ async fn daemonset_recreates_pod_on_cordoned_node() {
     let daemons = |h: &Harness| h.active_pods("kube-system", "kube-proxy");
     assert_eq!(daemons(&harness).len(), 3);
     harness.world.act(Action::Cordon { node: "worker-1".into() }).await;
+
     let victim = daemons(&harness).into_iter().find(|pod| node_of(pod) == "worker-1").unwrap();
     harness.delete_pod(&victim);
     harness
@@ -137,6 +142,7 @@ async fn job_completes_when_its_pod_succeeds() {
             super::super::read::has_condition(&h.get(&JOBS, "default", "once"), "Complete")
         })
         .await;
+
     let pods = harness.pods("default", "once");
     assert_eq!((pods.len(), phase(&pods[0])), (1, "Succeeded"));
 }

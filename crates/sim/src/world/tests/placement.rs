@@ -33,6 +33,7 @@ async fn flapping_node_recovers_and_restarts_containers() {
     );
     let every = crate::scenario::Span(Duration::from_secs(30));
     harness.world.act(Action::Unsteady { node: "worker-1".into(), every, times: Some(2) }).await;
+
     for _ in 0..2 {
         harness.wait_until("not ready", |h| ready_status(&h.node("worker-1")) == "False").await;
         assert_eq!(harness.ready_count("a", "web"), 1);
@@ -41,6 +42,7 @@ async fn flapping_node_recovers_and_restarts_containers() {
     }
     harness.sleep_secs(120).await;
     assert_eq!(ready_status(&harness.node("worker-1")), "True");
+
     let pods = harness.pods("a", "web");
     let restarts: Vec<i64> = pods.iter().map(|pod| crate::world::pods::restart_count(pod)).collect();
     assert_eq!(restarts.iter().sum::<i64>(), 2);
@@ -57,6 +59,7 @@ async fn unschedulable_pod_reports_reason_and_binds_after_uncordon() {
     }
     harness.wait_until("tainted", |h| h.node("worker-2")["spec"]["taints"].is_array()).await;
     harness.world.act(Action::Scale { namespace: "a".into(), name: "web".into(), replicas: 3 }).await;
+
     let pending = |h: &Harness| {
         let pods = h.pods("a", "web");
         pods.iter()
@@ -64,6 +67,7 @@ async fn unschedulable_pod_reports_reason_and_binds_after_uncordon() {
             .and_then(|pod| condition(pod, "PodScheduled").cloned())
     };
     harness.wait_until("refused", |h| pending(h).is_some()).await;
+
     let state = pending(&harness).unwrap();
     assert_eq!((&state["status"], &state["reason"]), (&"False".into(), &"Unschedulable".into()));
     assert_eq!(
@@ -72,6 +76,7 @@ async fn unschedulable_pod_reports_reason_and_binds_after_uncordon() {
          2 node(s) were unschedulable. preemption: 0/3 nodes are available: 3 Preemption is not helpful for scheduling."
     );
     assert_eq!(harness.events("FailedScheduling").len(), 1);
+
     harness.world.act(Action::Uncordon { node: "worker-2".into() }).await;
     harness.wait_until("bound", |h| h.ready_count("a", "web") == 3).await;
 }
@@ -84,12 +89,14 @@ async fn respects_pod_capacity_and_anti_affinity() {
     );
     let on_first = harness.store.list(&PODS, None).iter().filter(|pod| node_of(pod) == "worker-1").count();
     assert_eq!(on_first, 2);
+
     harness.world.act(Action::Scale { namespace: "a".into(), name: "db".into(), replicas: 2 }).await;
     harness
         .wait_until("refused", |h| {
             h.store.get(&PODS, "a", "db-1").is_some_and(|p| condition(&p, "PodScheduled").is_some())
         })
         .await;
+
     let message = condition(&harness.get(&PODS, "a", "db-1"), "PodScheduled").unwrap()["message"].clone();
     let message = message.as_str().unwrap();
     assert!(
@@ -129,11 +136,13 @@ async fn respects_node_affinity_topology_spread_and_tolerations() {
     let harness =
         small_cluster(&format!("{nodes}{WEB}replicas = 2\naffinity = {{ zone = [\"2\", \"3\"] }}\n"));
     assert!(harness.pods("a", "web").iter().all(|pod| node_of(pod) == "worker-2"));
+
     let harness = small_cluster(&format!("{nodes}{WEB}replicas = 2\nspread_over = \"zone\"\n"));
     harness.world.act(Action::Cordon { node: "worker-2".into() }).await;
     harness.wait_until("tainted", |h| h.node("worker-2")["spec"]["taints"].is_array()).await;
     let victim = harness.pods("a", "web").into_iter().find(|pod| node_of(pod) == "worker-2").unwrap();
     harness.delete_pod(&victim);
+
     let message = wait_for_scheduling_failure(&harness).await;
     assert!(message.contains("1 node(s) didn't match pod topology spread constraints"), "{message}");
     let harness = small_cluster(&format!("{WEB}replicas = 3\nspread = true\ntolerates = [\"*\"]\n"));

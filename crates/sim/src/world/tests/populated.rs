@@ -30,6 +30,7 @@ async fn built_in_scenarios_start_in_steady_state() {
             if node_of(&pod).is_empty() && pod["metadata"]["labels"]["app"] == "shards" {
                 continue;
             }
+
             assert!(!node_of(&pod).is_empty(), "{name}: {key} is not bound: {}", pod["status"]);
             let crashes = crate::world::pods::is_crash_looping(&pod);
             let is_lost = scenario.node_specs().iter().any(|node| node.off && node.name == node_of(&pod));
@@ -41,6 +42,7 @@ async fn built_in_scenarios_start_in_steady_state() {
             );
             assert!(is_terminal(&pod) || phase(&pod) == "Running", "{name}: {key}");
         }
+
         for budget in store.list(&POD_DISRUPTION_BUDGETS, None) {
             assert_eq!(budget["status"]["observedGeneration"], budget["metadata"]["generation"], "{name}");
             // A bare pod has no scale to apply `maxUnavailable` to, which this PDB demonstrates.
@@ -48,6 +50,7 @@ async fn built_in_scenarios_start_in_steady_state() {
             let expected = budget["status"]["expectedPods"].as_i64().unwrap();
             assert!(is_bare || expected > 0, "{name}: {}", Key::of(&budget));
         }
+
         for node in store.list(&NODES, None) {
             let is_off = scenario.node_specs().iter().any(|spec| spec.off && spec.name == super::name(&node));
             assert_eq!(ready_status(&node), if is_off { "Unknown" } else { "True" }, "{name}");
@@ -64,10 +67,12 @@ async fn default_scenario_has_expected_objects() {
     let store = populated_store(&Scenario::built_in("default").unwrap());
     let pods = store.list(&PODS, None);
     assert!((38..=46).contains(&pods.len()), "{} pods", pods.len());
+
     for budget in store.list(&POD_DISRUPTION_BUDGETS, None) {
         assert!(budget["status"]["disruptionsAllowed"].as_i64().unwrap() > 0, "{}", Key::of(&budget));
     }
     assert_eq!(store.list(&VOLUME_ATTACHMENTS, None).len(), 4);
+
     let etcd = store.get(&PODS, "kube-system", "etcd-cp-2").unwrap();
     assert_eq!(
         etcd["metadata"]["annotations"]["kubeadm.kubernetes.io/etcd.advertise-client-urls"],
@@ -75,8 +80,10 @@ async fn default_scenario_has_expected_objects() {
     );
     assert_eq!(etcd["metadata"]["ownerReferences"][0]["kind"], "Node");
     assert!(items(&etcd, "/spec/containers/0/command").contains(&"--name=cp-2".into()));
+
     let slice = store.get(&ENDPOINT_SLICES, "default", "kubernetes").unwrap();
     assert_eq!(items(&slice, "/endpoints").len(), 3);
+
     let postgres_nodes: std::collections::BTreeSet<String> = pods
         .iter()
         .filter(|pod| pod["metadata"]["labels"]["app"] == "postgres")
@@ -91,6 +98,7 @@ async fn tight_budgets_scenario_allows_no_disruptions() {
     let status = |namespace: &str, name: &str| {
         store.get(&POD_DISRUPTION_BUDGETS, namespace, name).unwrap()["status"].clone()
     };
+
     for (namespace, name, healthy, desired) in [
         ("billing", "invoice-api", 1, 1),
         ("billing", "ledger", 3, 3),
@@ -106,6 +114,7 @@ async fn tight_budgets_scenario_allows_no_disruptions() {
             "{name}"
         );
     }
+
     let ranker = store
         .list(&PODS, Some("search"))
         .into_iter()
