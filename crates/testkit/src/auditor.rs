@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The audit of each test environment, by its directory. Tests derive the backends of several users from one environment,
-/// and this leads from any of them to the history, so that no run goes unrecorded.
+/// The audit of each test environment, by its directory. Tests derive the backends of several users from one
+/// environment, and this leads from any of them to the history, so that no run goes unrecorded.
 static AUDITS: Mutex<BTreeMap<PathBuf, Arc<Audit>>> = Mutex::new(BTreeMap::new());
 
 /// The history of one cluster, and the numbering of its runs and processes.

@@ -93,7 +93,8 @@ impl ConsoleDriver {
 
 const DEFAULT_SIZE: (u16, u16) = (140, 45);
 
-/// Runs `script` against a console connected to `scenario`, waits for the console to exit and returns its final model.
+/// Runs `script` against a console connected to `scenario`, waits for the console to exit and returns its
+/// final model.
 pub fn with_console(scenario: &str, script: impl AsyncFnOnce(&mut ConsoleDriver, &TestEnv)) -> Model {
     with_console_sized(DEFAULT_SIZE, scenario, script)
 }
@@ -121,8 +122,8 @@ pub fn block_on_paused<T>(future: impl Future<Output = T>) -> T {
     runtime.expect("a runtime").block_on(future)
 }
 
-/// Runs `script` against a console that uses `connect`, and waits for the console to exit. Recordings are written to
-/// `dir`.
+/// Runs `script` against a console that uses `connect`, and waits for the console to exit. Recordings are
+/// written to `dir`.
 pub async fn run_console(
     connect: ConnectBackends,
     dir: &Path,
@@ -150,6 +151,7 @@ pub async fn run_console_sized(
         copied: copied.clone(),
         escapes: escapes.clone(),
     };
+
     let mut terminal =
         Terminal::new(Screen { inner: TestBackend::new(size.0, size.1), frames, frame }).expect("a terminal");
     let notifier = Notifier { bell: true, title: true, ..Notifier::default() };
@@ -160,6 +162,7 @@ pub async fn run_console_sized(
         notify_after: Duration::from_secs(30),
         ..Setup::default()
     };
+
     let model = Model::new(setup.clone(), size, now());
     let options = ConsoleOptions {
         setup,
@@ -170,6 +173,7 @@ pub async fn run_console_sized(
         config: None,
         state_dir: dir.to_owned(),
     };
+
     let console = run_event_loop(
         &mut terminal,
         model,
@@ -177,6 +181,7 @@ pub async fn run_console_sized(
         options,
         OutputRecorder { copied, escapes },
     );
+
     let script = async {
         script(&mut driver).await;
         driver

@@ -37,11 +37,13 @@ impl RunDriver {
         let Ok(event) = tokio::time::timeout(PATIENCE, self.run.events.recv()).await else {
             panic!("the run hangs: {}", describe_run(self.view()));
         };
+
         let event = event?;
         match &mut self.view {
             Some(view) => view.apply(&event),
             None => self.view = RunView::from_first_event(&event),
         }
+
         match &event.change {
             RunChange::Noted { text, warn: true, .. } => self.warnings.push(text.clone()),
             RunChange::State { state: RunState::Waiting, .. } if self.confirms_undo => {
@@ -53,6 +55,7 @@ impl RunDriver {
             }
             _ => {}
         }
+
         self.events.push(event.clone());
         Some(event)
     }

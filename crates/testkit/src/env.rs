@@ -55,7 +55,8 @@ impl TestEnv {
         Self { auditor: Some(Auditor::start(&sim, dir.path())), sim, backends, dir }
     }
 
-    /// Allows one class of violation of the safety invariants, because the test's user gives up that guarantee.
+    /// Allows one class of violation of the safety invariants, because the test's user gives up that
+    /// guarantee.
     pub fn excuse(&self, class: &str) {
         self.auditor.as_ref().expect("an auditor").excuse(class);
     }
@@ -105,13 +106,15 @@ fn sim_dialer(sim: Arc<sim::Cluster>) -> Dialer {
 /// Builds backends that keep their files in `dir`, and reach hosts and etcd through `dialer`.
 pub fn build_backends(sim: &Arc<sim::Cluster>, dir: &Path, user: Option<&str>, dialer: Dialer) -> Backends {
     let connect = {
-        let (sim, user) = (sim.clone(), user.map(str::to_owned));
+        let sim = sim.clone();
+        let user = user.map(str::to_owned);
         move || {
             let endpoint = sim.endpoint();
             let endpoint = if let Some(user) = &user { endpoint.as_user(user) } else { endpoint };
             kube::Client::new(endpoint, "default")
         }
     };
+
     let credentials = sim.credentials();
     let write = |name: &str, text: &str| {
         let path = dir.join(name);
@@ -120,6 +123,7 @@ pub fn build_backends(sim: &Arc<sim::Cluster>, dir: &Path, user: Option<&str>, d
         std::fs::set_permissions(&path, private).expect("private");
         path
     };
+
     let hosts = sim.machines().iter().map(|machine| (machine.name(), machine.address().to_owned()));
     let known_hosts = credentials.known_hosts(hosts).expect("host keys");
     let ssh = SshOptions {
@@ -130,6 +134,7 @@ pub fn build_backends(sim: &Arc<sim::Cluster>, dir: &Path, user: Option<&str>, d
         accepted_keys_file: Some(dir.join("state/known_hosts")),
         ..SshOptions::default()
     };
+
     let hosts = Hosts::new(ssh, dialer.clone());
     let etcd = EtcdOptions {
         access: Access::Direct,
@@ -139,6 +144,7 @@ pub fn build_backends(sim: &Arc<sim::Cluster>, dir: &Path, user: Option<&str>, d
         server_name: Some("127.0.0.1".into()),
         ..EtcdOptions::default()
     };
+
     let settings = Settings {
         context: "sim".into(),
         holder: HOLDER.into(),
@@ -152,6 +158,7 @@ pub fn build_backends(sim: &Arc<sim::Cluster>, dir: &Path, user: Option<&str>, d
         confirm: pitstop::domain::run::config::ConfirmMode::default(),
         runner: None,
     };
+
     Backends {
         cluster: Cluster::from_client_factory(connect, "sim"),
         etcd: Some(Etcd::new(etcd, dialer, Some(hosts.clone()))),

@@ -66,6 +66,7 @@ impl EtcdCluster {
         std::fs::write(dir.path().join("ca.crt"), &authority.pair.cert).expect("write");
         write_pair(dir.path(), "server", &issue_server_cert(&authority));
         write_pair(dir.path(), "client", &issue_client_cert(&authority));
+
         let all = (0..count)
             .map(|index| Member {
                 name: format!("cp-{}", index + 1),
@@ -75,12 +76,14 @@ impl EtcdCluster {
                 process: None,
             })
             .collect();
+
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
         let mut members = Self { dir, all, flags };
         let initial = members.initial_cluster();
         for index in 0..count {
             members.launch(index, &initial, "new");
         }
+
         let etcd = members.etcd();
         members.wait_until(&etcd, |view| healthy_count(view) == count && view.leader().is_some()).await;
         members
@@ -103,6 +106,7 @@ impl EtcdCluster {
         let file = |name: &str| dir.join(name).display().to_string();
         let log = std::fs::File::create(dir.join(format!("{}.log", member.name))).expect("log");
         let client = format!("https://127.0.0.1:{}", member.client);
+
         let peer = format!("https://127.0.0.1:{}", member.peer);
         let health = format!("http://127.0.0.1:{}", member.health);
         let process = Command::new("etcd")
@@ -128,6 +132,7 @@ impl EtcdCluster {
             .stdout(Stdio::null())
             .stderr(log)
             .spawn();
+
         member.process = Some(process.unwrap_or_else(|error| {
             panic!("etcd cannot be started ({error}): tests/run installs what the tests need")
         }));
@@ -207,7 +212,8 @@ impl EtcdCluster {
         command
     }
 
-    /// Writes a value through stdin, so it can exceed the command-line limit. Returns whether the write succeeded.
+    /// Writes a value through stdin, so it can exceed the command-line limit. Returns whether the write
+    /// succeeded.
     pub fn put(&self, index: usize, key: &str, value: &[u8]) -> bool {
         let mut child = self
             .etcdctl_command(index)
@@ -247,8 +253,8 @@ impl EtcdCluster {
         String::from_utf8(output.stdout).expect("text")
     }
 
-    /// Runs a `snapshot` subcommand such as `status` or `restore` with `etcdutl` (etcd 3.5 and later), falling back to
-    /// `etcdctl`.
+    /// Runs a `snapshot` subcommand such as `status` or `restore` with `etcdutl` (etcd 3.5 and later),
+    /// falling back to `etcdctl`.
     pub fn run_snapshot_tool(&self, args: &[&str]) -> String {
         let args = [&["snapshot"], args].concat();
         let Ok(output) = Command::new("etcdutl").args(&args).output() else {
@@ -259,7 +265,8 @@ impl EtcdCluster {
         String::from_utf8(output.stdout).expect("text")
     }
 
-    /// Polls the cluster until `predicate` holds and returns that view. Panics with the members' logs on timeout.
+    /// Polls the cluster until `predicate` holds and returns that view. Panics with the members' logs on
+    /// timeout.
     pub async fn wait_until(&self, etcd: &Etcd, predicate: impl Fn(&EtcdView) -> bool) -> EtcdView {
         let mut last = String::new();
         let deadline = Instant::now() + WAIT_TIMEOUT;

@@ -14,6 +14,7 @@ pub fn write_of(request: &http::request::Parts, body: &[u8]) -> Option<Write> {
     if request.method == Method::GET || path.starts_with("/apis/auth") {
         return None;
     }
+
     // The journal's copy is large, and its content is irrelevant here.
     let body: Value = if path.contains("/configmaps") {
         Value::Null
@@ -49,7 +50,8 @@ fn classify(method: &Method, path: &str, body: &Value) -> Write {
     }
 }
 
-/// Records a violation if the request to `path` is a cordon or an eviction that no journal under `dir` announces.
+/// Records a violation if the request to `path` is a cordon or an eviction that no journal under `dir`
+/// announces.
 pub fn expect_intent(history: &History, dir: &Path, write: &Write, path: &str) {
     let change = match write {
         Write::Cordon(node) => format!("cordon {node}"),
@@ -92,6 +94,7 @@ pub fn summarize(view: &RunView, state: RunState, remaining: usize, open: &[Opti
         seen.push(key);
         is_latest && matches!(step.state, StepState::Ended(Outcome::Failed(_), _))
     });
+
     let is_complete = state == RunState::Done;
     let is_final = is_complete || state == RunState::Aborted && !has_failed;
     let mut report = Report { is_complete, is_final, remaining, ..Report::default() };

@@ -25,7 +25,8 @@ fn write_count(env: &TestEnv) -> usize {
     env.sim.store().audit_log().iter().filter(|entry| !is_read(&entry.verb)).count()
 }
 
-/// Asserts that the run's drains match the prediction. If faults were injected, only a successful drain is compared.
+/// Asserts that the run's drains match the prediction. If faults were injected, only a successful drain is
+/// compared.
 pub fn assert_matches_run(
     name: &str,
     prediction: Option<&DrainForecast>,
@@ -40,6 +41,7 @@ pub fn assert_matches_run(
         .filter(|step| step.step.kind == StepKind::Drain && !step.is_undo)
         .map(|step| &step.state)
         .collect();
+
     let is_done = |state: &&StepState| {
         matches!(state, StepState::Ended(Outcome::Done(_) | Outcome::Warned(_) | Outcome::Skipped(_), _))
     };
@@ -47,6 +49,7 @@ pub fn assert_matches_run(
         StepState::Ended(Outcome::Failed(failure), _) => Some(failure.to_line()),
         _ => None,
     });
+
     if drains.iter().all(is_done) {
         assert!(!verdict.is_blocked(), "{name}: drained, but predicted: {}", verdict.describe());
         return;
@@ -54,6 +57,7 @@ pub fn assert_matches_run(
     if was_disturbed {
         return;
     }
+
     let refused = view.steps.iter().any(|step| {
         step.step.kind == StepKind::Predict && matches!(step.state, StepState::Ended(Outcome::Failed(_), _))
     });
@@ -67,6 +71,7 @@ pub fn assert_matches_run(
         if !is_foreseeable {
             return;
         }
+
         let DrainVerdict::Blocked { by } = &verdict else {
             assert!(
                 matches!(verdict, DrainVerdict::Unclear { .. }),
@@ -75,6 +80,7 @@ pub fn assert_matches_run(
             );
             return;
         };
+
         for budget in by.iter().filter_map(|block| block.budget.as_ref()) {
             assert!(message.contains(budget.name.as_str()), "{name}: {budget} is not in {message:?}");
         }

@@ -1,4 +1,5 @@
-//! The ordered history of a simulated cluster: its objects, its machines, and what users and processes did to it.
+//! The ordered history of a simulated cluster: its objects, its machines, and what users and processes did to
+//! it.
 
 use parking_lot::Mutex;
 use pitstop::sim::machine::Disruption;
@@ -323,15 +324,18 @@ impl History {
         };
         recorder.list();
         recorder.catch_up();
+
         let history = Self(Arc::new(Mutex::new(recorder)));
         for machine in sim.machines() {
-            let (recorder, node) = (Arc::downgrade(&history.0), machine.name().to_owned());
+            let recorder = Arc::downgrade(&history.0);
+            let node = machine.name().to_owned();
             machine.on_disruption(move |kind| {
                 if let Some(recorder) = recorder.upgrade() {
                     Self(recorder).add(Fact::Disruption { node: node.clone(), kind });
                 }
             });
         }
+
         let recorder = Arc::downgrade(&history.0);
         tokio::spawn(async move {
             while recorder.upgrade().map(|recorder| recorder.lock().catch_up()).is_some() {
@@ -382,6 +386,7 @@ impl Recorder {
         while let Some(change) = self.changes.try_next().expect("a window that is long enough") {
             self.observe(change.resource, &change.object, change.kind != ChangeKind::Deleted);
         }
+
         for (machine, known) in &mut self.machines {
             let node = machine.name().to_owned();
             if self.etcd.member_id(&node).is_some() {
@@ -392,6 +397,7 @@ impl Recorder {
                     fact: Fact::Removed { node, is_member: true },
                 });
             }
+
             let is_control_plane = machine.is_control_plane();
             let is_serving = machine.power().borrow().is_serving();
             let is_up = is_serving && (!is_control_plane || self.etcd.is_up(machine.name()));
@@ -405,13 +411,15 @@ impl Recorder {
     }
 
     fn observe(&mut self, resource: &Resource, object: &Value, exists: bool) {
-        let (metadata, spec) = (&object["metadata"], &object["spec"]);
+        let metadata = &object["metadata"];
+        let spec = &object["spec"];
         let name = metadata["name"].as_str().unwrap_or_default().to_owned();
         let key =
             format!("{} {}/{name}", resource.plural, metadata["namespace"].as_str().unwrap_or_default());
         if *resource == NODES && !exists {
             self.push(Fact::Removed { node: name.clone(), is_member: false });
         }
+
         let fact = if *resource == NODES {
             Fact::Node { name, state: if exists { node_state(object) } else { NodeState::default() } }
         } else if *resource == PODS && metadata["labels"]["pitstop.dev/host-pod"].is_string() {
@@ -452,8 +460,10 @@ fn must_be_evicted(pod: &Value) -> bool {
 }
 
 fn node_state(node: &Value) -> NodeState {
-    let (metadata, is_cordoned) = (&node["metadata"], node["spec"]["unschedulable"] == true);
+    let metadata = &node["metadata"];
+    let is_cordoned = node["spec"]["unschedulable"] == true;
     let is_own = |value: &Value, prefix: &str| value.as_str().is_some_and(|text| text.starts_with(prefix));
+
     let mut taints = node["spec"]["taints"].as_array().into_iter().flatten();
     let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
     let is_ready = conditions.clone().any(|it| it["type"] == "Ready" && it["status"] == "True");
@@ -468,6 +478,7 @@ fn node_state(node: &Value) -> NodeState {
         ),
         (Mark::Condition, conditions.any(|it| is_own(&it["reason"], "Pitstop") && it["status"] == "True")),
     ];
+
     NodeState {
         is_cordoned,
         is_ready,

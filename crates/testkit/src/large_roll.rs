@@ -1,4 +1,5 @@
-//! A roll of many workers that successive pods of a Job drive in virtual time, with a meter on its in-cluster journal.
+//! A roll of many workers that successive pods of a Job drive in virtual time, with a meter on its in-cluster
+//! journal.
 
 use crate::User;
 use crate::env::TestEnv;
@@ -43,22 +44,27 @@ impl LargeRoll {
         self.env.dir.path().join(format!("pod-{}", self.pods))
     }
 
-    /// Starts or resumes the roll in a pod with an empty disk. Hands it over once `is_due` accepts the number of completed nodes.
+    /// Starts or resumes the roll in a pod with an empty disk. Hands it over once `is_due` accepts the number
+    /// of completed nodes.
     pub async fn run_pod(&mut self, is_due: impl Fn(usize) -> bool) -> RunView {
         self.pods += 1;
         let mut run = Box::pin(self.begin(self.backends())).await;
         self.id = Some(run.id.clone());
-        let (mut view, mut is_handing_over): (Option<RunView>, bool) = (None, false);
+
+        let mut view: Option<RunView> = None;
+        let mut is_handing_over: bool = false;
         while let Some(event) = run.events.recv().await {
             match &mut view {
                 Some(view) => view.apply(&event),
                 None => view = RunView::from_first_event(&event),
             }
+
             let view = view.as_ref().expect("a plan");
             let is_stopped = matches!(view.state, RunState::Waiting | RunState::Failed);
             if matches!(event.change, RunChange::State { .. }) && is_stopped {
                 run.cancel.cancel();
             }
+
             if matches!(event.change, RunChange::StepEnded { .. })
                 && !is_handing_over
                 && is_due(completed(view))
@@ -77,6 +83,7 @@ impl LargeRoll {
             let record = prepare_takeover(&backends, id.as_str(), local, drop).await.expect("its copy");
             return User::new(&backends).resume(&record).await.expect("resumed").run;
         }
+
         let workers = facts.cluster.nodes.values().filter(|row| !row.is_control_plane()).take(self.nodes);
         let max_unavailable = MaxUnavailable::Nodes(self.max_unavailable);
         let request = Request {
@@ -99,6 +106,7 @@ impl LargeRoll {
             requested_by: None,
             snapshot_volume: None,
         };
+
         let mut backends = self.env.backends.clone();
         backends.cluster = self.metered_cluster();
         backends.cluster.share_pod_lists();
@@ -111,11 +119,14 @@ impl LargeRoll {
     }
 
     fn metered_cluster(&self) -> Cluster {
-        let (sim, sizes) = (self.env.sim.clone(), self.sizes.clone());
+        let sim = self.env.sim.clone();
+        let sizes = self.sizes.clone();
         let connect = move || {
-            let (sim, sizes) = (sim.clone(), sizes.clone());
+            let sim = sim.clone();
+            let sizes = sizes.clone();
             let send = move |request: HttpRequest<Body>| {
-                let (sim, sizes) = (sim.clone(), sizes.clone());
+                let sim = sim.clone();
+                let sizes = sizes.clone();
                 async move {
                     let is_write =
                         request.method() != Method::GET && request.uri().path().contains("/configmaps");

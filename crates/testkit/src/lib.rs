@@ -1,4 +1,5 @@
-//! What the test suites and the benchmarks share: clusters to test against, drivers, and the safety invariants.
+//! What the test suites and the benchmarks share: clusters to test against, drivers, and the safety
+//! invariants.
 
 #![expect(
     clippy::expect_used,

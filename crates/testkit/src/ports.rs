@@ -3,8 +3,8 @@
 use std::net::{TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// The start of a range below the ephemeral ports, so that no outgoing connection takes a port while its server is
-/// down.
+/// The start of a range below the ephemeral ports, so that no outgoing connection takes a port while its
+/// server is down.
 const FIRST_PORT: u16 = 10_000;
 const PORT_COUNT: u16 = 20_000;
 

@@ -50,6 +50,7 @@ impl RecordedProcess {
     pub fn start(backends: &Backends, request: &Request, id: Option<&RunId>) -> Self {
         let audit = Audit::of(backends);
         audit.history.add(Fact::StabilityWindow(backends.settings.timing.verify_interval * 3));
+
         let goal = goal_of(request);
         let run = id.and_then(|id| audit.find_run(id)).unwrap_or_else(|| {
             let mut nodes: Vec<String> = request.nodes.iter().map(ToString::to_string).collect();
@@ -63,15 +64,19 @@ impl RecordedProcess {
                 request.roll.as_ref().map(|roll| roll.max_unavailable.resolve(workers)),
             )
         });
+
         let remedy = request.resolve.as_ref().map(|resolution| resolution.remedy);
         let may_delete = request.drain.disable_eviction
             || matches!(remedy, Some(Remedy::DeleteHealthy | Remedy::DeleteUnready | Remedy::ForceDelete));
-        // Outside the simulation, these goals are reached by real programs, which leave no trace in the history.
+
+        // Outside the simulation, these goals are reached by real programs, which leave no trace in the
+        // history.
         let uses_programs = matches!(goal, Goal::Command | Goal::PowerCycle | Goal::Replace);
         let selects_nodes =
             request.nodes.is_empty() || request.roll.as_ref().is_some_and(|roll| roll.if_needed);
         let is_success_visible = !uses_programs && !selects_nodes;
         let number = audit.start_process(run);
+
         Self {
             audit,
             number,
@@ -102,12 +107,14 @@ impl RecordedProcess {
         if request.method() == http::Method::GET {
             return client.send(request).await;
         }
+
         let (parts, body) = request.into_parts();
         let body = body.collect_bytes().await?;
         let write = match write_of(&parts, &body) {
             Some(Write::DeletePod(pod)) if self.may_delete => Some(Write::Other(format!("DELETE {pod}"))),
             write => write,
         };
+
         let path = parts.uri.path().to_owned();
         let history = &self.audit.history;
         let sent = history.elapsed();

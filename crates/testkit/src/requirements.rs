@@ -2,7 +2,8 @@
 
 use std::io::Write as _;
 
-/// Returns from the test, which counts as skipped, unless all these programs are installed. In CI, the test fails instead.
+/// Returns from the test, which counts as skipped, unless all these programs are installed. In CI, the test
+/// fails instead.
 #[macro_export]
 macro_rules! require {
     ($($program:literal),+) => {

@@ -53,6 +53,7 @@ pub async fn run_case_in(env: TestEnv, name: &str, case: &TestCase) {
     for scripted in &case.before {
         apply_action(&env, None, scripted).await;
     }
+
     let plan_input = PlanInput::fetch(&env.backends).await.expect("facts");
     let request = build_request(case);
     let guard_input = GuardInput::from_cluster(&plan_input.cluster);
@@ -66,18 +67,21 @@ pub async fn run_case_in(env: TestEnv, name: &str, case: &TestCase) {
         (Ok(_), Some(_)) => panic!("{name}: was not denied"),
         (Err(failure), None) => panic!("{name}: {failure}"),
     }
+
     if let Some(verdict) = &case.verdict {
         let prediction =
             forecast(&env.backends.cluster, &request.nodes, &request.drain).await.expect("a forecast");
         let found = format!("{:?}", prediction.verdict()).to_lowercase();
         assert!(found.starts_with(verdict.as_str()), "{name}: predicted {found}, not {verdict}");
     }
+
     let stop = CancellationToken::new();
     let checker = EvictionChecker::new(env.sim.store()).spawn(stop.clone());
     let prediction = crate::forecast::predict(&env, &request).await;
     let run =
         User::new(&env.backends).automatic(!case.step_by_step).begin_despite_refusals(&request).await.run;
     let view = drive_run(name, case, &env, run).await;
+
     stop.cancel();
     checker.await.expect("the checker").verify(name, &case.nodes, false);
     assert_run(name, case, &view);
@@ -98,6 +102,7 @@ pub async fn drive_run(name: &str, case: &TestCase, env: &TestEnv, mut run: Run)
             Some(view) => view.apply(&event),
             None => view = RunView::from_first_event(&event),
         }
+
         let current = view.as_ref().expect("the plan is sent first");
         let (kind, failed) = match &event.change {
             RunChange::StepStarted { step, .. } => (Some(current.steps[*step].step.kind), false),
@@ -117,14 +122,17 @@ pub async fn drive_run(name: &str, case: &TestCase, env: &TestEnv, mut run: Run)
             }
             _ => (None, false),
         };
+
         let Some(kind) = kind else { continue };
         let (due, rest): (Vec<_>, Vec<_>) =
             pending.into_iter().partition(|item| item.at == kind && item.failed == failed && !item.before);
         pending = rest;
+
         if failed && due.is_empty() {
             // No action handles this failure, so end the run in its failed state.
             run.commands = tokio::sync::mpsc::channel(1).0;
         }
+
         for item in due {
             if let Some(after) = &item.after {
                 tokio::time::sleep(expect_duration(after)).await;
@@ -132,6 +140,7 @@ pub async fn drive_run(name: &str, case: &TestCase, env: &TestEnv, mut run: Run)
             apply_action(env, Some(&run), &item.deed).await;
         }
     }
+
     assert!(pending.is_empty(), "{name}: did not happen: {pending:?}");
     view.expect("a run")
 }
@@ -147,6 +156,7 @@ async fn apply_action(env: &TestEnv, run: Option<&Run>, scripted: &TestAction) {
         let changed = store.modify(&NODES, "", node, |node| node["spec"]["unschedulable"] = json!(cordoned));
         changed.expect("the node");
     };
+
     match scripted {
         TestAction::Abort => send(RunCommand::Abort).await,
         TestAction::Retry => send(RunCommand::Retry).await,
@@ -243,6 +253,7 @@ fn assert_run(name: &str, case: &TestCase, view: &RunView) {
         .collect();
     let summary = summary.join("\n");
     assert_eq!(Some(view.state), case.end, "{name}:\n{summary}");
+
     let parts = [(false, &case.steps), (true, &case.undo)];
     for (is_undo, expected) in parts {
         for (kind, want) in expected {
@@ -256,12 +267,14 @@ fn assert_run(name: &str, case: &TestCase, view: &RunView) {
                 assert!(text.contains(message.trim()), "{name}: {kind:?} reported {text:?}\n{summary}");
             }
         }
+
         if is_undo {
             let kinds: Vec<StepKind> =
                 view.steps.iter().filter(|step| step.is_undo).map(|step| step.step.kind).collect();
             assert_eq!(kinds.len(), expected.len(), "{name}: undo {kinds:?}");
         }
     }
+
     assert_eq!(view.left.len(), case.left.len(), "{name}: left {:?}", view.left);
     for (actual, want) in view.left.iter().zip(&case.left) {
         assert!(actual.contains(want.as_str()), "{name}: left {actual:?}, not {want:?}");
@@ -271,18 +284,22 @@ fn assert_run(name: &str, case: &TestCase, view: &RunView) {
 fn assert_final_state(name: &str, case: &TestCase, env: &TestEnv) {
     let expected = &case.world;
     assert!(env.host_pods().is_empty(), "{name}: a host pod is left");
+
     for machine in env.sim.machines() {
         let want = expected.reboots.get(machine.name()).copied().unwrap_or(0);
         assert_eq!(machine.reboots(), want, "{name}: reboots of {}", machine.name());
     }
+
     for node in env.nodes() {
         let node_name = node["metadata"]["name"].as_str().expect("a name").to_owned();
         let is_cordoned = node["spec"]["unschedulable"] == json!(true);
         assert_eq!(is_cordoned, expected.cordoned.contains(&node_name), "{name}: cordon of {node_name}");
+
         let is_annotated = node["metadata"]["annotations"]
             .as_object()
             .is_some_and(|annotations| annotations.keys().any(|key| key.starts_with("pitstop.dev/")));
         assert_eq!(is_annotated, expected.noted.contains(&node_name), "{name}: notes on {node_name}");
+
         if let Some(machine) = env.sim.machine(&node_name).filter(|machine| machine.reboots() > 0) {
             let reported = node["status"]["nodeInfo"]["bootID"].as_str();
             assert!(
@@ -292,6 +309,7 @@ fn assert_final_state(name: &str, case: &TestCase, env: &TestEnv) {
         }
     }
     assert_lease(name, expected.lease.as_deref(), env);
+
     for node in &expected.drained {
         let remaining: Vec<String> = env
             .sim
@@ -303,10 +321,12 @@ fn assert_final_state(name: &str, case: &TestCase, env: &TestEnv) {
             .collect();
         assert!(remaining.is_empty(), "{name}: left on {node}: {remaining:?}");
     }
+
     let files = std::fs::read_dir(env.dir.path().join("snapshots")).into_iter().flatten().flatten();
     let snapshots = files.filter(|file| file.path().extension().is_some_and(|kind| kind == "db")).count();
     assert_eq!(snapshots, expected.snapshots, "{name}: snapshots");
     assert_evictions(name, expected, env);
+
     if let Some(max) = expected.refused_evictions {
         let audit = env.sim.store().audit_log();
         let refused =
@@ -315,7 +335,8 @@ fn assert_final_state(name: &str, case: &TestCase, env: &TestEnv) {
     }
 }
 
-/// Asserts the status codes, number and order of eviction requests. Only accepted evictions count for the order.
+/// Asserts the status codes, number and order of eviction requests. Only accepted evictions count for the
+/// order.
 fn assert_evictions(name: &str, expected: &Expected, env: &TestEnv) {
     let audit = env.sim.store().audit_log();
     let requests: Vec<(&str, u16)> = audit
@@ -323,6 +344,7 @@ fn assert_evictions(name: &str, expected: &Expected, env: &TestEnv) {
         .filter_map(|entry| Some((entry.path.strip_suffix("/eviction")?, entry.code)))
         .filter_map(|(path, code)| Some((path.rsplit_once('/')?.1, code)))
         .collect();
+
     if let Some(want) = &expected.refusals {
         let actual: BTreeSet<u16> =
             requests.iter().map(|(_, code)| *code).filter(|code| *code >= 400).collect();
@@ -331,6 +353,7 @@ fn assert_evictions(name: &str, expected: &Expected, env: &TestEnv) {
     if let Some(max) = expected.evictions {
         assert!(requests.len() <= max, "{name}: {} evictions, more than {max}: {requests:?}", requests.len());
     }
+
     let mut rest = requests.iter().filter(|(_, code)| *code < 400);
     for pattern in &expected.order {
         assert!(

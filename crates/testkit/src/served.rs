@@ -1,4 +1,5 @@
-//! Serves a simulated cluster on loopback from a separate process, and runs the binary with an isolated home directory.
+//! Serves a simulated cluster on loopback from a separate process, and runs the binary with an isolated home
+//! directory.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};

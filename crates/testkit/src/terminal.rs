@@ -64,6 +64,7 @@ impl Terminal {
         let mut command = CommandBuilder::new(program);
         command.args(args);
         command.env_clear();
+
         for (name, value) in [("TERM", "xterm-256color"), ("LANG", "C.UTF-8"), ("PATH", "/usr/bin:/bin")] {
             command.env(name, value);
         }
@@ -73,14 +74,17 @@ impl Terminal {
         command.env("HOME", home);
         command.env("XDG_STATE_HOME", home.join("state"));
         command.cwd(home);
+
         let child = pair.slave.spawn_command(command).expect("the program starts");
         drop(pair.slave);
+
         let state = Arc::new(ScreenState {
             parser: Mutex::new(vt100::Parser::new(rows, columns, 0)),
             bytes: Mutex::default(),
             is_closed: AtomicBool::new(false),
             changed: Condvar::new(),
         });
+
         let reader = pair.master.try_clone_reader().expect("a reader");
         let reader = std::thread::spawn({
             let state = state.clone();
@@ -181,10 +185,12 @@ const SYNC_END: &[u8] = b"\x1b[?2026l";
 
 /// Feeds output to the screen one frame at a time, until the program closes its side.
 fn read_output(mut reader: Box<dyn Read + Send>, state: &ScreenState) {
-    let (mut buffer, mut pending) = ([0; 8192], Vec::new());
+    let mut buffer = [0; 8192];
+    let mut pending = Vec::new();
     while let Ok(count @ 1..) = reader.read(&mut buffer) {
         state.bytes.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(&buffer[..count]);
         pending.extend_from_slice(&buffer[..count]);
+
         let end = pending.windows(SYNC_END.len()).rposition(|bytes| bytes == SYNC_END);
         let frames_end = end.map_or(0, |end| end + SYNC_END.len());
         // A prompt can arrive together with the last frame, and nothing may follow it.
@@ -197,6 +203,7 @@ fn read_output(mut reader: Box<dyn Read + Send>, state: &ScreenState) {
             pending.drain(..end);
         }
     }
+
     state.is_closed.store(true, Ordering::SeqCst);
     update_screen(state, &pending);
 }

@@ -40,8 +40,8 @@ pub struct TestCase {
     /// The expected final state of the run.
     #[serde(default)]
     pub end: Option<RunState>,
-    /// The expected state of each kind of step: `done`, `warned`, `skipped`, `failed`, `aborted` or `pending`. It may
-    /// be followed by a colon and text that the step's message must contain.
+    /// The expected state of each kind of step: `done`, `warned`, `skipped`, `failed`, `aborted` or
+    /// `pending`. It may be followed by a colon and text that the step's message must contain.
     #[serde(default)]
     pub steps: BTreeMap<StepKind, String>,
     /// The expected state of each undo step, in the same format as `steps`.
@@ -157,7 +157,8 @@ pub struct TriggeredAction {
     pub at: StepKind,
     #[serde(default)]
     pub failed: bool,
-    /// Acts while the step waits for confirmation, so that the step cannot get ahead. Requires `step_by_step`.
+    /// Acts while the step waits for confirmation, so that the step cannot get ahead. Requires
+    /// `step_by_step`.
     #[serde(default)]
     pub before: bool,
     /// The delay between the trigger and the action.

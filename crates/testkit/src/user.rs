@@ -67,7 +67,8 @@ impl User {
         self.try_begin(request).await.expect("an admitted run")
     }
 
-    /// Begins a run as if every obstacle had appeared just after admission, to test that its steps notice them too.
+    /// Begins a run as if every obstacle had appeared just after admission, to test that its steps notice
+    /// them too.
     pub async fn begin_despite_refusals(&self, request: &Request) -> RunDriver {
         let mut prepared = self.prepare(request).await.expect("a plan");
         prepared.refusals.clear();
@@ -108,6 +109,7 @@ impl User {
         if Audit::of(&self.backends).find_run(&record.header.run).is_none() {
             return spawn(self.backends.clone(), record, admitted, self.launch(OpId(2))).map(RunDriver::new);
         }
+
         let process = RecordedProcess::start(&self.backends, &record.request(), Some(&record.header.run));
         let backends = process.connect(&self.backends).await;
         let run = spawn(backends, record, admitted, self.launch(OpId(2)))?;

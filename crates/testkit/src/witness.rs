@@ -1,6 +1,8 @@
-//! Observes the simulated API server and checks the invariants that hold for every eviction in every scenario.
+//! Observes the simulated API server and checks the invariants that hold for every eviction in every
+//! scenario.
 //!
-//! - It targets a pod on one of the run's nodes and is pinned to that pod's UID. No name is evicted under two UIDs.
+//! - It targets a pod on one of the run's nodes and is pinned to that pod's UID. No name is evicted under two
+//!   UIDs.
 //! - It is not sent before the node is cordoned.
 //! - It does not evict a Ready pod if fewer than `desiredHealthy` healthy pods would remain.
 
@@ -68,6 +70,7 @@ impl EvictionChecker {
             violations: Vec::new(),
             store: store.clone(),
         };
+
         for pod in checker.pods.clone().into_values() {
             checker.record_location(&pod);
         }
@@ -107,6 +110,7 @@ impl EvictionChecker {
         } else {
             return;
         };
+
         match change.kind {
             ChangeKind::Deleted => drop(table.remove(&object_key(&change.object))),
             _ => drop(table.insert(object_key(&change.object), change.object.clone())),
@@ -123,11 +127,13 @@ impl EvictionChecker {
         if !(starts_terminating && is_evicted && is_running && has_condition(pod, "Ready")) {
             return;
         }
+
         let (namespace, name) = object_key(pod);
         let node = self.nodes.get(&(String::new(), str_at(pod, "/spec/nodeName").to_owned()));
         if node.is_some_and(|node| node["spec"]["unschedulable"] != json!(true)) {
             self.violations.push(format!("{namespace}/{name} was evicted from a node that is schedulable"));
         }
+
         let covers = |budget: &Value, pod: &Value| {
             matches_label_selector(&budget["spec"]["selector"], &pod["metadata"]["labels"]).unwrap_or(false)
         };
@@ -135,6 +141,7 @@ impl EvictionChecker {
             if *budget_namespace != namespace || !covers(object, pod) {
                 continue;
             }
+
             let remaining = self.pods.values().filter(|other| {
                 str_at(other, "/metadata/namespace") == namespace
                     && str_at(other, "/metadata/name") != name
@@ -142,8 +149,9 @@ impl EvictionChecker {
                     && has_condition(other, "Ready")
                     && covers(object, other)
             });
-            let (remaining, desired) =
-                (remaining.count(), object["status"]["desiredHealthy"].as_u64().unwrap_or(0));
+
+            let remaining = remaining.count();
+            let desired = object["status"]["desiredHealthy"].as_u64().unwrap_or(0);
             if u64::try_from(remaining).expect("a count") < desired {
                 let message = format!(
                     "{namespace}/{name} was evicted although budget {budget} needs {desired}, and {remaining} are left"
@@ -154,13 +162,15 @@ impl EvictionChecker {
     }
 
     /// Checks the recorded eviction requests against the observed pods, and panics on any violation. Set
-    /// `may_move_again` if nodes are drained in sequence, where a pod with a stable name can be evicted again.
+    /// `may_move_again` if nodes are drained in sequence, where a pod with a stable name can be evicted
+    /// again.
     pub fn verify(mut self, name: &str, nodes: &[String], may_move_again: bool) {
         let mut uids: BTreeMap<String, String> = BTreeMap::new();
         for entry in self.store.audit_log() {
             if !entry.path.ends_with("/eviction") {
                 continue;
             }
+
             let options = &entry.body["deleteOptions"];
             let uid = str_at(options, "/preconditions/uid");
             let Some(location) = self.locations.get(uid) else {
@@ -168,6 +178,7 @@ impl EvictionChecker {
                     .push(format!("{} is not pinned to a pod that was there: {options}", entry.path));
                 continue;
             };
+
             let path = format!("/api/v1/namespaces/{}/pods/{}/eviction", location.key.0, location.key.1);
             if entry.path != path {
                 self.violations.push(format!("{} with the uid of {path}", entry.path));
@@ -175,6 +186,7 @@ impl EvictionChecker {
             if !nodes.contains(&location.node) {
                 self.violations.push(format!("{path}, although that pod is on {}", location.node));
             }
+
             let has_other_uid = uids.insert(path.clone(), uid.to_owned()).is_some_and(|other| other != uid);
             if has_other_uid && !may_move_again {
                 self.violations.push(format!("{path} under two uids"));

@@ -41,6 +41,7 @@ impl Checker {
         } else {
             self.evidence.serving_since.remove(&name);
         }
+
         let since = match self.machines.get(&name) {
             Some(Since(old, since)) if old.is_up == state.is_up && old.reboots == state.reboots => *since,
             _ => self.now,
@@ -68,7 +69,8 @@ impl Checker {
         self.reboot_requests.entry(node.to_owned()).or_default().insert(self.machines[node].0.reboots);
     }
 
-    /// A run uncordons a node that it has rebooted only after that has been up for the stability window in a later boot.
+    /// A run uncordons a node that it has rebooted only after that has been up for the stability window in a
+    /// later boot.
     pub(super) fn check_verified(&mut self, process: ProcessNumber, node: &str) {
         self.note_stability(node);
         let run = &self.runs[&self.processes[&process]];
@@ -93,6 +95,7 @@ impl Checker {
                 );
             }
         }
+
         if !is_verified {
             self.violate(
                 "verified/uncordon",

@@ -1,4 +1,5 @@
-//! Checks pitstop's safety guarantees against the history of a cluster. docs/concepts/safety.md lists the invariants.
+//! Checks pitstop's safety guarantees against the history of a cluster. docs/concepts/safety.md lists the
+//! invariants.
 
 mod evidence;
 mod programs;
@@ -95,7 +96,8 @@ pub struct Verdict {
     pub compared: BTreeSet<&'static str>,
 }
 
-/// Returns the first violation of each class. Without any `Fact::Confirmed`, only the state at each disruption is checked.
+/// Returns the first violation of each class. Without any `Fact::Confirmed`, only the state at each
+/// disruption is checked.
 pub fn check(entries: &[Entry]) -> Vec<Violation> {
     judge(entries).violations
 }
@@ -220,7 +222,8 @@ impl Checker {
         }
     }
 
-    /// A roll reads the label before it starts a node. So it cannot miss one that was set while it had no free slot.
+    /// A roll reads the label before it starts a node. So it cannot miss one that was set while it had no
+    /// free slot.
     fn exclude(&mut self, node: String) {
         let is_full =
             |run: &Run| run.max_unavailable.is_some_and(|limit| self.cordoned_nodes(run).len() >= limit);
@@ -253,6 +256,7 @@ impl Checker {
         if was_cordoned && !state.is_cordoned && self.foreign_cordons.remove(&name) {
             self.violate("scope/foreign-cordon", format!("another user's cordon of {name} was removed"));
         }
+
         if state.marks.contains(&Mark::Cordon) {
             let owner = self.lock_owner.as_ref().map(|owner| self.processes[&owner.0]);
             if let Some(run) = owner.filter(|_| !was_cordoned) {
@@ -261,6 +265,7 @@ impl Checker {
             }
             self.drained.insert(name.clone());
         }
+
         if !state.marks.is_empty() && !self.runs.is_empty() && self.runs_of(&name).next().is_none() {
             self.violate("scope/node", format!("{name} was not confirmed, but has {:?}", state.marks));
         }
@@ -283,6 +288,7 @@ impl Checker {
             Disruption::Patch => "patch",
             Disruption::Defragment => "defragmentation",
         };
+
         if !self.runs.is_empty() && self.runs_of(node).next().is_none() {
             self.violate("scope/host", format!("{action} on {node}, which was not confirmed"));
         }
@@ -290,6 +296,7 @@ impl Checker {
             self.defragmented.insert(node.to_owned());
             return self.check_quorum_without(node, action);
         }
+
         self.check_other_nodes(node, action);
         self.check_hooks_ran(node, action);
         if !self.runs_of(node).any(|run| run.has_skipped || run.goal == Goal::RebootWithPods) {
@@ -306,9 +313,12 @@ impl Checker {
         self.compared.insert("one-reboot");
         // The next outage belongs to this reboot.
         self.evidence.returned.remove(node);
-        let (boot, confirmations) = (self.machines[node].0.reboots, self.runs_of(node).count());
+
+        let boot = self.machines[node].0.reboots;
+        let confirmations = self.runs_of(node).count();
         let boots = self.reboot_requests.entry(node.to_owned()).or_default();
         boots.insert(boot);
+
         let mut is_repeated =
             confirmations > 0 && boots.len() > *self.needs.get(node).unwrap_or(&confirmations);
         // Without a record of the confirmations, the lock or the cordon identifies the run.
@@ -326,6 +336,7 @@ impl Checker {
             self.compared.insert("control-plane");
             self.check_stable_peers(node, action);
         }
+
         let mut peers = self
             .machines
             .iter()
@@ -365,6 +376,7 @@ impl Checker {
         // A user with an outdated journal can take up a run that has ended, which must then end again.
         let is_newer = process > run.driver && !run.former_drivers.contains(&process);
         let takes_lock = *write == Write::Lock && self.lock_owner.as_ref().is_none_or(|it| it.0 != process);
+
         if is_newer || *write == Write::Lock && process != run.driver {
             run.former_drivers.insert(run.driver);
             run.former_drivers.remove(&process);
@@ -374,6 +386,7 @@ impl Checker {
                 run.checked_marks.clear();
             }
         }
+
         let is_taken_over = self.former_lock_owners.contains(&process)
             && self.lock_owner.as_ref().is_some_and(|owner| owner.0 != process && sent > owner.1);
         match write {

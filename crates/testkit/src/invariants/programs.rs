@@ -8,9 +8,11 @@ use std::time::Duration;
 #[derive(Default)]
 pub(super) struct Programs {
     has_hooks: bool,
-    /// The nodes that have been cordoned since before the hooks were configured. Their reboot request may have to be sent again.
+    /// The nodes that have been cordoned since before the hooks were configured. Their reboot request may
+    /// have to be sent again.
     pub begun_without_hooks: BTreeSet<String>,
-    /// The nodes whose hook before them has run, and the one after them has not. `None` stands for the whole run.
+    /// The nodes whose hook before them has run, and the one after them has not. `None` stands for the whole
+    /// run.
     open_hooks: BTreeSet<Option<String>>,
     /// The nodes for which a command, a power cycle or a provisioner has run.
     pub serviced: BTreeSet<String>,
@@ -56,6 +58,7 @@ impl Checker {
                 node
             }
         };
+
         if self.runs_of(&node).next().is_none() {
             self.violate("scope/host", format!("a program ran for {node}, which was not confirmed"));
         }
@@ -82,7 +85,8 @@ impl Checker {
         let is_missing = |(name, machine): &(&String, &Since<MachineState>)| {
             *name != node && (self.is_rebooting(name) || !machine.0.is_up && self.is_seen(machine.1))
         };
-        let (total, missing) = (members().count(), members().filter(is_missing).count());
+        let total = members().count();
+        let missing = members().filter(is_missing).count();
         if missing > 0 && total - missing - 1 <= total / 2 {
             let detail =
                 format!("{action} on {node} while {missing} of {total} members are down or rebooting");

@@ -4,7 +4,8 @@ use super::{Checker, Since};
 use crate::history::{Goal, Mark, ProcessNumber, Report, RunNumber};
 
 impl Checker {
-    /// Returns the kind and location of each change of the run that is in the cluster and that `report` omits.
+    /// Returns the kind and location of each change of the run that is in the cluster and that `report`
+    /// omits.
     fn unreported(&self, number: RunNumber, report: &Report) -> Vec<(&'static str, String)> {
         let run = &self.runs[&number];
         let mut found = Vec::new();
@@ -18,6 +19,7 @@ impl Checker {
             if is_drained && self.schedulable_since.get(name) == Some(&self.now) {
                 continue;
             }
+
             let checked = run.checked_marks.get(name);
             for mark in marks.iter().filter(|mark| checked.is_none_or(|checked| !checked.contains(mark))) {
                 let kind = match mark {
@@ -36,10 +38,12 @@ impl Checker {
                 found.push((kind, format!("{mark:?} on {name}")));
             }
         }
+
         let is_owner = self.lock_owner.as_ref().is_some_and(|owner| self.processes[&owner.0] == number);
         if self.is_locked && is_owner && !report.has_lock {
             found.push(("lock", "the lock".to_owned()));
         }
+
         let mut may_own_pods = self.runs.iter().filter(|(_, run)| run.goal != Goal::Unlock);
         if run.goal != Goal::Unlock
             && may_own_pods.all(|(other, _)| *other == number)
@@ -47,6 +51,7 @@ impl Checker {
         {
             found.extend(self.host_pods.iter().map(|pod| ("host-pod", pod.clone())));
         }
+
         if run.goal == Goal::Remedy && !report.has_setting {
             let changed = self.settings.iter().filter(|(_, setting)| setting.wanted != setting.current);
             found.extend(changed.map(|(name, _)| ("setting", format!("the change to {name}"))));
@@ -55,7 +60,8 @@ impl Checker {
         found
     }
 
-    /// Returns whether another process of the same run holds the lock, and has been active since `process` started.
+    /// Returns whether another process of the same run holds the lock, and has been active since `process`
+    /// started.
     fn has_live_rival(&self, process: ProcessNumber) -> bool {
         let Some(Since(owner, _)) = self.lock_owner.as_ref().filter(|_| self.is_locked) else { return false };
         let is_rival = *owner != process && self.processes[owner] == self.processes[&process];
@@ -67,12 +73,15 @@ impl Checker {
         let number = self.processes[&process];
         let run = self.runs.get_mut(&number).expect("a run");
         let is_taken_over = run.driver > process || run.former_drivers.contains(&process);
+
         // Each report has to account for every mark again.
         let checked = std::mem::take(&mut run.checked_marks);
         let unreported = self.unreported(number, &report);
         self.runs.get_mut(&number).expect("a run").checked_marks = checked;
+
         if is_taken_over || self.has_live_rival(process) {
-            // A process that does not drive the run cannot list what remains, but must not claim that nothing does.
+            // A process that does not drive the run cannot list what remains, but must not claim that nothing
+            // does.
             if let Some((_, what)) = unreported.first().filter(|_| report.remaining == 0) {
                 self.violate(
                     "report/taken-over",
@@ -81,19 +90,23 @@ impl Checker {
             }
             return;
         }
+
         for (kind, what) in unreported {
             self.violate(&format!("report/{kind}"), format!("process {process} does not report {what}"));
         }
         if report.is_complete {
             self.completed.insert(process);
         }
+
         if report.is_final {
-            // All scheduled Jobs count as one run here, but a new run need not repeat the pods that an ended one has named.
+            // All scheduled Jobs count as one run here, but a new run need not repeat the pods that an ended
+            // one has named.
             let is_scheduled = !self.needs.is_empty();
             self.host_pods.retain(|_| !(is_scheduled && report.has_host_pods));
             let marks = self.nodes.iter().map(|(name, node)| (name.clone(), node.marks.clone())).collect();
             let run = self.runs.get_mut(&number).expect("a run");
-            (run.final_report, run.checked_marks) = (Some((process, report)), marks);
+            run.final_report = Some((process, report));
+            run.checked_marks = marks;
         }
     }
 
@@ -107,6 +120,7 @@ impl Checker {
             Goal::Command | Goal::PowerCycle | Goal::Replace => self.programs.serviced.contains(node),
             Goal::Remedy | Goal::Unlock | Goal::Migrate => true,
         };
+
         let missed = run
             .nodes
             .iter()
@@ -138,6 +152,7 @@ impl Checker {
                 }
             }
         }
+
         for (class, detail) in found {
             self.violate(&class, detail);
         }

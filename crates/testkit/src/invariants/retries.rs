@@ -8,7 +8,8 @@ use std::time::Duration;
 const TOLERANCE: Duration = Duration::from_secs(2);
 
 impl Checker {
-    /// No etcd member is disrupted within the stability window of a peer's recovery, whichever process saw it.
+    /// No etcd member is disrupted within the stability window of a peer's recovery, whichever process saw
+    /// it.
     pub(super) fn check_stable_peers(&mut self, node: &str, action: &str) {
         let returned = self.machines.iter().filter(|(name, Since(state, since))| {
             *name != node && state.is_control_plane && state.is_up && *since > TOLERANCE

@@ -25,6 +25,7 @@ impl Checker {
                 }
                 continue;
             }
+
             let is_visible = if state.is_control_plane && screen.sees_etcd {
                 down_for > ETCD_DELAY
             } else {
@@ -34,20 +35,24 @@ impl Checker {
                 unexpected.push(name.clone());
             }
         }
+
         if let Some(node) = wrongly_expected.first() {
             self.violate("screen/expected", format!("the console presents a failure of {node} as expected"));
         }
+
         let Some(node) = unexpected.first() else { return };
         self.compared.insert("screen/all-clear");
         if screen.is_all_clear {
             self.violate("screen/all-clear", format!("! finds no problem while {node} is down"));
         }
+
         let banner = screen.banner.as_deref().unwrap_or_default();
         let names_cause =
             self.machines.iter().any(|(name, machine)| !machine.0.is_up && banner.contains(name.as_str()));
         // Any problem of the control plane takes precedence over a worker's.
         let is_outranked =
             !banner.is_empty() && unexpected.iter().all(|node| !self.machines[node].0.is_control_plane);
+
         if !names_cause
             && !is_outranked
             && !["no quorum", "unknown", "unreachable", "No response"]

@@ -1,4 +1,5 @@
-//! Compares the summary of a report with what happened in the cluster. It reads the summary's words, as a ticket's reader does.
+//! Compares the summary of a report with what happened in the cluster. It reads the summary's words, as a
+//! ticket's reader does.
 
 use super::Violation;
 use crate::history::{Entry, Fact, Goal, Write};
@@ -79,6 +80,7 @@ impl Happened {
         for application in self.down_since.clone().into_keys() {
             self.end_outage(application, at);
         }
+
         let mut found = self.compare_nodes(statements);
         if !statements.iter().any(|text| text.contains("not observed")) {
             found.extend(self.compare_pods(statements));
@@ -87,6 +89,7 @@ impl Happened {
                 found.extend(self.compare_outages(statements));
             }
         }
+
         let violation = |(class, truth): (&str, String)| Violation {
             class: class.to_owned(),
             at,
@@ -129,6 +132,7 @@ impl Happened {
         for (application, duration) in statements.iter().filter_map(|text| parse_outage(text)) {
             *stated.entry(application).or_default() += duration;
         }
+
         let was_evicted = |application: &&str| self.evicted.iter().any(|pod| pod.starts_with(*application));
         let affected = self.downtime.keys().map(String::as_str).filter(was_evicted);
         for application in affected.chain(stated.keys().copied()) {
