@@ -1,7 +1,7 @@
 //! The `pitstop` binary's own code: the command line, configuration, commands and the terminal runtime.
 //!
-//! The library target exists for the integration tests and benchmarks, and has no stable API. `docs/architecture.md`
-//! describes the crates and how a key press becomes an API call.
+//! The library target exists for the integration tests and benchmarks, and has no stable API.
+//! `docs/architecture.md` describes the crates and how a key press becomes an API call.
 
 pub mod cli;
 pub mod commands;

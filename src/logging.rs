@@ -26,6 +26,7 @@ pub fn init(directory: &Path, level: &str) -> Result<Option<LogFile>, Failure> {
     if std::fs::create_dir_all(directory).is_err() {
         return Ok(None);
     }
+
     let file = RollingFileAppender::builder()
         .rotation(Rotation::DAILY)
         .filename_prefix("pitstop")
@@ -34,6 +35,7 @@ pub fn init(directory: &Path, level: &str) -> Result<Option<LogFile>, Failure> {
         .build(directory);
     let Ok(file) = file else { return Ok(None) };
     restrict_permissions(directory);
+
     let (writer, guard) = NonBlockingBuilder::default().buffered_lines_limit(MAX_BUFFERED_LINES).finish(file);
     let subscriber =
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer).with_ansi(false).finish();
@@ -41,11 +43,13 @@ pub fn init(directory: &Path, level: &str) -> Result<Option<LogFile>, Failure> {
     if tracing::subscriber::set_global_default(subscriber).is_err() {
         return Ok(None);
     }
+
     tracing::info!(version = env!("CARGO_PKG_VERSION"), pid = std::process::id(), "starting");
     Ok(Some(LogFile { _guard: guard }))
 }
 
-/// Initializes logging to `writer` instead of a file, which would be lost with a pod. The writer adds the time and level.
+/// Initializes logging to `writer` instead of a file, which would be lost with a pod. The writer adds the
+/// time and level.
 pub fn init_with_writer<W>(writer: W, level: &str) -> Result<(), Failure>
 where
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
@@ -77,8 +81,8 @@ fn restrict_permissions(directory: &Path) {
 
 /// Parses `--log-level`.
 ///
-/// A bare level applies to pitstop only, and other crates log warnings and above. `kube_client` is silenced because it
-/// logs failed connections without an address, and pitstop reports those itself.
+/// A bare level applies to pitstop only, and other crates log warnings and above. `kube_client` is silenced
+/// because it logs failed connections without an address, and pitstop reports those itself.
 fn parse_filter(level: &str) -> Result<EnvFilter, Failure> {
     let is_bare = !level.contains(['=', ',']);
     let directives = if is_bare { format!("warn,kube_client=off,pitstop={level}") } else { level.to_owned() };

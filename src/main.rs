@@ -15,6 +15,7 @@ fn main() -> ExitCode {
         Ok(false) => {}
         result => return ExitCode::from(u8::from(result.is_err())),
     }
+
     let args: Vec<OsString> = std::env::args_os().collect();
     // Usage errors exit 1, because 2 means findings.
     let cli = match Cli::parse_args(&args) {
@@ -41,6 +42,7 @@ fn main() -> ExitCode {
             return ExitCode::from(u8::from(printed.is_err()));
         }
     };
+
     let is_json = cli.command.as_ref().is_some_and(CliCommand::is_json);
     let is_runner = matches!(cli.command, Some(CliCommand::Runner { .. }));
     if is_runner {
@@ -48,6 +50,7 @@ fn main() -> ExitCode {
     } else if is_json {
         pitstop::panic::use_json();
     }
+
     let exit = ProcessSession::start(&cli).and_then(|session| commands::dispatch(cli, &session));
     let exit = exit.unwrap_or_else(|failure| {
         tracing::error!("{failure}");

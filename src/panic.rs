@@ -1,4 +1,5 @@
-//! The panic hook of every command. It restores the terminal, logs the location, and prints the version and how to resume.
+//! The panic hook of every command. It restores the terminal, logs the location, and prints the version and
+//! how to resume.
 
 use crate::commands::runner::observe;
 use crate::domain::base::secret::redact;
@@ -30,18 +31,22 @@ fn report(hook: &PanicHook, info: &PanicHookInfo<'_>) {
     let message = redact(info.payload_as_str().unwrap_or("no message"));
     let location = info.location().map_or_else(|| "an unknown location".to_owned(), ToString::to_string);
     tracing::error!(version = VERSION, "panicked at {location}: {message}");
+
     match terminal::screen() {
         // The console keeps running, and shows the failure of the task itself.
         Screen::OfOtherThread => return,
         Screen::OfThisThread => terminal::restore(),
         Screen::Closed => {}
     }
-    let (list, resume) = (crate::cmd!("pitstop runs list"), crate::cmd!("pitstop runs resume ID"));
+
+    let list = crate::cmd!("pitstop runs list");
+    let resume = crate::cmd!("pitstop runs resume ID");
     let advice = format!("if a run was in progress, find it with {list} and continue it with {resume}");
     let failure =
         Failure::new(FailureKind::Unexpected, format!("internal error in pitstop (version {VERSION})"))
             .with_cause(format!("panicked at {location}: {message}"))
             .with_hint(&advice);
+
     if json_log::is_enabled() {
         observe::report_failure(&failure);
     } else if IS_JSON.load(Ordering::Relaxed) {

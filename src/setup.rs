@@ -115,7 +115,8 @@ impl Environment {
         })
     }
 
-    /// Returns the settings for a simulated run of `context`, with everything that has external effects disabled.
+    /// Returns the settings for a simulated run of `context`, with everything that has external effects
+    /// disabled.
     ///
     /// Also returns a note for each configured behavior that is not simulated.
     pub fn simulation_settings(&self, context: &str) -> (Settings, Vec<String>) {
@@ -125,6 +126,7 @@ impl Environment {
         if service.patch.is_some() {
             notes.push("pre-reboot host commands are not simulated; add their duration".to_owned());
         }
+
         let has_checks = self.config.health_checks(context).is_ok_and(|checks| !checks.is_empty());
         let HealthOptions { monitoring, before_node, after_node, .. } = &service.health;
         if has_checks || !monitoring.block_on.is_empty() || before_node.is_some() || after_node.is_some() {
@@ -136,6 +138,7 @@ impl Environment {
         if service.reboot_method != RebootMethod::Ssh || service.hosts.via != Via::Ssh {
             notes.push("the simulation reboots nodes over SSH, not by the configured method".to_owned());
         }
+
         let settings = Settings {
             context: context.to_owned(),
             holder: holder_identity(),
@@ -167,7 +170,8 @@ impl Environment {
     pub fn service_options(&self, config: &ClusterConfig) -> ServiceOptions {
         let mut service = ServiceOptions { program: self.program.clone(), ..config.service_options() };
         if let Some(via) = self.via {
-            (service.hosts.via, service.hosts.is_forced) = (via, true);
+            service.hosts.via = via;
+            service.hosts.is_forced = true;
         }
         let timeout = self.patch.patch_timeout.unwrap_or(config.reboot.patch_timeout.0);
         if let Some(command) = &self.patch.patch_command {
@@ -236,6 +240,7 @@ fn assemble_backends(
     let snapshot_dir = dir
         .or_else(|| config.snapshot.dir.clone())
         .unwrap_or_else(|| environment.state_dir.join("snapshots").join(context_dir_name(&context)));
+
     let upload = bucket.or_else(|| config.snapshot.upload.clone());
     let backup = BackupOptions {
         upload: upload.map(|to| Upload { destination: to, s3: config.snapshot.s3.clone() }),
@@ -243,17 +248,20 @@ fn assemble_backends(
         recipients: config.snapshot.recipients.clone(),
         max_age: config.etcd.backup.max_age.map(|span| span.0),
     };
+
     let flag_probes = environment.probes.iter().cloned().map(ProbeSpec::new);
     let probes =
         deduplicate_names(environment.config.probes(&context).into_iter().chain(flag_probes).collect());
     let mut service = environment.service_options(config);
     service.health.checks = environment.config.health_checks(&context)?;
+
     let known_contexts = cluster.command_target().known_contexts.clone().unwrap_or_default();
     let missed = environment.config.missed_safeguards(&context, &known_contexts);
     service.defects = missed.defects;
     service.warnings = missed.warnings;
     service.elsewhere = missed.elsewhere;
     service.review_commands();
+
     let settings = Settings {
         holder: holder_identity(),
         lease_namespace: config.maintenance_namespace.clone(),
@@ -267,6 +275,7 @@ fn assemble_backends(
         runner: None,
         context,
     };
+
     let probes =
         ProbeRunner::new(probes, &cluster, &Dialer::tcp())?.with_connector(connector(&environment.kube));
     let reserved = Reservations::default();
@@ -276,7 +285,8 @@ fn assemble_backends(
     Ok(backends)
 }
 
-/// Returns the options for another context. `--cluster`, `--user` and their overrides apply only to the first one.
+/// Returns the options for another context. `--cluster`, `--user` and their overrides apply only to the first
+/// one.
 pub fn options_for_context(kube: &KubeOptions, context: &str) -> KubeOptions {
     KubeOptions {
         context: Some(context.to_owned()),
@@ -331,6 +341,7 @@ mod tests {
             let timing = environment.timing(&config);
             (timing.settle_period(true).as_secs(), timing.settle_period(false).as_secs())
         };
+
         let time = |secs| Some(std::time::Duration::from_secs(secs));
         assert_eq!(settle_secs(Intervals::default()), (10, 10));
         assert_eq!(settle_secs(Intervals { control_plane: time(300), node: None }), (300, 10));

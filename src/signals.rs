@@ -29,7 +29,8 @@ impl Signals {
     }
 }
 
-/// Listeners for SIGINT, SIGTERM and SIGHUP. They are registered once so that no signal is lost between polls.
+/// Listeners for SIGINT, SIGTERM and SIGHUP. They are registered once so that no signal is lost between
+/// polls.
 pub(crate) struct Listeners {
     interrupt: Signal,
     terminate: Signal,
@@ -60,11 +61,11 @@ impl Listeners {
     }
 }
 
-/// Returns `true` if SIGHUP is already ignored, as under `nohup`. Catching it would stop a run that is meant to
-/// continue.
+/// Returns `true` if SIGHUP is already ignored, as under `nohup`. Catching it would stop a run that is meant
+/// to continue.
 fn is_nohup() -> bool {
-    // Reading a signal's disposition takes unsafe code or Linux's /proc. A child inherits an ignored signal on every Unix, so
-    // it survives its own SIGHUP only then.
+    // Reading a signal's disposition takes unsafe code or Linux's /proc. A child inherits an ignored signal
+    // on every Unix, so it survives its own SIGHUP only then.
     let mut probe = std::process::Command::new("/bin/sh");
     probe
         .args(["-c", "kill -HUP $$"])

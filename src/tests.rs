@@ -57,6 +57,7 @@ fn loads_released_rolling_update() {
 #[test]
 fn step_names_are_stable() {
     use crate::domain::run::plan::StepKind as Step;
+
     for (step, name) in [
         (Step::Residual, "residual check"),
         (Step::Recheck, "read gates again"),

@@ -19,7 +19,9 @@ pub struct AcceptFlags {
 pub(super) fn parse_acceptance(text: &str) -> Result<(String, String), String> {
     let text = &crate::domain::base::text::sanitize(text);
     let (name, reason) = text.split_once('=').unwrap_or((text, ""));
-    let (name, reason) = (name.trim(), reason.trim());
+    let name = name.trim();
+    let reason = reason.trim();
+
     let id = GateId::from(name);
     if let (Some(objection), Some(_)) = (id.unacceptable(false), id.unacceptable(true)) {
         let findings: Vec<GateId> = acceptable_names().collect();
@@ -30,6 +32,7 @@ pub(super) fn parse_acceptance(text: &str) -> Result<(String, String), String> {
             GateId::join(&findings)
         ));
     }
+
     if reason.is_empty() {
         return Err(format!("a reason is required; use --accept {name}=\"REASON\""));
     }

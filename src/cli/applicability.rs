@@ -1,7 +1,8 @@
 //! Declares which flags each kind of run takes, and what happens to the others.
 //!
-//! `KIND`, `run KIND`, `plan KIND`, `rehearse KIND` and `runner KIND` parse the flags of all kinds, and are then checked
-//! against this declaration. A flag that does not apply is refused, unless it is known to be harmless.
+//! `KIND`, `run KIND`, `plan KIND`, `rehearse KIND` and `runner KIND` parse the flags of all kinds, and are
+//! then checked against this declaration. A flag that does not apply is refused, unless it is known to be
+//! harmless.
 
 use super::flag_groups::{EVICTION, Group, LOAD_BALANCERS, PATCH};
 use super::{Action, DryRun};
@@ -13,7 +14,8 @@ use clap::{Arg, ArgMatches, Command, ValueEnum};
 /// The flags of the form, such as `plan`, and not of the kind.
 const COMMON: Group = &["yes", "dry-run", "strict", "output", "scenario", "times", "help"];
 
-/// Two flags for the number of nodes to work on at once. A kind that takes one also accepts the other's name for it.
+/// Two flags for the number of nodes to work on at once. A kind that takes one also accepts the other's name
+/// for it.
 pub(super) const SYNONYMS: [&str; 2] = ["parallel", "max-unavailable"];
 
 const DECLARATIONS: &[(Action, &[Group])] = &[
@@ -126,7 +128,8 @@ impl<'a> RunLine<'a> {
         Some(Self { action, command, matches, is_in_job: false })
     }
 
-    /// Returns the harmless flags that have no effect, or the message for the first one that would limit the run.
+    /// Returns the harmless flags that have no effect, or the message for the first one that would limit the
+    /// run.
     pub(super) fn check(&self) -> Result<Vec<UnusedFlag>, String> {
         let own = self.command.get_arguments().filter(|arg| !arg.is_global_set());
         let given = own.filter(|arg| self.is_given(arg.get_id().as_str())).filter_map(Arg::get_long);
@@ -146,10 +149,12 @@ impl<'a> RunLine<'a> {
         if self.action.takes(flag) {
             return unused(self.contradiction(flag)?.to_owned(), self.is_harmless(flag));
         }
+
         // The guard denies this, and scripts rely on its exit code.
         if flag == "no-drain" && self.action.is_roll() {
             return None;
         }
+
         // A synonym keeps its name only if both were given.
         if self.action.accepts(flag) {
             return unused(
@@ -157,6 +162,7 @@ impl<'a> RunLine<'a> {
                 self.is_harmless(flag),
             );
         }
+
         let takers = DECLARATIONS.iter().filter(|(action, _)| action.accepts(flag));
         let mut takers: Vec<String> = takers.map(|(action, _)| action.name()).collect();
         let last = takers.pop().unwrap_or_default();
@@ -196,12 +202,14 @@ impl<'a> RunLine<'a> {
         if flag == "if-needed" && self.only_drains() {
             return Some("is only valid for a roll that reboots");
         }
+
         if PATCH.contains(&flag) && is_plain_roll && roll_action != Some(RollAction::Reboot) {
             return Some("is only valid with --action reboot");
         }
         if PATCH.contains(&flag) && self.action == Action::Upgrade && !self.is_given("reboot") {
             return Some("is only valid for an upgrade with --reboot");
         }
+
         let applies = self.value("remedy") == Some(Remedy::DisableEviction)
             || matches!(flag, "force" | "delete-emptydir-data" | "grace-period");
         if EVICTION.contains(&flag) && self.action == Action::Run(Kind::Resolve) && !applies {

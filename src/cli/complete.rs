@@ -1,7 +1,7 @@
 //! Dynamic shell completion for contexts, nodes, runs and scenarios.
 //!
-//! The script from `pitstop completions SHELL` calls pitstop with `COMPLETE_VAR` set, and pitstop prints the candidates
-//! and exits. A slow cluster yields no candidates rather than blocking the shell.
+//! The script from `pitstop completions SHELL` calls pitstop with `COMPLETE_VAR` set, and pitstop prints the
+//! candidates and exits. A slow cluster yields no candidates rather than blocking the shell.
 
 use super::Cli;
 use crate::backend::kube::kubeconfig_names;
@@ -74,8 +74,8 @@ pub fn try_complete() -> Result<bool, clap::Error> {
 
 /// Completes `kubectl pitstop`.
 ///
-/// kubectl runs `kubectl_complete-PLUGIN` with the arguments after the plugin name. It expects one candidate per line,
-/// with a tab before its description, and a final `:N` directive, where 4 disables file completion.
+/// kubectl runs `kubectl_complete-PLUGIN` with the arguments after the plugin name. It expects one candidate
+/// per line, with a tab before its description, and a final `:N` directive, where 4 disables file completion.
 struct Kubectl;
 
 impl EnvCompleter for Kubectl {
@@ -126,7 +126,8 @@ fn candidates(names: impl IntoIterator<Item = (String, String)>) -> Vec<Completi
     names.into_iter().map(candidate).collect()
 }
 
-/// Returns the value of `flag` on the command line being completed. Bash splits `--flag=value` at the equals sign.
+/// Returns the value of `flag` on the command line being completed. Bash splits `--flag=value` at the equals
+/// sign.
 fn flag_value(flag: &str) -> Option<String> {
     let args: Vec<String> = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned()).collect();
     let index = args.iter().rposition(|arg| arg.split('=').next() == Some(flag))?;
@@ -186,12 +187,14 @@ pub(super) fn nodes() -> ArgValueCandidates {
         let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
             return Vec::new();
         };
+
         let list_nodes = async {
             let cluster = Cluster::connect(&kube_options()).await.ok()?;
             cluster.list_nodes().await.ok()
         };
         let rows = runtime.block_on(async { tokio::time::timeout(API_TIMEOUT, list_nodes).await });
         runtime.shutdown_background();
+
         let rows = rows.ok().flatten().unwrap_or_default();
         candidates(rows.into_iter().map(|row| {
             let mut labels = row.roles.clone();

@@ -69,8 +69,8 @@ fn parse_wait(text: &str) -> Result<Duration, String> {
     Some(super::parse_timeout(text)?).filter(is_valid).ok_or_else(|| "must be from 1s to 24h".to_owned())
 }
 
-/// Returns the subcommand and the arguments that the user gave, without those that are `unused` or concern only this
-/// machine. Flags have the form `--name=value`, and `run KIND` becomes `KIND`.
+/// Returns the subcommand and the arguments that the user gave, without those that are `unused` or concern
+/// only this machine. Flags have the form `--name=value`, and `run KIND` becomes `KIND`.
 pub(super) fn job_args(command: &Command, matches: &ArgMatches, unused: &[UnusedFlag]) -> Vec<String> {
     let Some((name, matches)) = matches.subcommand() else { return Vec::new() };
     let Some(subcommand) = command.find_subcommand(name) else { return Vec::new() };
@@ -79,12 +79,15 @@ pub(super) fn job_args(command: &Command, matches: &ArgMatches, unused: &[Unused
     let own = own.filter(|arg| unused.iter().all(|unused| arg.get_long() != Some(&unused.flag)));
     let global =
         command.get_arguments().filter(|arg| FORWARDED_GLOBAL_FLAGS.contains(&arg.get_id().as_str()));
-    let (mut operands, mut flags) = (Vec::new(), Vec::new());
+
+    let mut operands = Vec::new();
+    let mut flags = Vec::new();
     let is_given = |arg: &&Arg| {
         let id = arg.get_id().as_str();
         matches.try_contains_id(id).unwrap_or(false)
             && matches.value_source(id) == Some(ValueSource::CommandLine)
     };
+
     for arg in own.chain(global).filter(is_given) {
         let values =
             matches.get_raw(arg.get_id().as_str()).into_iter().flatten().map(|raw| raw.to_string_lossy());

@@ -38,7 +38,8 @@ pub struct DrainFlags {
     /// Ignored; lists are always fetched in pages of 500
     #[arg(long, value_name = "N", hide = true)]
     pub chunk_size: Option<i64>,
-    /// After the cordon, wait for matching pods to finish; "auto" selects run-to-completion and do-not-disrupt pods; repeatable
+    /// After the cordon, wait for matching pods to finish; "auto" selects run-to-completion and
+    /// do-not-disrupt pods; repeatable
     #[arg(long, value_name = "SELECTOR")]
     pub wait_for_pods: Vec<String>,
     /// Stop without evicting if those pods are still running after this time; 0 disables it
@@ -51,7 +52,8 @@ pub struct DrainFlags {
     /// Drain up to N nodes at once; all stay cordoned [alias: --max-unavailable]
     #[arg(long, default_value_t = 1, value_name = "N", allow_negative_numbers = true)]
     pub parallel: i64,
-    /// Remove a node that stays drained from external load balancers first; only pitstop uncordon returns it to them
+    /// Remove a node that stays drained from external load balancers first; only pitstop uncordon returns it
+    /// to them
     #[arg(long)]
     pub exclude_from_load_balancers: bool,
     /// Also wait until the replacement pods are Ready; a drain of several nodes always does
@@ -126,24 +128,28 @@ impl DrainFlags {
                 format!("invalid --grace-period {}: must be a number of seconds", self.grace_period);
             return Err(usage_error(message).with_hint("use -1 for each pod's own grace period"));
         }
+
         let skip = u64::try_from(self.skip_wait_for_delete_timeout).map_err(|_| {
             let value = self.skip_wait_for_delete_timeout;
             usage_error(format!(
                 "invalid --skip-wait-for-delete-timeout {value}: must be a number of seconds"
             ))
         })?;
+
         let parallel = usize::try_from(self.parallel).ok().filter(|count| *count > 0).ok_or_else(|| {
             usage_error(format!("invalid --parallel {}: must be at least 1", self.parallel))
         })?;
         selector::parse(&self.pod_selector).map_err(|error| {
             usage_error(format!("invalid --pod-selector {:?}: {error}", self.pod_selector))
         })?;
+
         let wait = PodWait { selectors: self.wait_for_pods.clone(), timeout: self.wait_for_pods_timeout };
         wait.validate().map_err(usage_error)?;
         if wait.timeout > Duration::from_hours(365 * 24) {
             let message = "invalid --wait-for-pods-timeout: must be at most one year".to_owned();
             return Err(usage_error(message).with_hint("use 0 to wait indefinitely"));
         }
+
         Ok(DrainOptions {
             ignore_daemonsets: self.ignore_daemonsets,
             delete_emptydir_data: self.delete_emptydir_data,

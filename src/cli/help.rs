@@ -1,7 +1,7 @@
 //! Adds descriptions, examples and exit codes to the help of each command, and lays it out for a terminal.
 //!
-//! The text is in `help.txt`. `== COMMAND` starts a command's entry with an optional description, and `-- TITLE` starts a
-//! section. An empty section repeats the first one with the same title.
+//! The text is in `help.txt`. `== COMMAND` starts a command's entry with an optional description, and
+//! `-- TITLE` starts a section. An empty section repeats the first one with the same title.
 
 use super::Cli;
 use super::applicability::belongs_to_a_command;
@@ -78,14 +78,16 @@ pub(super) fn condense(root: Command) -> Command {
 
 /// Lists the commands under the headings of their groups.
 fn list_commands(root: &Command) -> String {
-    let (header, literal) = (*root.get_styles().get_header(), *root.get_styles().get_literal());
+    let header = *root.get_styles().get_header();
+    let literal = *root.get_styles().get_literal();
     let width = root.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or_default();
     let mut text = String::new();
     let (described, named) = COMMAND_GROUPS.split_at(DESCRIBED_GROUPS);
     for (title, names) in described {
         text.push_str(&format!("{header}{title}:{header:#}\n"));
         for command in names.iter().filter_map(|name| root.find_subcommand(name)) {
-            let (name, about) = (command.get_name(), command.get_about().cloned().unwrap_or_default());
+            let name = command.get_name();
+            let about = command.get_about().cloned().unwrap_or_default();
             let aliases: String =
                 command.get_visible_aliases().map(|alias| format!(" [alias: {alias}]")).collect();
             text.push_str(&format!("  {literal}{name:width$}{literal:#}  {about}{aliases}\n"));
@@ -112,6 +114,7 @@ fn condense_command(command: Command) -> Command {
             arg.is_global_set() || has_kind && arg.get_long().is_some_and(belongs_to_a_command);
         if is_listed_elsewhere { arg.hide(true) } else { inline_values(arg) }
     };
+
     command
         .long_about(None::<&str>)
         .before_help(about)

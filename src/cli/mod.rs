@@ -77,7 +77,8 @@ pub struct GlobalFlags {
     /// dns://[SERVER/]NAME or service://NAMESPACE/NAME:PORT/PATH; can be repeated
     #[arg(long, global = true, value_name = "URL", value_parser = ProbeTarget::parse)]
     pub probe: Vec<ProbeTarget>,
-    /// How to reach hosts: ssh, or pod for a short-lived privileged pod on the node [default: from the configuration, else ssh]
+    /// How to reach hosts: ssh, or pod for a short-lived privileged pod on the node [default: from the
+    /// configuration, else ssh]
     #[arg(long, global = true, value_name = "TRANSPORT", hide_possible_values = true)]
     pub via: Option<Via>,
     /// Color theme: auto (detected from the terminal background; the default), dark, light or mono
@@ -209,12 +210,12 @@ pub enum CliCommand {
         /// Target kubelet version [default: detected from the nodes]
         #[arg(long, visible_alias = "to", value_name = "VERSION")]
         to_version: Option<String>,
-        /// Start of the update, as an RFC 3339 time or an age such as 2h; nodes that became Ready since then count as
-        /// done
+        /// Start of the update, as an RFC 3339 time or an age such as 2h; nodes that became Ready since then
+        /// count as done
         #[arg(long, value_name = "TIME", value_parser = parse_start_time)]
         since: Option<StartTime>,
-        /// Save the initial probe results to this file, or compare against it if it exists, even from another day or
-        /// cluster
+        /// Save the initial probe results to this file, or compare against it if it exists, even from another
+        /// day or cluster
         #[arg(long, value_name = "FILE")]
         baseline: Option<PathBuf>,
         /// Output format; json prints one event per line
@@ -239,8 +240,8 @@ pub enum CliCommand {
         /// Control-plane hosts to use if the API server is down [default: the last known ones]
         #[arg(value_name = "NODE")]
         nodes: Vec<String>,
-        /// Directory to save to, or a bucket (s3://bucket/prefix, gs://bucket/prefix, az://container/prefix) to upload
-        /// to in addition to the configured directory
+        /// Directory to save to, or a bucket (s3://bucket/prefix, gs://bucket/prefix, az://container/prefix)
+        /// to upload to in addition to the configured directory
         #[arg(long, value_name = "LOCATION")]
         to: Option<Location>,
         /// Output format; json prints one event per line

@@ -1,4 +1,5 @@
-//! Parses the command line, accepting kubectl's flag syntax, and formats usage errors as one line with a suggestion.
+//! Parses the command line, accepting kubectl's flag syntax, and formats usage errors as one line with a
+//! suggestion.
 
 use super::Cli;
 use super::applicability::{RunLine, SYNONYMS};
@@ -35,6 +36,7 @@ impl Cli {
         if program.is_some_and(|name| name.to_string_lossy().starts_with("kubectl-")) {
             command = command.bin_name("kubectl pitstop");
         }
+
         let has_unicode_dash = |arg: &&str| arg.starts_with(['\u{2013}', '\u{2014}', '\u{2212}']);
         if let Some(arg) =
             args.iter().take_while(|arg| *arg != "--").filter_map(|arg| arg.to_str()).find(has_unicode_dash)
@@ -43,12 +45,14 @@ impl Cli {
             let text = format!("{arg} starts with a Unicode dash; use --{flag}");
             return Err(command.error(ErrorKind::UnknownArgument, text));
         }
+
         let args = rename_synonym(normalize_args(args, &command), &command);
         let mut matches = command.try_get_matches_from_mut(args)?;
         let checked = RunLine::find(&command, &matches).map(|line| line.check()).transpose();
         let unused =
             checked.map_err(|text| command.error(ErrorKind::ArgumentConflict, text))?.unwrap_or_default();
         let job_args = super::detach::job_args(&command, &matches, &unused);
+
         let cli = Self::from_arg_matches_mut(&mut matches)?;
         let mut command = cli.command.map(super::CliCommand::expand_shorthand);
         if let Some(super::CliCommand::Run(args)) = &mut command {
@@ -67,8 +71,9 @@ fn boolean_flags(command: &Command) -> BTreeSet<&str> {
 
 /// Rewrites kubectl-style arguments into a form that clap accepts.
 ///
-/// `--flag=true` becomes `--flag`. `--flag=false` removes any earlier `--flag` and adds `--no-flag` if that exists.
-/// Deprecated flags are replaced with their current names. `-v` with a number is kubectl's log level, not `--verbose`.
+/// `--flag=true` becomes `--flag`. `--flag=false` removes any earlier `--flag` and adds `--no-flag` if that
+/// exists. Deprecated flags are replaced with their current names. `-v` with a number is kubectl's log level,
+/// not `--verbose`.
 fn normalize_args(args: &[OsString], command: &Command) -> Vec<OsString> {
     let booleans = boolean_flags(command);
     let mut out: Vec<OsString> = Vec::with_capacity(args.len());
@@ -78,6 +83,7 @@ fn normalize_args(args: &[OsString], command: &Command) -> Vec<OsString> {
             out.push(arg.clone());
             break;
         }
+
         let is_level = |text: &str| text.parse::<u8>().is_ok();
         let level = match arg.to_str().and_then(|arg| arg.strip_prefix("-v")) {
             Some("") => {
@@ -85,10 +91,12 @@ fn normalize_args(args: &[OsString], command: &Command) -> Vec<OsString> {
             }
             rest => rest.map(|rest| rest.trim_start_matches('=')).filter(|rest| is_level(rest)),
         };
+
         if let Some(level) = level {
             out.push(format!("--v={level}").into());
             continue;
         }
+
         // Accept `upgrade v1.35.1` without `--to`, as the console does.
         let is_version = |arg: &OsString| {
             arg.to_str().is_some_and(|arg| arg.starts_with('v') && arg.parse::<Version>().is_ok())
@@ -99,6 +107,7 @@ fn normalize_args(args: &[OsString], command: &Command) -> Vec<OsString> {
         {
             out.push("--to".into());
         }
+
         let long = arg.to_str().and_then(|arg| arg.strip_prefix("--")).unwrap_or_default();
         let (name, value) = long.split_once('=').map_or((long, None), |(name, value)| (name, Some(value)));
         let name = match name {
@@ -108,6 +117,7 @@ fn normalize_args(args: &[OsString], command: &Command) -> Vec<OsString> {
             }
             name => name,
         };
+
         let flag = OsString::from(format!("--{name}"));
         match (booleans.contains(name), value.map(match_bool)) {
             (true, None | Some(Some(true))) => out.push(flag),
@@ -121,6 +131,7 @@ fn normalize_args(args: &[OsString], command: &Command) -> Vec<OsString> {
             _ => out.push(arg.clone()),
         }
     }
+
     out.extend(args.cloned());
     out
 }
@@ -134,19 +145,23 @@ fn rename_synonym(args: Vec<OsString>, command: &Command) -> Vec<OsString> {
         let is_named = |arg: &str| arg.strip_prefix("--").and_then(|arg| arg.split('=').next()) == Some(name);
         (0..end).filter(|index| args[*index].to_str().is_some_and(is_named)).collect()
     };
+
     let [first, second] = SYNONYMS;
     let (given, other) = match (find(first).is_empty(), find(second).is_empty()) {
         (false, true) => (first, second),
         (true, false) => (second, first),
         _ => return args,
     };
-    let (mut renamed, mut without) = (args.clone(), args.clone());
+
+    let mut renamed = args.clone();
+    let mut without = args.clone();
     for index in find(given).into_iter().rev() {
         let arg = args[index].to_string_lossy();
         renamed[index] = arg.replacen(given, other, 1).into();
         let length = if arg.contains('=') { 1 } else { 2 };
         without.drain(index..without.len().min(index + length));
     }
+
     let mut command = command.clone();
     let Ok(matches) = command.try_get_matches_from_mut(without) else { return args };
     let takes_other = RunLine::find(&command, &matches).is_some_and(|line| line.action.takes(other));

@@ -8,12 +8,12 @@ use std::time::Duration;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Reboot options")]
 pub struct PatchFlags {
-    /// Command to run on the host before it reboots, as the SSH user and with stdin closed. Split into arguments; not run
-    /// in a shell. '' disables it [default: reboot.patch in the configuration]
+    /// Command to run on the host before it reboots, as the SSH user and with stdin closed. Split into
+    /// arguments; not run in a shell. '' disables it [default: reboot.patch in the configuration]
     #[arg(long, value_name = "COMMAND", value_parser = Argv::parse)]
     pub patch_command: Option<Argv>,
-    /// Timeout for the patch command; the run then stops, but the command is not killed [default: reboot.patch_timeout in
-    /// the configuration]
+    /// Timeout for the patch command; the run then stops, but the command is not killed [default:
+    /// reboot.patch_timeout in the configuration]
     #[arg(long, value_name = "DURATION", value_parser = super::parse_timeout)]
     pub patch_timeout: Option<Duration>,
 }

@@ -6,15 +6,16 @@ use crate::domain::{Failure, FailureKind, RollAction, RollOptions, Upgrade, Vers
 use clap::Args;
 use std::time::Duration;
 
-/// Per-role overrides for the settle time before a run's final check, or for the pause after each node of a roll.
+/// Per-role overrides for the settle time before a run's final check, or for the pause after each node of a
+/// roll.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct Intervals {
-    /// Time to wait before the final check of a control-plane node [default: timing.settle_control_plane in the
-    /// configuration], or after each one in a roll [default: 15s]
+    /// Time to wait before the final check of a control-plane node [default: timing.settle_control_plane in
+    /// the configuration], or after each one in a roll [default: 15s]
     #[arg(long = "control-plane-interval", visible_alias = "master-interval", value_name = "DURATION", value_parser = super::parse_timeout)]
     pub control_plane: Option<Duration>,
-    /// Time to wait before the final check of a worker [default: timing.settle in the configuration], or after each one
-    /// in a roll [default: 15s]
+    /// Time to wait before the final check of a worker [default: timing.settle in the configuration], or
+    /// after each one in a roll [default: 15s]
     #[arg(long = "node-interval", value_name = "DURATION", value_parser = super::parse_timeout)]
     pub node: Option<Duration>,
 }
@@ -38,7 +39,8 @@ pub struct RollFlags {
     /// Action for each node: reboot, drain-only, or command:NAME for a command in the configuration
     #[arg(long, default_value = "reboot", value_name = "ACTION")]
     pub action: RollAction,
-    /// Number or percentage of the selected workers to update at once, excluding those already down [alias: --parallel]
+    /// Number or percentage of the selected workers to update at once, excluding those already down [alias:
+    /// --parallel]
     #[arg(long, default_value = "1", value_name = "N|P%")]
     pub max_unavailable: MaxUnavailable,
     /// Update one worker first, then wait for confirmation (the default)

@@ -77,14 +77,17 @@ pub enum Runs {
     Retry(DecisionArgs),
     /// Skip the step or node at which a detached run has stopped
     Skip(DecisionArgs),
-    /// Resume an interrupted run without repeating reboots or evictions, or continue a detached run in its Job
+    /// Resume an interrupted run without repeating reboots or evictions, or continue a detached run in its
+    /// Job
     Resume {
         #[command(flatten)]
         run: EarlierRunArgs,
-        /// The patch command that the run was started with, if its journal omits a secret or comes from another machine
+        /// The patch command that the run was started with, if its journal omits a secret or comes from
+        /// another machine
         #[arg(long, value_name = "COMMAND", value_parser = Argv::parse)]
         patch_command: Option<Argv>,
-        /// Continue despite this finding for the rest of the run, and record the reason in the journal; can be repeated
+        /// Continue despite this finding for the rest of the run, and record the reason in the journal; can
+        /// be repeated
         #[arg(long, value_name = "NAME=REASON", value_parser = super::accept::parse_acceptance)]
         accept: Vec<(String, String)>,
         #[command(flatten)]
@@ -126,7 +129,8 @@ pub struct EarlierRunArgs {
     /// Run without prompting; a protected context also requires --context
     #[arg(short, long)]
     pub yes: bool,
-    /// Approve commands from the in-cluster copy, using the digest that was printed with them; --yes does not approve them
+    /// Approve commands from the in-cluster copy, using the digest that was printed with them; --yes does not
+    /// approve them
     #[arg(long, value_name = "DIGEST")]
     pub approve: Option<String>,
     /// Output format; json prints one event per line

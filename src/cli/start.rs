@@ -1,7 +1,8 @@
-//! Arguments of the commands that plan or start a run: `pitstop run KIND`, `pitstop plan KIND` and kubectl-style
-//! shorthands such as `pitstop drain NODE`.
+//! Arguments of the commands that plan or start a run: `pitstop run KIND`, `pitstop plan KIND` and
+//! kubectl-style shorthands such as `pitstop drain NODE`.
 //!
-//! `run KIND` and the shorthands share their flags, and expand to `RunArgs`. The `applicability` module declares which flags each kind takes.
+//! `run KIND` and the shorthands share their flags, and expand to `RunArgs`. The `applicability` module
+//! declares which flags each kind takes.
 
 use super::{
     AcceptFlags, CliCommand, DetachFlags, DrainFlags, DryRun, Intervals, Output, PatchFlags, RollFlags,
@@ -23,8 +24,9 @@ pub struct RunTarget {
     /// Action to perform
     #[arg(value_enum)]
     pub kind: Action,
-    /// Node names; reboot, replace, power-cycle and power-off take exactly one. For restore: the nodes to restore on
-    /// [default: those with a reachable host]. For resolve: the PodDisruptionBudget, as NAMESPACE/NAME
+    /// Node names; reboot, replace, power-cycle and power-off take exactly one. For restore: the nodes to
+    /// restore on [default: those with a reachable host]. For resolve: the PodDisruptionBudget, as
+    /// NAMESPACE/NAME
     #[arg(value_name = "NODE", add = complete::nodes())]
     pub nodes: Vec<String>,
     /// Select nodes by label
@@ -103,7 +105,8 @@ pub struct PodFlags {
     /// Pod to evict; can be repeated [default: the covered pods on the node]
     #[arg(long = "pod", value_name = "NAMESPACE/NAME", help_heading = "Resolve options")]
     pub pods: Vec<String>,
-    /// Resolve a block that a rolling update has not reached yet; a surge then lasts until the update has passed
+    /// Resolve a block that a rolling update has not reached yet; a surge then lasts until the update has
+    /// passed
     #[arg(long, conflicts_with = "pods", help_heading = "Resolve options")]
     pub ahead: bool,
 }
@@ -170,7 +173,8 @@ pub struct PlanArgs {
     /// Accepted for compatibility with run; a plan is always a dry run
     #[arg(long, value_enum, num_args = 0..=1, require_equals = true, default_missing_value = "client", hide = true)]
     pub dry_run: Option<DryRun>,
-    /// Also exit 2 if you could not start the run now, because of your permissions, your access to hosts or a closed window
+    /// Also exit 2 if you could not start the run now, because of your permissions, your access to hosts or a
+    /// closed window
     #[arg(long)]
     pub strict: bool,
     #[command(flatten)]

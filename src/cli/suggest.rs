@@ -66,7 +66,8 @@ impl<'a> FailedLine<'a> {
     }
 
     pub(super) fn suggest(&self) -> Option<Suggestion> {
-        let (error, argument) = (self.error, context(self.error, ContextKind::InvalidArg));
+        let error = self.error;
+        let argument = context(self.error, ContextKind::InvalidArg);
         match (error.kind(), argument) {
             (ErrorKind::InvalidSubcommand, _) => {
                 self.suggest_command(context(error, ContextKind::InvalidSubcommand)?)
@@ -160,7 +161,8 @@ mod tests {
 
     fn suggest(line: &str) -> Option<Suggestion> {
         let args = split(line);
-        let (root, error) = (Cli::command(), Cli::parse_args(&args).expect_err(line));
+        let root = Cli::command();
+        let error = Cli::parse_args(&args).expect_err(line);
         FailedLine::new(&root, &error, &args).suggest()
     }
 

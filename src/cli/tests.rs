@@ -80,6 +80,7 @@ fn reports_invalid_flags_in_one_line() {
             Err(error) => format_usage_error(&error, &split_args(&line)),
         }
     };
+
     for (flags, expected) in [
         ("--grace-period -5", "invalid --grace-period -5: must be"),
         ("--timeout -5s", "invalid value '-5s' for '--timeout <DURATION>'"),
@@ -153,7 +154,9 @@ fn help_of_drain_is_short() {
 
 #[test]
 fn global_flags_are_listed_only_by_options() {
-    let (root, options, drain) = (Cli::command(), render_global_flags(), help_of("drain", 100));
+    let root = Cli::command();
+    let options = render_global_flags();
+    let drain = help_of("drain", 100);
     let lists = |help: &str, flag: &str| {
         let rows = help.lines().filter(|line| line.trim_start().starts_with('-'));
         rows.flat_map(|row| row.split_whitespace().take(2)).any(|word| word == flag)
@@ -201,6 +204,7 @@ fn commands_keep_the_flags_of_their_kind() {
 #[test]
 fn both_names_set_the_number_of_nodes_at_once() {
     use crate::domain::run::roll::MaxUnavailable::{Nodes, Percent};
+
     for (line, parallel, max_unavailable) in [
         ("drain w1 w2 --max-unavailable 2", 2, Nodes(1)),
         ("run --max-unavailable=3 drain w1 --max-unavailable 2", 2, Nodes(1)),
@@ -210,8 +214,10 @@ fn both_names_set_the_number_of_nodes_at_once() {
         let how = parse_run(&format!("pitstop {line}")).how;
         assert_eq!((how.drain.parallel, how.roll.max_unavailable), (parallel, max_unavailable), "{line}");
     }
+
     let job_args = parse_run("pitstop roll --all --parallel 2 --detach").detach.job_args;
     assert_eq!(job_args, ["roll", "--max-unavailable=2", "--all"]);
+
     for (line, kind) in [
         ("drain w1 --max-unavailable 20%", ErrorKind::ValueValidation),
         ("drain w1 --max-unavailable 1 --parallel 2", ErrorKind::ArgumentConflict),
@@ -257,8 +263,10 @@ fn accepts_kubectl_flag_syntax() {
         let args = parse_run(&format!("pitstop drain w1 {flags}"));
         assert_eq!((args.how.drain.force, args.start.yes), (force, yes), "{flags}");
     }
+
     assert!(parse_run("pitstop drain w1 --delete-local-data").how.drain.delete_emptydir_data);
     assert!(parse_run("pitstop roll w1 --canary=false").how.roll.no_canary);
+
     let parsed = parse_run(
         "pitstop drain w1 -n shop -v=6 --context= --ignore-daemonsets=F --timeout=.5h --dry-run=TRUE",
     );
@@ -380,6 +388,7 @@ fn every_command_has_examples_that_parse() {
             visit(subcommand, &format!("{path} {}", subcommand.get_name()));
         }
     }
+
     visit(&Cli::command(), "pitstop");
 }
 

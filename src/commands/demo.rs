@@ -29,8 +29,8 @@ pub struct DemoCluster {
 }
 
 impl DemoCluster {
-    /// Starts the cluster. Its files go to `demo` in the state directory, or to a per-process directory if that is in
-    /// use.
+    /// Starts the cluster. Its files go to `demo` in the state directory, or to a per-process directory if
+    /// that is in use.
     pub async fn open(options: &DemoOptions) -> Result<Self, Failure> {
         let (dir, lock) = lock_demo_dir(&config::state_dir())?;
         let cluster = start_cluster(options)?;
@@ -39,7 +39,8 @@ impl DemoCluster {
         Ok(Self { _cluster: cluster, served, dir, label, _lock: lock })
     }
 
-    /// Returns the environment for connecting to the demo as to any other cluster. Appearance flags still apply.
+    /// Returns the environment for connecting to the demo as to any other cluster. Appearance flags still
+    /// apply.
     pub fn environment(&self, flags: &GlobalFlags) -> Result<Environment, Failure> {
         let global = GlobalFlags {
             kubeconfig: Some(self.served.kubeconfig.clone()),
@@ -48,6 +49,7 @@ impl DemoCluster {
             probe: flags.probe.clone(),
             ..GlobalFlags::default()
         };
+
         let mut environment = Environment { state_dir: self.dir.join("state"), ..Environment::new(&global)? };
         // Protected contexts, probes and components from an explicit configuration apply to the demo too.
         if flags.config.is_some() {

@@ -1,7 +1,8 @@
 //! `pitstop explain`: describes checks and remedies without a cluster or a configuration.
 //!
-//! The text is in `explain.txt`. `== NAME` starts an entry, which has a line of details, a line of advice after `> `, and
-//! any number of commands after `$ `. Summaries and override rules come from the tables of checks and remedies.
+//! The text is in `explain.txt`. `== NAME` starts an entry, which has a line of details, a line of advice
+//! after `> `, and any number of commands after `$ `. Summaries and override rules come from the tables of
+//! checks and remedies.
 
 use crate::domain::base::text::capitalize;
 use crate::domain::base::typo::{did_you_mean, is_equivalent};
@@ -102,6 +103,7 @@ fn describe_use(remedy: Remedy) -> String {
     if remedy == Remedy::SkipPod {
         return "Press B in the console that runs the drain, or drain with --pod-selector.".to_owned();
     }
+
     let mut text = format!("Press B in the console, or add --remedy {remedy} to a resolve run.");
     if remedy.makes_temporary_change() {
         text += " The change is journaled and reverted afterward.";
@@ -136,6 +138,7 @@ pub fn explain(names: &[String], format: Format) -> Result<Exit, Failure> {
         let rows = rows.map(|entry| format!("\n  {:<28}{}", entry.name, entry.summary));
         format!("{title}:{}", rows.collect::<String>())
     };
+
     match format {
         Format::Json => {
             print_json(&serde_json::json!({ "entries": if names.is_empty() { &all } else { &found } }))?;

@@ -53,7 +53,8 @@ pub(super) async fn execute(global: &GlobalFlags, output: Output) -> Result<Exit
     info(&local, &environment.config, connected, output.into()).await
 }
 
-/// Prints local and cluster information. An unreachable cluster is included in the output and is not an error.
+/// Prints local and cluster information. An unreachable cluster is included in the output and is not an
+/// error.
 pub async fn info(
     local: &LocalInfo,
     config: &Config,
@@ -70,6 +71,7 @@ pub async fn info(
         etcd: Vec::new(),
         connection_error: None,
     };
+
     match &backends {
         Err(failure) => output.connection_error = Some(failure.to_line()),
         Ok(backends) => {
@@ -90,10 +92,12 @@ pub async fn info(
             }
         }
     }
+
     if format == Format::Json {
         print_json(&output)?;
         return Ok(Exit::Done);
     }
+
     let rows = [
         ("pitstop", Some(local.version.as_str())),
         ("configuration", Some(&local.config)),
@@ -107,6 +111,7 @@ pub async fn info(
         ("identity", output.identity.as_deref()),
         ("error", output.connection_error.as_deref()),
     ];
+
     let unused =
         local.unused_tables.iter().chain(&output.unused_nodes).map(|text| ("unused", Some(text.as_str())));
     let etcd = output.etcd.iter().map(|text| ("etcd", Some(text.as_str())));
@@ -129,12 +134,14 @@ async fn describe_etcd(backends: &Backends) -> Vec<String> {
     if let Ok(nodes) = backends.cluster.list_node_objects().await {
         locate_etcd(backends, &nodes).await;
     }
+
     let mut lines = Vec::new();
     if let Some(Discovery::Found(location)) = etcd.discovery() {
         let nodes: Vec<&str> = location.nodes.iter().map(|node| node.as_str()).collect();
         let members = [nodes.join(", "), location.external.join(", ")].join(" ");
         lines.push(format!("{:?}: {}", location.distribution, members.trim()));
     }
+
     match etcd.fetch_status().await {
         Err(error) => lines.push(error.to_string()),
         Ok(view) => {
@@ -153,6 +160,7 @@ fn environment_info(environment: &Environment, context: Option<&str>) -> LocalIn
     let display = |path: &Path| path.display().to_string();
     let mut contexts = kubeconfig_names(&environment.kube).unwrap_or_default().contexts;
     contexts.extend(context.map(str::to_owned));
+
     LocalInfo {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         config: environment.config.path.as_deref().map_or_else(

@@ -59,7 +59,8 @@ fn write_tree(command: &Command, dir: &Path) -> std::io::Result<()> {
     command.get_subcommands().try_for_each(|subcommand| write_tree(subcommand, dir))
 }
 
-/// Renders a page. The examples and other preformatted text get their own sections, so that their lines are kept.
+/// Renders a page. The examples and other preformatted text get their own sections, so that their lines are
+/// kept.
 fn render(command: &Command) -> std::io::Result<Vec<u8>> {
     let mut page = Vec::new();
     let source = concat!("pitstop ", env!("CARGO_PKG_VERSION"));

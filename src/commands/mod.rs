@@ -51,8 +51,8 @@ pub struct ProcessSession {
     runtime: Option<tokio::runtime::Runtime>,
 }
 
-/// How long remaining tasks get to finish on exit. Without a limit, a pending terminal read would keep the process
-/// alive forever.
+/// How long remaining tasks get to finish on exit. Without a limit, a pending terminal read would keep the
+/// process alive forever.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(200);
 
 impl Drop for ProcessSession {
@@ -152,6 +152,7 @@ async fn connect(environment: &Environment) -> Result<Backends, Failure> {
             print_notice(&format!("ignoring [cluster.{name:?}]: the context is named {context}"));
         }
     }
+
     let patch = &environment.patch;
     if patch.patch_timeout.is_some() && backends.settings.service.patch.is_none() {
         print_notice("warning: ignoring --patch-timeout, which has no effect without a patch command");

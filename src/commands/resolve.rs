@@ -1,7 +1,7 @@
 //! `pitstop plan resolve` and `pitstop resolve`.
 //!
-//! `plan` explains why a PDB blocks evictions and lists the remedies without changing anything. `run` applies one of
-//! them.
+//! `plan` explains why a PDB blocks evictions and lists the remedies without changing anything. `run` applies
+//! one of them.
 
 use super::plan::{PreviewOptions, result_label, result_lines};
 use super::run::RunOptions;
@@ -179,7 +179,8 @@ pub async fn plan(
     explain(backends, policy, args, options, None).await
 }
 
-/// Prints the diagnosis. In a dry run of one remedy, `objections` are printed first and determine the exit status.
+/// Prints the diagnosis. In a dry run of one remedy, `objections` are printed first and determine the exit
+/// status.
 async fn explain(
     backends: &Backends,
     policy: &Policy,
@@ -192,20 +193,24 @@ async fn explain(
     let result = refusals.map(|list| if list.is_empty() { Readiness::Ready } else { Readiness::Refused });
     let mut analysis = args.diagnose(backends).await?;
     analysis.notes.extend(uncertain_node(&analysis).map(|failure| failure.to_line()));
+
     let input = PlanInput::fetch(backends).await?;
     restrict_skips(&mut analysis, &input.cluster, &backends.settings);
+
     let lock = crate::engine::prepare::lock_holder(
         backends,
         &Request::from_resolution(analysis.choose(Remedy::Wait)),
         &[],
     )
     .await;
+
     let guard_input = GuardInput { cluster: Some(&input.cluster), lock: lock.as_deref() };
     let offers: Vec<OfferJson<'_>> = analysis
         .offers
         .iter()
         .map(|offer| evaluate_offer(args, policy, guard_input, &analysis, offer))
         .collect();
+
     match options.format {
         Format::Json => print_json(&ResolveJson {
             context: &policy.context,
@@ -232,13 +237,14 @@ async fn explain(
             limits,
         })?,
         Format::Text => {
-            let (reasons, limits) =
-                (Vec::from_iter(refusals.unwrap_or_default()), limits.unwrap_or_default());
+            let reasons = Vec::from_iter(refusals.unwrap_or_default());
+            let limits = limits.unwrap_or_default();
             let head = result.map(|result| result_lines(result_label(result, limits), &reasons, limits));
             let body = format_analysis(policy, &analysis, &offers, options.is_verbose);
             head.into_iter().flatten().chain(body).try_for_each(|line| print_line(&line))?;
         }
     }
+
     Ok(if result.map_or(analysis.is_blocked, |result| result != Readiness::Ready) {
         Exit::Findings
     } else {
@@ -264,6 +270,7 @@ fn evaluate_offer<'a>(
         Some(Err(failure)) => (None, Some(failure.to_line())),
         None => (None, offer.first_unmet().map(|condition| condition.unmet_reason().to_owned())),
     };
+
     OfferJson {
         rank: offer.remedy.rank(),
         offer,
@@ -282,6 +289,7 @@ fn format_analysis(
     let mut lines = Vec::new();
     let mut add = |label: &str, text: &str| lines.extend(wrap_labeled(label, text, width()));
     add("", &format!("{} in context {}: {}", analysis.budget, policy.context, analysis.summary));
+
     for finding in &analysis.findings {
         add("", finding.class.description());
         finding.evidence.iter().for_each(|evidence| add("    ", evidence));
@@ -290,13 +298,16 @@ fn format_analysis(
         let ready = if target.is_ready { "Ready" } else { "not Ready" };
         add("to evict: ", &format!("{} on {}, {ready}", target.pod, target.node));
     }
+
     analysis.notes.iter().for_each(|note| add("note: ", note));
     if !offers.is_empty() {
         lines.extend([String::new(), "remedies (safest first):".to_owned()]);
     }
+
     let (listed, folded): (Vec<_>, Vec<_>) =
         offers.iter().partition(|it| is_verbose || it.offer.first_unmet().is_none() || it.offer.is_forbidden);
     lines.extend(listed.into_iter().flat_map(|offer| format_offer(offer, is_verbose)));
+
     if !folded.is_empty() {
         let names = crate::domain::base::text::join(folded.iter().map(|it| it.offer.remedy), ", ");
         lines.extend(wrap_labeled(
@@ -305,6 +316,7 @@ fn format_analysis(
             width(),
         ));
     }
+
     // Last, so that it is still on the screen after a long list.
     if let Some(Recommendation { action, reason, commands, .. }) = analysis.recommendation() {
         lines.push(String::new());
@@ -314,10 +326,11 @@ fn format_analysis(
     lines
 }
 
-/// Formats a remedy. Without `is_verbose`, omits the conditions that are met, the commands of a remedy that pitstop applies,
-/// and everything but the reason for a remedy that is unavailable.
+/// Formats a remedy. Without `is_verbose`, omits the conditions that are met, the commands of a remedy that
+/// pitstop applies, and everything but the reason for a remedy that is unavailable.
 fn format_offer(evaluated: &OfferJson<'_>, is_verbose: bool) -> Vec<String> {
-    let (offer, width) = (evaluated.offer, width());
+    let offer = evaluated.offer;
+    let width = width();
     let state = match (&evaluated.confirm, &evaluated.denied) {
         (Some(_), Some(requirement)) => requirement.clone(),
         (Some(ConfirmLevel::Key), _) => "available; confirm with y".to_owned(),
@@ -328,6 +341,7 @@ fn format_offer(evaluated: &OfferJson<'_>, is_verbose: bool) -> Vec<String> {
         (None, Some(reason)) => format!("unavailable: {reason}"),
         (None, None) => "manual".to_owned(),
     };
+
     let size = offer.surge.map(|delta| format!(" (+{delta})")).unwrap_or_default();
     let relaxed = offer.relaxed.map(|demand| format!(" (temporarily {demand})")).unwrap_or_default();
     let mut lines =
@@ -336,9 +350,11 @@ fn format_offer(evaluated: &OfferJson<'_>, is_verbose: bool) -> Vec<String> {
     if !is_verbose && offer.first_unmet().is_some() {
         return lines;
     }
+
     let row = |label: &str, text: &str| wrap_labeled(&format!("      {label:<9} "), text, width);
     lines.extend(row("effect", &offer.effect));
     lines.extend(offer.needs.risks.iter().flat_map(|risk| row("risk", &risk.evidence)));
+
     for condition in offer.conditions.iter().filter(|condition| is_verbose || condition.met != Met::Yes) {
         let reason = if condition.why.is_empty() { String::new() } else { format!(": {}", condition.why) };
         lines.extend(row("requires", &format!("{} ({}){reason}", condition.what, condition.met)));
@@ -361,14 +377,17 @@ pub async fn run(
     let Some(remedy) = args.remedy else {
         return plan(&backends, policy, args, options.preview()).await;
     };
+
     let mut analysis = args.diagnose(&backends).await?;
     // What the user wanted to wait for has already happened.
     if remedy == Remedy::Wait && !analysis.is_blocked && !options.is_dry_run {
         return plan(&backends, policy, args, options.preview()).await;
     }
+
     if matches!(remedy, Remedy::SkipPod | Remedy::SkipNode) {
         restrict_skips(&mut analysis, &PlanInput::fetch(&backends).await?.cluster, &backends.settings);
     }
+
     let request = ensure_applicable(&analysis, remedy).and_then(|()| {
         if let Some(offer) = analysis.offer(remedy) {
             args.missing_consent(offer).ensure_none(remedy)?;
@@ -376,6 +395,7 @@ pub async fn run(
         let request = Request::from_resolution(analysis.choose(remedy)).with_drain(&args.drain);
         Ok(Request { accept: args.accept.clone(), ..request })
     });
+
     let denial = permission_failure(&analysis, remedy);
     if options.is_dry_run {
         let objections = match request {
@@ -393,6 +413,7 @@ pub async fn run(
         };
         return explain(&backends, policy, args, options.preview(), Some(&objections)).await;
     }
+
     let request = denial.map_or(request, Err)?;
     let offer = analysis.offer(remedy).into_iter();
     let rows = offer.flat_map(|offer| {
@@ -434,6 +455,7 @@ fn ensure_applicable(analysis: &Analysis, remedy: Remedy) -> Result<(), Failure>
     if let Some(failure) = uncertain_node(analysis).filter(|_| remedy.is_mutating()) {
         return Err(failure);
     }
+
     match analysis.offer(remedy) {
         None if !analysis.is_blocked => {
             denied(format!("{} is not blocking any evictions; {remedy} is not needed", analysis.budget))

@@ -52,10 +52,12 @@ pub fn load_scenario(name: &str) -> Result<Scenario, Failure> {
 pub(super) fn start_cluster(options: &DemoOptions) -> Result<Cluster, Failure> {
     let scenario = load_scenario(&options.scenario)?;
     raise_open_file_limit();
+
     let nodes = scenario.machines().len();
     if nodes >= LARGE_NODE_COUNT || scenario.size.pods >= LARGE_POD_COUNT {
         print_notice(&format!("creating the cluster with {nodes} nodes and {} pods", scenario.size.pods));
     }
+
     let last = Cell::new(Instant::now());
     let on_progress = |pods: usize| {
         if last.get().elapsed() >= PROGRESS_INTERVAL {
@@ -67,7 +69,8 @@ pub(super) fn start_cluster(options: &DemoOptions) -> Result<Cluster, Failure> {
         .map_err(|error| local_failure("could not start the simulated cluster", &error))
 }
 
-/// Raises the open file limit, which often defaults to 1024, because every simulated host has its own listener.
+/// Raises the open file limit, which often defaults to 1024, because every simulated host has its own
+/// listener.
 fn raise_open_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     // Best effort. If the limit is too low, opening a listener reports it.
@@ -90,6 +93,7 @@ pub async fn serve(dir: &Path, options: &DemoOptions) -> Result<Exit, Failure> {
             "another `pitstop sim` may be using the directory; stop it or specify another directory",
         )
     })?;
+
     let served = publish_cluster(&cluster, dir).await?;
     print_line(&format!(
         "serving scenario {} at speed {} on https://{}",
@@ -99,6 +103,7 @@ pub async fn serve(dir: &Path, options: &DemoOptions) -> Result<Exit, Failure> {
         "  {}",
         crate::cmd!("kubectl --kubeconfig {} get nodes,pods,pdb -A", served.kubeconfig.display())
     ))?;
+
     print_line(&format!(
         "  {}",
         crate::cmd!(
@@ -108,6 +113,7 @@ pub async fn serve(dir: &Path, options: &DemoOptions) -> Result<Exit, Failure> {
         )
     ))?;
     print_line("press Ctrl-C to stop")?;
+
     tokio::select! {
         _ = tokio::signal::ctrl_c() => {}
         _ = terminate.recv() => {}
@@ -116,8 +122,8 @@ pub async fn serve(dir: &Path, options: &DemoOptions) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-/// Acts as the provisioner: replaces the machine of a failed node in the cluster that `pitstop sim` or `pitstop demo`
-/// serves from `dir`.
+/// Acts as the provisioner: replaces the machine of a failed node in the cluster that `pitstop sim` or
+/// `pitstop demo` serves from `dir`.
 pub async fn replace_node(dir: &Path, node: &str) -> Result<Exit, Failure> {
     let unreachable = |error: &dyn Error| {
         let failure =
@@ -130,6 +136,7 @@ pub async fn replace_node(dir: &Path, node: &str) -> Result<Exit, Failure> {
         .await
         .map_err(|error| unreachable(&error))?;
     config.proxy_url = None; // it is on this machine
+
     let client = kube::Client::try_from(config).map_err(|error| unreachable(&error))?;
     let body = serde_json::json!({ "node": node }).to_string().into_bytes();
     let request = http::Request::post("/sim/replace").body(body).map_err(|error| unreachable(&error))?;

@@ -45,12 +45,14 @@ pub(super) fn explain_error(text: &str, path: &Path, error: &toml::de::Error) ->
         .fold(error.message().trim_end().replace('\n', " "), |text, (type_name, description)| {
             text.replace(type_name, description)
         });
+
     let failure = |message: &str| {
         Failure::new(FailureKind::Local, format!("{}:{line_number}: {message}", path.display()))
     };
     if let Some(description) = diagnose_paste_artifact(line) {
         return failure(&description);
     }
+
     let is_misplaced = message.starts_with("unknown field") || message.starts_with("invalid type: map");
     let is_malformed = toml::from_str::<toml::Table>(line).is_err() && line.trim_start().starts_with('[');
     if let Some(quoted) = quote_names(line).filter(|_| is_misplaced || is_malformed) {
@@ -63,15 +65,16 @@ pub(super) fn explain_error(text: &str, path: &Path, error: &toml::de::Error) ->
     failure(&message).with_hint("run pitstop info --sample-config to list all keys")
 }
 
-/// Extracts the unknown key from a serde message, along with a suggestion based on the valid keys that the message
-/// lists.
+/// Extracts the unknown key from a serde message, along with a suggestion based on the valid keys that the
+/// message lists.
 fn misspelled_key(message: &str) -> Option<(&str, String)> {
     let mut names = message.strip_prefix("unknown field")?.split('`').skip(1).step_by(2);
     let key = names.next()?;
     Some((key, did_you_mean(key, names)?))
 }
 
-/// Returns a `[cluster.X]` header with the context, node or command name quoted, or `None` if none needs quotes.
+/// Returns a `[cluster.X]` header with the context, node or command name quoted, or `None` if none needs
+/// quotes.
 fn quote_header(line: &str) -> Option<String> {
     let (open, close) = if line.starts_with("[[") { ("[[", "]]") } else { ("[", "]") };
     let path = line.strip_prefix(open)?.trim_start().strip_prefix("cluster.")?.split(']').next()?.trim_end();
@@ -81,6 +84,7 @@ fn quote_header(line: &str) -> Option<String> {
     let table = (1..parts.len()).find(|index| has_named_tables(parts[*index]));
     let table = table.or_else(|| (1..parts.len()).rfind(|index| CLUSTER_SUBTABLES.contains(&parts[*index])));
     let (context, tables) = parts.split_at(table.unwrap_or(parts.len()));
+
     let quote = |parts: &[&str]| {
         let name = parts.join(".");
         let is_bare = name.chars().all(|ch| ch.is_ascii_alphanumeric() || matches!(ch, '-' | '_'));
@@ -93,6 +97,7 @@ fn quote_header(line: &str) -> Option<String> {
         }
         _ => quoted.extend(tables.iter().map(|table| (*table).to_owned())),
     }
+
     let quoted = quoted.join(".");
     (quoted != path).then(|| format!("{open}cluster.{quoted}{close}"))
 }

@@ -28,7 +28,8 @@ use std::time::Duration;
 pub struct Config {
     /// Glob patterns of contexts whose name must be typed to confirm any change.
     pub protected: Vec<String>,
-    /// Glob patterns of contexts that exist although the kubeconfig may lack them, and are therefore no typos.
+    /// Glob patterns of contexts that exist although the kubeconfig may lack them, and are therefore no
+    /// typos.
     pub other_contexts: Vec<String>,
     /// The steps that wait for confirmation: `actions` or `steps`.
     pub confirm: ConfirmMode,
@@ -224,7 +225,8 @@ impl ClusterConfig {
     /// Resolves relative paths against `base` and expands `~/`.
     pub(super) fn resolve_paths(&mut self, base: &Path) {
         let resolve = |path: &mut PathBuf| *path = super::paths::resolve_path(path, base);
-        let (etcd, s3) = (&mut self.etcd, &mut self.snapshot.s3);
+        let etcd = &mut self.etcd;
+        let s3 = &mut self.snapshot.s3;
         let files = [&mut etcd.ca, &mut etcd.cert, &mut etcd.key, &mut s3.ca, &mut s3.credentials];
         files.into_iter().flatten().chain(&mut self.snapshot.dir).for_each(resolve);
         if let Some(Location::Directory(dir)) = &mut self.snapshot.upload {

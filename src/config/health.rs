@@ -51,6 +51,7 @@ impl TryFrom<RawHealthCheck> for HealthCheckConfig {
         if name.is_empty() || name.contains('=') || sanitize(name.trim()) != name {
             return Err(format!("invalid health check name {name:?}; use printable characters other than ="));
         }
+
         let invalid = |reason: &str| Err(format!("health check {name}: {reason}"));
         let bounds = at_least.or(at_most).map(|_| Bounds { at_least, at_most });
         let args = match (raw.command, raw.promql, bounds) {
@@ -60,28 +61,34 @@ impl TryFrom<RawHealthCheck> for HealthCheckConfig {
             (None, Some(_), None) => return invalid("promql requires at_most or at_least"),
             _ => return invalid("set either command or promql"),
         };
+
         if args.first().is_none_or(|first| first.trim().is_empty()) {
             return invalid("the command or query is empty");
         }
+
         let is_reversed = at_least.zip(at_most).is_some_and(|(least, most)| least > most);
         if is_reversed || at_least.into_iter().chain(at_most).any(|bound| !bound.is_finite()) {
             return invalid("the bounds must be finite, and at_least must not exceed at_most");
         }
+
         let command_timeout = timeout_or(raw.command_timeout, DEFAULT_COMMAND_TIMEOUT);
         if command_timeout.is_zero() {
             return invalid("command_timeout must not be 0");
         }
-        let (timeout, after_drain) =
-            (timeout_or(raw.timeout, DEFAULT_TIMEOUT), raw.after_drain.unwrap_or(true));
+
+        let timeout = timeout_or(raw.timeout, DEFAULT_TIMEOUT);
+        let after_drain = raw.after_drain.unwrap_or(true);
         let check = HealthCheck { name, args, bounds, timeout, command_timeout, after_drain };
         Ok(Self { check, contexts: raw.contexts })
     }
 }
 
 impl Config {
-    /// Returns the global and per-context health checks that apply to `context`. Fails if two have the same name.
+    /// Returns the global and per-context health checks that apply to `context`. Fails if two have the same
+    /// name.
     pub fn health_checks(&self, context: &str) -> Result<Vec<HealthCheck>, Failure> {
-        let (per_context, mut checks) = (self.cluster(context).health_check, Vec::<HealthCheck>::new());
+        let per_context = self.cluster(context).health_check;
+        let mut checks = Vec::<HealthCheck>::new();
         let all = self.health_check.iter().chain(&per_context);
         for HealthCheckConfig { check, .. } in all.filter(|one| matches_context(&one.contexts, context)) {
             if checks.iter().any(|other| other.name == check.name) {
@@ -171,12 +178,14 @@ impl TryFrom<RawMonitoring> for MonitoringConfig {
         if silence && alertmanager.is_none() {
             return Err("silence requires alertmanager".to_owned());
         }
+
         if !raw.block_on.is_empty() && prometheus.is_none() && alertmanager.is_none() {
             return Err("block_on requires prometheus or alertmanager".to_owned());
         }
         if raw.block_on.is_empty() && !raw.ignore.is_empty() {
             return Err("ignore requires block_on, without which no alert blocks a run".to_owned());
         }
+
         for blocking in &raw.block_on {
             if let Some(ignored) = raw.ignore.iter().find(|ignored| ignored.covers(blocking)) {
                 return Err(format!(
@@ -184,8 +193,10 @@ impl TryFrom<RawMonitoring> for MonitoringConfig {
                 ));
             }
         }
-        let (block_on, ignore, timeout) =
-            (raw.block_on, raw.ignore, timeout_or(raw.timeout, DEFAULT_TIMEOUT));
+
+        let block_on = raw.block_on;
+        let ignore = raw.ignore;
+        let timeout = timeout_or(raw.timeout, DEFAULT_TIMEOUT);
         Ok(Self(Monitoring { prometheus, alertmanager, block_on, ignore, silence, silence_rules, timeout }))
     }
 }
@@ -205,7 +216,8 @@ mod tests {
 
     #[test]
     fn rejects_incomplete_and_contradictory_settings() {
-        let (check, monitoring) = ("[[health_check]]\nname = 'a'\n", "[cluster.'*'.monitoring]\n");
+        let check = "[[health_check]]\nname = 'a'\n";
+        let monitoring = "[cluster.'*'.monitoring]\n";
         for (table, keys, expected) in [
             (check, "", "either command or promql"),
             (check, "command = []", "is empty"),

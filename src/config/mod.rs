@@ -1,4 +1,5 @@
-//! Loads the configuration. Environment variables and flags override the TOML file, which overrides the defaults.
+//! Loads the configuration. Environment variables and flags override the TOML file, which overrides the
+//! defaults.
 //!
 //! An unknown key is an error that reports the file, line and key, so that a misspelled `protected` cannot go
 //! unnoticed.
@@ -32,15 +33,16 @@ use std::path::{Path, PathBuf};
 
 /// Loads the configuration file.
 ///
-/// If `explicit_path` is given, the file must exist. Otherwise the default location is used, and a missing file yields
-/// the default configuration.
+/// If `explicit_path` is given, the file must exist. Otherwise the default location is used, and a missing
+/// file yields the default configuration.
 pub fn load(explicit_path: Option<&Path>) -> Result<Config, Failure> {
     let path = explicit_path.map(Path::to_owned).or_else(|| config_path().filter(|path| is_intended(path)));
     let Some(path) = path else { return Ok(Config::default()) };
     parse(&read(&path)?, &path)
 }
 
-/// Returns whether the file exists or may have been meant to. A broken link must not silently remove every safeguard.
+/// Returns whether the file exists or may have been meant to. A broken link must not silently remove every
+/// safeguard.
 fn is_intended(path: &Path) -> bool {
     path.exists() || path.ancestors().any(|part| part.is_symlink() && !part.exists())
 }
@@ -57,7 +59,8 @@ pub fn read(path: &Path) -> Result<String, Failure> {
     decode(&bytes).map_err(read_error)
 }
 
-/// Parses a configuration. `path` is used in error messages, and relative paths are resolved against its directory.
+/// Parses a configuration. `path` is used in error messages, and relative paths are resolved against its
+/// directory.
 pub fn parse(text: &str, path: &Path) -> Result<Config, Failure> {
     // A multi-line string would keep the carriage returns, and a shell would run them as commands.
     let text = &text.replace("\r\n", "\n");
@@ -132,7 +135,8 @@ mod tests {
         assert_eq!(sample.theme, default.theme);
         assert_eq!(sample.keys, default.keys);
         assert_eq!(sample.protected, ["*prod*"]);
-        let (sample, default) = (sample.cluster("any"), ClusterConfig::default());
+        let sample = sample.cluster("any");
+        let default = ClusterConfig::default();
         assert_eq!(sample.timing, default.timing);
         assert_eq!(sample.maintenance_namespace, default.maintenance_namespace);
         assert_eq!(sample.etcd.access, default.etcd.access);

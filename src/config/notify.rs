@@ -61,7 +61,8 @@ impl NotifyConfig {
         self.webhook_file.iter_mut().for_each(|path| *path = super::paths::resolve_path(path, base));
     }
 
-    /// Returns the webhook, if any. The URL comes from the environment, `webhook_file` or `webhook`, in that order.
+    /// Returns the webhook, if any. The URL comes from the environment, `webhook_file` or `webhook`, in that
+    /// order.
     pub fn webhook(&self, env: &dyn Fn(&str) -> Option<String>) -> Result<Option<Webhook>, Failure> {
         let url = match (env(WEBHOOK_ENV_VAR).filter(|text| !text.trim().is_empty()), &self.webhook_file) {
             (Some(url), _) => Some(url),

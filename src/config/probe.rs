@@ -39,25 +39,29 @@ impl TryFrom<RawProbe> for ProbeConfig {
     type Error = String;
 
     fn try_from(raw: RawProbe) -> Result<Self, String> {
-        let (pace, budget) = (ProbePace::default(), Budget::default());
+        let pace = ProbePace::default();
+        let budget = Budget::default();
         let target = ProbeTarget::parse(&raw.url)?;
         let name = match raw.name {
             Some(name) if name.trim().is_empty() => return Err("probe name must not be empty".to_owned()),
             Some(name) => crate::domain::base::text::sanitize(&name),
             None => target.host(),
         };
+
         let pace = ProbePace {
             interval: raw.interval.map_or(pace.interval, |span| span.0),
             timeout: raw.timeout.map_or(pace.timeout, |span| span.0),
             count: raw.count.unwrap_or(pace.count),
             concurrency: raw.concurrency.unwrap_or(pace.concurrency),
         };
+
         let budget = Budget {
             failed: raw.failed.unwrap_or(budget.failed),
             slow: raw.slow.unwrap_or(budget.slow),
             slow_after: raw.slow_after.map(|span| span.0),
             window: raw.window.map_or(budget.window, |span| span.0),
         };
+
         if pace.interval < compare::MIN_INTERVAL || pace.timeout.is_zero() || budget.window.is_zero() {
             return Err(format!(
                 "probe {name}: interval must be at least 50ms; timeout and window must not be 0"
@@ -69,6 +73,7 @@ impl TryFrom<RawProbe> for ProbeConfig {
         if budget.failed > 100 || budget.slow > 100 {
             return Err(format!("probe {name}: failed and slow must be percentages (0-100)"));
         }
+
         let spec = ProbeSpec { name, target, pace, budget, ca: raw.ca, is_ad_hoc: false };
         Ok(Self { spec, contexts: raw.contexts })
     }
@@ -86,7 +91,8 @@ impl ProbeConfig {
     }
 }
 
-/// Returns whether the globs select `context`. As in `protected`, case is ignored. An empty list selects every context.
+/// Returns whether the globs select `context`. As in `protected`, case is ignored. An empty list selects
+/// every context.
 pub(super) fn matches_context(contexts: &[String], context: &str) -> bool {
     let context = context.to_lowercase();
     contexts.is_empty() || contexts.iter().any(|pattern| matches_glob(&pattern.to_lowercase(), &context))
@@ -169,6 +175,7 @@ mod tests {
              [[cluster.west.component]]\nname = \"agent\"\nselector = \"app=agent\"\nexpected = \"nodes\"\n",
         )
         .expect("a configuration");
+
         let names = |context: &str| -> Vec<String> {
             config.probes(context).into_iter().map(|spec| spec.name).collect()
         };
@@ -176,6 +183,7 @@ mod tests {
         assert_eq!(names("west"), ["web", "example.org"]);
         assert_eq!(config.probes("east-1")[1].pace.interval, Duration::from_secs(2));
         assert_eq!(config.probes("x")[0].ca.as_deref(), Some(Path::new("/etc/pitstop/ca.pem")));
+
         let components = config.components("west");
         assert_eq!(components[0].expected, ExpectedCount::Count(3));
         assert_eq!(

@@ -1,6 +1,7 @@
 //! Settings for rebooting, replacing and upgrading nodes, and for controlling their power.
 //!
-//! Covers the `reboot`, `replace`, `move`, `upgrade`, `around`, `command.NAME` and `bmc.NODE` tables under `[cluster.X]`.
+//! Covers the `reboot`, `replace`, `move`, `upgrade`, `around`, `command.NAME` and `bmc.NODE` tables under
+//! `[cluster.X]`.
 
 use super::file::{ClusterConfig, Span};
 use crate::backend::Bmc;
@@ -190,6 +191,7 @@ impl BmcConfig {
                 session: self.session,
             },
         };
+
         let password = match &self.password_file {
             Some(path) => PasswordSource::File(path.clone()),
             None => PasswordSource::Command(self.password_command.clone()),
@@ -202,7 +204,8 @@ impl BmcConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CommandConfig {
-    /// The program and its arguments. `{node}`, `{address}`, `{role}`, `{turn}` and `{first}` are substituted.
+    /// The program and its arguments. `{node}`, `{address}`, `{role}`, `{turn}` and `{first}` are
+    /// substituted.
     pub argv: Vec<String>,
     /// A precondition that runs before the command for each node and must exit 0. Skipped if empty.
     #[serde(default)]
@@ -236,6 +239,7 @@ impl ClusterConfig {
             RebootExecutor::Command => RebootMethod::Command(reboot.command.clone()),
             RebootExecutor::Manual => RebootMethod::Manual,
         };
+
         let to_spec =
             |command: &CommandConfig| CommandSpec { argv: command.argv.clone(), timeout: command.timeout.0 };
         ServiceOptions {

@@ -35,6 +35,7 @@ impl Config {
             self.component.iter().chain(self.cluster.values().flat_map(|cluster| &cluster.component));
         let checks =
             self.health_check.iter().chain(self.cluster.values().flat_map(|cluster| &cluster.health_check));
+
         let mut settings = vec![
             ("protected".to_owned(), self.protected.as_slice()),
             ("read_only".to_owned(), self.read_only.globs()),
@@ -44,9 +45,11 @@ impl Config {
         components
             .for_each(|component| add("component", &component.spec.name, component.contexts.as_slice()));
         checks.for_each(|health| add("health check", &health.check.name, health.contexts.as_slice()));
+
         for config in &self.window {
             add("window", &config.window.summary(), config.contexts.as_slice());
         }
+
         let patterns = settings.into_iter().flat_map(|(setting, globs)| {
             globs.iter().map(move |glob| ContextPattern { setting: setting.clone(), glob })
         });
@@ -66,6 +69,7 @@ impl Config {
         let (Some(table), config) = (self.table_name(context), self.cluster(context)) else {
             return Vec::new();
         };
+
         let is_node = |name: &NodeName| nodes.iter().any(|node| node == name.as_str());
         // The members of an external etcd are not nodes, and their names are arbitrary.
         let endpoints = &config.etcd.endpoints;
@@ -74,6 +78,7 @@ impl Config {
                 && !endpoints.keys().any(is_node)
                 && did_you_mean(name.as_str(), nodes.iter().map(String::as_str)).is_none()
         };
+
         let keys = (config.ssh.addresses.keys().map(|name| ("ssh.addresses", name)))
             .chain(endpoints.keys().map(|name| ("etcd.endpoints", name)))
             .chain(config.bmc.keys().map(|name| ("bmc", name)));
@@ -102,6 +107,7 @@ mod tests {
              [[component]]\nname = 'gateway'\nselector = 'a=b'\nexpected = 3\ncontexts = ['prod_eu', 'prod-*']\n\
              [[cluster.lab.probe]]\nname = 'web'\nurl = 'http://web.test'\ncontexts = ['test-*']\n",
         );
+
         let contexts = ["prod-eu", "staging"].map(str::to_owned);
         let misspelled = "\"prod_eu\" in contexts of component gateway matches no kubeconfig context; did you mean prod-eu?";
         let expected = [
@@ -126,6 +132,7 @@ mod tests {
                 format!("\"cp1\" in [cluster.\"lab\".{table}] matches no node in lab; did you mean cp-1?");
             assert_eq!(unmatched(text), [expected]);
         }
+
         let external =
             "[cluster.lab.etcd.endpoints]\netcd-a = 'a:1'\n[cluster.lab.ssh.addresses]\netcd-a = 'a'";
         assert!(unmatched(external).is_empty());

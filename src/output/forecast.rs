@@ -114,6 +114,7 @@ impl VerdictJson {
             waits_for: Vec::new(),
             unclear: Vec::new(),
         };
+
         match verdict {
             DrainVerdict::Finishes => {}
             DrainVerdict::Waits { on } => {
@@ -167,6 +168,7 @@ impl PodJson {
             PodClass::Finished => ("finished", Vec::new()),
             PodClass::Awaited => ("awaited", Vec::new()),
         };
+
         let (expected, budget, reason) = match &pod.expectation {
             Expectation::Moves => ("moves", None, None),
             Expectation::Stays => ("stays", None, None),
@@ -174,6 +176,7 @@ impl PodJson {
             Expectation::Blocked { budget, why: reason, .. } => ("blocked", budget.as_ref(), Some(reason)),
             Expectation::Unclear { budget, why: reason } => ("unclear", budget.as_ref(), Some(reason)),
         };
+
         let (replacement, replacement_why, tied_to) = match &pod.replacement {
             Replacement::None => ("none", None, None),
             Replacement::Elsewhere => ("elsewhere", None, None),
@@ -186,6 +189,7 @@ impl PodJson {
             Replacement::FailsJob { why: reason } => ("lost", Some(reason), None),
             Replacement::Returns { why: reason } => ("returns", Some(reason), None),
         };
+
         Self {
             namespace: pod.pod.namespace.clone().into(),
             name: pod.pod.name.clone().into(),
@@ -214,6 +218,7 @@ pub(crate) fn format_forecast(label: &str, forecast: &DrainForecast, is_verbose:
         DrainVerdict::Unclear { .. } if !is_verbose => "unknown".to_owned(),
         verdict => verdict.describe(),
     };
+
     let mut lines = wrap_labeled(label, &verdict, width());
     for note in &forecast.notes {
         lines.extend(wrap_labeled("note: ", note, width()));
@@ -221,6 +226,7 @@ pub(crate) fn format_forecast(label: &str, forecast: &DrainForecast, is_verbose:
     if !is_verbose {
         return lines;
     }
+
     for node in &forecast.nodes {
         if forecast.nodes.len() > 1 {
             lines.push(String::new());
@@ -234,12 +240,13 @@ pub(crate) fn format_forecast(label: &str, forecast: &DrainForecast, is_verbose:
     lines
 }
 
-/// Formats a node's pods. Pods that delay or block the drain are listed individually, and the rest are grouped by
-/// outcome.
+/// Formats a node's pods. Pods that delay or block the drain are listed individually, and the rest are
+/// grouped by outcome.
 fn format_pods(pods: &[Forecast]) -> Vec<String> {
     let mut lines = Vec::new();
-    let (mut evictable, mut rest): (Vec<&PodKey>, BTreeMap<String, Vec<&PodKey>>) =
-        (Vec::new(), BTreeMap::new());
+    let mut evictable: Vec<&PodKey> = Vec::new();
+    let mut rest: BTreeMap<String, Vec<&PodKey>> = BTreeMap::new();
+
     for rank in 0..4 {
         for pod in pods.iter().filter(|pod| sort_rank(pod) == rank) {
             lines.extend(wrap_labeled(
@@ -249,6 +256,7 @@ fn format_pods(pods: &[Forecast]) -> Vec<String> {
             ));
         }
     }
+
     for pod in pods.iter().filter(|pod| sort_rank(pod) == 4) {
         match (&pod.class, &pod.expectation) {
             (PodClass::Evict, Expectation::Moves) => evictable.push(&pod.pod),
@@ -256,6 +264,7 @@ fn format_pods(pods: &[Forecast]) -> Vec<String> {
             _ => rest.entry(describe_pod(pod)).or_default().push(&pod.pod),
         }
     }
+
     let list = |pods: &[&PodKey]| pods.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     if !evictable.is_empty() {
         lines.extend(wrap_labeled("  evictable now: ", &list(&evictable), width()));
@@ -263,6 +272,7 @@ fn format_pods(pods: &[Forecast]) -> Vec<String> {
     for (description, pods) in &rest {
         lines.extend(wrap_labeled(&format!("  {description}: "), &list(pods), width()));
     }
+
     for pod in pods {
         for warning in &pod.warnings {
             lines.extend(wrap_labeled("  ! ", &format!("{}: {warning}", pod.pod), width()));

@@ -1,7 +1,7 @@
 //! What the commands share for printing text and JSON, and for prompting.
 //!
-//! With `-o json`, a run prints one `RunEvent` per line, in order, ending with `finished`. `watch` has its own line
-//! format, and every other command prints a single object. Field names are stable.
+//! With `-o json`, a run prints one `RunEvent` per line, in order, ending with `finished`. `watch` has its
+//! own line format, and every other command prints a single object. Field names are stable.
 //!
 //! Errors go to stderr, as text or, with `-o json`, as `{"error": {"kind", "message", "causes", "hint"}}`.
 
@@ -39,14 +39,14 @@ static STDOUT_CLOSED: AtomicBool = AtomicBool::new(false);
 
 /// Writes a line to stdout.
 ///
-/// A broken pipe, as caused by `| head`, is not an error: the output is dropped and the command exits normally.
-/// Long-running commands should poll `is_stdout_closed`.
+/// A broken pipe, as caused by `| head`, is not an error: the output is dropped and the command exits
+/// normally. Long-running commands should poll `is_stdout_closed`.
 pub fn print_line(text: &str) -> Result<(), Failure> {
     write_line(&json_log::line(Level::INFO, printable(text)))
 }
 
-/// Removes the characters that could control a terminal, but keeps line breaks and tabs. Text from journals of older
-/// versions or other machines has not been sanitized.
+/// Removes the characters that could control a terminal, but keeps line breaks and tabs. Text from journals
+/// of older versions or other machines has not been sanitized.
 fn printable(text: &str) -> String {
     text.replace(|ch: char| is_unprintable(ch) && !matches!(ch, '\n' | '\t'), "")
 }

@@ -75,7 +75,8 @@ impl RunNotifier {
         if !self.notifier.is_enabled_for(&notice) {
             return;
         }
-        let (notifier, is_terminal) = (self.notifier.clone(), self.is_terminal);
+        let notifier = self.notifier.clone();
+        let is_terminal = self.is_terminal;
         let is_delayed = !delay.is_zero();
         let task = self.deliveries.spawn(async move {
             tokio::time::sleep(delay).await;

@@ -39,12 +39,14 @@ async fn fetch(cluster: &Cluster, nodes: &[NodeName]) -> Option<String> {
     if cluster.last_pod_count().is_some() {
         return None;
     }
+
     let pods = try_join_all(nodes.iter().map(|node| cluster.list_pods_on_node(node)));
     let pods = pods.await.ok()?;
     // A node that does not exist has no pods either.
     if pods.iter().all(Vec::is_empty) {
         return None;
     }
+
     let budgets = fetch_budgets(cluster, &pods).await?;
     let mut lines =
         wrap_labeled("preview: ", "no result yet; still reading the rest of the cluster", width());
@@ -62,6 +64,7 @@ async fn fetch_budgets(cluster: &Cluster, pods: &[Vec<PodRow>]) -> Option<Vec<Bu
         .collect();
     namespaces.sort_unstable();
     namespaces.dedup();
+
     let mut budgets = Vec::new();
     for batch in namespaces.chunks(MAX_CONCURRENT_LISTS) {
         let lists = try_join_all(batch.iter().map(|namespace| cluster.list_budgets_in_namespace(namespace)));
@@ -76,6 +79,7 @@ fn format_node(node: &NodeName, pods: &[PodRow], budgets: &[BudgetRow]) -> Vec<S
     let mut budgets: Vec<&BudgetRow> =
         budgets.iter().filter(|budget| evicted.iter().any(|pod| budget.covers(pod))).collect();
     budgets.sort_by_key(|budget| (budget.has_valid_status(), budget.allowed));
+
     let mut lines = vec![format!("{node} has {}", pluralize(pods.len(), "pod"))];
     let mut add_group = |label: &str, pods: &[&PodRow], is_member: &dyn Fn(&PodRow) -> bool| {
         let names: Vec<String> =
@@ -84,6 +88,7 @@ fn format_node(node: &NodeName, pods: &[PodRow], budgets: &[BudgetRow]) -> Vec<S
             lines.extend(wrap_labeled(&format!("  {label}: "), &names.join(", "), width()));
         }
     };
+
     for budget in &budgets {
         let status = if budget.has_valid_status() {
             format!("{} allowed", pluralize(usize::try_from(budget.allowed).unwrap_or(0), "disruption"))
@@ -92,6 +97,7 @@ fn format_node(node: &NodeName, pods: &[PodRow], budgets: &[BudgetRow]) -> Vec<S
         };
         add_group(&format!("PDB {} ({status})", budget.key), &evicted, &|pod| budget.covers(pod));
     }
+
     add_group("no PDB", &evicted, &|pod| !budgets.iter().any(|budget| budget.covers(pod)));
     add_group("DaemonSet, static or finished", &others, &|_| true);
     lines

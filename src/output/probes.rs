@@ -19,8 +19,8 @@ pub(crate) struct ProbeFormatter {
 }
 
 impl ProbeFormatter {
-    /// Returns `true`, and restarts the interval, if the periodic JSON reading is due. Verdict changes have their own
-    /// events.
+    /// Returns `true`, and restarts the interval, if the periodic JSON reading is due. Verdict changes have
+    /// their own events.
     pub(crate) fn is_due(&mut self, at: Stamp) -> bool {
         let is_due = self.last_json.is_none_or(|last| at.since(last) >= JSON_INTERVAL);
         if is_due {

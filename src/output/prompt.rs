@@ -14,7 +14,8 @@ pub(crate) fn is_interactive() -> bool {
         && std::io::stderr().is_terminal()
 }
 
-/// Discards what was typed before a prompt is shown, so that it cannot confirm an action that the user has not seen.
+/// Discards what was typed before a prompt is shown, so that it cannot confirm an action that the user has
+/// not seen.
 pub(crate) fn discard_pending_input() {
     if let Err(error) = rustix::termios::tcflush(std::io::stdin(), rustix::termios::QueueSelector::IFlush) {
         tracing::warn!(%error, "could not discard pending input");
@@ -56,20 +57,23 @@ impl LinePrompt {
         Ok(self.lines.next_line().await.map_err(to_failure)?.map(|line| line.trim().to_owned()))
     }
 
-    /// Prompts for a secret with echo disabled. Returns `None` on an empty line, an interrupt or end of input.
+    /// Prompts for a secret with echo disabled. Returns `None` on an empty line, an interrupt or end of
+    /// input.
     pub(crate) async fn read_secret(&mut self, question: &str) -> Result<Option<Zeroizing<String>>, Failure> {
         let to_failure = |error: std::io::Error| {
             Failure::new(FailureKind::Local, format!("could not read from the terminal: {error}"))
         };
         // Catch SIGINT from here on so that an interrupt cannot leave echo disabled.
         let mut interrupt = signal(SignalKind::interrupt()).map_err(to_failure)?;
-        // Disable echo before printing the prompt, because doing so discards pending input and the response may arrive
-        // immediately.
+
+        // Disable echo before printing the prompt, because doing so discards pending input and the response
+        // may arrive immediately.
         let echo_guard = EchoGuard::new()?;
         {
             let mut out = std::io::stderr().lock();
             write!(out, "{question} ").and_then(|()| out.flush()).map_err(to_failure)?;
         }
+
         let line = tokio::select! {
             line = self.lines.next_line() => line.map_err(to_failure)?.map(Zeroizing::new),
             _ = interrupt.recv() => None,

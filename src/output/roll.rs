@@ -21,6 +21,7 @@ pub(crate) fn format_roll(plan: &Plan, forecast: &DrainForecast, is_verbose: boo
     let drained: BTreeSet<&NodeName> = forecast.nodes.iter().map(|node| &node.node).collect();
     let (pending, skipped): (Vec<&RollNode>, Vec<&RollNode>) =
         roll.nodes.iter().partition(|roll_node| drained.contains(&roll_node.node));
+
     for group in [RollGroup::ControlPlane, RollGroup::Canary, RollGroup::Workers] {
         let roll_nodes: Vec<&RollNode> =
             pending.iter().copied().filter(|roll_node| roll_node.group == group).collect();
@@ -34,14 +35,17 @@ pub(crate) fn format_roll(plan: &Plan, forecast: &DrainForecast, is_verbose: boo
             width(),
         ));
     }
+
     if !skipped.is_empty() {
         let names: Vec<&str> = skipped.iter().map(|roll_node| roll_node.node.as_str()).collect();
         lines.extend(wrap_labeled("  up to date     ", &list_nodes(&names, is_verbose), width()));
     }
+
     let mut alone: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for entry in &roll.left_alone {
         alone.entry(&entry.why).or_default().push(entry.node.as_str());
     }
+
     for (reason, nodes) in alone {
         lines.extend(wrap_labeled(
             "  excluded       ",
@@ -49,10 +53,12 @@ pub(crate) fn format_roll(plan: &Plan, forecast: &DrainForecast, is_verbose: boo
             width(),
         ));
     }
+
     if is_verbose {
         lines.extend(impact(forecast));
     }
     lines.extend(forecast.notes.iter().flat_map(|note| wrap_labeled("  ", note, width())));
+
     let rollback = match &roll.options.action {
         RollAction::Reboot => "none; a reboot cannot be undone",
         RollAction::DrainOnly => &format!(
@@ -82,7 +88,10 @@ fn list_nodes(names: &[&str], is_verbose: bool) -> String {
 
 /// Formats what the drains block, lose or interrupt. Each section lists at most [`MAX_LISTED_PODS`] pods.
 fn impact(forecast: &DrainForecast) -> Vec<String> {
-    let (mut blocked, mut data, mut down, mut other) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut blocked = Vec::new();
+    let mut data = Vec::new();
+    let mut down = Vec::new();
+    let mut other = Vec::new();
     for node in &forecast.nodes {
         let rows = forecast.cluster.pods().on_node(&node.node);
         for pod in &node.pods {
@@ -91,18 +100,21 @@ fn impact(forecast: &DrainForecast) -> Vec<String> {
             {
                 blocked.push((&node.node, format_pod_line(pod)));
             }
+
             let section = match &pod.replacement {
                 _ if pod.warnings.is_empty() => continue,
                 _ if rows.iter().any(|row| row.key == pod.pod && !row.empty_dirs.is_empty()) => &mut data,
                 Replacement::Elsewhere | Replacement::None => &mut other,
                 _ => &mut down,
             };
+
             section.push((
                 &node.node,
                 format!("! {}: {}", pod.pod, crate::domain::base::text::join(&pod.warnings, "; ")),
             ));
         }
     }
+
     let mut lines = Vec::new();
     for section in [blocked, data, down, other] {
         for (node, text) in section.iter().take(MAX_LISTED_PODS) {
@@ -122,6 +134,7 @@ pub(crate) fn format_upgrade(plan: &UpgradePlan, distribution: Option<Distributi
     if distribution == Some(Distribution::External) {
         lines.push("  etcd first     etcd is external; pitstop does not upgrade it".to_owned());
     }
+
     for gate in plan.gates.iter().filter(|gate| !gate.verdict.allows_progress()) {
         lines.extend(wrap_labeled(
             "  failed         ",
@@ -146,7 +159,8 @@ pub(crate) fn format_preconditions(backends: &Backends, plan: &Plan, allowed: Op
     history.into_iter().flatten().chain(precondition).collect()
 }
 
-/// Describes earlier upgrades from this machine to the same version. Returns `None` if `plan` is not an upgrade.
+/// Describes earlier upgrades from this machine to the same version. Returns `None` if `plan` is not an
+/// upgrade.
 pub(crate) fn upgrade_history(backends: &Backends, plan: &Plan) -> Option<String> {
     let RollAction::Upgrade(upgrade) = &plan.roll.as_ref()?.options.action else { return None };
     let past = past_upgrades(&backends.settings.state_dir);

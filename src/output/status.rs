@@ -140,6 +140,7 @@ impl Painter {
         if RUNNING_PLUGINS.load(Ordering::Relaxed) > 0 {
             return;
         }
+
         let width = width();
         let mut rows = Vec::new();
         for line in lines {
@@ -152,6 +153,7 @@ impl Painter {
             rows.extend(own);
         }
         rows.truncate(MAX_LIVE_ROWS);
+
         let erase = erase_sequence(LIVE_ROWS.swap(rows.len(), Ordering::Relaxed));
         if !erase.is_empty() || !rows.is_empty() {
             // Line wrapping is disabled so that wide characters cannot add rows.
@@ -160,7 +162,8 @@ impl Painter {
     }
 
     fn cut(self, text: &str, width: usize) -> String {
-        let (text, ellipsis) = (text.replace(['\n', '\t'], " "), if self.is_ascii { '~' } else { '…' });
+        let text = text.replace(['\n', '\t'], " ");
+        let ellipsis = if self.is_ascii { '~' } else { '…' };
         if text.chars().count() <= width {
             return text;
         }

@@ -1,4 +1,5 @@
-//! Builds the summary that precedes a confirmation and a plan: what the run does, what it affects and how long it takes.
+//! Builds the summary that precedes a confirmation and a plan: what the run does, what it affects and how
+//! long it takes.
 
 use super::text::{check_label, width, wrap_labeled};
 use crate::domain::base::text::pluralize;
@@ -38,6 +39,7 @@ impl Summary {
         let mut summary =
             Self::new(format!("{}{role} in {}", describe_plan(plan), backends.settings.context));
         summary.add("Nodes", prepared.selection.clone());
+
         if let Some(forecast) = &prepared.forecast {
             summary.rows.extend(crate::domain::forecast::drain::digest(
                 &forecast.nodes,
@@ -45,6 +47,7 @@ impl Summary {
                 &forecast.balanced,
             ));
         }
+
         summary.add("Checks", count_checks(prepared));
         summary.add("Safeguards", safeguards::describe(backends, plan));
         for gate in &prepared.checks {
@@ -53,22 +56,27 @@ impl Summary {
                     .add("Accepted", [format!("{} ({reason}): {}", check_label(&gate.name), gate.evidence)]);
             }
         }
+
         summary.add("Impact", prepared.forecast.as_ref().map(count_evictions));
         summary.add("Wait", plan.drain.wait.as_ref().filter(|_| rules.drains).map(|wait| wait.describe()));
         let has_own_impact = rules.changes_cluster && !rules.drains && !rules.consequence.is_empty();
         summary.add("Impact", has_own_impact.then(|| rules.consequence.to_owned()));
         summary.add("Traffic", prepared.load_balancers.clone());
+
         if !plan.stale_marks.is_empty() {
             let nodes = name_nodes(&plan.stale_marks);
             summary.add("Cleanup", [format!("removes the marks that an earlier run left on {nodes}")]);
         }
+
         let targets = plan.resolve.iter().flat_map(|resolution| &resolution.targets);
         summary.add("Pods", targets.map(|target| format!("{} on {}", target.pod, target.node)));
+
         let quorum = prepared.checks.iter().find(|gate| gate.name == GateId::EtcdQuorum);
         summary.add(
             "etcd",
             quorum.filter(|gate| gate.verdict == Verdict::Passed).map(|gate| gate.evidence.clone()),
         );
+
         let outage = plan.nodes.iter().find(|node| plan.outage && causes_outage(node, &facts.cluster));
         summary.add("Outage", outage.map(|node| describe_outage(&backends.settings, node)));
         if let Some(estimate) = &prepared.estimate {
@@ -84,6 +92,7 @@ impl Summary {
                 [estimate_duration(&backends.settings, plan, plan.nodes.iter().any(is_control_plane))],
             );
         }
+
         summary.add("Warning", prepared.warnings.clone());
         summary
     }
@@ -95,9 +104,11 @@ impl Summary {
             prepared.upgrade.iter().flat_map(|upgrade| summarize_changes(&upgrade.versions)),
         );
         self.add("History", super::roll::upgrade_history(backends, &prepared.plan));
+
         let takes_snapshot = |step: &Step| step.kind == StepKind::Backup && step.not_applicable.is_none();
         if prepared.plan.kind != Kind::Snapshot && prepared.plan.steps.iter().any(takes_snapshot) {
-            let (snapshot_dir, backup) = (&backends.settings.snapshot_dir, &backends.settings.backup);
+            let snapshot_dir = &backends.settings.snapshot_dir;
+            let backup = &backends.settings.backup;
             let copy =
                 backup.upload.as_ref().map(|upload| format!(", with a copy in {}", upload.destination));
             let text = match prepared.facts.datastore.other() {
@@ -106,8 +117,10 @@ impl Summary {
             };
             self.add("Backup", [text]);
         }
+
         let excluded = prepared.plan.roll.iter().flat_map(|roll| &roll.left_alone);
         self.add("Excluded", excluded.map(|node| node.describe()));
+
         // Blocked pods have their own rows.
         let findings = prepared
             .checks
@@ -161,7 +174,8 @@ pub(crate) fn name_nodes(nodes: &[NodeName]) -> String {
 
 /// Describes a plan as an instruction, such as `Reboot cp-2` or `Upgrade 6 nodes to v1.36.3`.
 fn describe_plan(plan: &Plan) -> String {
-    let (action, nodes) = (plan.kind.rules().prompt, name_nodes(&plan.nodes));
+    let action = plan.kind.rules().prompt;
+    let nodes = name_nodes(&plan.nodes);
     match (&plan.resolve, plan.roll.as_ref().map(|roll| &roll.options.action)) {
         (Some(resolution), _) => format!("Resolve PDB {} with {}", resolution.budget, resolution.remedy),
         _ if plan.awaits_selection() => format!("Roll {nodes} (if a reboot is needed)"),

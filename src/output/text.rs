@@ -59,8 +59,8 @@ pub fn width() -> usize {
 
 /// Word-wraps `text` after `label` to `width` columns.
 ///
-/// Continuation lines align with the text, or are indented four columns if the label is long. Words are never split, and
-/// neither is the rest of a sentence that contains a command, so that the command can be pasted.
+/// Continuation lines align with the text, or are indented four columns if the label is long. Words are never
+/// split, and neither is the rest of a sentence that contains a command, so that the command can be pasted.
 pub fn wrap_labeled(label: &str, text: &str, width: usize) -> Vec<String> {
     let indent = match label.chars().count() {
         short @ 0..=24 => short,
@@ -68,6 +68,7 @@ pub fn wrap_labeled(label: &str, text: &str, width: usize) -> Vec<String> {
     };
     let (prose, command) = text.split_at(find_command(text).unwrap_or(text.len()));
     let words = prose.split_terminator(' ').chain(Some(command).filter(|command| !command.is_empty()));
+
     let mut lines = Vec::new();
     let mut line = label.to_owned();
     let mut has_text = false;
@@ -82,11 +83,13 @@ pub fn wrap_labeled(label: &str, text: &str, width: usize) -> Vec<String> {
         line.push_str(word);
         has_text = true;
     }
+
     lines.push(line);
     lines
 }
 
-/// Splits a message into rows at its semicolons. A command is never split, and a short remark stays with the clause before it.
+/// Splits a message into rows at its semicolons. A command is never split, and a short remark stays with the
+/// clause before it.
 pub fn split_clauses(text: &str) -> Vec<String> {
     let mut rows: Vec<String> = Vec::new();
     for clause in text.split("; ") {
@@ -102,18 +105,22 @@ pub fn split_clauses(text: &str) -> Vec<String> {
     rows
 }
 
-/// Returns the offset of the first word that appears to start a command: a program that is not the subject of a clause.
+/// Returns the offset of the first word that appears to start a command: a program that is not the subject of
+/// a clause.
 fn find_command(text: &str) -> Option<usize> {
     const PROGRAMS: [&str; 8] =
         ["pitstop", "kubectl", "etcdctl", "kubeadm", "ssh", "sudo", "systemctl", "apt-get"];
-    let (mut offset, mut previous) = (0, "run");
+
+    let mut offset = 0;
+    let mut previous = "run";
     for word in text.split(' ') {
         let is_introduced =
             ["run", "with", "or", "see", "use"].contains(&previous) || previous.ends_with(':');
         if (is_introduced || word.starts_with('(')) && PROGRAMS.contains(&word.trim_start_matches('(')) {
             return Some(offset);
         }
-        (offset, previous) = (offset + word.len() + 1, word);
+        offset = offset + word.len() + 1;
+        previous = word;
     }
     None
 }
@@ -124,7 +131,9 @@ fn find_command(text: &str) -> Option<usize> {
 pub fn wrap_command(label: &str, command: &str, width: usize) -> Vec<String> {
     let indent = " ".repeat(label.chars().count());
     let (words, comment) = split_command(command);
-    let (mut lines, mut line, mut previous) = (Vec::new(), label.to_owned(), "");
+    let mut lines = Vec::new();
+    let mut line = label.to_owned();
+    let mut previous = "";
     for word in words {
         if previous.ends_with(';') && !previous.ends_with("\\;") {
             lines.push(std::mem::replace(&mut line, indent.clone()));
@@ -136,6 +145,7 @@ pub fn wrap_command(label: &str, command: &str, width: usize) -> Vec<String> {
         line.push_str(word);
         previous = word;
     }
+
     lines.extend(Some(line).filter(|_| !previous.is_empty()));
     if let Some(comment) = comment {
         let rows = wrap_labeled("", comment.trim(), width.saturating_sub(indent.len() + 2));
@@ -146,7 +156,10 @@ pub fn wrap_command(label: &str, command: &str, width: usize) -> Vec<String> {
 
 /// Splits a command at unquoted spaces, keeping the quotes. Also returns the text of its trailing comment.
 fn split_command(command: &str) -> (Vec<&str>, Option<&str>) {
-    let (mut words, mut start, mut quote, mut is_escaped) = (Vec::new(), 0, None, false);
+    let mut words = Vec::new();
+    let mut start = 0;
+    let mut quote = None;
+    let mut is_escaped = false;
     for (at, ch) in command.char_indices() {
         match (ch, quote) {
             _ if is_escaped => is_escaped = false,
@@ -161,6 +174,7 @@ fn split_command(command: &str) -> (Vec<&str>, Option<&str>) {
             _ => {}
         }
     }
+
     words.extend(Some(&command[start..]).filter(|word| !word.is_empty()));
     (words, None)
 }
@@ -180,8 +194,8 @@ pub fn describe_step(step: &Step, is_verbose: bool) -> String {
         .join("\n")
 }
 
-/// Formats a numbered plan step, with its command if it changes a node. With `is_verbose`, shows every command, and the
-/// checks, timeout and undo action.
+/// Formats a numbered plan step, with its command if it changes a node. With `is_verbose`, shows every
+/// command, and the checks, timeout and undo action.
 pub fn format_step(number: usize, step: &Step, is_verbose: bool) -> Vec<String> {
     let width = width();
     let what =
@@ -191,6 +205,7 @@ pub fn format_step(number: usize, step: &Step, is_verbose: bool) -> Vec<String> 
     if step.not_applicable.is_some() {
         return lines;
     }
+
     lines.extend(command_lines(step, "      $ ", is_verbose));
     let mut add =
         |label: &str, value: &str| lines.extend(wrap_labeled(&format!("      {label:<9} "), value, width));
@@ -200,6 +215,7 @@ pub fn format_step(number: usize, step: &Step, is_verbose: bool) -> Vec<String> 
     if let Some(rehearsed) = &step.rehearsed {
         add("simulated", &rehearsed.describe());
     }
+
     if is_verbose {
         if !step.gates.is_empty() {
             add("checks", &step.gates.iter().map(check_label).collect::<Vec<_>>().join(", "));

@@ -31,7 +31,8 @@ pub struct TimelineFormatter {
 }
 
 impl TimelineFormatter {
-    /// Returns `true` if `event` should be written as JSON. Probe readings are written only every ten seconds.
+    /// Returns `true` if `event` should be written as JSON. Probe readings are written only every ten
+    /// seconds.
     pub(crate) fn should_emit_json(&mut self, event: &RunEvent) -> bool {
         match &event.change {
             RunChange::Probed { .. } => self.probes.is_due(event.at),
@@ -48,6 +49,7 @@ impl TimelineFormatter {
             Some(run) => run.apply(event),
             None => self.run = RunView::from_first_event(event),
         }
+
         match &event.change {
             RunChange::Progressed { .. } => self.latest_progress = Some(event.clone()),
             RunChange::StepStarted { .. } | RunChange::StepEnded { .. } | RunChange::Finished { .. } => {
@@ -55,12 +57,14 @@ impl TimelineFormatter {
             }
             _ => {}
         }
+
         match &event.change {
             RunChange::Child { child, .. } => return self.format_node_event(child),
             RunChange::Probed { probes } => return self.probes.format_changes(event.at, probes),
             change if !self.should_print(event.at, change) => return Vec::new(),
             _ => {}
         }
+
         let Some(run) = &self.run else { return Vec::new() };
         let entries = text::log_entries(run, event);
         entries
@@ -70,7 +74,8 @@ impl TimelineFormatter {
             .collect()
     }
 
-    /// Returns the lines that are due while no events arrive: throttled progress, or a reminder of a long wait.
+    /// Returns the lines that are due while no events arrive: throttled progress, or a reminder of a long
+    /// wait.
     pub(crate) fn delayed_lines(&mut self, now: Stamp) -> Vec<String> {
         let mut lines: Vec<String> =
             self.node_runs.values_mut().flat_map(|node_run| node_run.delayed_lines(now)).collect();
@@ -80,6 +85,7 @@ impl TimelineFormatter {
             return lines;
         };
         let RunChange::Progressed { progress, .. } = &last.change else { return lines };
+
         let interval = if shown.text == progress.text { REPEAT_INTERVAL } else { PROGRESS_INTERVAL };
         if run.state == RunState::Running && now.since(*printed_at) >= interval {
             lines.extend(text::log_entries(run, last).iter().flat_map(|entry| format_entry(run, now, entry)));
@@ -165,11 +171,13 @@ fn format_entry(run: &RunView, at: Stamp, entry: &LogEntry) -> Vec<String> {
         }
         None => format!("{} ", format_time(at)),
     };
+
     let mark = if entry.level == Level::Warn { "! " } else { "" };
     let mut lines = vec![format!("{prefix}{mark}{}", entry.text)];
     // Never truncate a run's leftover changes.
     let limit = if step.is_some() { MAX_DETAIL_LINES } else { usize::MAX };
     lines.extend(entry.extra_lines.iter().take(limit).map(|detail| format!("{prefix}  {detail}")));
+
     let rest = entry.extra_lines.len().saturating_sub(limit);
     lines.extend((rest > 0).then(|| format!("{prefix}  and {rest} more")));
     lines
@@ -191,15 +199,18 @@ mod tests {
                 RunEvent { op: crate::domain::base::ids::OpId(1), run: "r".into(), at: Stamp(at), change };
             timeline.format_event(&event).len()
         };
+
         let progress = |text: &str| RunChange::Progressed {
             step: 0,
             progress: Progress { text: text.to_owned(), ..Progress::default() },
         };
+
         emit(0, RunChange::Planned { plan });
         emit(0, RunChange::State { state: RunState::Running, automatic: true });
         emit(0, RunChange::StepStarted { step: 0, attempt: 1 });
         assert_eq!((emit(1, progress("0 of 14 gone")), emit(2, progress("7 of 14 gone"))), (1, 0));
         assert!(timeline.delayed_lines(Stamp(4_000)).is_empty());
+
         let late = timeline.delayed_lines(Stamp(6_000));
         assert!(late.len() == 1 && late[0].ends_with("7 of 14 gone"), "{late:?}");
         assert!(timeline.delayed_lines(Stamp(60_000)).is_empty(), "already printed");

@@ -29,8 +29,8 @@ impl BackgroundDetector {
         Self { is_awaiting_reply, reply: None }
     }
 
-    /// Consumes `key` if it is part of the reply, which is `ESC ] 11 ; rgb:RRRR/GGGG/BBBB` terminated by `BEL` or `ESC
-    /// \`.
+    /// Consumes `key` if it is part of the reply, which is `ESC ] 11 ; rgb:RRRR/GGGG/BBBB` terminated by
+    /// `BEL` or `ESC \`.
     pub(super) fn feed(&mut self, key: &KeyEvent) -> BackgroundReply {
         let is_alt = key.modifiers.contains(KeyModifiers::ALT);
         let is_ctrl = key.modifiers.contains(KeyModifiers::CONTROL);
@@ -41,6 +41,7 @@ impl BackgroundDetector {
             }
             return BackgroundReply::Key;
         };
+
         match key.code {
             KeyCode::Char('\\') if is_alt => {}
             KeyCode::Char('g') if is_ctrl => {}
@@ -53,6 +54,7 @@ impl BackgroundDetector {
                 return BackgroundReply::Key;
             }
         }
+
         let is_light = parse_is_light(reply);
         *self = Self::default();
         is_light.map_or(BackgroundReply::Consumed, BackgroundReply::Light)
@@ -99,6 +101,7 @@ mod tests {
                 "{text}"
             );
         }
+
         let mut detector = BackgroundDetector::new(true);
         assert_eq!(feed_reply(&mut detector, "11;?"), BackgroundReply::Consumed, "nothing that can be read");
         assert_eq!(detector.feed(&KeyEvent::from(KeyCode::Char('q'))), BackgroundReply::Key);

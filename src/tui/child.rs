@@ -12,8 +12,8 @@ use tokio::process::{Child, Command};
 
 /// A shell script that runs a command, given as all arguments after the first.
 ///
-/// If the first argument is not empty, the user must type it to confirm. If `ssh` or `kubectl` fails, the script waits
-/// for Enter so that the error stays readable.
+/// If the first argument is not empty, the user must type it to confirm. If `ssh` or `kubectl` fails, the
+/// script waits for Enter so that the error stays readable.
 const WRAPPER_SCRIPT: &str = r#"name=$1
 shift
 if [ -n "$name" ]; then
@@ -39,7 +39,8 @@ pub(super) struct NodeShell {
 impl NodeShell {
     /// Starts a shell on `node`, over SSH if it is configured.
     ///
-    /// Otherwise uses `kubectl debug`, which creates a pod. That requires confirmation and fails in read-only mode.
+    /// Otherwise uses `kubectl debug`, which creates a pod. That requires confirmation and fails in read-only
+    /// mode.
     pub(super) fn start(
         node: &NodeRow,
         hosts: Option<&Hosts>,
@@ -58,8 +59,10 @@ impl NodeShell {
                 (name, kubectl_debug_args(node, access, &policy.context))
             }
         };
+
         let mut command = Command::new("sh");
         command.args(["-c", WRAPPER_SCRIPT, "sh", &name]).args(args).kill_on_drop(true);
+
         // A `ProxyCommand` gets the user's environment, as it does for pitstop's own SSH connections.
         let kubeconfig = if hosts.is_some() {
             CommandKubeconfig::default()

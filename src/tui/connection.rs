@@ -53,6 +53,7 @@ impl ClusterConnection {
         if let Some((rows, at)) = crate::engine::node_cache::last_known_nodes(&backends) {
             let _ = tx.try_send(Msg::SavedNodes(generation, rows, at));
         }
+
         match &backends.etcd {
             Some(etcd) => {
                 // Covers the case where the API server is unreachable from the start.
@@ -67,17 +68,21 @@ impl ClusterConnection {
                 Absence::Other("disabled in the configuration".to_owned()),
             ),
         }
+
         let token = cancel.child_token();
         let access_task = poll_permissions(backends.cluster.clone(), generation, tx.clone());
         tokio::spawn(async move { token.run_until_cancelled(access_task).await });
+
         let token = cancel.child_token();
         let actors_task = poll_actors(backends.cluster.clone(), generation, tx.clone());
         tokio::spawn(async move { token.run_until_cancelled(actors_task).await });
         let usage_task = super::fetch::poll_usage(backends.cluster.clone(), generation, tx.clone());
         tokio::spawn(cancel.child_token().run_until_cancelled_owned(usage_task));
+
         let alerts = Arc::default();
         let alerts_task = super::alerts::poll(backends.clone(), Arc::clone(&alerts));
         tokio::spawn(cancel.child_token().run_until_cancelled_owned(alerts_task));
+
         let probes = if let Some(hosts) = backends.ssh_hosts() {
             let (probe_tx, probe_rx) = mpsc::channel(PROBE_QUEUE_CAPACITY);
             probe::spawn(
@@ -88,6 +93,7 @@ impl ClusterConnection {
                 tx.clone(),
                 cancel.child_token(),
             );
+
             let prompts_task = super::hosts::forward_prompts(hosts.watch_prompts(), generation, tx.clone());
             let token = cancel.child_token();
             tokio::spawn(async move {
@@ -103,6 +109,7 @@ impl ClusterConnection {
             report_absent(tx, generation, Source::Ssh, reason);
             None
         };
+
         Self {
             checks: super::checks::Checks::start(&backends),
             backends,
@@ -136,14 +143,17 @@ impl ClusterConnection {
         }));
     }
 
-    /// Inspects the pods that a rolling update evicts next. After an error, the look-ahead works with what it knows.
+    /// Inspects the pods that a rolling update evicts next. After an error, the look-ahead works with what it
+    /// knows.
     pub(super) fn inspect_ahead(
         &self,
         pods: Vec<crate::domain::PodRow>,
         all: crate::domain::Pods,
         tx: &mpsc::Sender<Msg>,
     ) {
-        let (cluster, generation, tx) = (self.backends.cluster.clone(), self.generation, tx.clone());
+        let cluster = self.backends.cluster.clone();
+        let generation = self.generation;
+        let tx = tx.clone();
         tokio::spawn(self.cancel.child_token().run_until_cancelled_owned(async move {
             if let Ok(inspection) = cluster.inspect_for_forecast(&pods, &all).await {
                 let _ = tx.send(Msg::InspectedAhead(generation, inspection.into())).await;
@@ -191,7 +201,9 @@ impl ClusterConnection {
     pub(super) fn verify_unfinished_runs(&self, unfinished: &[UnfinishedRun], tx: &mpsc::Sender<Msg>) {
         let in_context = unfinished.iter().filter(|run| run.context == self.backends.settings.context);
         let runs: Vec<RunId> = in_context.map(|run| run.run.clone()).collect();
-        let (backends, tx, token) = (self.backends.clone(), tx.clone(), self.cancel.child_token());
+        let backends = self.backends.clone();
+        let tx = tx.clone();
+        let token = self.cancel.child_token();
         tokio::spawn(
             async move { token.run_until_cancelled(Box::pin(poll_leftovers(backends, runs, tx))).await },
         );
@@ -202,7 +214,9 @@ impl ClusterConnection {
         let Some(etcd) = &self.backends.etcd else { return };
         let may_host_etcd = |row: &&NodeRow| row.hosts_control_plane_or_etcd() || etcd.may_host(&row.name);
         if etcd.needs_discovery() && !self.is_locating.swap(true, Ordering::AcqRel) {
-            let (backends, rows, flag) = (self.backends.clone(), rows.clone(), Arc::clone(&self.is_locating));
+            let backends = self.backends.clone();
+            let rows = rows.clone();
+            let flag = Arc::clone(&self.is_locating);
             tokio::spawn(async move {
                 let rows: Vec<NodeRow> = rows.values().cloned().collect();
                 locate_etcd(&backends, &rows).await;
@@ -214,8 +228,8 @@ impl ClusterConnection {
         }
     }
 
-    /// Queues a probe for the host's boot time. If the queue is full, the probe is dropped and the boot time stays
-    /// unknown.
+    /// Queues a probe for the host's boot time. If the queue is full, the probe is dropped and the boot time
+    /// stays unknown.
     pub(super) fn probe(&self, row: NodeRow) {
         if let Some(probes) = &self.probes {
             let _ = probes.try_send(row);
@@ -233,8 +247,8 @@ fn report_absent(tx: &mpsc::Sender<Msg>, generation: Generation, source: Source,
 
 /// Forwards watch observations to the event loop.
 ///
-/// Table changes must not be lost, so they wait for channel capacity. Events are dropped and counted when the channel
-/// is nearly full.
+/// Table changes must not be lost, so they wait for channel capacity. Events are dropped and counted when the
+/// channel is nearly full.
 async fn forward_observations(
     mut observations: mpsc::Receiver<Observation>,
     generation: Generation,
@@ -306,6 +320,7 @@ async fn poll_leftovers(backends: Backends, mut runs: Vec<RunId>, tx: mpsc::Send
                 unresolved.push(run);
             }
         }
+
         runs = unresolved;
         tokio::time::sleep(LEFTOVER_RETRY_DELAY).await;
     }
@@ -330,6 +345,7 @@ async fn forward_etcd_updates(
             }
             EtcdUpdate::Liveness(liveness) => Msg::Source(generation, Source::Etcd, liveness),
         };
+
         if tx.send(msg).await.is_err() {
             return;
         }

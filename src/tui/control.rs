@@ -28,7 +28,8 @@ pub trait TerminalControl {
     /// Marks the start or end of a frame.
     fn mark_frame(&mut self, mark: FrameBoundary) -> io::Result<()>;
 
-    /// Receives each message with the model that it is about to update. The simulation plays its user from here.
+    /// Receives each message with the model that it is about to update. The simulation plays its user from
+    /// here.
     fn observe(&mut self, _msg: &Msg, _model: &Model) {}
 
     /// Returns whether anyone sees the frames. The simulation draws only those that it checks.
@@ -46,8 +47,8 @@ pub enum FrameBoundary {
 
 /// The terminal on standard output.
 ///
-/// The clipboard is set with OSC 52, which also works over SSH. Frames use synchronized updates (mode 2026) to prevent
-/// tearing. Terminals ignore the sequences they do not support.
+/// The clipboard is set with OSC 52, which also works over SSH. Frames use synchronized updates (mode 2026)
+/// to prevent tearing. Terminals ignore the sequences they do not support.
 pub(super) struct Stdout;
 
 impl TerminalControl for Stdout {

@@ -25,7 +25,8 @@ pub(super) async fn load(
     watched: Option<ClusterState>,
     nodes: Table<NodeRow>,
 ) -> Result<Content, Failure> {
-    let (cluster, settings) = (&backends.cluster, backends.settings.clone());
+    let cluster = &backends.cluster;
+    let settings = backends.settings.clone();
     let target = cluster.command_target();
     let task = match request {
         FetchRequest::Describe(object) => {
@@ -48,12 +49,14 @@ pub(super) async fn load(
             Ok(Content::Report { markdown: to_markdown(&document), document })
         }),
     };
+
     task.await.map_err(|error| {
         Failure::new(FailureKind::Unexpected, format!("could not read the journal: {error}"))
     })?
 }
 
-/// Returns the console's state if its pods and PDBs are current. In a large cluster, listing them again would double its memory.
+/// Returns the console's state if its pods and PDBs are current. In a large cluster, listing them again would
+/// double its memory.
 pub(super) fn watched_state(model: &Model) -> Option<ClusterState> {
     let cluster = &model.known.cluster;
     let is_live = matches!(source_state(model, Source::Api), SourceState::Live(_));

@@ -20,7 +20,8 @@ use tokio::sync::mpsc;
 
 /// The number of most recent runs to read.
 const MAX_RUNS: usize = 50;
-/// How many times to read the copy of a stopped run. Its process writes the final copy after it has marked the lock.
+/// How many times to read the copy of a stopped run. Its process writes the final copy after it has marked
+/// the lock.
 const FINAL_COPY_ATTEMPTS: usize = 15;
 
 /// Reads the most recent journals in `state_dir`. Typical step durations use only the runs in `context`.
@@ -30,6 +31,7 @@ pub(super) fn load(state_dir: &Path, context: &str) -> RunHistory {
         journal::History::open(state_dir).recent().filter_map(journal::Entry::skim).take(MAX_RUNS).collect();
     let in_context = records.iter().filter(|record| record.header.context == context);
     history.typical = TypicalDurations::learn(in_context.clone().filter_map(|record| record.view.as_ref()));
+
     for record in &records {
         let Some(view) = &record.view else { continue };
         history.runs.push(PastRun {
@@ -48,9 +50,11 @@ pub(super) fn load(state_dir: &Path, context: &str) -> RunHistory {
             took: view.ended.map(|ended| ended.since(view.started)),
         });
     }
+
     let updates = watched_updates::list(state_dir);
     history.runs.extend(updates.iter().filter_map(|(context, update)| past_update(context, update)));
     history.runs.sort_by_key(|run| std::cmp::Reverse(run.at));
+
     let own_updates = updates.iter().filter(|(other, _)| other == context).map(|(_, update)| update);
     history.blockers = report::rank_blocks(in_context.map(|record| &record.checkpoint.blocks), own_updates);
     history
@@ -65,6 +69,7 @@ fn past_update(context: &str, update: &WatchedUpdate) -> Option<PastRun> {
         UpdateStage::Ended { how: UpdateEnd::Stopped, at, .. } => (RunState::Interrupted, Some(at)),
         UpdateStage::Idle | UpdateStage::Rolling { .. } => (RunState::Running, None),
     };
+
     Some(PastRun {
         run: update.id()?,
         title: format!("watched update{}", prefixed(" by ", update.driver.as_ref())),
@@ -91,6 +96,7 @@ pub fn unfinished_run(record: &Record) -> UnfinishedRun {
     let step = view.and_then(|view| Some(view.steps.get(view.current()?)?.step.kind.label()));
     let stopped_at = step.map(|step| format!("stopped at {step}, ")).unwrap_or_default();
     let holder = &record.last_header().holder;
+
     let plan = view.map(plan_undo).unwrap_or_default();
     let steps = plan.steps.iter().map(|step| format!("{} ({})", step.what, step.command));
     UnfinishedRun {
@@ -112,7 +118,8 @@ pub fn unfinished_run(record: &Record) -> UnfinishedRun {
     }
 }
 
-/// Describes a run that comes from the in-cluster copy, including what the user must review or why it cannot be resumed.
+/// Describes a run that comes from the in-cluster copy, including what the user must review or why it cannot
+/// be resumed.
 fn reviewed_run(backends: &Backends, record: &Record) -> UnfinishedRun {
     let mut run = unfinished_run(record);
     let resume = crate::engine::plan::restore::review(backends, record, false).unwrap_or_else(|failure| {
@@ -123,8 +130,9 @@ fn reviewed_run(backends: &Backends, record: &Record) -> UnfinishedRun {
     UnfinishedRun { reviews: Some(Box::new(TakeoverReviews { resume, abort })), ..run }
 }
 
-/// Checks that the dialog showed the current review of an imported run. If not, updates the console's entry and fails, so that
-/// the user confirms again. Returns the notes about a local run, which the dialog does not show.
+/// Checks that the dialog showed the current review of an imported run. If not, updates the console's entry
+/// and fails, so that the user confirms again. Returns the notes about a local run, which the dialog does not
+/// show.
 pub(super) async fn check_reviewed(
     backends: &Backends,
     record: &Record,
@@ -194,8 +202,9 @@ pub(super) async fn report_remote_unfinished(backends: Backends, tx: mpsc::Sende
     }
 }
 
-/// Sends the event loop the steps of the run that has the maintenance lock. If its process has left the lock behind, as
-/// in a handover, also offers the run for a takeover unless `is_listed` says that the console already does.
+/// Sends the event loop the steps of the run that has the maintenance lock. If its process has left the lock
+/// behind, as in a handover, also offers the run for a takeover unless `is_listed` says that the console
+/// already does.
 pub(super) async fn follow_run(
     backends: Backends,
     run: RunId,
@@ -211,6 +220,7 @@ pub(super) async fn follow_run(
         {
             return;
         }
+
         let local = journal::find(&backends.settings.state_dir, Some(run.as_str())).ok();
         let record = remote_runs::newest(local, Some(remote));
         if let Some(record) = record.filter(|record| is_final && record.is_unsettled()) {

@@ -1,5 +1,5 @@
-//! Background tasks for host effects: unlocking SSH keys, trusting host keys, and querying power state and pending
-//! reboots.
+//! Background tasks for host effects: unlocking SSH keys, trusting host keys, and querying power state and
+//! pending reboots.
 
 use crate::backend::{Bmc, Cluster, Hosts};
 use crate::console::Msg;
@@ -67,12 +67,14 @@ pub(super) fn spawn_reboot_need_query(
 ) {
     let query = async move {
         let results = stream::iter(rows).map(|row| {
-            let (cluster, hosts) = (cluster.clone(), hosts.clone());
+            let cluster = cluster.clone();
+            let hosts = hosts.clone();
             async move {
                 let need = query_host(&cluster, &hosts, &row).await;
                 (row.name, need)
             }
         });
+
         let mut results = std::pin::pin!(results.buffer_unordered(MAX_CONCURRENT_QUERIES));
         while let Some((node, need)) = results.next().await {
             if tx.send(Msg::RebootNeed(generation, node, need)).await.is_err() {
@@ -80,6 +82,7 @@ pub(super) fn spawn_reboot_need_query(
             }
         }
     };
+
     tokio::spawn(async move {
         let _ = cancel.run_until_cancelled(query).await;
     });

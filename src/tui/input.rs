@@ -31,7 +31,8 @@ fn lock_state() -> MutexGuard<'static, ReaderState> {
     READER_STATE.lock()
 }
 
-/// Pauses the reader thread so that another program can use the terminal. Blocks until the thread has stopped reading.
+/// Pauses the reader thread so that another program can use the terminal. Blocks until the thread has stopped
+/// reading.
 pub(super) fn pause() {
     let mut state = lock_state();
     *state = ReaderState::PauseRequested;
@@ -105,13 +106,15 @@ pub(super) fn set_signal_state(state: SignalState) {
     SIGNAL_STATE.store(state as u8, Ordering::Relaxed);
 }
 
-/// Exits the process after SIGTERM or SIGHUP if the event loop is blocked on a terminal that no longer accepts output.
+/// Exits the process after SIGTERM or SIGHUP if the event loop is blocked on a terminal that no longer
+/// accepts output.
 ///
 /// Runs in progress can be resumed, as after any other crash.
 pub(super) fn spawn_exit_watchdog() {
     #[cfg(unix)]
     tokio::spawn(async {
         use tokio::signal::unix::{SignalKind, signal};
+
         let signals = (signal(SignalKind::terminate()), signal(SignalKind::hangup()));
         let (Ok(mut terminate), Ok(mut hangup)) = signals else { return };
         tokio::select! {
@@ -119,10 +122,12 @@ pub(super) fn spawn_exit_watchdog() {
             _ = hangup.recv() => {}
         }
         tokio::time::sleep(WATCHDOG_INTERVAL).await;
+
         while SIGNAL_STATE.load(Ordering::Relaxed) == SignalState::Received as u8 {
             tokio::time::sleep(WATCHDOG_INTERVAL).await;
         }
         tracing::error!("terminal is not accepting output; forcing exit");
+
         let _ = crossterm::terminal::disable_raw_mode();
         std::process::exit(1);
     });

@@ -66,20 +66,25 @@ async fn launch(
         demo,
         attach,
     };
+
     // The demo never posts to the webhook.
     let notifier = environment.notifier(setup.demo.is_none())?;
     // Each demo has a fresh cluster, so the leftovers of earlier demos do not apply.
     let unfinished =
         if setup.demo.is_some() { Vec::new() } else { list_unfinished_runs(&environment.state_dir) };
-    let (state_dir, kubeconfig) = (environment.state_dir.clone(), environment.kube.kubeconfig.clone());
+    let state_dir = environment.state_dir.clone();
+    let kubeconfig = environment.kube.kubeconfig.clone();
     let environment = Arc::new(environment);
+
     // Runs survive a reconnect, so PDB reservations are shared across the process.
     let reserved = Reservations::default();
     // Pin the first context so that `kubectl config use-context` cannot redirect a reconnect.
     let first_context = Arc::new(OnceLock::new());
     let connect: ConnectBackends = Arc::new(move |context| {
-        let (mut environment, reserved) = (Environment::clone(&environment), reserved.clone());
-        let (first_context, is_first) = (first_context.clone(), context.is_none());
+        let mut environment = Environment::clone(&environment);
+        let reserved = reserved.clone();
+        let first_context = first_context.clone();
+        let is_first = context.is_none();
         if is_first {
             environment.kube.context = first_context.get().cloned().or(environment.kube.context);
         } else {
@@ -92,6 +97,7 @@ async fn launch(
                 ..environment.kube
             };
         }
+
         Box::pin(async move {
             let backends = build_backends(&environment).await?;
             backends.cluster.command_target().set_default();
@@ -101,6 +107,7 @@ async fn launch(
             Ok(Backends { reserved, ..backends })
         })
     });
+
     let config = global.config.clone();
     let options = ConsoleOptions { setup, connect, unfinished, notifier, kubeconfig, config, state_dir };
     super::run(options).await?.iter().try_for_each(|text| print_line(text))?;
@@ -125,7 +132,8 @@ fn keymap_preset(preset: KeyPreset) -> keymap::Preset {
 
 /// Determines the theme and character set.
 ///
-/// A flag overrides `NO_COLOR`, which overrides the configuration. ASCII is also used if the locale is not UTF-8.
+/// A flag overrides `NO_COLOR`, which overrides the configuration. ASCII is also used if the locale is not
+/// UTF-8.
 pub(crate) fn resolve_appearance(
     global: &GlobalFlags,
     environment: &Environment,
@@ -137,11 +145,13 @@ pub(crate) fn resolve_appearance(
         ThemeName::Light => Theme::Light,
         ThemeName::Mono => Theme::Mono,
     };
+
     let locale = ["LC_ALL", "LC_CTYPE", "LANG"].into_iter().find_map(non_empty);
     let is_utf8 = locale.is_none_or(|locale| {
         let locale = locale.to_ascii_lowercase();
         locale.contains("utf-8") || locale.contains("utf8")
     });
+
     // The Linux virtual console's font lacks most symbols.
     let is_linux_console = non_empty("TERM").is_some_and(|term| term == "linux");
     Appearance { theme, ascii: global.ascii || environment.config.ascii || !is_utf8 || is_linux_console }
@@ -187,6 +197,7 @@ mod tests {
             resolve_appearance(&global, &environment(), &fake_env(&[("NO_COLOR", "")])).theme,
             Theme::Dark
         );
+
         global.theme = Some(ThemeName::Light);
         assert_eq!(
             resolve_appearance(&global, &environment(), &fake_env(&[("NO_COLOR", "1")])).theme,

@@ -1,7 +1,7 @@
 //! The console's I/O layer, which feeds messages to `update` and executes its effects.
 //!
-//! This is the only part of the console with tasks, channels, a terminal or a clock. `run` opens the real terminal.
-//! Tests call `app::run_event_loop` with their own terminal and input stream.
+//! This is the only part of the console with tasks, channels, a terminal or a clock. `run` opens the real
+//! terminal. Tests call `app::run_event_loop` with their own terminal and input stream.
 
 mod alerts;
 pub mod app;
@@ -42,15 +42,16 @@ use std::io::{self, BufWriter};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Builds the backends from the kubeconfig, for the given context or else the current one. Called at startup and on
-/// every reconnect.
+/// Builds the backends from the kubeconfig, for the given context or else the current one. Called at startup
+/// and on every reconnect.
 pub type ConnectBackends =
     Arc<dyn Fn(Option<String>) -> BoxFuture<'static, Result<Backends, Failure>> + Send + Sync>;
 
 /// Options for starting the console.
 #[derive(Clone)]
 pub struct ConsoleOptions {
-    /// The theme, key bindings, policy, drain options and demo text. The policy's context is filled in on connect.
+    /// The theme, key bindings, policy, drain options and demo text. The policy's context is filled in on
+    /// connect.
     pub setup: Setup,
     pub connect: ConnectBackends,
     /// Runs that earlier processes left unfinished.
@@ -71,7 +72,8 @@ impl fmt::Debug for ConsoleOptions {
 
 /// Runs the console until the user quits.
 ///
-/// Returns lines that describe any interrupted runs, for the caller to print. Fails if the terminal cannot be used.
+/// Returns lines that describe any interrupted runs, for the caller to print. Fails if the terminal cannot be
+/// used.
 pub async fn run(options: ConsoleOptions) -> Result<Vec<String>, Failure> {
     let terminal_failure = |error: io::Error| {
         Failure::new(FailureKind::Local, format!("could not initialize the terminal: {error}"))
@@ -84,6 +86,7 @@ pub async fn run(options: ConsoleOptions) -> Result<Vec<String>, Failure> {
     let model = Model::new(options.setup.clone(), (size.width, size.height), now());
     let input = input::events();
     input::spawn_exit_watchdog();
+
     let result = Box::pin(app::run_event_loop(&mut screen, model, input, options, control::Stdout)).await;
     input::set_signal_state(input::SignalState::Exited);
     drop(guard);
@@ -94,6 +97,7 @@ pub async fn run(options: ConsoleOptions) -> Result<Vec<String>, Failure> {
 fn exit_summary(model: &Model) -> Vec<String> {
     use crate::domain::run::progress::RunState;
     use crate::domain::run::undo::unfinished_run_leftovers;
+
     let all = model.runs.iter().chain(model.background_runs.iter().map(|away| &away.run));
     let mut stopped =
         all.filter(|run| run.state != RunState::Done && run.state != RunState::Aborted).peekable();
@@ -102,10 +106,12 @@ fn exit_summary(model: &Model) -> Vec<String> {
         let message = "The simulated cluster was deleted; nothing to clean up.".to_owned();
         return stopped.peek().map(|_| message).into_iter().collect();
     }
+
     let mut lines = Vec::new();
     if model.has_unsent_notification {
         lines.push("A notification was not sent; check the webhook's URL and its server".to_owned());
     }
+
     for run in stopped {
         let away = model.background_runs.iter().find(|away| away.run.id == run.id);
         let _target = away.map(|away| CommandTarget::current().for_context(&away.context).enter());
@@ -117,14 +123,17 @@ fn exit_summary(model: &Model) -> Vec<String> {
             lines.push(format!("  attach:  {}", crate::cmd!("pitstop runs attach {}", run.id)));
             continue;
         }
+
         let step = run.current().and_then(|step| run.steps.get(step));
         let at_step = step.map(|view| format!(" at {}", view.step.kind.label())).unwrap_or_default();
         lines.push(format!("{} was interrupted{at_step}", crate::console::widgets::labels::run_title(run)));
+
         let leftovers = match run.ended {
             Some(_) => run.leftovers(),
             // The run was still active when the grace period expired.
             None => unfinished_run_leftovers(run, RunState::Interrupted),
         };
+
         lines.push(format!("  resume:  {}", crate::cmd!("pitstop runs resume {}", run.id)));
         lines.push(format!("  undo:    {}", crate::cmd!("pitstop runs abort {}", run.id)));
         // Omit the kubectl command, which could be wrong because the node's current state is unknown.

@@ -19,8 +19,8 @@ pub(super) struct PodReader {
 }
 
 impl PodReader {
-    /// Executes `Effect::Fetch`, `Effect::Inspect` or `Effect::ReadLog` in the background. Any other effect stops the
-    /// log stream.
+    /// Executes `Effect::Fetch`, `Effect::Inspect` or `Effect::ReadLog` in the background. Any other effect
+    /// stops the log stream.
     pub(super) fn execute(
         &mut self,
         effect: Effect,
@@ -29,7 +29,8 @@ impl PodReader {
         tx: &mpsc::Sender<Msg>,
     ) {
         let cluster = connection.map(|connection| connection.backends.cluster.clone());
-        let (tx, generation) = (tx.clone(), model.known.generation);
+        let tx = tx.clone();
+        let generation = model.known.generation;
         let not_connected = || Failure::new(FailureKind::Local, "not connected to a cluster");
         match effect {
             Effect::Fetch(request) => {
@@ -41,6 +42,7 @@ impl PodReader {
                         model.known.cluster.nodes.clone(),
                     )
                 });
+
                 self.page = Some(AbortOnDropHandle::new(tokio::spawn(async move {
                     let result = match load {
                         Some(load) => load.await,
@@ -68,6 +70,7 @@ impl PodReader {
                     .get(&pod)
                     .and_then(|row| known.nodes.get(row.node.as_ref()?))
                     .cloned();
+
                 let backends = connection.map(|connection| connection.backends.clone());
                 let request = LogRequest { pod, container, previous };
                 let task = tokio::spawn(async move {
@@ -79,6 +82,7 @@ impl PodReader {
                             }
                         }
                     };
+
                     let stream = async {
                         match backends {
                             Some(backends) => {
@@ -109,6 +113,7 @@ async fn stream_log(
     if matches!(error.code, Some(400 | 403 | 404)) {
         return Err(error.into());
     }
+
     let LogRequest { pod, container, previous } = request;
     let log = crate::domain::health::startup::HostLog::Container {
         namespace: pod.namespace.to_string(),
@@ -116,6 +121,7 @@ async fn stream_log(
         container,
         previous,
     };
+
     match super::fetch::read_host_log(backends, node, &log).await {
         Ok(mut lines) => {
             lines.push("(read from the host, because the API server cannot serve this log)".to_owned());

@@ -20,6 +20,7 @@ pub(super) async fn run(
     };
     // The user can start the run to override a check, or to deal with pods in its forecast step.
     let failing = failed_gates(&prepared.checks);
+
     let is_control_plane =
         request.nodes.iter().any(|node| prepared.facts.cluster.hosts_control_plane_or_etcd(node));
     let is_acceptable = |check: &GateId| {
@@ -29,6 +30,7 @@ pub(super) async fn run(
         && failing.iter().all(|gate| is_acceptable(&gate.name));
     let block =
         failing.iter().find(|gate| gate.name == GateId::DrainBlocked).map(|gate| gate.evidence.clone());
+
     match prepared.refusals.into_iter().next() {
         Some(report) if !may_override => PreflightResult::Blocked(report),
         Some(failure)

@@ -1,10 +1,10 @@
 //! Probes hosts over SSH for their boot time.
 //!
-//! A host is probed when it is displayed and again after each boot. One host is also probed periodically to verify that
-//! SSH still works.
+//! A host is probed when it is displayed and again after each boot. One host is also probed periodically to
+//! verify that SSH still works.
 //!
-//! At most eight probes run at once. If the first few all fail, SSH is assumed not to be set up and the other hosts are
-//! skipped, which avoids a flood of failed logins.
+//! At most eight probes run at once. If the first few all fail, SSH is assumed not to be set up and the other
+//! hosts are skipped, which avoids a flood of failed logins.
 
 use crate::backend::clock::now;
 use crate::backend::{Cluster, Error, Hosts};
@@ -66,6 +66,7 @@ pub(super) fn spawn(
         in_flight: JoinSet::new(),
         cancel: cancel.clone(),
     };
+
     tokio::spawn(async move {
         let _ = cancel.run_until_cancelled(prober.run(requests)).await;
     });
@@ -83,6 +84,7 @@ impl Prober {
                     (row, attempts + 1, facts)
                 });
             }
+
             tokio::select! {
                 row = requests.recv() => match row {
                     Some(row) => self.enqueue(row),
@@ -129,6 +131,7 @@ impl Prober {
         if candidates.is_empty() {
             return;
         }
+
         let row = candidates.get(self.round_robin_index % candidates.len()).map(|row| (*row).clone());
         self.round_robin_index += 1;
         if let Some(row) = row
@@ -149,7 +152,8 @@ impl Prober {
                 let at = now();
                 self.last_success = Some(at);
                 if attempts < MAX_ATTEMPTS && self.hosts.auto_check_reboot() {
-                    let (hosts, tx) = (self.hosts.clone(), self.tx.clone());
+                    let hosts = self.hosts.clone();
+                    let tx = self.tx.clone();
                     super::hosts::spawn_reboot_need_query(
                         self.cluster.clone(),
                         hosts,
@@ -161,19 +165,23 @@ impl Prober {
                 } else if !row.is_control_plane() {
                     self.hosts.mark_displayed(&row.name);
                 }
+
                 let host = Msg::Host(self.generation, row.name.clone(), facts);
                 self.send(host).await && self.send_liveness(Liveness::Live(at)).await
             }
             Err(error) => {
                 tracing::debug!(node = %row.name, error = %error.to_failure(), "host is unreachable");
                 self.failures += 1;
+
                 let unreachable = Msg::HostUnreachable(self.generation, row.name.clone(), error.to_failure());
                 if !self.send(unreachable).await {
                     return false;
                 }
+
                 if attempts < MAX_ATTEMPTS {
                     self.retries.push((row, attempts));
                 }
+
                 // One unreachable host does not mean that SSH is down.
                 match self.last_success {
                     Some(last) => self.send_liveness(Liveness::Live(last)).await,

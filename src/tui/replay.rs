@@ -127,16 +127,19 @@ impl Playback {
 
     fn status_line(&self, speed: f64, is_playing: bool) -> String {
         let events = &self.recording.events;
-        let (first, last) = (events.first(), self.position.checked_sub(1).and_then(|last| events.get(last)));
+        let first = events.first();
+        let last = self.position.checked_sub(1).and_then(|last| events.get(last));
         let elapsed = match (first, last) {
             (Some(first), Some(last)) => last.at.since(first.at),
             _ => Duration::ZERO,
         };
+
         let state = match (self.peek(), is_playing) {
             (None, _) => "end",
             (Some(_), true) => "playing",
             (Some(_), false) => "paused",
         };
+
         format!(
             " replay {}/{} {} x{speed} {state} | Space play, n next, b back, + - speed, g start, G end, q quit ",
             self.position,
@@ -164,6 +167,7 @@ where
         speed: options.speed,
         is_playing: !options.start_paused,
     };
+
     let mut due = Instant::now();
     loop {
         player.draw(screen)?;
@@ -225,8 +229,8 @@ impl Player {
         false
     }
 
-    /// Draws the recorded screen, clipped to the terminal, with a status line below it. If there is no spare row, the
-    /// status line covers the last one.
+    /// Draws the recorded screen, clipped to the terminal, with a status line below it. If there is no spare
+    /// row, the status line covers the last one.
     fn draw<B>(&self, screen: &mut Terminal<B>) -> io::Result<()>
     where
         B: Backend,

@@ -20,6 +20,7 @@ impl MaskedField {
             self.0.zeroize();
             return None;
         };
+
         match key.code {
             Code::Char('u') if key.ctrl => self.0.zeroize(),
             Code::Char(ch) if !key.ctrl => self.push(ch),
@@ -33,7 +34,8 @@ impl MaskedField {
         Some(self.length_message())
     }
 
-    /// Appends pasted text without its trailing newline. Returns `None` if the passphrase dialog is not on top.
+    /// Appends pasted text without its trailing newline. Returns `None` if the passphrase dialog is not on
+    /// top.
     pub(super) fn handle_paste(&mut self, model: &Model, text: &str) -> Option<Msg> {
         let Some(Dialog::Passphrase(_)) = model.dialog() else { return None };
         text.trim_end_matches(['\r', '\n']).chars().for_each(|ch| self.push(ch));

@@ -12,22 +12,23 @@ use parking_lot::Mutex;
 use std::io::{self, IsTerminal, Write};
 use std::thread::{self, ThreadId};
 
-/// Pushes the title onto xterm's title stack (`CSI 22 ; 2 t`, popped by `CSI 23 ; 2 t`). Other terminals ignore it.
+/// Pushes the title onto xterm's title stack (`CSI 22 ; 2 t`, popped by `CSI 23 ; 2 t`). Other terminals
+/// ignore it.
 const SAVE_TITLE: &str = "\x1b[22;2t";
 const RESTORE_TITLE: &str = "\x1b[23;2t";
 
 /// The thread that draws the console, while it is open.
 static DRAWING_THREAD: Mutex<Option<ThreadId>> = Mutex::new(None);
 
-/// Enables click and wheel reports (1000) with unbounded coordinates (1006). Motion reports stay off because they would
-/// flood a slow connection.
+/// Enables click and wheel reports (1000) with unbounded coordinates (1006). Motion reports stay off because
+/// they would flood a slow connection.
 const ENABLE_MOUSE: &str = "\x1b[?1000h\x1b[?1006h";
 const DISABLE_MOUSE: &str = "\x1b[?1006l\x1b[?1000l";
 /// Queries the background color (OSC 11).
 const QUERY_BACKGROUND: &str = "\x1b]11;?\x1b\\";
 
-/// Keeps the terminal set up for the console until dropped: alternate screen, raw mode, hidden cursor, bracketed paste
-/// and optional mouse capture.
+/// Keeps the terminal set up for the console until dropped: alternate screen, raw mode, hidden cursor,
+/// bracketed paste and optional mouse capture.
 pub struct TerminalGuard(());
 
 impl TerminalGuard {
@@ -41,6 +42,7 @@ impl TerminalGuard {
         if std::env::var("TERM").is_ok_and(|term| term == "dumb") {
             return Err(io::Error::other("TERM=dumb is not supported"));
         }
+
         // Create the guard first, so that it restores the terminal if a later step fails.
         let guard = Self(());
         *DRAWING_THREAD.lock() = Some(thread::current().id());

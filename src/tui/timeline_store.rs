@@ -26,19 +26,24 @@ impl TimelineStore {
         if rolling_update.began().is_none() {
             return;
         }
-        let (rolling_update, context) = (rolling_update.clone(), model.setup.policy.context.clone());
-        let (previous, dir, writer) =
-            (self.pending_write.take(), self.state_dir.clone(), self.writer.clone());
+
+        let rolling_update = rolling_update.clone();
+        let context = model.setup.policy.context.clone();
+        let previous = self.pending_write.take();
+        let dir = self.state_dir.clone();
+        let writer = self.writer.clone();
         self.pending_write = Some(tokio::spawn(async move {
             if let Some(previous) = previous {
                 let _ = previous.await;
             }
+
             let write = move || {
                 let mut writer = writer.lock();
                 // Each context needs its own writer.
                 writer.take_if(|writer| writer.context() != context);
                 writer.get_or_insert_with(|| UpdateWriter::new(dir, context)).save(&rolling_update)
             };
+
             let written = crate::backend::entropy::blocking(write).await;
             if let Ok(Err(report)) = written {
                 tracing::warn!("could not save the rolling update timeline: {}", report.to_line());

@@ -1,7 +1,7 @@
 //! Implements `pitstop capture`, which saves a cluster's state as a scenario for the simulator.
 //!
-//! It only reads from the cluster. Resources that it may not list are recorded in the file, so that an incomplete
-//! capture is recognizable.
+//! It only reads from the cluster. Resources that it may not list are recorded in the file, so that an
+//! incomplete capture is recognizable.
 
 mod pack;
 mod timing;
@@ -46,15 +46,19 @@ pub async fn capture(
     for unknown in &packer.header.unknown {
         print_notice(&format!("could not capture {}: {}", unknown.what, unknown.why));
     }
+
     let Some(path) = args.to.as_ref().filter(|path| path.as_os_str() != "-") else {
         packer.lines().try_for_each(|text| print_line(&text))?;
         return Ok(Exit::Done);
     };
+
     write_file(&packer, path).map_err(|error| {
         Failure::new(FailureKind::Local, format!("could not write {}: {error}", path.display()))
             .with_hint("specify another file with --to")
     })?;
-    let (nodes, pods) = (pluralize(packer.node_count(), "node"), pluralize(packer.pod_count(), "pod"));
+
+    let nodes = pluralize(packer.node_count(), "node");
+    let pods = pluralize(packer.pod_count(), "pod");
     print_line(&format!("saved {nodes} and {pods} to {}", path.display()))?;
     print_line(&format!("  {}", crate::cmd!("pitstop demo --scenario {}", path.display())))?;
     Ok(Exit::Done)
@@ -72,14 +76,17 @@ pub async fn read_cluster(
     let header = Header { format: FORMAT_VERSION, taken, context, version, anonymous, ..Header::default() };
     let mut packer = Packer::new(header);
     list_into(cluster, &POD_SOURCE, &mut packer).await?;
+
     for source in SOURCES.iter().chain([&EVENT_SOURCE]) {
         let Err(failure) = list_into(cluster, source, &mut packer).await else { continue };
-        // Nodes are essential, and any error other than Forbidden would likely affect the remaining lists too.
+        // Nodes are essential, and any error other than Forbidden would likely affect the remaining lists
+        // too.
         if source.kind == "Node" || failure.kind != FailureKind::Forbidden {
             return Err(failure);
         }
         packer.header.unknown.push(Unknown { what: source.label().to_owned(), why: failure.to_line() });
     }
+
     if let Some(state_dir) = state_dir {
         packer.load_stop_times(state_dir, cluster.context());
     }

@@ -44,8 +44,8 @@ impl Packer {
         PackerCheckpoint { objects: self.objects.len(), has_pods: !self.pods.is_empty() }
     }
 
-    /// Discards the objects added since `checkpoint`. All pods come from one list, so they are discarded only if
-    /// the checkpoint precedes it.
+    /// Discards the objects added since `checkpoint`. All pods come from one list, so they are discarded only
+    /// if the checkpoint precedes it.
     pub(super) fn rollback(&mut self, checkpoint: PackerCheckpoint) {
         self.objects.truncate(checkpoint.objects);
         if !checkpoint.has_pods {
@@ -79,11 +79,13 @@ impl Packer {
     fn add_pod(&mut self, mut pod: Value) {
         self.timings.record_pod(&pod);
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let (name, node) = (text(&pod["metadata"]["name"]), text(&pod["spec"]["nodeName"]));
+        let name = text(&pod["metadata"]["name"]);
+        let node = text(&pod["spec"]["nodeName"]);
         let created = text(&pod["metadata"]["creationTimestamp"]);
         let overrides = defaults::take_overrides(&mut pod);
         let owner = text(&pod["metadata"]["ownerReferences"][0]["kind"]);
         defaults::strip_spec_defaults(&mut pod["spec"], &owner);
+
         let spec = self.intern_spec(pod["spec"].take());
         let metadata = pod["metadata"].take();
         let key = format!("{spec} {metadata}");
@@ -116,6 +118,7 @@ impl Packer {
     pub(super) fn finish(&mut self) {
         self.spec_indexes = HashMap::new();
         self.group_indexes = HashMap::new();
+
         let with_owner =
             |object: &Value| Some((WorkloadKey::from_object(object), controller_of(&object["metadata"])?));
         let owners: HashMap<WorkloadKey, WorkloadKey> = self.objects.iter().filter_map(with_owner).collect();
@@ -129,20 +132,24 @@ impl Packer {
                 }
             }
         }
+
         for pods in &mut self.pods {
             let Some(workload) = controller_of(&pods.metadata) else { continue };
             if let Some(annotations) = timings.get(owners.get(&workload).unwrap_or(&workload)) {
                 annotate(&mut pods.metadata, annotations);
             }
         }
+
         if self.header.anonymous {
             let mut names = Anonymizer::default();
             self.specs.iter_mut().for_each(|spec| names.anonymize(spec));
             self.objects.iter_mut().for_each(|object| names.anonymize(object));
+
             for pods in &mut self.pods {
                 names.anonymize(&mut pods.metadata);
                 for Pod(name, node, _, overrides) in &mut pods.each {
-                    (*name, *node) = (names.anonymize_name(name), names.anonymize_name(node));
+                    *name = names.anonymize_name(name);
+                    *node = names.anonymize_name(node);
                     if let Some(overrides) = overrides {
                         names.anonymize(&mut overrides.metadata);
                         names.anonymize(&mut overrides.status);

@@ -64,18 +64,20 @@ impl Timings {
             let key = WorkloadKey::from_object(pod);
             self.successors.insert((key.namespace, key.name), (created, owner.clone()));
         }
+
         let Some((start, ready)) =
             startup_durations(&pod["status"], parse_time(&pod["metadata"]["creationTimestamp"]))
         else {
             return;
         };
+
         let samples = self.samples.entry(owner).or_default();
         samples.starts.push(start);
         samples.readies.push(ready);
     }
 
-    /// Derives a termination time from a pod's event. A `StatefulSet` only recreates a pod once its predecessor is
-    /// gone.
+    /// Derives a termination time from a pod's event. A `StatefulSet` only recreates a pod once its
+    /// predecessor is gone.
     pub(super) fn record_event(&mut self, event: &Value) {
         let involved = &event["involvedObject"];
         let event_time = ["lastTimestamp", "eventTime"].iter().find_map(|field| parse_time(&event[*field]));
@@ -97,8 +99,8 @@ impl Timings {
         }
     }
 
-    /// Returns the median timings as simulator annotations for each top-level workload. `owners` maps workloads to
-    /// their controllers.
+    /// Returns the median timings as simulator annotations for each top-level workload. `owners` maps
+    /// workloads to their controllers.
     pub(super) fn into_annotations(
         self,
         owners: &HashMap<WorkloadKey, WorkloadKey>,
@@ -110,6 +112,7 @@ impl Timings {
             top.readies.extend(samples.readies);
             top.stops.extend(samples.stops);
         }
+
         let to_annotations = |samples: PodTimings| {
             let items = [
                 ("sim.pitstop.dev/start", median(samples.starts)),
@@ -134,13 +137,17 @@ fn startup_durations(status: &Value, created: Option<Stamp>) -> Option<(Duration
         let item = items.iter().find(|item| item["type"] == kind && item["status"] == "True")?;
         parse_time(&item["lastTransitionTime"])
     };
+
     let containers = status["containerStatuses"].as_array()?;
     if containers.iter().any(|item| item["restartCount"] != 0) {
         return None;
     }
+
     let started =
         containers.iter().filter_map(|item| parse_time(&item["state"]["running"]["startedAt"])).max()?;
-    let (scheduled, ready) = (condition_time("PodScheduled")?, condition_time("Ready")?);
+    let scheduled = condition_time("PodScheduled")?;
+    let ready = condition_time("Ready")?;
+
     // A static pod that was replaced keeps the time at which its predecessor was scheduled.
     let scheduled = created.map_or(scheduled, |created| scheduled.max(created.min(started)));
     let total = ready.since(scheduled);
@@ -181,6 +188,7 @@ mod tests {
             .record_event(&json!({ "involvedObject": { "kind": "Pod", "namespace": "db", "name": "pg-0" },
                              "lastTimestamp": "2026-12-01T08:00:08Z" }));
         timings.record_stops("ReplicaSet/db/proxy-5d9", [3, 7, 5].map(Duration::from_secs).into_iter());
+
         let owner = controller_of(&pod("pg-0", "00:20", "00:24", "01:14", 0)["metadata"]).unwrap();
         let annotations = timings.into_annotations(&HashMap::new());
         let expected = [("start", "4s"), ("ready", "50s"), ("stop", "12s")];
@@ -189,6 +197,7 @@ mod tests {
             .map(|(key, duration)| (key.replace("sim.pitstop.dev/", ""), duration.as_str()))
             .collect();
         assert_eq!(found, expected.map(|(key, duration)| (key.to_owned(), duration)));
+
         let proxy =
             WorkloadKey { kind: "ReplicaSet".into(), namespace: "db".into(), name: "proxy-5d9".into() };
         assert_eq!(annotations[&proxy], [("sim.pitstop.dev/stop", "5s".to_owned())]);

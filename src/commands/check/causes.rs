@@ -14,7 +14,8 @@ const MAX_HOSTS: usize = 4;
 const HOST_TIMEOUT: Duration = Duration::from_secs(25);
 const MAX_CAUSES: usize = 3;
 
-/// Returns the cluster's problems, and gives the findings of each node that was read the advice of its problem.
+/// Returns the cluster's problems, and gives the findings of each node that was read the advice of its
+/// problem.
 pub(super) async fn assess_with_hosts(
     backends: &Backends,
     input: &GateInput,
@@ -73,7 +74,8 @@ async fn trace(
 
 fn evidence(chain: &StartupChain) -> Vec<String> {
     let mut lines = HostLogLines::reveal_labeled(&chain.errors);
-    // A certain fault explains more than the log of a component that still runs. The text shows only one line.
+    // A certain fault explains more than the log of a component that still runs. The text shows only one
+    // line.
     let is_running = chain.broken().is_some_and(|link| link.symptom == Some(Symptom::Unhealthy));
     let is_certain = chain.faults.first().is_some_and(|fault| fault.is_fatal);
     let position = if is_running && is_certain { 0 } else { lines.len() };
@@ -92,6 +94,7 @@ pub(super) fn describe(problems: &[Problem]) -> Vec<String> {
     let causes = problems
         .iter()
         .take_while(|it| it.is_alarm() && it.kind < ProblemKind::Other && it.kind != ProblemKind::EtcdFull);
+
     let mut lines = Vec::new();
     for cause in causes.take(MAX_CAUSES) {
         let label = if lines.is_empty() { "first cause" } else { "also" };

@@ -19,6 +19,7 @@ pub(super) async fn merge_findings(
     if findings.is_empty() || !has_owner {
         return;
     }
+
     // Without the in-cluster copies, a run that was resumed on another machine would appear interrupted.
     let Ok(remote) = remote_runs::list_runs(backends).await else { return };
     for mut record in remote_runs::merge_open_runs(&backends.settings.state_dir, remote) {
@@ -46,6 +47,7 @@ fn merge_run(
         .values()
         .filter(|row| row.cordon.as_ref().is_some_and(|note| is_own(note.run.as_ref())));
     let cordoned: Vec<&NodeName> = cordoned.map(|row| &row.name).collect();
+
     // The run explains a node's other problems only if it may have taken the node down.
     let is_rebooting = record.may_have_sent_request() || record.has_node_reboot_pending;
     let is_on_node = |offender: &Offender, node: &NodeName| {
@@ -60,13 +62,16 @@ fn merge_run(
                 && (is_rebooting || finding.gates == [GateId::Cordons])
         }
     };
+
     let (explained, others): (Vec<Finding>, Vec<Finding>) =
         std::mem::take(findings).into_iter().partition(is_explained);
     *findings = others;
+
     let Some(weight) = explained.iter().map(|finding| finding.weight).max() else { return };
     let mut gates: Vec<GateId> = explained.iter().flat_map(|finding| finding.gates.clone()).collect();
     gates.sort();
     gates.dedup();
+
     let effects = explained.iter().filter(|finding| finding.offender.kind != OffenderKind::Lease);
     let describe_effect = |finding: &Finding| {
         let Offender { kind, name, what, .. } = &finding.offender;
@@ -76,6 +81,7 @@ fn merge_run(
             _ => format!("{kind} {}", finding.offender.title()),
         }
     };
+
     let consequences = effects.map(describe_effect).collect();
     let since = record.last_activity();
     let offender = Offender::new("Run", view.id.as_str(), describe(record, view))

@@ -1,12 +1,14 @@
-//! `pitstop check`: runs every cluster-wide check. Exits 0 on success, 2 on findings and 1 if a result is unknown.
+//! `pitstop check`: runs every cluster-wide check. Exits 0 on success, 2 on findings and 1 if a result is
+//! unknown.
 //!
-//! A healthy cluster produces one line, which also lists the checks that do not apply. Otherwise each affected object
-//! gets a line with its kind, name and problem, followed by its owner, the duration and a hint, separated by ` | `.
-//! Checks that could not be evaluated follow on lines that start with `?`. The totals go to stderr.
+//! A healthy cluster produces one line, which also lists the checks that do not apply. Otherwise each
+//! affected object gets a line with its kind, name and problem, followed by its owner, the duration and a
+//! hint, separated by ` | `. Checks that could not be evaluated follow on lines that start with `?`. The
+//! totals go to stderr.
 //!
-//! A finding is anything that hinders or endangers maintenance: NotReady, flapping or cordoned nodes; locks and other
-//! active tools; PDBs that allow no disruption, are broken or overlap; and unhealthy control-plane components,
-//! system-critical pods, networking, DNS or etcd.
+//! A finding is anything that hinders or endangers maintenance: NotReady, flapping or cordoned nodes; locks
+//! and other active tools; PDBs that allow no disruption, are broken or overlap; and unhealthy control-plane
+//! components, system-critical pods, networking, DNS or etcd.
 
 mod causes;
 mod interrupted;
@@ -41,7 +43,8 @@ struct CheckJson<'a> {
     findings: &'a [Finding],
     /// The assessment that the console shows, with causes before symptoms.
     problems: &'a [Problem],
-    /// The configured safeguards and commands that may not take effect, and how hosts differ from their next boot.
+    /// The configured safeguards and commands that may not take effect, and how hosts differ from their next
+    /// boot.
     warnings: &'a [String],
     /// Checks that could not be evaluated.
     unknown: Vec<UnknownCheckJson<'a>>,
@@ -63,8 +66,8 @@ pub(super) async fn execute(global: &GlobalFlags, hosts: bool, output: Output) -
     check(&connect(&environment).await?, hosts, output.into()).await
 }
 
-/// Evaluates the cluster-wide checks for `pitstop check` and the console's `:check`. With `with_hosts`, also logs in to
-/// the host of every Ready node that has a shell.
+/// Evaluates the cluster-wide checks for `pitstop check` and the console's `:check`. With `with_hosts`, also
+/// logs in to the host of every Ready node that has a shell.
 pub async fn evaluate(
     backends: &Backends,
     with_hosts: bool,
@@ -74,14 +77,17 @@ pub async fn evaluate(
     if let Err(error) = backends.cluster.version().await {
         return Err(diagnose_api_failure(backends, error.into()).await);
     }
+
     let mut input = GateInput::fetch_for_check(backends, watched).await;
     if let Err(failure) = input.nodes() {
         return Err(diagnose_api_failure(backends, failure).await);
     }
+
     let mut gates = evaluate_checks(&input);
     gates.extend(backends.settings.service.check_defects(input.at));
     gates.extend(check_version_skew(backends).await);
     gates.extend(Box::pin(health::check_cluster(backends, &input.cluster)).await);
+
     if with_hosts || backends.host_pods().is_some() {
         let rows = input.cluster.nodes.values().filter(|row| row.is_ready());
         let patch = backends.settings.service.patch.as_ref().map_or(&[][..], |patch| &patch.argv);
@@ -90,6 +96,7 @@ pub async fn evaluate(
         gates.extend(hosts.next_boots.gate(input.at));
         gates.push(hosts.access);
     }
+
     // If no run could start a pod, etcd stays unknown.
     if gates.last().is_some_and(|gate| gate.verdict.allows_progress()) {
         preview::defer_checks(backends, input.etcd_view(), &mut gates).await;
@@ -110,8 +117,10 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
     } else {
         (&[GateId::HostAccess], "; not checked: SSH and sudo on the nodes (add --hosts)")
     };
+
     let mut all_findings = collect_findings(&gates, input.clock);
     Box::pin(interrupted::merge_findings(backends, &input.cluster, &mut all_findings, input.clock)).await;
+
     let exit = exit_status(&gates);
     let problems = Box::pin(causes::assess_with_hosts(backends, &input, &mut all_findings)).await;
     let context = backends.settings.context.as_str();
@@ -121,6 +130,7 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
             print_notice(&format!("warning: {warning}"));
         }
     }
+
     match format {
         Format::Json => {
             let unknown = unknown_checks(&gates).map(|gate| UnknownCheckJson {
@@ -154,10 +164,12 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
             for message in format_unknown_checks(&gates) {
                 print_line(&message)?;
             }
+
             let unknown_count = unknown_checks(&gates).count();
             let unknown_suffix =
                 if unknown_count > 0 { format!("; {unknown_count} unknown") } else { String::new() };
             print_notice(&format!("{}{unknown_suffix}{omitted}", pluralize(all_findings.len(), "finding")));
+
             // Leave out the checks that failed only as a consequence of another finding.
             let is_listed = |gate: &&Gate| {
                 gate.verdict == Verdict::Unknown
@@ -166,13 +178,16 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
             explain_hint(gates.iter().filter(is_listed)).inspect(|hint| print_notice(hint));
         }
     }
+
     // This blocks nothing, but the node gets no traffic until a run removes the label.
     for row in input.cluster.nodes.values().filter(|row| !row.cordoned && row.is_excluded_by_pitstop()) {
-        let (node, command) = (&row.name, crate::cmd!("pitstop uncordon {}", row.name));
+        let node = &row.name;
+        let command = crate::cmd!("pitstop uncordon {}", row.name);
         print_notice(&format!(
             "{node} is still excluded from load balancers; the next run returns it, or run {command}"
         ));
     }
+
     for message in platform::describe_cluster(&input.cluster, &backends.settings.service) {
         print_notice(&message);
     }
@@ -217,8 +232,8 @@ fn explain_forbidden(evidence: &str) -> Option<String> {
     Some(format!("no RBAC permission to {verb} {resource}; {fix}"))
 }
 
-/// Formats the summary for a healthy cluster, such as `ok: lab: 13 of 15 checks pass; not applicable: workers (there is
-/// no worker)`.
+/// Formats the summary for a healthy cluster, such as
+/// `ok: lab: 13 of 15 checks pass; not applicable: workers (there is no worker)`.
 fn format_healthy(context: &str, gates: &[Gate]) -> String {
     let not_applicable: Vec<String> = gates
         .iter()
@@ -229,6 +244,7 @@ fn format_healthy(context: &str, gates: &[Gate]) -> String {
     if not_applicable.is_empty() {
         return format!("ok: {context}: {} passed", pluralize(passed, "check"));
     }
+
     format!(
         "ok: {context}: {passed} of {} checks passed; not applicable: {}",
         gates.len(),
@@ -267,6 +283,7 @@ mod tests {
             format_unknown_checks(&gates),
             ["? no key (could not check a, c)", "? no permission (could not check b)"]
         );
+
         let denial = |verb: &str| {
             format!("x is forbidden: User \"a\" cannot {verb} resource \"leases\" in API group \"c\"")
         };

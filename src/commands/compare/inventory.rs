@@ -49,6 +49,7 @@ pub(super) fn build_inventory(capture: &Capture) -> Inventory {
     control_plane.extend(etcd_images(capture).map(|image| ("etcd", image)));
     inventory.insert((Area::ControlPlane, "Kubernetes".to_owned()), control_plane);
     inventory.extend(summarize_nodes(capture, &version));
+
     let pods = count_pods(capture);
     for object in &capture.objects {
         let qualified_name = if namespace(object).is_empty() {
@@ -56,6 +57,7 @@ pub(super) fn build_inventory(capture: &Capture) -> Inventory {
         } else {
             sanitize(&format!("{}/{}", namespace(object), name(object)))
         };
+
         let kind = text(object, "/kind");
         let is_owned = !items(object, "/metadata/ownerReferences").is_empty();
         if WORKLOAD_KINDS.contains(&kind) && !is_owned {
@@ -143,12 +145,14 @@ fn workload_fields(object: &Value, pods: &PodCounts, version: &str) -> Fields {
         .pointer("/spec/template/spec")
         .or_else(|| object.pointer("/spec/jobTemplate/spec/template/spec"));
     let images = items(spec.unwrap_or(&Value::Null), "/containers").iter();
+
     // Mask the Kubernetes version in image tags so that a version difference is reported only once.
     let image =
         |container: &Value| sanitize(text(container, "/image")).replace(version, "as the control plane");
     let images: Vec<String> = images.map(image).collect();
     let mut fields = Fields::from([("images", images.join(", "))]);
     fields.extend(extract_fields(object, &[("schedule", "/spec/schedule")]));
+
     let is_daemon = text(object, "/kind") == "DaemonSet";
     let (ready, total) = pods.get(&object_key(object)).copied().unwrap_or_default();
     if is_daemon {
@@ -220,27 +224,32 @@ fn summarize_nodes(capture: &Capture, version: &str) -> Inventory {
         ("system", "/status/nodeInfo/osImage"),
         ("runtime", "/status/nodeInfo/containerRuntimeVersion"),
     ];
+
     let mut roles: BTreeMap<&str, RoleSummary> = BTreeMap::new();
     for node in capture.of_kind("Node") {
         let Some(row) = node_row(node) else { continue };
         let role = if row.is_control_plane() { "control plane" } else { "workers" };
         let (count, fields) = roles.entry(role).or_default();
         *count += 1;
+
         let mut values = extract_fields(node, &pointers);
         if values.get("kubelet").is_some_and(|kubelet| kubelet == version) {
             values.insert("kubelet", "as the control plane".to_owned());
         }
+
         let state = match (row.readiness, row.cordoned) {
             (Readiness::Unknown, _) => "unknown",
             (Readiness::NotReady, _) => "not ready",
             (Readiness::Ready, true) => "cordoned",
             (Readiness::Ready, false) => "ready",
         };
+
         values.insert("state", state.to_owned());
         for (field, value) in values {
             *fields.entry(field).or_default().entry(value).or_default() += 1;
         }
     }
+
     let format_values = |values: BTreeMap<String, usize>| match values.len() {
         1 => values.into_keys().collect(),
         _ => join(values.into_iter().map(|(value, count)| format!("{value} ({count})")), ", "),
@@ -267,6 +276,7 @@ mod tests {
                 "status": { "conditions": [{ "type": "Ready", "status": ready }] },
             })
         };
+
         let capture = Capture {
             objects: vec![
                 node("cp-1", "node-role.kubernetes.io/controlplane", "True"),
@@ -274,6 +284,7 @@ mod tests {
             ],
             ..Capture::default()
         };
+
         let inventory = summarize_nodes(&capture, "");
         let state = |role: &str| inventory[&(Area::Nodes, role.to_owned())]["state"].as_str();
         assert_eq!((state("control plane"), state("workers")), ("ready", "unknown"));

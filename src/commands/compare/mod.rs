@@ -100,6 +100,7 @@ pub(super) async fn execute(
         Some(path) => Side::from_file(path)?,
         None => Side::from_cluster(connect(&environment).await?.cluster.read_only()).await?,
     };
+
     let contexts = kubeconfig_names(&environment.kube).unwrap_or_default().contexts;
     let is_file = !contexts.iter().any(|name| name == with) && Path::new(with).is_file();
     let b = if is_file {
@@ -108,6 +109,7 @@ pub(super) async fn execute(
         let other = Environment { kube: options_for_context(&environment.kube, with), ..environment.clone() };
         Side::from_cluster(connect(&other).await?.cluster.read_only()).await?
     };
+
     let cli_probes = environment.probes.iter().cloned().map(ProbeSpec::new);
     let probes: Vec<ProbeSpec> = environment.config.probes(a.name()).into_iter().chain(cli_probes).collect();
     print_comparison(a, b, &probes, output.into()).await
@@ -124,6 +126,7 @@ pub async fn print_comparison(
         a.run_probes(probes).await?;
         b.run_probes(probes).await?;
     }
+
     let differences = compare(&a.inventory, &b.inventory);
     let unreadable = |side: &Side| {
         side.unknown.iter().map(|reason| format!("{}: {reason}", side.name)).collect::<Vec<_>>()

@@ -1,4 +1,5 @@
-//! `pitstop plan` and `--dry-run`: prints whether the run can start, the drain forecast and the steps. Changes nothing.
+//! `pitstop plan` and `--dry-run`: prints whether the run can start, the drain forecast and the steps.
+//! Changes nothing.
 
 pub mod restore;
 
@@ -75,15 +76,19 @@ pub(super) async fn execute(global: &GlobalFlags, args: PlanArgs) -> Result<Exit
         let offers = fetch_available_upgrades(&connect(&Environment::new(global)?).await?).await?;
         return upgrade::print_upgrade_targets(&offers, output.into());
     }
+
     let (flags, environment) = RunFlags::new(target, how, Environment::new(global)?)?;
-    let (target, backends) = (&flags.target, connect(&environment).await?);
+    let target = &flags.target;
+    let backends = connect(&environment).await?;
     let options = PreviewOptions { format: output.into(), is_verbose: global.verbose, is_strict: strict };
     let policy = environment.policy(&backends.cluster);
+
     if target.kind == Action::Restore {
         if restore_flags.require_quorum_lost {
             return restore::require_quorum_lost(&backends).await;
         }
-        let (nodes, config) = (parse_node_names(&target.nodes)?, global.config.clone());
+        let nodes = parse_node_names(&target.nodes)?;
+        let config = global.config.clone();
         let wanted = restore::RestoreRequest {
             nodes,
             from: restore_flags.from,
@@ -92,12 +97,14 @@ pub(super) async fn execute(global: &GlobalFlags, args: PlanArgs) -> Result<Exit
         };
         return restore::restore(&backends, &wanted, output.into()).await;
     }
+
     if target.kind == Action::Run(Kind::Resolve) {
         return resolve::plan(&backends, &policy, &flags.to_resolve_args(None, pods)?, options).await;
     }
     if target.kind == Action::Run(Kind::Move) {
         return plan(&backends, &policy, &move_request(target, &kind_flags, false)?, options).await;
     }
+
     let request = flags.to_request(&backends, LockChoice::Take).await?;
     let request = Request { next_boot: kind_flags.next_boot, ..request };
     if request.nodes.is_empty() && request.kind.rules().nodes != NodeScope::None {
@@ -106,7 +113,8 @@ pub(super) async fn execute(global: &GlobalFlags, args: PlanArgs) -> Result<Exit
     plan(&backends, &policy, &request, options).await
 }
 
-/// Prints the plan. Exits 2 if the run would be refused or `--yes` would stop, and 1 if the drain forecast is inconclusive.
+/// Prints the plan. Exits 2 if the run would be refused or `--yes` would stop, and 1 if the drain forecast is
+/// inconclusive.
 ///
 /// The caller's own limits are printed, but count only in a strict preview.
 pub async fn plan(
@@ -135,16 +143,19 @@ pub(crate) async fn print_prepared(
     options: PreviewOptions,
 ) -> Result<Exit, Failure> {
     let PreviewOptions { format, is_verbose, is_strict } = options;
-    let (request, denied) = (&prepared.request.clone(), prepared.refusals.first().cloned());
+    let request = &prepared.request.clone();
+    let denied = prepared.refusals.first().cloned();
     if !is_strict {
         prepared.set_limits_aside();
     }
     annotate_plan(&backends.settings.state_dir, &backends.settings.context, &mut prepared.plan);
+
     let result = prepared.readiness();
     let components = match count_components(backends, request, prepared.forecast.as_ref()).await {
         Err(_) if result == Readiness::Refused => None,
         components => components?,
     };
+
     match format {
         Format::Json => print_json(&PlanJson {
             context: &policy.context,
@@ -170,6 +181,7 @@ pub(crate) async fn print_prepared(
         Format::Text => {
             let mut details = details(backends, &prepared, is_verbose);
             details.extend(no_drain::describe_impact(backends, request).await?);
+
             let mut overview = Summary::of_run(backends, &prepared);
             overview.add(
                 "Components",
@@ -177,12 +189,14 @@ pub(crate) async fn print_prepared(
                     .filter(|list| is_verbose || !list.iter().all(ExpectedComponent::is_complete))
                     .map(|list| summary(&list)),
             );
+
             for (label, text) in rows {
                 overview.add(label, [text]);
             }
             print_plan_text(&prepared, &overview, details, is_verbose)?;
         }
     }
+
     // The process is about to exit. Freeing 150,000 pods one by one would take a tenth of its run time.
     std::mem::forget(prepared.forecast);
     Ok(match result {
@@ -203,7 +217,8 @@ pub(super) fn result_label(result: Readiness, limits: &[Failure]) -> &'static st
     }
 }
 
-/// Formats the result of a preview with its `reasons`, followed by the caller's `limits` that are not among them.
+/// Formats the result of a preview with its `reasons`, followed by the caller's `limits` that are not among
+/// them.
 pub(super) fn result_lines(label: &str, reasons: &[&Failure], limits: &[Failure]) -> Vec<String> {
     let mut lines = vec![label.to_owned()];
     lines.extend(reasons.iter().copied().flat_map(reason_lines));
@@ -242,6 +257,7 @@ fn details(backends: &Backends, prepared: &Prepared, is_verbose: bool) -> Vec<St
         }
         None => {}
     }
+
     lines.extend(
         prepared
             .upgrade
@@ -249,6 +265,7 @@ fn details(backends: &Backends, prepared: &Prepared, is_verbose: bool) -> Vec<St
             .flat_map(|upgrade| crate::output::roll::format_upgrade(upgrade, input.distribution)),
     );
     lines.extend(crate::output::roll::format_preconditions(backends, plan, prepared.guard_output.clone()));
+
     let hosts = prepared
         .checks
         .iter()
@@ -288,12 +305,14 @@ fn print_plan_text(
         }
         readiness => result_label(readiness, &prepared.limits),
     };
+
     let reasons: Vec<&Failure> = prepared.refusals.iter().chain(&prepared.stops).collect();
     let mut result = result_lines(label, &reasons, &prepared.limits);
     if !prepared.unchecked.is_empty() {
         result.extend(wrap_labeled("  not checked: ", &GateId::join(&prepared.unchecked), width()));
     }
     result.extend(explain_hint(&prepared.checks).iter().flat_map(|hint| wrap_labeled("  ", hint, width())));
+
     // The steps around a drain are always the same, and would push its impact off the screen.
     let is_routine = (prepared.forecast.is_some() || prepared.plan.roll.is_some())
         && !prepared.plan.kind.rules().cuts_power;
@@ -305,6 +324,7 @@ fn print_plan_text(
         .filter(|_| lists_steps)
         .zip(1..)
         .flat_map(|(step, number)| format_step(number, step, is_verbose));
+
     let can_start = prepared.refusals.is_empty() && prepared.limits.is_empty();
     let next = match prepared.confirmation.as_ref().filter(|_| can_start) {
         None => "this run cannot start now; see the result above".to_owned(),
@@ -314,6 +334,7 @@ fn print_plan_text(
             format!("to start, type {name} or use --yes with --context {name}")
         }
     };
+
     let more = if is_verbose { "" } else { "; for more detail, add --verbose" };
     let next = wrap_labeled("", &format!("{next}{more}"), width());
     let sections = [result, summary.lines(width()), details, steps.collect(), next];

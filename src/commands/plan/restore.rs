@@ -1,4 +1,5 @@
-//! `pitstop plan restore`: prints the commands that restore etcd from the newest verified snapshot. It never runs them.
+//! `pitstop plan restore`: prints the commands that restore etcd from the newest verified snapshot. It never
+//! runs them.
 
 use crate::backend::Error;
 use crate::backend::store::encryption::plaintext_path;
@@ -70,7 +71,8 @@ pub async fn restore(backends: &Backends, request: &RestoreRequest, format: Form
     Ok(Exit::Done)
 }
 
-/// Succeeds only if etcd has lost quorum or the control plane is unreachable. Restore recipes start with this check.
+/// Succeeds only if etcd has lost quorum or the control plane is unreachable. Restore recipes start with this
+/// check.
 pub async fn require_quorum_lost(backends: &Backends) -> Result<Exit, Failure> {
     let refuse = |message: &str| {
         let unguarded = crate::cmd!("pitstop plan restore --despite-quorum");
@@ -78,10 +80,12 @@ pub async fn require_quorum_lost(backends: &Backends) -> Result<Exit, Failure> {
             "to restore anyway and discard all writes since the snapshot, follow the steps from {unguarded}"
         ))
     };
+
     let (_, view, _) = fetch_cluster_state(backends).await;
     if view.as_ref().is_some_and(has_quorum) {
         return Err(refuse("etcd has quorum; do not restore it"));
     }
+
     // etcd may be unreachable only from this machine. Reading a single object needs quorum.
     let read = timeout(QUERY_TIMEOUT, backends.cluster.fetch_lease(&backends.settings.lease_namespace)).await;
     match read.map(|read| read.map_err(Failure::from)) {
@@ -119,6 +123,7 @@ pub async fn plan_restore(backends: &Backends, request: &RestoreRequest) -> Resu
         let from = request.from.clone();
         move || select_snapshot(&backends, from)
     });
+
     let found = task.await.map_err(|error| Failure::new(FailureKind::Unexpected, error.to_string()))??;
     let Some((file, kinship)) = found else {
         let dir = backends.settings.snapshot_dir.display();
@@ -132,18 +137,21 @@ pub async fn plan_restore(backends: &Backends, request: &RestoreRequest) -> Resu
             crate::cmd!("pitstop snapshot")
         )));
     };
+
     let location = location.or_else(|| file.meta.place.clone());
     let mut peers = snapshot_peers(&file);
     select_peers(&mut peers, &request.nodes)?;
     if request.nodes.is_empty() {
         mark_lost_peers(backends, &mut peers, view.as_ref(), &rows).await;
     }
+
     let newer = view.as_ref().and_then(|view| member_ahead_of(view, file.meta.revision));
     let mut recipe = restore_guide(
         &RestoreSource { newer_member: newer, ..restore_source(&file) },
         &peers,
         location.as_ref(),
     );
+
     if kinship != Kinship::Same {
         let origin = if kinship == Kinship::Different {
             "another cluster, or an earlier etcd"
@@ -156,6 +164,7 @@ pub async fn plan_restore(backends: &Backends, request: &RestoreRequest) -> Resu
         );
         recipe.notes.insert(0, note);
     }
+
     if let Some(view) = view.as_ref().filter(|view| has_quorum(view)) {
         let down = view
             .members
@@ -164,6 +173,7 @@ pub async fn plan_restore(backends: &Backends, request: &RestoreRequest) -> Resu
             .and_then(|member| member.node.as_ref());
         recipe.notes.insert(0, quorum_warning(down.map(NodeName::as_str), !request.despite_quorum));
     }
+
     if let Some(first) = recipe.parts.first_mut().filter(|_| !request.despite_quorum) {
         let config = request.config.as_ref().and_then(|path| std::path::absolute(path).ok());
         first.lines.insert(0, quorum_guard(config.map(|path| path.display().to_string()).as_deref()));
@@ -243,6 +253,7 @@ async fn mark_lost_peers(backends: &Backends, peers: &mut [Peer], view: Option<&
         let (Some(hosts), Some(row)) = (backends.ssh_hosts(), row) else { return false };
         matches!(timeout(QUERY_TIMEOUT, hosts.boot_id(row)).await, Ok(Ok(_)))
     });
+
     let reachable = join_all(reachable).await;
     for (peer, reachable) in peers.iter_mut().zip(reachable) {
         peer.is_lost = !reachable;
@@ -292,6 +303,7 @@ fn print_recipe(file: &SnapshotFile, recipe: &RestoreGuide) -> Result<(), Failur
         meta.revision,
         crate::output::text::format_date(meta.taken)
     ))?;
+
     for member in &meta.members {
         let node = member.node.as_ref().map_or("unknown node", |node| node.as_str());
         let urls = member.peer_urls.join(", ");
@@ -300,6 +312,7 @@ fn print_recipe(file: &SnapshotFile, recipe: &RestoreGuide) -> Result<(), Failur
     for note in &recipe.notes {
         print_line(&format!("  ! {}", sanitize(note)))?;
     }
+
     for (index, part) in recipe.parts.iter().enumerate() {
         print_line(&format!("{}. {}", index + 1, part.what))?;
         for text in &part.lines {

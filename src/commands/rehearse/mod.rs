@@ -1,7 +1,7 @@
 //! `pitstop rehearse`: simulates a run on a copy of the cluster, in virtual time.
 //!
-//! The copy lives in memory. The engine, plan and flags are those of a real run, but the hosts, etcd and API server are
-//! simulated, so nothing external can be reached.
+//! The copy lives in memory. The engine, plan and flags are those of a real run, but the hosts, etcd and API
+//! server are simulated, so nothing external can be reached.
 
 mod monitor;
 mod operator;
@@ -52,13 +52,16 @@ pub(super) async fn execute(global: &GlobalFlags, args: RehearseArgs) -> Result<
     let RehearseArgs { target, scenario, times, output, how, .. } = args;
     let (flags, environment) = RunFlags::new(target, how, Environment::new(global)?)?;
     simulated_kind(flags.target.kind)?;
+
     if flags.roll.if_needed {
         let failure = Failure::new(FailureKind::Local, "--if-needed cannot be simulated");
         return Err(
             failure.with_hint("specify the nodes instead; a capture does not record which need a reboot")
         );
     }
-    let (scenario_name, mut real_block) = (scenario, None);
+
+    let scenario_name = scenario;
+    let mut real_block = None;
     let mut scenario = if let Some(name) = &scenario_name {
         sim::load_scenario(name)?
     } else {
@@ -74,16 +77,19 @@ pub(super) async fn execute(global: &GlobalFlags, args: RehearseArgs) -> Result<
             .into_capture()
             .into_scenario()
     };
+
     let context = scenario.captured.as_ref().map(|capture| capture.header.context.clone());
     // The name may come from an untrusted file.
     let context = sanitize(&context.or(scenario_name).unwrap_or_default());
     let (settings, unsimulated) = environment.simulation_settings(&context);
+
     if let Some(measured) =
         median_reboot_time(&environment.state_dir, &context).filter(|_| scenario.captured.is_some())
     {
         // The measured reboot time includes the kubelet's startup.
         scenario.timings.boot.0 = measured.saturating_sub(scenario.timings.kubelet_start.0);
     }
+
     let dir = environment.state_dir.join("rehearsing").join(std::process::id().to_string());
     // Results from a synthetic cluster do not apply to a real one, so they are not saved.
     let keep_in = scenario.captured.is_some().then(|| environment.state_dir.clone());
@@ -116,12 +122,14 @@ pub fn simulated_kind(action: Action) -> Result<Kind, Failure> {
     })
 }
 
-/// Runs the simulation and prints the result. Returns `Exit::Findings` if the run would need intervention or a pod was
-/// unschedulable.
+/// Runs the simulation and prints the result. Returns `Exit::Findings` if the run would need intervention or
+/// a pod was unschedulable.
 pub async fn rehearse(simulation: Simulation, output: Output) -> Result<Exit, Failure> {
     // Initialize the wall clock before virtual time starts to advance.
     clock::now();
-    let (dir, save_dir) = (simulation.dir.clone(), simulation.save_dir.clone());
+
+    let dir = simulation.dir.clone();
+    let save_dir = simulation.save_dir.clone();
     let result = tokio::task::spawn_blocking(move || run_trials(&simulation));
     let rehearsal = tokio::select! {
         result = result => result.map_err(simulation_error)??,
@@ -131,6 +139,7 @@ pub async fn rehearse(simulation: Simulation, output: Output) -> Result<Exit, Fa
             return Ok(Exit::Interrupted);
         }
     };
+
     if let Some(state_dir) = &save_dir
         && let Err(error) = simulations::save(state_dir, &rehearsal)
     {
@@ -165,6 +174,7 @@ pub fn run_trials(simulation: &Simulation) -> Result<Rehearsal, Failure> {
         Ok(())
     })
     .map_err(|error: std::io::Error| simulation_error(error))?;
+
     let _ = std::fs::remove_dir(&simulation.dir);
     let trials = trials.into_inner();
     let trials: Vec<Trial> = trials.into_iter().collect::<Result<_, _>>()?;
@@ -178,6 +188,7 @@ fn run_trial(simulation: &Simulation, number: usize) -> Result<Trial, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
     let mut scenario = simulation.scenario.clone();
     scenario.jitter_seed = u64::try_from(number).ok().filter(|number| *number > 0);
+
     let dir: &Path = &simulation.dir.join(number.to_string());
     runtime.map_err(simulation_error)?.block_on(async {
         let cluster = RehearsalCluster::new(scenario, &simulation.settings, dir)?;
@@ -187,6 +198,7 @@ fn run_trial(simulation: &Simulation, number: usize) -> Result<Trial, Failure> {
             Some(block) => Some(block.clone()),
             None => Box::pin(forecast_block(&cluster.backends, &request)).await?,
         };
+
         let mut run = operator::simulate_run(&cluster, &request).await?;
         if let Some(block) =
             block.filter(|_| run.person.is_empty() && run.blocks.iter().all(|block| block.ended))
@@ -223,13 +235,15 @@ pub(super) async fn forecast_block(
     Ok(verdict.is_blocked().then(|| verdict.describe()))
 }
 
-/// Summarizes the trials as the median one, plus the 90th percentile duration and the blocks seen only in other trials.
+/// Summarizes the trials as the median one, plus the 90th percentile duration and the blocks seen only in
+/// other trials.
 fn summarize_trials(simulation: &Simulation, mut trials: Vec<Trial>) -> Result<Rehearsal, Failure> {
     trials.sort_by_key(|(_, trial)| trial.took);
     let times = trials.len();
     let slow = trials.get((times * 9).div_ceil(10).saturating_sub(1)).map(|(_, trial)| trial.took);
     let middle = (times / 2).min(times.saturating_sub(1));
     let (nodes, trial) = trials.get(middle).cloned().ok_or_else(|| simulation_error("no trials were run"))?;
+
     let mut other_blocks: Vec<crate::domain::run::rehearsal::RehearsedBlock> = Vec::new();
     for block in trials.iter().flat_map(|(_, trial)| &trial.blocks) {
         let is_same = |other: &crate::domain::run::rehearsal::RehearsedBlock| {
@@ -244,6 +258,7 @@ fn summarize_trials(simulation: &Simulation, mut trials: Vec<Trial>) -> Result<R
             None => other_blocks.push(block.clone()),
         }
     }
+
     let header =
         simulation.scenario.captured.as_ref().map(|capture| capture.header.clone()).unwrap_or_default();
     let unreadable = header.unknown.iter().map(|entry| sanitize(&format!("{}: {}", entry.what, entry.why)));

@@ -1,4 +1,5 @@
-//! Monitors the simulated cluster during a run, recording unschedulable pods and each PDB's lowest healthy count.
+//! Monitors the simulated cluster during a run, recording unschedulable pods and each PDB's lowest healthy
+//! count.
 
 use crate::backend::clock;
 use crate::domain::base::text::sanitize;
@@ -50,9 +51,11 @@ impl ClusterMonitor {
                 change = changes.next() => change,
                 _ = &mut stop => break,
             };
+
             match change {
                 Some(change) => self.handle_change(&change),
-                // The subscription lagged behind the history. Resubscribe, since later objects reflect what was missed.
+                // The subscription lagged behind the history. Resubscribe, since later objects reflect what
+                // was missed.
                 None => match store.subscribe(None) {
                     Ok(fresh) => changes = fresh,
                     Err(_) => break,
@@ -81,6 +84,7 @@ impl ClusterMonitor {
         else {
             return;
         };
+
         let key =
             BudgetKey { namespace: sanitize(namespace(budget)).into(), name: sanitize(name(budget)).into() };
         let lowest = self.budgets.entry(key.clone()).or_insert_with(|| BudgetLow {
@@ -90,8 +94,11 @@ impl ClusterMonitor {
             desired,
             before: healthy,
         });
+
         if healthy < lowest.healthy {
-            (lowest.healthy, lowest.desired, lowest.at) = (healthy, desired, at);
+            lowest.healthy = healthy;
+            lowest.desired = desired;
+            lowest.at = at;
         }
     }
 
@@ -100,6 +107,7 @@ impl ClusterMonitor {
         if self.initially_unscheduled.contains(&name) {
             return;
         }
+
         if !is_deleted && node_of(pod).is_empty() {
             let scheduled = condition(pod, "PodScheduled")
                 .filter(|scheduled_condition| text(scheduled_condition, "/reason") == "Unschedulable");

@@ -1,5 +1,5 @@
-//! Executes a run on the simulated cluster with an automatic operator, which confirms every step and records where a
-//! person would have had to intervene.
+//! Executes a run on the simulated cluster with an automatic operator, which confirms every step and records
+//! where a person would have had to intervene.
 
 use super::monitor::ClusterMonitor;
 use super::sandbox::RehearsalCluster;
@@ -47,6 +47,7 @@ pub(super) async fn simulate_run(sim: &RehearsalCluster, request: &Request) -> R
     let store = sim.cluster.store().clone();
     let (stop, stopped) = oneshot::channel();
     let watch = tokio::spawn(ClusterMonitor::new(&store).run(store, stopped));
+
     let run = session::begin(backends.clone(), admitted, Launch::default().automatic(true));
     let operator = AutoOperator {
         backends,
@@ -57,6 +58,7 @@ pub(super) async fn simulate_run(sim: &RehearsalCluster, request: &Request) -> R
     };
     let (listener, remedies) = operator.drive().await;
     sleep(SETTLE_TIME).await;
+
     // The watch may already have ended with the simulated cluster.
     let _ = stop.send(());
     let watch = watch.await.map_err(|error| Failure::new(FailureKind::Unexpected, error.to_string()))?;
@@ -66,6 +68,7 @@ pub(super) async fn simulate_run(sim: &RehearsalCluster, request: &Request) -> R
     let blocks = blocks.map(|block| RehearsedBlock { avoid: suggest_prevention(&block, &remedies), ..block });
     let mut blocks: Vec<RehearsedBlock> = blocks.filter(|block| !block.lasted.is_zero()).collect();
     blocks.sort_by_key(|block| block.at);
+
     Ok(SimulatedRun {
         state,
         took,
@@ -77,11 +80,13 @@ pub(super) async fn simulate_run(sim: &RehearsalCluster, request: &Request) -> R
     })
 }
 
-/// Suggests how to avoid `block`. If it resolved over time, suggests a pause during which the node would keep serving.
+/// Suggests how to avoid `block`. If it resolved over time, suggests a pause during which the node would keep
+/// serving.
 fn suggest_prevention(block: &RehearsedBlock, remedies: &BTreeMap<BudgetKey, Vec<String>>) -> Vec<String> {
     let mut suggestions = remedies.get(&block.budget).cloned().unwrap_or_default();
     if block.ended && block.lasted >= BLOCK_THRESHOLD {
-        let (pause, node) = (format_duration(block.lasted), &block.node);
+        let pause = format_duration(block.lasted);
+        let node = &block.node;
         suggestions.push(format!("pause {pause} before {node} so that it keeps serving"));
     } else if !block.ended && suggestions.is_empty() {
         suggestions.push(format!(
@@ -108,6 +113,7 @@ impl AutoOperator<'_> {
                     next_poll = Instant::now() + BLOCK_POLL_INTERVAL;
                 }
             }
+
             if Instant::now() > deadline {
                 self.attendant.quit();
             }
@@ -124,8 +130,8 @@ impl AutoOperator<'_> {
         }
     }
 
-    /// Chooses the command that continues a run from the step at `outer_index`, or `None` if none does. Records any
-    /// intervention that a person would have made.
+    /// Chooses the command that continues a run from the step at `outer_index`, or `None` if none does.
+    /// Records any intervention that a person would have made.
     fn decide(&mut self, outer_index: usize, event: &RunEvent) -> Option<RunCommand> {
         let view = self.attendant.view()?;
         let (inner, current) = view.decision_target();
@@ -134,11 +140,14 @@ impl AutoOperator<'_> {
         if step.is_undo {
             return Some(RunCommand::Confirm(outer_index));
         }
+
         let (reason, suggestions) = match &step.state {
             StepState::Ended(Outcome::Failed(failure), _) => (failure.message.clone(), failure.hint.clone()),
             _ => (inner.held.clone().or_else(|| view.held.clone()).unwrap_or_default(), None),
         };
-        let (node, kind) = (step.step.node.clone(), step.step.kind);
+
+        let node = step.step.node.clone();
+        let kind = step.step.kind;
         let is_exhausted = self.decisions > MAX_DECISIONS;
         let command = match view.state {
             _ if is_exhausted => None,
@@ -147,6 +156,7 @@ impl AutoOperator<'_> {
             RunState::Failed => None,
             _ => Some(RunCommand::Automatic),
         };
+
         if !reason.is_empty() {
             self.listener.record_intervention(
                 event.at,

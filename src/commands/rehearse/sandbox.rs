@@ -51,8 +51,8 @@ fn startup_error(error: &dyn std::error::Error) -> Failure {
 }
 
 impl RehearsalCluster {
-    /// Starts the cluster on the current runtime. `dir` holds its files and is removed on drop, so it must not be
-    /// shared.
+    /// Starts the cluster on the current runtime. `dir` holds its files and is removed on drop, so it must
+    /// not be shared.
     pub(super) fn new(mut scenario: Scenario, settings: &Settings, dir: &Path) -> Result<Self, Failure> {
         use_ordinary_hosts(&mut scenario);
         let cluster =
@@ -89,6 +89,7 @@ fn connect_backends(
         let cluster = cluster.clone();
         move || kube::Client::new(cluster.endpoint(), "default")
     };
+
     let dialer = {
         let cluster = cluster.clone();
         Dialer::new(move |address| {
@@ -96,6 +97,7 @@ fn connect_backends(
             Box::pin(async move { Ok(Box::new(cluster.dial(&address).await?) as Stream) })
         })
     };
+
     let credentials = cluster.credentials();
     let hosts = cluster.machines().iter().map(|machine| (machine.name(), machine.address().to_owned()));
     let ssh = SshOptions {
@@ -106,6 +108,7 @@ fn connect_backends(
         accepted_keys_file: Some(scratch.0.join("recorded_hosts")),
         ..SshOptions::default()
     };
+
     let hosts = Hosts::new(ssh, dialer.clone());
     let etcd = EtcdOptions {
         access: Access::Direct,
@@ -115,11 +118,13 @@ fn connect_backends(
         server_name: Some("127.0.0.1".into()),
         ..EtcdOptions::default()
     };
+
     let settings = Settings {
         snapshot_dir: scratch.0.join("snapshots"),
         state_dir: scratch.0.join("state"),
         ..settings.clone()
     };
+
     Ok(Backends {
         cluster: Cluster::from_client_factory(connect, &settings.context)
             .with_maintenance_namespace(&settings.lease_namespace),

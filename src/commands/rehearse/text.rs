@@ -23,16 +23,20 @@ pub(super) fn format_rehearsal(rehearsal: &Rehearsal) -> Vec<String> {
     };
     let mut lines = vec![format!("simulated {} of {nodes} in {source}", rehearsal.kind), String::new()];
     lines.extend(format_timeline(trial));
+
     let end = if trial.state == RunState::Done { "done" } else { "stopped" };
     lines.push(format!("  {:>8}  {end}", format_offset(trial.took)));
     if rehearsal.times > 1 {
-        let (times, median, slow) =
-            (rehearsal.times, format_duration(rehearsal.median), format_duration(rehearsal.slow));
+        let times = rehearsal.times;
+        let median = format_duration(rehearsal.median);
+        let slow = format_duration(rehearsal.slow);
         lines.push(String::new());
         lines.push(format!("{times} trials: median {median}, p90 {slow}"));
     }
+
     push_section(&mut lines, "blocking PDBs", format_blocks(&trial.blocks));
     push_section(&mut lines, "blocking PDBs in other trials", format_blocks(&rehearsal.also));
+
     let unplaced =
         trial.unplaced.iter().filter(|pod| !pod.ended || pod.lasted >= MIN_LISTED_DELAY).map(|pod| {
             let end = if pod.ended {
@@ -46,6 +50,7 @@ pub(super) fn format_rehearsal(rehearsal: &Rehearsal) -> Vec<String> {
             )
         });
     push_section(&mut lines, "unschedulable pods", unplaced.flatten());
+
     let interventions = trial.person.iter().map(|intervention| {
         let node = intervention.node.as_ref().map(|node| format!("{node} ")).unwrap_or_default();
         with_suggestions(
@@ -58,6 +63,7 @@ pub(super) fn format_rehearsal(rehearsal: &Rehearsal) -> Vec<String> {
             &intervention.avoid,
         )
     });
+
     push_section(&mut lines, "intervention required", interventions.flatten());
     push_section(&mut lines, "lowest PDB margins", format_budgets(&trial.budgets));
     push_section(&mut lines, "not simulated", rehearsal.unknown.iter().cloned());
@@ -92,7 +98,8 @@ fn with_suggestions(text: String, suggestions: &[String]) -> Vec<String> {
 fn format_blocks(blocks: &[RehearsedBlock]) -> impl Iterator<Item = String> + '_ {
     let listed = blocks.iter().filter(|block| !block.ended || block.lasted >= MIN_LISTED_DELAY);
     listed.flat_map(|block| {
-        let (start, lasted) = (format_offset(block.at), format_duration(block.lasted));
+        let start = format_offset(block.at);
+        let lasted = format_duration(block.lasted);
         let end = if block.ended {
             format!("for {lasted}")
         } else {
@@ -107,12 +114,15 @@ fn format_blocks(blocks: &[RehearsedBlock]) -> impl Iterator<Item = String> + '_
 fn format_budgets(budgets: &[BudgetLow]) -> Vec<String> {
     let mut sorted: Vec<&BudgetLow> = budgets.iter().collect();
     sorted.sort_by_key(|lowest| (lowest.healthy - lowest.desired, lowest.at));
+
     let line = |lowest: &&BudgetLow| {
-        let (start, spare) = (format_offset(lowest.at), lowest.healthy - lowest.desired);
+        let start = format_offset(lowest.at);
+        let spare = lowest.healthy - lowest.desired;
         let margin =
             if spare < 0 { format!("{} below minimum", -spare) } else { format!("{spare} above minimum") };
         format!("{start:>8}  {}: {} of {} healthy, {margin}", lowest.budget, lowest.healthy, lowest.before)
     };
+
     let mut lines: Vec<String> = sorted.iter().take(MAX_LISTED_BUDGETS).map(line).collect();
     if sorted.len() > MAX_LISTED_BUDGETS {
         lines.push(format!(
@@ -133,12 +143,16 @@ fn format_timeline(trial: &SimulatedRun) -> Vec<String> {
         entries = trial.steps.iter().filter(|step| !step.took.is_zero() || !step.well).collect();
     }
     entries.sort_by_key(|step| step.at);
+
     let line = |step: &&StepRecord| {
         let node = step.node.as_ref().map(ToString::to_string);
         // Everything after the first clause is transient detail.
         let first = step.message.split("; ").next().unwrap_or_default();
         let message = if step.well { first.to_owned() } else { format!("FAILED: {}", step.message) };
-        let (start, name, took) = (format_offset(step.at), step.step.label(), format_duration(step.took));
+        let start = format_offset(step.at);
+
+        let name = step.step.label();
+        let took = format_duration(step.took);
         match node {
             // A node run's message already includes its duration.
             Some(node) if is_roll => format!("  {start:>8}  {node}: {message}"),

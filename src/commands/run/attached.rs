@@ -25,11 +25,13 @@ pub async fn follow(
     id: &RunId,
     options: &RunOptions,
 ) -> Result<Option<RunView>, Failure> {
-    let (mut events, mut signals) = (attach::connect(backends.clone(), id.clone(), OpId(1)), Signals::new()?);
+    let mut events = attach::connect(backends.clone(), id.clone(), OpId(1));
+    let mut signals = Signals::new()?;
     let mut printer =
         Printer { output: RunOutput::new(options), format: options.format, view: None, stop: None };
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     while !is_stdout_closed() {
         tokio::select! {
             biased;
@@ -41,6 +43,7 @@ pub async fn follow(
             _ = ticks.tick() => printer.refresh()?,
         }
     }
+
     print_notice(&format!(
         "detached; to follow the run again, run {}",
         crate::cmd!("pitstop runs attach {}", id)
@@ -79,7 +82,8 @@ pub fn describe_state(view: &RunView) -> String {
 
 /// Lists the commands that continue a run that has stopped, each with what it would do.
 fn decisions(view: &RunView) -> Vec<String> {
-    let (resume, current) = (RunCommand::Resume { accept: BTreeMap::new() }, view.current().unwrap_or(0));
+    let resume = RunCommand::Resume { accept: BTreeMap::new() };
+    let current = view.current().unwrap_or(0);
     let mut commands = match view.state {
         RunState::Failed => vec![("retry", RunCommand::Retry)],
         RunState::Paused => vec![("resume", resume)],
@@ -90,6 +94,7 @@ fn decisions(view: &RunView) -> Vec<String> {
     }
     commands.push(("abort", RunCommand::Abort));
     commands.dedup_by_key(|(_, command)| effect(view, command));
+
     let line = |(name, command): (&str, RunCommand)| {
         let label = format!("{}:", effect(view, &command).verb());
         format!("{label:<11}{}", crate::cmd!("pitstop runs {} {}", name, view.id))
@@ -153,9 +158,11 @@ fn print_header(view: &RunView) -> Result<(), Failure> {
         view.operation_name(),
         name_nodes(&view.nodes)
     ))?;
+
     if let Some(roll) = &view.roll {
         print_line(&format!("  {}", roll.progress_summary(view)))?;
     }
+
     let is_stale = view.contact.as_ref().is_some_and(Contact::is_stale);
     if view.ended.is_none() && (is_stale || view.state == RunState::Running) {
         print_line(&format!("  {}{}", if is_stale { "last seen " } else { "" }, describe_state(view)))?;

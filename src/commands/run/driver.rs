@@ -38,6 +38,7 @@ impl RunFollower {
         } else {
             Attendance::User
         };
+
         let notifier =
             RunNotifier::new(options.notifier.clone(), context).with_warnings(run.warnings.clone());
         Self {
@@ -70,6 +71,7 @@ impl RunFollower {
             }
             print_recovery_hint(view);
         }
+
         self.notifier.finish().await;
         self.attendant.exit()
     }
@@ -82,6 +84,7 @@ impl RunFollower {
         for leftover in &leftovers {
             print_notice(&format!("not reverted: {leftover}"));
         }
+
         if !leftovers.is_empty() {
             let id = &view.id;
             print_notice(&format!(
@@ -99,15 +102,18 @@ impl RunFollower {
         {
             print_notice(&format!("{}; --yes makes no changes outside the maintenance window", window.why));
         }
+
         // Prefer the warning: the hold derives from it and refers to console keys.
         let warning = view.unanswered_warnings().find_map(|step| {
             Some(format!("{} finished with a warning: {}", step_name(&step.step), step.warning()?))
         });
         let Some(reason) = warning.or_else(|| Some(hold?.why.clone())) else { return };
+
         // On a terminal, the reason is already on the screen.
         if !self.output.is_live() {
             print_notice(&reason);
         }
+
         let is_held = view.unanswered.hold.is_some() && view.state != RunState::Failed;
         if is_held || view.state == RunState::Interrupted {
             print_notice("--yes stops at the first warning; omit it to confirm each step");
@@ -191,6 +197,7 @@ impl RunFollower {
         } else {
             ""
         };
+
         let keys = match (name, &action) {
             (Some(name), _) => format!("type {name} to continue"),
             (None, Some(action)) if action.is_irreversible => {
@@ -198,6 +205,7 @@ impl RunFollower {
             }
             (None, _) => "y confirm, a run all".to_owned(),
         };
+
         let question = format!(
             "{}\n{}{note} {keys}, {}{}x abort, q quit:",
             self.describe_step(index),
@@ -230,6 +238,7 @@ impl RunFollower {
         let action = self.view().and_then(ActionPrompt::new);
         let yes = action.filter(|action| action.is_irreversible).map_or("y", |action| action.verb);
         prompt::discard_pending_input();
+
         loop {
             let Some(response) = self.prompt.read_line(question).await? else { return Ok(None) };
             let command = match (response.as_str(), has_failed) {
@@ -245,6 +254,7 @@ impl RunFollower {
                 ("q", _) => return Ok(None),
                 _ => continue,
             };
+
             // The action's own line replaces the prompt.
             if self.output.is_live() {
                 status::erase_prompt(&format!("{question} {response}"));
@@ -268,6 +278,7 @@ fn explain_findings(view: &RunView) {
     if flags.is_empty() {
         return;
     }
+
     let resume = if view.state == RunState::Done {
         String::new()
     } else {
@@ -281,6 +292,7 @@ fn explain_pending(view: &RunView) {
     if view.kind != Kind::Drain || view.nodes.len() < 2 {
         return;
     }
+
     let is_drained = |node: &NodeName| {
         view.steps.iter().any(|step| {
             step.step.kind == StepKind::Drain
@@ -289,6 +301,7 @@ fn explain_pending(view: &RunView) {
                 && !step.has_remaining_pods()
         })
     };
+
     let pending: Vec<&str> =
         view.nodes.iter().filter(|node| !is_drained(node)).map(NodeName::as_str).collect();
     if view.state != RunState::Done && !pending.is_empty() {

@@ -11,7 +11,8 @@ const MAX_PASSPHRASE_ATTEMPTS: usize = 3;
 /// The maximum number of connection attempts per host. Each jump host or key may need its own prompt.
 const MAX_CONNECT_ATTEMPTS: usize = 8;
 
-/// Connects to the host of each node, prompting as needed. Unreachable hosts are left for the checks to report.
+/// Connects to the host of each node, prompting as needed. Unreachable hosts are left for the checks to
+/// report.
 pub(super) async fn authenticate_hosts(
     hosts: &Hosts,
     rows: &[NodeRow],
@@ -20,6 +21,7 @@ pub(super) async fn authenticate_hosts(
     if !prompt::is_interactive() {
         return Ok(());
     }
+
     for row in rows {
         for _ in 0..MAX_CONNECT_ATTEMPTS {
             if hosts.boot_id(row).await.is_ok() {
@@ -68,11 +70,13 @@ async fn prompt_for_host_key(
     crate::output::print_notice(
         "Verify the fingerprint on the host's console. If it differs, this is a different machine",
     );
+
     let name = host.node.as_ref().map_or(host.name.as_str(), NodeName::as_str);
     let question = format!("type {name} to add the key to {}, or anything else to reject it:", host.file);
     if prompt.read_line(&question).await?.as_deref() != Some(name) {
         return Ok(false);
     }
+
     match hosts.trust(host) {
         Ok(()) => Ok(true),
         Err(error) => {

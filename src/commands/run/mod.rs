@@ -73,7 +73,8 @@ impl RunOptions {
         plan::PreviewOptions { format: self.format, is_verbose: self.is_verbose, is_strict: self.is_strict }
     }
 
-    /// Returns whether to print a summary before the run. With JSON output, it is printed only above a prompt.
+    /// Returns whether to print a summary before the run. With JSON output, it is printed only above a
+    /// prompt.
     pub(super) fn shows_summary(&self) -> bool {
         self.format == Format::Text || !self.is_confirmed && prompt::is_interactive()
     }
@@ -84,6 +85,7 @@ pub(super) async fn execute(global: &GlobalFlags, args: RunArgs) -> Result<Exit,
     if args.detach.detach {
         detach::validate(global, &args)?;
     }
+
     let RunArgs { target, start, how, own: kind_flags, remedy, pods, detach: detach_flags } = args;
     if target.kind == Action::Upgrade && how.upgrade.to.is_none() {
         let offers = fetch_available_upgrades(&connect(&Environment::new(global)?).await?).await?;
@@ -92,12 +94,14 @@ pub(super) async fn execute(global: &GlobalFlags, args: RunArgs) -> Result<Exit,
         return Err(Failure::new(FailureKind::Local, message)
             .with_hint(advised.unwrap_or_else(|| "no newer version is available".to_owned())));
     }
+
     let (flags, environment) = RunFlags::new(target, how, Environment::new(global)?)?;
     let options = run_options(global, &environment, start.yes, start.dry_run != DryRun::None, start.output)?;
     let options =
         RunOptions { is_strict: start.strict, selects_nodes: flags.target.nodes.is_empty(), ..options };
     let backends = connect(&environment).await?;
     let policy = environment.policy(&backends.cluster);
+
     if let Some(glob) = read_only_glob(&environment.config, &backends.cluster)
         && options.format == Format::Text
     {
@@ -109,6 +113,7 @@ pub(super) async fn execute(global: &GlobalFlags, args: RunArgs) -> Result<Exit,
             print_notice("if these are two contexts, list both in other_contexts");
         }
     }
+
     if flags.target.kind == Action::Run(Kind::Resolve) {
         let args = flags.to_resolve_args(remedy, pods)?;
         return Box::pin(resolve::run(backends, &policy, &args, &options)).await;
@@ -121,6 +126,7 @@ pub(super) async fn execute(global: &GlobalFlags, args: RunArgs) -> Result<Exit,
         let request = flags.to_remote_request(&backends, start.lock()).await?;
         return Box::pin(detach::run(backends, &policy, &request, &detach_flags, &options)).await;
     }
+
     let request = flags.to_request(&backends, start.lock()).await?;
     let request = Request { next_boot: kind_flags.next_boot, ..request };
     if request.nodes.is_empty() && request.kind.rules().nodes != NodeScope::None {
@@ -169,6 +175,7 @@ pub(super) async fn run_with_rows(
     if prepared.has_nothing_to_do() {
         return Ok(Exit::Done);
     }
+
     if let Some(refusal) = prepared.refusals.first() {
         let hint = explain_hint(&prepared.checks).filter(|_| options.format == Format::Text);
         let Some(hint) = hint else { return Err(refusal.clone()) };
@@ -176,10 +183,12 @@ pub(super) async fn run_with_rows(
         crate::output::print_notice(&hint);
         return Ok(Exit::from_failure(refusal.kind));
     }
+
     let mut summary = Summary::of_run(&backends, &prepared).with_details(&backends, &prepared);
     for (label, text) in rows {
         summary.add(label, [text]);
     }
+
     // The duration of a roll and an API outage are announced in every output format.
     if options.shows_summary() || prepared.estimate.is_some() || prepared.plan.outage {
         summary.print();
@@ -188,13 +197,15 @@ pub(super) async fn run_with_rows(
             print_notice(&format!("warning: {warning}"));
         }
     }
+
     let admitted = confirm(Proposal::begin(&prepared)?, policy, options, &mut prompt).await?;
     drop(prepared);
     let run = session::begin(backends, admitted, Launch::default());
     follow(run, options, policy.context.clone(), prompt).await
 }
 
-/// Prints the summary of a run that a Job will execute, with additional `rows`, and obtains the permit for it.
+/// Prints the summary of a run that a Job will execute, with additional `rows`, and obtains the permit for
+/// it.
 pub(crate) async fn confirm_detached(
     backends: &Backends,
     policy: &Policy,
@@ -227,10 +238,12 @@ pub async fn unlock(backends: Backends, policy: &Policy, options: &RunOptions) -
     run(backends, policy, request, options).await
 }
 
-/// Resolves SSH prompts for the target nodes and the control-plane nodes (for etcd) before the run needs them.
+/// Resolves SSH prompts for the target nodes and the control-plane nodes (for etcd) before the run needs
+/// them.
 async fn prepare_ssh(backends: &Backends, request: &Request, prompt: &mut LinePrompt) -> Result<(), Failure> {
     let should_connect = request.kind.rules().uses_hosts && prompt::is_interactive();
     let Some(hosts) = backends.ssh_hosts().filter(|_| should_connect) else { return Ok(()) };
+
     // An unreachable API server is reported later, by the code that needs it.
     let rows = if request.kind.rules().needs_api {
         backends.cluster.list_nodes().await.map_err(Failure::from)
@@ -238,6 +251,7 @@ async fn prepare_ssh(backends: &Backends, request: &Request, prompt: &mut LinePr
         node_cache::list_nodes(backends).await.map(|known_nodes| known_nodes.nodes)
     };
     let Ok(mut rows) = rows else { return Ok(()) };
+
     // Do not wait for the host that is being replaced.
     let is_lost = |row: &NodeRow| request.kind == Kind::Replace && request.nodes.contains(&row.name);
     rows.retain(|row| !is_lost(row) && (request.nodes.contains(&row.name) || row.is_control_plane()));
@@ -252,12 +266,14 @@ pub(super) async fn confirm<Subject>(
     options: &RunOptions,
     prompt: &mut LinePrompt,
 ) -> Result<Admitted<Subject>, Failure> {
-    let (level, kind) = (proposal.level(policy)?, proposal.kind());
+    let level = proposal.level(policy)?;
+    let kind = proposal.kind();
     // A snapshot does not change the cluster and was requested explicitly.
     if options.is_confirmed || !kind.rules().changes_cluster {
         let flag = Confirmation::Flag { context: options.context.clone() };
         return proposal.grant(policy, flag);
     }
+
     let verb = match proposal.purpose() {
         PermitPurpose::Begin => String::new(),
         PermitPurpose::Resume { .. } => "resume ".to_owned(),
@@ -267,6 +283,7 @@ pub(super) async fn confirm<Subject>(
         return Err(Failure::new(FailureKind::Local, format!("{verb}{kind} requires confirmation"))
             .with_hint("cannot prompt without a terminal; use --yes"));
     }
+
     // The summary above the prompt names the action and the context.
     let question = match &level {
         ConfirmLevel::Key => "Type y to continue:".to_owned(),
@@ -277,6 +294,7 @@ pub(super) async fn confirm<Subject>(
     if level == ConfirmLevel::Key && response != "y" {
         return Err(Failure::new(FailureKind::Cancelled, format!("{kind} was not confirmed")));
     }
+
     proposal.grant(policy, Confirmation::Typed(response)).map_err(|mut failure| {
         // A wrong response means that the user declined, not that a check failed.
         failure.kind = FailureKind::Cancelled;
@@ -298,6 +316,7 @@ pub(super) async fn follow(
     let embedder = crate::output::embedding::embedder();
     let mut ticks = tokio::time::interval(if embedder.is_some() { EMBEDDED_TICK } else { TICK });
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         let event = tokio::select! {
             biased;
@@ -318,6 +337,7 @@ pub(super) async fn follow(
                 continue;
             }
         };
+
         let Some(event) = event else { return Ok(follower.finish().await) };
         if let Some(embedder) = &embedder {
             embedder.observe(&event);
@@ -326,6 +346,7 @@ pub(super) async fn follow(
             return Err(follower.shut_down(error).await);
         }
         let Some(step) = follower.attendant.question() else { continue };
+
         tokio::select! {
             biased;
             () = signals.next() => {

@@ -55,7 +55,8 @@ pub(super) fn node_run(run: &RunView, index: usize) -> Option<&RunView> {
     run.roll.as_ref()?.node_run(index)?.child.as_deref()
 }
 
-/// Returns a line for each running step, and one for the pause of a roll. Returns none once the run has ended.
+/// Returns a line for each running step, and one for the pause of a roll. Returns none once the run has
+/// ended.
 pub(super) fn running_lines(run: &RunView, now: Stamp) -> Vec<Line> {
     if run.ended.is_some() {
         return Vec::new();
@@ -83,6 +84,7 @@ fn running_line(run: &RunView, index: usize, view: &StepView, now: Stamp) -> Lin
         }
         (None, _) => (describe_activity(&view.step), Vec::new()),
     };
+
     Line {
         details,
         took: Some(elapsed(run, index, now)),

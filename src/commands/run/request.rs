@@ -30,7 +30,8 @@ pub struct RunFlags {
 }
 
 impl RunFlags {
-    /// Divides the flags between the request and `environment`. Every form of a run starts here, so that none drops a flag.
+    /// Divides the flags between the request and `environment`. Every form of a run starts here, so that none
+    /// drops a flag.
     pub fn new(
         target: RunTarget,
         how: ExecutionFlags,
@@ -57,7 +58,8 @@ impl RunFlags {
         })
     }
 
-    /// Validates the flags and builds the request, listing the cluster's nodes to resolve `--all` or a selector.
+    /// Validates the flags and builds the request, listing the cluster's nodes to resolve `--all` or a
+    /// selector.
     pub async fn to_request(&self, backends: &Backends, lock: LockChoice) -> Result<Request, Failure> {
         let request = self.to_remote_request(backends, lock).await?;
         check_roll_command(&request, backends)?;
@@ -114,13 +116,15 @@ async fn base_request(
             }
         }
     }
+
     let mut seen = BTreeSet::new();
     names.retain(|name| seen.insert(name.clone()));
     check_node_count(kind, names.len())?;
     Ok(new_request(kind, &names, drain, lock))
 }
 
-/// Parses node names without checking them against the API server, which may be down. Fails if a name is empty.
+/// Parses node names without checking them against the API server, which may be down. Fails if a name is
+/// empty.
 pub(crate) fn parse_node_names(input: &[String]) -> Result<Vec<NodeName>, Failure> {
     let names: Vec<NodeName> = input.iter().map(|input| strip_node_prefix(input).into()).collect();
     match names.iter().find(|name| name.as_str().trim().is_empty()) {

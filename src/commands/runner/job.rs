@@ -26,6 +26,7 @@ impl Job {
             Failure::new(FailureKind::Denied, format!("PITSTOP_RESUME is invalid: {error}"))
                 .with_hint("resume the run with the version that the chart has")
         })?;
+
         Ok(Self {
             identity: RunnerIdentity {
                 pod: required("PITSTOP_POD_NAME")?,

@@ -1,7 +1,7 @@
 //! Gives all pods of a Job the same configuration.
 //!
-//! A Job's image and arguments never change, but the file that it mounts changes with every upgrade of the release. The first
-//! pod therefore stores that file in the cluster, and its successors read it there.
+//! A Job's image and arguments never change, but the file that it mounts changes with every upgrade of the
+//! release. The first pod therefore stores that file in the cluster, and its successors read it there.
 
 use crate::backend::Cluster;
 use crate::backend::kube::JobKey;
@@ -40,11 +40,12 @@ pub async fn load_job_config(
     path: &Path,
 ) -> Result<Config, Failure> {
     use FailureKind::{Forbidden, NotFound, Refused};
+
     let deadline = Instant::now() + PATIENCE;
     loop {
         match fetch_or_store(cluster, identity, path).await {
-            // Roles that were written for an earlier version lack the permission, a quota may leave no room, and a pod may
-            // run in another cluster than the one that it services.
+            // Roles that were written for an earlier version lack the permission, a quota may leave no room,
+            // and a pod may run in another cluster than the one that it services.
             Err(failure) if matches!(failure.kind, Forbidden | Refused | NotFound) => {
                 print_notice(&format!(
                     "a change of the configuration may stop this Job's run: {}",
@@ -71,20 +72,23 @@ async fn fetch_or_store(
     if let Some(text) = cluster.fetch_job_config(&job, &identity.job_uid).await? {
         return config::parse(&text, path);
     }
+
     let text = config::read(path)?;
     let config = config::parse(&text, path)?;
     // Such a Job refuses every run, and must change nothing.
     if config.read_only.is_everywhere() || read_only_glob(&config, cluster).is_some() {
         return Ok(config);
     }
+
     // More users can read a ConfigMap than the Secret from which such a file is mounted.
     if config.notify.webhook.is_some() {
         return Err(Failure::new(FailureKind::Refused, "a file that sets notify.webhook is not copied")
             .with_hint("use notify.webhook_file or PITSTOP_WEBHOOK"));
     }
+
     // Whoever created the Job has confirmed it, and this changes nothing else.
-    let (request, confirmation) =
-        (Request::new(Kind::Unlock, Vec::new()), Confirmation::Flag { context: None });
+    let request = Request::new(Kind::Unlock, Vec::new());
+    let confirmation = Confirmation::Flag { context: None };
     let permit = grant(&Policy::default(), &request, GuardInput::default(), confirmation)?;
     cluster.store_job_config(&job, &identity.job_uid, &text, &permit).await?;
     Ok(config)

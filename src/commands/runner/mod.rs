@@ -57,12 +57,14 @@ pub(super) async fn run(global: &GlobalFlags, command: RunnerCommand) -> Result<
 impl Runner {
     async fn connect(global: &GlobalFlags, args: Option<RunArgs>) -> Result<Self, Failure> {
         // The first process of a container ignores SIGTERM until it has a handler.
-        let (mut signals, terminate) = (Signals::new()?, CancellationToken::new());
+        let mut signals = Signals::new()?;
+        let terminate = CancellationToken::new();
         let on_signal = terminate.clone();
         tokio::spawn(async move {
             signals.next().await;
             on_signal.cancel();
         });
+
         let job = Job::from_variables(&|name| std::env::var(name).ok())?;
         let is_refused = |args: &RunArgs| args.start.unlocked || args.start.dry_run != DryRun::None;
         if args.as_ref().is_some_and(is_refused) {
@@ -72,6 +74,7 @@ impl Runner {
             )
             .with_hint("remove the flag from the Job's arguments"));
         }
+
         let loading = Box::pin(job_config::environment(global, &job.identity));
         // A pod that is terminated starts nothing, so its configuration does not matter.
         let environment =
@@ -83,15 +86,18 @@ impl Runner {
         };
         let mut backends = connect(&environment).await?;
         ensure_table_applies(&environment.config, backends.cluster.context())?;
+
         // A Job that finds nothing to do, or continues a run, would not report this otherwise.
         if let Some(failure) = backends.settings.service.defects.first() {
             return Err(failure.clone());
         }
+
         for warning in &backends.settings.service.warnings {
             print_notice(&format!("warning: {warning}"));
         }
         backends.settings.holder = job.identity.holder();
         backends.settings.runner = Some(job.identity.clone());
+
         Ok(Self {
             policy: environment.policy(&backends.cluster),
             flags,
@@ -103,7 +109,8 @@ impl Runner {
         })
     }
 
-    /// Starts or resumes the Job's run and follows it until this pod has nothing left to do. Passes each event to `observe`.
+    /// Starts or resumes the Job's run and follows it until this pod has nothing left to do. Passes each
+    /// event to `observe`.
     pub async fn execute(&self, observe: &mut (dyn FnMut(&RunEvent) + Send)) -> Ending {
         let pod = Pod {
             identity: &self.job.identity,
@@ -151,7 +158,8 @@ impl Arguments for Runner {
     }
 }
 
-/// Fails if the configuration has cluster tables and none applies. The run would silently lack their windows and checks.
+/// Fails if the configuration has cluster tables and none applies. The run would silently lack their windows
+/// and checks.
 fn ensure_table_applies(config: &Config, context: &str) -> Result<(), Failure> {
     if config.cluster.is_empty() || config.table_name(context).is_some() {
         return Ok(());

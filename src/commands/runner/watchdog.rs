@@ -1,4 +1,5 @@
-//! Implements `pitstop runner watchdog`, which inspects the Jobs of its namespace once and sends what it finds.
+//! Implements `pitstop runner watchdog`, which inspects the Jobs of its namespace once and sends what it
+//! finds.
 
 use super::Job;
 use crate::cli::GlobalFlags;
@@ -15,15 +16,18 @@ pub(super) async fn run(global: &GlobalFlags) -> Result<Exit, Failure> {
     let identity = Job::from_variables(&|name| std::env::var(name).ok())?.identity;
     let namespace = identity.namespace.clone();
     let environment = Environment::new(global)?;
-    let (mut backends, notifier) = (connect(&environment).await?, environment.notifier(true)?);
+    let mut backends = connect(&environment).await?;
+    let notifier = environment.notifier(true)?;
     backends.settings.holder = identity.holder();
     backends.settings.runner = Some(identity);
+
     let policy = environment.policy(&backends.cluster);
     let watchdog = Watchdog { backends: &backends, policy: &policy, namespace: &namespace };
     let alarms = Box::pin(watchdog.inspect()).await?;
     if alarms.is_empty() {
         print_notice("nothing to report");
     }
+
     let mut result = Ok(Exit::Done);
     for alarm in alarms {
         let text = redact(&sanitize(&format!("{}: {}", policy.context, alarm.notice.text)));

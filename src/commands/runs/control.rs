@@ -24,8 +24,10 @@ pub async fn send(
     command: RunCommand,
     options: &RunOptions,
 ) -> Result<Exit, Failure> {
-    let (id, position) = (&view.id, view.position());
+    let id = &view.id;
+    let position = view.position();
     required_control_level(policy, &command)?;
+
     if let Some(reason) = view.remote_refusal(&command, &position) {
         return Err(Failure::new(
             FailureKind::Denied,
@@ -33,10 +35,12 @@ pub async fn send(
         )
         .with_cause(attached::describe_state(view)));
     }
+
     let effect = effect(view, &command).describe(view);
     if options.shows_summary() && command != RunCommand::Pause {
         summarize(view, &command, &effect, &policy.context).print();
     }
+
     let permit = confirm(policy, &command, options).await?;
     attach::send(backends, id, position.clone(), command.clone(), &permit).await?;
     match options.format {
@@ -46,6 +50,7 @@ pub async fn send(
         }
         Format::Text => print_line(&format!("accepted: {effect}"))?,
     }
+
     if command != RunCommand::Abort {
         let (purpose, next) = match command {
             RunCommand::Pause => ("continue", crate::cmd!("pitstop runs resume {}", id)),
@@ -54,6 +59,7 @@ pub async fn send(
         crate::output::print_notice(&format!("to {purpose}, run {next}"));
         return Ok(Exit::Done);
     }
+
     Ok(match attached::follow(backends, id, options).await? {
         None => Exit::Interrupted,
         Some(view) => RunResult::of(&view).exit(Attendance::Flag, Departure::EndedAbort),
@@ -68,6 +74,7 @@ fn summarize(view: &RunView, command: &RunCommand, effect: &str, context: &str) 
     ));
     summary.add("State", [attached::describe_state(view)]);
     summary.add("Effect", [effect.to_owned()]);
+
     match command {
         RunCommand::Abort => {
             let plan = plan_undo(view);
@@ -96,12 +103,14 @@ pub(super) async fn confirm(
         return Err(Failure::new(FailureKind::Local, "the command requires confirmation")
             .with_hint("cannot prompt without a terminal; use --yes"));
     }
+
     let (question, expected) = match &level {
         ConfirmLevel::TypeContext(name) => {
             (format!("Type the context name ({name}) to continue:"), name.as_str())
         }
         _ => ("Type y to continue:".to_owned(), "y"),
     };
+
     prompt::discard_pending_input();
     match LinePrompt::new().read_line(&question).await? {
         Some(response) if response == expected => {

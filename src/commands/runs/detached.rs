@@ -30,6 +30,7 @@ pub(super) async fn attach(
         drop(backends);
         return attach_console(environment, global, run).await;
     }
+
     let options = run_options(global, &environment, false, false, output)?;
     let view = attached::follow(&backends, &run, &options).await?;
     Ok(view.as_ref().map_or(Exit::Interrupted, attached::exit_status))
@@ -53,6 +54,7 @@ pub(super) async fn decide(
         };
         return control::send(&backends, &policy, &view, command, &options).await;
     }
+
     if command == RunCommand::Pause
         && let Some(exit) = pause::pause(&backends, &policy, &args.id, &options).await?
     {
@@ -69,6 +71,7 @@ async fn explain_unreachable(backends: &Backends, id: &str) -> Result<Failure, F
     let denied = |reason: String| {
         Failure::new(FailureKind::Denied, format!("run {run} does not accept commands: {reason}"))
     };
+
     Ok(match (lock, backends.cluster.fetch_run_status().await) {
         (None, _) => denied("it is not in progress".to_owned())
             .with_hint(format!("to see its result, run {}", crate::cmd!("pitstop runs show {}", run))),

@@ -23,7 +23,8 @@ pub async fn hand_over(
     Ok(Exit::Done)
 }
 
-/// Grants a permit without prompting, because the user named the run and a handover only changes who continues it.
+/// Grants a permit without prompting, because the user named the run and a handover only changes who
+/// continues it.
 fn grant_handover(policy: &Policy, record: &Record) -> Result<Permit, Failure> {
     let request = Request::new(Kind::Unlock, record.header.nodes.clone());
     let confirmation = Confirmation::Flag { context: Some(policy.context.clone()) };

@@ -144,6 +144,7 @@ pub async fn list(
     if records.is_empty() && format == Format::Text {
         print_line("no runs found in the cluster or on this machine")?;
     }
+
     for record in records {
         let leftovers = fetch_open_changes(record.as_ref().ok(), check_leftovers).await;
         match (record, format) {
@@ -163,7 +164,8 @@ pub async fn list(
     Ok(Exit::Done)
 }
 
-/// Describes the holder of a run on another machine and whether its process is alive. Returns `None` for a local run.
+/// Describes the holder of a run on another machine and whether its process is alive. Returns `None` for a
+/// local run.
 fn describe_remote_holder(record: &Record) -> Option<String> {
     record.copy.as_ref()?;
     let holder = &record.last_header().holder;
@@ -220,11 +222,13 @@ fn format_summary(record: &Record) -> String {
         record.view.as_ref().map_or_else(|| record.header.kind.to_string(), RunView::operation_name),
         record.header.context,
     );
+
     if record.state() != RunState::Done
         && let Some(kind) = current_step(record)
     {
         summary.push_str(&format!(", at step {}", kind.label()));
     }
+
     let leftovers = record.describe_leftovers();
     if !leftovers.is_empty() {
         summary.push_str(&format!("; {} not reverted", pluralize(leftovers.len(), "change")));
@@ -247,15 +251,18 @@ pub async fn show(
         print_json(&RunJson::new(record, &leftovers, true))?;
         return Ok(Exit::Done);
     }
+
     print_line(&format_summary(record))?;
     describe_remote_holder(record).map_or(Ok(()), |text| print_line(&text))?;
     print_line(&format!("by {} (confirmed: {})", record.header.holder, record.header.confirmed))?;
     print_line(&format!("journal {}", record.path.display()))?;
+
     let _target = record.command_target().enter();
     let missing_flags = record.missing_flags();
     if let Some(flags) = &missing_flags {
         print_line(&format!("note: recorded hints are omitted; other recorded commands require {flags}"))?;
     }
+
     for (index, view) in record.view.iter().flat_map(|view| &view.steps).enumerate() {
         let status = match &view.state {
             StepState::Pending if view.attempts > 0 => "not finished".to_owned(),
@@ -276,12 +283,14 @@ pub async fn show(
                 )
             }
         };
+
         let undo = if view.is_undo { "undo: " } else { "" };
         print_line(&format!("{:>2}. {undo}{:<17} {status}", index + 1, step_name(&view.step)))?;
         for gate in view.gates.iter().filter(|gate| !gate.verdict.allows_progress()) {
             print_line(&format!("      {}", text::format_gate(gate)))?;
         }
     }
+
     for node_run in journal::read_node_runs(record) {
         let text = format_summary(&node_run);
         print_line(&format!("    {text}"))?;
@@ -293,6 +302,7 @@ pub async fn show(
     if record.is_torn {
         print_line("the last journal line is truncated (the process was killed)")?;
     }
+
     let recorded = record.describe_leftovers().into_iter().map(|what| LeftoverChange { what, now: None });
     for leftovers in if leftovers.is_empty() { recorded.collect() } else { leftovers } {
         print_line(&format!("change: {}", leftovers.line()))?;

@@ -140,16 +140,19 @@ async fn find_run(global: &GlobalFlags, id: Option<&str>) -> Result<Record, Fail
         local =
             journal::find(&config::state_dir(), Some(&selection::prefer_unfinished(global, prefix).await));
     }
+
     let is_settled =
         |local: &Record| local.is_alive || matches!(local.state(), RunState::Done | RunState::Aborted);
     if local.as_ref().is_ok_and(is_settled) {
         return local;
     }
+
     let local_header = local.as_ref().ok().map(|local| &local.header);
     let context = local_header.map(|header| header.context.clone()).or(global.context.clone());
     let id = local_header.map(|header| header.run.as_str()).or(id);
     let global = GlobalFlags { context, ..global.clone() };
     crate::setup::set_command_target(&global);
+
     let remote = query_cluster(&global, async |backends| match id {
         Some(id) => remote_runs::find(backends, id).await,
         None => {
@@ -157,6 +160,7 @@ async fn find_run(global: &GlobalFlags, id: Option<&str>) -> Result<Record, Fail
         }
     })
     .await;
+
     match (local, remote) {
         (Ok(local), remote) => {
             Ok(remote_runs::newest(Some(local.clone()), remote.ok().flatten()).unwrap_or(local))
@@ -200,6 +204,7 @@ async fn take_over(
         run_global.context = Some(record.header.context.clone());
     }
     crate::setup::set_command_target(&run_global);
+
     let environment = Environment { patch, ..Environment::new(&run_global)? };
     let backends = build_backends(&environment).await?;
     let policy = environment.policy(&backends.cluster);
@@ -212,6 +217,7 @@ async fn take_over(
         };
         return Box::pin(control::send(&backends, &policy, &view, command, &options)).await;
     }
+
     let may_be_waiting = !aborts && record.as_ref().ok().is_none_or(|record| record.is_alive);
     if may_be_waiting && let Some(exit) = Box::pin(pause::unpause(&backends, &policy, &id, &options)).await? {
         return Ok(exit);
@@ -224,6 +230,7 @@ async fn take_over(
     if detach.detach {
         return Box::pin(detach::resume(backends, &policy, &id, accept, detach, &options)).await;
     }
+
     let mut record =
         match remote_runs::prepare_takeover(&backends, &id, record, |text| print_notice(&text)).await {
             Err(failure) if failure.kind == FailureKind::NotFound => {
@@ -232,12 +239,14 @@ async fn take_over(
             record => record?,
         };
     record.approval = args.approve.clone();
+
     if environment.patch.patch_command.is_some() && !spec::patch_matches(&backends, &record) {
         let message =
             format!("--patch-command differs from the command that run {} started with", record.header.run);
         return Err(Failure::new(FailureKind::Denied, message)
             .with_hint("omit the flag to use the original command, or abort the run and start a new one"));
     }
+
     if aborts {
         takeover::abort(backends, &policy, &mut record, &options).await
     } else {

@@ -42,7 +42,8 @@ pub async fn pause(
     Ok(Some(Exit::Done))
 }
 
-/// Ends the pause of roll `id`. Returns `None` if it is not paused or its process is gone, so that it must be taken over.
+/// Ends the pause of roll `id`. Returns `None` if it is not paused or its process is gone, so that it must be
+/// taken over.
 pub async fn unpause(
     backends: &Backends,
     policy: &Policy,
@@ -54,8 +55,10 @@ pub async fn unpause(
         return Ok(None);
     }
     let Some(record) = find_live_roll(backends, id).await? else { return Ok(None) };
-    let (run, holder) = (&record.header.run, &record.last_header().holder);
+    let run = &record.header.run;
+    let holder = &record.last_header().holder;
     print_notice(&format!("run {run} in {} is paused, and {holder} is driving it", policy.context));
+
     let permit = confirm(policy, &RunCommand::Resume { accept: BTreeMap::new() }, options).await?;
     backends.cluster.set_run_pause(run, None, &permit).await?;
     match options.format {

@@ -47,7 +47,9 @@ pub fn of_update(state_dir: &Path, id: &str, detail: Detail, format: Format) -> 
     match (format, detail) {
         (Format::Json, Detail::Full) => print_json(&update)?,
         (Format::Json, Detail::Summary | Detail::Brief) => {
-            let (id, context, result) = (&update.id, &update.context, &update.result);
+            let id = &update.id;
+            let context = &update.context;
+            let result = &update.result;
             print_json(&SummaryJson { id, context, result, summary: &update.summary })?;
         }
         (Format::Text, _) => print_line(update.to_markdown(detail).trim_end())?,
@@ -63,12 +65,14 @@ pub fn rank_pdbs(state_dir: &Path, format: Format) -> Result<Exit, Failure> {
     let updates = watched_updates::list(state_dir);
     let of_runs = logs.iter().map(|(context, _)| context);
     let contexts: BTreeSet<&String> = of_runs.chain(updates.iter().map(|(context, _)| context)).collect();
+
     let mut rows = Vec::new();
     for context in contexts {
         let logs = logs.iter().filter(|(other, _)| other == context).map(|(_, log)| log);
         let updates = updates.iter().filter(|(other, _)| other == context).map(|(_, update)| update);
         rows.extend(report::rank_blocks(logs, updates).into_iter().map(|total| RankJson { context, total }));
     }
+
     if format == Format::Json {
         rows.iter().try_for_each(print_json)?;
     } else if rows.is_empty() {
@@ -81,9 +85,12 @@ pub fn rank_pdbs(state_dir: &Path, format: Format) -> Result<Exit, Failure> {
             ))
         };
         line(["PDB", "BLOCKS", "TOTAL", "LONGEST", "LAST", "CONTEXT"])?;
+
         for RankJson { context, total } in &rows {
-            let (name, count) = (total.budget.to_string(), total.count.to_string());
-            let (sum, longest) = (format_duration(total.total), format_duration(total.longest));
+            let name = total.budget.to_string();
+            let count = total.count.to_string();
+            let sum = format_duration(total.total);
+            let longest = format_duration(total.longest);
             line([&name, &count, &sum, &longest, &total.last.format_date(), context])?;
         }
     }

@@ -1,5 +1,5 @@
-//! `pitstop runs resume` and `pitstop runs abort`: continues a run that another process abandoned, or undoes its
-//! changes.
+//! `pitstop runs resume` and `pitstop runs abort`: continues a run that another process abandoned, or undoes
+//! its changes.
 
 use crate::backend::clock::now;
 use crate::commands::run::{RunOptions, confirm, follow};
@@ -13,8 +13,8 @@ use crate::output::print_notice;
 use crate::output::prompt::{self, LinePrompt};
 use crate::output::summary::{Summary, name_nodes};
 
-/// Shows what comes from the in-cluster copy, and obtains approval for commands that are not configured locally. `--yes` does
-/// not approve them.
+/// Shows what comes from the in-cluster copy, and obtains approval for commands that are not configured
+/// locally. `--yes` does not approve them.
 async fn approve(
     backends: &Backends,
     record: &mut Record,
@@ -27,6 +27,7 @@ async fn approve(
     if review.unapproved.is_empty() {
         return Ok(());
     }
+
     let is_approved = record.approval.as_ref() == Some(&review.digest);
     if !is_approved && !prompt::is_interactive() {
         let verb = if aborts { "abort" } else { "resume" };
@@ -37,8 +38,10 @@ async fn approve(
         let hint = format!("review the values, then approve them (keep your other flags): {command}");
         return Err(crate::engine::plan::restore::approval_required(record, &review).with_hint(hint));
     }
+
     print_notice("values from the in-cluster journal that are not in the local configuration:");
     review.unapproved.iter().for_each(|item| print_notice(&format!("  {item}")));
+
     let question = "Anyone who can edit the pitstop ConfigMap can change these. Type approve to use them:";
     if !is_approved && prompt.read_line(question).await?.as_deref() != Some("approve") {
         return Err(Failure::new(
@@ -46,6 +49,7 @@ async fn approve(
             "the values were not approved; nothing was changed",
         ));
     }
+
     record.approval = Some(review.digest);
     Ok(())
 }
@@ -135,7 +139,8 @@ fn summarize_undo(record: &Record, plan: UndoPlan, is_verbose: bool) -> Summary 
     summary
 }
 
-/// Returns a failure that names the holder if the lock or a cordon refers to run `id`, whose journal is unavailable.
+/// Returns a failure that names the holder if the lock or a cordon refers to run `id`, whose journal is
+/// unavailable.
 pub async fn explain_missing_journal(backends: &Backends, id: &str) -> Option<Failure> {
     let lease = backends.cluster.fetch_lease(&backends.settings.lease_namespace).await.ok().flatten();
     let lease_holder =
@@ -147,6 +152,7 @@ pub async fn explain_missing_journal(backends: &Backends, id: &str) -> Option<Fa
         .find(|note| note.run.as_ref().is_some_and(|run| run.as_str() == id))
         .map(|note| note.holder);
     let holder = lease_holder.or(cordon_holder)?;
+
     Some(
         Failure::new(
             FailureKind::Denied,

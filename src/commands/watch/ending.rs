@@ -109,6 +109,7 @@ fn describe_applications(record: &AppRecord) -> Vec<String> {
             crate::cmd!("kubectl -n {} describe {} {}", worst.app.namespace, kind, name)
         ));
     }
+
     lines.extend(
         record.unrelated_statements().into_iter().map(|text| format!("not attributed to the update: {text}")),
     );

@@ -1,11 +1,14 @@
 //! `pitstop watch`: follows a rolling update driven by any tool until it ends, without changing anything.
 //!
-//! With `-o json`, each line is an object with `event` and `at` (milliseconds since the Unix epoch). The events are:
+//! With `-o json`, each line is an object with `event` and `at` (milliseconds since the Unix epoch). The
+//! events are:
 //!
 //! - A timeline event, named as in `Event`, with `text` and, if it concerns one, `node`.
 //! - `status`: the fields of `WatchStatus`, whenever they change.
-//! - `probes`: `probes` and a `moment` of `baseline`, `now` (every ten seconds and on a changed verdict) or `end`.
-//! - `waiting`, with `text`: no roll has started yet. The text lists the nodes that are cordoned or being drained.
+//! - `probes`: `probes` and a `moment` of `baseline`, `now` (every ten seconds and on a changed verdict) or
+//!   `end`.
+//! - `waiting`, with `text`: no roll has started yet. The text lists the nodes that are cordoned or being
+//!   drained.
 //! - `unreachable` and `reachable`, with `text`: the API server stopped or resumed responding.
 //! - `workload`, with `text`: the progress of a rollout in `kube-system`.
 //! - `suggestion`, with `text`: a longer pause between nodes or a remedy may help.
@@ -87,12 +90,14 @@ pub async fn watch(
     let mut signals = Signals::new()?;
     let cancel = CancellationToken::new();
     let _cancel_guard = cancel.clone().drop_guard();
+
     let mut observations = observe(&backends.cluster, Generation(1), cancel.child_token());
     let mut actors = spawn_actor_poller(backends.cluster.clone(), &cancel);
     let mut inspections = tokio::task::JoinSet::new();
     let mut readings = tokio::task::JoinSet::new();
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     let probes = Probes::start(&backends.probes, baseline)?;
     let mut watcher = Watcher::new(backends, args, selection, probes, format);
     loop {
@@ -119,6 +124,7 @@ pub async fn watch(
             }
             _ = tick.tick() => true,
         };
+
         if changed && let Some(exit) = watcher.refresh()? {
             watcher.save(true);
             return Ok(exit);
@@ -129,7 +135,8 @@ pub async fn watch(
             readings.spawn(async move { cluster.read_app(query).await });
         }
         if let Some(pods) = watcher.rolling_update.take_due_inspection(now(), &watcher.cluster) {
-            let (cluster, all) = (backends.cluster.clone(), watcher.cluster.pods().clone());
+            let cluster = backends.cluster.clone();
+            let all = watcher.cluster.pods().clone();
             inspections.spawn(async move { cluster.inspect_for_forecast(&pods, &all).await });
         }
         if is_stdout_closed() {
@@ -209,10 +216,12 @@ impl Watcher {
         probes: Option<Probes>,
         format: Format,
     ) -> Self {
-        let (state_dir, context) = (backends.settings.state_dir.clone(), backends.settings.context.clone());
+        let state_dir = backends.settings.state_dir.clone();
+        let context = backends.settings.context.clone();
         let has_default_args = !args.is_explicit() && selection.is_none();
         let mut rolling_update = WatchedUpdate::new(args);
         rolling_update.selector = selection.as_ref().map(|selection| selection.selector.clone());
+
         let saved = if has_default_args { watched_updates::load(&state_dir, &context, now()) } else { None };
         Self {
             cluster: ClusterState::default(),
@@ -251,12 +260,14 @@ impl Watcher {
             Observation::Liveness(Liveness::Live(_)) if std::mem::take(&mut self.is_unreachable) => {
                 self.emit("reachable", "API server is reachable again")?;
             }
-            // Connections drop while control-plane nodes are replaced. An unreachable API server is reported above.
+            // Connections drop while control-plane nodes are replaced. An unreachable API server is reported
+            // above.
             Observation::TableFailure(_, Some(failure)) if !failure.kind.is_transient() => {
                 print_notice(&failure.to_line());
             }
             _ => {}
         }
+
         let is_workload_change = matches!(observation, Observation::Pods(_) | Observation::Budgets(_));
         self.rollouts.observe(&observation);
         let is_deferred = self.rolling_update.can_defer(&self.cluster, &observation);
@@ -269,6 +280,7 @@ impl Watcher {
         if !self.cluster.was_listed(TableKind::Nodes) {
             return Ok(None);
         }
+
         if let (Some(selection), None) = (&self.selection, self.rolling_update.last_observed()) {
             selection.require_match(&self.cluster.nodes)?;
         }
@@ -277,6 +289,7 @@ impl Watcher {
         {
             self.rolling_update.restore(saved);
         }
+
         let at = now();
         if let Some(probes) = &mut self.probes {
             probes.poll(at, self.format)?;
@@ -285,14 +298,17 @@ impl Watcher {
             self.emit_at(at, "workload", &message)?;
         }
         self.rolling_update.observe(at, &self.cluster);
+
         if self.rolling_update.last_observed().is_none() {
             return Ok(None);
         }
+
         let began = self.rolling_update.began();
         if began != self.cursor.0 {
             self.cursor = (began, 0);
             self.impact_cursor = 0;
         }
+
         if began.is_none() && self.incomplete_before.is_none() && self.cluster.was_listed(TableKind::Pods) {
             self.incomplete_before =
                 Some(ending::count_incomplete(&self.components, &self.cluster, &self.rolling_update, |_| {
@@ -352,6 +368,7 @@ impl Watcher {
         if let Some(probes) = &self.probes {
             probes.print_summary(at, self.format)?;
         }
+
         if !incomplete.descriptions.is_empty() {
             let remark = if incomplete.is_caused { "" } else { " (not attributed to the update)" };
             self.emit_at(
@@ -360,6 +377,7 @@ impl Watcher {
                 &format!("missing pods: {}{remark}", incomplete.descriptions.join(", ")),
             )?;
         }
+
         if let Some(report) = self.rolling_update.final_report() {
             ending::print_report(at, &report, self.format)?;
         }
@@ -373,18 +391,20 @@ impl Watcher {
         Ok(Some(if is_complete { Exit::Done } else { Exit::Findings }))
     }
 
-    /// Prints the idle status while there is no roll. Returns `Exit::Done` if every node already matches the requested
-    /// target.
+    /// Prints the idle status while there is no roll. Returns `Exit::Done` if every node already matches the
+    /// requested target.
     fn report_idle(&mut self, at: Stamp) -> Result<Option<Exit>, Failure> {
         if self.rolling_update.is_recognized() {
             return Ok(None);
         }
+
         let (done, total) = self.rolling_update.progress();
         if self.rolling_update.args.is_explicit() && done == total && total > 0 {
             let message = format!("nothing to watch: {}", self.rolling_update.describe_idle());
             self.emit_at(at, "waiting", &message)?;
             return Ok(Some(Exit::Done));
         }
+
         let message = format!("{}; waiting for a rolling update", self.rolling_update.describe_idle());
         // A tool's marks disappear between two nodes.
         let is_between_nodes =
@@ -420,14 +440,17 @@ impl Watcher {
         if !self.rolling_update.is_rolling() {
             return Ok(());
         }
+
         let status = self.rolling_update.status(at);
         if matches!(status.pace, UpdatePace::Blind(since) if at.since(since) < MIN_REPORTED_GAP) {
             return Ok(());
         }
+
         let key = status_key(&status, self.format, at);
         if key == self.last_status {
             return Ok(());
         }
+
         self.last_status = key;
         match self.format {
             Format::Json => print_json(&WatchLine { event: "status", at, rest: &status }),
@@ -452,15 +475,18 @@ impl Watcher {
             UpdatePace::Quiet(message) if !self.rolling_update.unwell.is_empty() => format!("{message}; "),
             _ => String::new(),
         };
+
         let end = match self.rolling_update.estimate(at) {
             Ok(_) if self.rolling_update.is_tentative() => "no further nodes detected".to_owned(),
             Ok(estimate) => {
-                let (ends, late) = (format_hour_minute(estimate.ends), format_hour_minute(estimate.late));
+                let ends = format_hour_minute(estimate.ends);
+                let late = format_hour_minute(estimate.late);
                 let slow = if ends == late { String::new() } else { format!(", {late}Z if slow") };
                 format!("ETA {ends}Z{}{slow}", estimate.condition())
             }
             Err(reason) => reason,
         };
+
         let block =
             self.rolling_update.expected_blocks().first().map(|block| format!("{}; ", block.describe(at)));
         let block = block.unwrap_or_default();
@@ -492,7 +518,8 @@ impl Watcher {
 
     /// Saves the state if it has changed, at most once per `SAVE_INTERVAL` unless `force` is set.
     fn save(&mut self, force: bool) {
-        let (end, at) = (self.rolling_update.timeline.next_index(), now());
+        let end = self.rolling_update.timeline.next_index();
+        let at = now();
         let has_changed = self.rolling_update.has_changed_since(self.last_save.0, self.last_save.1);
         let is_due = force || has_changed && at.since(self.last_save.1) >= SAVE_INTERVAL;
         if !is_due || self.rolling_update.began().is_none() {
@@ -500,6 +527,7 @@ impl Watcher {
         }
         let Some(writer) = &mut self.writer else { return };
         self.last_save = (end, at);
+
         // If another process owns the saved state, this one only reads it.
         let result = writer.save(&self.rolling_update);
         if let Err(failure) = result
@@ -518,9 +546,11 @@ fn status_key(status: &WatchStatus, format: Format, at: Stamp) -> String {
         UpdatePace::Quiet(_) => status.unwell.join(" "),
         _ => String::new(),
     };
+
     let ends = status.estimate.as_ref().map(|estimate| estimate.ends.0 / 60_000);
     let mut key = format!("{}/{} {stuck} {ends:?} {:?}", status.done, status.total, status.no_estimate);
     key.extend(status.will_block.iter().map(ExpectedBlock::place));
+
     if format == Format::Json {
         key.extend(status.affected.iter().map(|it| format!(" {} {} {:?}", it.app, it.ready, it.prospect)));
         key.extend(status.will_strand.iter().map(|it| format!(" {} {}", it.app, it.node)));

@@ -51,6 +51,7 @@ impl Probes {
             let no_probe = || Failure::new(FailureKind::Local, "--baseline requires a probe");
             return baseline_path.map_or(Ok(None), |_| Err(no_probe().with_hint("add one with --probe URL")));
         }
+
         let baselines =
             baseline_path.as_deref().filter(|path| path.exists()).map(read_baselines).transpose()?;
         let guard = probes.start(baselines.as_ref().unwrap_or(&Baselines::new()));
@@ -71,6 +72,7 @@ impl Probes {
             return Ok(());
         }
         self.last_poll = at;
+
         let probes = self.runner.readings();
         if !self.has_baseline && probes.iter().all(|probe| probe.baseline.is_some()) {
             self.has_baseline = true;
@@ -85,6 +87,7 @@ impl Probes {
             }
             return print_readings(at, format, ReportTrigger::Baseline, "baseline", &probes);
         }
+
         let lines = self.formatter.format_changes(at, &probes);
         match format {
             Format::Text => lines.iter().try_for_each(|text| print_line(text)),

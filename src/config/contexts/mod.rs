@@ -1,6 +1,7 @@
 //! The one rule for contexts: which settings apply to a context, and which safeguards it misses.
 //!
-//! Settings for other clusters are normal. A run is refused only if a safeguard was evidently meant for its context.
+//! Settings for other clusters are normal. A run is refused only if a safeguard was evidently meant for its
+//! context.
 
 mod keys;
 mod windows;
@@ -70,12 +71,14 @@ impl ClusterConfig {
                 all.push(Safeguard::new(name, &[]));
             }
         }
+
         for window in &self.window {
             all.push(Safeguard::new(WINDOW, &window.contexts));
         }
         for health in &self.health_check {
             all.push(Safeguard::new(format!("health check {}", health.check.name), &health.contexts));
         }
+
         for probe in &self.probe {
             all.push(Safeguard::new(format!("probe {}", probe.spec.name), &probe.contexts));
         }
@@ -135,10 +138,11 @@ fn without_user(name: &str) -> &str {
     name.split_once('@').map_or(name, |(_, rest)| rest)
 }
 
-/// Returns whether one letter was added, dropped or transposed. Digits do not count, because they number clusters.
+/// Returns whether one letter was added, dropped or transposed. Digits do not count, because they number
+/// clusters.
 fn differ_by_one_letter(a: &str, b: &str) -> bool {
-    let (a, b): (Vec<char>, Vec<char>) =
-        (a.to_lowercase().chars().collect(), b.to_lowercase().chars().collect());
+    let a: Vec<char> = a.to_lowercase().chars().collect();
+    let b: Vec<char> = b.to_lowercase().chars().collect();
     let (short, long) = if a.len() <= b.len() { (a, b) } else { (b, a) };
     let common = short.iter().zip(&long).take_while(|(a, b)| a == b).count();
     match (&short[common..], &long[common..]) {
@@ -171,14 +175,18 @@ impl Contexts<'_> {
         if self.in_kubeconfig.iter().any(|known| known != self.current && glob_selects(name, known)) {
             return Meaning::OtherCluster;
         }
-        let (bare, current) = (without_user(name), without_user(self.current));
+
+        let bare = without_user(name);
+        let current = without_user(self.current);
         let is_declared =
             self.declared.iter().any(|glob| glob_selects(glob, name) || glob_selects(name, glob));
         if bare != FALLBACK && glob_selects(bare, current) {
-            // A team's list has prod-eu, which one member's kubeconfig calls admin@prod-eu. Only both names prove two contexts.
+            // A team's list has prod-eu, which one member's kubeconfig calls admin@prod-eu. Only both names
+            // prove two contexts.
             let are_both_declared = is_declared && self.declared.iter().any(|it| it == self.current);
             return if are_both_declared { Meaning::OtherCluster } else { Meaning::Typo };
         }
+
         if is_declared {
             return Meaning::OtherCluster;
         }
@@ -207,7 +215,8 @@ impl Contexts<'_> {
 }
 
 impl Config {
-    /// Returns the names of the tables that match `context`: its own, then the globs from the most specific to `*`.
+    /// Returns the names of the tables that match `context`: its own, then the globs from the most specific
+    /// to `*`.
     fn matching_tables(&self, context: &str) -> Vec<&str> {
         let mut names: Vec<&str> = self.cluster.keys().map(String::as_str).collect();
         names.retain(|name| table_selects(name, context));
@@ -215,7 +224,8 @@ impl Config {
         names
     }
 
-    /// Returns the name of the `[cluster.X]` table that applies to `context`, or `None` if the defaults apply.
+    /// Returns the name of the `[cluster.X]` table that applies to `context`, or `None` if the defaults
+    /// apply.
     pub fn table_name(&self, context: &str) -> Option<&str> {
         self.matching_tables(context).first().copied()
     }
@@ -230,8 +240,8 @@ impl Config {
 
     /// Returns the glob in `read_only` that applies to `context`. An evident typo applies too.
     ///
-    /// No unrelated context can change the result. `in_kubeconfig` only shows that an entry is no typo, because
-    /// it is the exact name of another cluster or user: `viewer@prod` beside `admin@prod`.
+    /// No unrelated context can change the result. `in_kubeconfig` only shows that an entry is no typo,
+    /// because it is the exact name of another cluster or user: `viewer@prod` beside `admin@prod`.
     pub fn read_only_glob(&self, context: &str, in_kubeconfig: &[String]) -> Option<&str> {
         let is_typo = |glob: &&String| {
             if in_kubeconfig.contains(glob) && !glob_selects(glob, without_user(context)) {
@@ -258,9 +268,11 @@ impl Config {
             component: self.component.clone(),
             ..ClusterConfig::default()
         };
+
         let applied = self.table_name(context);
         let mut candidates = top_level.safeguards();
         candidates.extend(applied.into_iter().flat_map(|name| self.cluster[name].safeguards()));
+
         let mut review = Review {
             contexts: Contexts { current: context, in_kubeconfig, declared: &self.other_contexts },
             in_force: candidates
@@ -272,9 +284,11 @@ impl Config {
             unmatched: BTreeSet::new(),
             missed: MissedSafeguards::default(),
         };
+
         for safeguard in &candidates {
             review.check_entry(safeguard);
         }
+
         for (name, table) in &self.cluster {
             let lost = self.written.lost(name, applied, context);
             match applied {
@@ -285,6 +299,7 @@ impl Config {
                 _ => review.check_other_table(name, table, &lost),
             }
         }
+
         review.check_read_only(self);
         review.check_protected(&self.protected);
         review.missed.warnings.extend(self.widening_windows(context, now()));

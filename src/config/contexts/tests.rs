@@ -38,25 +38,30 @@ fn defects(text: &str, kubeconfig: &[&str]) -> usize {
     config(text).missed_safeguards(CONTEXT, &kubeconfig).defects.len()
 }
 
-/// Returns everything that limits a run in [`CONTEXT`], or `None` if the configuration is refused or causes a warning.
+/// Returns everything that limits a run in [`CONTEXT`], or `None` if the configuration is refused or causes a
+/// warning.
 fn effect(text: &str) -> Option<String> {
     let config = parse(text, Path::new("c.toml")).ok()?;
     let table = config.cluster(CONTEXT);
     let mut service = table.service_options();
     service.health.checks = config.health_checks(CONTEXT).ok()?;
     service.review_commands();
+
     let missed = config.missed_safeguards(CONTEXT, &[]);
     if !missed.defects.is_empty() || !missed.warnings.is_empty() || !service.warnings.is_empty() {
         return None;
     }
+
     let read_only = config.read_only.is_everywhere() || config.read_only_glob(CONTEXT, &[]).is_some();
     let policy = Policy { read_only, protected: config.protected.clone(), context: CONTEXT.into() };
-    let (probes, components) = (config.probes(CONTEXT), config.components(CONTEXT));
+    let probes = config.probes(CONTEXT);
+    let components = config.components(CONTEXT);
     let limits = (policy.is_protected(), policy.read_only, table.timing(), table.etcd.backup);
     Some(format!("{limits:?} {service:?} {probes:?} {components:?}"))
 }
 
-/// Returns `text` with each key, placeholder and context name misspelled in turn, and as other editors save it.
+/// Returns `text` with each key, placeholder and context name misspelled in turn, and as other editors save
+/// it.
 fn misspellings(text: &str) -> Vec<String> {
     let mut all: Vec<String> = CONTEXT_TYPOS.iter().map(|typo| text.replace(CONTEXT, typo)).collect();
     let keys = text.lines().filter_map(|line| match line.strip_prefix('[') {
@@ -68,6 +73,7 @@ fn misspellings(text: &str) -> Vec<String> {
         let typos = if key.starts_with('{') { &typos[1..2] } else { &typos[..] };
         all.extend(typos.iter().map(|typo| text.replacen(key, typo, 1)));
     }
+
     all.push(text.replace("[[", "[").replace("]]", "]"));
     all.push(text.replace("['", "'").replace("']\n", "'\n"));
     all.push(text.replace('\'', "\u{2019}"));
@@ -101,6 +107,7 @@ fn read_only_applies_to_its_contexts_and_fails_closed() {
         let is_read_only = config(&text).read_only_glob(CONTEXT, &kubeconfig.map(str::to_owned)).is_some();
         (is_read_only, defects(&text, &kubeconfig))
     };
+
     for (glob, expected) in [
         (CONTEXT, (true, 0)),
         ("PROD-*", (true, 0)),
@@ -112,6 +119,7 @@ fn read_only_applies_to_its_contexts_and_fails_closed() {
     ] {
         assert_eq!(outcome(glob), expected, "{glob}");
     }
+
     assert_eq!(defects("other_contexts = ['live']\nread_only = ['live']", &kubeconfig), 0);
     for text in ["read_only = 'prod-eu'", "[cluster.prod-eu]\nread_only = true"] {
         assert!(parse(text, Path::new("c.toml")).is_err(), "{text}");

@@ -1,7 +1,7 @@
 //! The console's event loop.
 //!
-//! It handles terminal input first, then task results, then timers. It redraws only after a change, at once after
-//! a key press and otherwise at most 60 times per second.
+//! It handles terminal input first, then task results, then timers. It redraws only after a change, at once
+//! after a key press and otherwise at most 60 times per second.
 
 mod subprocess;
 
@@ -90,6 +90,7 @@ where
     let plugin_output = capture_plugin_output();
     let executor = Executor::new(&options);
     plugins::forward_output(plugin_output, executor.sender());
+
     let next_tick = Instant::now() + TICK_INTERVAL;
     let mut app = App {
         recorder: Recorder::new(&model),
@@ -114,9 +115,11 @@ where
         kubeconfig: options.kubeconfig,
         config: options.config,
     };
+
     if !options.unfinished.is_empty() {
         app.dispatch(Msg::Unfinished(options.unfinished));
     }
+
     let result = app.run(input).await;
     result.map(|()| app.model)
 }
@@ -158,6 +161,7 @@ where
                 () = sleep_until(deadline) => self.tick(),
             }
         }
+
         while let Some(msg) = self.executor.try_next() {
             self.dispatch(msg);
         }
@@ -246,18 +250,20 @@ where
         }
     }
 
-    /// Applies `msg` to the model and executes the resulting effects. An immediate reply to an effect is dispatched in
-    /// turn.
+    /// Applies `msg` to the model and executes the resulting effects. An immediate reply to an effect is
+    /// dispatched in turn.
     fn dispatch(&mut self, msg: Msg) {
         let _target = self.executor.command_target().enter();
         let is_node_update = match &msg {
             Msg::Observed(_, seen @ Observation::Nodes(_)) => !self.model.known.cluster.is_heartbeat(seen),
             _ => false,
         };
+
         let is_observation = matches!(msg, Msg::Observed(..));
         let is_relist = matches!(msg, Msg::Observed(_, Observation::Nodes(Delta::Reset(_))))
             && self.model.known.cluster.was_listed(TableKind::Nodes);
         let frame_interval = if is_observation { OBSERVATION_FRAME_INTERVAL } else { FRAME_INTERVAL };
+
         // Timestamp node changes when they are observed rather than at the last tick.
         let tick =
             (is_node_update && self.model.watch.update.last_observed().is_some()).then(|| Msg::Tick(now()));
@@ -267,6 +273,7 @@ where
         while let Some(msg) = next.take().or_else(|| msg.take()) {
             self.recorder.record(&self.model, &msg, now());
             self.control.observe(&msg, &self.model);
+
             let warnings = self.executor.warnings_for(&msg);
             let is_tick = matches!(msg, Msg::Tick(_));
             let effects = update(&mut self.model, msg);
@@ -277,6 +284,7 @@ where
             if is_relist && !is_tick {
                 self.executor.publish_state(&self.model);
             }
+
             for effect in effects {
                 if let Effect::Copy(text) = &effect
                     && let Err(error) = self.control.copy(text)
@@ -284,6 +292,7 @@ where
                     let text = format!("could not verify the copy to the clipboard: {error}");
                     next = next.or(Some(log_message(Level::Warn, None, text)));
                 }
+
                 match &effect {
                     Effect::Unlock(path) => self.executor.unlock(path.clone(), self.secret.take()),
                     Effect::Record => self.save_recording(),
@@ -294,15 +303,18 @@ where
                     Effect::Rehearse(args) => self.spawn_rehearsal(args.clone()),
                     _ => {}
                 }
+
                 let reply = self.executor.execute(effect, &self.model);
                 next = next.or(reply);
             }
         }
         self.trace_new_lines();
+
         // The title summarizes all nodes, so after an observation it waits for the next tick.
         if !is_observation {
             self.update_title();
         }
+
         let due = self.last_frame + frame_interval;
         self.next_frame = Some(self.next_frame.map_or(due, |other| other.min(due)));
         if let Some(node) = shell_node {
@@ -320,7 +332,8 @@ where
     /// Sends a notification to the terminal and posts it in the background. A failed post is logged.
     fn notify(&mut self, notice: Notice) {
         self.notify_terminal(&notice);
-        let (notifier, tx) = (self.notifier.clone(), self.executor.sender());
+        let notifier = self.notifier.clone();
+        let tx = self.executor.sender();
         self.notifications.spawn(async move {
             if let Err(failure) = notifier.post(&notice).await {
                 let text = format!("could not send notification: {}", failure.to_line());
@@ -399,7 +412,8 @@ where
         self.model.dialog().is_some_and(|dialog| dialog.is_arming(self.model.now))
     }
 
-    /// Returns the earliest of the next tick, the next frame and the moment an open dialog starts accepting input.
+    /// Returns the earliest of the next tick, the next frame and the moment an open dialog starts accepting
+    /// input.
     fn next_wakeup(&self) -> Instant {
         let mut deadline = self.next_tick;
         if self.is_arming() {
@@ -418,7 +432,8 @@ where
         if !is_due || self.terminal_error.is_some() || self.node_shell.is_some() {
             return;
         }
-        (self.next_frame, self.last_frame) = (None, Instant::now());
+        self.next_frame = None;
+        self.last_frame = Instant::now();
         if self.control.shows_frames()
             && let Err(error) = self.draw()
         {
@@ -483,8 +498,8 @@ impl ShutdownSignals {
         })
     }
 
-    /// Waits for a signal and returns `true` if the console must quit without confirmation. SIGINT prompts first, like
-    /// Ctrl-C.
+    /// Waits for a signal and returns `true` if the console must quit without confirmation. SIGINT prompts
+    /// first, like Ctrl-C.
     async fn next(&mut self) -> bool {
         tokio::select! {
             _ = self.interrupt.recv() => false,

@@ -17,7 +17,8 @@ where
     /// Suspends the console and opens an interactive shell on `node`.
     pub(super) fn open_shell(&mut self, node: NodeName) {
         let row = self.model.known.cluster.nodes.get(&node).cloned();
-        let (hosts, policy) = (self.executor.hosts(), self.model.setup.policy.clone());
+        let hosts = self.executor.hosts();
+        let policy = self.model.setup.policy.clone();
         let access = self.executor.host_access();
         let target = self.executor.command_target();
         self.suspend_for_shell(node, || {
@@ -62,7 +63,8 @@ where
 
     fn resume_console(&mut self, msg: Msg) {
         let resumed = self.control.resume(self.model.setup.has_mouse);
-        // Force a full redraw. `Terminal::clear` would query the cursor position, which not every terminal reports.
+        // Force a full redraw. `Terminal::clear` would query the cursor position, which not every terminal
+        // reports.
         self.screen.swap_buffers();
         let cleared = self.screen.backend_mut().clear().map_err(|error| io::Error::other(error.to_string()));
         if let Err(error) = resumed.and(cleared) {

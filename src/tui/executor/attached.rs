@@ -6,9 +6,11 @@ use crate::engine::attach;
 use tokio_util::task::AbortOnDropHandle;
 
 impl Executor {
-    /// Executes `Attach` or `Send`. An attached run is not one of the console's own, so quitting does not stop it.
+    /// Executes `Attach` or `Send`. An attached run is not one of the console's own, so quitting does not
+    /// stop it.
     pub(super) fn execute_remote(&mut self, effect: Effect) -> Option<Msg> {
-        let (backends, tx) = (self.connection.as_ref().map(|open| open.backends.clone()), self.tx.clone());
+        let backends = self.connection.as_ref().map(|open| open.backends.clone());
+        let tx = self.tx.clone();
         match (effect, backends) {
             (Effect::Attach { op, run }, Some(backends)) => {
                 let task = tokio::spawn(forward_run_events(op, attach::connect(backends, run, op), tx));

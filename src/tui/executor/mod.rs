@@ -1,4 +1,5 @@
-//! Executes the effects returned by `update`: connecting, starting runs, forwarding commands and shutting down.
+//! Executes the effects returned by `update`: connecting, starting runs, forwarding commands and shutting
+//! down.
 
 mod attached;
 mod hosts;
@@ -116,6 +117,7 @@ impl Executor {
                 None => std::future::pending().await,
             }
         };
+
         tokio::select! {
             biased;
             Some(msg) = self.inbox.recv() => TaskResult::Msg(msg),
@@ -143,8 +145,8 @@ impl Executor {
 
     /// Handles the result of a connection attempt.
     ///
-    /// On success, the new watches replace those of the previous connection. On failure, the previous connection is
-    /// kept, or a retry is scheduled if there is none.
+    /// On success, the new watches replace those of the previous connection. On failure, the previous
+    /// connection is kept, or a retry is scheduled if there is none.
     pub(super) fn handle_connected(&mut self, connected: Result<Backends, Failure>, model: &Model) -> Msg {
         match connected {
             Ok(backends) => {
@@ -182,7 +184,8 @@ impl Executor {
         if let Some(task) = self.connecting.take() {
             task.abort();
         }
-        let (connect, context) = (self.connect.clone(), self.requested_context.clone());
+        let connect = self.connect.clone();
+        let context = self.requested_context.clone();
         self.connecting = Some(tokio::spawn(async move {
             sleep(delay).await;
             connect(context).await
@@ -199,7 +202,8 @@ impl Executor {
     fn load_history(&mut self) {
         let Some(connection) = &self.connection else { return };
         let settings = &connection.backends.settings;
-        let (state_dir, context) = (settings.state_dir.clone(), settings.context.clone());
+        let state_dir = settings.state_dir.clone();
+        let context = settings.context.clone();
         self.journal_tasks.spawn(async move {
             let history = run_blocking(move || Ok(super::history::load(&state_dir, &context))).await;
             TaskResult::Msg(Msg::History(history.unwrap_or_default()))
@@ -330,6 +334,7 @@ impl Executor {
             return Some(Msg::RunLost(op, not_connected()));
         };
         self.preflight = None;
+
         let backends = connection.backends.clone();
         let policy = model.setup.policy.clone();
         let runs = model.runs.iter().filter(|run| run.contact.is_none()).map(|run| run.id.clone()).collect();
@@ -347,9 +352,11 @@ impl Executor {
         let Some(connection) = &self.connection else {
             return Some(Msg::Prepared(self.generation, request, PreflightResult::Unknown(not_connected())));
         };
-        let (policy, cluster) = (model.setup.policy.clone(), model.known.cluster.clone());
+        let policy = model.setup.policy.clone();
+        let cluster = model.known.cluster.clone();
         let work = super::preflight::run(connection.backends.clone(), policy, (*request).clone(), cluster);
-        let (tx, generation) = (self.tx.clone(), self.generation);
+        let tx = self.tx.clone();
+        let generation = self.generation;
         self.preflight = Some(AbortOnDropHandle::new(tokio::spawn(async move {
             let _ = tx.send(Msg::Prepared(generation, request, work.await)).await;
         })));
@@ -361,7 +368,10 @@ impl Executor {
         let pending = crate::console::status::blocks::nodes_ahead_of(model, &budget);
         let node = crate::console::status::blocks::blocked_node(model, &budget);
         let Some(connection) = &self.connection else { return };
-        let (backends, tx, generation) = (connection.backends.clone(), self.tx.clone(), self.generation);
+
+        let backends = connection.backends.clone();
+        let tx = self.tx.clone();
+        let generation = self.generation;
         tokio::spawn(async move {
             let work = async {
                 let detached = engine::resolve::remote::node_awaiting_drain(&backends, &budget).await;
@@ -379,11 +389,13 @@ impl Executor {
         });
     }
 
-    /// Renders a run's summary from its journal in the background. The result arrives as `TaskResult::ReportRendered`.
+    /// Renders a run's summary from its journal in the background. The result arrives as
+    /// `TaskResult::ReportRendered`.
     pub(super) fn render_report(&mut self, run: &RunId, model: &Model) {
         let is_detached = model.runs.iter().any(|view| view.id == *run && view.contact.is_some());
         let backends = self.connection.as_ref().map(|connection| connection.backends.clone());
-        let (run, target) = (run.clone(), self.command_target());
+        let run = run.clone();
+        let target = self.command_target();
         self.journal_tasks.spawn(async move {
             let id = run.clone();
             // A detached run has no journal on this machine.
@@ -391,6 +403,7 @@ impl Executor {
                 Some(backends) if is_detached => engine::remote_runs::find(backends, id.as_str()).await,
                 _ => Ok(None),
             };
+
             let work = move || {
                 let _target = target.enter();
                 let state_dir = backends.ok_or_else(not_connected)?.settings.state_dir;
@@ -431,7 +444,8 @@ impl Executor {
         self.timeline_store.flush().await;
     }
 
-    /// Returns `true` once the console is quitting and either all work has stopped or the grace period has expired.
+    /// Returns `true` once the console is quitting and either all work has stopped or the grace period has
+    /// expired.
     ///
     /// Also removes finished runs and reloads the run history after them.
     pub(super) fn is_finished(&mut self, model: &Model) -> bool {
@@ -481,7 +495,8 @@ async fn run_blocking<T: Send + 'static>(
     })
 }
 
-/// Forwards a run's events to the event loop. Reports the run as lost if the channel closes before its final event.
+/// Forwards a run's events to the event loop. Reports the run as lost if the channel closes before its final
+/// event.
 async fn forward_run_events(
     op: OpId,
     mut events: mpsc::Receiver<crate::domain::run::progress::RunEvent>,

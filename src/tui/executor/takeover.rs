@@ -18,7 +18,8 @@ impl Executor {
         policy: Policy,
     ) -> Option<Msg> {
         let Some(connection) = &self.connection else { return Some(Msg::RunLost(op, not_connected())) };
-        let (backends, tx) = (connection.backends.clone(), self.tx.clone());
+        let backends = connection.backends.clone();
+        let tx = self.tx.clone();
         let work = async move {
             let local = journal::find(&backends.settings.state_dir, Some(run.as_str()));
             let log_progress = |text| drop(tx.try_send(log_message(Level::Info, Some(op), text)));
@@ -29,6 +30,7 @@ impl Executor {
                 .await?
                 .into_iter()
                 .for_each(log_progress);
+
             if aborts {
                 let admitted = Proposal::abort(&backends, &record)?.grant_confirmed(&policy, permit)?;
                 session::abort(backends, &record, admitted, Launch::new(op))

@@ -1,7 +1,7 @@
 //! Formats a run's events as one line per action.
 //!
-//! Checks and bookkeeping that succeed print nothing. Warnings, failures, blocked pods and remaining changes are always
-//! printed. In a roll, each node is one action.
+//! Checks and bookkeeping that succeed print nothing. Warnings, failures, blocked pods and remaining changes
+//! are always printed. In a roll, each node is one action.
 
 use super::progress::{elapsed, node_run, running_steps, step_label};
 use crate::domain::base::text::{and_more, capitalize};
@@ -24,7 +24,8 @@ use std::time::Duration;
 
 /// How long pods can wait for a PDB that is expected to recover before they are reported as blocked.
 const ROUTINE_WAIT: Duration = Duration::from_secs(30);
-/// How long a drain's warning is held back, so that the next progress report can identify the pods that wait for a PDB.
+/// How long a drain's warning is held back, so that the next progress report can identify the pods that wait
+/// for a PDB.
 const WARNING_DELAY: Duration = Duration::from_secs(2);
 /// The number of output lines of a command that are shown if its step does not succeed.
 const MAX_OUTPUT_LINES: usize = 10;
@@ -121,6 +122,7 @@ impl ActionFormatter {
                         | RunChange::Queried { .. }
                         | RunChange::Measured { moment: ReportTrigger::End, .. }
                 );
+
                 let is_shown =
                     |entry: &LogEntry| !entry.is_detail && (is_essential || entry.level != Level::Info);
                 log_entries(run, event)
@@ -188,8 +190,8 @@ impl ActionFormatter {
         vec![Line::new(Mark::Warning, &step_label(run, warning.step), warning.text)]
     }
 
-    /// Returns the held-back warnings that are due at `now`, or all of them. A rejected eviction is dropped if the pod
-    /// waits for a PDB, because `blocked_lines` reports those.
+    /// Returns the held-back warnings that are due at `now`, or all of them. A rejected eviction is dropped
+    /// if the pod waits for a PDB, because `blocked_lines` reports those.
     fn release_warnings(&mut self, run: &RunView, now: Option<Stamp>) -> Vec<Line> {
         let mut lines = Vec::new();
         for warning in self
@@ -215,6 +217,7 @@ impl ActionFormatter {
             waits.entry(&wait.budget).or_default().push(wait);
         }
         self.budgets.retain(|budget, since| since.is_none() || waits.contains_key(budget));
+
         let mut lines = Vec::new();
         for (budget, waits) in waits {
             let Some(worst) = waits.iter().max_by_key(|wait| wait.waiting) else { continue };
@@ -225,10 +228,12 @@ impl ActionFormatter {
             {
                 continue;
             }
+
             let pods: Vec<String> =
                 waits.iter().take(MAX_NAMED_PODS).map(|wait| wait.pod.to_string()).collect();
             let more = waits.len() - pods.len();
             let more = and_more(more);
+
             let reason =
                 worst.why.split_once(&format!("{budget}: ")).map_or(&*worst.why, |(_, reason)| reason);
             let details = vec![
@@ -279,12 +284,14 @@ impl ActionFormatter {
                 (Mark::Failed, rows)
             }
         };
+
         if matches!(outcome, Outcome::Failed(_) | Outcome::Warned(_)) && kind != StepKind::Drain {
             let recent = &self.notes[self.notes.len().saturating_sub(MAX_OUTPUT_LINES)..];
             let output: Vec<&String> =
                 recent.iter().filter(|note| !rows.iter().any(|row| row.contains(*note))).collect();
             rows.extend(output.into_iter().map(|note| format!("| {note}")));
         }
+
         let mut rows = rows.into_iter();
         let line = Line::new(mark, &step_label(run, index), rows.next().unwrap_or_default());
         let took = Some(elapsed(run, index, at)).filter(|_| !matches!(outcome, Outcome::Skipped(_)));

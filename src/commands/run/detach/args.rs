@@ -24,6 +24,7 @@ pub fn validate(global: &GlobalFlags, args: &RunArgs) -> Result<(), Failure> {
         let message = format!("the reason of --accept {name} appears to contain a secret");
         return Err(invalid(message, format!("{SECRET_HINT}; reword the reason")));
     }
+
     for probe in &global.probe {
         if probe.storable_address().is_none() {
             let message = format!("--probe {} has credentials or a query string", probe.redacted());

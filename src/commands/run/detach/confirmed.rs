@@ -114,6 +114,7 @@ impl Confirmed {
                 problems.push(denied(message).with_hint(format!("copy {key} to the chart's config")));
             }
         }
+
         let own = windows(backends);
         if !self.windows.is_empty() && (own.is_empty() || !own.is_subset(&self.windows)) {
             let message =
@@ -136,6 +137,7 @@ fn parse(text: &str) -> Result<Confirmed, Failure> {
             format!("the Job has version {VERSION}, but the run was confirmed with version {version}");
         return Err(denied(message).with_hint("set the chart's image.tag to the version that you use"));
     }
+
     let confirmed: Confirmed = serde_json::from_value(value).map_err(|error| {
         denied(format!("PITSTOP_CONFIRMED is invalid: {error}")).with_hint("start the run with --detach")
     })?;
@@ -147,13 +149,14 @@ fn parse(text: &str) -> Result<Confirmed, Failure> {
     Ok(confirmed)
 }
 
-/// Verifies inside the Job that `prepared` is the run that the user confirmed, and that the Job has what it needs. Changes
-/// nothing. Access to hosts and etcd is verified by the run's preflight.
+/// Verifies inside the Job that `prepared` is the run that the user confirmed, and that the Job has what it
+/// needs. Changes nothing. Access to hosts and etcd is verified by the run's preflight.
 ///
-/// The failure's message, which becomes the pod's termination message, has one line for each problem, including the
-/// refusals of `prepared`.
+/// The failure's message, which becomes the pod's termination message, has one line for each problem,
+/// including the refusals of `prepared`.
 pub async fn verify(confirmed: &str, prepared: &Prepared, backends: &Backends) -> Result<(), Failure> {
-    let (confirmed, plan) = (parse(confirmed)?, prepared.full_plan());
+    let confirmed = parse(confirmed)?;
+    let plan = prepared.full_plan();
     let allows_fewer = prepared.request.roll.as_ref().is_some_and(|roll| roll.if_needed);
     let mut problems = confirmed.compare_nodes(&plan, allows_fewer);
     problems.extend(confirmed.compare_settings(&plan, backends));

@@ -1,6 +1,7 @@
 //! Checks that an image which cannot be pulled is on every node that a runner may be scheduled on.
 //!
-//! The first pod proves only that its own node has the image. A successor that cannot start leaves a node cordoned.
+//! The first pod proves only that its own node has the image. A successor that cannot start leaves a node
+//! cordoned.
 
 use super::template::Template;
 use crate::backend::Cluster;
@@ -46,19 +47,23 @@ pub(super) async fn check(
     template: &Template,
     state: &ClusterState,
 ) -> Result<Option<String>, Failure> {
-    let (image, policy) = (template.image(), &template.container()["imagePullPolicy"]);
+    let image = template.image();
+    let policy = &template.container()["imagePullPolicy"];
     if policy == "Always" {
         return Ok(None);
     }
+
     let nodes = match cluster.list_node_images().await {
         Ok(nodes) => nodes,
         Err(error) => {
             return Ok(Some(format!("could not verify that every node has image {image}: {error}")));
         }
     };
+
     let is_match = |entry: &&NodeImage| entry.names.iter().any(|name| is_same(name, &image));
     let copies: Vec<&NodeImage> =
         nodes.iter().filter_map(|(_, images)| images.iter().find(is_match)).collect();
+
     // An image that was pulled also has a digest in its repository.
     let repository = short_name(image.rsplit_once(':').map_or(image.as_str(), |(repository, _)| repository));
     let is_pulled = |name: &String| {
@@ -68,12 +73,14 @@ pub(super) async fn check(
     if policy != "Never" && !is_imported {
         return Ok(None);
     }
+
     let eligible = eligible_nodes(template, state);
     let lacking = nodes
         .iter()
         .filter(|(node, images)| eligible.contains(node) && !images.iter().any(|entry| is_match(&entry)));
     let (absent, unknown): (Vec<_>, Vec<_>) =
         lacking.partition(|(_, images)| (1..MAX_REPORTED).contains(&images.len()));
+
     let has_registry = repository.contains('/') && !repository.starts_with("localhost/");
     if !absent.is_empty() && (policy == "Never" || !has_registry) {
         let names = abbreviate(absent.iter().map(|(node, _)| node), MAX_LISTED);
@@ -84,6 +91,7 @@ pub(super) async fn check(
                  registry and set the chart's image.repository",
             ));
     }
+
     let names = abbreviate(absent.iter().chain(&unknown).map(|(node, _)| node), MAX_LISTED);
     Ok((!names.is_empty()).then(|| {
         format!(

@@ -58,6 +58,7 @@ impl Launch<'_> {
             }
             Err(error) => return Err(explain_refusal(error)),
         };
+
         match result {
             Err(failure) => Err(Box::pin(self.withdraw(failure)).await),
             Ok(Launched::Idle(message)) => {
@@ -94,12 +95,14 @@ impl Launch<'_> {
                 Err(failure) if failure.kind.is_transient() => failure.message,
                 Ok(Startup::Failed(failure)) | Err(failure) => return Err(failure),
             };
+
             if Instant::now() >= deadline {
                 let message = format!("the Job did not start the run within {}", format_duration(timeout));
                 return Err(Failure::new(FailureKind::Timeout, message)
                     .with_cause(format!("last status: {status}"))
                     .with_hint("to wait longer, use --detach-timeout"));
             }
+
             if status != shown {
                 print_notice(&format!("Job {}: {status}", self.key));
                 shown = status;
@@ -111,7 +114,8 @@ impl Launch<'_> {
     /// Deletes the Job unless its run is active, and adds the resulting state to `failure`.
     async fn withdraw(&self, mut failure: Failure) -> Failure {
         let Self { key, run, .. } = self;
-        let (attach, abort) = (cmd!("pitstop runs attach {}", run), cmd!("pitstop runs abort {}", run));
+        let attach = cmd!("pitstop runs attach {}", run);
+        let abort = cmd!("pitstop runs abort {}", run);
         let delete = cmd!("kubectl -n {} delete job {}", key.namespace, key.name);
         let (state, next) = match self.delete_unless_active().await {
             Ok(Withdrawal::Clean | Withdrawal::Unsettled) if self.resumes => {
@@ -131,6 +135,7 @@ impl Launch<'_> {
                 Some(format!("check with {}; to cancel it, run {delete}", cmd!("pitstop runs list"))),
             ),
         };
+
         if let Some(next) = next {
             failure.causes.extend(failure.hint.replace(next));
         }
@@ -154,7 +159,9 @@ impl Launch<'_> {
         {
             return Ok(Withdrawal::Active);
         }
+
         cluster.delete_job(&self.key, self.permit).await?;
+
         // Until it has stopped, the pod can still take the lock.
         let deadline = Instant::now() + STOP_TIMEOUT;
         while !cluster.list_job_pods(&self.key).await?.iter().all(has_stopped) {
@@ -163,6 +170,7 @@ impl Launch<'_> {
             }
             sleep(POLL).await;
         }
+
         let lock = cluster.fetch_lease(&self.backends.settings.lease_namespace).await?;
         let is_locked = lock.is_some_and(|lock| lock.run.as_ref() == Some(self.run));
         let has_leftovers = |record: Record| record.state() != RunState::Aborted && record.is_unsettled();

@@ -1,7 +1,7 @@
 //! Implements `--detach`, which confirms a run on this machine and hands it to a Job.
 //!
-//! This machine evaluates only what the API server shows. The Job has its own image, permissions and configuration, so it
-//! verifies the rest itself with [`verify`] and its preflight, while the command waits.
+//! This machine evaluates only what the API server shows. The Job has its own image, permissions and
+//! configuration, so it verifies the rest itself with [`verify`] and its preflight, while the command waits.
 
 mod args;
 mod confirmed;
@@ -43,26 +43,31 @@ pub struct Detachment {
 }
 
 impl Detachment {
-    /// Plans the run and its Job without changing anything. Reasons against either are in `prepared.refusals`.
+    /// Plans the run and its Job without changing anything. Reasons against either are in
+    /// `prepared.refusals`.
     pub async fn prepare(
         mut backends: Backends,
         policy: &Policy,
         request: &Request,
         flags: &DetachFlags,
     ) -> Result<Self, Failure> {
-        (backends.hosts, backends.etcd) = (None, None);
+        backends.hosts = None;
+        backends.etcd = None;
         backends.settings.snapshot_dir = "JOB-STORAGE".into();
+
         let template = Template::find(&backends.cluster, flags.cronjob.as_ref()).await?;
         let prepared = Box::pin(prepare(&backends, policy, request, &Caller::Detached)).await?;
         let mut this =
             Self { run: run_id(&prepared.plan), prepared, backends, flags: flags.clone(), template };
-        let (cluster, job) = (&this.backends.cluster, this.job(&this.confirmed()));
+        let cluster = &this.backends.cluster;
+        let job = this.job(&this.confirmed());
         let (admitted, image, journal) = futures::join!(
             this.template.admit(cluster, &job),
             image::check(cluster, &this.template, &this.prepared.facts.cluster),
             // The journal shows whether the run has started.
             cluster.fetch_journal_copies()
         );
+
         for failure in admitted.err().into_iter().chain(journal.err().map(Failure::from)) {
             this.prepared.refuse_for(failure);
         }
@@ -106,7 +111,8 @@ impl Detachment {
         rows
     }
 
-    /// Creates the Job and waits until it has started the run. Otherwise, or after `interrupt`, deletes it again.
+    /// Creates the Job and waits until it has started the run. Otherwise, or after `interrupt`, deletes it
+    /// again.
     pub async fn launch(&self, permit: &Permit, interrupt: &CancellationToken) -> Result<Launched, Failure> {
         let launch =
             Launch { backends: &self.backends, key: self.job_key(), run: &self.run, permit, resumes: false };
@@ -168,7 +174,8 @@ pub(super) async fn run(
     }
 }
 
-/// Awaits `launch`, and cancels `interrupt` on a signal. Returns `None` if that has ended the launch, and reports it.
+/// Awaits `launch`, and cancels `interrupt` on a signal. Returns `None` if that has ended the launch, and
+/// reports it.
 async fn await_launch(
     launch: impl Future<Output = Result<Launched, Failure>>,
     interrupt: &CancellationToken,
@@ -187,10 +194,12 @@ async fn await_launch(
         Failure::new(FailureKind::Cancelled, format!("the Job may still start run {run}"))
             .with_hint(format!("to cancel it, run {}", cmd!("kubectl -n {} delete job {}", namespace, name)))
     };
+
     let result = tokio::select! {
         result = launch => result,
         failure = on_signals => Err(failure),
     };
+
     match result {
         Ok(launched) => Ok(Some(launched)),
         Err(failure) if interrupt.is_cancelled() => {

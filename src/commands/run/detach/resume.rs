@@ -42,18 +42,22 @@ impl DetachedResume {
         accept: Vec<(String, String)>,
         flags: &DetachFlags,
     ) -> Result<(Self, Proposal), Failure> {
-        (backends.hosts, backends.etcd) = (None, None);
+        backends.hosts = None;
+        backends.etcd = None;
         if let Some((name, _)) = accept.iter().find(|(_, reason)| redact(reason) != *reason) {
             let message = format!("the reason of --accept {name} appears to contain a secret");
             return Err(Failure::new(FailureKind::Local, message).with_hint("reword the reason"));
         }
+
         let template = Template::find(&backends.cluster, flags.cronjob.as_ref()).await?;
         let missing =
             Failure::new(FailureKind::NotFound, format!("the cluster has no journal of run {id:?}"))
                 .with_hint("resume it without --detach on the machine that started it");
         let record =
             remote_runs::prepare_takeover(&backends, id, Err(missing), |text| print_notice(&text)).await?;
-        let (run, kind) = (&record.header.run, record.header.kind);
+        let run = &record.header.run;
+
+        let kind = record.header.kind;
         let Some(plan) = record.plan().filter(|_| kind.rules().reboots) else {
             let message =
                 format!("a Job continues only a roll, an upgrade or a reboot, and run {run} is a {kind}");
@@ -63,6 +67,7 @@ impl DetachedResume {
             let message = format!("run {run} stopped before it had selected its nodes");
             return Err(denied(message, "abort it, and start a new roll with --detach"));
         }
+
         let key = template.job_key(&run_id(plan));
         let proposal = Box::pin(Proposal::resume(&backends, &record, accept.clone(), print_notice)).await?;
         let this = Self { record, accept, backends, flags: flags.clone(), template, key };
@@ -71,7 +76,8 @@ impl DetachedResume {
     }
 
     fn job(&self) -> Value {
-        let (run, expires) = (&self.record.header.run, now().plus(self.flags.timeout() + CLOCK_TOLERANCE));
+        let run = &self.record.header.run;
+        let expires = now().plus(self.flags.timeout() + CLOCK_TOLERANCE);
         let resumption = json!(Resumption::new(&self.record, self.accept.clone(), expires)).to_string();
         let variables = [
             ("PITSTOP_RUN_ID", run.as_str()),
@@ -81,9 +87,11 @@ impl DetachedResume {
         self.template.job(&self.key, run, &self.flags.job_args, &variables)
     }
 
-    /// Creates the Job and waits until it has taken over the run. Otherwise, or after `interrupt`, deletes it again.
+    /// Creates the Job and waits until it has taken over the run. Otherwise, or after `interrupt`, deletes it
+    /// again.
     pub async fn launch(&self, permit: &Permit, interrupt: &CancellationToken) -> Result<Launched, Failure> {
-        let (backends, run) = (&self.backends, &self.record.header.run);
+        let backends = &self.backends;
+        let run = &self.record.header.run;
         let launch = Launch { backends, key: self.key.clone(), run, permit, resumes: true };
         Box::pin(launch.start(&self.job(), self.flags.timeout(), interrupt)).await
     }
@@ -99,7 +107,8 @@ pub(in crate::commands) async fn resume(
     options: &RunOptions,
 ) -> Result<Exit, Failure> {
     let (resume, proposal) = Box::pin(DetachedResume::prepare(backends, id, accept, flags)).await?;
-    let (record, job) = (&resume.record, resume.template.describe());
+    let record = &resume.record;
+    let job = resume.template.describe();
     let permit = confirm_detached_resume(&resume.backends, proposal, policy, record, job, options).await?;
     let interrupt = CancellationToken::new();
     let launch = Box::pin(resume.launch(&permit, &interrupt));

@@ -1,4 +1,5 @@
-//! Determines how far a Job has come in starting its run, from the in-cluster journal, the Job, its pods and their Events.
+//! Determines how far a Job has come in starting its run, from the in-cluster journal, the Job, its pods and
+//! their Events.
 
 use super::template::CONTAINER;
 use crate::backend::kube::JobKey;
@@ -63,9 +64,11 @@ pub(super) async fn read(
         Some(started @ Startup::Started(_)) => return Ok(started),
         other => other,
     };
+
     let Some(job) = job else {
         return Ok(Startup::Failed(Failure::new(FailureKind::NotFound, "the Job no longer exists")));
     };
+
     pods.retain(|pod| pod["metadata"]["deletionTimestamp"].is_null());
     if let Some(ended) = pods.iter().find_map(read_exit) {
         return Ok(ended);
@@ -74,18 +77,21 @@ pub(super) async fn read(
         let failure = Failure::new(FailureKind::Unexpected, "the Job failed");
         return Ok(Startup::Failed(failure.with_cause(text(&failed["message"]))));
     }
+
     let pod = pods.iter().find(|pod| pod["status"]["phase"] != "Failed");
     if let Some(pod) = pod.filter(|pod| pod["status"]["phase"] == "Running") {
         let status = format!("running checks on {}", text(&pod["spec"]["nodeName"]));
         return Ok(of_run.unwrap_or(Startup::Pending(status)));
     }
+
     // Events only explain a delay, so they are optional.
     let name = pod.map_or_else(|| key.name.clone(), |pod| text(&pod["metadata"]["name"]));
     let events = cluster.list_events_about(&key.namespace, &name).await.unwrap_or_default();
     Ok(read_pending(pod, &events))
 }
 
-/// A resume has started once the Job has stored the journal under its own name, which it does while it holds the lock.
+/// A resume has started once the Job has stored the journal under its own name, which it does while it holds
+/// the lock.
 fn read_resumed(record: Record, job: Option<&Value>) -> Startup {
     let uid = job.and_then(|job| job["metadata"]["uid"].as_str());
     let is_taken_over = uid.is_some() && record.last_header().job.as_deref() == uid;
@@ -109,6 +115,7 @@ fn read_journal(record: Record) -> Startup {
             _ => Startup::Started(Box::new(record)),
         };
     };
+
     match &next.state {
         // The runner releases the lock and exits.
         StepState::Ended(Outcome::Failed(failure), _) => Startup::Stuck(failure.clone()),
@@ -127,6 +134,7 @@ fn read_exit(pod: &Value) -> Option<Startup> {
     if is_replaced || code.is_none() && status["phase"] != "Failed" {
         return None;
     }
+
     let message = ended["message"].as_str().or(status["message"].as_str()).unwrap_or_default();
     let lines = message.lines().map(|line| sanitize(line.trim().trim_start_matches("error: ")));
     // The last line refers to the run's journal, which a run that did not start may not have.
@@ -135,6 +143,7 @@ fn read_exit(pod: &Value) -> Option<Startup> {
     if is_code(Exit::Done) {
         return Some(Startup::Idle(lines.join("; ")));
     }
+
     let kind = if is_code(Exit::Findings) { FailureKind::Denied } else { FailureKind::Unexpected };
     let reason = text(if code.is_some() { &ended["reason"] } else { &status["reason"] });
     let mut failure = match code {
@@ -144,6 +153,7 @@ fn read_exit(pod: &Value) -> Option<Startup> {
         Some(code) => Failure::new(kind, format!("the runner exited {code} ({reason})")),
         None => Failure::new(kind, format!("the runner's pod failed ({reason})")),
     };
+
     failure.causes = lines;
     if reason == "OOMKilled" {
         failure = failure.with_hint("raise the memory limit in the chart's resources");
@@ -157,6 +167,7 @@ fn read_pending(pod: Option<&Value>, events: &[Value]) -> Startup {
         let matching = events.iter().filter(|event| reasons.iter().any(|reason| event["reason"] == *reason));
         matching.max_by_key(|event| event["lastTimestamp"].as_str()).map(|event| text(&event["message"]))
     };
+
     let stuck = |message: &str, cause: String, hint: &str| {
         Startup::Stuck(Failure::new(FailureKind::Refused, message).with_cause(cause).with_hint(hint))
     };
@@ -170,6 +181,7 @@ fn read_pending(pod: Option<&Value>, events: &[Value]) -> Startup {
             None => Startup::Pending("creating the pod".to_owned()),
         };
     };
+
     let status = &pod["status"];
     if let Some(unscheduled) = condition(pod, "PodScheduled", "False") {
         let is_expected =
@@ -180,9 +192,11 @@ fn read_pending(pod: Option<&Value>, events: &[Value]) -> Startup {
         let hint = "free up capacity, or adjust the chart's resources, nodeSelector and tolerations";
         return stuck("the runner's pod is unschedulable", text(&unscheduled["message"]), hint);
     }
+
     for container in items(&status["initContainerStatuses"]).chain(items(&status["containerStatuses"])) {
         let waiting = &container["state"]["waiting"];
-        let (reason, message) = (text(&waiting["reason"]), text(&waiting["message"]));
+        let reason = text(&waiting["reason"]);
+        let message = text(&waiting["message"]);
         if IMAGE_ERRORS.contains(&reason.as_str()) {
             let hint = "check the chart's image.repository, image.tag and image.pullSecrets";
             let what = format!("the Job cannot pull image {}", text(&container["image"]));
@@ -193,6 +207,7 @@ fn read_pending(pod: Option<&Value>, events: &[Value]) -> Startup {
             return stuck("the runner's container cannot start", format!("{reason} ({message})"), hint);
         }
     }
+
     match event(&["FailedMount"]).filter(|_| event(&["Pulling", "Pulled"]).is_none()) {
         Some(cause) => stuck(
             "the runner's pod cannot mount a volume",

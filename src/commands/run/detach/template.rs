@@ -41,6 +41,7 @@ impl Template {
                 _ => error,
             })?,
         };
+
         let [cron_job] = <[Value; 1]>::try_from(found).map_err(|found| no_single_match(&found, chosen))?;
         let template = Self { key: JobKey::of(&cron_job), cron_job };
         let version = template.cron_job["metadata"]["labels"]["app.kubernetes.io/version"].as_str();
@@ -72,7 +73,8 @@ impl Template {
         sanitize(self.container()["image"].as_str().unwrap_or_default())
     }
 
-    /// Returns the key of the Job for `run`: the CronJob's name, followed by the time and the random part of the ID.
+    /// Returns the key of the Job for `run`: the CronJob's name, followed by the time and the random part of
+    /// the ID.
     pub(super) fn job_key(&self, run: &RunId) -> JobKey {
         let parts: Vec<&str> = run.as_str().rsplitn(3, '-').take(2).collect();
         let suffix = join(parts.iter().rev(), "-").to_ascii_lowercase();
@@ -114,10 +116,12 @@ impl Template {
         });
         job["metadata"]["labels"]["app.kubernetes.io/name"] = "pitstop".into();
         job["metadata"]["annotations"]["pitstop.dev/run"] = run.as_str().into();
+
         let spec = &mut job["spec"];
         if spec["ttlSecondsAfterFinished"].is_null() {
             spec["ttlSecondsAfterFinished"] = DEFAULT_TTL_SECONDS.into();
         }
+
         let containers = spec["template"]["spec"]["containers"].as_array_mut().into_iter().flatten();
         for container in containers.filter(|container| container["name"] == CONTAINER) {
             let all = std::iter::once("runner").chain(args.iter().map(String::as_str));

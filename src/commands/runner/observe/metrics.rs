@@ -90,6 +90,7 @@ fn node_states(run: &RunView) -> Vec<&'static str> {
         };
         return vec![state; run.nodes.len()];
     };
+
     let state = |node_run: &NodeRunView| match run.steps.get(node_run.step).map(|step| &step.state) {
         _ if node_run.left_out => "skipped",
         _ if node_run.child.as_ref().is_some_and(|child| child.state == RunState::Failed) => "failed",
@@ -102,7 +103,8 @@ fn node_states(run: &RunView) -> Vec<&'static str> {
     roll.node_runs.iter().map(state).chain(roll.left_alone.iter().map(|_| "skipped")).collect()
 }
 
-/// Returns the node and the ID of each current step. The node is empty for a step that concerns the whole roll.
+/// Returns the node and the ID of each current step. The node is empty for a step that concerns the whole
+/// roll.
 fn current_steps(run: &RunView) -> Vec<(&str, String)> {
     let unfinished = active_runs(run).into_iter().filter(|run| run.ended.is_none());
     unfinished

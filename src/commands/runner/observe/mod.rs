@@ -1,4 +1,5 @@
-//! Reports what a runner does: as JSON lines, webhook notifications, metrics and the pod's termination message.
+//! Reports what a runner does: as JSON lines, webhook notifications, metrics and the pod's termination
+//! message.
 //!
 //! Nothing here can fail or delay the run. A problem with one of the outputs is logged.
 
@@ -52,6 +53,7 @@ impl Observer {
                 .inspect_err(|error| tracing::warn!("could not serve metrics on {address}: {error}"))
                 .ok()
         });
+
         let notices = match runner {
             Some(runner) => Notices::new(runner.notifier.clone(), runner.policy.context.clone())
                 .with_warnings(&runner.backends.settings.service.warnings),
@@ -92,7 +94,8 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// Returns a notifier for reporting a failed setup. If the configuration is invalid, only `PITSTOP_WEBHOOK` applies.
+/// Returns a notifier for reporting a failed setup. If the configuration is invalid, only `PITSTOP_WEBHOOK`
+/// applies.
 fn fallback_notifier(global: &GlobalFlags) -> Notifier {
     Environment::new(global).and_then(|environment| environment.notifier(true)).unwrap_or_else(|_| {
         let defaults = NotifyConfig::default();

@@ -46,7 +46,8 @@ impl Notices {
             _ => None,
         };
         if let Some(verb) = verb.filter(|_| tracker.planned_run().is_some()) {
-            let (operation, nodes) = (run.operation_name(), abbreviate(&run.nodes, MAX_LISTED_NODES));
+            let operation = run.operation_name();
+            let nodes = abbreviate(&run.nodes, MAX_LISTED_NODES);
             let remark = if self.warnings.is_empty() { ". No action needed" } else { &self.warnings };
             let text = format!("{operation} {verb} on {nodes}{remark}. {}", attach_hint(&run.id));
             self.send(Cause::Started, &text, Duration::ZERO);
@@ -64,7 +65,8 @@ impl Notices {
         }
     }
 
-    /// Reports the result, and waits briefly for pending deliveries. A handover and a Job with nothing to do are silent.
+    /// Reports the result, and waits briefly for pending deliveries. A handover and a Job with nothing to do
+    /// are silent.
     pub(super) async fn finish(mut self, exit: Exit, has_run: bool, text: &str) {
         let cause = match exit {
             Exit::HandedOver => None,

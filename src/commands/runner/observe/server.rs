@@ -16,8 +16,8 @@ const MAX_CONNECTIONS: usize = 16;
 const MAX_REQUEST_BYTES: u64 = 16 * 1024;
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Serves the text that `render` returns until the handle is dropped. `address` is `HOST:PORT`, or `:PORT` for every
-/// interface.
+/// Serves the text that `render` returns until the handle is dropped. `address` is `HOST:PORT`, or `:PORT`
+/// for every interface.
 pub(super) fn start(
     address: &str,
     render: impl Fn() -> String + Send + Sync + 'static,
@@ -57,6 +57,7 @@ async fn respond(mut stream: TcpStream, render: &(dyn Fn() -> String + Send + Sy
     let request = lines.next_line().await?.unwrap_or_default();
     // Closing a socket with unread headers would reset the connection.
     while lines.next_line().await?.is_some_and(|header| !header.is_empty()) {}
+
     let (status, body) = match request.split([' ', '?']).collect::<Vec<_>>()[..] {
         ["GET", "/metrics", ..] => ("200 OK", render()),
         _ => ("404 Not Found", "only GET /metrics is served\n".to_owned()),

@@ -26,7 +26,8 @@ fn shorten(text: &str) -> String {
         return text.to_owned();
     }
     let half = (MAX_BYTES - ELLIPSIS.len()) / 2;
-    let (head, tail) = (text.floor_char_boundary(half), text.ceil_char_boundary(text.len() - half));
+    let head = text.floor_char_boundary(half);
+    let tail = text.ceil_char_boundary(text.len() - half);
     [&text[..head], &text[tail..]].join(ELLIPSIS)
 }
 
