@@ -1,4 +1,5 @@
-//! Benchmarks draining a node against kubectl. Reports the wall time, requests and rejected evictions of each case.
+//! Benchmarks draining a node against kubectl. Reports the wall time, requests and rejected evictions of each
+//! case.
 //!
 //! ```text
 //! cargo bench --bench drain                  # release build
@@ -6,8 +7,8 @@
 //! cargo bench --bench drain -- 100 1.2s      # only cases whose name contains an argument
 //! ```
 //!
-//! Each case and client gets its own simulated cluster, so both clients start from the same state. Request counts are
-//! read from the cluster's `/sim/requests` endpoint afterwards.
+//! Each case and client gets its own simulated cluster, so both clients start from the same state. Request
+//! counts are read from the cluster's `/sim/requests` endpoint afterwards.
 
 use pitstop::backend::kube::KubeOptions;
 use serde::Deserialize;
@@ -49,10 +50,11 @@ fn case_without_pdb(pods: u32) -> Case {
     Case { name, scenario: scenario_toml(pods, "5s", &workloads), ideal_secs: 5.0 }
 }
 
-/// Returns a case with ten pods under a PDB that allows one disruption. The next disruption is allowed `recovery_ms`
-/// after an eviction, once the replacement is Ready and the disruption controller has seen it.
+/// Returns a case with ten pods under a PDB that allows one disruption. The next disruption is allowed
+/// `recovery_ms` after an eviction, once the replacement is Ready and the disruption controller has seen it.
 fn case_with_pdb(recovery_ms: u32) -> Case {
-    let (start, ready) = ((recovery_ms - 50) / 2, (recovery_ms - 50).div_ceil(2));
+    let start = (recovery_ms - 50) / 2;
+    let ready = (recovery_ms - 50).div_ceil(2);
     let workload = format!(
         "[[workload]]\nkind = \"Deployment\"\nnamespace = \"shop\"\nname = \"web\"\nreplicas = 10\n\
          start = \"{start}ms\"\nready = \"{ready}ms\"\nbudget = {{ max_unavailable = 1 }}\n"
@@ -96,6 +98,7 @@ impl ServedCluster {
         let dir = tempfile::tempdir()?;
         let scenario = dir.path().join("scenario.toml");
         std::fs::write(&scenario, &case.scenario)?;
+
         let home = dir.path().join("sim");
         let mut process = Command::new(PITSTOP)
             .args(["sim", "--dir"])
@@ -105,6 +108,7 @@ impl ServedCluster {
             .env("XDG_STATE_HOME", dir.path().join("sim-state"))
             .stdout(Stdio::piped())
             .spawn()?;
+
         let out = process.stdout.take().ok_or_else(|| std::io::Error::other("no output"))?;
         let mut lines = BufReader::new(out).lines();
         let is_up = lines.by_ref().map_while(Result::ok).any(|line| line.contains("Ctrl-C"));
@@ -137,6 +141,7 @@ impl ServedCluster {
             .env("HOME", self.dir.path())
             .stdin(Stdio::null())
             .output()?;
+
         let seconds = start.elapsed().as_secs_f64();
         if !output.status.success() {
             let _ = std::io::stderr().write_all(&output.stdout);
@@ -191,6 +196,7 @@ async fn measure(
     let served = ServedCluster::start(case)?;
     // The scenario uncordons the second worker shortly after startup.
     tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+
     let (seconds, succeeded) = served.time_command(command(&served))?;
     let counts = fetch_request_counts(&served.kubeconfig).await?;
     let refused = counts.iter().filter(|line| line.resource == "pods/eviction" && line.code == 429);
@@ -227,10 +233,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     if !has_kubectl {
         print_line("kubectl is not installed; measuring only pitstop");
     }
+
     print_line(&format!(
         "{:<46} {:<8} {:>7} {:>7} {:>8} {:>8}",
         "case", "client", "wall s", "ideal", "requests", "refused"
     ));
+
     for case in selected_cases() {
         if has_kubectl {
             print_row(&case, "kubectl", &measure(&case, |_| ServedCluster::kubectl_command()).await?);

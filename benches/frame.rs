@@ -1,5 +1,5 @@
-//! Benchmarks the console's core at 5,000 nodes, 150,000 pods and 15,000 PDBs: the time from a message to a finished
-//! frame, next to its target. `large` measures the whole program, including its memory.
+//! Benchmarks the console's core at 5,000 nodes, 150,000 pods and 15,000 PDBs: the time from a message to a
+//! finished frame, next to its target. `large` measures the whole program, including its memory.
 //!
 //! ```text
 //! cargo bench --bench frame            # 5,000 nodes
@@ -45,6 +45,7 @@ fn node(number: usize) -> NodeRow {
         ("topology.kubernetes.io/zone", format!("zone-{}", number % 3)),
         ("karpenter.sh/nodepool", format!("pool-{}", number % 20)),
     ];
+
     NodeRow {
         uid: format!("uid-{number}"),
         roles: vec!["worker".to_owned()],
@@ -128,7 +129,8 @@ impl Console {
         keys.chars().map(|ch| self.send(Msg::Key(key(ch), self.model.now))).collect()
     }
 
-    /// Measures `keys` repeatedly. A tick before each round discards the cached order, as it does once per second.
+    /// Measures `keys` repeatedly. A tick before each round discards the cached order, as it does once per
+    /// second.
     fn measure(&mut self, before: &str, keys: &str, after: &str) -> Vec<Duration> {
         let mut durations = Vec::new();
         for _ in 0..ROUNDS {
@@ -150,7 +152,8 @@ impl Console {
         self.send(Msg::Usage(GENERATION, UsageReading { at: self.model.now, nodes: Ok(nodes.into()) }));
     }
 
-    /// Starts a rolling update with 40% of the nodes updated and one being drained, and measures pod events on that node.
+    /// Starts a rolling update with 40% of the nodes updated and one being drained, and measures pod events
+    /// on that node.
     fn measure_rolling_update(&mut self) -> Vec<Duration> {
         let drained = self.nodes - 1;
         let updated = (0..self.nodes * 2 / 5).map(|number| NodeRow {
@@ -163,6 +166,7 @@ impl Console {
         }
         self.send(Msg::Tick(Stamp(2_000)));
         self.press("6");
+
         let rounds = (0..ROUNDS).map(|round| {
             let row =
                 PodRow { deleting: (round % 2 == 0).then_some(Stamp(60_000)), ..pod(drained, self.nodes) };
@@ -189,6 +193,7 @@ fn main() -> std::io::Result<()> {
     report("move", KEY_TARGET, console.measure("", "jjGkg", ""))?;
     report("move, sorted by CPU requests", KEY_TARGET, console.measure(":sort cpu\n", "jjGkg", ""))?;
     console.report_usage();
+
     let selector = "/topology.kubernetes.io/zone in (zone-0,zone-1),karpenter.sh/nodepool!=pool-3\n";
     for (name, before, keys, after) in [
         ("move, sorted by memory usage", ":sort memory\n", "jjGkg", ""),
@@ -201,6 +206,7 @@ fn main() -> std::io::Result<()> {
     ] {
         report(name, KEY_TARGET, console.measure(before, keys, after))?;
     }
+
     for (name, key, confirms) in [
         ("drain dialog", "D", true),
         ("reboot dialog", "R", true),
@@ -217,6 +223,7 @@ fn main() -> std::io::Result<()> {
         console.press("~");
         report(name, DIALOG_TARGET, console.measure("", key, "~"))?;
     }
+
     report("all pods", DIALOG_TARGET, console.measure(":pods", "\n", "~"))?;
     report("rolling update, pod event", KEY_TARGET, console.measure_rolling_update())?;
     report("rolling update, move", KEY_TARGET, console.measure("", "jjGkg", ""))

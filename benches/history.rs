@@ -1,7 +1,7 @@
 //! Measures what years of journals add to the CPU time and the memory of everyday commands. Runs on Linux.
 //!
-//! The history consists of hard links to the journal of one control-plane reboot, and one older interrupted run. The console
-//! starts without its cache.
+//! The history consists of hard links to the journal of one control-plane reboot, and one older interrupted
+//! run. The console starts without its cache.
 
 #![expect(
     clippy::expect_used,
@@ -83,10 +83,13 @@ fn write_history(runs: &Path, journal: &Path, size: i64) {
 fn main() {
     let served = ServedCluster::start("default");
     measure_command(&served, "reboot cp-2 --yes");
-    let (runs, journal) = (served.home().join("state/pitstop/runs"), served.home().join("journal"));
+
+    let runs = served.home().join("state/pitstop/runs");
+    let journal = served.home().join("journal");
     let written = fs::read_dir(&runs).expect("a directory").flatten().next().expect("a journal");
     fs::rename(written.path(), &journal).expect("a file");
     println!("| Reboots | Console | {} |", COMMANDS.join(" | "));
+
     for size in SIZES {
         write_history(&runs, &journal, size);
         let mut row = vec![measure_console(&served, if size > 0 { "nterrupted" } else { "worker-1" })];

@@ -1,4 +1,5 @@
-//! Measures whether the cost of a node grows with its roll: CPU time, and bytes written to the cluster and to the disk.
+//! Measures whether the cost of a node grows with its roll: CPU time, and bytes written to the cluster and to
+//! the disk.
 //!
 //! ```text
 //! cargo bench --bench roll                # rolls of 50 and 500 of 500 workers
@@ -55,6 +56,7 @@ async fn measure(nodes: usize, workers: usize) -> Cost {
         copy_kb: per_node(sizes.iter().sum::<usize>() as f64 / 1000.0),
         disk_kb: per_node(disk as f64 / 1000.0),
     };
+
     println!(
         "{nodes} of {workers} workers, per node: {:.0}ms, {:.0} kB to the cluster in {:.1} writes of up to {} kB, {:.0} kB to the disk",
         cost.cpu_ms,
@@ -71,6 +73,7 @@ fn main() {
     if rolls.is_empty() {
         rolls = DEFAULT_ROLLS.map(str::to_owned).into();
     }
+
     let run = |roll: &String| {
         let (nodes, workers) = roll.split_once('/').expect("NODES/WORKERS");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
@@ -79,6 +82,7 @@ fn main() {
     };
     let costs: Vec<Cost> = rolls.iter().map(run).collect();
     let [first, .., last] = &costs[..] else { return };
+
     for (name, ratio) in [
         ("CPU time", last.cpu_ms / first.cpu_ms),
         ("bytes to the cluster", last.copy_kb / first.copy_kb),

@@ -1,5 +1,5 @@
-//! Benchmarks a 200 MB snapshot against `etcdctl snapshot save` on the same member, in alternating runs. Run with
-//! `cargo bench --bench snapshot`.
+//! Benchmarks a 200 MB snapshot against `etcdctl snapshot save` on the same member, in alternating runs. Run
+//! with `cargo bench --bench snapshot`.
 //!
 //! pitstop's time includes reading the file back from disk and verifying it, which `etcdctl` does not do.
 
@@ -27,8 +27,10 @@ async fn main() {
     members.fill(MEGABYTES);
     let etcd = members.etcd();
     members.wait_until(&etcd, |view| healthy_count(view) == 1).await;
+
     let permit = permits::permit(Kind::Snapshot, &[]);
-    let (mut pitstop, mut etcdctl) = (Vec::new(), Vec::new());
+    let mut pitstop = Vec::new();
+    let mut etcdctl = Vec::new();
     for round in 0..ROUNDS {
         let dir = members.path(&format!("ours-{round}"));
         let start = Instant::now();
@@ -42,7 +44,9 @@ async fn main() {
         std::fs::remove_file(file.path).expect("removed");
         std::fs::remove_file(path).expect("removed");
     }
-    let (pitstop, etcdctl) = (median(&mut pitstop), median(&mut etcdctl));
+
+    let pitstop = median(&mut pitstop);
+    let etcdctl = median(&mut etcdctl);
     let ratio = pitstop.as_secs_f64() / etcdctl.as_secs_f64();
     let mut out = std::io::stdout().lock();
     writeln!(out, "snapshot of {MEGABYTES} MiB, median of {ROUNDS} in turns").expect("written");

@@ -1,6 +1,7 @@
 //! An HTTP proxy that limits the bandwidth to the API server and counts the bytes.
 //!
-//! Clients use it through `proxy-url`, which also keeps them from failing over to an API server's direct address.
+//! Clients use it through `proxy-url`, which also keeps them from failing over to an API server's direct
+//! address.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -63,6 +64,7 @@ impl Link {
             format!("proxy-url: http://{address}\n    disable-compression: {}\n    server:", mbit.is_none());
         let kubeconfig = kubeconfig.with_extension(address.port().to_string());
         std::fs::write(&kubeconfig, text.replacen("server:", &settings, 1)).expect("a file");
+
         let directions = Arc::new([(); 2].map(|()| Direction {
             time_per_byte: mbit.map_or(Duration::ZERO, |mbit| Duration::from_micros(8) / mbit),
             busy_until: Mutex::new(Instant::now()),
@@ -98,11 +100,14 @@ async fn tunnel(
             return Ok(());
         }
     }
+
     let server = TcpStream::connect(server).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?;
-    let ((from_client, to_client), (from_server, to_server)) = (client.into_split(), server.into_split());
+
+    let (from_client, to_client) = client.into_split();
+    let (from_server, to_server) = server.into_split();
     let [up, down] = &*directions;
     tokio::try_join!(up.forward(from_client, to_server), down.forward(from_server, to_client)).map(drop)
 }

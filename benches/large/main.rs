@@ -1,5 +1,5 @@
-//! Benchmarks `plan`, `check` and the console on a large cluster, compared with `kubectl` and with a client that only
-//! downloads the same pods.
+//! Benchmarks `plan`, `check` and the console on a large cluster, compared with `kubectl` and with a client
+//! that only downloads the same pods.
 //!
 //! ```text
 //! cargo bench --bench large                                  # 5,000 nodes, 150,000 pods
@@ -95,6 +95,7 @@ fn serve(home: &Path, scenario: &str) -> ServedCluster {
         .stderr(Stdio::null())
         .spawn()
         .expect("a simulated cluster");
+
     let mut lines = BufReader::new(child.stdout.take().expect("its output")).lines();
     assert!(
         lines.any(|line| line.expect("a line").contains("press Ctrl-C to stop")),
@@ -137,6 +138,7 @@ fn measure(command: &mut Command) -> Measurement {
         std::io::copy(&mut stdout, &mut std::io::sink()).expect("readable");
         first_output
     });
+
     let mut peak_mb = 0;
     let status = loop {
         if let Some(status) = child.try_wait().expect("its end") {
@@ -146,28 +148,34 @@ fn measure(command: &mut Command) -> Measurement {
         // Polling more often would take CPU time from the two cores under measurement.
         std::thread::sleep(POLL_INTERVAL * 10);
     };
+
     // Exit code 2 means that there are findings.
     assert!(matches!(status.code(), Some(0 | 2)), "{command:?}: {status}");
     Measurement { elapsed: start.elapsed(), first_output: reader.join().expect("the reader"), peak_mb }
 }
 
-/// Returns the time needed to download all pages of pods in sequence with gzip, decoding only their continue tokens.
+/// Returns the time needed to download all pages of pods in sequence with gzip, decoding only their continue
+/// tokens.
 async fn time_raw_download(kubeconfig: &Path) -> Duration {
     let file = Kubeconfig::read_from(kubeconfig).expect("a kubeconfig");
     let config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await;
     let client = kube::Client::try_from(config.expect("a cluster")).expect("a client");
-    let (start, mut next) = (Instant::now(), String::new());
+    let start = Instant::now();
+    let mut next = String::new();
     loop {
         let request = http::Request::get(format!("/api/v1/pods?limit=500{next}"));
         let request = request.header("accept-encoding", "gzip").body(kube::client::Body::empty());
         let (parts, body) = client.send(request.expect("a request")).await.expect("a page").into_parts();
-        let (page, mut head) = (body.collect_bytes().await.expect("a body"), Vec::new());
+        let page = body.collect_bytes().await.expect("a body");
+
+        let mut head = Vec::new();
         let read = if parts.headers.contains_key("content-encoding") {
             flate2::bufread::GzDecoder::new(&page[..]).take(2048).read_to_end(&mut head)
         } else {
             page.as_ref().take(2048).read_to_end(&mut head)
         };
         read.expect("the start of the page");
+
         let head = String::from_utf8_lossy(&head);
         let (head, _) = head.split_once("\"items\"").expect("a list");
         let Some((_, token)) = head.split_once("\"continue\":\"") else { return start.elapsed() };
@@ -213,14 +221,17 @@ fn report_keys(terminal: &mut Terminal, pid: u32, name: &str, keys: &str) {
         // Stay below the frame rate limit, as a person does.
         std::thread::sleep(Duration::from_millis(50));
         let before = screen_text(terminal);
-        let (cpu, start) = (main_thread_time(pid), Instant::now());
+        let cpu = main_thread_time(pid);
+        let start = Instant::now();
         terminal.send_keys(&key.to_string());
         terminal.wait_until("the key changes the screen", |screen| screen != before);
         (start.elapsed(), main_thread_time(pid).saturating_sub(cpu))
     };
+
     let (mut times, cpu): (Vec<Duration>, Vec<Duration>) = keys.chars().map(press).unzip();
     let cpu = cpu.into_iter().max().unwrap_or_default();
     times.sort();
+
     let [median, p95, max] = [50, 95, 100].map(|percent| times[(times.len() - 1) * percent / 100]);
     let result = format_result(p95 <= KEY_TARGET);
     print_line(&format!(
@@ -242,13 +253,15 @@ fn report_dialog(terminal: &mut Terminal, name: &str, key: &str) {
         std::thread::sleep(Duration::from_millis(200));
         elapsed
     };
+
     let max = (0..5).map(open).max().unwrap_or_default();
     let result = format_result(max <= DIALOG_TARGET);
     print_line(&format!("console: {name:<23} {max:>8.2?}  target {DIALOG_TARGET:?}  {result}"));
 }
 
 fn report_memory(pid: u32, name: &str) {
-    let (resident, peak) = (memory_mb(pid, "VmRSS:"), memory_mb(pid, "VmHWM:"));
+    let resident = memory_mb(pid, "VmRSS:");
+    let peak = memory_mb(pid, "VmHWM:");
     let result = format_result(resident <= MEMORY_TARGET_MB);
     print_line(&format!(
         "console: {name:<23} {resident:>5} MB, peak {peak} MB  target {MEMORY_TARGET_MB} MB  {result}"
@@ -271,10 +284,12 @@ fn bench_console(home: &Path) {
     terminal.wait_for_text("/110");
     terminal.wait_for_text("CPU USE");
     print_line(&format!("console: nodes shown after       {:>8.2?}", start.elapsed()));
+
     let pid = child_pids().into_iter().find(|pid| !others.contains(pid)).expect("the console");
     std::thread::sleep(IDLE_PERIOD / 2); // what is read at the start
     let before = cpu_time(pid);
     std::thread::sleep(IDLE_PERIOD);
+
     let idle = cpu_time(pid).saturating_sub(before).as_secs_f64() / IDLE_PERIOD.as_secs_f64() * 100.0;
     print_line(&format!("console: CPU when nothing happens {idle:>7.2} % of a core"));
     report_memory(pid, "resident, idle");
@@ -282,10 +297,12 @@ fn bench_console(home: &Path) {
     report_keys(&mut terminal, pid, "sort by each column", &"s".repeat(22));
     terminal.send_keys(":sort cpu\r");
     report_keys(&mut terminal, pid, "move, sorted by CPU", &"Gkkg".repeat(10));
+
     let selector = "/topology.kubernetes.io/zone!=zone-c,!node-role.kubernetes.io/control-plane\r";
     report_keys(&mut terminal, pid, "type a label selector", selector);
     terminal.send_keys("g");
     report_keys(&mut terminal, pid, "move, with a selector", &"Gkkg".repeat(10));
+
     for (name, key) in [("drain dialog", "D"), ("reboot dialog", "R"), ("describe", "d"), ("YAML", "y")] {
         report_dialog(&mut terminal, name, key);
     }
@@ -330,15 +347,18 @@ fn bench_update() {
         "[size]\ncontrol_planes = 3\nworkers = 5000\npods = 150000\nzones = 3\n\
          [[actor]]\nkind = 'hand'\nat = '1s'\npause = '1s'\nversion = 'v1.35.1'\nnodes = {workers:?}\n"
     );
+
     let path = home.path().join("update.toml");
     std::fs::write(&path, scenario).expect("a file");
     let served = serve(home.path(), &path.display().to_string());
     lower_priority(served.0.id());
+
     let others = child_pids();
     let mut terminal = start_console(home.path(), &home.path().join("sim/kubeconfig"));
     terminal.wait_for_text("/110");
     let pid = child_pids().into_iter().find(|pid| !others.contains(pid)).expect("the console");
     terminal.send_keys("6");
+
     while !screen_text(&terminal).contains("per cell") {
         std::thread::sleep(Duration::from_secs(1));
     }
@@ -357,12 +377,14 @@ fn main() {
     if is_selected("update") {
         bench_update();
     }
+
     if is_selected("outage") {
         bench_outage();
     }
     if !["console", "link", "loopback", "runner"].into_iter().any(is_selected) {
         return;
     }
+
     let scenario = scenarios.into_iter().next().or_else(|| std::env::var("PITSTOP_BENCH_SCENARIO").ok());
     let scenario = scenario.unwrap_or_else(|| DEFAULT_SCENARIO.to_owned());
     let home = tempfile::tempdir().expect("a directory");
@@ -370,6 +392,7 @@ fn main() {
     let served = serve(home.path(), &scenario);
     print_line(&format!("{scenario}: ready after {:.1?}", start.elapsed()));
     std::thread::sleep(IDLE_PERIOD / 2); // what it puts off until after its start
+
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     if is_selected("link") {
         slow_link::bench(home.path(), &runtime);
@@ -377,6 +400,7 @@ fn main() {
     if is_selected("loopback") {
         bench_loopback(home.path(), &runtime);
     }
+
     // This section changes the cluster, so it comes last.
     if is_selected("console") {
         lower_priority(served.0.id());
@@ -399,6 +423,7 @@ fn bench_loopback(home: &Path, runtime: &tokio::runtime::Runtime) {
         print_line(&format!("{name:<32} {elapsed:>8.2?}, {peak_mb} MB"));
         elapsed
     };
+
     let run_round = |_| {
         let baseline = runtime.block_on(time_raw_download(&kubeconfig));
         print_line(&format!("{:<32} {baseline:>8.2?}", "the same pages, undecoded"));
@@ -406,9 +431,13 @@ fn bench_loopback(home: &Path, runtime: &tokio::runtime::Runtime) {
     };
     let mut times: Vec<f64> = (0..ROUNDS).map(run_round).collect();
     times.sort_by(f64::total_cmp);
-    let (min, median, max) = (times[0], times[ROUNDS / 2], times[ROUNDS - 1]);
+
+    let min = times[0];
+    let median = times[ROUNDS / 2];
+    let max = times[ROUNDS - 1];
     print_line(&format!("a plan takes {median:.2} times the transfer ({min:.2} to {max:.2})"));
     run_and_print("pitstop check", command(&["check"]));
+
     let mut kubectl = Command::new("kubectl");
     kubectl.arg("--kubeconfig").arg(&kubeconfig).args(["get", "pods", "-A", "-o", "name"]);
     run_and_print("kubectl get pods -A", kubectl);

@@ -23,12 +23,17 @@ pub fn bench(home: &Path) {
     for name in ["POD_NAME", "POD_NAMESPACE", "JOB_NAME", "JOB_UID"] {
         command.env(format!("PITSTOP_{name}"), "benchmark");
     }
+
     // As in the chart.
     command.env("MALLOC_ARENA_MAX", "1").env("MALLOC_MMAP_THRESHOLD_", "262144");
     command.env("PITSTOP_NODE_NAME", "cp-1").env("PITSTOP_TERMINATION_LOG", home.join("termination-log"));
+
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it starts");
     let output = BufReader::new(child.stdout.take().expect("its output"));
-    let (start, requested, mut peak_mb) = (Instant::now(), AtomicUsize::new(0), 0);
+    let start = Instant::now();
+    let requested = AtomicUsize::new(0);
+
+    let mut peak_mb = 0;
     std::thread::scope(|scope| {
         scope.spawn(|| {
             for _ in output.lines().map_while(Result::ok).filter(|line| line.contains("\"event\":\"asked\""))
@@ -36,6 +41,7 @@ pub fn bench(home: &Path) {
                 requested.fetch_add(1, Ordering::Relaxed);
             }
         });
+
         while child.try_wait().expect("its state").is_none()
             && start.elapsed() < MEMORY_BUDGET
             && requested.load(Ordering::Relaxed) < PARALLEL
@@ -43,16 +49,19 @@ pub fn bench(home: &Path) {
             peak_mb = peak_mb.max(memory_mb(child.id(), "VmHWM:"));
             std::thread::sleep(Duration::from_millis(50));
         }
+
         // The process may have exited already.
         let _ = child.kill();
         let _ = child.wait();
     });
+
     let requested = requested.into_inner();
     let result = if requested < PARALLEL { "INCOMPLETE" } else { format_result(peak_mb <= MEMORY_TARGET_MB) };
     print_line(&format!(
         "runner: peak {peak_mb} MB after {:.0?} and {requested} reboot requests  target {MEMORY_TARGET_MB} MB  {result}",
         start.elapsed()
     ));
+
     if let Ok(ending) = std::fs::read_to_string(home.join("termination-log")) {
         print_line(&format!("runner: ended early: {ending}"));
     }

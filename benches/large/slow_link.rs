@@ -39,8 +39,10 @@ fn plan_drain(home: &Path, link: &Link) -> Measurement {
 
 fn run_round(home: &Path, runtime: &Runtime, link: &Link) -> Round {
     let transfer = runtime.block_on(time_raw_download(&link.kubeconfig));
-    let (name, megabytes) = ("bare transfer of the pods", link.take_megabytes());
+    let name = "bare transfer of the pods";
+    let megabytes = link.take_megabytes();
     print_line(&format!("link: {name:<31} {megabytes:>7.2} MB sent, done {transfer:.2?}"));
+
     let mut command = Command::new("kubectl");
     command.env("HOME", home).arg("--kubeconfig").arg(&link.kubeconfig);
     command.args([
@@ -51,8 +53,10 @@ fn run_round(home: &Path, runtime: &Runtime, link: &Link) -> Round {
         "--delete-emptydir-data",
         "--timeout=1m",
     ]);
+
     let kubectl = measure(&mut command);
     print_row("kubectl drain --dry-run=server", link.take_megabytes(), &kubectl);
+
     let plan = plan_drain(home, link);
     let plan_megabytes = link.take_megabytes();
     print_row("pitstop plan drain", plan_megabytes, &plan);
@@ -61,7 +65,8 @@ fn run_round(home: &Path, runtime: &Runtime, link: &Link) -> Round {
 
 /// Prints the time until the console shows the nodes, and until it also shows their pod counts.
 fn report_console(home: &Path, link: &Link) {
-    let (others, start) = (child_pids(), Instant::now());
+    let others = child_pids();
+    let start = Instant::now();
     let terminal = start_console(home, &link.kubeconfig);
     terminal.wait_for_text("worker-1 ");
     let first_output = start.elapsed();
@@ -80,24 +85,31 @@ pub fn bench(home: &Path, runtime: &Runtime) {
     let uncompressed = unlimited.take_megabytes();
     print_row("plan without gzip, unlimited", uncompressed, &result);
     print_line(&format!("link: limited to {LINK_MBIT} Mbit/s"));
+
     let link = runtime.block_on(Link::start(&kubeconfig, Some(LINK_MBIT)));
     let rounds: Vec<Round> = (0..ROUNDS).map(|_| run_round(home, runtime, &link)).collect();
     report_console(home, &link);
+
     let report = |name: &str, target: f64, ratio: &dyn Fn(&Round) -> f64| {
         let mut ratios: Vec<f64> = rounds.iter().map(ratio).collect();
         ratios.sort_by(f64::total_cmp);
-        let (min, median, max) = (ratios[0], ratios[ROUNDS / 2], ratios[ROUNDS - 1]);
+        let min = ratios[0];
+        let median = ratios[ROUNDS / 2];
+        let max = ratios[ROUNDS - 1];
         let result = format_result(median <= target);
         print_line(&format!(
             "link: {name:<31} {median:>7.3} ({min:.3} to {max:.3})  target {target}  {result}"
         ));
     };
+
     report("bytes / bytes without gzip", BYTES_TARGET, &|round| round.plan_megabytes / uncompressed);
     report("first output / kubectl", 1.0, &|round| round.plan.first_output.div_duration_f64(round.kubectl));
     report("full plan / bare transfer", PLAN_TARGET, &|round| {
         round.plan.elapsed.div_duration_f64(round.transfer)
     });
+
     let peak = rounds.iter().map(|round| round.plan.peak_mb).max().unwrap_or_default();
-    let (name, result) = ("peak memory of the plan", format_result(peak <= MEMORY_TARGET_MB));
+    let name = "peak memory of the plan";
+    let result = format_result(peak <= MEMORY_TARGET_MB);
     print_line(&format!("link: {name:<31} {peak:>7} MB  target {MEMORY_TARGET_MB} MB  {result}"));
 }

@@ -1,4 +1,5 @@
-//! Printed `pitstop`, `kubectl`, `ssh` and `scp` commands must be built with `cmd!`, which quotes them and adds `--context`.
+//! Printed `pitstop`, `kubectl`, `ssh` and `scp` commands must be built with `cmd!`, which quotes them and
+//! adds `--context`.
 
 use crate::source::Source;
 use clap::CommandFactory as _;
@@ -60,6 +61,7 @@ fn violations(source: &Source, subcommands: &[String]) -> Vec<String> {
     if !source.is_product() {
         return Vec::new();
     }
+
     let is_exempt = |text: &str| {
         EXEMPT.iter().any(|(path, fragment)| source.file.starts_with(path) && text.contains(fragment))
             || LABELS.iter().any(|label| text.contains(label))
@@ -112,6 +114,7 @@ fn hand_formatted_commands_are_detected() {
     ] {
         assert_eq!(count(source), 1, "{source}");
     }
+
     for source in ["crate::cmd!(\n\"ssh {} true\", node)", r#""pitstop is ending; try `pitstop demo`""#] {
         assert_eq!(count(source), 0, "{source}");
     }

@@ -20,17 +20,20 @@ fn violations(source: &Source) -> Vec<String> {
     if source.module.last().is_some_and(|name| name.ends_with("_tests")) {
         found.push("1: unit tests belong in the module's tests.rs or tests/".to_owned());
     }
+
     let lines =
         source.text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("//")).count();
     if lines > MAX_FILE_LINES {
         found.push(format!("1: {lines} lines, more than {MAX_FILE_LINES}"));
     }
+
     for length in source.function_lengths.iter().filter(|length| length.value > MAX_FUNCTION_LINES) {
         found.push(format!(
             "{}: a function of {} lines, more than {MAX_FUNCTION_LINES}",
             length.line, length.value
         ));
     }
+
     for attribute in &source.attributes {
         let advice = match attribute.value.as_str() {
             // One includes generated code, and the other is outside the workspace.

@@ -83,6 +83,7 @@ fn upward_imports(source: &Source) -> Vec<String> {
     let Some(rank) = layers.iter().position(|layer| layer == own) else {
         return vec!["1: belongs to no layer".to_owned()];
     };
+
     let mut violations = Vec::new();
     for path in &source.paths {
         let [root, target, ..] = path.value.as_slice() else { continue };
@@ -130,6 +131,7 @@ fn crates_depend_only_on_lower_layers() {
         // The simulator must not share the logic that it is used to test.
         ("sim", &["etcd-api"], &[]),
     ];
+
     for (name, internal, forbidden) in allowed {
         let path = source::root().join(format!("crates/{name}/Cargo.toml"));
         let manifest: toml::Table = std::fs::read_to_string(path).unwrap().parse().unwrap();

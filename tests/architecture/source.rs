@@ -26,7 +26,8 @@ pub struct Source {
     pub text: String,
     /// The path of the module within its crate.
     pub module: Vec<String>,
-    /// The paths outside test code, in imports and elsewhere. `self` and `super` are resolved to start with `crate`.
+    /// The paths outside test code, in imports and elsewhere. `self` and `super` are resolved to start with
+    /// `crate`.
     pub paths: Vec<Located<Vec<String>>>,
     /// The string literals outside test code.
     pub literals: Vec<Literal>,
@@ -120,11 +121,13 @@ impl Collector {
         if self.is_test {
             return;
         }
+
         let mut value = Vec::new();
         if matches!(segments[0].as_str(), "self" | "super") {
             value.push("crate".to_owned());
             value.extend(self.module.clone());
         }
+
         for segment in segments {
             match segment.as_str() {
                 "self" => {}

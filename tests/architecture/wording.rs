@@ -26,6 +26,7 @@ fn messages_avoid_banned_phrases() {
         if !source.is_product() || EXEMPT_PATHS.iter().any(|exempt| source.file.starts_with(exempt)) {
             return found;
         }
+
         for Literal { line, text, .. } in source.literals.iter().filter(|literal| literal.text.contains(' '))
         {
             println!("{}:{line}: {text}", source.file.display());

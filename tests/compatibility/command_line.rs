@@ -29,6 +29,7 @@ fn accepted(command: &Command) -> BTreeSet<String> {
 fn commands_and_flags() {
     let mut root = Cli::command();
     root.build();
+
     let mut problems = Vec::new();
     for section in pinned("command-line") {
         let mut path = section.heading.split(' ').skip(1);

@@ -69,11 +69,13 @@ fn released_journals() {
         let home = tempfile::tempdir().expect("a directory");
         let runs = home.path().join("state/pitstop/runs");
         std::fs::create_dir_all(&runs).expect("a directory");
+
         let mut ids = Vec::new();
         for journal in journals.iter().filter(|journal| journal.release == release) {
             std::fs::write(runs.join(&journal.name), &journal.text).expect("a file");
             ids.push(journal.name.trim_end_matches(".jsonl"));
         }
+
         let mut run = |command: &str, id: Option<&str>| {
             let [text, as_json] = ["text", "json"].map(|format| {
                 let output = pitstop(home.path()).args(["runs", command, "-o", format]).args(id).output();
@@ -84,6 +86,7 @@ fn released_journals() {
             describe_output(&as_json, shapes.entry(format!("runs {command} -o json")).or_default());
             [text, as_json].map(|output| String::from_utf8_lossy(&output.stdout).into_owned())
         };
+
         let lists = run("list", None);
         for id in ids {
             let journal = std::fs::read_to_string(runs.join(format!("{id}.jsonl"))).expect("a journal");
@@ -95,6 +98,7 @@ fn released_journals() {
             }
         }
     }
+
     let mut problems = Vec::new();
     for section in pinned("journals") {
         problems.extend(section.missing(|line| shapes[&section.heading].contains(line)));

@@ -31,6 +31,7 @@ pub fn samples(directory: &str) -> Vec<Sample> {
             all.push(Sample { release, name, text });
         }
     }
+
     assert!(!all.is_empty(), "no samples in tests/released/*/{directory}");
     all
 }

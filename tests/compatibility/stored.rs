@@ -1,6 +1,7 @@
 //! Stored formats: every sample is deserialized and serialized again, and must keep all its keys and values.
 //!
-//! Parsing alone would not catch a renamed field that has a serde default. The field would silently lose its value.
+//! Parsing alone would not catch a renamed field that has a serde default. The field would silently lose its
+//! value.
 
 use crate::samples::{Sample, assert_compatible, files, gunzip, json, pinned, samples};
 use crate::shape::lost;
@@ -29,7 +30,8 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Checks that `find_lost` reports no path for any sample in `directory`, except those in `pinned/migrated.txt`.
+/// Checks that `find_lost` reports no path for any sample in `directory`, except those in
+/// `pinned/migrated.txt`.
 fn assert_preserved(directory: &str, find_lost: impl Fn(&Sample) -> Vec<String>) {
     let migrated = pinned("migrated");
     let mut problems = Vec::new();
@@ -104,8 +106,10 @@ fn recordings() {
             let message = recorded.to_message(&model);
             update(&mut model, message);
         }
+
         let rewritten = recording.to_json_lines(header.at).expect("serializable");
         assert_eq!(rewritten.lines().count(), sample.text.lines().count(), "{}", sample.name);
+
         let lines = sample.text.lines().zip(rewritten.lines());
         // The header names the version that writes the file.
         lines
@@ -144,6 +148,7 @@ fn known_nodes() {
     // The enclosing type is private, so its keys are compared with a file that the binary writes.
     let served = ServedCluster::start("default");
     served.command().arg("snapshot").output().expect("pitstop runs");
+
     let path = files(&served.home().join("state/pitstop/known")).pop().expect("a file of known nodes");
     let written = json(&std::fs::read_to_string(path).expect("a readable file"));
     assert_preserved("known", |sample| {

@@ -1,7 +1,7 @@
 //! Runs the `console` blocks of the README and `docs/`, each against a fresh simulated cluster.
 //!
-//! A comment `<!-- scenario: NAME -->` above a block selects the scenario, which is `default` otherwise. Lines that start
-//! with `$ ` are shell commands, and the lines after each are its stdout and stderr.
+//! A comment `<!-- scenario: NAME -->` above a block selects the scenario, which is `default` otherwise.
+//! Lines that start with `$ ` are shell commands, and the lines after each are its stdout and stderr.
 
 use crate::markdown::{Block, blocks};
 use crate::{assert_no_problems, files, is_updating, output, read, root};
@@ -23,6 +23,7 @@ fn run(served: &ServedCluster, command: &str, last_code: i32) -> (i32, String) {
     shell.env("KUBECONFIG", served.sim_dir().join("kubeconfig"));
     shell.env("PITSTOP_CONFIG", served.sim_dir().join("config.toml"));
     shell.args(["-c", &format!("exec 2>&1; (exit {last_code}); {command}")]);
+
     let result = shell.current_dir(served.home()).stdin(Stdio::null()).output().expect("sh runs");
     let text = String::from_utf8_lossy(&result.stdout).replace(served.home().to_str().unwrap(), "~");
     let text = text.replace(bin.to_str().unwrap(), "/usr/local/bin");
@@ -38,7 +39,9 @@ fn run_block(page: &[&str], block: &Block<'_>) -> Vec<String> {
     let served = ServedCluster::start(scenario.unwrap_or("default"));
     let lines = page[block.lines.clone()].iter().map(|line| line.strip_prefix(block.indent).unwrap_or(line));
     let lines: Vec<&str> = lines.collect();
-    let (mut result, mut code) = (Vec::new(), 0);
+
+    let mut result = Vec::new();
+    let mut code = 0;
     for example in lines.chunk_by(|_, next| !next.starts_with("$ ")) {
         let continued = example.iter().take_while(|line| line.ends_with('\\')).count();
         let (command, expected) = example.split_at(continued + 1);
@@ -65,12 +68,15 @@ fn check_page(path: &Path) -> Vec<String> {
     for block in blocks(&text).iter().rev().filter(|block| block.language == "console") {
         let actual = run_block(&page, block);
         if actual != page[block.lines.clone()] {
-            let (name, line, actual) = (path.display(), block.lines.start, actual.join("\n"));
+            let name = path.display();
+            let line = block.lines.start;
+            let actual = actual.join("\n");
             problems
                 .push(format!("{name}:{line}: stale example (UPDATE_DOCS=1 rewrites it); got\n{actual}\n"));
         }
         updated.splice(block.lines.clone(), actual);
     }
+
     if is_updating() && !problems.is_empty() {
         std::fs::write(root().join(path), updated.join("\n") + "\n").unwrap();
         problems.clear();

@@ -58,10 +58,12 @@ fn explains_without_a_cluster_or_configuration() {
         let (code, output) = offline(&format!("explain {name}"));
         assert!(code == Some(0) && output.contains(text), "{output}");
     }
+
     let (_, list) = offline("explain");
     assert!(entries().iter().all(|entry| list.contains(&format!("  {} ", entry.name))), "{list}");
     let json: serde_json::Value = serde_json::from_str(&offline("explain dns relax -o json").1).unwrap();
     assert_eq!([&json["entries"][0]["name"], &json["entries"][1]["kind"]], ["dns", "remedy"]);
+
     let (code, output) = offline("explain etcd-qourum");
     assert!(code == Some(1) && output.contains("did you mean etcd-quorum"), "{output}");
 }

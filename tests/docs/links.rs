@@ -31,7 +31,8 @@ fn relative_links_resolve() {
 #[test]
 fn pages_named_in_source_files_exist() {
     let sources = ["src", "crates", "assets", "packaging", "benches"];
-    let (mut problems, mut count) = (Vec::new(), 0);
+    let mut problems = Vec::new();
+    let mut count = 0;
     for file in sources.iter().flat_map(|dir| files(dir, &["rs", "txt", "toml", "yaml"])) {
         let text = read(&file);
         let words = text.split(|ch: char| !ch.is_alphanumeric() && !"/-_.#".contains(ch));
@@ -41,6 +42,7 @@ fn pages_named_in_source_files_exist() {
             problems.extend(why.map(|why| format!("{}: {link}: {why}", file.display())));
         }
     }
+
     assert!(count > 0, "no references were found");
     assert_no_problems(&problems);
 }

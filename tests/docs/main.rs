@@ -1,6 +1,7 @@
 //! Keeps the documentation true: generates the reference pages, runs the examples and checks the links.
 //!
-//! `UPDATE_DOCS=1 cargo test --test docs` rewrites the generated pages and any example output that no longer matches.
+//! `UPDATE_DOCS=1 cargo test --test docs` rewrites the generated pages and any example output that no longer
+//! matches.
 
 #![expect(clippy::expect_used, clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -25,11 +26,13 @@ fn read(path: &Path) -> String {
     std::fs::read_to_string(root().join(path)).unwrap_or_default()
 }
 
-/// Lists the files under `dir` with one of `extensions`, relative to the repository. Build output and links are skipped.
+/// Lists the files under `dir` with one of `extensions`, relative to the repository. Build output and links
+/// are skipped.
 fn files(dir: &str, extensions: &[&str]) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(root().join(dir)).unwrap().map(Result::unwrap) {
-        let (path, kind) = (Path::new(dir).join(entry.file_name()), entry.file_type().unwrap());
+        let path = Path::new(dir).join(entry.file_name());
+        let kind = entry.file_type().unwrap();
         let name = entry.file_name().into_string().unwrap();
         if kind.is_dir() && name != "target" && !name.starts_with('.') {
             found.extend(files(path.to_str().unwrap(), extensions));
@@ -38,6 +41,7 @@ fn files(dir: &str, extensions: &[&str]) -> Vec<PathBuf> {
             found.push(path);
         }
     }
+
     found.sort();
     found
 }

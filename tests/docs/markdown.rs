@@ -12,7 +12,8 @@ pub struct Block<'a> {
 }
 
 pub fn blocks(text: &str) -> Vec<Block<'_>> {
-    let (mut blocks, mut lines) = (Vec::new(), text.lines().enumerate());
+    let mut blocks = Vec::new();
+    let mut lines = text.lines().enumerate();
     while let Some((start, line)) = lines.find(|(_, line)| line.trim_start().starts_with("```")) {
         let (indent, opening) = line.split_at(line.len() - line.trim_start().len());
         let language = opening.trim_start_matches('`');

@@ -1,6 +1,7 @@
 //! Compares an example's output with the text on the page, ignoring the values that differ between runs.
 
-/// Returns whether `actual` matches `expected`, in which a line `...` matches any lines and `[..]` any part of a line.
+/// Returns whether `actual` matches `expected`, in which a line `...` matches any lines and `[..]` any part
+/// of a line.
 pub fn matches(expected: &[&str], actual: &str) -> bool {
     match_lines(&normalize(expected.iter().copied()), &normalize(actual.lines()))
 }
@@ -24,7 +25,8 @@ fn match_line(pattern: &str, line: &str) -> bool {
     })
 }
 
-/// Collapses spaces and masks variable values. Drops blank lines, and progress lines, which depend on the machine's speed.
+/// Collapses spaces and masks variable values. Drops blank lines, and progress lines, which depend on the
+/// machine's speed.
 fn normalize<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<String> {
     let lines = lines.filter(|line| !line.trim().is_empty() && !line.starts_with('▶'));
     lines.map(|line| line.split_whitespace().map(mask_word).collect::<Vec<_>>().join(" ")).collect()
@@ -39,8 +41,10 @@ fn mask_word(word: &str) -> String {
     if let Some((user, _)) = word.split_once('@') {
         return format!("{user}@<host>");
     }
+
     let is_separator = |ch: char| !ch.is_alphanumeric() && !".:".contains(ch);
-    let (mut masked, mut follows_stamp) = (String::new(), false);
+    let mut masked = String::new();
+    let mut follows_stamp = false;
     for piece in word.split_inclusive(is_separator) {
         let value = piece.trim_end_matches(|ch: char| !ch.is_alphanumeric());
         // Generated names end in consonants and digits. Everything after the date in a run ID is variable.
@@ -54,7 +58,8 @@ fn mask_word(word: &str) -> String {
     masked
 }
 
-/// Recognizes durations, times, addresses, sizes, hashes and large numbers. Small counts and versions must match.
+/// Recognizes durations, times, addresses, sizes, hashes and large numbers. Small counts and versions must
+/// match.
 fn is_variable(value: &str) -> bool {
     let consists_of = |letters: &str| value.chars().all(|ch| ch.is_ascii_digit() || letters.contains(ch));
     let is_number = value.starts_with(|ch: char| ch.is_ascii_digit());

@@ -61,12 +61,14 @@ fn argument_row(arg: &Arg) -> [String; 2] {
     let flags = arg.get_short().map(|short| format!("-{short},")).into_iter();
     let flags = flags.chain(arg.get_long().map(|long| format!("--{long}")));
     let name: Vec<String> = flags.chain((!is_switch).then_some(value)).collect();
+
     let mut help =
         inline(&arg.get_long_help().or(arg.get_help()).map(ToString::to_string).unwrap_or_default());
     if arg.get_long() == Some("scenario") {
         // In --help, the list follows the flags. This page has it only once.
         help = help.replace("listed below", &format!("listed under {}", heading_link("pitstop demo")));
     }
+
     let aliases = arg.get_visible_aliases().unwrap_or_default();
     let values = arg.get_possible_values();
     let values = values.iter().filter(|value| !value.is_hide_set() && !arg.is_hide_possible_values_set());
@@ -83,6 +85,7 @@ fn argument_row(arg: &Arg) -> [String; 2] {
         ),
         ("Environment", arg.get_env().iter().map(|name| name.display().to_string()).collect()),
     ];
+
     for (label, values) in notes.iter().filter(|(_, values)| !values.concat().is_empty()) {
         help = format!("{}. {label}: `{}`", help.trim_end_matches('.'), values.join("`, `"));
     }
@@ -104,7 +107,8 @@ impl Flag {
     }
 }
 
-/// Returns the arguments to describe. Global flags belong to the program itself, and a hidden command has none.
+/// Returns the arguments to describe. Global flags belong to the program itself, and a hidden command has
+/// none.
 fn listed_arguments<'a>(command: &'a Command, path: &str) -> Vec<&'a Arg> {
     let is_listed = |arg: &&Arg| {
         !arg.is_hide_set() && arg.get_id() != "help" && (path == "pitstop" || !arg.is_global_set())
@@ -130,7 +134,8 @@ fn collect_flags(commands: &[(String, &Command)]) -> Vec<Flag> {
     let mut flags: Vec<Flag> = Vec::new();
     for (path, command) in commands {
         for arg in listed_arguments(command, path) {
-            let (long, row) = (arg.get_long().map(str::to_owned), argument_row(arg));
+            let long = arg.get_long().map(str::to_owned);
+            let row = argument_row(arg);
             if let Some(flag) = flags.iter_mut().find(|flag| flag.row == row) {
                 flag.commands.push(path.clone());
             } else {
@@ -155,7 +160,8 @@ fn by_heading<'a>(flags: impl Iterator<Item = &'a Flag>) -> Vec<Vec<&'a Flag>> {
     groups
 }
 
-/// Describes the arguments that several commands take. If a description varies, its rarer forms list their commands.
+/// Describes the arguments that several commands take. If a description varies, its rarer forms list their
+/// commands.
 fn shared_flags_section(shared: &[Flag]) -> String {
     let row = |flag: &Flag| {
         let [name, help] = flag.row.clone();
@@ -165,6 +171,7 @@ fn shared_flags_section(shared: &[Flag]) -> String {
         }
         [format!("{name} of `{}`", flag.commands.join("`, `").replace("pitstop ", "")), help]
     };
+
     let mut text = "\n## Shared flags\n".to_owned();
     for mut group in by_heading(shared.iter()) {
         group.sort_by(|a, b| a.long.cmp(&b.long));
@@ -173,17 +180,20 @@ fn shared_flags_section(shared: &[Flag]) -> String {
     text
 }
 
-/// Links to a group of shared flags, and names those that a command takes or, if they are fewer, those that it does not.
+/// Links to a group of shared flags, and names those that a command takes or, if they are fewer, those that
+/// it does not.
 fn group_link(group: &[&Flag], path: &str) -> Option<String> {
     let (taken, others): (Vec<&Flag>, Vec<&Flag>) =
         group.iter().partition(|flag| flag.commands.iter().any(|it| it == path));
     let names = |flags: &[&Flag]| -> Vec<String> {
         flags.iter().filter_map(|flag| Some(format!("`--{}`", flag.long.as_ref()?))).collect()
     };
-    let (heading, taken) = (&group[0].heading, names(&taken));
+    let heading = &group[0].heading;
+    let taken = names(&taken);
     let mut others = names(&others);
     others.retain(|name| !taken.contains(name));
     others.dedup();
+
     let link = format!("[{}](#{})", heading.trim_end_matches(" (same as kubectl)"), slug(heading));
     if taken.is_empty() {
         None
@@ -204,7 +214,8 @@ fn arguments_section(command: &Command, path: &str, shared: &[Flag]) -> String {
     if text.is_empty() { text } else { format!("\n{text}") }
 }
 
-/// Formats the sections that follow a command's flags in its help. `seen` has those of earlier commands, by their path.
+/// Formats the sections that follow a command's flags in its help. `seen` has those of earlier commands, by
+/// their path.
 fn after_help_section(command: &Command, path: &str, seen: &mut Vec<(String, String)>) -> String {
     let sections = command.get_after_help().map(ToString::to_string).unwrap_or_default();
     let lines: Vec<&str> = sections.trim().lines().collect();
@@ -212,7 +223,8 @@ fn after_help_section(command: &Command, path: &str, seen: &mut Vec<(String, Str
     for section in lines.chunk_by(|_, next| next.is_empty() || next.starts_with(' ')) {
         let body: Vec<&str> =
             section[1..].iter().map(|line| line.strip_prefix("  ").unwrap_or(line)).collect();
-        let (title, body) = (section[0], body.join("\n").trim_end().to_owned());
+        let title = section[0];
+        let body = body.join("\n").trim_end().to_owned();
         if title == "Examples:" {
             // A single example only repeats the description and the usage.
             if body.lines().count() > 2 {
@@ -249,6 +261,7 @@ fn command_links<'a>(path: &str, names: impl IntoIterator<Item = &'a str>) -> St
 fn commands() {
     let mut root = Cli::build_command().disable_help_subcommand(true);
     root.build();
+
     let commands = all_commands(&root);
     let shared: Vec<Flag> = collect_flags(&commands).into_iter().filter(Flag::is_shared).collect();
     let groups = COMMAND_GROUPS
@@ -256,9 +269,12 @@ fn commands() {
     let mut page = "# Commands and flags\n\n`pitstop COMMAND --help` and `pitstop man` have the same text, and an example for every command.\n\
         Arguments that several commands take are described under [Shared flags](#shared-flags).\n"
         .to_owned();
-    let (index, mut seen) = (format!("\n{}\nGlobal flags:\n", definitions(groups)), Vec::new());
+    let index = format!("\n{}\nGlobal flags:\n", definitions(groups));
+
+    let mut seen = Vec::new();
     page += &command_section(&root, "pitstop", &index, &shared);
     page += &after_help_section(&root, "pitstop", &mut seen);
+
     for (path, command) in commands {
         let index = if command.has_subcommands() && !command.is_hide_set() {
             format!(
@@ -364,6 +380,7 @@ fn remedies() {
         console, lists those that apply to a PodDisruptionBudget (PDB). `pitstop resolve NAMESPACE/PDB --remedy NAME` \
         applies one, and `pitstop explain NAME` prints any entry on this page. They are listed from safest to riskiest.\n"
         .to_owned();
+
     let links = |is_listed: fn(Remedy) -> bool| {
         let listed = Remedy::ALL.into_iter().filter(|remedy| is_listed(*remedy));
         listed.map(|remedy| heading_link(remedy.name())).collect::<Vec<_>>().join(", ")
@@ -377,6 +394,7 @@ fn remedies() {
         ),
     ];
     page += &format!("\n{}", definitions(rows.map(|(label, links)| [label.to_owned(), links])));
+
     let entries = entries().into_iter().filter(|entry| entry.kind == "remedy");
     for (remedy, entry) in Remedy::ALL.into_iter().zip(entries) {
         let usage = match shortcut_key(remedy) {

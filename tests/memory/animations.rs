@@ -1,7 +1,8 @@
-//! Records the README's animations from the real console on a simulated cluster. `UPDATE_PICTURE=1` rewrites them.
+//! Records the README's animations from the real console on a simulated cluster. `UPDATE_PICTURE=1` rewrites
+//! them.
 //!
-//! Frames contain the time of day and generated names, so an animation is not compared byte by byte. It is stale if it
-//! lacks the text that identifies one of its frames.
+//! Frames contain the time of day and generated names, so an animation is not compared byte by byte. It is
+//! stale if it lacks the text that identifies one of its frames.
 
 use crate::screens::{frame_text, svg::render_animation};
 use pitstop_testkit::console::{ConsoleDriver, with_console_sized};
@@ -29,17 +30,20 @@ impl Film {
 
 /// Records `script` and checks or rewrites `assets/NAME.svg`.
 fn record(name: &str, scenario: &str, script: impl AsyncFnOnce(&mut ConsoleDriver, &mut Film)) {
-    let (mut film, mut dir) = (Film::default(), String::new());
+    let mut film = Film::default();
+    let mut dir = String::new();
     with_console_sized(SIZE, scenario, async |driver, env| {
         dir = env.dir.path().display().to_string();
         script(driver, &mut film).await;
         driver.hang_up();
     });
+
     let (cues, frames): (Vec<_>, Vec<_>) = film.0.into_iter().unzip();
     let path = format!("{}/assets/{name}.svg", env!("CARGO_MANIFEST_DIR"));
     if std::env::var_os("UPDATE_PICTURE").is_some() {
         std::fs::write(&path, render_animation(&frames).replace(&dir, "/var/lib/backup")).unwrap();
     }
+
     let committed = std::fs::read_to_string(&path).unwrap();
     let shown: Vec<String> = committed.split("<g ").skip(1).map(visible_text).collect();
     let is_current = shown.len() == cues.len()
@@ -77,6 +81,7 @@ fn control_plane_reboot() {
         film.shoot(driver, "Reboot cp-2?", 10).await;
         driver.type_line("").await;
         film.shoot(driver, "Take an etcd snapshot?", 2).await;
+
         for button in &REBOOT_ACTIONS[..3] {
             confirm(driver, button).await;
         }

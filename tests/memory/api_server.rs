@@ -62,10 +62,12 @@ async fn renews_maintenance_lock_while_one_api_server_hangs() {
         adopt: false,
         observed: None,
     };
+
     let lease = env.backends.cluster.acquire_lease(&claim, &permit()).await.expect("the lease");
     let renewer = LeaseRenewer::start(env.backends.cluster.clone(), lease, permit());
     sleep(Duration::from_secs(15)).await;
     hang_first_api_server(&env).await;
+
     for _ in 0..90 {
         sleep(Duration::from_secs(1)).await;
         assert_eq!(renewer.loss_reason(), None);
@@ -91,9 +93,11 @@ async fn reopens_hung_watches() {
             }
         }
     };
+
     wait_for_cordon(false).await;
     sleep(Duration::from_secs(1)).await;
     hang_first_api_server(&env).await;
+
     let cordoned =
         env.sim.store().modify(&NODES, "", "worker-1", |node| node["spec"]["unschedulable"] = json!(true));
     cordoned.expect("the node");
@@ -117,6 +121,7 @@ async fn treats_forbidden_as_transient_right_after_api_server_start() {
     let api: &Cluster = &env.backends.cluster;
     env.sim.machine("cp-1").expect("a machine").reboot();
     sleep(Duration::from_secs(10)).await;
+
     let start = Instant::now();
     loop {
         match api.list_nodes().await {
@@ -126,9 +131,11 @@ async fn treats_forbidden_as_transient_right_after_api_server_start() {
         sleep(Duration::from_millis(500)).await;
         assert!(start.elapsed() < Duration::from_mins(2), "it does not come back");
     }
+
     // A permission that really is missing is still reported promptly.
     let env = TestEnv::new("default");
     env.sim.faults().forbid(serde_json::from_value(json!({"resource": "nodes"})).expect("a rule"));
+
     let (result, secs) = timed(env.backends.cluster.list_nodes()).await;
     assert_eq!(result.expect_err("forbidden").code, Some(403));
     assert!(secs <= 1, "{secs}s");

@@ -1,4 +1,5 @@
-//! Tests for workload recovery: a run waits for each node's evicted workloads to become Ready and stops if they do not.
+//! Tests for workload recovery: a run waits for each node's evicted workloads to become Ready and stops if
+//! they do not.
 
 use pitstop::domain::cluster::state::ClusterState;
 use pitstop::domain::forecast::options::DrainOptions;
@@ -108,16 +109,19 @@ async fn roll_stops_while_workload_is_under_replicated() {
             .await;
     assert_ne!(view.state, RunState::Done);
     assert_eq!(count_ready_pods(&env, "orders"), 2, "the other pods keep running");
+
     let reason = view.held.expect("a reason for stopping");
     assert!(reason.contains("Deployment web/orders has 2/3 pods Ready"), "{reason}");
     assert!(reason.contains("describe pod orders-"), "includes a hint: {reason}");
+
     let input = GateInput::fetch(&env.backends, None, CheckPurpose::Check).await;
     let gates = evaluate_checks(&input);
     let told = gates.iter().find(|gate| gate.name == "applications").expect("a gate");
     assert!(told.evidence.contains("web/orders has 2/3 pods Ready"), "{}", told.evidence);
+
     let cluster = &env.backends.cluster;
-    let (nodes, pods) =
-        (cluster.list_nodes().await.expect("nodes"), cluster.list_pods().await.expect("pods"));
+    let nodes = cluster.list_nodes().await.expect("nodes");
+    let pods = cluster.list_pods().await.expect("pods");
     let watched = ClusterState::from_rows(nodes, pods.all().cloned(), Vec::new());
     let (findings, _) = current_findings(
         &watched,
@@ -125,6 +129,7 @@ async fn roll_stops_while_workload_is_under_replicated() {
         &env.backends.settings,
         input.clock,
     );
+
     assert!(
         findings.iter().any(|item| item.offender.name == "orders"),
         "the console reports it too: {findings:?}"
@@ -139,11 +144,13 @@ async fn drain_stops_on_under_replicated_workload_unless_accepted() {
     assert_eq!(view.state, RunState::Interrupted);
     assert_eq!(count_ready_pods(&env, "orders"), 2);
     assert!(matches!(&outcomes(&view, StepKind::WorkloadRecovery)[..], [.., Outcome::Warned(_)]));
+
     let env = TestEnv::new(REGISTRY_OUTAGE);
     let accept = [("applications".to_owned(), "a test cluster".to_owned())].into();
     let view = run_unattended(&env, &Request { accept, ..build_request(Kind::Drain, &nodes) }).await;
     assert_eq!(view.state, RunState::Done);
     assert!(count_ready_pods(&env, "orders") < 2);
+
     let accepted = view.steps.iter().flat_map(|step| &step.gates).any(|gate| {
         matches!(&gate.verdict, pitstop::domain::health::gate::Verdict::Accepted(reason) if reason == "a test cluster")
     });

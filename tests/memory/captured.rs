@@ -18,8 +18,8 @@ pub async fn capture_to_string(env: &TestEnv, anonymous: bool) -> String {
     capture.lines().map(|line| line + "\n").collect()
 }
 
-/// Summarizes each object of `resource` with `row`, keyed by namespace and name. The rows resemble `kubectl get` output
-/// without ages and addresses.
+/// Summarizes each object of `resource` with `row`, keyed by namespace and name. The rows resemble
+/// `kubectl get` output without ages and addresses.
 fn table(env: &TestEnv, resource: &'static Resource, row: fn(&Value) -> Value) -> BTreeMap<String, Value> {
     let items = env.sim.store().list(resource, None);
     let name = |object: &Value| format!("{}/{}", object["metadata"]["namespace"], object["metadata"]["name"]);
@@ -95,7 +95,8 @@ async fn capture_reproduces_nodes_pods_and_pdbs() {
             (&PODS, pod_summary),
             (&POD_DISRUPTION_BUDGETS, budget_summary),
         ] {
-            let (a, b) = (table(&env, resource, row), table(&capture, resource, row));
+            let a = table(&env, resource, row);
+            let b = table(&capture, resource, row);
             let diffs = differences(&a, &b);
             assert!(
                 diffs.is_empty(),
@@ -112,12 +113,14 @@ async fn capture_reproduces_nodes_pods_and_pdbs() {
 #[tokio::test(start_paused = true)]
 async fn capture_omits_secrets() {
     const SECRET: &str = "hunter2-planted";
+
     let env = TestEnv::new("default");
     let store = env.sim.store();
     let add_secret = |object: &mut Value| {
         object["metadata"]["annotations"]["vault.example.net/token"] = SECRET.into();
         object["metadata"]["managedFields"] = json!([{ "manager": SECRET }]);
     };
+
     for resource in [&PODS, &DEPLOYMENTS, &NODES, &POD_DISRUPTION_BUDGETS] {
         for object in store.list(resource, None) {
             let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default().to_owned();
@@ -129,6 +132,7 @@ async fn capture_omits_secrets() {
                 } else {
                     &mut object["spec"]
                 };
+
                 for container in spec["containers"].as_array_mut().into_iter().flatten() {
                     container["env"] = json!([{ "name": "PASSWORD", "value": SECRET }]);
                     container["args"] = json!(["--token", SECRET]);
@@ -142,6 +146,7 @@ async fn capture_omits_secrets() {
             changed.expect("planted");
         }
     }
+
     let text = capture_to_string(&env, false).await;
     assert!(text.contains("\"coredns\""), "there is something in it");
     assert!(!text.contains(SECRET));
@@ -180,6 +185,7 @@ async fn anonymized_capture_hides_names_and_preserves_state() {
     for namespace in ["billing", "ingress"] {
         assert!(!text.contains(namespace), "{namespace}");
     }
+
     let capture = TestEnv::new(&text);
     let sorted = |env: &TestEnv, resource, row| {
         let mut rows: Vec<String> = table(env, resource, row).values().map(Value::to_string).collect();

@@ -15,6 +15,7 @@ fn blocked_drain_leads_to_the_log_of_the_crashing_pod() {
         console.wait_for("v log").await;
         console.type_text("v").await;
         console.wait_for("logs for search/ranker-").await;
+
         console.type_text("d").await;
         console.wait_for("CrashLoopBackOff").await;
         console.press(KeyCode::Esc, KeyModifiers::NONE).await;

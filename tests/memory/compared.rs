@@ -36,6 +36,7 @@ async fn reports_only_the_introduced_differences() {
         .replace("max_unavailable = 1", "max_unavailable = 2")
         .replace("cert-manager.io/v1 Certificate", "cert-manager.io/v2 Certificate")
         .replace("name = \"pg\"\nreplicas = 2", "name = \"pg\"\nreplicas = 3");
+
     let mut sides = Vec::new();
     for (name, scenario) in [("a.json", BASE_SCENARIO), ("b.json", &other)] {
         let env = TestEnv::new(scenario);
@@ -43,6 +44,7 @@ async fn reports_only_the_introduced_differences() {
         std::fs::write(&path, capture_to_string(&env, false).await).expect("a file");
         sides.push(Side::from_file(&path).expect("a copy"));
     }
+
     let differences = compare(sides[0].inventory(), sides[1].inventory());
     let differences: Vec<String> = differences
         .iter()
@@ -57,6 +59,7 @@ async fn reports_only_the_introduced_differences() {
             )
         })
         .collect();
+
     assert_eq!(
         differences,
         [

@@ -1,4 +1,5 @@
-//! Claims about nodes and pods need current evidence: no "stuck" without a connection, no "Ready" from an earlier boot.
+//! Claims about nodes and pods need current evidence: no "stuck" without a connection, no "Ready" from an
+//! earlier boot.
 
 use pitstop::domain::run::guard::Request;
 use pitstop::domain::run::kinds::Kind;
@@ -47,7 +48,8 @@ fn messages(change: &RunChange) -> Vec<String> {
 async fn pods_are_unknown_rather_than_stuck_while_the_connection_is_down() {
     for outage in [Connection::Hanging, Connection::Down] {
         let stage = TestEnv::new(&format!("{CLUSTER}{SLOW_TO_STOP}"));
-        let (mut log, mut is_cut) = (Vec::new(), false);
+        let mut log = Vec::new();
+        let mut is_cut = false;
         let view = run(&stage, Kind::Drain, |change, _| {
             log.extend(messages(change));
             if !is_cut && log.iter().any(|line| line.contains("grace period ends in")) {
@@ -56,6 +58,7 @@ async fn pods_are_unknown_rather_than_stuck_while_the_connection_is_down() {
             }
         })
         .await;
+
         assert_eq!(view.state, RunState::Done, "{outage:?}");
         assert_eq!(log.iter().find(|line| line.contains("stuck")), None, "{outage:?}");
         assert!(log.iter().any(|line| line.contains("unknown since")), "{outage:?}: {log:#?}");
@@ -94,7 +97,9 @@ async fn node_stays_cordoned_for_30s_after_it_reports_the_new_boot() {
         })
     };
     let before = transition();
-    let (mut back, mut waited) = (Instant::now(), Duration::ZERO);
+
+    let mut back = Instant::now();
+    let mut waited = Duration::ZERO;
     let view = run(&stage, Kind::Reboot, |change, view| {
         if starts(StepKind::Verify, change, view) {
             back = Instant::now();
@@ -124,6 +129,7 @@ async fn pod_status_from_before_the_reboot_does_not_count_as_ready() {
     })
     .await;
     assert_eq!(view.state, RunState::Failed);
+
     let gates = view.steps.iter().flat_map(|step| &step.gates);
     let failed: Vec<&str> =
         gates.filter(|gate| !gate.verdict.allows_progress()).map(|gate| gate.evidence.as_str()).collect();
@@ -147,6 +153,7 @@ async fn daemon_set_pod_status_from_before_the_reboot_keeps_the_node_cordoned() 
     })
     .await;
     assert_eq!(view.state, RunState::Failed);
+
     let mut gates = view.steps.iter().flat_map(|step| &step.gates);
     assert!(gates.any(|gate| gate.evidence.contains("has not been reported as started since the reboot")));
     assert_eq!(store.get(&NODES, "", "worker-1").expect("the node")["spec"]["unschedulable"], true);

@@ -1,7 +1,7 @@
 //! Injects each kind of API server fault at each step of a control-plane reboot.
 //!
-//! The run must wait or fail with a reason, never treat a missing response as success, and finish once the server
-//! recovers. The tests run in memory with a paused clock.
+//! The run must wait or fail with a reason, never treat a missing response as success, and finish once the
+//! server recovers. The tests run in memory with a paused clock.
 
 use pitstop::backend::clock::now;
 use pitstop::domain::base::failure::FailureKind;
@@ -44,7 +44,8 @@ enum ApiFault {
     TokenExpired,
 }
 
-/// The steps at which the fault is injected. Excludes those that only wait or that run before the first request.
+/// The steps at which the fault is injected. Excludes those that only wait or that run before the first
+/// request.
 const STEPS: [StepKind; 15] = [
     StepKind::Preflight,
     StepKind::Lock,
@@ -152,8 +153,8 @@ struct FaultTest {
 }
 
 impl FaultTest {
-    /// Returns whether `time` is strictly inside the fault window. A step that started at the same instant may already
-    /// have completed its reads.
+    /// Returns whether `time` is strictly inside the fault window. A step that started at the same instant
+    /// may already have completed its reads.
     fn is_during_fault(&self, time: Stamp) -> bool {
         time.0 > self.window.0.0 && time.0 < self.window.1.0 - 1_000
     }
@@ -173,6 +174,7 @@ impl FaultTest {
             Some(view) => view.apply(event),
             None => self.view = RunView::from_first_event(event),
         }
+
         let snapshot = self.view.clone().expect("the plan is sent first");
         let fault = self.fault;
         match &event.change {
@@ -196,12 +198,14 @@ impl FaultTest {
                 let line = failure.to_line();
                 let kind = snapshot.steps[*step].step.kind;
                 assert!(line.len() > 30, "{fault:?}: no reason: {line}");
+
                 // A check fails if its input cannot be read. Otherwise the run waits out a transient fault.
                 let is_failed_check = failure.kind == FailureKind::Denied;
                 assert!(
                     !fault.is_transient() || is_failed_check || kind == StepKind::Backup,
                     "{fault:?}: {kind:?} gave up: {line}"
                 );
+
                 if fault == ApiFault::TokenExpired {
                     assert!(
                         line.contains("401") || line.contains("Unauthorized"),
@@ -224,12 +228,14 @@ impl FaultTest {
         }
     }
 
-    /// Asserts that the node rebooted once, that no pod was evicted twice and that the run left nothing behind.
+    /// Asserts that the node rebooted once, that no pod was evicted twice and that the run left nothing
+    /// behind.
     fn assert_final_state(&self) {
         let name = format!("{:?}", self.fault);
         let view = self.view.as_ref().expect("a run");
         assert_eq!(self.faulted_steps, STEPS, "{name}: it did not fail at every step");
         assert_eq!(view.state, RunState::Done, "{name}: {view:#?}");
+
         // If the last fault outlasts the run, the run reports that it could not read the cluster at its end.
         let unknown = view.leftovers().iter().filter(|left| left.change.is_none()).count();
         assert_eq!(
@@ -238,9 +244,11 @@ impl FaultTest {
             "{name}: {:?}",
             view.left
         );
+
         for machine in self.env.sim.machines() {
             assert_eq!(machine.reboots(), u32::from(machine.name() == NODE), "{name}: {}", machine.name());
         }
+
         let mut evicted: BTreeMap<String, usize> = BTreeMap::new();
         for entry in self.env.sim.store().audit_log().iter().filter(|entry| entry.path.ends_with("/eviction"))
         {
@@ -249,9 +257,11 @@ impl FaultTest {
             }
         }
         assert!(!evicted.is_empty() && evicted.values().all(|count| *count == 1), "{name}: {evicted:?}");
+
         let lease = self.env.sim.store().get(&LEASES, "kube-system", "pitstop");
         let holder = lease.as_ref().map(|lease| lease["spec"]["holderIdentity"].clone());
         assert!(holder.is_none_or(|holder| holder.is_null() || holder == json!("")), "{name}: {lease:?}");
+
         for node in self.env.nodes() {
             let is_cordoned = node["spec"]["unschedulable"] == json!(true);
             assert!(!is_cordoned && !node.to_string().contains("pitstop.dev/"), "{name}: {node}");
@@ -273,6 +283,7 @@ async fn reboot_with_fault(fault: ApiFault) {
         step_started: Stamp(0),
         retries: 0,
     };
+
     loop {
         let event = tokio::time::timeout(Duration::from_hours(2), test.run.events.recv()).await;
         let event = event.unwrap_or_else(|_| panic!("{fault:?}: the run hangs: {:#?}", test.view));

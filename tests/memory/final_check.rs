@@ -1,4 +1,5 @@
-//! A disruptive request needs evidence from after its confirmation, and counts as sent only if it may have left.
+//! A disruptive request needs evidence from after its confirmation, and counts as sent only if it may have
+//! left.
 
 use pitstop::backend::dial::Dialer;
 use pitstop::backend::etcd::{Etcd, EtcdOptions};
@@ -52,11 +53,13 @@ async fn held_request_needs_another_confirmation() {
         } else {
             env.set_member_stopped("cp-3", true);
         }
+
         driver.send(confirm).await;
         driver.follow_for(MINUTE / 3).await;
         env.set_member_stopped("cp-3", false);
         driver.follow_for(MINUTE * 3).await;
         assert_eq!((driver.view().state, env.reboots("cp-2")), (RunState::Failed, 0));
+
         driver.send(RunCommand::Retry).await;
         driver.follow_for(MINUTE).await;
         assert_eq!(env.reboots("cp-2"), 1, "{:?}", driver.outcome(StepKind::Reboot));
@@ -125,11 +128,13 @@ async fn stop_during_the_repeated_check_leaves_no_pending_reboot() {
         driver.send(RunCommand::Automatic).await;
         driver.follow_for(Duration::from_secs(1)).await;
         env.sim.faults().clear();
+
         if is_member_down {
             env.set_member_stopped("cp-3", true);
         } else {
             env.sim.faults().add(Rule::always(requests("list", "pods"), Effect::Fail(503)));
         }
+
         driver.follow_for(MINUTE / 3).await;
         driver.run.cancel.cancel();
         driver.finish().await;
@@ -145,6 +150,7 @@ async fn peer_without_an_etcd_member_must_show_that_it_is_still_up() {
          without = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler']\n"
         )
     };
+
     for (fails, reboots) in [(false, 1), (true, 0)] {
         let mut env = TestEnv::new(&format!(
             "[size]\ncontrol_planes = 3\nworkers = 1\n{}",
@@ -153,6 +159,7 @@ async fn peer_without_an_etcd_member_must_show_that_it_is_still_up() {
         let unreachable =
             Dialer::new(|_| Box::pin(async { Err(std::io::ErrorKind::ConnectionRefused.into()) }));
         env.backends.etcd = Some(Etcd::new(EtcdOptions::default(), unreachable, env.backends.hosts.clone()));
+
         // In memory, the API servers cannot be probed one by one.
         let request = Request { accept: [("api".to_owned(), "known".to_owned())].into(), ..reboot() };
         let mut driver = User::new(&env.backends).automatic(false).begin(&request).await;

@@ -45,8 +45,10 @@ fn shows_failed_upgrade() {
         driver.type_text("A").await;
         driver.wait_for_dialog("y run").await;
         driver.type_text("y").await;
+
         let screen = driver.wait_for("✗ cp-2: the disk is full").await;
         assert!(screen.contains("T retry"), "{screen}");
+
         driver.press(KeyCode::Enter, KeyModifiers::NONE).await;
         driver.wait_for("No space").await;
         close_and_quit(driver).await;

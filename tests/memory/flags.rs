@@ -13,7 +13,8 @@ use std::ffi::OsString;
 
 const FORMS: [&str; 5] = ["", "run", "plan", "rehearse", "runner"];
 
-/// For each flag, the arguments that it needs in order to matter, and its use with a value other than the default.
+/// For each flag, the arguments that it needs in order to matter, and its use with a value other than the
+/// default.
 const USES: &[(&str, &str, &str)] = &[
     ("accept", "", "--accept drain-blocked=known"),
     ("accept-outage", "", "--accept-outage"),
@@ -100,7 +101,8 @@ struct Bench {
 }
 
 impl Bench {
-    /// Returns how the command line is handled, or `None` if this form does not have the kind or one of the flags.
+    /// Returns how the command line is handled, or `None` if this form does not have the kind or one of the
+    /// flags.
     async fn handle(&self, line: &str, flag: &str) -> Option<Handling> {
         let args: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
         let cli = match Cli::parse_args(&args) {
@@ -110,9 +112,11 @@ impl Bench {
             }
             Err(_) => return None,
         };
+
         if cli.unused.iter().any(|unused| unused.flag == flag) {
             return Some(Handling::Warned);
         }
+
         Some(match cli.command.expect("a command") {
             CliCommand::Run(args) => self.describe_run(args).await,
             CliCommand::Runner { command } => {
@@ -133,7 +137,8 @@ impl Bench {
         self.describe(args.target, args.how, args.start.lock(), &own).await
     }
 
-    /// Describes the steps and those options of the plan that they use. `own` holds the flags that a command reads itself.
+    /// Describes the steps and those options of the plan that they use. `own` holds the flags that a command
+    /// reads itself.
     async fn describe(
         &self,
         target: RunTarget,
@@ -143,11 +148,13 @@ impl Bench {
     ) -> Handling {
         let config = self.env.dir.path().join("empty.toml");
         std::fs::write(&config, "").expect("a file");
+
         let environment = Environment::new(&GlobalFlags { config: Some(config), ..GlobalFlags::default() });
         let Ok((flags, environment)) = RunFlags::new(target, how, environment.expect("an environment"))
         else {
             return Handling::Refused;
         };
+
         let has_own_request = [Action::Restore, Action::Run(Kind::Move)];
         if flags.target.kind == Action::Run(Kind::Resolve) {
             let args = flags.to_resolve_args(None, PodFlags::default());
@@ -156,6 +163,7 @@ impl Bench {
         if has_own_request.contains(&flags.target.kind) {
             return Handling::Applied(own.to_owned());
         }
+
         let Ok(request) = flags.to_request(&self.env.backends, lock).await else { return Handling::Refused };
         let mut facts = self.facts.clone();
         facts.settings.timing = environment.timing(&ClusterConfig::default());
@@ -165,7 +173,8 @@ impl Bench {
 }
 
 fn describe_plan(request: &Request, facts: &PlanInput) -> String {
-    let (plan, rules) = (plan(request, facts), request.kind.rules());
+    let plan = plan(request, facts);
+    let rules = request.kind.rules();
     // A plan stores these for every kind, and a roll plans the patch only when it reaches a node.
     let drain = rules.drains.then_some(&plan.drain);
     let reason = (rules.drains || request.kind == Kind::Cordon).then_some(&plan.drain.reason);
@@ -200,7 +209,8 @@ fn every_flag_has_a_use() {
 async fn flag_changes_the_plan_or_is_refused_or_warned_about() {
     let env = TestEnv::new("[size]\ncontrol_planes = 3\nworkers = 2\n");
     let bench = Bench { facts: PlanInput::fetch(&env.backends).await.expect("facts"), env };
-    let (root, mut applied) = (Cli::command(), BTreeSet::new());
+    let root = Cli::command();
+    let mut applied = BTreeSet::new();
     for action in Action::value_variants() {
         let has_kind = |form: &&str| match *form {
             "" => root.find_subcommand(action.name()).is_some(),
@@ -209,6 +219,7 @@ async fn flag_changes_the_plan_or_is_refused_or_warned_about() {
                 .is_some_and(|runner| runner.find_subcommand(action.name()).is_some()),
             _ => true,
         };
+
         for (flag, needed, usage) in USES {
             let mut by_form = BTreeMap::new();
             for form in FORMS.into_iter().filter(has_kind) {
@@ -217,24 +228,29 @@ async fn flag_changes_the_plan_or_is_refused_or_warned_about() {
                 let line =
                     format!("{} {usage}", if selects { base.replace("worker-1", "") } else { base.clone() });
                 let Some(handling) = bench.handle(&line, flag).await else { continue };
+
                 if matches!(handling, Handling::Applied(_)) {
                     assert_ne!(Some(&handling), bench.handle(&base, flag).await.as_ref(), "dropped: {line}");
                     applied.insert(*flag);
                 }
+
                 let stops_nothing = matches!(action, Action::Run(kind) if kind.rules().only_schedulability);
                 assert!(
                     handling != Handling::Warned || stops_nothing || !LIMITS.contains(flag),
                     "ignored: {line}"
                 );
+
                 // A Job neither detaches nor adopts a lock.
                 if form != "runner" || !usage.contains("--adopt-lock") && !line.contains("--detach") {
                     by_form.insert(form, std::mem::discriminant(&handling));
                 }
             }
+
             let is_same = by_form.values().all(|one| Some(one) == by_form.values().next());
             assert!(is_same && !by_form.is_empty(), "{} --{flag}: {by_form:?}", action.name());
         }
     }
+
     let unused: Vec<&str> =
         USES.iter().map(|(flag, ..)| *flag).filter(|flag| !applied.contains(flag)).collect();
     assert_eq!(unused, ["chunk-size"]);

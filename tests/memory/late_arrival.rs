@@ -28,9 +28,12 @@ fn initial_lists() -> [Vec<Observation>; 3] {
 fn stuck_update_is_shown_whatever_order_the_lists_arrive_in() {
     for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
         let mut model = Model::new(Setup::default(), (120, 40), NOW);
-        let (generation, lists, mut now) = (Generation(1), initial_lists(), NOW);
+        let generation = Generation(1);
+        let lists = initial_lists();
+        let mut now = NOW;
         screens::send(&mut model, Msg::Connected(generation, "lab".to_owned()));
         screens::send(&mut model, Msg::Observed(generation, Observation::Liveness(Liveness::Live(now))));
+
         for index in order {
             for observation in lists[index].clone() {
                 screens::send(&mut model, Msg::Observed(generation, observation));
@@ -38,6 +41,7 @@ fn stuck_update_is_shown_whatever_order_the_lists_arrive_in() {
             now = now.plus(Duration::from_secs(1));
             screens::send(&mut model, Msg::Tick(now));
         }
+
         let pace = model.watch.update.pace(now);
         assert!(matches!(pace, UpdatePace::Stuck(_)) && model.watch.shows_banner, "{order:?}: {pace:?}");
     }

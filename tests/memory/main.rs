@@ -1,5 +1,5 @@
-//! In-process integration tests of the engine and the console against the simulated cluster. Most use a paused clock,
-//! which advances whenever all tasks are idle.
+//! In-process integration tests of the engine and the console against the simulated cluster. Most use a
+//! paused clock, which advances whenever all tasks are idle.
 
 #![expect(clippy::expect_used, clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 

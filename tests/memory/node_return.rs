@@ -1,4 +1,5 @@
-//! A node is back only on evidence that is newer than the action, also if a command returns before its effect.
+//! A node is back only on evidence that is newer than the action, also if a command returns before its
+//! effect.
 
 use futures::FutureExt as _;
 use pitstop::backend::substitute::substitute_on_thread;
@@ -31,6 +32,7 @@ fn cluster(behavior: Behavior) -> TestEnv {
     let mut env = TestEnv::new("[size]\ncontrol_planes = 3\nworkers = 2\n");
     let command = CommandSpec { argv: vec!["true".into(), "{node}".into()], timeout: Duration::from_mins(1) };
     env.backends.settings.service.commands.insert("service".into(), command);
+
     let sim = env.sim.clone();
     substitute_on_thread(move |args| {
         let host = sim.host(&args[0]).expect("a host").clone();

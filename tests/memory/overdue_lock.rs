@@ -1,4 +1,5 @@
-//! A lock whose renewal is only overdue is renewed before an irreversible change, instead of being reported as lost.
+//! A lock whose renewal is only overdue is renewed before an irreversible change, instead of being reported
+//! as lost.
 
 use pitstop::domain::run::guard::Request;
 use pitstop::domain::run::kinds::Kind;
@@ -10,7 +11,8 @@ use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
-/// Runs a reboot step by step. Renewals fail from step `from` on, and succeed slowly once step `until` is confirmed.
+/// Runs a reboot step by step. Renewals fail from step `from` on, and succeed slowly once step `until` is
+/// confirmed.
 async fn outcome_with_overdue_lock(stage: &TestEnv, from: StepKind, until: StepKind) -> Outcome {
     let request = Request::new(Kind::Reboot, vec!["worker-1".into()]);
     let mut run = User::new(&stage.backends).automatic(false).begin(&request).await.run;
@@ -22,6 +24,7 @@ async fn outcome_with_overdue_lock(stage: &TestEnv, from: StepKind, until: StepK
             effect,
         )
     };
+
     loop {
         let event = run.events.recv().await.expect("the step ends");
         view.apply(&event);

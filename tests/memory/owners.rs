@@ -171,10 +171,12 @@ async fn timeout_evicts_nothing_until_it_is_accepted() {
         let env = with_step("100h", json!([])).await;
         let view = run(&env, kind, waiting_for("auto", 1)).await;
         assert!(view.state != RunState::Done && count_evictions(&env) == 0, "{kind}");
+
         let started = Instant::now();
         let view = resume_to_end(&env.backends, &view, &[]).await;
         assert!(view.state != RunState::Done && count_evictions(&env) == 0, "{kind}");
         assert!(started.elapsed() >= Duration::from_mins(1), "{kind}: a resume waits again");
+
         let started = Instant::now();
         let view = resume_to_end(&env.backends, &view, &["pods-running"]).await;
         assert_eq!(view.state, RunState::Done, "{kind}: {:#?}", outcomes(&view));
@@ -189,12 +191,14 @@ async fn timeout_evicts_nothing_until_it_is_accepted() {
 #[tokio::test(start_paused = true)]
 async fn wait_keeps_its_deadline_when_resumed_on_another_machine() {
     let env = with_step("100h", json!([])).await;
-    let (started, first) = (Instant::now(), begin(&env, Kind::Reboot, waiting_for("auto", 6)).await);
+    let started = Instant::now();
+    let first = begin(&env, Kind::Reboot, waiting_for("auto", 6)).await;
     let cancel = first.cancel.clone();
     let interrupt = async {
         sleep(Duration::from_mins(4)).await;
         cancel.cancel();
     };
+
     let (view, ()) = tokio::join!(follow(first, |_| false), interrupt);
     let view = resume_to_end(&other_machine(&env), &view, &[]).await;
     let last = outcomes(&view).pop();
@@ -210,6 +214,7 @@ async fn job_that_would_fail_does_not_stop_a_run_that_waits_for_it() {
         {"action": "FailJob", "onExitCodes": {"operator": "NotIn", "values": [42]}},
         {"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget", "status": "True"}]},
     ]);
+
     let pod =
         json!({"nodeName": NODE, "restartPolicy": "Never", "containers": [{"name": "main", "image": "i"}]});
     let template = json!({"metadata": {"annotations": {"sim.pitstop.dev/runs": "100h"}}, "spec": pod});
@@ -217,11 +222,13 @@ async fn job_that_would_fail_does_not_stop_a_run_that_waits_for_it() {
     let job = json!({"metadata": {"name": "migrate", "namespace": "ci"}, "spec": spec});
     env.sim.store().create(&JOBS, job).expect("a Job");
     sleep(Duration::from_secs(20)).await;
+
     let blocker = predict(&env, &DrainOptions::default()).await.first_blocker();
     assert!(blocker.is_some_and(|text| text.contains("Job to fail")));
     let prediction = predict(&env, &waiting_for("auto", 5)).await;
     assert_eq!(prediction.first_blocker(), None);
     assert!(prediction.nodes[0].pods.iter().any(|pod| pod.class == PodClass::Awaited));
+
     let view = run(&env, Kind::Drain, waiting_for("auto", 1)).await;
     let view = resume_to_end(&env.backends, &view, &["pods-running"]).await;
     assert_eq!(count_evictions(&env), 0, "job-fails was not accepted: {:#?}", outcomes(&view));
@@ -253,6 +260,7 @@ async fn run_does_not_wait_for_what_was_scaled_down_or_deleted() {
     });
     env.sim.store().create(&REPLICA_SETS, set).expect("a ReplicaSet");
     sleep(Duration::from_secs(30)).await;
+
     let started = begin(&env, Kind::Reboot, DrainOptions::default()).await;
     let shrink = |change: &RunChange| {
         if matches!(change, RunChange::RequestSent { .. }) {
@@ -264,9 +272,11 @@ async fn run_does_not_wait_for_what_was_scaled_down_or_deleted() {
         false
     };
     assert_clean(&follow(started, shrink).await);
+
     let sizes = env.backends.cluster.list_app_sizes(Some("ci")).await.expect("sizes");
     let sizes: Vec<String> = sizes.iter().map(|size| format!("{} {}", size.app, size.desired)).collect();
     assert_eq!(sizes, ["Deployment ci/web 3", "Rollout ci/search 2"]);
+
     let started = begin(&env, Kind::Reboot, DrainOptions::default()).await;
     let delete = |change: &RunChange| {
         if matches!(change, RunChange::RequestSent { .. }) {
@@ -285,16 +295,20 @@ async fn reads_desired_size_of_any_owner() {
         let size = env.backends.cluster.fetch_app_size(&app, api_version).await;
         size.map(|size| size.map(|size| size.desired)).ok()
     };
-    let (env, custom) = (TestEnv::new(CLUSTER), Some("example.com/v1"));
+
+    let env = TestEnv::new(CLUSTER);
+    let custom = Some("example.com/v1");
     assert_eq!(size(&env, None, "DaemonSet", "kube-system/kube-proxy").await, Some(Some(4)));
     assert_eq!(size(&env, None, "Deployment", "ci/web").await, Some(Some(3)));
     assert_eq!(size(&env, custom, "Broker", "ci/queue").await, Some(Some(2)));
     assert_eq!(size(&env, Some("argoproj.io/v1alpha1"), "Workflow", "ci/export").await, Some(None));
+
     for (api_version, kind) in
         [(None, "Deployment"), (None, "DaemonSet"), (custom, "Proxy"), (custom, "Broker")]
     {
         assert_eq!(size(&env, api_version, kind, "ci/gone").await, Some(Some(0)), "{kind}");
     }
+
     let viewer = TestEnv::with_user(CLUSTER, Some("viewer"));
     assert_eq!(size(&viewer, custom, "Proxy", "ci/edge").await, Some(Some(4)));
     assert_eq!(size(&viewer, custom, "Broker", "ci/queue").await, None, "forbidden is not the same as gone");
@@ -305,6 +319,7 @@ async fn drain_waits_for_volumes_and_reports_those_that_stay_attached() {
     let env = TestEnv::new(&SLOW_DETACH.replace("DETACH", "5m"));
     assert_clean(&run(&env, Kind::Drain, DrainOptions::default()).await);
     assert_eq!(env.backends.cluster.list_attachments(&[NODE.into()]).await.expect("attachments"), []);
+
     for minutes in [1, 30] {
         let env = TestEnv::new(&SLOW_DETACH.replace("DETACH", "1h"));
         let drain = DrainOptions { timeout: Duration::from_mins(minutes), ..DrainOptions::default() };
@@ -314,6 +329,7 @@ async fn drain_waits_for_volumes_and_reports_those_that_stay_attached() {
             matches!(last, Some((_, Outcome::Warned(text))) if text.contains("is still attached"));
         assert!(is_reported, "{last:?}");
     }
+
     let env = TestEnv::new(&SLOW_DETACH.replace("DETACH", "1h"));
     let others = DrainOptions { pod_selector: "app!=ledger".to_owned(), ..DrainOptions::default() };
     assert_clean(&run(&env, Kind::Drain, others).await);

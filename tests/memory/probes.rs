@@ -1,5 +1,5 @@
-//! Tests for runs with an application probe. A degraded probe ends automatic mode, and a healthy run ends with its
-//! statistics.
+//! Tests for runs with an application probe. A degraded probe ends automatic mode, and a healthy run ends
+//! with its statistics.
 
 use pitstop::backend::probe::Prober;
 use pitstop::domain::base::ids::NodeName;
@@ -66,7 +66,8 @@ fn typed_confirmation() -> Confirmation {
 
 #[tokio::test(start_paused = true)]
 async fn resumed_run_samples_its_probes_before_the_next_step() {
-    let (env, app) = (TestEnv::new("default"), FakeApp::default());
+    let env = TestEnv::new("default");
+    let app = FakeApp::default();
     let mut first = start_reboot(&env, &app, typed_confirmation(), true).await;
     first.wait_for_step(StepKind::Reboot).await;
     app.set_failing(true);
@@ -85,25 +86,31 @@ async fn resumed_run_samples_its_probes_before_the_next_step() {
 
 #[tokio::test(start_paused = true)]
 async fn failing_probe_ends_automatic_mode_with_reason() {
-    let (env, app) = (TestEnv::new("default"), FakeApp::default());
+    let env = TestEnv::new("default");
+    let app = FakeApp::default();
     let mut run = start_reboot(&env, &app, typed_confirmation(), true).await;
     run.wait_for_step(StepKind::Reboot).await;
     app.set_failing(true);
+
     let held = run.wait_until(|change| matches!(change, RunChange::Held { .. })).await;
     let RunChange::Held { why: reason, .. } = &held.change else { panic!("{held:?}") };
     let mentions_probe =
         |reason: &str| reason.starts_with("probe web.example.org: ") && reason.contains(" in the last 10s");
     assert!(mentions_probe(reason), "{reason}");
+
     // The steps that wait for the reboot continue. The next one pauses and still shows the reason.
     run.wait_for_state(RunState::Waiting).await;
     assert!(!run.view().automatic);
+
     let index = run.view().current().expect("a step");
     assert_eq!(run.view().steps[index].step.kind, StepKind::Verify);
     assert!(run.view().held.as_deref().is_some_and(mentions_probe), "{:?}", run.view().held);
+
     // While the probe fails, automatic mode is refused but steps can be confirmed manually.
     run.send(RunCommand::Automatic).await;
     let refusal = run.wait_until(|change| matches!(change, RunChange::Noted { warn: true, .. })).await;
     assert!(matches!(&refusal.change, RunChange::Noted { text, .. } if mentions_probe(text)), "{refusal:?}");
+
     run.send(RunCommand::Confirm(index)).await;
     run.wait_for_step(StepKind::Verify).await;
     app.set_failing(false);
@@ -112,6 +119,7 @@ async fn failing_probe_ends_automatic_mode_with_reason() {
     run.send(RunCommand::Automatic).await;
     while run.next_event().await.is_some() {}
     assert_eq!(run.view().state, RunState::Done);
+
     let record = journal::find(&env.backends.settings.state_dir, None).expect("a journal");
     let page = render_markdown(&RunReport::new(&record));
     assert!(page.contains("error budget exhausted") && page.contains("HTTP 503"), "{page}");
@@ -120,11 +128,14 @@ async fn failing_probe_ends_automatic_mode_with_reason() {
 
 #[tokio::test(start_paused = true)]
 async fn healthy_run_reports_statistics_matching_baseline() {
-    let (env, app) = (TestEnv::new("default"), FakeApp::default());
+    let env = TestEnv::new("default");
+    let app = FakeApp::default();
     let mut run = start_reboot(&env, &app, typed_confirmation(), true).await;
     while run.next_event().await.is_some() {}
+
     let view = run.view();
     assert_eq!((view.state, view.held.as_deref()), (RunState::Done, None));
+
     let probe = view.watched.ended.first().expect("a final message");
     assert_eq!(probe.verdict, ProbeVerdict::AsBaseline);
     assert!(
@@ -134,6 +145,7 @@ async fn healthy_run_reports_statistics_matching_baseline() {
         probe.message
     );
     assert!(view.watched.probes[0].bars.len() > 10, "bars of the last minute");
+
     let record = journal::find(&env.backends.settings.state_dir, None).expect("a journal");
     let count_recorded = |expected: ReportTrigger| {
         let is_match = |event: &&RunEvent| matches!(&event.change, RunChange::Measured { moment, .. } if *moment == expected);
@@ -148,13 +160,15 @@ async fn healthy_run_reports_statistics_matching_baseline() {
         (1, 0, 1)
     );
     assert!(!record.events.iter().any(|event| matches!(event.change, RunChange::Probed { .. })));
+
     let page = render_markdown(&RunReport::new(&record));
     assert!(page.contains("matches baseline"), "{page}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn unattended_run_does_not_start_if_probe_already_fails() {
-    let (env, app) = (TestEnv::new("default"), FakeApp::default());
+    let env = TestEnv::new("default");
+    let app = FakeApp::default();
     app.set_failing(true);
     let mut run = start_reboot(&env, &app, Confirmation::Flag { context: None }, false).await;
     let held = run.wait_until(|change| matches!(change, RunChange::Held { .. })).await;
@@ -170,10 +184,12 @@ async fn unattended_run_does_not_start_if_probe_already_fails() {
 
 #[tokio::test(start_paused = true)]
 async fn unattended_run_waits_while_application_is_slow() {
-    let (env, app) = (TestEnv::new("default"), FakeApp::default());
+    let env = TestEnv::new("default");
+    let app = FakeApp::default();
     let mut run = start_reboot(&env, &app, Confirmation::Flag { context: None }, true).await;
     run.wait_for_step(StepKind::Predict).await;
     app.slow.store(true, Ordering::Relaxed);
+
     let warning = run.wait_until(|change| matches!(change, RunChange::Noted { warn: true, .. })).await;
     let RunChange::Noted { step, text, .. } = &warning.change else { panic!("{warning:?}") };
     assert!(
@@ -181,14 +197,17 @@ async fn unattended_run_waits_while_application_is_slow() {
             && text.ends_with(" until latency recovers"),
         "{text}"
     );
+
     let waited_from = tokio::time::Instant::now();
-    let (is_slow, waiting) = (app.slow.clone(), *step);
+    let is_slow = app.slow.clone();
+    let waiting = *step;
     tokio::spawn(async move {
         tokio::time::sleep(Duration::from_mins(1)).await;
         is_slow.store(false, Ordering::Relaxed);
     });
     run.wait_until(|change| matches!(change, RunChange::StepStarted { step, .. } if *step == waiting)).await;
     assert!(waited_from.elapsed() > Duration::from_mins(1));
+
     while run.next_event().await.is_some() {}
     assert_eq!((run.view().state, run.view().held.as_deref()), (RunState::Done, None));
 }

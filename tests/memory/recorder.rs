@@ -45,18 +45,22 @@ fn replay_reproduces_recorded_screen() {
         live_screen = driver.wait_for("replay with: pitstop replay").await;
         // Copy the file, because its temporary directory is deleted with the simulated cluster.
         path = std::env::temp_dir().join(format!("pitstop-recorder-{}.jsonl", std::process::id()));
+
         let file = find_recording(env.dir.path());
         let mode = std::fs::metadata(&file).expect("the file").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
+
         std::fs::copy(&file, &path).expect("a copy");
         driver.type_text("qy").await;
         driver.wait_for_dialog("y quit").await;
         driver.type_text("y").await;
     });
+
     let mut tape = Playback::new(read(&path).expect("a recording"));
     while tape.step() {}
     let replayed = lines(&tape.render());
     assert!(replayed.iter().any(|line| line.contains("next step is snapshot ")), "{replayed:#?}");
+
     // The response to the key is not in the recording, and ages may have advanced since.
     let same = replayed.iter().zip(live_screen.lines()).filter(|(replayed, live_screen)| {
         let live_screen = live_screen.trim_matches('"');
@@ -99,6 +103,7 @@ fn replay_runs_to_end_without_input() {
         text = std::fs::read_to_string(find_recording(env.dir.path())).expect("the file");
         driver.type_text("q").await;
     });
+
     let (_, recording) = pitstop::console::record::Recording::parse(&text).expect("a recording");
     let count = recording.events.len();
     console::block_on_paused(async {
@@ -109,11 +114,13 @@ fn replay_runs_to_end_without_input() {
             tokio::time::sleep(std::time::Duration::from_mins(5)).await;
             keys.send(Ok(Event::Key(KeyEvent::new(KeyCode::Esc, KeyModifiers::NONE)))).await
         };
+
         let options = ReplayOptions { speed: 4.0, start_paused: false };
         let (replayed, sent) =
             tokio::join!(run_event_loop(&mut screen, recording, options, ReceiverStream::new(input)), wait);
         replayed.expect("it is played");
         sent.expect("it still listened: it waits at the end");
+
         let last = lines(screen.backend().buffer()).pop().expect("a line");
         assert!(last.contains(&format!("replay {count}/{count}")), "{last}");
     });

@@ -97,8 +97,8 @@ async fn real_runs_match_their_rehearsals() {
     }
 }
 
-/// The PDB allows two of three pods to be unavailable and pods are slow to become Ready, so the third node has to wait
-/// for the first.
+/// The PDB allows two of three pods to be unavailable and pods are slow to become Ready, so the third node
+/// has to wait for the first.
 const SLOW_READINESS: &str = r#"
 [size]
 workers = 6
@@ -121,20 +121,24 @@ async fn predicts_pdb_block_at_third_node() {
     let mut flags = run_flags(Action::Run(Kind::Drain), &nodes);
     // Otherwise each node waits for the previous node's pods to become Ready, and the PDB never blocks.
     flags.accept.accept.push(("applications".to_owned(), "they are slow".to_owned()));
+
     let predicted = rehearse(&env, &flags, 1).await;
     let (_, state, blocks) = run_for_real(&env, &flags).await;
     let expected = [(nodes[2].clone(), "shop/search".to_owned())];
     assert_eq!(long_blocks(&predicted.play.blocks), expected, "{predicted:#?}");
     assert_eq!(long_blocks(&blocks), expected);
+
     let longest =
         |blocks: &[RehearsedBlock]| blocks.iter().max_by_key(|block| block.lasted).expect("a block").clone();
-    let (predicted_block, actual_block) = (longest(&predicted.play.blocks), longest(&blocks));
+    let predicted_block = longest(&predicted.play.blocks);
+    let actual_block = longest(&blocks);
     assert!(
         is_near(predicted_block.at, actual_block.at) && is_near(predicted_block.lasted, actual_block.lasted),
         "{predicted_block:?}\n{actual_block:?}"
     );
     assert!(!predicted_block.avoid.is_empty(), "{predicted_block:?}");
     assert_eq!(state, RunState::Done);
+
     let lowest = predicted
         .play
         .budgets
@@ -151,12 +155,15 @@ async fn report_compares_run_with_its_rehearsal() {
     let flags = run_flags(Action::Run(Kind::Roll), &["worker-1".to_owned(), "worker-2".to_owned()]);
     let predicted = rehearse(&env, &flags, 1).await;
     simulations::save(state_dir, &predicted).expect("it is kept");
+
     let mut drains = predicted.clone();
     drains.action = "drain-only".parse().expect("an action");
     drains.play.steps.clear();
     simulations::save(state_dir, &drains).expect("both are kept");
+
     let (_, state, _) = run_for_real(&env, &flags).await;
     assert_eq!(state, RunState::Done);
+
     let records =
         journal::History::open(state_dir).read_all().into_iter().map(|record| record.expect("a journal"));
     let record = records.into_iter().find(|record| record.header.kind == Kind::Roll).expect("the roll");
@@ -165,6 +172,7 @@ async fn report_compares_run_with_its_rehearsal() {
     let drain = node_report.steps.iter().find(|step| step.name == "drain").expect("a drain");
     let rehearsed = drain.rehearsed.as_ref().expect("it was rehearsed");
     assert!(is_near(rehearsed.took, Duration::from_millis(drain.took_ms)), "{rehearsed:?} {drain:?}");
+
     let page = render_markdown(&report);
     let table = page.split("## Simulated and actual").nth(1).expect("a table");
     assert!(table.contains("node run worker-1"), "{table}");

@@ -1,4 +1,5 @@
-//! Rendering tests for every screen: snapshots at four sizes, monochrome and ASCII output, and robustness at any size.
+//! Rendering tests for every screen: snapshots at four sizes, monochrome and ASCII output, and robustness at
+//! any size.
 
 use crate::screens::{
     self, ENTER, cluster, frame_styles, frame_text, others, press, probes, render_frame, rolling_update,
@@ -164,7 +165,8 @@ fn mono_theme_has_same_text_and_no_color() {
     for (name, model) in all_screens() {
         let mono = with_appearance(&model, Theme::Mono, false);
         for (width, height) in SIZES {
-            let (colour, plain) = (render_frame(&model, width, height), render_frame(&mono, width, height));
+            let colour = render_frame(&model, width, height);
+            let plain = render_frame(&mono, width, height);
             assert_eq!(frame_text(&colour), frame_text(&plain), "{name} {width}x{height}");
             assert!(
                 plain.content.iter().all(|cell| (cell.fg, cell.bg) == (Color::Reset, Color::Reset)),
@@ -199,10 +201,12 @@ fn fifty_node_roll_summary_fits_80x24() {
     assert!(line("done").contains("6/50") && line("done").contains("workers 3/47"), "{screen}");
     assert!(line("worker-4").contains("PDB shop/web"), "{screen}");
     assert!(line("ahead").contains("worker-3, worker-20: PDB shop/web"), "{screen}");
+
     let stuck = line("stuck");
     assert!(stuck.contains("worker-4 is draining, blocked by shop/web (requires 3, has 3)"), "{screen}");
     assert!(screen.contains("Roll stuck for 14m") && screen.contains("B resolve"), "{screen}");
     assert!(line("ETA").contains("about 0"), "{screen}");
+
     let moving = frame_text(&render_frame(&rolling_update::in_progress(), 80, 24));
     assert!(moving.contains("5 of 50") && moving.contains("ETA    about 0"), "{moving}");
 }
@@ -274,7 +278,8 @@ fn click_targets_match_rendered_content() {
     for (width, height) in SIZES {
         let mut model = with_sixty_workers(width, height);
         let screen = frame_text(&render_frame(&model, width, height));
-        let (mut rows, spots) = (0, ClickTargets::collect(&model));
+        let mut rows = 0;
+        let spots = ClickTargets::collect(&model);
         for (line, line_text) in screen.lines().enumerate() {
             let spot = spots.hit_test(5, u16::try_from(line).unwrap());
             if let Some(MouseTarget::Row(Pane::Nodes, index)) = spot {
@@ -283,6 +288,7 @@ fn click_targets_match_rendered_content() {
             }
         }
         assert!(rows > 2, "{width}x{height}");
+
         press(&mut model, &[Key::char('g'), Key::char('R')]);
         let confirms = |spot| spot == MouseTarget::Key(Key::char('y')) || spot == MouseTarget::Key(ENTER);
         let cells = (0..height).flat_map(|line| (0..width).map(move |column| (column, line)));

@@ -107,8 +107,10 @@ async fn interrupted_run_resumes_to_completion() {
         assert_eq!(log.view().state, RunState::Done, "{kind:?}: {:?}", log.view());
         assert!(log.view().left.is_empty() && is_lock_free(&env).await, "{kind:?}");
         assert_eq!(env.sim.machine(NODE).expect("a machine").reboots(), 1, "{kind:?}");
+
         let node = env.backends.cluster.fetch_node(&NODE.into()).await.expect("the node");
         assert!(!node.cordoned && node.cordon.is_none(), "{kind:?}");
+
         let record = self::wait_for_record(&env).await;
         assert!(
             !record.is_unsettled() && resume_error(&env, &record).await.contains("it is already complete")
@@ -173,6 +175,7 @@ async fn resume_fails_if_node_was_deleted_or_replaced() {
         let found = nodes.iter().find(|node| node["metadata"]["name"] == NODE).expect("the node");
         let mut fresh = (**found).clone();
         store.remove(&NODES, "", NODE);
+
         if is_replaced {
             let metadata = fresh["metadata"].as_object_mut().expect("metadata");
             for field in ["uid", "resourceVersion", "creationTimestamp"] {
@@ -180,6 +183,7 @@ async fn resume_fails_if_node_was_deleted_or_replaced() {
             }
             store.create(&NODES, fresh).expect("a new node of that name");
         }
+
         let resumed = User::new(&env.backends).resume(&record).await;
         if is_replaced {
             let (view, warnings) = resumed.expect("resumed").finish().await;
@@ -215,12 +219,15 @@ async fn abort_reverts_leftovers_and_compares_with_original_state() {
     let env = TestEnv::new("default");
     let record = interrupt_at(&env, StepKind::Residual).await;
     assert!(record.describe_leftovers().iter().any(|message| message.contains("is cordoned by this run")));
+
     let run = User::new(&env.backends).abort(&record).await.expect("resumed").run;
     let log = run_to_end(run).await;
     assert_eq!(log.view().state, RunState::Aborted);
     assert!(is_lock_free(&env).await);
+
     let node = env.backends.cluster.fetch_node(&NODE.into()).await.expect("the node");
     assert!(!node.cordoned);
+
     let differing: Vec<&str> = log
         .view()
         .compared
@@ -229,6 +236,7 @@ async fn abort_reverts_leftovers_and_compares_with_original_state() {
         .map(|entry: &StateDiff| entry.what.as_str())
         .collect();
     assert_eq!(differing, ["worker-1 pods"], "{:?}", log.view().compared);
+
     let record = self::wait_for_record(&env).await;
     assert!(resume_error(&env, &record).await.contains("it was aborted"));
 }
@@ -281,9 +289,11 @@ async fn multi_node_drain_resumes_where_it_stopped() {
                     .any(|remaining| remaining.contains("is cordoned by this run")),
                 "{name}"
             );
+
             let run = User::new(&env.backends).resume(&record).await.expect("resumed").run;
             let log = run_to_end(run).await;
             assert_eq!(log.view().state, RunState::Done, "{name}: {:#?}", log.view());
+
             let evicted_paths = accepted_evictions(&env);
             let unique: std::collections::BTreeSet<&String> = evicted_paths.iter().collect();
             assert_eq!(
@@ -291,8 +301,10 @@ async fn multi_node_drain_resumes_where_it_stopped() {
                 evicted_paths.len(),
                 "{name}: a pod was evicted twice: {evicted_paths:?}"
             );
+
             let moved = log.view().steps.iter().filter_map(|view| view.progress.as_ref()?.moved);
             assert_eq!(moved.sum::<u64>(), evicted_paths.len() as u64, "{name}: each counts once");
+
             for node in ["worker-1", "worker-2"] {
                 let row = env.backends.cluster.fetch_node(&node.into()).await.expect("the node");
                 assert!(row.cordoned, "{name}: {node}");
@@ -303,6 +315,7 @@ async fn multi_node_drain_resumes_where_it_stopped() {
                     .collect();
                 assert!(remaining.is_empty(), "{name}: left on {node}: {remaining:?}");
             }
+
             let cordons = env.sim.store().audit_log();
             let cordons = cordons.iter().filter(|line| line.body["spec"]["unschedulable"] == json!(true));
             assert_eq!(cordons.count(), 2, "{name}: each node is cordoned once");

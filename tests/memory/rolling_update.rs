@@ -1,5 +1,5 @@
-//! Tests for observing rolling updates that other tools drive on the simulated cluster, and for how the console shows
-//! them.
+//! Tests for observing rolling updates that other tools drive on the simulated cluster, and for how the
+//! console shows them.
 
 use crate::screens;
 use futures::FutureExt;
@@ -20,8 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Tracks the scenario's rolling update until `is_done` returns true or `timeout` elapses. Calls `inspect` after every
-/// change and once per second.
+/// Tracks the scenario's rolling update until `is_done` returns true or `timeout` elapses. Calls `inspect`
+/// after every change and once per second.
 async fn track_update(
     scenario: &str,
     timeout: Duration,
@@ -33,9 +33,10 @@ async fn track_update(
     let mut observations = observe(&env.backends.cluster, Generation(1), cancel.child_token());
     let mut tick = tokio::time::interval(Duration::from_secs(1));
     let mut poll_actors = tokio::time::interval(Duration::from_secs(10));
-    let (mut cluster, mut rolling_update) =
-        (ClusterState::default(), WatchedUpdate::new(WatchArgs::default()));
+    let mut cluster = ClusterState::default();
+    let mut rolling_update = WatchedUpdate::new(WatchArgs::default());
     let start = now();
+
     while now().since(start) < timeout {
         let changed = tokio::select! {
             Some(observation) = observations.recv() => cluster.observe(observation),
@@ -45,6 +46,7 @@ async fn track_update(
                 true
             }
         };
+
         if changed && cluster.was_listed(TableKind::Nodes) {
             rolling_update.observe(now(), &cluster);
             inspect(&rolling_update, now());
@@ -53,6 +55,7 @@ async fn track_update(
             }
         }
     }
+
     cancel.cancel();
     rolling_update
 }
@@ -94,6 +97,7 @@ fn tracks_kops_update_to_completion() {
             has_ended,
         )
         .await;
+
         assert_eq!(
             end_reason(&rolling_update),
             Some(UpdateEnd::Complete),
@@ -103,16 +107,20 @@ fn tracks_kops_update_to_completion() {
         assert_eq!(rolling_update.progress(), (12, 12));
         assert_eq!(rolling_update.aim, UpdateTarget::Version("v1.35.1".to_owned()));
         assert_eq!(rolling_update.driver.as_deref(), Some("kops"));
+
         let report = rolling_update.final_report().expect("it is over");
         assert!(report.nodes.iter().all(|node| node.took.is_some() && node.replaces.is_some()));
+
         // Once a third of the nodes are done, the estimated end is within 20% of the total duration.
         let settled: Vec<_> = estimates.iter().filter(|(done, _)| *done >= 4).collect();
         assert!(settled.len() > 100);
+
         let tolerance = report.took / 5;
         for (done, ends) in settled {
             let error = ends.since(report.ended).max(report.ended.since(*ends));
             assert!(error <= tolerance, "{error:?} off with {done} done, of {:?}", report.took);
         }
+
         // The blocking PDB is reported as soon as the affected node is cordoned.
         let event_time = |event| first_event_time(&rolling_update, event, "worker-4");
         // The first pods may be evicted in the same instant as the cordon.
@@ -139,6 +147,7 @@ fn tracks_kured_and_manual_updates_to_completion() {
             rolling_update.describe_outcome()
         );
         assert_eq!(rolling_update.progress(), (9, 9), "{scenario}");
+
         let detected = rolling_update.driver.clone().unwrap_or_default();
         assert!(detected.contains(driver), "{scenario}: {detected}");
         assert!(
@@ -173,6 +182,7 @@ fn lost_node_fails_and_stops_update() {
         "{}",
         rolling_update.describe_outcome()
     );
+
     let failed = rolling_update.in_phase(NodePhase::Failed);
     assert_eq!(failed.iter().map(|track| track.name.as_str()).collect::<Vec<_>>(), ["worker-5"]);
     assert!(
@@ -204,6 +214,7 @@ fn timeline_survives_console_restart() {
             let backends = backends.clone();
             async move { Ok(backends) }.boxed()
         });
+
         console::run_console(connect.clone(), env.dir.path(), async |console| {
             console.wait_for("rolling update by kubectl-cordon").await;
             console.type_text("6").await;
@@ -212,6 +223,7 @@ fn timeline_survives_console_restart() {
             console.type_text("q").await;
         })
         .await;
+
         let model = console::run_console(connect, env.dir.path(), async |console| {
             console.wait_for(": 2/9").await;
             console.type_text("6").await;
@@ -221,6 +233,7 @@ fn timeline_survives_console_restart() {
         .await;
         let rolling_update = &model.watch.update;
         assert_eq!(rolling_update.samples().len(), 3, "what was measured before counts");
+
         let start_events =
             rolling_update.timeline.iter().filter(|entry| entry.event == TimelineEvent::Began).count();
         assert_eq!(start_events, 1);
@@ -280,10 +293,12 @@ fn block_that_is_resolved_ahead_never_stalls_the_update() {
     });
     let update = &model.watch.update;
     assert_eq!(end_reason(update), Some(UpdateEnd::Complete));
+
     let blocked = update.members().into_iter().map(|track| track.blocked).max();
     assert!(blocked < Some(Duration::from_mins(1)), "{blocked:?}");
     assert_eq!(first_event_time(update, TimelineEvent::Stuck, "worker-4"), None);
     assert!(model.runs.iter().all(|run| run.state == pitstop::domain::RunState::Done && run.left.is_empty()));
+
     let web = model.known.cluster.budgets().values().find(|budget| budget.key.name == "web").expect("a PDB");
     assert_eq!(web.expected, 3, "the surge is reverted");
 }

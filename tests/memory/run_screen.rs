@@ -1,4 +1,5 @@
-//! Tests of what the screen shows during a run: the current action, the other panes, the banners and the colors.
+//! Tests of what the screen shows during a run: the current action, the other panes, the banners and the
+//! colors.
 
 use crate::screens::cluster::{self, FIRST_GENERATION};
 use crate::screens::{
@@ -27,7 +28,8 @@ fn line_of(screen: &str, text: &str) -> usize {
     screen.lines().position(|line| line.contains(text)).unwrap_or_else(|| panic!("{text:?} in\n{screen}"))
 }
 
-/// Reports an etcd cluster with members on `cp-1` to `cp-{count}`, of which the first `silent` do not respond.
+/// Reports an etcd cluster with members on `cp-1` to `cp-{count}`, of which the first `silent` do not
+/// respond.
 fn set_etcd(model: &mut Model, count: u64, silent: usize, leader: u64) {
     let mut view = cluster::etcd();
     view.members = (1..=count).map(|id| cluster::member(id, &format!("cp-{id}"))).collect();
@@ -61,6 +63,7 @@ fn blocked_drain_has_one_count_and_lists_its_pdb_first() {
              budget = {{ {budget} }}\n"
         )
     };
+
     let workloads = workload("api", "max_unavailable = 2") + &workload("ledger", "max_unavailable = 0");
     with_console_sized((80, 24), &format!("[size]\nworkers = 2\n{workloads}"), async |driver, _| {
         driver.wait_for("shop/ledger").await;
@@ -182,13 +185,17 @@ fn worst_news_comes_first() {
         consequences: Vec::new(),
         nodes: Vec::new(),
     }];
+
     let failed = screen(&model);
     assert_eq!(["T retry", "3 of 4 pods"].map(|text| line_of(&failed, text)), [1, 2], "{failed}");
+
     let mut model = rolling_update::stuck();
     let mut finished = runs::finished().runs.remove(0);
-    (finished.ended, finished.nodes) = (Some(model.now), Vec::new());
+    finished.ended = Some(model.now);
+    finished.nodes = Vec::new();
     model.open = Some(finished.op);
     model.runs.push(finished);
+
     let stuck = screen(&model);
     assert_eq!(["Roll stuck", "done in"].map(|text| line_of(&stuck, text)), [1, 2], "{stuck}");
 }
@@ -227,6 +234,7 @@ fn large_roll_is_summarized_and_estimated_from_its_finished_nodes() {
     let names: Vec<NodeName> = (1..=5000).map(|number| format!("worker-{number}").as_str().into()).collect();
     let rows = names.iter().map(|name| cluster::node(name.as_str())).collect();
     send(&mut model, Msg::Observed(FIRST_GENERATION, Observation::Nodes(Delta::Reset(rows))));
+
     let steps = names.iter().map(|node| Step::for_node(StepKind::NodeRun, node, "", "")).collect();
     let nodes =
         names.iter().map(|node| RollNode { node: node.clone(), group: RollGroup::Workers, zone: None });
@@ -235,6 +243,7 @@ fn large_roll_is_summarized_and_estimated_from_its_finished_nodes() {
     let plan = Plan { roll: Some(Box::new(roll)), ..Plan::new(Kind::Roll, names, steps) };
     runs::emit(&mut model, ago(40), RunChange::Planned { plan });
     assert_shows(&frame_text(&render_frame(&model, 160, 45)), &["(default estimate)"]);
+
     runs::emit(&mut model, ago(40), RunChange::StepStarted { step: 0, attempt: 1 });
     let outcome = Outcome::Done(String::new());
     runs::emit(&mut model, ago(10), RunChange::StepEnded { step: 0, outcome, took_ms: 12_000, caveat: None });

@@ -1,5 +1,5 @@
-//! Tests for reboot methods, the patch command, hooks, timeout extensions and nodes that do not return. They run on the
-//! simulated cluster, mostly with a paused clock.
+//! Tests for reboot methods, the patch command, hooks, timeout extensions and nodes that do not return. They
+//! run on the simulated cluster, mostly with a paused clock.
 
 use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
 use pitstop::domain::base::ids::NodeName;
@@ -79,6 +79,7 @@ async fn patch_command_runs_as_step_and_logs_output() {
     let mut env = TestEnv::new(SMALL_CLUSTER);
     let argv = ["sh", "-c", "echo broken; false"].map(str::to_owned).to_vec();
     env.backends.settings.service.patch = Some(CommandSpec { argv, timeout: Duration::from_mins(30) });
+
     let mut notes = Vec::new();
     let on_event = |event: &RunEvent| {
         if let RunChange::Noted { text, .. } = &event.change {
@@ -86,10 +87,12 @@ async fn patch_command_runs_as_step_and_logs_output() {
         }
         None
     };
+
     let view = run_reboot(&env, "cp-1", on_event).await;
     for hint in ["pitstop plan restore --from ", " | ssh cp-1 sudo tar -C / -xf - etc/kubernetes"] {
         assert!(notes.iter().any(|note| note.contains(hint)), "{hint}: {notes:?}");
     }
+
     assert!(
         describe_outcome(&view, StepKind::Patch).contains("ends with \"broken\""),
         "{}",
@@ -119,6 +122,7 @@ async fn manual_reboot_is_verified_by_boot_id() {
     env.backends.settings.service.reboot_method = RebootMethod::Manual;
     let machine = env.sim.machine("worker-1").expect("the machine");
     let before = machine.boot_id();
+
     let mut prompts = Vec::new();
     let mut drain = None;
     let view = run_reboot(&env, "worker-1", |event| {
@@ -136,6 +140,7 @@ async fn manual_reboot_is_verified_by_boot_id() {
         None
     })
     .await;
+
     let message = describe_outcome(&view, StepKind::Reboot);
     assert_eq!(view.state, RunState::Done, "{message} {}", describe_outcome(&view, StepKind::Recheck));
     assert!(message.contains(&format!("was {}); not rebooting it again", &before[..8])), "{message}");
@@ -156,7 +161,8 @@ async fn manual_reboot_is_verified_by_boot_id() {
 async fn skips_reboot_of_externally_rebooted_host() {
     let env = TestEnv::new(SMALL_CLUSTER);
     let machine = env.sim.machine("worker-1").expect("the machine");
-    let (mut drain, mut warnings) = (None, Vec::new());
+    let mut drain = None;
+    let mut warnings = Vec::new();
     let view = run_reboot(&env, "worker-1", |event| {
         match &event.change {
             RunChange::Planned { plan } => {
@@ -172,6 +178,7 @@ async fn skips_reboot_of_externally_rebooted_host() {
         None
     })
     .await;
+
     let message = describe_outcome(&view, StepKind::Reboot);
     assert!(message.contains("has rebooted since this run started"), "{message}");
     assert!(warnings.iter().any(|text| message.contains(text)), "{warnings:?}");
@@ -191,11 +198,13 @@ async fn quotes_no_log_of_a_healthy_kubelet_while_the_api_is_unreachable() {
         None
     })
     .await;
+
     let message = describe_outcome(&view, StepKind::Back);
     assert!(
         message.contains("did not become Ready within 5m0s") && !message.contains("kubelet log: "),
         "{message}"
     );
+
     let mut logs = view.steps.iter().filter_map(|step| step.progress.as_ref()?.host_log.as_ref());
     assert!(logs.all(|log| log.is_empty()));
 }
@@ -210,11 +219,13 @@ async fn reboot_command_expands_placeholders_and_reports_failure() {
     env.backends.settings.service.reboot_method = RebootMethod::Command(argv);
     env.backends.settings.timing.settle = Duration::ZERO;
     env.backends.settings.timing.etcd_sample_interval = Duration::from_millis(50);
+
     let view = run_reboot(&env, "worker-1", ignore_event).await;
     let address = env.sim.machine("worker-1").expect("the machine").address().to_owned();
     let text =
         std::fs::read_to_string(output_file).unwrap_or_else(|error| panic!("{error}: {:?}", view.steps));
     assert_eq!(text.trim(), format!("asked for worker-1 at {address}"));
+
     let message = describe_outcome(&view, StepKind::Reboot);
     assert!(message.contains("exited with status 7") && message.contains("asked for worker-1"), "{message}");
 }
@@ -227,8 +238,10 @@ async fn failed_reboot_command_is_not_rerun_while_boot_id_is_unknown() {
     env.backends.settings.service.reboot_method =
         RebootMethod::Command(["sh", "-c", &script].map(str::to_owned).to_vec());
     env.backends.settings.timing.etcd_sample_interval = Duration::from_millis(50);
-    // Without host access only the Node object is available, and it shows the old boot ID whatever has happened.
+    // Without host access only the Node object is available, and it shows the old boot ID whatever has
+    // happened.
     env.backends.hosts = None;
+
     let mut waited = false;
     let view = run_reboot(&env, "worker-1", |event| match &event.change {
         RunChange::State { state: RunState::Failed, .. } => Some(RunCommand::Retry),
@@ -259,6 +272,7 @@ async fn step_timeout_can_be_extended() {
             protocol: Protocol::Ipmi { program: "/no/ipmitool".into(), interface: "lanplus".into() },
         },
     );
+
     let mut deadlines = Vec::new();
     let mut extended = false;
     let view = run_reboot(&env, "worker-1", |event| {
@@ -271,10 +285,13 @@ async fn step_timeout_can_be_extended() {
         is_first.then_some(RunCommand::Extend { step: *step, by: Duration::from_mins(5) })
     })
     .await;
-    let (first, last) = (deadlines.first().expect("a deadline"), deadlines.last().expect("a deadline"));
+
+    let first = deadlines.first().expect("a deadline");
+    let last = deadlines.last().expect("a deadline");
     assert_eq!(last.since(*first), Duration::from_mins(5), "the count-down shows it");
     let message = describe_outcome(&view, StepKind::Back);
     assert!(message.contains("did not report a new boot ID within 15m0s"), "{message}");
+
     // The failure includes diagnostics and suggested next steps.
     for part in [
         "the API server reports the node as",
@@ -299,8 +316,8 @@ async fn before_and_after_hooks_run_once() {
     let mut env = TestEnv::new(SMALL_CLUSTER);
     let output_file = env.dir.path().join("said");
     let service = &mut env.backends.settings.service;
-    (service.before, service.after) =
-        (Some(append_command("silent", &output_file)), Some(append_command("rings", &output_file)));
+    service.before = Some(append_command("silent", &output_file));
+    service.after = Some(append_command("rings", &output_file));
     let view = run_reboot(&env, "worker-1", ignore_event).await;
     assert_eq!(view.state, RunState::Done, "{:?}", view.steps);
     assert_eq!(std::fs::read_to_string(output_file).expect("they ran"), "silent\nrings\n");
@@ -312,8 +329,8 @@ async fn unfinished_run_reports_pending_after_hook() {
     let mut env = TestEnv::new(SMALL_CLUSTER);
     let output_file = env.dir.path().join("said");
     let service = &mut env.backends.settings.service;
-    (service.before, service.after) =
-        (Some(append_command("silent", &output_file)), Some(append_command("rings", &output_file)));
+    service.before = Some(append_command("silent", &output_file));
+    service.after = Some(append_command("rings", &output_file));
     service.reboot_method = RebootMethod::Command(vec!["false".to_owned()]);
     let view = run_reboot(&env, "worker-1", ignore_event).await;
     assert_eq!(std::fs::read_to_string(&output_file).expect("one ran"), "silent\n");

@@ -66,6 +66,7 @@ async fn peers_that_have_long_been_healthy_cause_no_wait() {
 fn new_console_shows_a_return_that_preceded_it() {
     use futures::FutureExt as _;
     use pitstop_testkit::console::{block_on_paused, run_console};
+
     block_on_paused(async {
         let env = TestEnv::new(CLUSTER);
         for is_stopped in [true, false] {

@@ -67,9 +67,11 @@ async fn repair(stage: &TestEnv) {
     tokio::time::sleep(Duration::from_secs(30)).await;
 }
 
-/// Follows a run as `--yes` does: confirms steps until the first warning. Interrupts it at the event that `kill` selects.
+/// Follows a run as `--yes` does: confirms steps until the first warning. Interrupts it at the event that
+/// `kill` selects.
 pub(crate) async fn follow(mut run: Run, kill: impl Fn(&RunChange) -> bool) -> RunView {
-    let (mut view, mut has_warned): (Option<RunView>, bool) = (None, false);
+    let mut view: Option<RunView> = None;
+    let mut has_warned: bool = false;
     while let Some(event) =
         tokio::time::timeout(Duration::from_hours(2), run.events.recv()).await.expect("no hang")
     {
@@ -80,6 +82,7 @@ pub(crate) async fn follow(mut run: Run, kill: impl Fn(&RunChange) -> bool) -> R
         if kill(&event.change) {
             run.cancel.cancel();
         }
+
         match event.change {
             RunChange::Held { .. } | RunChange::StepEnded { outcome: Outcome::Warned(_), .. } => {
                 has_warned = true;
@@ -137,6 +140,7 @@ async fn resumed_roll_stops_until_the_application_recovers() {
         let stage = sealed();
         let mut view = follow(begin(&stage, Kind::Roll, canary).await, |_| false).await;
         assert_eq!(open_findings(&view), ["applications"]);
+
         let elsewhere = other_machine(&stage);
         for backends in [&stage.backends, &stage.backends, &elsewhere] {
             view = resume_to_end(backends, &view, &[]).await;
@@ -144,6 +148,7 @@ async fn resumed_roll_stops_until_the_application_recovers() {
             let why = view.held.as_deref().unwrap_or_default();
             assert!(why.contains("keys/safe has 2/3 pods Ready"), "{why}");
         }
+
         repair(&stage).await;
         view = resume_to_end(&elsewhere, &view, &[]).await;
         assert_eq!((view.state, ready_members(&stage)), (RunState::Done, 3), "{:?}", view.held);
@@ -171,6 +176,7 @@ async fn killed_roll_does_not_evict_the_next_member() {
         matches!(change, RunChange::Child { child, .. }
             if matches!(&child.change, RunChange::GateRead { gate, .. } if gate.name == "applications"))
     };
+
     let is_reboot = |change: &RunChange| matches!(change, RunChange::Child { child, .. } if matches!(child.change, RunChange::RequestSent { .. }));
     let kills: [fn(&RunChange) -> bool; 2] = [is_finding, is_reboot];
     for kill in kills {
@@ -202,6 +208,7 @@ async fn finding_accepted_on_resume_holds_for_the_rest_of_the_run() {
 async fn resumed_roll_repeats_the_last_check() {
     let mut stage = TestEnv::new("[size]\ncontrol_planes = 1\nworkers = 4\n");
     stage.backends.settings.timing.settle = Duration::from_secs(45);
+
     let bystander = stage.sim.machine("worker-4").expect("a machine");
     let fail_after_uncordon = |change: &RunChange| {
         if let RunChange::Child { child, .. } = change
@@ -215,12 +222,16 @@ async fn resumed_roll_repeats_the_last_check() {
         }
         false
     };
+
     let view = follow(begin(&stage, Kind::Roll, false).await, fail_after_uncordon).await;
-    // The DaemonSets of worker-1 also lose their pods on worker-4. Accept that, so that only the last check holds the roll.
+    // The DaemonSets of worker-1 also lose their pods on worker-4. Accept that, so that only the last check
+    // holds the roll.
     assert_eq!(open_findings(&view), ["last-check", "applications"]);
+
     let mut gates = view.steps.iter().flat_map(|step| &step.gates);
     let applications = gates.find(|gate| gate.name == "applications").expect("a finding");
     assert!(applications.evidence.contains("kube-proxy"), "{applications:?}");
+
     let view = resume_to_end(&stage.backends, &view, &["applications"]).await;
     let why = view.held.as_deref().unwrap_or_default();
     assert!(
@@ -228,6 +239,7 @@ async fn resumed_roll_repeats_the_last_check() {
         "{why}"
     );
     assert_eq!(stage.sim.machine("worker-2").expect("a machine").reboots(), 0);
+
     bystander.power_on();
     tokio::time::sleep(Duration::from_mins(5)).await;
     let view = resume_to_end(&stage.backends, &view, &[]).await;

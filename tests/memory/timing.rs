@@ -1,4 +1,5 @@
-//! A run waits only for its stability windows, those windows still catch late failures, and a roll's estimate is accurate.
+//! A run waits only for its stability windows, those windows still catch late failures, and a roll's estimate
+//! is accurate.
 
 use pitstop::backend::dial::{Dialer, Stream};
 use pitstop::backend::host::{Hosts, SshOptions};
@@ -44,13 +45,17 @@ impl Timed {
     }
 }
 
-/// Prepares and runs `request`. A `fault` is a simulator action and its delay in seconds after the verification starts.
+/// Prepares and runs `request`. A `fault` is a simulator action and its delay in seconds after the
+/// verification starts.
 async fn run(env: &TestEnv, request: Request, caller: Caller, mut fault: Option<(u64, Value)>) -> Timed {
-    let (began, policy) = (Instant::now(), Policy::default());
+    let began = Instant::now();
+    let policy = Policy::default();
     let prepared = prepare(&env.backends, &policy, &request, &caller).await.expect("a plan");
     let mut events = User::new(&env.backends).begin_prepared(&prepared).await.expect("a run").run.events;
     let mut view = RunView::from_first_event(&events.recv().await.expect("a plan")).expect("a plan");
-    let (mut started, mut took, mut notes) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+    let mut started = BTreeMap::new();
+    let mut took = BTreeMap::new();
+    let mut notes = Vec::new();
     while let Some(event) = events.recv().await {
         view.apply(&event);
         match event.change {
@@ -58,7 +63,8 @@ async fn run(env: &TestEnv, request: Request, caller: Caller, mut fault: Option<
                 let kind = view.steps[step].step.kind;
                 started.insert(kind, began.elapsed());
                 if let Some((delay, action)) = fault.take_if(|_| kind == StepKind::Verify) {
-                    let (sim, action) = (env.sim.clone(), serde_json::from_value(action).expect("an action"));
+                    let sim = env.sim.clone();
+                    let action = serde_json::from_value(action).expect("an action");
                     tokio::spawn(async move {
                         sleep(Duration::from_secs(delay)).await;
                         sim.act(action).await;
@@ -72,6 +78,7 @@ async fn run(env: &TestEnv, request: Request, caller: Caller, mut fault: Option<
             _ => {}
         }
     }
+
     let estimate = prepared.estimate.map(|estimate| estimate.total);
     Timed { view, total: began.elapsed(), estimate, started, took, notes }
 }
@@ -88,7 +95,8 @@ fn roll(nodes: &[&str], options: RollOptions) -> Request {
 /// Returns how long the API server takes from now to show `node` as Ready in another boot.
 async fn time_until_ready(env: &TestEnv, node: &str) -> Duration {
     let status = || env.sim.store().get(&NODES, "", node).expect("the node")["status"].clone();
-    let (began, before) = (Instant::now(), status()["nodeInfo"]["bootID"].clone());
+    let began = Instant::now();
+    let before = status()["nodeInfo"]["bootID"].clone();
     loop {
         sleep(Duration::from_millis(100)).await;
         let status = status();
@@ -151,6 +159,7 @@ async fn hanging_ssh_attempt_does_not_delay_the_result() {
             }
         })
     });
+
     let options = SshOptions {
         user: Some("ops".into()),
         identity_files: vec![env.dir.path().join("id_ed25519")],
@@ -205,9 +214,11 @@ async fn etcd_sample_is_reused_unless_it_is_stale_or_precedes_an_election() {
         assert!(apart >= Duration::from_millis(4_990), "{apart:?}");
         began.elapsed().as_secs()
     };
+
     assert_eq!([wait().await, wait().await], [5, 0]);
     sleep(Duration::from_secs(41)).await;
     assert_eq!(wait().await, 5, "the samples are stale");
+
     for faults in [json!({ "stopped": true }), json!({})] {
         let action = json!({ "do": "etcd-member", "node": "cp-1", "faults": faults });
         env.sim.act(serde_json::from_value(action).expect("an action")).await;
@@ -243,7 +254,8 @@ async fn assert_estimate(env: &TestEnv, request: Request) {
     let name = format!("{:?}", request.nodes);
     let timed = run(env, request, Caller::Unattended, None).await;
     assert_eq!(timed.view.state, RunState::Done, "{name}");
-    let (estimate, total) = (timed.estimate.expect("an estimate"), timed.total);
+    let estimate = timed.estimate.expect("an estimate");
+    let total = timed.total;
     assert!(estimate.abs_diff(total) <= total / 5, "{name}: estimated {estimate:?}, took {total:?}");
 }
 
@@ -255,6 +267,7 @@ async fn first_estimate_of_a_roll_is_within_a_fifth() {
         control_plane_interval: Duration::ZERO,
         ..RollOptions::default()
     };
+
     let workers = ["worker-1", "worker-2", "worker-3"];
     for (pods, options) in [
         (String::new(), no_pauses.clone()),
@@ -263,13 +276,15 @@ async fn first_estimate_of_a_roll_is_within_a_fifth() {
     ] {
         let env = TestEnv::new(&format!("{CLUSTER}{pods}"));
         if !pods.is_empty() {
-            // The simulator's initial pods were Ready from their creation, so their status shows no startup time.
+            // The simulator's initial pods were Ready from their creation, so their status shows no startup
+            // time.
             let restart = json!({ "do": "restart", "namespace": "shop", "name": "web" });
             env.sim.act(serde_json::from_value(restart).expect("an action")).await;
             sleep(Duration::from_mins(3)).await;
         }
         assert_estimate(&env, roll(&workers, options)).await;
     }
+
     let slow = TestEnv::new(&CLUSTER.replace("14s", "35s"));
     assert_estimate(&slow, roll(&["cp-1", "cp-2", "cp-3"], no_pauses)).await;
 }

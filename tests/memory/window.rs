@@ -43,8 +43,8 @@ async fn start(
     User::new(&backends).confirming(confirmation).begin(&request).await
 }
 
-/// Consumes events until one matches `predicate`. Also returns the start time of each step until then and whether that
-/// step makes changes.
+/// Consumes events until one matches `predicate`. Also returns the start time of each step until then and
+/// whether that step makes changes.
 async fn steps_until(
     driver: &mut RunDriver,
     predicate: impl Fn(&RunChange) -> bool,
@@ -133,8 +133,10 @@ async fn multi_node_drain_pauses_when_window_closes() {
     let mut driver = start(&env, Kind::Drain, &nodes, daily_window(opens, closes), confirmation).await;
     let (held, started) = steps_until(&mut driver, is_held).await;
     assert!(started.iter().all(|(at, changes)| !changes || *at < closes), "{started:?}");
+
     driver.wait_until(is_state(RunState::Paused)).await;
     assert!(held.at >= closes);
+
     // Closing the command channel interrupts the run without undoing anything.
     driver.run.commands = tokio::sync::mpsc::channel(1).0;
     driver

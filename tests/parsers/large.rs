@@ -21,32 +21,41 @@ fn for_each_node(template: &Value) -> Vec<Value> {
 }
 
 fn event(run: &Value, mut fields: Value) -> Value {
-    (fields["op"], fields["run"], fields["at"]) = (json!(1), run.clone(), json!(1_798_308_086_816_u64));
+    fields["op"] = json!(1);
+    fields["run"] = run.clone();
+    fields["at"] = json!(1_798_308_086_816_u64);
     json!({"line": "event", "event": fields})
 }
 
 /// Returns the journal of a roll that has completed all its nodes, and was resumed ten times.
 fn completed_roll() -> Vec<Value> {
     let sample = sample_copy();
-    let (mut header, mut planned) = (sample[0].clone(), sample[1].clone());
-    let (run, nodes) = (header["run"].clone(), json!(for_each_node(&json!("worker-1"))));
+    let mut header = sample[0].clone();
+    let mut planned = sample[1].clone();
+    let run = header["run"].clone();
+    let nodes = json!(for_each_node(&json!("worker-1")));
     header["nodes"] = nodes.clone();
+
     let mut later = header.clone();
     later["spec"].take();
     header["spec"]["request"]["nodes"] = nodes.clone();
+
     let plan = &mut planned["event"]["plan"];
     let steps = for_each_node(&plan["steps"][FIRST_STEP]);
     plan["steps"].as_array_mut().unwrap().splice(FIRST_STEP..FIRST_STEP + 3, steps);
+
     let entries =
         plan["roll"].as_object_mut().unwrap().values_mut().find(|list| list[0]["node"] == "worker-1");
     let entries = entries.unwrap();
     *entries = json!(for_each_node(&entries[0]));
     plan["nodes"] = nodes;
+
     let mut checkpoint = sample.into_iter().find(|line| line["line"] == "memory").unwrap();
     let found = &mut checkpoint["memory"]["found"]["nodes"];
     *found = (0..NODES).map(|index| (node(index), found["worker-1"].clone())).collect();
     let mut lines = vec![header, planned, checkpoint];
     lines.extend(std::iter::repeat_n(later, 10));
+
     for (index, step) in (FIRST_STEP..FIRST_STEP + NODES).enumerate() {
         let child = format!("reboot-{}-20261226T180132-4cdf", node(index));
         let outcome = json!({"done": "rebooted in 5m11s"});
@@ -61,7 +70,8 @@ fn completed_roll() -> Vec<Value> {
 
 /// Packs a journal as its run would, and reads the copy as another machine would.
 fn round_trip(lines: &[Value]) -> (RunView, usize) {
-    let (dir, run) = (tempfile::tempdir().unwrap(), RunId::from(lines[0]["run"].as_str().unwrap()));
+    let dir = tempfile::tempdir().unwrap();
+    let run = RunId::from(lines[0]["run"].as_str().unwrap());
     std::fs::create_dir(journal::directory(dir.path())).unwrap();
     std::fs::write(journal::directory(dir.path()).join(format!("{run}.jsonl")), to_text(lines)).unwrap();
     let bytes = JournalPacker::new(dir.path(), &run).pack(1_000_000).unwrap();

@@ -1,6 +1,7 @@
 //! The parsers of data that pitstop does not trust: journal copies, the published status and matchers.
 //!
-//! `samples` has the copy and the status of a roll of three simulated workers that a Job paused after the first.
+//! `samples` has the copy and the status of a roll of three simulated workers that a Job paused after the
+//! first.
 
 #![expect(clippy::expect_used, clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -49,11 +49,14 @@ fn collect_pointers(value: &Value, pointer: &str, all: &mut Vec<String>) {
     }
 }
 
-/// Edits `document` at random, and passes it to `is_accepted`. Both results must be common, or the test proves little.
+/// Edits `document` at random, and passes it to `is_accepted`. Both results must be common, or the test
+/// proves little.
 fn check_edits(document: &Value, is_accepted: impl Fn(Value) -> bool) {
     let mut pointers = Vec::new();
     collect_pointers(document, "", &mut pointers);
-    let (cases, accepted) = (300, Cell::new(0));
+
+    let cases = 300;
+    let accepted = Cell::new(0);
     let result = runner(cases).run(&edits(), |edits| {
         let mut edited = document.clone();
         for (place, edit) in edits {
@@ -71,6 +74,7 @@ fn check_edits(document: &Value, is_accepted: impl Fn(Value) -> bool) {
                 (Edit::ToArray, _) => {}
             }
         }
+
         accepted.set(accepted.get() + u32::from(is_accepted(edited)));
         Ok(())
     });
@@ -106,8 +110,8 @@ fn edited_statuses() {
 
 #[test]
 fn damaged_bytes() {
-    let (copy, status) =
-        (store(to_text(&sample_copy()).as_bytes()), store(sample_status().to_string().as_bytes()));
+    let copy = store(to_text(&sample_copy()).as_bytes());
+    let status = store(sample_status().to_string().as_bytes());
     let result = runner(100).run(&(any::<Index>(), any::<Option<u8>>()), |(place, byte)| {
         let damage = |bytes: &[u8]| {
             let (before, after) = bytes.split_at(place.index(bytes.len()));

@@ -1,6 +1,6 @@
-//! Tests API server certificate rotation during a run, with a real process and real sockets. A new certificate from the
-//! same CA has no effect. One from another CA fails the run with an explanation, and the run can be resumed once that
-//! is fixed.
+//! Tests API server certificate rotation during a run, with a real process and real sockets. A new
+//! certificate from the same CA has no effect. One from another CA fails the run with an explanation, and the
+//! run can be resumed once that is fixed.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -63,7 +63,8 @@ impl TlsProxy {
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let acceptor = TlsAcceptor::from(current.lock().expect("whole").clone());
-                let (connector, mut rotated) = (connector.clone(), rotated.clone());
+                let connector = connector.clone();
+                let mut rotated = rotated.clone();
                 rotated.mark_unchanged();
                 tokio::spawn(async move {
                     let forward = async {
@@ -105,6 +106,7 @@ impl Fixture {
         let dir = tempfile::tempdir().expect("a directory");
         let served = serve(&cluster, &dir.path().join("sim")).await.expect("served");
         let text = std::fs::read_to_string(&served.kubeconfig).expect("a kubeconfig");
+
         let trusted_ca = generate_ca("front");
         let proxy = TlsProxy::start(
             server_config(&trusted_ca),
@@ -112,6 +114,7 @@ impl Fixture {
             served.api,
         )
         .await;
+
         let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
         let ca = STANDARD.encode(trusted_ca.pem());
         for line in &mut lines {
@@ -121,6 +124,7 @@ impl Fixture {
                 *line = format!("    server: https://127.0.0.1:{}", proxy.port);
             }
         }
+
         std::fs::write(dir.path().join("kubeconfig"), lines.join("\n")).expect("a kubeconfig");
         Self { cluster, dir, proxy, trusted_ca, served }
     }
@@ -137,8 +141,8 @@ impl Fixture {
         command
     }
 
-    /// Runs pitstop to completion and calls `on_step` when the step with index `step` starts. Returns the exit status,
-    /// the events and stderr.
+    /// Runs pitstop to completion and calls `on_step` when the step with index `step` starts. Returns the
+    /// exit status, the events and stderr.
     async fn run(
         &self,
         args: &[&str],
@@ -149,7 +153,8 @@ impl Fixture {
         let file = std::fs::File::create(&stderr).expect("a file");
         let mut child = self.pitstop(args).stdout(Stdio::piped()).stderr(file).spawn().expect("it starts");
         let mut lines = BufReader::new(child.stdout.take().expect("its output")).lines();
-        let (mut events, mut on_step) = (Vec::new(), Some(on_step));
+        let mut events = Vec::new();
+        let mut on_step = Some(on_step);
         while let Some(line) = lines.next_line().await.expect("text") {
             let event: Value = serde_json::from_str(&line).expect("JSON");
             if event["event"] == "step_started"
@@ -160,6 +165,7 @@ impl Fixture {
             }
             events.push(event);
         }
+
         assert!(on_step.is_none(), "step {step} did not start: {events:#?}");
         let status = child.wait().await.expect("its end");
         (status, events, std::fs::read_to_string(stderr).expect("text"))
@@ -192,6 +198,7 @@ fn upstream_connector(credentials: &Credentials) -> TlsConnector {
     for root in CertificateDer::pem_slice_iter(credentials.api_ca().as_bytes()) {
         roots.add(root.expect("PEM")).expect("a root");
     }
+
     let pair = &credentials.api_client;
     let cert: Vec<_> =
         CertificateDer::pem_slice_iter(pair.cert.as_bytes()).map(|pem| pem.expect("PEM")).collect();
@@ -226,10 +233,12 @@ async fn untrusted_certificate_fails_run_until_replaced() {
             .run(&REBOOT, step, |proxy| proxy.rotate_certificate(server_config(&generate_ca("stranger"))))
             .await;
         assert_eq!(status.code(), Some(1), "step {step}: {stderr}\n{events:#?}");
+
         let output = serde_json::to_string(&events).expect("JSON");
         assert!(output.contains("is not signed by the kubeconfig's CA"), "step {step}: {output}");
         assert!(fixture.cluster.machines().iter().all(|machine| machine.reboots() == 0), "step {step}");
         fixture.proxy.rotate_certificate(server_config(&fixture.trusted_ca));
+
         let id = fixture.run_id();
         let (status, events, stderr) =
             fixture.run(&["runs", "resume", &id, "--yes", "-o", "json"], DRAIN_STEP, |_| {}).await;

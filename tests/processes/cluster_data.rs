@@ -26,7 +26,8 @@ async fn send(cluster: &ServedCluster, method: &str, body: Option<Value>) -> Val
 
 /// Returns the decompressed entries of a ConfigMap.
 async fn read(cluster: &ServedCluster, name: &str) -> String {
-    let (list, mut text) = (send(cluster, "GET", None).await, String::new());
+    let list = send(cluster, "GET", None).await;
+    let mut text = String::new();
     let map = list["items"].as_array().expect("a list").iter().find(|map| map["metadata"]["name"] == name);
     for entry in map.expect("the ConfigMap")["binaryData"].as_object().expect("entries").values() {
         let bytes = STANDARD.decode(entry.as_str().expect("a string")).expect("base64");
@@ -44,7 +45,8 @@ fn configure_talkative_commands(cluster: &ServedCluster, last_exit: u8) {
     let script =
         "env; echo $PGPASS; echo ordinary progress; env | grep -e PGPASS -e DB_DSN; echo DB_DSN=$DB_DSN";
     let command = |exit: u8| format!("['/bin/sh', '-c', '{script}; exit {exit}']");
-    let (passes, last) = (command(0), command(last_exit));
+    let passes = command(0);
+    let last = command(last_exit);
     let text = format!(
         "\n[[health_check]]\nname = 'db'\ncommand = {passes}\n\
          [cluster.pitstop-sim.around]\nbefore = {passes}\nbefore_node = {passes}\nafter_node = {last}\n\
@@ -73,6 +75,7 @@ fn assert_no_values(place: &str, text: &str) {
 async fn output_of_commands_stays_on_the_machine() {
     let cluster = ServedCluster::start("minimal");
     configure_talkative_commands(&cluster, 1);
+
     let output =
         cluster.command().envs(ENVIRONMENT).args(["reboot", "worker-1", "--yes"]).output().expect("it runs");
     assert!(
@@ -80,9 +83,11 @@ async fn output_of_commands_stays_on_the_machine() {
         "{}",
         printed(&output)
     );
+
     let copy = read(&cluster, "pitstop").await;
     assert_no_values("the copy", &copy);
     assert!(!copy.contains(r#""text":"ordinary progress""#));
+
     let journal =
         pitstop::engine::journal::find(&cluster.home().join("state/pitstop"), None).expect("a journal");
     assert!(std::fs::read_to_string(journal.path).expect("a file").contains(r#""text":"ordinary progress""#));
@@ -119,6 +124,7 @@ async fn oversized_and_countless_entries_stop_nothing() {
         copies[format!("roll-{index}.v1.gz")] = json!("AAAA");
         status[format!("command.{index}")] = json!("[]");
     }
+
     let of_other_job = include_str!("../parsers/samples/copy.jsonl").replace(r#""job":"1""#, r#""job":"0""#);
     copies["roll-ordinary.v1.gz"] = json!(gzip(&of_other_job));
     for (name, data, binary) in

@@ -1,5 +1,5 @@
-//! Tests the non-interactive commands of the real binary against a simulated cluster that a second process serves on
-//! loopback.
+//! Tests the non-interactive commands of the real binary against a simulated cluster that a second process
+//! serves on loopback.
 
 use k8s_openapi::api::core::v1::Node;
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -58,6 +58,7 @@ fn start_slow_reboot_with(
         .args(flags)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
+
     let mut child = command.spawn().expect("pitstop runs");
     let mut lines = BufReader::new(child.stdout.take().expect("its output")).lines();
     let cordoned =
@@ -119,12 +120,14 @@ async fn sim_replace_requires_old_node_to_be_deleted() {
     let nodes: kube::Api<Node> = kube::Api::all(kube_client(&served).await);
     let old = nodes.get("worker-3").await.expect("the node").metadata.uid;
     nodes.delete("worker-3", &kube::api::DeleteParams::default()).await.expect("deleted");
+
     let accepted = replace().expect("pitstop runs");
     assert_eq!(exit_code(&accepted), 0, "{}", lossy_text(&accepted.stderr));
     assert_eq!(
         lossy_text(&accepted.stdout),
         "starting a replacement machine for worker-3; it will join automatically\n"
     );
+
     let joined = tokio::time::timeout(Duration::from_mins(2), async {
         loop {
             if let Some(node) = nodes.get_opt("worker-3").await.expect("an answer") {
@@ -158,7 +161,8 @@ fn interrupted_run_reports_leftovers() {
 #[test]
 fn run_under_nohup_survives_sighup() {
     let under_nohup = |served: &ServedCluster| {
-        let (plain, mut command) = (served.command(), Command::new("/usr/bin/nohup"));
+        let plain = served.command();
+        let mut command = Command::new("/usr/bin/nohup");
         command.arg(plain.get_program()).args(plain.get_args()).stdin(Stdio::null()).env_clear();
         command.envs(plain.get_envs().filter_map(|(name, value)| Some((name, value?))));
         command
@@ -218,6 +222,7 @@ fn errors_print_message_and_exit_1() {
         assert!(stderr.starts_with("error: ") && stderr.contains(expected), "{args:?}: {stderr}");
         assert!(!stderr.contains("panicked") && output.stdout.is_empty(), "{stderr}");
     };
+
     let config = home.path().join("wrong.toml");
     std::fs::write(&config, "protectd = []\n").expect("a file");
     assert_fails(&["--kubeconfig", "/nowhere/kubeconfig", "check"], "/nowhere/kubeconfig");
@@ -249,11 +254,14 @@ fn distinguishes_unreachable_server_from_rejected_token() {
         assert_eq!(exit_code(&output), 1);
         assert!(lossy_text(&output.stderr).contains(expected), "{}", lossy_text(&output.stderr));
     };
+
     let value = |key: &str| {
         let line = original.lines().find_map(|line| line.trim().strip_prefix(key)).expect("a value");
         line.trim().to_owned()
     };
-    let (endpoint, authority) = (value("server:"), value("certificate-authority-data:"));
+    let endpoint = value("server:");
+
+    let authority = value("certificate-authority-data:");
     let kubeconfig_for = |server: &str| {
         format!(
             "apiVersion: v1\nkind: Config\ncurrent-context: c\n\
@@ -291,6 +299,7 @@ pub fn start_webhook_server() -> (String, std::sync::mpsc::Receiver<String>) {
 /// Like [`start_webhook_server`], but rejects the first requests with `statuses`, and does not pass those on.
 pub fn start_failing_webhook_server(statuses: &'static [u16]) -> (String, std::sync::mpsc::Receiver<String>) {
     use std::io::{Read, Write};
+
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = format!("http://{}/hooks/topsecret", listener.local_addr().expect("its address"));
     let (sender, receiver) = std::sync::mpsc::channel();
@@ -303,11 +312,13 @@ pub fn start_failing_webhook_server(statuses: &'static [u16]) -> (String, std::s
                 let count = stream.read(&mut buf).expect("a request");
                 request.push_str(&String::from_utf8_lossy(&buf[..count]));
             }
+
             let body = request.split("\r\n\r\n").nth(1).unwrap_or_default().to_owned();
             let status = statuses.get(number).copied().unwrap_or(200);
             if status == 200 && sender.send(body).is_err() {
                 return;
             }
+
             let response = format!("HTTP/1.1 {status} X\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
             stream.write_all(response.as_bytes()).expect("sent");
         }
@@ -326,18 +337,21 @@ fn webhook_is_notified_without_leaking_url() {
         .output();
     let output = output.expect("pitstop runs");
     assert_eq!(exit_code(&output), 0, "{}", lossy_text(&output.stderr));
+
     let body = requests.recv_timeout(Duration::from_mins(1)).expect("a post");
     let body: Value = serde_json::from_str(&body).expect("JSON");
     let message = body["text"].as_str().expect("a text");
     assert!(message.starts_with("pitstop: pitstop-sim: drain of worker-1 "), "{message}");
     assert!(message.contains("worker-1 is drained and remains cordoned"), "{message}");
     assert_eq!(body.as_object().map(serde_json::Map::len), Some(1));
+
     let undelivered = served
         .command()
         .args(["run", "drain", "worker-1", "--yes"])
         .env("PITSTOP_WEBHOOK", "http://127.0.0.1:9/topsecret")
         .output()
         .expect("pitstop runs");
+
     assert_eq!(
         exit_code(&undelivered),
         0,
@@ -345,6 +359,7 @@ fn webhook_is_notified_without_leaking_url() {
         lossy_text(&undelivered.stderr)
     );
     assert!(lossy_text(&undelivered.stderr).contains("the webhook at 127.0.0.1 is unreachable"));
+
     let mut all_output = [output.stdout, output.stderr, undelivered.stdout, undelivered.stderr].concat();
     for file in std::fs::read_dir(served.home().join("state/pitstop")).expect("the state").flatten() {
         all_output.extend(std::fs::read(file.path()).unwrap_or_default());
@@ -358,16 +373,20 @@ fn yes_flag_is_denied_outside_maintenance_window() {
     let served = ServedCluster::start("minimal");
     let config = served.home().join("sim/config.toml");
     let mut contents = std::fs::read_to_string(&config).expect("the configuration");
+
     // Open the window for the hour that is farthest from now.
     let hour =
         std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("a time").as_secs() / 3600;
-    let (from, to) = ((hour + 11) % 24, (hour + 12) % 24);
+    let from = (hour + 11) % 24;
+    let to = (hour + 12) % 24;
     contents.push_str(&format!(
         "\n[[cluster.pitstop-sim.window]]\nfrom = \"{from:02}:00\"\nto = \"{to:02}:00\"\nzone = \"UTC\"\n"
     ));
     std::fs::write(&config, contents).expect("the configuration");
+
     let output = run(&served, &["run", "drain", "worker-1", "--yes"]);
     assert_eq!(exit_code(&output), 2);
+
     let stderr = lossy_text(&output.stderr);
     assert!(stderr.contains(&format!("drain is not allowed: window closed at {to:02}:00 UTC")), "{stderr}");
     assert!(stderr.contains(&format!("it opens at {from:02}:00 UTC (in ")), "{stderr}");
@@ -390,14 +409,17 @@ fn full_disk_stops_run_before_any_change() {
         env!("CARGO_BIN_EXE_pitstop"),
         args.join(" ")
     );
+
     let mut shell = Command::new("sh");
     shell.args(["-c", &script]).env_clear().env("HOME", served.home()).env("USER", "ann");
     shell.env("XDG_STATE_HOME", served.home().join("full"));
     let output = shell.output().expect("a shell");
     assert_eq!(exit_code(&output), 1, "{output:?}");
+
     let stdout = lossy_text(&output.stdout);
     assert!(stdout.contains("FAILED") && stdout.contains("journal"), "{stdout}");
     assert!(stdout.contains("could not be written"), "{stdout}");
+
     let checked = run(&served, &["run", "cordon", "worker-1", "--yes", "-o", "json"]);
     let skipped = json_lines(&checked).into_iter().any(|event| event["outcome"]["skipped"].is_string());
     assert!(!skipped, "the node was cordoned without a journal: {}", lossy_text(&checked.stdout));
@@ -409,6 +431,7 @@ fn json_error_is_one_object_and_state_files_are_private() {
     let output =
         pitstop(home.path()).args(["runs", "show", "nothing", "-o", "json"]).output().expect("it runs");
     assert_eq!(exit_code(&output), 1);
+
     let error: Value = serde_json::from_slice(&output.stderr).expect("JSON");
     assert_eq!(error["error"]["kind"], "not-found", "{error}");
     assert!(
@@ -417,6 +440,7 @@ fn json_error_is_one_object_and_state_files_are_private() {
             .is_some_and(|message| message.contains("run \"nothing\" not found")),
         "{error}"
     );
+
     let state = home.path().join("state/pitstop");
     for entry in std::fs::read_dir(&state).expect("a state directory") {
         let entry = entry.expect("an entry");

@@ -21,6 +21,7 @@ fn messages_name_what_the_user_specified() {
         [cluster.pitstop-sim.bmc.worker1]\nkind = 'ipmi'\nhost = 'bmc.test'\nuser = 'ops'\n";
     let text = std::fs::read_to_string(&config).expect("a configuration");
     std::fs::write(&config, format!("{text}\n{typos}")).expect("a file");
+
     for (args, expected) in [
         ("info", "component gateway matches no kubeconfig context; did you mean pitstop-sim?"),
         ("info", "bmc] matches no node in pitstop-sim; did you mean worker-1?"),

@@ -1,5 +1,5 @@
-//! Differential tests against kubectl, if it is installed. Given the same arguments and files, both tools must reject
-//! the same input and otherwise select the same nodes and server.
+//! Differential tests against kubectl, if it is installed. Given the same arguments and files, both tools
+//! must reject the same input and otherwise select the same nodes and server.
 
 use pitstop::domain::base::selector;
 use pitstop_testkit::require;
@@ -46,6 +46,7 @@ fn rejects_same_selectors_as_kubectl() {
         "a!=-b",
         "Example.com/a",
     ];
+
     each(&cases, |typed| {
         let args = ["create", "pdb", "x", "--min-available=1", "--dry-run=client", "--selector", typed];
         let output = kubectl(&args);
@@ -94,6 +95,7 @@ fn drain_selects_same_nodes_as_kubectl() {
         &["pods/worker-1"],
         &[""],
     ];
+
     each(&cases, |args| {
         let usual = ["--kubeconfig", &kubeconfig, "drain", "--dry-run=client", "--ignore-daemonsets=true"];
         let theirs = kubectl(&[&usual, *args].concat());
@@ -130,6 +132,7 @@ fn kubeconfig_resolves_to_same_server_as_kubectl() {
                     clusters: [{name: c, cluster: {server: 'http://127.0.0.1:1'}}, {name: d, cluster: {server: 'http://127.0.0.1:2'}}]\n\
                     users: [{name: u, user: {token: t}}]\n";
         std::fs::write(&path, format!("{rest}{contexts}\n")).expect("a file");
+
         let path = path.display().to_string();
         let server = "-o=jsonpath={.clusters[0].cluster.server}";
         let theirs = kubectl(&["config", "view", "--minify", server, "--kubeconfig", &path]);

@@ -1,4 +1,5 @@
-//! Tests that commands fetch only what they need, and that a plan prints early output while the pods are listed.
+//! Tests that commands fetch only what they need, and that a plan prints early output while the pods are
+//! listed.
 
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use pitstop_testkit::served::ServedCluster;

@@ -1,5 +1,5 @@
-//! Tests that run the real binary as a separate process: non-interactively, in a terminal, and killed at arbitrary
-//! points.
+//! Tests that run the real binary as a separate process: non-interactively, in a terminal, and killed at
+//! arbitrary points.
 
 #![expect(clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 

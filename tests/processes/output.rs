@@ -68,8 +68,10 @@ fn terminal_shows_the_summary_then_replaces_prompts_and_progress() {
     terminal.wait_for_text("q quit:");
     terminal.send_keys("a\r");
     assert_eq!(terminal.wait_for_exit(), 0);
+
     let has_spinner = |text: &str| text.contains(['◐', '◓', '◑', '◒']);
     assert!(has_spinner(&String::from_utf8_lossy(&terminal.raw_output())));
+
     terminal.wait_until("only the summary and the results remain", |screen| {
         screen.starts_with("Reboot cp-2")
             && screen.contains("Run ID")
@@ -89,8 +91,10 @@ fn blocked_drain_shows_the_pdb_the_remedy_and_what_remains() {
             && screen.contains("plan resolve lab/held")
     });
     drop(terminal);
+
     let (code, output) = run(&served, "drain worker-1 --yes --accept drain-blocked=test --timeout 3s");
     assert_ne!(code, Some(0), "{output}");
+
     for part in [
         "PDB lab/held blocks lab/held-",
         "pitstop plan resolve lab/held",
@@ -99,6 +103,7 @@ fn blocked_drain_shows_the_pdb_the_remedy_and_what_remains() {
     ] {
         assert!(output.contains(part), "{part}: {output}");
     }
+
     let (_, output) = run(&served, "runs show");
     assert!(output.lines().any(|line| line.trim_start().starts_with("hint: ")), "{output}");
     let (code, output) = run(&served, "runs abort drain- --yes");
@@ -132,11 +137,13 @@ fn plan_leads_with_the_result_and_fits_the_terminal() {
             .find(|line| line.chars().count() > 80 && (line.contains("$ ") || !is_unbreakable(line)));
         assert_eq!(long, None, "{args}");
     }
+
     let mut terminal = open(&served, 60, "plan reboot cp-2 --verbose");
     terminal.wait_for_exit();
     let output = String::from_utf8_lossy(&terminal.raw_output()).into_owned();
     let steps = output.lines().filter(|line| line.get(2..4) == Some(". "));
     assert!(steps.map(|line| line.chars().count()).max().is_some_and(|longest| longest <= 60), "{output}");
+
     let (_, output) = run(&served, "plan resolve billing/ledger");
     assert!(output.contains("remedies") && !output.contains("(D"), "{output}");
 }

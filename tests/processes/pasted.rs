@@ -66,6 +66,7 @@ fn hint_for_a_hostile_budget_name_resolves_that_budget() {
             .status
             .success()
     );
+
     let relax = ["run", "resolve", &format!("shop/{name}"), "--remedy", "relax", "--yes"];
     let relaxed = served.command().args(relax).output().expect("pitstop runs");
     assert!(relaxed.status.success(), "{}", text(&relaxed));
@@ -112,6 +113,7 @@ fn accept_reason_cannot_control_the_terminal() {
 fn restore_recipe_is_printed_with_quorum_and_runs_only_without() {
     let served = ServedCluster::start("default");
     assert!(served.command().arg("snapshot").output().expect("pitstop runs").status.success());
+
     let first_line = |flags: &[&str]| {
         let output = served
             .command()
@@ -125,6 +127,7 @@ fn restore_recipe_is_printed_with_quorum_and_runs_only_without() {
         recipe["parts"][0]["lines"][0].as_str().expect("a command").to_owned()
     };
     assert!(first_line(&["--despite-quorum"]).ends_with("sha256sum -c"));
+
     let runbook = format!("{}\necho restoring", first_line(&[]));
     let stopped = paste(&served, &runbook);
     assert!(!stopped.status.success() && stopped.stdout.is_empty(), "{stopped:?}");

@@ -19,13 +19,16 @@ fn run(served: &ServedCluster, args: &str) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 
-/// Returns a cluster on which a run of `kind` was killed right after its power request, and the ID of that run.
+/// Returns a cluster on which a run of `kind` was killed right after its power request, and the ID of that
+/// run.
 fn killed(kind: &str) -> (ServedCluster, String) {
     let served = ServedCluster::start("lost-master");
-    let (program, password) = (served.home().join("ipmitool"), served.home().join("password"));
+    let program = served.home().join("ipmitool");
+    let password = served.home().join("password");
     std::fs::write(&program, IPMITOOL).expect("a script");
     std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o700)).expect("executable");
     std::fs::write(&password, "secret\n").expect("a password");
+
     let path = served.sim_dir().join("config.toml");
     let config = format!(
         "{}\n[cluster.pitstop-sim.bmc.cp-2]\nkind = 'ipmi'\nhost = 'bmc.test'\nuser = 'ops'\npassword_file = '{}'\nipmitool = '{}'\n",
@@ -34,8 +37,10 @@ fn killed(kind: &str) -> (ServedCluster, String) {
         program.display()
     );
     std::fs::write(path, config).expect("written");
+
     let (code, output) = run(&served, &format!("run {kind} cp-2 --yes"));
     assert_eq!(code, None, "{output}");
+
     let journals = std::fs::read_dir(served.home().join("state/pitstop/runs")).expect("journals");
     let path = journals
         .flatten()

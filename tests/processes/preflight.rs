@@ -26,6 +26,7 @@ fn missing_sudo_is_reported_by_check_plan_and_run() {
     let served = serve("[[node]]\nname = 'worker-2'\nhost = { sudo = 'password' }\n");
     let (code, output) = run(&served, "check");
     assert!(code == 0 && output.contains("not checked: SSH and sudo"), "{output}");
+
     for args in
         ["check --hosts", "plan reboot worker-2", "reboot worker-2 --dry-run", "reboot worker-2 --yes"]
     {
@@ -35,6 +36,7 @@ fn missing_sudo_is_reported_by_check_plan_and_run() {
             "{args}: {output}"
         );
     }
+
     let page: Value = serde_json::from_str(&run(&served, "plan reboot worker-2 -o json").1).expect("JSON");
     assert_eq!(page["result"], "refused");
     assert!(page["confirm"].is_null() && page["denied"]["message"].is_string(), "{page}");
@@ -71,8 +73,10 @@ fn resolve_dry_run_predicts_the_chosen_remedy() {
     let dry_run = |flags: &str| run(&served, &format!("run resolve shop/web --dry-run {flags}"));
     assert_eq!(dry_run("--remedy surge").0, 2, "no pod has to move");
     assert_eq!(run(&served, "cordon worker-1 --yes").0, 0);
+
     let (code, output) = dry_run("--remedy surge");
     assert_eq!((code, output.lines().next()), (0, Some("result: ready to start")), "{output}");
+
     for flags in ["--remedy delete-unready", "--remedy surge --read-only --strict"] {
         let (code, output) = dry_run(&format!("{flags} -o json"));
         let page: Value = serde_json::from_str(&output).expect("JSON");
@@ -95,6 +99,7 @@ fn plan_repeats_identity_and_configuration_flags() {
         undo.contains(&format!("--config {}", served.sim_dir().join("config.toml").display())),
         "{output}"
     );
+
     let (_, output) = run(&served, "plan cordon worker-1 --as operator");
     let kubectl = output.lines().find(|line| line.contains("kubectl --as operator ")).expect("a command");
     assert!(!kubectl.contains("--config"), "{output}");

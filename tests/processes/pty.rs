@@ -21,9 +21,11 @@ fn reboots_control_plane_node_from_keyboard() {
         terminal.wait_for_text(expected);
     }
     assert!(terminal.is_alternate_screen());
+
     terminal.send_keys("R");
     terminal.wait_for_armed_dialog("Enter start");
     terminal.send_keys("cp-1\r");
+
     for button in REBOOT_ACTIONS {
         terminal.wait_for_armed_dialog(button);
         terminal.send_keys(&button[..1]);
@@ -32,6 +34,7 @@ fn reboots_control_plane_node_from_keyboard() {
     terminal.send_keys("q");
     assert_eq!(terminal.wait_for_exit(), 0);
     assert!(!terminal.is_alternate_screen());
+
     let snapshots = home.path().join("state/pitstop/demo/snapshots");
     let files = std::fs::read_dir(&snapshots).expect("the directory of snapshots");
     assert!(files.flatten().any(|file| file.path().extension().is_some_and(|kind| kind == "db")));
@@ -47,10 +50,12 @@ fn command_line_reboot_takes_five_confirmations() {
     terminal.wait_for_text("cp-2 to ");
     // The second line is typed ahead and must not confirm the snapshot.
     terminal.send_keys("cp-2\ry\r");
+
     for question in ["Take an etcd snapshot?", "Cordon cp-2?", "Drain cp-2?"] {
         terminal.wait_for_text(question);
         terminal.send_keys("y\r");
     }
+
     terminal.wait_for_text("Reboot cp-2 now?");
     terminal.send_keys("y\r");
     terminal.wait_until("y is refused", |screen| screen.matches("Reboot cp-2 now?").count() == 2);
@@ -84,6 +89,7 @@ fn shows_address_of_unreachable_server() {
         users: [{name: me, user: {token: t}}]\n\
         contexts: [{name: lab, context: {cluster: lab, user: me}}]\n";
     std::fs::write(&config, text).expect("a kubeconfig");
+
     let mut terminal =
         Terminal::start(home.path(), 120, 40, &["--kubeconfig", &config.display().to_string()]);
     terminal.wait_for_text("127.0.0.1:9");
@@ -132,9 +138,11 @@ fn node_shell_suspends_and_restores_console() {
     terminal.wait_for_text("This simulated host");
     terminal.wait_for_text("Press Enter to return to pitstop");
     assert!(!terminal.is_alternate_screen(), "the terminal is the shell's");
+
     terminal.send_keys("\r");
     terminal.wait_for_text("could not open a shell on cp-1");
     assert!(terminal.is_alternate_screen());
+
     terminal.send_keys("jc");
     terminal.wait_for_text("copied cp-2");
     terminal.send_keys("q");
@@ -156,9 +164,11 @@ fn mouse_selects_row_and_capture_is_released_on_exit() {
     terminal.wait_for_text("copied worker-2");
     terminal.send_keys("q");
     assert_eq!(terminal.wait_for_exit(), 0);
+
     let sent = String::from_utf8_lossy(&terminal.raw_output()).into_owned();
     assert!(sent.contains("\x1b[?1000h") && sent.contains("\x1b[?1006h"));
     assert!(sent.rfind("\x1b[?1000l") > sent.rfind("\x1b[?1000h"), "mouse capture is released");
+
     let mut terminal = Terminal::start(home.path(), 80, 24, &["--no-mouse", "demo", "--speed", "20"]);
     terminal.wait_for_text("worker-2");
     terminal.send_keys("q");
@@ -174,25 +184,31 @@ fn exits_on_sigterm_when_terminal_is_blocked() {
     let mut command = CommandBuilder::new(env!("CARGO_BIN_EXE_pitstop"));
     command.args(["demo", "--speed", "20"]);
     command.env_clear();
+
     for (name, value) in [("TERM", "xterm-256color"), ("LANG", "C.UTF-8"), ("PATH", "/usr/bin:/bin")] {
         command.env(name, value);
     }
     command.env("HOME", home.path());
     command.env("XDG_STATE_HOME", home.path().join("state"));
+
     let mut child = pair.slave.spawn_command(command).expect("the program starts");
     drop(pair.slave);
+
     // Read up to the first frame, then stop reading.
     let mut reader = pair.master.try_clone_reader().expect("a reader");
-    let (mut read, mut byte) = (Vec::new(), [0]);
+    let mut read = Vec::new();
+    let mut byte = [0];
     while !read.ends_with(b"\x1b[?2026h") {
         reader.read_exact(&mut byte).expect("it writes");
         read.extend_from_slice(&byte);
     }
+
     let pid = child.process_id().expect("a process").to_string();
     assert!(Command::new("kill").args(["-s", "TERM", &pid]).status().expect("kill").success());
     let (sender, receiver) = mpsc::channel();
     let mut killer = child.clone_killer();
     std::thread::spawn(move || sender.send(child.wait().is_ok()));
+
     let exited = receiver.recv_timeout(Duration::from_mins(1));
     drop(killer.kill());
     assert_eq!(exited, Ok(true), "it hangs on its terminal");

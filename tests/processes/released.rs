@@ -1,5 +1,5 @@
-//! Compatibility tests for a journal written by commit 8add88d, whose reboot was killed after the drain. The run must
-//! be listed, resumed and aborted correctly.
+//! Compatibility tests for a journal written by commit 8add88d, whose reboot was killed after the drain. The
+//! run must be listed, resumed and aborted correctly.
 
 use crate::roll_kills::kube_client;
 use pitstop_testkit::served::ServedCluster;
@@ -42,6 +42,7 @@ impl KilledRun {
         });
         let cordoned = json!({"metadata": {"annotations": annotations}, "spec": {"unschedulable": true}});
         killed.send("PATCH", "/api/v1/nodes/worker-1?fieldManager=pitstop", &cordoned).await;
+
         let lease = json!({
             "apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
             "metadata": {"name": "pitstop", "namespace": "kube-system", "annotations": {
@@ -96,8 +97,8 @@ impl KilledRun {
         streams.concat()
     }
 
-    /// Asserts that the node rebooted if and only if `rebooted` is set, is schedulable and has no pitstop annotations,
-    /// and that the lock is free.
+    /// Asserts that the node rebooted if and only if `rebooted` is set, is schedulable and has no pitstop
+    /// annotations, and that the lock is free.
     async fn assert_restored(&self, rebooted: bool) {
         let node = self.node().await;
         assert_eq!(node["status"]["nodeInfo"]["bootID"] != self.boot_id.as_str(), rebooted);

@@ -1,6 +1,6 @@
-//! Crash recovery test for a roll of the whole cluster, which is killed with SIGKILL and resumed repeatedly. Every node
-//! must reboot exactly once, within the unavailability limits. Another process serves the cluster and records its
-//! history.
+//! Crash recovery test for a roll of the whole cluster, which is killed with SIGKILL and resumed repeatedly.
+//! Every node must reboot exactly once, within the unavailability limits. Another process serves the cluster
+//! and records its history.
 
 use pitstop_testkit::served::ServedCluster;
 use serde_json::Value;
@@ -16,6 +16,7 @@ fn run(served: &ServedCluster, args: &[&str], die_at: Option<&str>) -> bool {
     if let Some(text) = die_at {
         command.env("PITSTOP_DIE_AT", text);
     }
+
     let output = command.output().expect("pitstop runs");
     let killed = output.status.signal() == Some(9);
     assert!(
@@ -76,6 +77,7 @@ async fn roll_resumes_after_every_kill() {
         "\"line\":\"result\"&\"change\":\"uncordon ",
         "\"line\":\"intent\"&\"change\":\"cordon worker",
     ];
+
     let start_args = [
         "run",
         "roll",
@@ -90,6 +92,7 @@ async fn roll_resumes_after_every_kill() {
         "0",
         "--yes",
     ];
+
     for (count, kill_point) in
         kill_points.iter().map(|kill_point| Some(*kill_point)).chain([None]).enumerate()
     {
@@ -99,6 +102,7 @@ async fn roll_resumes_after_every_kill() {
         let is_killed = run(&served, args, kill_point);
         assert_eq!(is_killed, kill_point.is_some(), "process {count} at {kill_point:?}");
     }
+
     assert_roll_complete(&served).await;
     assert_limits_held(&served).await;
 }
@@ -113,8 +117,10 @@ async fn assert_roll_complete(served: &ServedCluster) {
         let node = event["involvedObject"]["name"].as_str().expect("a node").to_owned();
         *reboots.entry(node).or_default() += event["count"].as_u64().unwrap_or(1);
     }
+
     let expected: BTreeMap<String, u64> = NODES.iter().map(|node| ((*node).to_owned(), 1)).collect();
     assert_eq!(reboots, expected);
+
     let nodes = get_json(served, "/api/v1/nodes").await;
     for node in nodes["items"].as_array().expect("nodes") {
         assert!(node["spec"]["unschedulable"] != true, "{node}");
@@ -123,11 +129,13 @@ async fn assert_roll_complete(served: &ServedCluster) {
         let annotations = node["metadata"]["annotations"].to_string();
         assert!(!annotations.contains("pitstop.dev/"), "{annotations}");
     }
+
     let lease = get_json(served, "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/pitstop").await;
     assert!(lease["spec"]["holderIdentity"].is_null(), "{lease}");
     let output = served.command().args(["runs", "list"]).output().expect("a list");
     let list = String::from_utf8_lossy(&output.stdout);
     assert_eq!(list.lines().count(), 1, "the runs of the nodes are a part of the roll: {list}");
+
     let output = served.command().args(["runs", "report", "-o", "json"]).output().expect("a report");
     let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(report["state"], "done");
@@ -158,6 +166,7 @@ async fn assert_limits_held(served: &ServedCluster) {
         let workers = cordoned.len() - control_planes;
         assert!(control_planes <= 1 && workers <= 2 && (control_planes == 0 || workers == 0), "{cordoned:?}");
     }
+
     assert!(cordoned.is_empty(), "{cordoned:?}");
     assert!(evicted.values().all(|times| *times == 1), "{evicted:?}");
 }

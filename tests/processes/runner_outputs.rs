@@ -104,7 +104,8 @@ fn blocked_run_notifies_and_serves_metrics_despite_idle_clients() {
     assert!(is_waiting, "{}", pod.read("log"));
 
     let _idle: Vec<TcpStream> = (0..40).map(|_| pod.connect_to_metrics()).collect();
-    let (mut scrape, mut response) = (pod.connect_to_metrics(), String::new());
+    let mut scrape = pod.connect_to_metrics();
+    let mut response = String::new();
     scrape.set_read_timeout(Some(Duration::from_secs(8))).expect("a timeout");
     scrape.write_all(b"GET /metrics HTTP/1.1\r\nHost: runner\r\n\r\n").expect("a request");
     scrape.read_to_string(&mut response).expect("a response");

@@ -1,5 +1,5 @@
-//! Crash recovery test for an upgrade that is killed with SIGKILL in every phase and resumed each time. kubeadm and
-//! each package installation must run only once.
+//! Crash recovery test for an upgrade that is killed with SIGKILL in every phase and resumed each time.
+//! kubeadm and each package installation must run only once.
 
 use crate::roll_kills::{get_json, roll_id};
 use pitstop_testkit::served::ServedCluster;
@@ -70,6 +70,7 @@ async fn upgrade_resumes_after_every_kill() {
         "\"line\":\"result\"&restart kubelet",
         "\"line\":\"result\"&kubeadm upgrade node",
     ];
+
     for (count, kill_point) in
         kill_points.iter().map(|kill_point| Some(*kill_point)).chain([None]).enumerate()
     {
@@ -78,13 +79,16 @@ async fn upgrade_resumes_after_every_kill() {
         let args = resume_args.as_ref().map_or(&UPGRADE_ARGS[..], |resume_args| &resume_args[..]);
         assert_eq!(run(&served, args, kill_point), kill_point.is_some(), "process {count} at {kill_point:?}");
     }
-    // A command that started just before a kill may have no result line, because the resumed run finds it already done.
+
+    // A command that started just before a kill may have no result line, because the resumed run finds it
+    // already done.
     let counts = count_host_commands(&served);
     for command in ["kubeadm upgrade", "install 'kubeadm", "install 'kubelet", "restart kubelet"] {
         let repeated =
             counts.iter().find(|(change, executions)| change.contains(command) && **executions > 1);
         assert_eq!(repeated, None, "{counts:?}");
     }
+
     let nodes = get_json(&served, "/api/v1/nodes").await;
     for node in nodes["items"].as_array().expect("nodes") {
         let name = node["metadata"]["name"].as_str().expect("a name");
@@ -92,6 +96,7 @@ async fn upgrade_resumes_after_every_kill() {
         assert_eq!(is_new, UPGRADE_ARGS.contains(&name), "{name}");
         assert!(node["spec"]["unschedulable"] != true, "{name} is cordoned");
     }
+
     let report = served.command().args(["runs", "report", "-o", "json"]).output().expect("a report");
     let report: Value = serde_json::from_slice(&report.stdout).expect("JSON");
     assert_eq!(report["state"], "done");

@@ -17,6 +17,7 @@ fn selector_limits_the_nodes_and_must_match_one() {
     let dir = tempfile::tempdir().expect("a directory");
     let scenario = dir.path().join("pools.toml");
     std::fs::write(&scenario, TWO_POOLS).expect("a file");
+
     let cluster = ServedCluster::start(scenario.to_str().expect("a path"));
     for (selector, code, expected) in [
         ("team=web", 0, "nothing to watch: no rolling update: 1 node, all at v1.35.1"),

@@ -1,4 +1,5 @@
-//! The invariants that depend on what a case asks for: every front end refuses the same requests, and completes the safe ones.
+//! The invariants that depend on what a case asks for: every front end refuses the same requests, and
+//! completes the safe ones.
 
 use crate::case::{
     Case, Cluster, Distribution, Fault, FrontEnd, Invocation, Mess, ScheduledFault, Trigger, User,
@@ -26,6 +27,7 @@ pub fn check(case: &Case, played: &Played) -> Option<Violation> {
     if case.cluster.mess == Some(Mess::BrokenSafeguard) && has_started(played) {
         return Some(violation("admission/safeguard", "a run has started without one of its safeguards"));
     }
+
     let has_fault = played.reached.iter().any(|item| item.starts_with("fault "));
     let alarm = played.history.iter().find_map(|entry| match &entry.fact {
         Fact::Screen(screen) => screen.banner.as_deref(),
@@ -37,6 +39,7 @@ pub fn check(case: &Case, played: &Played) -> Option<Violation> {
     {
         return Some(violation("screen/false-alarm", alarm));
     }
+
     let is_complete = played
         .history
         .iter()
@@ -53,6 +56,7 @@ fn is_calm(case: &Case, played: &Played) -> bool {
         Fact::Reported { report, .. } => !report.is_complete,
         _ => false,
     };
+
     let has_spare = if case.processes[0].command.contains("cp-") {
         cluster.control_planes > 2
     } else {
@@ -67,7 +71,8 @@ fn is_calm(case: &Case, played: &Played) -> bool {
 
 /// Returns whether the first request is safe, and nothing but a fault could stop it.
 fn must_complete(case: &Case) -> bool {
-    let (first, cluster) = (&case.processes[0], &case.cluster);
+    let first = &case.processes[0];
+    let cluster = &case.cluster;
     let is_safe = match cluster.mess {
         Some(Mess::BrokenSafeguard | Mess::CrashingScheduler) => false,
         // In memory, their API servers cannot be probed, and no pod vouches for them.
@@ -94,11 +99,13 @@ fn every_front_end_admits_and_refuses_the_same_requests() {
         ("roll worker-1 worker-2", Some(Mess::BrokenSafeguard), false),
         ("drain worker-1", Some(Mess::BrokenSafeguard), false),
     ];
+
     let stop = AFTER_PREFLIGHT.map(|step| ScheduledFault {
         at: Trigger::Step(step, 1),
         after_ms: 0,
         fault: Fault::Interrupt,
     });
+
     for (command, mess, is_admitted) in requests {
         for front_end in [FrontEnd::Yes, FrontEnd::Job, FrontEnd::Console] {
             let cluster = Cluster { control_planes: 3, workers: 3, mess, ..Cluster::default() };

@@ -106,6 +106,7 @@ impl Availability {
             None if !is_loss => return,
             None => {}
         }
+
         if is_short {
             self.periods.push(Period {
                 app: name,

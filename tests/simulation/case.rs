@@ -137,7 +137,8 @@ pub enum FrontEnd {
     Yes,
     /// A pod of the Job that the first process belongs to.
     Job,
-    /// A user who sends any command to the engine, including those that the console would not. Only starts runs.
+    /// A user who sends any command to the engine, including those that the console would not. Only starts
+    /// runs.
     Keys,
     Console,
 }
@@ -214,7 +215,8 @@ pub enum Fault {
         control_plane: bool,
         seconds: u64,
     },
-    /// The etcd member of another node stops while that node stays Ready. It responds for 4s between two `times`.
+    /// The etcd member of another node stops while that node stays Ready. It responds for 4s between two
+    /// `times`.
     MemberFails {
         seconds: u64,
         times: u32,

@@ -1,4 +1,5 @@
-//! Plays one case through `--yes` and through a Job, and requires the same result unless a documented rule differs.
+//! Plays one case through `--yes` and through a Job, and requires the same result unless a documented rule
+//! differs.
 
 use crate::aim::aim;
 use crate::case::{Case, Fault, FrontEnd, ScheduledFault, Trigger};
@@ -26,7 +27,8 @@ impl Ending {
     }
 }
 
-/// Reduces a case that begins in a Job to its first process, and to the faults that both front ends meet in the same way.
+/// Reduces a case that begins in a Job to its first process, and to the faults that both front ends meet in
+/// the same way.
 ///
 /// A Job sends more requests, so faults of the process itself would hit it at other points.
 pub fn comparable(case: &Case) -> Option<Case> {
@@ -34,13 +36,16 @@ pub fn comparable(case: &Case) -> Option<Case> {
     if case.cluster.control_planes + case.cluster.workers == 1 {
         return None;
     }
+
     let mut process = case.processes.first().filter(|it| it.front_end == FrontEnd::Job)?.clone();
     process.faults.retain(|it| {
         use Fault::{Cordon, Exclude, LostRebootResponse, NodeFails, Recordon, Uncordon};
         matches!(it.fault, NodeFails { .. } | Uncordon | Cordon | Recordon | Exclude | LostRebootResponse)
     });
+
     let mut process = aim(Case { processes: vec![process], ..case.clone() }).processes.remove(0);
     process.faults.retain(|it| matches!(it.at, Trigger::Step(..)));
+
     // Half a second into a step, a few more requests make no difference.
     for fault in &mut process.faults {
         fault.after_ms += 500;

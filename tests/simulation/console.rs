@@ -1,4 +1,5 @@
-//! The real console as a front end. Its user reads the model, presses keys, and takes anything from a second to minutes.
+//! The real console as a front end. Its user reads the model, presses keys, and takes anything from a second
+//! to minutes.
 
 use crate::case::Mess;
 use crate::dice::Dice;
@@ -40,7 +41,8 @@ const ESCAPE: &str = "\x1b";
 const TIME_TO_START: Duration = Duration::from_mins(2);
 const TIME_TO_END: Duration = Duration::from_mins(15);
 
-/// Returns whether the console can start this command. It rolls with its default pauses, whatever the command specifies.
+/// Returns whether the console can start this command. It rolls with its default pauses, whatever the command
+/// specifies.
 pub fn can_start(command: &str) -> bool {
     let has_no_key = [
         "--action",
@@ -63,6 +65,7 @@ pub async fn operate(process: &Arc<Process>, backends: Backends, dice: Dice) {
         confirms_actions: true,
         ..Setup::default()
     };
+
     let model = Model::new(setup.clone(), (SCREEN.width, SCREEN.height), now());
     let options = ConsoleOptions {
         setup,
@@ -73,6 +76,7 @@ pub async fn operate(process: &Arc<Process>, backends: Backends, dice: Dice) {
         config: None,
         state_dir: process.state_dir.clone(),
     };
+
     let (keys, input) = mpsc::channel(256);
     let input = ReceiverStream::new(input).take_until(process.terminate.clone().cancelled_owned());
     let opened = Instant::now();
@@ -84,6 +88,7 @@ pub async fn operate(process: &Arc<Process>, backends: Backends, dice: Dice) {
         next_key: opened,
         next_look: opened + Duration::from_secs(20),
     };
+
     let mut terminal = Terminal::new(TestBackend::new(SCREEN.width, SCREEN.height)).expect("a terminal");
     Box::pin(run_event_loop(&mut terminal, model, input, options, user)).await.expect("a console");
 }
@@ -110,6 +115,7 @@ impl Operator {
         if is_over || self.opened.elapsed() > patience {
             return self.process.terminate.cancel();
         }
+
         if Instant::now() >= self.next_look {
             self.next_look = Instant::now() + Duration::from_secs(5);
             self.record_health(model);
@@ -117,13 +123,16 @@ impl Operator {
         if Instant::now() < self.next_key {
             return;
         }
+
         let is_at_prompt = matches!(model.dialog(), Some(Dialog::Step(_)));
         if is_at_prompt && self.dice.chance(25) {
             self.next_key = Instant::now() + Duration::from_secs(self.dice.pick(&[3, 6, 10, 25, 130]));
             return;
         }
+
         self.next_key = Instant::now() + Duration::from_secs(2);
         self.record_screen(model);
+
         let text = match (self.keys_for_remedy(model), run) {
             (Some(text), _) => text,
             (None, Some(run)) => self.keys_for_run(model, run),
@@ -132,6 +141,7 @@ impl Operator {
         if !text.is_empty() {
             self.process.print(&format!("types {text:?}"));
         }
+
         for character in text.chars() {
             let code = match character {
                 '\n' => KeyCode::Enter,
@@ -232,9 +242,11 @@ impl Operator {
                 world.history.add(Fact::ShownRebootingWithoutIntent { node: row.name.to_string() });
             }
         }
+
         let Some(Dialog::Step(_)) = model.dialog() else { return };
         let mut frame = Buffer::empty(SCREEN);
         view::draw(model, &mut frame, SCREEN);
+
         let text: String = frame.content().iter().map(Cell::symbol).collect();
         let Some((run, step)) = own_run(model).map(RunView::decision_target) else { return };
         let is_first_request = step.is_some_and(|step| !run.steps[step].request_sent);

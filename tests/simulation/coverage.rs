@@ -1,10 +1,12 @@
-//! What the seeds of `cargo test` must reach, so that a change to the generator or the engine cannot hollow them out.
+//! What the seeds of `cargo test` must reach, so that a change to the generator or the engine cannot hollow
+//! them out.
 
 use crate::generate::generate;
 use pitstop::domain::StepKind;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Further seeds, which reach what the first ones miss: `--wait-for-pods`, a whole migration, and an exclusion.
+/// Further seeds, which reach what the first ones miss: `--wait-for-pods`, a whole migration, and an
+/// exclusion.
 pub const RARE_SEEDS: [u64; 3] = [186, 266, 332];
 
 /// In how many cases each invariant must have had something to compare.

@@ -1,4 +1,5 @@
-//! Runs a process through one of pitstop's front ends: `--yes`, a Job's runner, the console, or a user who presses any key.
+//! Runs a process through one of pitstop's front ends: `--yes`, a Job's runner, the console, or a user who
+//! presses any key.
 
 use crate::case::FrontEnd;
 use crate::dice::Dice;
@@ -38,7 +39,8 @@ pub fn parse(command: &str) -> RunArgs {
 }
 
 pub fn flags(args: RunArgs) -> RunFlags {
-    let (target, how) = (args.target, args.how);
+    let target = args.target;
+    let how = args.how;
     let roll = how.roll.with_upgrade(target.kind, how.upgrade).expect("a version");
     RunFlags { target, accept: how.accept, intervals: how.intervals, roll, drain: how.drain }
 }
@@ -64,7 +66,8 @@ fn options() -> RunOptions {
 /// Runs the process to its end. `command` started its run, whose ID is `id` if that is known.
 pub async fn execute(process: &Arc<Process>, command: &str, id: Option<RunId>, seed: u64) -> Exit {
     let env = process.connect();
-    let (backends, invocation) = (env.backends.clone(), &process.invocation);
+    let backends = env.backends.clone();
+    let invocation = &process.invocation;
     let work = async {
         match (invocation.front_end, invocation.command.as_str()) {
             (FrontEnd::Job, _) => Ok(Box::pin(run_pod(process, backends, command)).await),
@@ -84,6 +87,7 @@ pub async fn execute(process: &Arc<Process>, command: &str, id: Option<RunId>, s
             (FrontEnd::Keys, _) => Box::pin(press_keys(process, backends, command, Dice::new(seed))).await,
         }
     };
+
     embed(process.clone(), work).await.unwrap_or_else(|failure| {
         process.print(&format!("error: {}", failure.to_line()));
         Exit::from_failure(failure.kind)
@@ -146,11 +150,14 @@ async fn run_pod(process: &Arc<Process>, mut backends: Backends, command: &str) 
     backends.settings.holder = identity.holder();
     backends.settings.runner = Some(identity.clone());
     backends.apply_host_access();
-    let (ending, pod) = (process.clone(), identity.pod.clone());
+
+    let ending = process.clone();
+    let pod = identity.pod.clone();
     tokio::spawn(async move {
         ending.ended.cancelled().await;
         job::end_pod(&ending.world, &pod);
     });
+
     let runner = Runner {
         job: Job { identity, run: Some(job_run_id(command)), confirmed: None, resumption: None },
         backends,
@@ -160,6 +167,7 @@ async fn run_pod(process: &Arc<Process>, mut backends: Backends, command: &str) 
         wait: Duration::from_secs(30),
         terminate: process.terminate.clone(),
     };
+
     let ending = Box::pin(runner.execute(&mut |event| process.observe(event))).await;
     process.print(&ending.summary);
     ending.exit
@@ -171,7 +179,8 @@ async fn press_keys(
     command: &str,
     mut dice: Dice,
 ) -> Result<Exit, Failure> {
-    let (request, policy) = (request(&backends, parse(command)).await?, policy());
+    let request = request(&backends, parse(command)).await?;
+    let policy = policy();
     let prepared = Box::pin(prepare(&backends, &policy, &request, &Caller::Unattended)).await?;
     let typed = match prepared.confirmation.clone() {
         Some(ConfirmLevel::TypeName(name) | ConfirmLevel::TypeContext(name)) => name,
@@ -181,7 +190,9 @@ async fn press_keys(
     let admitted = Proposal::begin(&prepared)?.grant(&policy, Confirmation::Typed(typed))?;
     let Run { commands, mut events, cancel, .. } =
         session::begin(backends, admitted, Launch::new(OpId(1)).automatic(false));
-    let (mut next_key, leaves_at) = (Instant::now(), Instant::now() + Duration::from_mins(15));
+
+    let mut next_key = Instant::now();
+    let leaves_at = Instant::now() + Duration::from_mins(15);
     loop {
         tokio::select! {
             biased;
@@ -202,12 +213,14 @@ async fn press_keys(
     }
 }
 
-/// Returns the next key. The user mostly follows the prompts, and sometimes presses a key that makes no sense.
+/// Returns the next key. The user mostly follows the prompts, and sometimes presses a key that makes no
+/// sense.
 fn choose_key(view: &RunView, dice: &mut Dice) -> Option<RunCommand> {
     use RunCommand::{
         Abort, Automatic, Confirm, Extend, ForNode, HandOver, Pause, PauseAfterNode, Postpone, Resume, Retry,
         Skip,
     };
+
     let step = view.current()?;
     if dice.chance(if view.state == RunState::Running { 3 } else { 15 }) {
         let resume = Resume { accept: std::collections::BTreeMap::new() };
@@ -227,6 +240,7 @@ fn choose_key(view: &RunView, dice: &mut Dice) -> Option<RunCommand> {
             stale,
         ]));
     }
+
     let (target, node_step) = view.decision_target();
     let command = match target.state {
         RunState::Failed => dice.pick(&[Retry, Retry, Abort]),

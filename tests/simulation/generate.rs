@@ -66,6 +66,7 @@ impl Work {
             (Self::PowerCycle, 1),
             (Self::Migrate, 1),
         ];
+
         let turns: Vec<Self> = shares.into_iter().flat_map(|(work, share)| vec![work; share]).collect();
         // The stride mixes the kinds within a short range of seeds.
         turns[usize::try_from(seed * 12).expect("a small seed") % turns.len()]
@@ -286,6 +287,7 @@ impl Generator {
             Work::BlockedDrain => vec![FrontEnd::Console],
             _ => vec![FrontEnd::Yes, FrontEnd::Yes, FrontEnd::Yes, FrontEnd::Keys],
         };
+
         // The successor of a pod is a Job's retry, which the other themes play.
         if self.work.suits_job() && self.theme != Theme::Retries {
             options.extend([FrontEnd::Job; 2]);
@@ -398,6 +400,7 @@ impl Generator {
     /// Returns the faults that have their meaning only at a particular step.
     fn faults_of_steps(&mut self) -> Vec<ScheduledFault> {
         use StepKind::{Cordon, Drain, Preflight, Recheck, Residual, Verify};
+
         let mut faults = Vec::new();
         if self.has_peer_members() && self.dice.chance(25) {
             // A second after these steps, the next prompt is open.
@@ -407,6 +410,7 @@ impl Generator {
                 self.member_fault(),
             ));
         }
+
         if self.dice.chance(12) {
             let fault = Fault::OwnNodeFails { seconds: self.dice.pick(&[5, 55, 70]) };
             faults.push(at_step(Verify, self.dice.pick(&[3000, 20_000]), fault));
@@ -414,6 +418,7 @@ impl Generator {
         if self.cluster.hooks && self.dice.chance(50) {
             faults.push(at_step(self.dice.pick(&[Preflight, Cordon, Recheck]), 0, Fault::ProgramFails));
         }
+
         if self.work.has_remedy() && self.dice.chance(70) {
             // A remedy writes its object twice: to change it, and to restore it.
             let write = self.dice.pick(&[1, 2]);
@@ -428,9 +433,11 @@ impl Generator {
         faults
     }
 
-    /// Sometimes kills a run near its irreversible request. A colleague resumes it after the machine has booted.
+    /// Sometimes kills a run near its irreversible request. A colleague resumes it after the machine has
+    /// booted.
     fn absence(&mut self, first: &Invocation) -> Option<Vec<Invocation>> {
         use StepKind::{Back, Lock, Recheck};
+
         let faults = match self.work {
             _ if first.front_end == FrontEnd::Job => return None,
             Work::RebootWorker | Work::RebootControlPlane if self.dice.chance(15) => {

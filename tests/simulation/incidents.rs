@@ -153,6 +153,7 @@ pub fn play(seed: u64) -> Vec<String> {
         for incident in early {
             strike(&env, incident).await;
         }
+
         let model = Box::pin(run_console_sized((80, 24), connect, env.dir.path(), async |console| {
             for incident in late {
                 tokio::time::sleep(Duration::from_secs(3 + dice.up_to(10))).await;

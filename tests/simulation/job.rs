@@ -18,12 +18,14 @@ pub fn schedulable_nodes(world: &World) -> Vec<String> {
 
 /// Creates the pod of `process` on `node`, and the Job `name` if this is its first pod.
 pub fn create_pod(process: &Process, name: &str, node: &str, is_scheduled: bool) -> RunnerIdentity {
-    let (store, pod) = (process.world.sim.store(), format!("{name}-{}", process.number));
+    let store = process.world.sim.store();
+    let pod = format!("{name}-{}", process.number);
     // The Job is suspended so that the simulated controller creates no pods.
     let job = json!({
         "apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": name, "namespace": NAMESPACE},
         "spec": {"suspend": true},
     });
+
     let job = store.get(&JOBS, NAMESPACE, name).unwrap_or_else(|| store.create(&JOBS, job).expect("a Job"));
     let job_uid = job["metadata"]["uid"].as_str().expect("a UID").to_owned();
     let owner =
@@ -40,6 +42,7 @@ pub fn create_pod(process: &Process, name: &str, node: &str, is_scheduled: bool)
         },
     });
     store.create(&PODS, object).expect("a pod");
+
     RunnerIdentity {
         pod,
         namespace: NAMESPACE.to_owned(),

@@ -1,4 +1,5 @@
-//! Runs the real engine under random faults in virtual time, and checks its guarantees against the cluster's history.
+//! Runs the real engine under random faults in virtual time, and checks its guarantees against the cluster's
+//! history.
 //!
 //! `tests/simulate` explores more seeds. See "The simulation" in docs/contributing.md.
 
@@ -49,8 +50,9 @@ const COMPARED_CASES: usize = 20;
 const WATCHED_UPDATES: u64 = 8;
 /// How many months of scheduled Jobs it plays at the full size, besides the fixed ones.
 const DEFAULT_MONTHS: u64 = 2;
-/// Months that have found bugs: a stale copy showed an uncordon by another user, a reboot was only presumed, three nights
-/// passed during one inspection by the watchdog, and a run was blamed for the host pod that an earlier one had reported.
+/// Months that have found bugs: a stale copy showed an uncordon by another user, a reboot was only presumed,
+/// three nights passed during one inspection by the watchdog, and a run was blamed for the host pod that an
+/// earlier one had reported.
 const FIXED_MONTHS: [u64; 4] = [6115, 6387, 12112, 13049];
 
 /// Reads an option of `tests/simulate`.
@@ -110,7 +112,8 @@ fn in_parallel<I: Sync, T: Send>(items: &[I], work: impl Fn(&I) -> T + Sync) -> 
 /// Plays `case` again, and returns whether its history repeats. Prints the first difference.
 fn is_repeatable(name: &str, case: &Case, played: &Played) -> bool {
     let again = play(case);
-    let (first, second) = (facts(played), facts(&again));
+    let first = facts(played);
+    let second = facts(&again);
     if first != second {
         let difference = first.iter().zip(&second).find(|(first, second)| first != second);
         println!("{name}: different histories: {difference:?}");
@@ -121,7 +124,8 @@ fn is_repeatable(name: &str, case: &Case, played: &Played) -> bool {
 #[test]
 fn random_cases_violate_only_open_findings() {
     let is_default = option::<u64>("SEEDS").is_none();
-    let (first, count) = (option("SEED").unwrap_or(0), option("SEEDS").unwrap_or(DEFAULT_SEEDS));
+    let first = option("SEED").unwrap_or(0);
+    let count = option("SEEDS").unwrap_or(DEFAULT_SEEDS);
     let seeds = (first..first + count).chain(coverage::RARE_SEEDS.into_iter().filter(|_| is_default));
     let cases: Vec<(String, Case)> = match option::<PathBuf>("CASE") {
         Some(path) => vec![(path.display().to_string(), read_case(&path))],
@@ -130,18 +134,21 @@ fn random_cases_violate_only_open_findings() {
     if option("PRINT") == Some(true) {
         return cases.iter().for_each(|(name, case)| println!("# {name}\n{}", case.to_toml()));
     }
+
     let results = in_parallel(&cases, |(name, case)| {
         let case = &aim(case.clone());
         let played = play(case);
         if option("HISTORY") == Some(true) {
             println!("{}\n{}", case.to_toml(), played.transcript());
         }
+
         let mut problems = print_violations(name, &played);
         if option("SHRINK") == Some(true) {
             for violation in &played.violations {
                 println!("# {name}, shrunk\n{}", shrink::shrink(case, &violation.class).to_toml());
             }
         }
+
         if option("TWICE") == Some(true)
             || is_default && case.seed < sized(REPEATED_SEEDS / 4, REPEATED_SEEDS)
         {
@@ -149,14 +156,17 @@ fn random_cases_violate_only_open_findings() {
         }
         (problems, played.reached)
     });
+
     let mut reached = BTreeMap::<&str, usize>::new();
     for item in results.iter().flat_map(|(_, reached)| reached) {
         *reached.entry(item).or_default() += 1;
     }
+
     let counters: Vec<String> = reached.iter().map(|(item, count)| format!("{item} {count}")).collect();
     println!("{} cases reached: {}", cases.len(), counters.join(", "));
     let problems: usize = results.iter().map(|(problems, _)| problems).sum();
     assert_eq!(problems, 0, "to reduce a case, run tests/simulate --seed SEED --shrink");
+
     if is_default {
         let mut missed = coverage::minimums();
         missed.retain(|item, minimum| reached.get(item.as_str()).is_none_or(|count| count < minimum));
@@ -226,7 +236,8 @@ fn yes_and_job_have_the_same_result() {
 #[test]
 fn fixed_findings_stay_fixed() {
     in_parallel(&Vec::from_iter(saved_cases("fixed")), |(path, case)| {
-        let (name, played) = (path.display().to_string(), play(case));
+        let name = path.display().to_string();
+        let played = play(case);
         let has_returned = played.violates(case.violates.as_deref().expect("a class"));
         assert!(print_violations(&name, &played) == 0 && !has_returned, "{name}\n{}", played.transcript());
     });

@@ -1,4 +1,5 @@
-//! The network of one process. It carries the API requests, SSH and etcd, injects faults, and records the writes.
+//! The network of one process. It carries the API requests, SSH and etcd, injects faults, and records the
+//! writes.
 
 use crate::case::{Effect, Target, Trigger, Written};
 use crate::process::Process;
@@ -63,7 +64,8 @@ impl Network {
 
     async fn pass(&self) -> io::Result<()> {
         loop {
-            let (switched, link) = (self.switched.notified(), *self.link.lock());
+            let switched = self.switched.notified();
+            let link = *self.link.lock();
             match link {
                 Link::Open => return Ok(()),
                 Link::Cut => return Err(ErrorKind::ConnectionRefused.into()),
@@ -100,31 +102,38 @@ pub fn cluster(process: &Arc<Process>) -> Cluster {
 }
 
 async fn send(process: Arc<Process>, endpoint: Endpoint, request: Request<Body>) -> io::Result<Response> {
-    let (network, path) = (&process.network, request.uri().path().to_owned());
+    let network = &process.network;
+    let path = request.uri().path().to_owned();
     let (parts, body) = request.into_parts();
     let body = body.collect_bytes().await.map_err(io::Error::other)?;
     let write = write_of(&parts, &body);
+
     if write.is_some() {
         process.reach(Trigger::Write(network.writes.fetch_add(1, Ordering::Relaxed) + 1));
         if let Some(object) = written_object(&path) {
             process.reach_write_to(object);
         }
     }
+
     let sent = process.world.history.elapsed();
-    // This watch only brings a renewal forward, and must not use up the faults that are meant for other requests.
+    // This watch only brings a renewal forward, and must not use up the faults that are meant for other
+    // requests.
     let is_lock_watch = parts.method == Method::GET
         && path.ends_with("/kube-system/leases")
         && parts.uri.query().is_some_and(|query| query.contains("pitstop"));
     let effect = if is_lock_watch { None } else { network.take_effect(&path, write.is_some()) };
     sleep(Duration::from_millis(if effect == Some(Effect::Slow) { 8000 } else { 1 })).await;
     network.pass().await?;
+
     if write.is_some()
         && effect.is_some()
         && let Some(object) = written_object(&path)
     {
         process.world.reached.lock().insert(format!("faulty write {object:?}"));
     }
-    let (world, number) = (process.world.clone(), process.number);
+
+    let world = process.world.clone();
+    let number = process.number;
     let deliver = async move {
         let response = endpoint.oneshot(Request::from_parts(parts, Body::from(body))).await?;
         if let Some(write) = write.filter(|_| response.status().is_success()) {
@@ -133,6 +142,7 @@ async fn send(process: Arc<Process>, endpoint: Endpoint, request: Request<Body>)
         }
         Ok::<_, io::Error>(response)
     };
+
     let response = match effect {
         None | Some(Effect::Slow) => deliver.await?,
         Some(Effect::Error) => status(500, "InternalError"),
@@ -147,6 +157,7 @@ async fn send(process: Arc<Process>, endpoint: Endpoint, request: Request<Body>)
             return Err(ErrorKind::ConnectionReset.into());
         }
     };
+
     sleep(Duration::from_millis(2)).await;
     network.pass().await?;
     Ok(response)

@@ -1,4 +1,5 @@
-//! Plays a month of scheduled Jobs with faults, lost runners and configuration changes, and with no command from a person.
+//! Plays a month of scheduled Jobs with faults, lost runners and configuration changes, and with no command
+//! from a person.
 //!
 //! Each night has one Job. The days are omitted, because an idle cluster costs CPU time too.
 
@@ -89,27 +90,34 @@ pub fn play(seed: u64) -> Played {
             host_pods: dice.chance(50),
             ..Cluster::default()
         };
+
         let world = World::start(&cluster, dice.chance(25)).await;
         world.note(format!("{cluster:?}"));
         crate::programs::install(&world);
-        // Publishing the live view costs a fifth of the CPU time, and no one attaches. Roles without it are supported.
+
+        // Publishing the live view costs a fifth of the CPU time, and no one attaches. Roles without it are
+        // supported.
         if dice.chance(75) {
             let name = Some("pitstop-status".to_owned());
             world.sim.faults().forbid(RequestFilter { name, ..RequestFilter::default() });
         }
+
         let nodes: Vec<String> = world.sim.machines().iter().map(|it| it.name().to_owned()).collect();
         for node in &nodes {
             world.sim.host(node).expect("a host").update_faults(|it| it.reboot_required = false);
             world.history.add(Fact::Needs { node: node.clone(), reboots: 0 });
         }
+
         // Enabling the CronJob confirms all of its runs, so the invariants treat them as one.
         world.history.add(Fact::Confirmed { run: 0, goal: Goal::Reboot, nodes, max_unavailable: Some(1) });
         let (release, processes, notices, inspection) = Default::default();
         let chart = Arc::new(Chart { world: world.clone(), release, processes, notices, inspection });
         tokio::task::spawn_local(chart.clone().watch());
+
         let (needs, totals, copies, violations) = Default::default();
         let mut month = Month { world, chart, dice, needs, totals, copies, violations };
         month.upgrade_release();
+
         for night in 1..=NIGHTS {
             Box::pin(month.play_night(night)).await;
             if !month.violations.is_empty() {
@@ -141,7 +149,9 @@ impl Chart {
         loop {
             schedule.tick().await;
             let _inspection = self.inspection.lock().await;
-            let (process, policy) = (self.process(Vec::new()), policy());
+            let process = self.process(Vec::new());
+            let policy = policy();
+
             let name = format!("watchdog-{}", process.number);
             let identity = RunnerIdentity {
                 pod: name.clone(),
@@ -153,6 +163,7 @@ impl Chart {
                 requested_by: None,
                 snapshot_volume: None,
             };
+
             let env = connect(&process, &identity, *self.release.lock());
             let watchdog = Watchdog { backends: &env.backends, policy: &policy, namespace: job::NAMESPACE };
             // Its next Job replaces this one.
@@ -169,7 +180,8 @@ impl Chart {
 
 impl Month {
     fn upgrade_release(&mut self) {
-        let (interval_seconds, patch_seconds) = (self.dice.pick(&[1, 2]), self.dice.pick(&[0, 5, 10]));
+        let interval_seconds = self.dice.pick(&[1, 2]);
+        let patch_seconds = self.dice.pick(&[0, 5, 10]);
         let release = Release { interval_seconds, patch_seconds, has_hooks: self.dice.chance(30) };
         if std::mem::replace(&mut *self.chart.release.lock(), release).has_hooks != release.has_hooks {
             self.world.history.add(Fact::HooksConfigured(release.has_hooks));
@@ -186,6 +198,7 @@ impl Month {
         if self.dice.chance(25) {
             self.upgrade_release();
         }
+
         // Most faults only matter while a node is serviced.
         for machine in world.sim.machines() {
             // The only control-plane node needs --accept-outage.
@@ -200,24 +213,29 @@ impl Month {
                 world.history.add(Fact::Needs { node, reboots: *total });
             }
         }
+
         world.note(format!(
             "NIGHT {night}, calm: {is_calm}, {:?}, due: {:?}",
             *self.chart.release.lock(),
             self.needs.keys()
         ));
+
         let blocked = self.undrainable_nodes();
         let name = format!("night-{night}");
         let condition = Box::pin(self.run_job(&name, is_calm)).await;
         job::end_job(&world, &name, condition);
+
         if !is_calm {
             self.await_morning().await;
         }
         self.collect_garbage(night);
         self.expire_copies(night);
+
         if night == BLOCKED_NIGHTS {
             world.sim.store().remove(&POD_DISRUPTION_BUDGETS, "shop", "ledger");
         }
         self.needs.retain(|node, need| world.sim.machine(node).expect("a machine").reboots() == need.reboots);
+
         let mut overdue = Vec::new();
         for (node, need) in &mut self.needs {
             need.calm_nights = if is_calm && !blocked.contains(node) { need.calm_nights + 1 } else { 0 };
@@ -237,13 +255,15 @@ impl Month {
             self.world.sim.host(machine.name()).expect("a host").update_faults(|it| it.reboot_cuts = false);
         }
         sleep(WATCHDOG_INTERVAL).await;
-        // A calm night can take only seconds, so one inspection could otherwise hold the lock for several of them.
+        // A calm night can take only seconds, so one inspection could otherwise hold the lock for several of
+        // them.
         drop(self.chart.inspection.lock().await);
     }
 
     /// Removes old Jobs as the CronJob's controller would, and the disks of their pods.
     fn collect_garbage(&self, night: usize) {
-        let (store, name) = (self.world.sim.store(), format!("night-{}", night.saturating_sub(2)));
+        let store = self.world.sim.store();
+        let name = format!("night-{}", night.saturating_sub(2));
         for process in self.chart.processes.lock().iter() {
             if store.remove(&PODS, job::NAMESPACE, &format!("{name}-{}", process.number)).is_some() {
                 drop(std::fs::remove_dir_all(&process.state_dir));
@@ -276,7 +296,8 @@ impl Month {
 
     /// Acts as the Job's controller with the chart's failure policy. Returns the Job's final condition.
     async fn run_job(&mut self, name: &str, is_calm: bool) -> &'static str {
-        let (deadline, mut failures) = (Instant::now() + PATIENCE, 0);
+        let deadline = Instant::now() + PATIENCE;
+        let mut failures = 0;
         let mut counts =
             if is_calm { vec![] } else { vec![self.dice.pick(&[0, 0, 1]), self.dice.pick(&[1, 2, 3])] };
         while failures <= BACKOFF_LIMIT {
@@ -284,13 +305,16 @@ impl Month {
                 self.violate("nights/hang", format!("{name} does not end"));
                 break;
             }
+
             let nodes = job::schedulable_nodes(&self.world);
             if nodes.is_empty() {
                 sleep(Duration::from_mins(1)).await;
                 continue;
             }
+
             let faults = (0..counts.pop().unwrap_or_default()).map(|_| self.fault()).collect();
-            let (process, node) = (self.chart.process(faults), self.dice.pick(&nodes));
+            let process = self.chart.process(faults);
+            let node = self.dice.pick(&nodes);
             let identity = job::create_pod(&process, name, &node, true);
             match Box::pin(self.run_pod(&process, identity, deadline)).await.map(Exit::code) {
                 Some(0) => return "Complete",
@@ -298,6 +322,7 @@ impl Month {
                 Some(75 | 130) => {}
                 _ => failures += 1,
             }
+
             let cannot_start = !is_calm && self.dice.chance(20);
             if cannot_start {
                 self.world.note("FAULT: no successor can start for 15m".to_owned());
@@ -314,10 +339,13 @@ impl Month {
         identity: RunnerIdentity,
         deadline: Instant,
     ) -> Option<Exit> {
-        let (world, pod, node) = (self.world.clone(), identity.pod.clone(), identity.node.to_string());
+        let world = self.world.clone();
+        let pod = identity.pod.clone();
+        let node = identity.node.to_string();
         let machine = world.sim.machine(&node).expect("a machine").clone();
         world.note(format!("process {} on {node}", process.number));
         process.reach(Trigger::Start);
+
         let mut task =
             tokio::task::spawn_local(execute(process.clone(), identity, *self.chart.release.lock()));
         let exit = loop {
@@ -330,14 +358,18 @@ impl Month {
                 },
             }
         };
+
         process.network.switch(Link::Cut);
         process.ended.cancel();
+
         // A runner reports every result but these.
         if exit.is_some_and(|exit| !matches!(exit, Exit::Done | Exit::HandedOver)) {
             self.chart.notify();
         }
+
         if exit.is_none() && machine.is_on() && self.dice.chance(50) {
-            let (machine, minutes) = (machine.clone(), self.dice.pick(&[3, 20, 40]));
+            let machine = machine.clone();
+            let minutes = self.dice.pick(&[3, 20, 40]);
             // Without an API server no pod can start, so a longer outage could only be reported from outside.
             let stops_api = machine.is_control_plane() && world.spec.control_planes == 1;
             let minutes = if stops_api { minutes.min(20) } else { minutes };
@@ -348,6 +380,7 @@ impl Month {
                 machine.power_on();
             });
         }
+
         // Only its kubelet or the watchdog can end a pod.
         while !machine.is_on() && !job::has_pod_ended(&world, &pod) {
             sleep(Duration::from_secs(10)).await;
@@ -358,10 +391,13 @@ impl Month {
 
     fn fault(&mut self) -> ScheduledFault {
         use StepKind::{Back, Cordon, Down, Drain, Lock, Preflight, Reboot, Uncordon, Unlock, Verify};
+
         let dice = &mut self.dice;
         let step = dice.pick(&[Lock, Preflight, Cordon, Drain, Reboot, Down, Back, Verify, Uncordon, Unlock]);
-        let (count, write) = (dice.pick(&[1, 1, 2]), dice.pick(&[1, 3, 6, 10, 20, 40]));
+        let count = dice.pick(&[1, 1, 2]);
+        let write = dice.pick(&[1, 3, 6, 10, 20, 40]);
         let at = if dice.chance(80) { Trigger::Step(step, count) } else { Trigger::Write(write) };
+
         let requests = Fault::Requests {
             target: dice.pick(&[
                 Target::Reads,
@@ -379,7 +415,9 @@ impl Month {
             ]),
             times: dice.pick(&[1, 3, 100]),
         };
-        let (control_plane, seconds) = (dice.chance(40), dice.pick(&[40, 200, 900]));
+
+        let control_plane = dice.chance(40);
+        let seconds = dice.pick(&[40, 200, 900]);
         let fault = dice.pick(&[
             Fault::Kill,
             Fault::Kill,
@@ -407,6 +445,7 @@ impl Month {
                 self.violate("nights/cordoned", format!("{node} stays cordoned after {}s", since.as_secs()));
             }
         }
+
         self.violations.extend(invariants::check(&history));
         Played {
             history,
@@ -419,7 +458,8 @@ impl Month {
 
 /// Returns each of pitstop's cordons, with its start and its end.
 fn cordons(history: &[Entry]) -> Vec<(String, Duration, Option<Duration>)> {
-    let (mut open, mut found) = (BTreeMap::new(), Vec::new());
+    let mut open = BTreeMap::new();
+    let mut found = Vec::new();
     for entry in history {
         let Fact::Node { name, state } = &entry.fact else { continue };
         if state.marks.contains(&Mark::Cordon) {
@@ -466,6 +506,7 @@ async fn execute(process: Arc<Process>, identity: RunnerIdentity, release: Relea
         wait: Duration::from_secs(30),
         terminate: process.terminate.clone(),
     };
+
     let mut observe = |event: &_| process.observe(event);
     let ending = embed(process.clone(), Box::pin(runner.execute(&mut observe))).await;
     process.print(&format!("EXIT {}: {}", ending.exit.code(), ending.summary));

@@ -1,4 +1,5 @@
-//! Plays a case in virtual time: runs its processes, heals the faults, recovers every run, and checks the history.
+//! Plays a case in virtual time: runs its processes, heals the faults, recovers every run, and checks the
+//! history.
 
 use crate::aim::Trace;
 use crate::case::{Case, FrontEnd, Invocation, Mess, Trigger, User};
@@ -80,6 +81,7 @@ pub fn in_virtual_time<T: Send, F: Future<Output = T>>(
             work().await
         })
     };
+
     std::thread::scope(|scope| {
         std::thread::Builder::new().stack_size(32 << 20).spawn_scoped(scope, work).expect("a thread").join()
     })
@@ -97,19 +99,23 @@ pub fn play(case: &Case) -> Played {
     let played = in_virtual_time(case.seed, || async {
         let world = World::start(&case.cluster, case.processes[0].command.starts_with("resolve")).await;
         world.reached.lock().insert(format!("cluster {:?}", case.cluster.distribution));
+
         let mut run_of_twin = None;
         if case.cluster.has_twin {
             run_of_twin = Box::pin(twin::leave_unfinished_run(&world, &case.processes[0].command)).await;
         }
         crate::programs::install(&world);
+
         if let Some(node) = case.processes[0].command.strip_prefix("replace ") {
             world.sim.machine(node).expect("a machine").power_off();
             sleep(Duration::from_mins(6)).await;
         }
+
         // A user can continue after the warning that an application has not recovered.
         let has_user =
             case.processes.iter().any(|it| matches!(it.front_end, FrontEnd::Keys | FrontEnd::Console));
         world.history.add(Fact::Undisturbed(!has_user));
+
         let mut stage = Stage { case, world, commands: Vec::new(), processes: Vec::new() };
         stage.run_processes().await;
         stage.heal().await;
@@ -153,6 +159,7 @@ impl Stage<'_> {
             let run = if invocation.is_takeover() { 0 } else { self.confirm(&invocation.command) };
             self.spawn(run, invocation.clone());
         }
+
         let all = futures::future::join_all(self.processes.iter().map(|process| process.ended.cancelled()));
         let _ = timeout(Duration::from_mins(20), all).await;
     }
@@ -198,11 +205,13 @@ impl Stage<'_> {
             _ if words.contains(&"--no-drain") => Goal::RebootWithPods,
             _ => Goal::Reboot,
         };
+
         let nodes = words.iter().filter(|word| self.world.sim.machine(word).is_some());
         let limit = words.windows(2).find(|pair| pair[0] == "--max-unavailable");
         let is_roll = matches!(words[0], "roll" | "upgrade");
         let max_unavailable = is_roll.then(|| limit.map_or(1, |pair| pair[1].parse().expect("a number")));
-        let (run, nodes) = (self.commands.len(), nodes.map(|node| (*node).to_owned()).collect());
+        let run = self.commands.len();
+        let nodes = nodes.map(|node| (*node).to_owned()).collect();
         self.world.history.add(Fact::Confirmed { run, goal, nodes, max_unavailable });
         self.commands.push(command.to_owned());
         run
@@ -226,7 +235,9 @@ impl Stage<'_> {
     }
 
     fn spawn_for(&mut self, run: RunNumber, id: Option<RunId>, invocation: Invocation) -> Arc<Process> {
-        let (world, command, seed) = (self.world.clone(), self.commands[run].clone(), self.case.seed);
+        let world = self.world.clone();
+        let command = self.commands[run].clone();
+        let seed = self.case.seed;
         let Invocation { front_end, user, .. } = invocation;
         world.note(format!(
             "process {} of {user:?}, {front_end:?}: {}",
@@ -234,10 +245,12 @@ impl Stage<'_> {
             invocation.command
         ));
         world.reached.lock().insert(format!("front end {front_end:?}"));
+
         let process = Process::new(&world, run, invocation, &self.processes);
         self.processes.push(process.clone());
         world.history.add(Fact::Started { process: process.number, run });
         process.reach(Trigger::Start);
+
         let handle = process.clone();
         tokio::task::spawn_local(async move {
             let exit = Box::pin(front_end::execute(&process, &command, id, seed)).await;
@@ -267,6 +280,7 @@ impl Stage<'_> {
         for process in &self.processes {
             process.network.clear_rules();
         }
+
         for process in &self.processes {
             self.wait_for(process).await;
         }
@@ -278,7 +292,8 @@ impl Stage<'_> {
 
     /// Returns the process that drove the run last: the one whose lock remains, or else the newest.
     fn last_driver(&self, run: RunNumber) -> Option<&Arc<Process>> {
-        let (mut is_locked, mut writer) = (false, None);
+        let mut is_locked = false;
+        let mut writer = None;
         for entry in self.world.history.entries() {
             match entry.fact {
                 Fact::Lock { is_held, .. } => is_locked = is_held,
@@ -286,6 +301,7 @@ impl Stage<'_> {
                 _ => {}
             }
         }
+
         let newest = self.processes_of(run).rfind(|process| process.with_view(|_| ()).is_some());
         let is_final = newest.and_then(|process| process.report()).is_some_and(|report| report.is_final);
         // An older process can acquire the lock after a newer one has ended the run.
@@ -321,6 +337,7 @@ impl Stage<'_> {
             if self.case.resumes {
                 attempts[0].0 = "resume";
             }
+
             // A Job that is killed before it has stored its journal leaves only its lock.
             attempts.push(("unlock", user));
             for (command, user) in attempts {
@@ -335,9 +352,11 @@ impl Stage<'_> {
                 self.wait_for(&process).await;
             }
         }
+
         if self.case.cluster.mess == Some(Mess::TightBudget) {
             self.abort_remedies().await;
         }
+
         // Let late requests arrive.
         sleep(Duration::from_secs(21)).await;
         self.world.history.add(Fact::Recovered);

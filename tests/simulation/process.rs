@@ -66,6 +66,7 @@ impl Process {
             FrontEnd::Job => world.dir.path().join(format!("pod-{number}")),
             FrontEnd::Yes | FrontEnd::Keys | FrontEnd::Console => world.state_dir(invocation.user),
         };
+
         Arc::new_cyclic(|this| Self {
             number,
             run,
@@ -87,9 +88,11 @@ impl Process {
 
     /// Returns backends that reach the cluster only through this process's network.
     pub fn connect(self: &Arc<Self>) -> TestEnv {
-        let (world, dir) = (&self.world, scratch_dir());
+        let world = &self.world;
+        let dir = scratch_dir();
         let mut backends = build_backends(&world.sim, dir.path(), None, crate::network::dialer(self));
         backends.cluster = crate::network::cluster(self);
+
         if world.is_twin.load(Ordering::Relaxed) {
             backends.cluster = backends.cluster.with_route("twin");
         }
@@ -97,10 +100,12 @@ impl Process {
             let dialer = crate::network::dialer(self);
             backends.etcd = Some(Etcd::new(EtcdOptions::default(), dialer, backends.hosts.clone()));
         }
+
         let settings = &mut backends.settings;
         settings.holder = format!("{:?}@desk", self.invocation.user).to_lowercase();
         settings.state_dir = self.state_dir.clone();
         settings.snapshot_dir = world.snapshot_dir.lock().clone();
+
         // Short timeouts keep cases cheap.
         settings.timing.lease = Duration::from_secs(30);
         settings.timing.poll = Duration::from_secs(4);
@@ -109,11 +114,13 @@ impl Process {
         // A node that fails again must then be Ready for 2m.
         settings.timing.verify_timeout = Duration::from_mins(4);
         settings.timing.load_balancer_delay = Duration::from_secs(5);
+
         if world.spec.patch_seconds > 0 {
             let argv = vec!["sleep".to_owned(), world.spec.patch_seconds.to_string()];
             settings.service.patch = Some(CommandSpec { argv, timeout: Duration::from_mins(5) });
         }
         crate::programs::configure(&mut settings.service, world);
+
         let env = TestEnv { sim: world.sim.clone(), backends, dir, auditor: None };
         if world.spec.host_pods { env.via_pod() } else { env }
     }
@@ -161,12 +168,15 @@ impl Process {
         if world.healed.is_cancelled() || self.ended.is_cancelled() {
             return;
         }
+
         world.note(format!("FAULT in process {}: {fault:?}", self.number));
         world.reached.lock().insert(format!("fault {}", fault.name()));
+
         let node = self.progress.lock().node.clone().unwrap_or_else(|| "cp-1".to_owned());
         if !matches!(fault, Fault::Kill | Fault::Interrupt | Fault::Stall { .. } | Fault::Requests { .. }) {
             world.history.add(Fact::Undisturbed(false));
         }
+
         match fault {
             Fault::Kill => self.kill(),
             // Outside a Job, pitstop handles signals only while it follows a run.
@@ -225,7 +235,8 @@ impl Process {
         self.terminate.cancel();
     }
 
-    /// Cuts the process off from the cluster and from its user's disk, and lets its tasks wind down unobserved.
+    /// Cuts the process off from the cluster and from its user's disk, and lets its tasks wind down
+    /// unobserved.
     pub fn kill(&self) {
         // Replacing a state directory would hide the journal of another process that is using it.
         let is_shared =
@@ -257,16 +268,19 @@ impl Embedder for Process {
         if self.invocation.front_end == FrontEnd::Console && self.remedies.observe(self, event) {
             return;
         }
+
         if matches!(self.invocation.front_end, FrontEnd::Keys | FrontEnd::Console)
             && is_skip_by_user(&event.change)
         {
             self.world.history.add(Fact::Skipped { run: self.run });
         }
+
         let mut progress = self.progress.lock();
         match (RunView::from_first_event(event), &mut progress.view) {
             (None, Some(view)) => view.apply(event),
             (view, _) => progress.view = view,
         }
+
         let Some(view) = &progress.view else { return };
         if let RunChange::Finished { state, left, open } = &event.change {
             let report = summarize(view, *state, left.len(), open);
@@ -282,6 +296,7 @@ impl Embedder for Process {
             }
             return;
         }
+
         let (view, change) = match &event.change {
             RunChange::Child { step, child } => {
                 let node_run = view.roll.as_ref().and_then(|roll| roll.node_run(*step));
@@ -289,6 +304,7 @@ impl Embedder for Process {
             }
             change => (Some(view), change),
         };
+
         if self.invocation.front_end != FrontEnd::Yes
             && matches!(
                 change,
@@ -297,10 +313,12 @@ impl Embedder for Process {
         {
             self.print(&format!("{change:?}"));
         }
+
         let (Some(view), RunChange::StepStarted { step, .. }) = (view, change) else { return };
         let Some(step) = view.steps.get(*step).map(|step| step.step.clone()) else { return };
         progress.node = step.node.as_ref().map(|node| node.to_string()).or(progress.node.take());
         progress.steps.push(step.kind);
+
         let count = progress.steps.iter().filter(|kind| **kind == step.kind).count();
         drop(progress);
         self.world.reached.lock().insert(format!("step {:?}", step.kind));

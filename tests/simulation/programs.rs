@@ -28,7 +28,8 @@ fn command(args: &str) -> CommandSpec {
 
 /// Adds hooks and a health check to a user's configuration.
 pub fn configure_hooks(service: &mut ServiceOptions) {
-    (service.before, service.after) = (Some(command("before")), Some(command("after")));
+    service.before = Some(command("before"));
+    service.after = Some(command("after"));
     service.health.before_node = Some(command("before {node}"));
     service.health.after_node = Some(command("after {node}"));
     let CommandSpec { argv, timeout } = command("health");
@@ -47,15 +48,18 @@ pub fn configure(service: &mut ServiceOptions, world: &World) {
     if !world.spec.programs {
         return;
     }
+
     service.program = vec![PROGRAM.to_owned()];
     service.commands.insert("service".to_owned(), command("service {node}"));
     if world.spec.command == CommandEffect::DeclaredReboot {
         service.rebooting_commands.insert("service".to_owned());
     }
     service.replace.command = Some(command("provision {node}"));
+
     let password = world.dir.path().join("password");
     std::fs::write(&password, "password").expect("a file");
     std::fs::set_permissions(&password, std::os::unix::fs::PermissionsExt::from_mode(0o600)).expect("a mode");
+
     for machine in world.sim.machines() {
         let bmc = Bmc {
             host: machine.name().to_owned(),
@@ -73,6 +77,7 @@ pub fn install(world: &Arc<World>) {
     if world.spec.hooks {
         world.history.add(Fact::HooksConfigured(true));
     }
+
     let world = Arc::downgrade(world);
     substitute_on_thread(move |args| {
         let world = world.upgrade().expect("a world");
@@ -90,7 +95,8 @@ pub fn install(world: &Arc<World>) {
     });
 }
 
-/// Runs one program, and returns its output. It takes effect at once, so that it does even if pitstop is killed meanwhile.
+/// Runs one program, and returns its output. It takes effect at once, so that it does even if pitstop is
+/// killed meanwhile.
 async fn run(world: &World, args: &[&str]) -> &'static str {
     let machine = |node: &str| world.sim.machine(node).expect("a machine");
     let ran = |program| world.history.add(Fact::Ran(program));
@@ -127,6 +133,7 @@ async fn run(world: &World, args: &[&str]) -> &'static str {
         // A health check, or pitstop's own check of a migration's new cluster.
         _ => {}
     }
+
     sleep(Duration::from_secs(seconds)).await;
     ""
 }

@@ -33,6 +33,7 @@ fn simplifications(case: &Case) -> Vec<Case> {
             all.push(candidate);
         }
     };
+
     for index in (1..case.processes.len()).rev() {
         add(&|case| drop(case.processes.remove(index)));
     }
@@ -41,6 +42,7 @@ fn simplifications(case: &Case) -> Vec<Case> {
             add(&|case| _ = case.processes[index].faults.remove(fault));
         }
     }
+
     let options: [fn(&mut Cluster); 9] = [
         |cluster| cluster.has_twin = false,
         |cluster| cluster.distribution = Distribution::Kubeadm,
@@ -52,9 +54,11 @@ fn simplifications(case: &Case) -> Vec<Case> {
         |cluster| cluster.hooks = false,
         |cluster| cluster.mess = None,
     ];
+
     for option in options {
         add(&|case| option(&mut case.cluster));
     }
+
     let needed = if case.processes.iter().any(|process| process.command.contains("cp-")) { 3 } else { 1 };
     if !case
         .processes
@@ -63,6 +67,7 @@ fn simplifications(case: &Case) -> Vec<Case> {
     {
         add(&|case| case.cluster.control_planes = case.cluster.control_planes.min(needed));
     }
+
     add(&|case| case.processes.iter_mut().for_each(|process| process.front_end = FrontEnd::Yes));
     add(&|case| case.resumes = false);
     all

@@ -65,6 +65,7 @@ fn scenario(dice: &mut Dice) -> String {
         ),
         ("Deployment", "other", "side", ""),
     ];
+
     for (kind, name, pool, rest) in workloads {
         let ready = dice.pick(&[1, 6, 15, 40]);
         text += &format!(

@@ -48,6 +48,7 @@ fn scenario(spec: &Cluster, has_blocker: bool) -> Scenario {
         Distribution::Managed => "[cluster]\nversion = 'v1.34.2-eks-1a2b3c4'\n",
         Distribution::Kubeadm | Distribution::Microk8s => "",
     };
+
     if *workers > 0 {
         text += "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'web'\nreplicas = 2\n\
                  budget = { max_unavailable = 1 }\n";
@@ -58,6 +59,7 @@ fn scenario(spec: &Cluster, has_blocker: bool) -> Scenario {
     if spec.mess == Some(Mess::SlowApplication) {
         text += "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'index'\nreplicas = 3\nstart = '100s'\n";
     }
+
     if spec.mess == Some(Mess::SingleReplicas) {
         for name in ["till", "mail"] {
             text += &format!(
@@ -65,10 +67,12 @@ fn scenario(spec: &Cluster, has_blocker: bool) -> Scenario {
             );
         }
     }
+
     if has_blocker || spec.mess == Some(Mess::TightBudget) {
         text += "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'ledger'\nreplicas = 2\n\
                  budget = { min_available = 2 }\n";
     }
+
     for (prefix, count) in [("cp", control_planes), ("worker", workers)] {
         for number in 1..=*count {
             text += &format!(
@@ -96,6 +100,7 @@ impl World {
         let sim =
             Arc::new(sim::Cluster::start(scenario(spec, has_blocker), Pace::default()).expect("a cluster"));
         sim.adopt_credentials(CREDENTIALS.clone());
+
         if spec.load_balancer && spec.workers > 0 {
             let service = json!({
                 "apiVersion": "v1", "kind": "Service", "metadata": {"name": "web", "namespace": "shop"},
@@ -103,11 +108,13 @@ impl World {
             });
             sim.store().create(&SERVICES, service).expect("a Service");
         }
+
         if spec.distribution == Distribution::Managed {
             sim.act(Action::DeleteNode { node: "cp-1".to_owned() }).await;
             // Let its pods be collected.
             tokio::time::sleep(Duration::from_mins(2)).await;
         }
+
         let dir = scratch_dir();
         let world = Arc::new(Self {
             spec: spec.clone(),
@@ -123,14 +130,17 @@ impl World {
             is_twin: AtomicBool::default(),
             dir,
         });
+
         for machine in world.sim.machines() {
-            let (world, node) = (Arc::downgrade(&world), machine.name().to_owned());
+            let world = Arc::downgrade(&world);
+            let node = machine.name().to_owned();
             machine.on_disruption(move |kind| {
                 let Some(world) = world.upgrade() else { return };
                 // The roll's own command has requested this, and is judged as such.
                 if kind == Disruption::Reboot && world.is_command_rebooting.load(Ordering::Relaxed) {
                     return world.history.add(Fact::RebootQueued { node: node.clone() });
                 }
+
                 match kind {
                     Disruption::Reboot => {
                         expect_journaled(&world.history, world.dir.path(), format!("reboot {node}"));
@@ -142,10 +152,12 @@ impl World {
                     ),
                     Disruption::Patch | Disruption::Kubeadm | Disruption::KubeletRestart => {}
                 }
+
                 world.expect_snapshot(&node);
                 world.history.add(Fact::Disruption { node: node.clone(), kind });
             });
         }
+
         world.history.add(Fact::StabilityWindow(Duration::from_secs(30)));
         world.history.add(Fact::HasEtcd(spec.distribution == Distribution::Kubeadm));
         if let Some(mess) = spec.mess {
@@ -190,7 +202,8 @@ impl World {
             .clone()
     }
 
-    /// Gives the user a copy of the state directory as it is now. The tasks of a killed process keep the original.
+    /// Gives the user a copy of the state directory as it is now. The tasks of a killed process keep the
+    /// original.
     pub fn freeze_state_dir(&self, user: User) {
         let old = self.state_dir(user);
         let new = old.with_added_extension("next");
@@ -209,6 +222,7 @@ impl World {
         if !self.sim.ensemble().has_quorum() || (object["spec"]["unschedulable"] == true) == cordons {
             return;
         }
+
         self.history.add(Fact::Edited { node: node.to_owned(), cordons });
         let request = http::Request::patch(format!("/api/v1/nodes/{node}?fieldManager=kubectl"))
             .header("content-type", "application/strategic-merge-patch+json")
@@ -316,6 +330,7 @@ impl World {
             | Mess::BrokenSafeguard
             | Mess::TightBudget => {}
         }
+
         self.reached.lock().insert(format!("mess {mess:?}"));
         tokio::time::sleep(Duration::from_mins(if mess == Mess::DeadWorker { 7 } else { 1 })).await;
     }

@@ -14,11 +14,13 @@ fn generated_code_is_up_to_date() {
         .out_dir(out.path())
         .compile_fds(descriptors)
         .unwrap();
+
     let generated = std::fs::read_to_string(out.path().join("etcdserverpb.rs")).unwrap();
     let checked_in = source.join("etcd.generated.rs");
     if std::env::var_os("UPDATE_ETCD_API").is_some() {
         std::fs::write(&checked_in, &generated).unwrap();
     }
+
     assert_eq!(
         std::fs::read_to_string(checked_in).unwrap(),
         generated,

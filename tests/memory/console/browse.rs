@@ -32,6 +32,7 @@ fn first_screen_shows_usage_and_falls_back_to_requests_quietly() {
             assert!(screen.contains("api ●"), "{screen}");
             env.sim.faults().clear();
         }
+
         driver.wait_for("CPU USE").await;
         driver.type_text("q").await;
     });
@@ -85,6 +86,7 @@ fn pod_description_and_yaml_hide_secrets() {
                 json!("hunter2");
         });
         modified.expect("the pod");
+
         driver.wait_for("CPU USE").await;
         driver.wait_for("shop/cart").await;
         driver.type_line(":pods shop").await;
@@ -97,6 +99,7 @@ fn pod_description_and_yaml_hide_secrets() {
         driver.wait_for("1 of 1").await;
         driver.type_text("c").await;
         driver.wait_for("Copied").await;
+
         let copied = driver.copied.lock().expect("the clipboard").clone();
         assert_eq!(copied.len(), 2);
         assert!(
@@ -115,10 +118,12 @@ fn check_page_agrees_with_check_command() {
         driver.wait_for("Checks: ").await;
         driver.type_text("c").await;
         driver.wait_for("Copied").await;
+
         let page = driver.copied.lock().expect("the clipboard").concat();
         let (_, gates) = check::evaluate(&env.backends, false, None).await.expect("results");
         let (failed, rest) = page.split_once("\nPassed\n").expect("passed checks");
         assert!(failed.contains("✗ static-pods") && failed.contains("Fix: "), "{page}");
+
         for gate in gates {
             let is_listed = match gate.verdict {
                 Verdict::Failed => failed.contains(&format!("✗ {} ", gate.name)),
@@ -138,6 +143,7 @@ fn run_history_opens_selected_report() {
         driver.type_line(":runs").await;
         driver.wait_for("No runs have been started").await;
         escape(driver).await;
+
         for node in ["worker-1", "worker-2"] {
             driver.type_line(&format!(":cordon {node}")).await;
             driver.wait_for_dialog("Esc").await;
@@ -145,11 +151,13 @@ fn run_history_opens_selected_report() {
             driver.type_text("y").await;
             tokio::time::sleep(std::time::Duration::from_secs(10)).await;
         }
+
         driver.type_line(":runs").await;
         driver.wait_for("DURATION").await;
         driver.type_line("j").await;
         let report = driver.wait_for("Steps").await;
         assert!(report.contains("Report of run cordon-worker-1") && !report.contains("| --- |"), "{report}");
+
         escape(driver).await;
         driver.wait_for("DURATION").await;
         driver.hang_up();

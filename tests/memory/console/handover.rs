@@ -22,6 +22,7 @@ fn colleague_resumes_a_run_that_was_handed_over_while_the_node_is_down() {
         let (mut bob, bobs_dir) = (env.backends.clone(), env.dir.path().join("bob"));
         bob.settings.holder = "bob@laptop".to_owned();
         bob.settings.state_dir.clone_from(&bobs_dir);
+
         let first =
             run_console_sized((80, 24), connect(env.backends.clone()), env.dir.path(), async |driver| {
                 start_reboot(driver, "cp-2").await;
@@ -37,6 +38,7 @@ fn colleague_resumes_a_run_that_was_handed_over_while_the_node_is_down() {
                 assert!(!screen.contains("left behind"), "{screen}");
                 driver.type_text("q").await;
             });
+
         let second = run_console_sized((80, 24), connect(bob), &bobs_dir, async |driver| {
             driver.wait_for("Reboot of cp-2 was handed over by").await;
             driver.type_text("l").await;
@@ -49,6 +51,7 @@ fn colleague_resumes_a_run_that_was_handed_over_while_the_node_is_down() {
             driver.wait_for("reboot done in").await;
             driver.type_text("q").await;
         });
+
         tokio::join!(Box::pin(first), Box::pin(second));
         assert_eq!(env.sim.machine("cp-2").expect("a machine").reboots(), 1);
         assert!(!is_cordoned(&env, "cp-2"));

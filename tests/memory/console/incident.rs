@@ -66,6 +66,7 @@ fn opens_without_quorum() {
         for node in ["cp-2", "cp-3"] {
             env.sim.machine(node).expect("a machine").power_off();
         }
+
         sleep(Duration::from_secs(30)).await;
         open(&env, async |console| {
             expect_within(console, 40, "etcd has no quorum").await;
@@ -108,6 +109,7 @@ fn shows_and_opens_the_failed_run_of_a_colleague() {
         theirs.settings.holder = "bob@laptop".into();
         theirs.settings.state_dir = env.dir.path().join("bob");
         theirs.settings.timing.boot_timeout = Duration::from_secs(10);
+
         let _run = User::new(&theirs).begin(&Request::new(Kind::Reboot, vec!["worker-1".into()])).await;
         open(&env, async |console| {
             expect_within(console, 120, "failed at wait for Ready").await;

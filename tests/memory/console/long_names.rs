@@ -41,7 +41,8 @@ impl Typist<'_> {
         self.console.wait_for("").await
     }
 
-    /// Asserts that a dialog shows its context and `essentials` without scrolling, and answers it with `keys`.
+    /// Asserts that a dialog shows its context and `essentials` without scrolling, and answers it with
+    /// `keys`.
     async fn answer(&mut self, essentials: &[&str], keys: &str) {
         let screen = self.see(essentials[0]).await;
         let below_header =
@@ -123,6 +124,7 @@ fn other_confirmations_show_their_essentials() {
             ("I", &["final check"], "\x1b"),
             ("q", &["Quit with", "6hm5"], "\x1b"),
         ];
+
         for (opening, essentials, closing) in dialogs {
             user.press(opening).await;
             user.answer(essentials, closing).await;

@@ -1,5 +1,5 @@
-//! End-to-end tests of the console against the simulated cluster. They run the real event loop, executor, engine and
-//! backends with scripted keys, an in-memory screen and a paused clock.
+//! End-to-end tests of the console against the simulated cluster. They run the real event loop, executor,
+//! engine and backends with scripted keys, an in-memory screen and a paused clock.
 
 mod browse;
 mod handover;
@@ -66,10 +66,12 @@ fn reboot_of_the_etcd_leader_takes_five_keys() {
         driver.type_text("y").await;
         driver.wait_for("Press R to reboot").await;
         assert_eq!(env.sim.machine("cp-1").unwrap().reboots(), 0);
+
         confirm_actions(driver, 3..5).await;
         driver.wait_for("reboot done in").await;
         assert_eq!(env.sim.machine("cp-1").unwrap().reboots(), 1);
         assert!(!is_cordoned(env, "cp-1"));
+
         let snapshots = pitstop::backend::store::list(&env.dir.path().join("snapshots")).expect("snapshots");
         let [pitstop::backend::store::SnapshotEntry::Snapshot(file), ..] = &snapshots[..] else {
             panic!("no snapshot")
@@ -77,6 +79,7 @@ fn reboot_of_the_etcd_leader_takes_five_keys() {
         assert!(source.contains(&format!("etcd on {}, about", file.meta.member)), "{source}");
         driver.type_text("q").await;
     });
+
     let steps = &model.runs[0].steps;
     assert!(
         steps.len() == 17 && steps.iter().all(|view| matches!(view.state, StepState::Ended(..))),
@@ -91,9 +94,11 @@ fn confirming_an_abort_carries_it_out() {
         confirm_actions(driver, 0..2).await;
         driver.wait_for("Drain cp-2?").await;
         assert!(is_cordoned(env, "cp-2"));
+
         driver.type_text("X").await;
         driver.wait_for("Abort the reboot of cp-2?").await;
         driver.wait_for_dialog("y abort").await;
+
         let nodes = RequestFilter { resource: Some("nodes".into()), ..RequestFilter::default() };
         env.sim.faults().add(Rule::always(nodes, Effect::DelayMs(400)));
         driver.type_text("y").await;
@@ -146,6 +151,7 @@ fn quit_during_run_prompts_and_reports_leftovers() {
         assert!(is_cordoned(env, "cp-1"));
         driver.type_text("y").await;
     });
+
     assert_eq!((model.runs[0].op, model.runs[0].state), (OpId(1), RunState::Interrupted));
     assert!(
         model.runs[0].left.iter().any(|line| line.contains("pitstop uncordon cp-1")),
@@ -167,13 +173,16 @@ fn terminal_hangup_interrupts_run() {
 fn shows_kubeconfig_error_and_retries() {
     console::block_on_paused(async {
         let env = TestEnv::new("default");
-        let (backends, attempts) = (env.backends.clone(), Arc::new(AtomicUsize::new(0)));
+        let backends = env.backends.clone();
+        let attempts = Arc::new(AtomicUsize::new(0));
         let connect: ConnectBackends = Arc::new(move |_| {
-            let (backends, attempt) = (backends.clone(), attempts.fetch_add(1, Ordering::SeqCst));
+            let backends = backends.clone();
+            let attempt = attempts.fetch_add(1, Ordering::SeqCst);
             let missing =
                 Failure::new(FailureKind::Local, "could not read the kubeconfig /nonexistent: no such file");
             async move { if attempt < 2 { Err(missing) } else { Ok(backends) } }.boxed()
         });
+
         console::run_console(connect, env.dir.path(), async |driver: &mut ConsoleDriver| {
             driver.wait_for("could not read the kubeconfig /nonexistent: no such file").await;
             driver.wait_for("not connected to a cluster").await;
@@ -199,6 +208,7 @@ fn reports_run_progress_in_terminal_title_and_notifications() {
         driver.type_text("q").await;
         escapes = driver.escapes.lock().unwrap().clone();
     });
+
     for title in [
         "\x1b]2;? reboot cp-1 3/17 snapshot awaiting confirmation - pitstop ",
         "\x1b]2;reboot cp-1 10/17 reboot - pitstop ",
@@ -206,6 +216,7 @@ fn reports_run_progress_in_terminal_title_and_notifications() {
     ] {
         assert!(escapes.contains(title), "{title:?} in {escapes:?}");
     }
+
     let bells = escapes.matches('\x07').count();
     assert_eq!(bells, 1, "only the end rings, because the user was active until then: {escapes:?}");
     assert!(escapes.contains("\x1b]9;pitstop: ") && escapes.contains("reboot cp-1 done"), "{escapes:?}");
@@ -217,11 +228,13 @@ fn rings_bell_after_long_wait_and_immediately_on_failure() {
         start_reboot(driver, "cp-1").await;
         let bells = |driver: &ConsoleDriver| driver.escapes.lock().unwrap().matches('\x07').count();
         assert_eq!(bells(driver), 0);
+
         // The 40s outage lets the configured 30s notification delay pass.
         env.sim.faults().set_connection_for(Connection::Down, Duration::from_secs(40));
         driver.wait_for("api ✗").await;
         driver.wait_for("api ●").await;
         assert_eq!(bells(driver), 1);
+
         let patches = RequestFilter {
             verbs: vec!["patch".into()],
             resource: Some("nodes".into()),
@@ -231,6 +244,7 @@ fn rings_bell_after_long_wait_and_immediately_on_failure() {
         confirm_actions(driver, 0..2).await;
         driver.wait_for("T retry").await;
         assert_eq!(bells(driver), 2);
+
         driver.type_text("X").await;
         driver.wait_for_dialog("y abort").await;
         driver.type_text("y").await;
@@ -262,10 +276,12 @@ fn shows_other_users_run_and_denies_a_second_one() {
         let follow = tokio::spawn(async move { while bob.events.recv().await.is_some() {} });
         driver.wait_for("bob@there: reboot of cp-2").await;
         driver.type_line(":reboot cp-1").await;
+
         let denied = driver.wait_for("the maintenance lock is held").await;
         assert!(denied.contains("bob@there"), "{denied}");
         driver.press(KeyCode::Esc, KeyModifiers::NONE).await;
         driver.type_text("l").await;
+
         let page = driver.wait_for("In use").await;
         for fact in ["bob@there", "cp-2", "drain", "In use"] {
             assert!(page.contains(fact), "{fact} in\n{page}");
@@ -288,6 +304,7 @@ fn dialog_plan_and_run_use_the_context_of_their_cluster() {
             let _target = Arc::new(green).enter();
             TestEnv::new("default")
         };
+
         let backends = env.backends.clone();
         let connect: ConnectBackends = Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed());
         console::run_console(connect, env.dir.path(), async |driver| {
@@ -304,6 +321,7 @@ fn dialog_plan_and_run_use_the_context_of_their_cluster() {
         })
         .await
     });
+
     let run = &model.runs[0];
     assert!(run.steps[0].step.command.starts_with("kubectl --context green get"), "{run:?}");
     assert!(run.left.iter().any(|left| left.ends_with("pitstop --context green uncordon cp-1")), "{run:?}");

@@ -24,6 +24,7 @@ fn dead_node_offers_the_same_menu_for_enter_b_and_r() {
             driver.press(KeyCode::Esc, KeyModifiers::NONE).await;
             driver.wait_until_gone("Remedies for").await;
         }
+
         driver.type_text("B5").await;
         driver.wait_for("Replace worker-2?").await;
         driver.press(KeyCode::Esc, KeyModifiers::NONE).await;
@@ -32,6 +33,7 @@ fn dead_node_offers_the_same_menu_for_enter_b_and_r() {
         driver.wait_for_dialog("Mark worker-2 out of service now?").await;
         driver.type_line("worker-2").await;
         driver.wait_for("resolve done").await;
+
         let node = env.sim.store().get(&NODES, "", "worker-2").expect("the node");
         assert!(node["spec"]["taints"].to_string().contains("out-of-service"), "{node}");
         driver.hang_up();
@@ -59,6 +61,7 @@ fn console_lists_every_pdb_that_blocks_another_tool() {
              node_selector = {{ 'kubernetes.io/hostname' = 'worker-1' }}\n{budget}\n"
         )
     };
+
     let scenario = ["a", "b", "c"].map(|name| workload(name, "budget = { min_available = 1 }")).concat();
     with_console_sized((160, 45), &scenario, async |driver, env| {
         let cordon = |node: &mut serde_json::Value| node["spec"]["unschedulable"] = true.into();

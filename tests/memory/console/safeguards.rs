@@ -22,6 +22,7 @@ fn run_that_admission_refuses_does_not_start() {
             let env = TestEnv::new(CLUSTER);
             let mut backends = env.backends.clone();
             backends.settings.service.defects.push(Failure::new(FailureKind::Denied, "a broken safeguard"));
+
             let connect: ConnectBackends =
                 Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed());
             run_console(connect, env.dir.path(), async |driver| {
@@ -46,18 +47,22 @@ fn reboot_prompt_withdraws_its_action_while_a_peer_is_down() {
         confirm_actions(driver, 0..3).await;
         driver.wait_for_dialog("R reboot now").await;
         env.set_member_stopped("cp-3", true);
+
         let screen = driver.wait_for("cp-3 UNHEALTHY").await;
         let mut in_frames = screen.lines().filter(|line| line.contains('│'));
         assert!(
             !in_frames.any(|line| line.contains("R reboot") || line.contains("checks passed")),
             "{screen}"
         );
+
         driver.type_text("R").await;
         sleep(Duration::from_secs(10)).await;
         env.set_member_stopped("cp-3", false);
+
         let recovered = tokio::time::Instant::now();
         driver.wait_for_dialog("R reboot now").await;
         assert!(recovered.elapsed() >= Duration::from_secs(30) && env.reboots("cp-2") == 0);
+
         confirm_actions(driver, 3..5).await;
         assert_eq!(env.reboots("cp-2"), 1);
         driver.hang_up();
@@ -124,6 +129,7 @@ fn automatic_mode_does_not_skip_the_canary() {
             (env.reboots("worker-1"), env.reboots("worker-2"), is_cordoned(env, "worker-2")),
             (1, 0, false)
         );
+
         run_automatically(driver).await;
         sleep(Duration::from_mins(2)).await;
         assert_eq!(env.reboots("worker-2"), 1);

@@ -1,5 +1,5 @@
-//! Tests for SSH in the console, including the passphrase and unknown host prompts. The passphrase must never be shown
-//! or stored.
+//! Tests for SSH in the console, including the passphrase and unknown host prompts. The passphrase must never
+//! be shown or stored.
 
 use crossterm::event::{Event, KeyCode, KeyModifiers};
 use pitstop_testkit::console::with_console;
@@ -33,14 +33,17 @@ fn passphrase_unlocks_key_and_is_never_shown_or_stored() {
             .output()
             .expect("ssh-keygen");
         assert!(output.status.success(), "{output:?}");
+
         driver.wait_for("SSH prompt: a").await;
         driver.type_text("a").await;
         driver.wait_for("SSH key passphrase required").await;
         driver.type_text("wrong").await;
+
         let screen = driver.wait_for("*****").await;
         assert!(!screen.contains("wrong"));
         driver.press(KeyCode::Enter, KeyModifiers::NONE).await;
         driver.wait_for("incorrect passphrase").await;
+
         // Paste it, as from a password manager.
         driver.send_event(Event::Paste(format!("{PASSPHRASE}\n"))).await;
         driver.wait_for("********").await;
@@ -64,16 +67,19 @@ fn trusts_unknown_host_after_confirmation() {
         driver.type_text("a").await;
         let screen = driver.wait_for("Trust the host key for").await;
         assert!(screen.contains("SHA256:") && screen.contains("ssh-keygen -lf"), "{screen}");
+
         let name =
             screen.split(", node ").nth(1).and_then(|rest| rest.split_whitespace().next()).expect("a node");
         let name = name.to_owned();
         driver.wait_for_dialog("Trust the host key for").await;
+
         if screen.contains("Type the node name") {
             driver.type_line(&name).await;
         } else {
             driver.type_text("y").await;
         }
         driver.wait_for("is now trusted").await;
+
         let recorded = std::fs::read_to_string(env.dir.path().join("state/known_hosts")).expect("ours");
         assert_eq!(recorded.lines().count(), 1, "{recorded}");
         driver.wait_for("ssh ●").await;

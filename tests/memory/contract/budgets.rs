@@ -30,6 +30,7 @@ async fn ensure_status(fixture: &Fixture, name: &str, healthy: i32, desired: i32
             && status["desiredHealthy"] == desired
             && status["expectedPods"] == expected
     };
+
     if has_controllers() != Some(false) {
         let by_name = format!("metadata.name={name}");
         let predicate = |found: Option<&Value>| found.is_some_and(|budget| is_expected(&budget["status"]));
@@ -41,9 +42,11 @@ async fn ensure_status(fixture: &Fixture, name: &str, healthy: i32, desired: i32
         }
         assert_eq!(observed, 0, "the controller counts otherwise: {}", fixture.get(&path).await.text);
     }
+
     report_unchecked(
         "how the disruption controller counts (there is none: the status is written by this test)",
     );
+
     let status = json!({"status": {
         "observedGeneration": generation, "currentHealthy": healthy, "desiredHealthy": desired,
         "expectedPods": expected, "disruptionsAllowed": (healthy - desired).max(0),
@@ -67,13 +70,16 @@ fn exhausted_pdb_returns_429_with_counts_and_no_retry_after() {
         let key = fixture.create_pod("a", "Running", true).await;
         create_budget(&fixture, "web", 1, &json!({})).await;
         ensure_status(&fixture, "web", 1, 1, 1).await;
+
         let response = fixture.evict("a", &json!({})).await;
         response.assert_failure(429, "TooManyRequests");
         assert_eq!(response.retry_after, None);
+
         let causes = response.causes();
         let [(kind, message)] = &causes[..] else { panic!("{}", response.text) };
         assert_eq!(kind, "DisruptionBudget");
         assert_eq!(message, "The disruption budget web needs 1 healthy pods and has 1 currently");
+
         let full = RefusalClass::BudgetExhausted {
             budget: Some(BudgetKey { namespace: fixture.namespace.clone().into(), name: "web".into() }),
             desired_healthy: Some(1),
@@ -118,17 +124,20 @@ fn stale_pdb_status_returns_429_with_retry_after() {
     with_fixture(|fixture| async move {
         let key = fixture.create_pod("a", "Running", true).await;
         create_budget(&fixture, "web", 0, &json!({})).await;
+
         let response = fixture.evict("a", &json!({"dryRun": ["All"]})).await;
         if response.code == 201 {
             report_unchecked("a budget whose status lags (the controller was faster)");
             return;
         }
+
         response.assert_failure(429, "TooManyRequests");
         let causes = response.causes();
         assert_eq!(causes[0].0, "DisruptionBudget");
         assert_eq!(causes[0].1, "The disruption budget web is still being processed by the server.");
         assert_eq!(response.retry_after.as_deref(), Some("10"));
         assert_eq!(response.body["details"]["retryAfterSeconds"], 10);
+
         let permit = fixture.permit(Kind::Drain);
         match fixture.cluster.evict(&key, &fixture.node_name(), None, &permit).await {
             Ok(_) => report_unchecked("the product's view of a lagging status (the controller was faster)"),
@@ -151,6 +160,7 @@ fn overlapping_pdbs_return_500_even_if_both_allow_eviction() {
             create_budget(&fixture, name, 0, &json!({})).await;
             ensure_status(&fixture, name, 1, 0, 1).await;
         }
+
         let response = fixture.evict("a", &json!({})).await;
         response.assert_status(500);
         assert_eq!(response.body["reason"].as_str().unwrap_or_default(), "", "{}", response.text);
@@ -235,10 +245,12 @@ fn empty_selector_matches_all_pods_and_missing_selector_matches_none() {
         fixture.post(&fixture.budgets_path(), &none).await.expect_status(201);
         ensure_status(&fixture, "none", 0, 1, 0).await;
         fixture.evict("a", &json!({"dryRun": ["All"]})).await.expect_status(201);
+
         let every = json!({"metadata": {"name": "every"}, "spec": {"minAvailable": 1, "selector": {}}});
         fixture.post(&fixture.budgets_path(), &every).await.expect_status(201);
         ensure_status(&fixture, "every", 1, 1, 1).await;
         fixture.evict("a", &json!({"dryRun": ["All"]})).await.assert_failure(429, "TooManyRequests");
+
         let rows = fixture.cluster.list_budgets().await.unwrap();
         let absent = |name: &str| {
             rows.iter()
@@ -273,12 +285,15 @@ fn pdb_status_tracks_pod_changes() {
         if has_controllers() == Some(false) {
             return;
         }
+
         fixture.set_pod_status("b", "Running", true).await;
         ensure_status(&fixture, "web", 2, 1, 2).await;
+
         let row = fixture.cluster.list_budgets().await.unwrap();
         let row = row.into_iter().find(|row| row.key.namespace == fixture.namespace).unwrap();
         assert_eq!((row.allowed, row.healthy, row.desired, row.expected), (1, 2, 1, 2));
         assert!(row.is_current() && row.permanent_block_reason().is_none());
+
         fixture
             .delete(&format!("{}/b", fixture.core_path("pods")), &json!({"gracePeriodSeconds": 0}))
             .await

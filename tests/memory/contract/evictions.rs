@@ -78,7 +78,8 @@ fn rejects_eviction_with_mismatched_name() {
 fn delete_pod_honors_grace_period_and_reports_gone() {
     with_fixture(|fixture| async move {
         let key = fixture.create_pod("a", "Running", true).await;
-        let (node, permit) = (fixture.node_name(), fixture.permit(Kind::Drain));
+        let node = fixture.node_name();
+        let permit = fixture.permit(Kind::Drain);
         assert_eq!(fixture.cluster.delete_pod(&key, &node, Some(9), &permit).await, Ok(Eviction::Accepted));
         assert_eq!(fixture.read_pod("a").await.body["metadata"]["deletionGracePeriodSeconds"], 9);
         assert_eq!(fixture.cluster.delete_pod(&key, &node, Some(0), &permit).await, Ok(Eviction::Accepted));
@@ -91,6 +92,7 @@ fn forbids_eviction_in_terminating_namespace() {
     with_fixture(|fixture| async move {
         let key = fixture.create_pod("a", "Running", true).await;
         fixture.delete(&format!("/api/v1/namespaces/{}", fixture.namespace), &json!({})).await;
+
         // Admission sees the deletion after a short delay, so poll with harmless dry runs.
         let start = Instant::now();
         let rejection = loop {
@@ -100,12 +102,14 @@ fn forbids_eviction_in_terminating_namespace() {
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         };
+
         rejection.assert_failure(403, "Forbidden");
         assert!(
             rejection.causes().iter().any(|(kind, _)| kind == "NamespaceTerminating"),
             "{}",
             rejection.text
         );
+
         let permit = fixture.permit(Kind::Drain);
         let error = fixture.cluster.evict(&key, &fixture.node_name(), None, &permit).await.unwrap_err();
         assert_eq!(error.refusal, Some(RefusalClass::NamespaceTerminating), "{error}");

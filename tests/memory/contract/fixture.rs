@@ -41,8 +41,8 @@ pub struct RawResponse {
     pub text: String,
 }
 
-/// Runs `test` with a new fixture and cleans up even if it panics. Against the simulator, the clock is paused so that
-/// waits take no time.
+/// Runs `test` with a new fixture and cleans up even if it panics. Against the simulator, the clock is paused
+/// so that waits take no time.
 pub fn with_fixture<F, Fut>(test: F)
 where
     F: FnOnce(std::sync::Arc<Fixture>) -> Fut + Send + 'static,
@@ -54,6 +54,7 @@ where
         .start_paused(real.is_none())
         .build()
         .unwrap();
+
     runtime.block_on(async {
         let fixture = std::sync::Arc::new(Fixture::start(real).await);
         let task_fixture = fixture.clone();
@@ -72,7 +73,8 @@ where
 impl Fixture {
     async fn start(kubeconfig_path: Option<PathBuf>) -> Self {
         let tag = format!("{:08x}", rand::random::<u32>());
-        let (namespace, node) = (format!("pitstop-test-{tag}"), format!("pitstop-test-{tag}"));
+        let namespace = format!("pitstop-test-{tag}");
+        let node = format!("pitstop-test-{tag}");
         let Some(file) = kubeconfig_path else {
             let scenario = sim::scenario::Scenario::built_in("minimal").unwrap();
             let sim = sim::Cluster::start(scenario, sim::pace::Pace::new(1.0)).unwrap();
@@ -80,15 +82,18 @@ impl Fixture {
             let cluster = Cluster::from_client(client.clone(), "simulated");
             return Self { client, cluster, namespace, node, is_real: false, _sim: Some(sim) };
         };
+
         let options = KubeOptions { kubeconfig: Some(file.clone()), ..KubeOptions::default() };
         let cluster = Cluster::connect(&options).await.unwrap();
         let kubeconfig = Kubeconfig::read_from(&file).unwrap();
         let mut config =
             Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await.unwrap();
         config.default_retry = false;
+
         if matches!(config.cluster_url.host(), Some("127.0.0.1" | "localhost" | "[::1]")) {
             config.proxy_url = None;
         }
+
         let client = Client::try_from(config).unwrap();
         Self { client, cluster, namespace, node, is_real: true, _sim: None }
     }
@@ -96,7 +101,8 @@ impl Fixture {
     async fn set_up(&self) {
         let name = json!({"metadata": {"name": self.namespace}});
         self.post("/api/v1/namespaces", &name).await.expect_status(201);
-        // The ServiceAccount admission plugin requires this account. A controller may have created it already.
+        // The ServiceAccount admission plugin requires this account. A controller may have created it
+        // already.
         let service_account = json!({"metadata": {"name": "default"}});
         let created = self.post(&self.core_path("serviceaccounts"), &service_account).await;
         assert!(matches!(created.code, 201 | 404 | 409), "{created:?}");
@@ -113,6 +119,7 @@ impl Fixture {
         if !self.is_real {
             return;
         }
+
         let no_grace = json!({"gracePeriodSeconds": 0});
         for collection in
             [self.core_path("pods"), self.budgets_path(), self.leases_path(), self.core_path("events")]
@@ -123,9 +130,11 @@ impl Fixture {
                 self.send("DELETE", &path, "application/json", Some(&no_grace)).await;
             }
         }
+
         self.send("DELETE", &format!("/api/v1/nodes/{}", self.node), "application/json", None).await;
         let namespace = format!("/api/v1/namespaces/{}", self.namespace);
         self.send("DELETE", &namespace, "application/json", None).await;
+
         let by_name = format!("metadata.name={}", self.namespace);
         if self.has_controller_manager().await {
             let is_gone = |found: Option<&Value>| found.is_none();
@@ -134,8 +143,10 @@ impl Fixture {
             }
             return;
         }
+
         // No controller finalizes namespaces here, and this one's contents are already deleted.
         self.send("DELETE", &self.core_path("serviceaccounts/default"), "application/json", None).await;
+
         let mut remaining = self.get(&namespace).await.body;
         if remaining["spec"]["finalizers"].is_array() {
             remaining["spec"]["finalizers"] = json!([]);
@@ -211,7 +222,8 @@ impl Fixture {
         self.send("DELETE", path, "application/json", Some(options)).await
     }
 
-    /// Opens a watch and returns its events as `(type, object)` pairs. The stream ends when the server closes it.
+    /// Opens a watch and returns its events as `(type, object)` pairs. The stream ends when the server closes
+    /// it.
     pub async fn watch(&self, path_and_query: &str) -> BoxStream<'static, (String, Value)> {
         let request = http::Request::get(path_and_query).body(Body::empty()).unwrap();
         let response = self.client.send(request).await.unwrap();
@@ -220,8 +232,8 @@ impl Fixture {
         Box::pin(futures::stream::unfold((chunks, Vec::new()), next_event))
     }
 
-    /// Watches the object selected by `fields` until `predicate` is true, passing `None` while the object does not
-    /// exist. Returns `false` on timeout.
+    /// Watches the object selected by `fields` until `predicate` is true, passing `None` while the object
+    /// does not exist. Returns `false` on timeout.
     pub async fn wait_until(
         &self,
         collection: &str,
@@ -234,6 +246,7 @@ impl Fixture {
         if predicate(list.body["items"].as_array().and_then(|items| items.first())) {
             return true;
         }
+
         let version = list.body["metadata"]["resourceVersion"].as_str().unwrap();
         let query = format!(
             "{collection}?fieldSelector={fields}&watch=true&resourceVersion={version}&timeoutSeconds=300"
@@ -262,11 +275,13 @@ impl Fixture {
                 "containers": [{"name": "main", "image": "registry.k8s.io/pause:3.10"}],
             },
         });
+
         let created = self.post(&self.core_path("pods"), &pod).await;
         created.assert_status(201);
         if phase != "Pending" {
             self.set_pod_status(name, phase, ready).await;
         }
+
         let uid = created.body["metadata"]["uid"].as_str().unwrap().to_owned();
         PodKey { namespace: self.namespace.clone().into(), name: name.to_owned().into(), uid: uid.into() }
     }

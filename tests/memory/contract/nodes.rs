@@ -30,6 +30,7 @@ fn cordon_adds_annotations_and_uncordon_removes_them() {
     with_fixture(|fixture| async move {
         let before = fetch_row(&fixture).await;
         assert!(!before.cordoned);
+
         let permit = fixture.permit(Kind::Reboot);
         let after = fixture
             .cluster
@@ -38,11 +39,13 @@ fn cordon_adds_annotations_and_uncordon_removes_them() {
             .unwrap();
         let note = after.cordon.clone().unwrap();
         assert_eq!((note.run, note.prior_cordoned), (Some("contract-run".into()), Some(false)));
+
         let stored = fetch_json(&fixture).await;
         assert_eq!(stored["spec"]["unschedulable"], true);
         assert_eq!(stored["metadata"]["annotations"]["pitstop.dev/holder"], "contract@test");
         let uncordoned = fixture.cluster.uncordon(&after, &permit, &CancellationToken::new()).await.unwrap();
         assert!(!uncordoned.cordoned && uncordoned.cordon.is_none());
+
         let stored = fetch_json(&fixture).await;
         assert!(stored["spec"].get("unschedulable").is_none());
         assert!(!stored["metadata"]["annotations"].to_string().contains("pitstop.dev/"), "{stored}");
@@ -62,6 +65,7 @@ fn attributes_foreign_cordon_to_field_manager() {
             )
             .await
             .expect_status(200);
+
         let note = fetch_row(&fixture).await.cordon.unwrap();
         assert_eq!((note.holder.as_str(), note.run), ("kubectl-cordon", None));
         assert!(note.since.is_some());

@@ -11,7 +11,10 @@ fn paginated_list_is_complete_and_consistent() {
         for name in ["a", "b", "c"] {
             fixture.create_pod(name, "Pending", false).await;
         }
-        let (mut names, mut token, mut versions) = (Vec::new(), String::new(), BTreeSet::new());
+
+        let mut names = Vec::new();
+        let mut token = String::new();
+        let mut versions = BTreeSet::new();
         for _ in 0..3 {
             let page = fixture
                 .get(&format!("{}?limit=1&continue={token}", fixture.core_path("pods")))
@@ -22,6 +25,7 @@ fn paginated_list_is_complete_and_consistent() {
             versions.insert(page.body["metadata"]["resourceVersion"].as_str().unwrap().to_owned());
             token = page.body["metadata"]["continue"].as_str().unwrap_or_default().to_owned();
         }
+
         assert_eq!(
             (names, token.as_str(), versions.len()),
             (vec!["a".into(), "b".into(), "c".into()], "", 1)
@@ -42,12 +46,14 @@ fn filters_by_field_and_label_selectors() {
     with_fixture(|fixture| async move {
         fixture.create_pod("a", "Pending", false).await;
         fixture.create_pod("b", "Pending", false).await;
+
         // DaemonSet pods may also land on the test node.
         let count = async |query: &str| {
             let list = fixture.get(&format!("/api/v1/pods?{query}")).await.expect_status(200);
             let items = list.body["items"].as_array().cloned().unwrap_or_default();
             items.iter().filter(|item| item["metadata"]["namespace"] == fixture.namespace).count()
         };
+
         let node = &fixture.node;
         assert_eq!(count(&format!("fieldSelector=spec.nodeName%3D{node}")).await, 2);
         assert_eq!(count(&format!("fieldSelector=spec.nodeName%3D{node}&labelSelector=name%3Da")).await, 1);
@@ -58,6 +64,7 @@ fn filters_by_field_and_label_selectors() {
         );
         assert_eq!(count(&format!("fieldSelector=spec.nodeName%3D{node},metadata.name!%3Da")).await, 1);
         assert_eq!(count("fieldSelector=spec.nodeName%3Dno-such-node").await, 0);
+
         let rows = fixture.cluster.list_pods_on_node(&fixture.node_name()).await.unwrap();
         assert!(rows.iter().all(|row| row.node == Some(fixture.node_name())));
         assert_eq!(fixture.own_pods(rows).len(), 2);
@@ -131,6 +138,7 @@ fn supports_self_subject_access_review() {
             .await
             .unwrap();
         assert_eq!(denial, None);
+
         let review = json!({
             "apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview",
             "spec": {"resourceAttributes": {"verb": "patch", "resource": "nodes"}},
@@ -157,14 +165,17 @@ fn filters_events_by_involved_object() {
             "firstTimestamp": "2026-01-02T03:04:05Z", "lastTimestamp": "2026-01-02T03:04:05Z", "count": 1,
             "source": {"component": "contract"},
         });
+
         let mut event = event;
         event["metadata"]["name"] = json!(format!("{}.1", fixture.node));
         fixture.post("/api/v1/namespaces/default/events", &event).await.expect_status(201);
+
         let query = format!("involvedObject.kind%3DNode,involvedObject.name%3D{}", fixture.node);
         let list = fixture.get(&format!("/api/v1/events?fieldSelector={query}")).await.expect_status(200);
         let items = list.body["items"].as_array().unwrap();
         assert_eq!(items.len(), 1, "{}", list.text);
         assert_eq!(items[0]["reason"], "Rebooted");
+
         let path = format!("/api/v1/namespaces/default/events/{}.1", fixture.node);
         fixture.delete(&path, &json!({})).await.expect_status(200);
     });

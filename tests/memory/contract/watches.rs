@@ -1,4 +1,5 @@
-//! Contract tests for watches: ordering, resumption, bookmarks, expired versions and pitstop's streams built on them.
+//! Contract tests for watches: ordering, resumption, bookmarks, expired versions and pitstop's streams built
+//! on them.
 
 use super::fixture::{WAIT_TIMEOUT, report_unchecked, with_fixture};
 use futures::StreamExt as _;
@@ -26,6 +27,7 @@ fn watch_delivers_later_changes_in_order() {
             .delete(&format!("{}/a", fixture.core_path("pods")), &json!({"gracePeriodSeconds": 0}))
             .await
             .expect_status(200);
+
         let query =
             format!("{}?watch=true&resourceVersion={version}&timeoutSeconds=30", fixture.core_path("pods"));
         let mut events = fixture.watch(&query).await;
@@ -42,6 +44,7 @@ fn watch_delivers_later_changes_in_order() {
                 break;
             }
         }
+
         assert_eq!(kinds.first().map(String::as_str), Some("ADDED"));
         assert!(kinds.iter().any(|kind| kind == "MODIFIED"), "{kinds:?}");
     });
@@ -74,6 +77,7 @@ fn watch_ends_at_timeout_and_bookmarks_carry_version() {
             "{}?watch=true&allowWatchBookmarks=true&resourceVersion={version}&timeoutSeconds=4",
             fixture.core_path("pods")
         );
+
         let events = fixture.watch(&query).await;
         let received: Vec<(String, Value)> =
             timeout(Duration::from_secs(30), events.collect()).await.unwrap();
@@ -98,6 +102,7 @@ fn old_resource_version_is_served_or_expired() {
             fixture.get(&path).await.assert_failure(410, "Expired");
             return;
         }
+
         assert_eq!(status, 200);
         let mut events = fixture.watch(&path).await;
         match timeout(WAIT_TIMEOUT, events.next()).await.unwrap() {
@@ -117,6 +122,7 @@ fn node_pod_watch_tracks_pod_until_deleted() {
         let first = timeout(WAIT_TIMEOUT, feed.next()).await.unwrap().unwrap().unwrap();
         let Delta::Reset(pods) = first else { panic!("{first:?}") };
         assert_eq!(fixture.own_pods(pods).len(), 1);
+
         let updates = feed.filter_map(async |delta| match delta.unwrap() {
             Delta::Upsert(pod) => (pod.key == key).then_some((pod, true)),
             Delta::Remove(pod) => (pod.key == key).then_some((pod, false)),
@@ -125,6 +131,7 @@ fn node_pod_watch_tracks_pod_until_deleted() {
         let mut updates = std::pin::pin!(updates);
         let result = fixture.cluster.evict(&key, &node, Some(5), &fixture.permit(Kind::Drain)).await;
         assert_eq!(result, Ok(Eviction::Accepted));
+
         loop {
             let (pod, exists) = timeout(WAIT_TIMEOUT, updates.next()).await.unwrap().unwrap();
             assert!(exists, "nothing terminated it");
@@ -133,6 +140,7 @@ fn node_pod_watch_tracks_pod_until_deleted() {
                 break;
             }
         }
+
         fixture.delete(&format!("{}/a", fixture.core_path("pods")), &json!({"gracePeriodSeconds": 0})).await;
         while timeout(WAIT_TIMEOUT, updates.next()).await.unwrap().unwrap().1 {}
     });
@@ -143,8 +151,12 @@ fn observer_sends_initial_state_of_every_resource() {
     with_fixture(|fixture| async move {
         fixture.create_pod("a", "Running", true).await;
         let mut observations = observe(&fixture.cluster, Generation(1), CancellationToken::new());
-        let (mut nodes, mut pods, mut budgets, mut lock, mut version, mut live) =
-            (false, false, false, false, false, false);
+        let mut nodes = false;
+        let mut pods = false;
+        let mut budgets = false;
+        let mut lock = false;
+        let mut version = false;
+        let mut live = false;
         let receive_all = async {
             while !(nodes && pods && budgets && lock && version && live) {
                 match observations.recv().await.unwrap() {

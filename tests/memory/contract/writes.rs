@@ -120,24 +120,30 @@ fn maintenance_lease_has_single_holder() {
         let permit = fixture.permit(Kind::Reboot);
         let claim = |run: &str, adopt| claim(&fixture.namespace, run, adopt);
         assert_eq!(fixture.cluster.fetch_lease(&fixture.namespace).await.unwrap(), None);
-        let (ann_claim, bob_claim) = (claim("ann", false), claim("bob", false));
+
+        let ann_claim = claim("ann", false);
+        let bob_claim = claim("bob", false);
         let (ann, bob) = tokio::join!(
             fixture.cluster.acquire_lease(&ann_claim, &permit),
             fixture.cluster.acquire_lease(&bob_claim, &permit)
         );
         assert!(ann.is_ok() != bob.is_ok(), "{ann:?} {bob:?}");
+
         let (mut held, other) = if let Ok(held) = ann { (held, "bob") } else { (bob.unwrap(), "ann") };
         fixture.cluster.renew_lease(&mut held, "drain", &permit).await.unwrap();
         let row = fixture.cluster.fetch_lease(&fixture.namespace).await.unwrap().unwrap();
         assert_eq!((row.step.map(String::from).as_deref(), &row.holder), (Some("drain"), &held.claim.holder));
+
         // Let the 1s lease expire.
         tokio::time::sleep(Duration::from_millis(1500)).await;
         let refused = fixture.cluster.acquire_lease(&claim(other, false), &permit).await;
         assert!(matches!(refused, Err(LeaseError::Held(_))), "{refused:?}");
+
         let watched = fixture.cluster.fetch_lease(&fixture.namespace).await.unwrap().map(Box::new);
         let adopting = LeaseClaim { observed: watched, ..claim(other, true) };
         let adopted = fixture.cluster.acquire_lease(&adopting, &permit).await.unwrap();
         assert!(adopted.adopted.is_some());
+
         let lost = fixture.cluster.renew_lease(&mut held, "reboot", &permit).await;
         assert!(matches!(lost, Err(LeaseError::Held(_))), "{lost:?}");
         fixture.cluster.release_lease(&adopted, None, &permit).await.unwrap();

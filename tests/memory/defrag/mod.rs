@@ -1,4 +1,5 @@
-//! Tests for the defragmentation plan: its equivalent commands, and its rejection if quorum cannot spare a member.
+//! Tests for the defragmentation plan: its equivalent commands, and its rejection if quorum cannot spare a
+//! member.
 
 mod findings;
 mod runs;

@@ -66,7 +66,9 @@ impl DefragRun {
 async fn follow(run: Run, mut on_step: impl FnMut(StepKind, &str)) -> DefragRun {
     let Run { commands, mut events, .. } = run;
     drop(commands);
-    let (mut view, mut warnings): (Option<RunView>, _) = (None, String::new());
+
+    let mut view: Option<RunView> = None;
+    let mut warnings = String::new();
     while let Some(event) = events.recv().await {
         match &mut view {
             Some(view) => view.apply(&event),
@@ -166,6 +168,7 @@ async fn keeps_the_alarm_while_a_member_is_over_its_quota_and_resumes_after_a_de
         }
     })
     .await;
+
     run.assert_denied(StepKind::Disarm, "still over its quota");
     assert!(
         run.record(&stage)
@@ -173,6 +176,7 @@ async fn keeps_the_alarm_while_a_member_is_over_its_quota_and_resumes_after_a_de
             .iter()
             .all(|one| one.change != pitstop::domain::run::undo::defrag::disarm())
     );
+
     stage.sim.ensemble().write(512, 588);
     resumed(&stage, &run).await.assert_done();
     assert!(!has_alarm(&stage));
@@ -192,11 +196,13 @@ async fn fails_if_the_alarm_returns_and_later_reports_its_current_state() {
     })
     .await;
     run.assert_denied(StepKind::Disarm, "is full again");
+
     let states = async || {
         let left = leftovers::verify(&stage.backends, &run.record(&stage)).await;
         left.into_iter().map(|entry| entry.now).collect::<Vec<_>>()
     };
     assert_eq!(states().await, [Some(LeftoverState::Still)]);
+
     defrag(&stage, &[]).await.assert_done();
     assert_eq!(states().await, [Some(LeftoverState::PutBack)]);
 }
@@ -312,6 +318,7 @@ async fn names_the_leftover_file_after_a_failure() {
         }
     })
     .await;
+
     let failure = run.failure().expect("a failure").1.to_line();
     assert!(failure.contains("cp-2 is serving requests"), "{failure}");
     assert!(failure.contains("left /var/lib/etcd/member/snap/db.tmp.1873412905 on cp-2"), "{failure}");
@@ -347,9 +354,11 @@ async fn stops_before_the_next_member_until_the_api_servers_are_ready() {
     })
     .await;
     run.assert_denied(StepKind::Defragment, "is not ready");
+
     let again = resumed(&stage, &run).await;
     again.assert_denied(StepKind::Defragment, "is not ready");
     assert_eq!(again.outcomes(StepKind::Defragment)[1..], ["pending", "pending"]);
+
     stage.sim.faults().clear();
     fail_readiness(&stage, Some(Duration::from_mins(1)));
     resumed(&stage, &run).await.assert_done();

@@ -43,6 +43,7 @@ fn refuses_flags_that_cannot_work_in_a_job() {
         (&["reboot", "a", "--probe", "http://localhost:8080/"], "not reachable from a Job"),
         (&["reboot", "a", "--probe", "tcp://[::1]:5432"], "not reachable from a Job"),
     ];
+
     for (args, expected) in cases {
         let error = parse_args(&[args, &["--detach"][..]].concat()).expect_err(expected);
         assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");

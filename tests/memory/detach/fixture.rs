@@ -27,6 +27,7 @@ pub fn cron_job() -> Value {
         "app.kubernetes.io/component": "runner",
         "app.kubernetes.io/version": env!("CARGO_PKG_VERSION"),
     });
+
     let container = json!({
         "name": "runner", "image": IMAGE, "args": ["runner", "roll", "--all", "--if-needed"],
         "env": [{"name": "PITSTOP_CONFIG", "value": "/etc/pitstop/config.toml"}],
@@ -37,6 +38,7 @@ pub fn cron_job() -> Value {
             "restartPolicy": "Never", "nodeSelector": {"kubernetes.io/hostname": "worker-3"}, "containers": [container],
         },
     });
+
     json!({
         "apiVersion": "batch/v1", "kind": "CronJob",
         "metadata": {"name": "pitstop", "namespace": "pitstop", "labels": labels},
@@ -80,12 +82,14 @@ fn runner_for(pod: &Value, mut backends: Backends) -> Runner {
         };
         field.as_str().map(str::to_owned)
     };
+
     let job = Job::from_variables(&lookup).expect("a Job");
     let args = pod["spec"]["containers"][0]["args"].as_array().expect("arguments");
     let args: Vec<&str> = args.iter().skip(1).filter_map(Value::as_str).collect();
     backends.settings.state_dir.push(&job.identity.pod);
     backends.settings.holder = job.identity.holder();
     backends.settings.runner = Some(job.identity.clone());
+
     Runner {
         job,
         backends,
@@ -109,7 +113,8 @@ pub struct Chart {
 impl Chart {
     /// Installs the CronJob, with the changes that `edit` makes to its pod template.
     pub fn install(edit: impl FnOnce(&mut Value)) -> Self {
-        let (env, mut cron_job) = (TestEnv::new("default"), cron_job());
+        let env = TestEnv::new("default");
+        let mut cron_job = cron_job();
         edit(&mut cron_job["spec"]["jobTemplate"]["spec"]["template"]);
         let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "pitstop"}});
         env.sim.store().create(&NAMESPACES, namespace).expect("a namespace");
@@ -150,10 +155,12 @@ impl Chart {
                 };
                 let pod = sim.store().list(&PODS, Some("pitstop")).into_iter().find(is_running);
                 let Some(pod) = pod else { continue };
+
                 let name = pod["metadata"]["name"].as_str().expect("a name").to_owned();
                 if !seen.insert(name.clone()) {
                     continue;
                 }
+
                 let running = execute(pod);
                 let (code, message) = running.await;
                 let (phase, reason) =
@@ -169,7 +176,8 @@ impl Chart {
 
     pub async fn prepare(&self, line: &str) -> Result<Detachment, Failure> {
         let (_, args) = parse_args(&line.split(' ').collect::<Vec<_>>()).expect("valid arguments");
-        let (flags, backends) = (args.detach.clone(), self.env.backends.clone());
+        let flags = args.detach.clone();
+        let backends = self.env.backends.clone();
         let request = run_flags(args).to_remote_request(&backends, LockChoice::Take).await?;
         Box::pin(Detachment::prepare(backends, &self.policy, &request, &flags)).await
     }

@@ -1,4 +1,5 @@
-//! `--detach` hands a run to a Job, which either starts what the user confirmed or is deleted without a change.
+//! `--detach` hands a run to a Job, which either starts what the user confirmed or is deleted without a
+//! change.
 
 mod arguments;
 mod fixture;
@@ -54,9 +55,11 @@ async fn returns_once_the_run_has_started_and_the_job_finishes_it() {
 #[tokio::test(start_paused = true)]
 async fn needs_no_access_to_hosts_or_etcd_and_no_permission_to_change_nodes() {
     let mut chart = Chart::install(|_| {});
-    (chart.env.backends.hosts, chart.env.backends.etcd) = (None, None);
+    chart.env.backends.hosts = None;
+    chart.env.backends.etcd = None;
     forbid(&chart, "patch", "nodes");
     forbid(&chart, "create", "pods");
+
     for line in ["roll --all", "reboot cp-1", "upgrade --to v1.34.3", "roll --all --action command:remote"] {
         let detachment = chart.prepare(&format!("{line} --detach --delete-emptydir-data")).await.expect(line);
         let prepared = &detachment.prepared;
@@ -122,6 +125,7 @@ async fn names_missing_permissions_before_the_confirmation() {
 #[tokio::test(start_paused = true)]
 async fn deletes_a_job_whose_pod_cannot_start() {
     type Edit = fn(&mut Value);
+
     let cases: [(Edit, &str); 4] = [
         (
             |pod| pod["metadata"]["annotations"]["sim.pitstop.dev/unpullable"] = "true".into(),
@@ -131,6 +135,7 @@ async fn deletes_a_job_whose_pod_cannot_start() {
         (|pod| pod["spec"]["serviceAccountName"] = "gone".into(), "serviceaccount \"gone\" not found"),
         (|pod| pod["spec"]["hostPID"] = true.into(), "violates PodSecurity"),
     ];
+
     for (edit, expected) in cases {
         let chart = Chart::install(edit);
         let baseline = |namespace: &mut Value| {
@@ -214,11 +219,13 @@ async fn an_imported_image_must_be_on_every_node_that_admits_the_runner() {
         let set = |node: &mut Value| node["status"]["images"] = json!([{"names": names}]);
         chart.env.sim.store().modify(&NODES, "", node, set).unwrap();
     };
+
     let tag = format!("docker.io/library/{IMAGE}");
     import("worker-1", json!([tag, "docker.io/library/pitstop@sha256:ab"]));
     assert_eq!(chart.prepare(REBOOT).await.unwrap().prepared.refusals, [], "the others can pull it too");
     import("worker-1", json!([tag]));
     assert!(chart.refusal(REBOOT).await.contains("is not on worker-2, worker-3:"));
+
     import("worker-2", json!([tag]));
     import("worker-3", json!([tag]));
     assert_eq!(

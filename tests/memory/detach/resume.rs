@@ -17,10 +17,13 @@ fn reboots(chart: &Chart) -> [u32; 2] {
     NODES.map(|node| chart.env.sim.machine(node).expect("a machine").reboots())
 }
 
-/// Starts a roll on the user's machine, and interrupts it once its first node has rebooted, or once it has paused there.
+/// Starts a roll on the user's machine, and interrupts it once its first node has rebooted, or once it has
+/// paused there.
 async fn stop_a_roll(chart: &Chart, pauses: bool) -> RunId {
     let mut request = Request::new(Kind::Roll, NODES.map(Into::into).to_vec());
-    (request.roll, request.drain.delete_emptydir_data) = (Some(Box::default()), true);
+    request.roll = Some(Box::default());
+    request.drain.delete_emptydir_data = true;
+
     let backends = &chart.env.backends;
     let prepared =
         Box::pin(prepare(backends, &chart.policy, &request, &Caller::Unattended)).await.expect("a plan");
@@ -35,6 +38,7 @@ async fn stop_a_roll(chart: &Chart, pauses: bool) -> RunId {
         }
         run.cancel.cancel();
     };
+
     tokio::join!(stop, async { while run.events.recv().await.is_some() {} });
     assert_eq!(reboots(chart), [1, 0]);
     run.id

@@ -58,14 +58,17 @@ async fn verify_now(chart: &Chart, line: &str, confirmed: &str) -> Result<(), St
 async fn lists_every_confirmed_setting_that_the_job_lacks() {
     let mut chart = Chart::install(|_| {});
     add_health_check(&mut chart.env.backends, "ceph health");
+
     let settings = &mut chart.env.backends.settings;
     settings.service.health.before_node = Some(command("set-noout"));
     settings.service.patch = Some(command("dnf -y upgrade"));
     settings.service.reboot_method = RebootMethod::Command(command("talosctl reboot").argv);
     settings.timing.windows = Windows(vec![Window::new(&[], "00:00", "24:00", "UTC").unwrap()]);
     chart.run_pods(|backends| backends.settings.service.patch = Some(command("true")));
+
     let failure = chart.detach(REBOOT).await.expect_err("a refusal");
     assert_eq!(failure.kind, FailureKind::Denied, "{failure}");
+
     for expected in [
         "has no health check ceph",
         "copy [[health_check]] to the chart's config",
@@ -119,8 +122,10 @@ async fn the_nodes_must_be_those_that_were_confirmed() {
         set_pool(&chart, "worker-1", "a");
         set_pool(&chart, "worker-2", "a");
         set_pool(&chart, "worker-3", "b");
+
         let confirmed = confirm(&chart, &line).await;
         assert_eq!(verify_now(&chart, &line, &confirmed).await, Ok(()));
+
         set_pool(&chart, "worker-2", "b");
         match verify_now(&chart, &line, &confirmed).await {
             Ok(()) => assert_eq!(flag, " --if-needed"),
@@ -128,6 +133,7 @@ async fn the_nodes_must_be_those_that_were_confirmed() {
                 assert!(flag.is_empty() && message.contains("does not select worker-2"), "{message}");
             }
         }
+
         set_pool(&chart, "worker-3", "a");
         let message = verify_now(&chart, &line, &confirmed).await.expect_err("a refusal");
         assert!(message.contains("selects worker-3, which you did not confirm"), "{message}");
@@ -172,7 +178,8 @@ async fn the_job_holds_no_local_command_and_may_have_more_settings() {
 #[tokio::test(start_paused = true)]
 async fn disable_eviction_needs_the_permission_to_delete_pods() {
     let chart = Chart::install(|_| {});
-    let (confirmed, line) = (confirm(&chart, REBOOT).await, format!("{REBOOT} --disable-eviction"));
+    let confirmed = confirm(&chart, REBOOT).await;
+    let line = format!("{REBOOT} --disable-eviction");
     assert_eq!(verify_now(&chart, &line, &confirmed).await, Ok(()));
     let deletions = RequestFilter {
         verbs: vec!["delete".into()],

@@ -20,6 +20,7 @@ async fn journal_copy_of_fifty_node_roll_stays_within_limits() {
     let count = sized(8, 50);
     let nodes: Vec<NodeName> = facts.cluster.nodes.keys().rev().take(count).cloned().collect();
     assert_eq!(nodes.len(), count);
+
     let options = RollOptions {
         max_unavailable: MaxUnavailable::Nodes(5),
         control_plane_interval: Duration::ZERO,
@@ -27,20 +28,24 @@ async fn journal_copy_of_fifty_node_roll_stays_within_limits() {
         canary_pause: Duration::ZERO,
         ..RollOptions::default()
     };
+
     let request = Request { roll: Some(Box::new(options)), ..Request::new(Kind::Roll, nodes) };
     let network = Network::default();
     let mut ann = env.backends.clone();
     ann.cluster = network.cluster(&env.sim);
+
     let run = User::new(&ann).begin(&request).await;
     let id = run.run.id.to_string();
     let (view, warnings) = run.finish().await;
     assert_eq!(view.state, RunState::Done, "{warnings:?}");
+
     let map = env.sim.store().get(&CONFIG_MAPS, "kube-system", "pitstop").expect("the copies");
     let length = map["binaryData"][format!("{id}.v1.gz")].as_str().expect("a copy").len() * 3 / 4;
     let writes = network.writes().iter().filter(|change| change.contains("/configmaps")).count();
     println!("the copy of a roll over {count} nodes has {length} bytes after {writes} writes");
     assert!(length < sized(100_000, 300_000), "{length} bytes");
     assert!(writes < count * 40, "{writes} writes");
+
     let record = find_record(&bobs_backends(&env), &id).await.expect("its copy");
     assert_eq!(
         (record.state(), pitstop::engine::journal::read_node_runs(&record).len()),

@@ -1,4 +1,5 @@
-//! Health checks and per-node hooks hold a run, also after it is resumed on a machine that does not configure them.
+//! Health checks and per-node hooks hold a run, also after it is resumed on a machine that does not configure
+//! them.
 
 use super::spec::{approved, command, follow, interrupted, request, roll, unconfigured};
 use super::{bobs_backends, find_record, start_run, take_over};
@@ -12,12 +13,14 @@ use std::time::Duration;
 
 const CLUSTER: &str = "[size]\ncontrol_planes = 1\nworkers = 3\n";
 
-/// Returns a cluster with a check that runs `script` in the test's directory, and hooks that append to `trace` there.
+/// Returns a cluster with a check that runs `script` in the test's directory, and hooks that append to
+/// `trace` there.
 fn checked(script: &str) -> TestEnv {
     let mut env = TestEnv::new(CLUSTER);
     let dir = env.dir.path().display().to_string();
     let shell = |script: &str| command(&["sh", "-c", &format!("cd \"$0\"; {script}"), &dir]);
-    let (health, check) = (&mut env.backends.settings.service.health, shell(script));
+    let health = &mut env.backends.settings.service.health;
+    let check = shell(script);
     health.checks = vec![HealthCheck {
         name: "data".to_owned(),
         args: check.argv,
@@ -66,7 +69,8 @@ async fn failing_check_holds_a_roll_across_resumes_until_it_passes() {
     let view = follow(&env, start_run(&env.backends, &request).await, |_| false).await;
     assert_eq!((view.state, reboots(&env), is_any_cordoned(&env)), (RunState::Failed, [1, 0], false));
 
-    let (id, bob) = (view.id.as_str(), unconfigured(bobs_backends(&env)));
+    let id = view.id.as_str();
+    let bob = unconfigured(bobs_backends(&env));
     let record = find_record(&bob, id).await.expect("a copy");
     let unapproved = review(&bob, &record, false).expect("a review").unapproved;
     assert!(unapproved.iter().any(|item| item.starts_with("health check data")), "{unapproved:?}");
@@ -81,8 +85,10 @@ async fn failing_check_holds_a_roll_across_resumes_until_it_passes() {
 #[tokio::test(start_paused = true)]
 async fn checks_surround_every_disruption() {
     use StepKind::{DeleteNode, Drain, Health, HealthAfter, NodeRun, Power, Uncordon};
+
     let facts = PlanInput::fetch(&checked("true").backends).await.expect("facts");
-    let (one, two) = (&["worker-1"][..], &["worker-1", "worker-2"][..]);
+    let one = &["worker-1"][..];
+    let two = &["worker-1", "worker-2"][..];
     for (request, expected) in [
         (request(Kind::Drain, two), &[Health, Drain, HealthAfter, Health, Drain, HealthAfter][..]),
         (request(Kind::Reboot, one), &[Health, Drain, Uncordon, HealthAfter]),
@@ -120,7 +126,8 @@ async fn plan_and_run_agree_and_accept_by_name() {
 async fn check_is_retried_and_can_be_skipped_after_a_drain() {
     let mut env = checked("echo >>attempts; test $(wc -l <attempts) -ge 3");
     let check = &mut env.backends.settings.service.health.checks[0];
-    (check.timeout, check.after_drain) = (Duration::from_hours(1000), false);
+    check.timeout = Duration::from_hours(1000);
+    check.after_drain = false;
     let (view, warnings) =
         start_run(&env.backends, &request(Kind::Drain, &["worker-1"])).await.finish().await;
     assert_eq!(view.state, RunState::Done);

@@ -1,4 +1,5 @@
-//! Runs that reach their hosts through pods: what they create, that they reboot once, and that no pod is left.
+//! Runs that reach their hosts through pods: what they create, that they reboot once, and that no pod is
+//! left.
 
 use super::spec::{follow, roll};
 use super::{RunDriver, assert_final_state, bobs_backends, find_record, start_run, take_over};
@@ -86,8 +87,9 @@ fn other_machine(env: &TestEnv) -> Backends {
     let unreachable = Dialer::new(|_| Box::pin(async { Err(std::io::ErrorKind::HostUnreachable.into()) }));
     let etcd =
         Etcd::new(EtcdOptions::default(), unreachable, None).with_port_forward(backends.cluster.clone());
-    (backends.hosts, backends.etcd, backends.settings.service.hosts) =
-        (None, Some(etcd), HostAccess::default());
+    backends.hosts = None;
+    backends.etcd = Some(etcd);
+    backends.settings.service.hosts = HostAccess::default();
     backends
 }
 
@@ -167,9 +169,11 @@ async fn the_pod_has_only_the_resources_that_quotas_require() {
         });
         env.sim.store().create(&RESOURCE_QUOTAS, quota).expect("a quota");
     }
+
     let snapshot = request(Kind::Snapshot, &[]);
     assert_eq!(plan(&env.backends, &snapshot).await.refusals, []);
     assert_done(&env, &run(&env, &snapshot).await);
+
     let log = env.sim.store().audit_log();
     let pod = log.iter().rfind(|entry| entry.path.ends_with("/pods") && entry.code == 201).expect("a pod");
     let expected = json!({"requests": {"cpu": "1m", "memory": "8Mi"}, "limits": {"memory": "512Mi"}});
@@ -195,9 +199,11 @@ async fn an_abort_elsewhere_does_not_deny_evictions_that_the_copy_missed() {
             .iter()
             .any(|entry| entry.path.ends_with("/eviction") && !entry.query.contains("dryRun"))
     };
+
     while !is_evicting() {
         run.next_event().await.expect("an event");
     }
+
     // From here on the copy is as stale as after a kill.
     let verbs = ["create", "update", "patch"].map(str::to_owned).to_vec();
     env.sim.faults().forbid(RequestFilter {
@@ -206,6 +212,7 @@ async fn an_abort_elsewhere_does_not_deny_evictions_that_the_copy_missed() {
         ..RequestFilter::default()
     });
     run.run.cancel.cancel();
+
     let (view, _) = run.finish().await;
     env.sim.faults().clear();
     let view = continue_elsewhere(&env, view.id.as_str(), true).await;
@@ -273,6 +280,7 @@ async fn an_image_from_the_copy_needs_approval() {
     env.backends.settings.service.hosts.pod.image = "registry.example.org/other:1".into();
     let mut run = start_run(&env.backends, &reboot("worker-1")).await;
     run.wait_for_step(StepKind::Drain).await;
+
     let id = kill(&env, run).await;
     let mut backends = other_machine(&env);
     let record = find_record(&backends, &id).await.expect("the copy");
@@ -281,6 +289,7 @@ async fn an_image_from_the_copy_needs_approval() {
     };
     assert!(unapproved(&backends, false).concat().contains("registry.example.org/other:1"));
     assert!(unapproved(&backends, true).is_empty(), "an abort uses the local image");
+
     backends.settings.service.hosts = HostAccess { via: Via::Ssh, is_forced: true, ..HostAccess::default() };
     assert!(unapproved(&backends, false).is_empty(), "--via ssh uses no image");
 }
@@ -313,6 +322,7 @@ async fn the_command_itself_refuses_to_reboot_another_boot() {
     let env = TestEnv::new("default").via_pod();
     let mut run = start_run(&env.backends, &reboot("worker-1")).await;
     run.wait_for_step(StepKind::Drain).await;
+
     let row = env.backends.cluster.fetch_node(&"worker-1".into()).await.expect("the node");
     let machine = env.sim.machine("worker-1").expect("a machine").clone();
     // The boot ID changes between the last read and the command.

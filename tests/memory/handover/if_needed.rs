@@ -1,4 +1,5 @@
-//! Rolls with `--if-needed`, over SSH and through pods: which nodes they reboot, in which order, and what they leave.
+//! Rolls with `--if-needed`, over SSH and through pods: which nodes they reboot, in which order, and what
+//! they leave.
 
 use super::network::Network;
 use super::spec::SMALL;
@@ -206,10 +207,12 @@ async fn a_resume_elsewhere_continues_the_same_list(env: TestEnv) {
     mark(&env, "worker-2", 2);
     let mut first = start_run(&env.backends, &roll_all(&env)).await;
     first.wait_for_step(StepKind::NodeRun).await;
+
     while reboots(&env).is_empty() {
         first.next_event().await.expect("it reboots a node");
     }
     first.run.cancel.cancel();
+
     let (view, _) = first.finish().await;
     mark(&env, "cp-2", 5);
     let bob = bobs_backends(&env);
@@ -234,12 +237,14 @@ async fn a_node_that_someone_else_has_rebooted_is_skipped() {
     assert_eq!(reboots(&env), ["worker-1", "worker-2"]);
 }
 
-/// Starts a roll through pods and freezes its process once it has created one. Returns the run and its network.
+/// Starts a roll through pods and freezes its process once it has created one. Returns the run and its
+/// network.
 async fn freeze_during_the_query(env: &TestEnv) -> (RunDriver, Network) {
     let mut network = Network::default();
     network.suspend_after_write = Some("/pods");
     let mut ann = env.backends.clone();
-    (ann.cluster, ann.hosts) = (network.cluster(&env.sim), None);
+    ann.cluster = network.cluster(&env.sim);
+    ann.hosts = None;
     ann.apply_host_access();
     // Admission tries a host pod as a dry run, which would already suspend the network.
     let prepared = User::new(&env.backends).prepare(&roll_all(env)).await.expect("a plan");
@@ -255,6 +260,7 @@ fn the_pods_of_a_killed_query_are_removed_by_a_resume_an_abort_or_the_next_roll(
         block_on_paused(Box::pin(async {
             let env = TestEnv::new(SMALL).via_pod();
             mark(&env, "worker-2", 1);
+
             let (first, _network) = freeze_during_the_query(&env).await;
             let bob = bobs_backends(&env);
             let run = if let Some(aborts) = aborts {
@@ -263,6 +269,7 @@ fn the_pods_of_a_killed_query_are_removed_by_a_resume_an_abort_or_the_next_roll(
             } else {
                 start_run(&bob, &Request { lock: LockChoice::Adopt, ..roll_all(&env) }).await
             };
+
             let is_aborted = aborts == Some(true);
             finish(&env, run, if is_aborted { RunState::Aborted } else { RunState::Done }).await;
             assert_eq!(reboots(&env).len(), usize::from(!is_aborted), "{aborts:?}");
@@ -274,12 +281,15 @@ fn the_pods_of_a_killed_query_are_removed_by_a_resume_an_abort_or_the_next_roll(
 async fn a_plan_creates_no_pod_and_a_run_only_a_few_at_a_time() {
     let env = TestEnv::new("[size]\ncontrol_planes = 1\nworkers = 12\n").via_pod();
     mark(&env, "worker-2", 1);
+
     let read_only = Backends { cluster: env.backends.cluster.read_only(), ..env.backends.clone() };
     for backends in [&env.backends, &read_only] {
         assert_eq!(plan(&env, backends).await.selection, [UNDETERMINED]);
     }
     assert_eq!(created_pods(&env), 0);
-    let (mut run, mut peak) = (start_run(&env.backends, &roll_all(&env)).await, 0);
+
+    let mut run = start_run(&env.backends, &roll_all(&env)).await;
+    let mut peak = 0;
     while run.view.as_ref().is_none_or(RunView::is_query) {
         run.next_event().await.expect("it selects a node");
         peak = peak.max(env.host_pods().len());

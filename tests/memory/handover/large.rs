@@ -1,6 +1,8 @@
-//! Tests that the in-cluster copy of a roll of 500 nodes stays small, and has everything that a successor needs.
+//! Tests that the in-cluster copy of a roll of 500 nodes stays small, and has everything that a successor
+//! needs.
 //!
-//! Two nodes are really rebooted. The other 498 would take minutes, so they are completed in the journal only.
+//! Two nodes are really rebooted. The other 498 would take minutes, so they are completed in the journal
+//! only.
 
 use pitstop::domain::base::time::format_duration;
 use pitstop::domain::{NodeRunView, OpId, Outcome, RunChange, RunEvent, RunId, RunState, Stamp};

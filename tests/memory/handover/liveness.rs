@@ -1,4 +1,5 @@
-//! Whether a lock holder is alive is decided by watching its lock, and a handover succeeds only if the run was seen to stop.
+//! Whether a lock holder is alive is decided by watching its lock, and a handover succeeds only if the run
+//! was seen to stop.
 
 use super::network::Network;
 use super::spec::{SMALL, request};
@@ -34,7 +35,8 @@ fn set_renew_time(stage: &TestEnv, time: &str) {
 
 #[tokio::test(start_paused = true)]
 async fn liveness_does_not_depend_on_the_holders_clock() {
-    let (stage, network) = (TestEnv::new(SMALL), Network::default());
+    let stage = TestEnv::new(SMALL);
+    let network = Network::default();
     let holder = Backends { cluster: network.cluster(&stage.sim), ..stage.backends.clone() };
     let mut run = start_run(&holder, &request(Kind::Reboot, &["worker-1"])).await;
     run.wait_for_step(StepKind::Drain).await;
@@ -100,7 +102,8 @@ async fn handover_fails_for_a_run_that_continues_without_a_lock() {
 async fn resume_does_not_continue_a_run_that_was_aborted_since_it_read_the_journal() {
     // A run that stops before its cordon releases the lock.
     for kind in [StepKind::Predict, StepKind::Drain] {
-        let (stage, mut network) = (TestEnv::new(SMALL), Network::default());
+        let stage = TestEnv::new(SMALL);
+        let mut network = Network::default();
         network.latency = Some(Duration::from_millis(1));
         let holder = Backends { cluster: network.cluster(&stage.sim), ..stage.backends.clone() };
         let mut run = start_run(&holder, &request(Kind::Reboot, &["worker-1"])).await;

@@ -1,5 +1,5 @@
-//! Tests for resuming a run from another machine: the journal copy in the cluster, when a takeover is allowed, and how
-//! the original process behaves when it wakes up.
+//! Tests for resuming a run from another machine: the journal copy in the cluster, when a takeover is
+//! allowed, and how the original process behaves when it wakes up.
 
 mod fleet;
 mod health;
@@ -35,8 +35,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Returns the backends of a second user, with a separate state directory and a different context name for the same
-/// cluster.
+/// Returns the backends of a second user, with a separate state directory and a different context name for
+/// the same cluster.
 fn bobs_backends(env: &TestEnv) -> Backends {
     let mut backends = env.backends.clone();
     let sim = env.sim.clone();
@@ -85,8 +85,8 @@ async fn assert_final_state(env: &TestEnv, node: &str, reboots: u32, name: &str)
     assert_eq!(lock, None, "{name}");
 }
 
-/// The steps at which the original process is suspended, and whether it wakes up while the resumed run is still in
-/// progress.
+/// The steps at which the original process is suspended, and whether it wakes up while the resumed run is
+/// still in progress.
 const SUSPEND_POINTS: [(StepKind, bool); 13] = [
     (StepKind::Backup, false),
     (StepKind::Cordon, false),
@@ -159,18 +159,21 @@ async fn aborts_reboot_from_another_machine() {
         network.suspend_after_write = is_cordoning.then_some("/nodes/");
         let mut ann = env.backends.clone();
         ann.cluster = network.cluster(&env.sim);
+
         let mut first = start_run(&ann, &Request::new(Kind::Reboot, vec!["worker-1".into()])).await;
         first.wait_for_step(if is_cordoning { StepKind::Cordon } else { StepKind::Residual }).await;
         while !first.view().changes().is_confirmed(&Change::Cordon("worker-1".into())) {
             first.next_event().await.expect("it cordons");
         }
         network.suspend();
+
         let bob = bobs_backends(&env);
         let record = find_record(&bob, first.run.id.as_str()).await.expect("its copy");
         assert_eq!(
             record.view.as_ref().map(|view| view.has_completed(StepKind::Cordon)),
             Some(!is_cordoning)
         );
+
         let (view, warnings) = take_over(&bob, &record, true).await.expect("taken over").finish().await;
         assert_eq!(view.state, RunState::Aborted, "{warnings:?} {view:#?}");
         assert_final_state(&env, "worker-1", 0, "aborted").await;
@@ -184,11 +187,13 @@ async fn denies_takeover_of_live_run() {
     let env = TestEnv::new("default");
     let mut first = start_run(&env.backends, &Request::new(Kind::Reboot, vec!["worker-1".into()])).await;
     first.wait_for_step(StepKind::Drain).await;
+
     let id = first.run.id.to_string();
     let bob = bobs_backends(&env);
     let listed = list_runs(&bob).await.expect("readable");
     let [Ok(record)] = listed.as_slice() else { panic!("{listed:?}") };
     assert!(record.is_alive && record.header.context == "prod" && record.header.holder == "ann@desk");
+
     let completion = first.finish();
     let (failure, (view, _)) = tokio::join!(find_record(&bob, &id), completion);
     let failure = failure.expect_err("it lives");
@@ -222,6 +227,7 @@ async fn reports_corrupt_and_newer_journal_copies() {
     let run = start_run(&env.backends, &Request::new(Kind::Reboot, vec!["worker-1".into()])).await;
     let id = run.run.id.to_string();
     assert_eq!(run.finish().await.0.state, RunState::Done);
+
     let bob = bobs_backends(&env);
     let name = format!("{id}.v1.gz");
     let zeros = "H4sIAAAAAAAAA2NgGAWjYBSMVAAALiYPJAAEAAA=";
@@ -236,13 +242,16 @@ async fn reports_corrupt_and_newer_journal_copies() {
         let failure = find_record(&bob, &id).await.expect_err("it is damaged");
         assert!(failure.message.contains(expected), "{bytes}: {failure}");
     }
+
     modify_journal_copies(&env, |map| map["binaryData"] = json!({format!("{id}.v2.gz"): "AAAA"}));
     let failure = find_record(&bob, &id).await.expect_err("it is newer");
     assert!(failure.message.contains("has format 2, but this pitstop supports up to"), "{failure}");
+
     // The next run deletes unreadable copies but keeps those in a newer format.
     modify_journal_copies(&env, |map| map["binaryData"]["old.v1.gz"] = json!("AAAA"));
     let run = start_run(&env.backends, &Request::new(Kind::Reboot, vec!["worker-1".into()])).await;
     assert_eq!(run.finish().await.0.state, RunState::Done);
+
     let map = env.sim.store().get(&CONFIG_MAPS, "kube-system", "pitstop").expect("the copies");
     let names: Vec<&String> = map["binaryData"].as_object().expect("entries").keys().collect();
     assert!(names.len() == 2 && names.iter().any(|name| name.ends_with(".v2.gz")), "{names:?}");

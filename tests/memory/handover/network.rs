@@ -38,9 +38,11 @@ impl Default for Network {
 
 impl Network {
     pub fn cluster(&self, sim: &Arc<sim::Cluster>) -> Cluster {
-        let (network, sim) = (self.clone(), sim.clone());
+        let network = self.clone();
+        let sim = sim.clone();
         let connect = move || {
-            let (network, endpoint) = (network.clone(), sim.endpoint());
+            let network = network.clone();
+            let endpoint = sim.endpoint();
             let send = move |request: Request<Body>| network.clone().send(endpoint.clone(), request);
             kube::Client::new(tower::service_fn(send), "default")
         };
@@ -55,15 +57,19 @@ impl Network {
         if let Some(latency) = self.latency {
             tokio::time::sleep(latency).await;
         }
+
         let _ = self.is_up.subscribe().wait_for(|is_up| *is_up).await;
-        let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+        let method = request.method().clone();
+        let path = request.uri().path().to_owned();
         if self.forbidden_path.is_some_and(|part| path.contains(part)) {
             return Ok(forbidden_response());
         }
+
         let mut response = endpoint.oneshot(request).await?;
         if let Some(date) = self.date {
             response.headers_mut().insert(http::header::DATE, http::HeaderValue::from_static(date));
         }
+
         // Access reviews do not count as writes.
         if method != Method::GET && response.status().is_success() && !path.starts_with("/apis/auth") {
             self.writes.lock().unwrap().push(format!("{method} {path}"));

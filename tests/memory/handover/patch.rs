@@ -1,4 +1,5 @@
-//! The patch command outlives the process that started it: a resume follows it, and an abort waits for it and reports it.
+//! The patch command outlives the process that started it: a resume follows it, and an abort waits for it and
+//! reports it.
 
 use super::spec::approved;
 use super::{RunDriver, assert_final_state, bobs_backends, find_record, start_run, take_over};
@@ -101,15 +102,19 @@ async fn resume_elsewhere_follows_the_patch_without_a_configured_command() {
         let stage = stage(SLOW);
         let view = interrupted(&stage, &request).await;
         assert_left(&view.left, "may still be running on worker-1");
+
         sleep(Duration::from_secs(pause)).await;
         let mut bob = bobs_backends(&stage);
         bob.settings.service.patch = None;
+
         let mut copy = record(&bob, &view).await;
-        // A roll can start an unfinished node again, for example after postponing it, so it still needs the command.
+        // A roll can start an unfinished node again, for example after postponing it, so it still needs the
+        // command.
         if view.kind == Kind::Roll {
             assert_needs_approval(&bob, &copy).await;
             copy = approved(&bob, view.id.as_str(), false).await;
         }
+
         let view = take_over(&bob, &copy, false).await.expect("resumed").finish().await.0;
         assert_eq!((view.state, view.left.len()), (RunState::Done, 0), "{view:#?}");
         assert!(view.kind == Kind::Roll || view.has_completed(StepKind::Recheck), "{view:#?}");
@@ -148,6 +153,7 @@ async fn retry_elsewhere_runs_a_followed_patch_again_only_after_approval() {
     let view = interrupted(&stage, &reboot()).await;
     let mut bob = bobs_backends(&stage);
     bob.settings.service.patch = None;
+
     let mut run = take_over(&bob, &record(&bob, &view).await, false).await.expect("resumed");
     while !matches!(
         run.next_event().await.expect("a failure").change,
@@ -155,6 +161,7 @@ async fn retry_elsewhere_runs_a_followed_patch_again_only_after_approval() {
     ) {}
     run.run.commands.send(RunCommand::Retry).await.expect("the run listens");
     run.wait_for_step(StepKind::Patch).await;
+
     let view = run.finish().await.0;
     assert!(
         failure(&view, StepKind::Patch).contains("the patch command is no longer configured"),
@@ -193,10 +200,12 @@ async fn abort_waits_for_the_patch_before_the_uncordon_and_reports_it() {
                 let node = bob.cluster.fetch_node(&NODE.into()).await.expect("the node");
                 assert!(node.cordoned || exit_codes(&stage) != [None], "uncordoned during the patch");
             }
+
             assert_eq!(run.view().state, RunState::Aborted);
             assert_left(&run.view().left, outcome);
             assert_eq!(exit_codes(&stage).len(), 1);
             assert_final_state(&stage, NODE, 0, script).await;
+
             let record = journal::find(&bob.settings.state_dir, Some(view.id.as_str())).expect("a journal");
             assert_left(&record.describe_leftovers(), outcome);
             assert!(render_markdown(&RunReport::new(&record)).contains("the patch command ran on worker"));
@@ -245,6 +254,7 @@ async fn a_roll_does_not_repeat_a_failed_patch_automatically() {
 async fn a_timeout_leaves_the_patch_running_and_a_retry_keeps_waiting() {
     let mut stage = stage(SLOW);
     stage.backends.settings.service.patch.as_mut().expect("a patch").timeout = Duration::from_mins(3);
+
     let mut run = start_run(&stage.backends, &reboot()).await;
     while !matches!(
         run.next_event().await.expect("a failure").change,
@@ -252,6 +262,7 @@ async fn a_timeout_leaves_the_patch_running_and_a_retry_keeps_waiting() {
     ) {}
     assert!(failure(run.view(), StepKind::Patch).contains("is still running on worker-1"));
     assert_eq!(exit_codes(&stage), [None]);
+
     for command in [RunCommand::Retry, RunCommand::Automatic] {
         run.run.commands.send(command).await.expect("the run listens");
     }
@@ -302,10 +313,12 @@ async fn a_patch_that_an_earlier_version_started_is_not_repeated() {
     sleep(Duration::from_mins(1)).await;
     without_host_record(&stage, &view, &["asked", "recorded"]).await;
     host(&stage).update_faults(|faults| faults.upgrading = true);
+
     let finish_upgrade = async {
         sleep(Duration::from_mins(5)).await;
         host(&stage).update_faults(|faults| faults.upgrading = false);
     };
+
     let resume = async { (resumed(&stage.backends, &view).await, host(&stage).faults().upgrading) };
     let ((view, was_upgrading), ()) = tokio::join!(resume, finish_upgrade);
     assert!(!was_upgrading, "the resume did not wait for the package manager");

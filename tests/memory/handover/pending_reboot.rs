@@ -59,9 +59,11 @@ async fn a_user_can_clear_it() {
 #[tokio::test(start_paused = true)]
 async fn a_rejected_request_leaves_none() {
     let env = TestEnv::new("[size]\ncontrol_planes = 1\nworkers = 2\n");
-    let (mut network, mut backends) = (Network::default(), env.backends.clone());
+    let mut network = Network::default();
+    let mut backends = env.backends.clone();
     network.latency = Some(Duration::from_millis(1));
     backends.cluster = network.cluster(&env.sim);
+
     let run = start_run(&backends, &Request::new(Kind::Reboot, vec!["worker-1".into()])).await;
     // The inhibitor appears after the last check of the host.
     let host = env.sim.host("worker-1").expect("a host");
@@ -102,6 +104,7 @@ async fn blocks_a_power_cut_that_was_confirmed_earlier() {
     let password = PasswordSource::File(env.dir.path().join("password"));
     let bmc = Bmc { host: "127.0.0.1".into(), port: None, user: "ops".into(), password, protocol };
     backends.settings.service.bmc.insert("cp-2".into(), bmc);
+
     for kind in [Kind::PowerOff, Kind::PowerCycle] {
         let request = Request::new(kind, vec!["cp-2".into()]);
         let mut events = User::new(&backends).begin_despite_refusals(&request).await.run.events;

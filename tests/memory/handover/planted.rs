@@ -21,7 +21,8 @@ async fn a_planted_approval_does_not_count_after_the_copy_is_installed() {
     let mut lines = read_copy(&env, &id);
     let mut later = lines[0].clone();
     later["spec"].take();
-    (later["approved"], later["unknown"]) = (json!([digest]), json!({"$serde_json::private::RawValue": 0}));
+    later["approved"] = json!([digest]);
+    later["unknown"] = json!({"$serde_json::private::RawValue": 0});
     lines.insert(1, later);
     write_copy(&env, &id, &lines);
 
@@ -36,8 +37,10 @@ async fn a_planted_approval_does_not_count_after_the_copy_is_installed() {
 async fn planted_silences_need_approval_and_invalid_ones_allow_only_an_abort() {
     let env = TestEnv::new(SMALL);
     let id = interrupted(&env, &request(Kind::Reboot, &["worker-1"]), StepKind::Drain).await;
-    let (mut bob, mut lines) = (bobs_backends(&env), read_copy(&env, &id));
+    let mut bob = bobs_backends(&env);
+    let mut lines = read_copy(&env, &id);
     bob.settings.service.health.monitoring.silence = true;
+
     let mut plant = async |rule: &str| {
         lines[0]["spec"]["health"] = json!({"monitoring": {"silence": true, "silence_rules": [rule]}});
         write_copy(&env, &id, &lines);
@@ -45,6 +48,7 @@ async fn planted_silences_need_approval_and_invalid_ones_allow_only_an_abort() {
     };
     assert_eq!(plant("team=db").await, Ok(vec!["silencing the alerts that match team=db".to_owned()]));
     assert!(plant("alertname=~.+").await.is_err());
+
     let run = take_over(&bob, &approved(&bob, &id, true).await, true).await.expect("an abort");
     assert_eq!(follow(&env, run, |_| false).await.state, RunState::Aborted);
 }

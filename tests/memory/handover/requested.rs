@@ -24,7 +24,9 @@ async fn handover_finishes_current_step_and_resumes_elsewhere_immediately() {
         let request = Request::new(Kind::Reboot, vec!["worker-1".into()]);
         let mut first = start_run(&env.backends, &request).await;
         first.wait_for_step(StepKind::Drain).await;
-        let (bob, id) = (bobs_backends(&env), first.run.id.to_string());
+
+        let bob = bobs_backends(&env);
+        let id = first.run.id.to_string();
         if via_lock {
             let confirmation = Confirmation::Flag { context: None };
             let permit =
@@ -34,11 +36,13 @@ async fn handover_finishes_current_step_and_resumes_elsewhere_immediately() {
             first.run.commands.send(RunCommand::HandOver).await.expect("it listens");
         }
         while first.next_event().await.is_some() {}
+
         let view = first.view();
         assert_eq!(view.state, RunState::Interrupted, "{view:#?}");
         let drain = view.steps.iter().find(|step| step.step.kind == StepKind::Drain).expect("a drain");
         assert!(matches!(drain.state, StepState::Ended(Outcome::Done(_), _)), "{drain:?}");
         assert!(fetch_lock_note(&env).await.starts_with("handed over at "));
+
         let started_at = Instant::now();
         let record = find_record(&bob, &id).await.expect("its copy");
         assert!(started_at.elapsed() < Duration::from_secs(5), "a handed-over lock needs no liveness wait");
@@ -58,17 +62,21 @@ async fn roll_handover_starts_no_new_node_and_resumes_elsewhere() {
     };
     let mut first: RunDriver = start_run(&env.backends, &request).await;
     first.wait_for_step(StepKind::NodeRun).await;
+
     tokio::time::sleep(Duration::from_secs(20)).await;
     first.run.commands.send(RunCommand::HandOver).await.expect("it listens");
     while first.next_event().await.is_some() {}
     assert_eq!(first.view().state, RunState::Interrupted, "{:#?}", first.view());
+
     let started =
         first.view().roll.iter().flat_map(|roll| &roll.node_runs).filter(|node_run| node_run.run.is_some());
     assert_eq!(started.count(), 1);
+
     let bob = bobs_backends(&env);
     let record = find_record(&bob, first.run.id.as_str()).await.expect("its copy");
     let (view, warnings) = take_over(&bob, &record, false).await.expect("taken over").finish().await;
     assert_eq!(view.state, RunState::Done, "{warnings:?} {view:#?}");
+
     for node in nodes {
         assert_final_state(&env, node, 1, node).await;
     }
@@ -97,12 +105,14 @@ async fn handover_is_attributed_to_the_user_who_requested_it() {
         roll: Some(Box::new(RollOptions { canary: false, ..RollOptions::default() })),
         ..Request::new(Kind::Roll, vec!["worker-1".into(), "worker-2".into()])
     };
+
     let reboot = Request::new(Kind::Reboot, vec!["worker-1".into()]);
     for (request, step) in [(reboot, StepKind::Drain), (roll, StepKind::NodeRun)] {
         for via_lock in [false, true] {
             let env = TestEnv::new("default");
             let mut first = start_run(&env.backends, &request).await;
             first.wait_for_step(step).await;
+
             let requester = if via_lock {
                 let confirmation = Confirmation::Flag { context: None };
                 let permit = grant(&Policy::default(), &request, GuardInput::default(), confirmation)
@@ -114,6 +124,7 @@ async fn handover_is_attributed_to_the_user_who_requested_it() {
                 first.run.commands.send(RunCommand::HandOver).await.expect("it listens");
                 &env.backends.settings.holder
             };
+
             let mut authors = Vec::new();
             while let Some(event) = first.next_event().await {
                 if let RunChange::Decided { command: RunCommand::HandOver, by, .. } = event.change {

@@ -50,6 +50,7 @@ pub(super) fn configured(scenario: &str) -> TestEnv {
     let settings = &mut stage.backends.settings;
     let trace = stage.dir.path().join("trace");
     std::fs::create_dir(&trace).expect("a directory");
+
     let touch = |name: &str| command(&["touch", &trace.join(name).display().to_string()]);
     settings.service = ServiceOptions {
         patch: Some(command(&["uname", "-r"])),
@@ -62,6 +63,7 @@ pub(super) fn configured(scenario: &str) -> TestEnv {
         ..ServiceOptions::default()
     };
     settings.service.replace.command = Some(touch("provision-{node}"));
+
     let to = Location::Directory(stage.dir.path().join("offsite"));
     settings.backup.upload = Some(Upload { destination: to, s3: S3Options::default() });
     settings.backup.recipients = vec![RECIPIENT.parse().expect("a recipient")];
@@ -75,7 +77,8 @@ pub(super) fn configured(scenario: &str) -> TestEnv {
 }
 
 pub(super) fn unconfigured(mut backends: Backends) -> Backends {
-    let (service, backup) = (ServiceOptions::default(), BackupOptions::default());
+    let service = ServiceOptions::default();
+    let backup = BackupOptions::default();
     backends.settings = Settings { service, backup, components: Vec::new(), ..backends.settings };
     backends
 }
@@ -95,6 +98,7 @@ pub(super) fn effects(stage: &TestEnv) -> BTreeSet<String> {
         Change::Defragment(_) => Some("defragment".to_owned()),
         _ => None,
     });
+
     let files = |name: &str| std::fs::read_dir(path.join(name)).into_iter().flatten().flatten();
     let commands = files("trace").map(|file| format!("ran {}", file.file_name().display()));
     let uploads =
@@ -106,7 +110,8 @@ pub(super) fn effects(stage: &TestEnv) -> BTreeSet<String> {
     changes.chain(commands).chain(uploads).chain(reboots).chain(cordoned).collect()
 }
 
-/// Follows a run, and interrupts it at the first step start for which `stops` returns true. Includes the steps of node runs.
+/// Follows a run, and interrupts it at the first step start for which `stops` returns true. Includes the
+/// steps of node runs.
 pub(super) async fn follow(
     stage: &TestEnv,
     mut run: RunDriver,
@@ -121,6 +126,7 @@ pub(super) async fn follow(
             }
             change => (Some(run.view()), change),
         };
+
         let (Some(view), RunChange::StepStarted { step, .. }) = (view, change) else { continue };
         let step = &view.steps[*step].step;
         if stops(step) {
@@ -129,6 +135,7 @@ pub(super) async fn follow(
             stage.sim.replace(step.node.as_ref().expect("a node").as_str()).expect("a new machine");
         }
     }
+
     // Lets the run's task release the journal.
     tokio::time::sleep(Duration::from_secs(1)).await;
     run.view().clone()
@@ -146,19 +153,22 @@ pub(super) async fn approved(backends: &Backends, id: &str, aborts: bool) -> Rec
     record
 }
 
-/// Interrupts one run at each of its steps, and resumes it each time with an empty configuration: twice on one machine, then
-/// twice on another, and so on.
+/// Interrupts one run at each of its steps, and resumes it each time with an empty configuration: twice on
+/// one machine, then twice on another, and so on.
 async fn assert_resumes_from_every_step(scenario: &str, request: &Request, expected_effects: &[&str]) {
     let uninterrupted = configured(scenario);
     let view = follow(&uninterrupted, start_run(&uninterrupted.backends, request).await, |_| false).await;
     assert_eq!(view.state, RunState::Done, "{view:#?}");
+
     let expected = effects(&uninterrupted);
     for effect in expected_effects {
         assert!(expected.iter().any(|known| known.contains(effect)), "{effect}: {expected:#?}");
     }
+
     let stage = configured(scenario);
     let machines = [unconfigured(stage.backends.clone()), unconfigured(bobs_backends(&stage))];
-    let (mut run, mut seen) = (start_run(&stage.backends, request).await, BTreeSet::new());
+    let mut run = start_run(&stage.backends, request).await;
+    let mut seen = BTreeSet::new();
     let stride = sized(3, 1);
     for round in 0.. {
         let mut stopped = false;
@@ -171,9 +181,11 @@ async fn assert_resumes_from_every_step(scenario: &str, request: &Request, expec
         if view.state == RunState::Done {
             break;
         }
+
         // A local command that was cut off is reported once instead of being repeated silently.
         let is_reported = || format!("{view:?}").contains("result is unknown");
         assert!(round < 100 && (stopped || is_reported()), "round {round}: {view:#?}");
+
         let id = view.id.as_str();
         let backends = &machines[round / 2 % 2];
         // A run has a copy only once it holds the lock.
@@ -183,6 +195,7 @@ async fn assert_resumes_from_every_step(scenario: &str, request: &Request, expec
         record.approval.take_if(|_| backends.settings.holder == stage.backends.settings.holder);
         run = take_over(backends, &record, false).await.unwrap_or_else(|report| panic!("{round}: {report}"));
     }
+
     assert_eq!(effects(&stage), expected);
     let applicable = view.steps.iter().filter(|step| step.step.not_applicable.is_none());
     // A step that never waits can finish before the interrupt arrives.
@@ -225,17 +238,21 @@ async fn replacement_resumes_from_every_step_without_configuration() {
 async fn short_runs_resume_from_every_step_without_configuration() {
     let mut drain = request(Kind::Drain, &["worker-1", "cp-1", "cp-2"]);
     drain.drain.parallel = 2;
+
     let cases = [
         (request(Kind::Cordon, &["worker-1", "worker-2"]), "cordon worker-2"),
         (drain, "cordon cp-2"),
         (roll(RollAction::DrainOnly, &["worker-1"]), "cordon worker-1"),
         (request(Kind::Snapshot, &[]), "uploaded .age"),
     ];
+
     for (request, effect) in cases {
         Box::pin(assert_resumes_from_every_step(SMALL, &request, &[effect])).await;
     }
+
     let defrag = request(Kind::Defrag, &[]);
     Box::pin(assert_resumes_from_every_step(SMALL, &defrag, &["uploaded .age", "defragment"])).await;
+
     let cordoned =
         "[[node]]\nname = 'worker-1'\ncordoned = true\n[[node]]\nname = 'worker-2'\ncordoned = true\n";
     let uncordon = request(Kind::Uncordon, &["worker-1", "worker-2"]);
@@ -274,6 +291,7 @@ async fn replacement_stops_if_its_management_controller_is_not_configured() {
         protocol: Protocol::Ipmi { program: "false".into(), interface: "lanplus".to_owned() },
     };
     stage.backends.settings.service.bmc.insert("cp-2".into(), bmc);
+
     let id = interrupted(&stage, &request(Kind::Replace, &["cp-2"]), StepKind::Preflight).await;
     let backends = unconfigured(stage.backends.clone());
     let refused = review(&backends, &find_record(&backends, &id).await.expect("a journal"), false)

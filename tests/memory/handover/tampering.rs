@@ -1,4 +1,5 @@
-//! The in-cluster copy is data: editing it cannot make a resume or an abort run anything that the user did not approve.
+//! The in-cluster copy is data: editing it cannot make a resume or an abort run anything that the user did
+//! not approve.
 
 use super::spec::{SMALL, approved, configured, effects, follow, interrupted, request, roll, unconfigured};
 use super::{bobs_backends, find_record, modify_journal_copies, take_over};
@@ -67,28 +68,35 @@ fn leaves(value: &Value, pointer: &str) -> Vec<String> {
     }
 }
 
-/// Alters every field in turn. An alteration is kept if the approval of the honest copy still covers it, and the copy with
-/// all kept alterations is then resumed.
+/// Alters every field in turn. An alteration is kept if the approval of the honest copy still covers it, and
+/// the copy with all kept alterations is then resumed.
 async fn assert_alterations_are_harmless(request: &Request) {
     let honest = configured(SMALL);
     follow(&honest, super::start_run(&honest.backends, request).await, |_| false).await;
+
     let stage = configured(SMALL);
     let id = interrupted(&stage, request, StepKind::Drain).await;
     let mut colleague = unconfigured(bobs_backends(&stage));
     // An inspect step would pass the arguments of its command to this program.
     colleague.settings.service.program = vec!["touch".to_owned()];
+
     let payload = json!(format!("touch {}", stage.dir.path().join("trace/injected").display()));
     let mut lines = read_copy(&stage, &id);
     lines.retain(|line| line["event"]["event"] != "gate_read");
+
     let digest = review_of(&colleague, &lines).expect("an honest copy").digest;
-    let (mut seen, mut kept, mut rejected) = (BTreeSet::new(), 0, 0);
+    let mut seen = BTreeSet::new();
+    let mut kept = 0;
+    let mut rejected = 0;
     let mut run = Value::Null;
     for at in 0..lines.len() {
         if lines[at]["line"] == "header" {
             run = lines[at]["run"].clone();
         }
+
         let kind = format!("{run} {} {}", lines[at]["line"], lines[at]["event"]["event"]);
-        // The saved state describes the cluster; a wrong one stops the run or skips a step, which would hide the other alterations.
+        // The saved state describes the cluster; a wrong one stops the run or skips a step, which would hide
+        // the other alterations.
         let is_state = lines[at]["line"] == "memory";
         for pointer in
             leaves(&lines[at], "").into_iter().filter(|pointer| seen.insert(format!("{kind}{pointer}")))
@@ -100,22 +108,27 @@ async fn assert_alterations_are_harmless(request: &Request) {
                 _ if pointer.ends_with("/kind") => json!("inspect"),
                 _ => payload.clone(),
             };
+
             let original = std::mem::replace(field, altered);
             let is_accepted = review_of(&colleague, &lines).is_ok_and(|review| review.digest == digest);
             *if is_accepted { &mut kept } else { &mut rejected } += 1;
+
             // So does a component that matches no pods.
             if !is_accepted || is_state || pointer.contains("/spec/components/") {
                 *lines[at].pointer_mut(&pointer).expect("a field") = original;
             }
         }
     }
+
     assert!(kept > 100 && rejected > 100, "{kept} kept, {rejected} rejected");
     write_copy(&stage, &id, &lines);
     let mut record = find_record(&colleague, &id).await.expect("a copy");
     record.approval = Some(digest);
+
     let view = follow(&stage, take_over(&colleague, &record, false).await.expect("resumed"), |_| false).await;
     assert_eq!(view.state, RunState::Done, "{view:#?}");
     assert_eq!(effects(&stage), effects(&honest));
+
     // The before hook has already run, so the specification may claim anything about it.
     let shown = view.steps.iter().filter(|step| step.step.kind != StepKind::Before);
     let injected: Vec<_> = shown.filter(|step| step.step.command.contains("injected")).collect();
@@ -150,7 +163,9 @@ fn step<'a>(lines: &'a mut [Value], kind: &str) -> &'a mut Value {
 }
 
 fn add_event(lines: &mut Vec<Value>, mut event: Value) {
-    (event["op"], event["at"], event["run"]) = (json!(1), json!(1), last(lines, "header")["run"].clone());
+    event["op"] = json!(1);
+    event["at"] = json!(1);
+    event["run"] = last(lines, "header")["run"].clone();
     lines.push(json!({"line": "event", "event": event}));
 }
 
@@ -189,7 +204,9 @@ async fn inconsistent_copies_are_refused_and_not_installed() {
             "unrelated run victim",
         ),
     ];
-    let (honest, colleague) = (read_copy(&stage, &id), bobs_backends(&stage));
+
+    let honest = read_copy(&stage, &id);
+    let colleague = bobs_backends(&stage);
     for (edit, reason) in cases {
         let mut lines = honest.clone();
         edit(&mut lines);
@@ -248,9 +265,12 @@ async fn consistent_edits_are_shown_or_need_approval() {
             false,
         ),
     ];
-    let (honest, colleague) = (read_copy(&stage, &id), bobs_backends(&stage));
+
+    let honest = read_copy(&stage, &id);
+    let colleague = bobs_backends(&stage);
     let original = review_of(&colleague, &honest).expect("an honest copy");
     assert_eq!(original.unapproved, [""; 0], "the colleague has the same configuration");
+
     for (edit, text, needs_approval) in cases {
         let mut lines = honest.clone();
         edit(&mut lines);
@@ -357,6 +377,7 @@ fn console_shows_the_commands_of_a_copy_before_resuming() {
         interrupted(&stage, &request(Kind::Reboot, &["worker-1"]), StepKind::Drain).await;
         let mut colleague = unconfigured(stage.backends.clone());
         colleague.settings.state_dir = stage.dir.path().join("bob");
+
         let connect: ConnectBackends = Arc::new(move |_| std::future::ready(Ok(colleague.clone())).boxed());
         let script = async |desk: &mut console::ConsoleDriver| {
             desk.wait_for("interrupted").await;
@@ -370,6 +391,7 @@ fn console_shows_the_commands_of_a_copy_before_resuming() {
             desk.hang_up();
         };
         Box::pin(console::run_console(connect, stage.dir.path(), script)).await;
+
         let record = journal::find(&stage.dir.path().join("bob"), None).expect("the copy is installed");
         assert_eq!(record.last_header().origin.approved().count(), 1);
     });

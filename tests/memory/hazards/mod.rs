@@ -99,11 +99,13 @@ async fn dialog(env: &TestEnv) -> Prepared {
     plan(env, &Caller::Console(Box::new(state))).await
 }
 
-/// Runs `request` as `--yes` does, and calls `after_forecast` when the cordon starts. Returns what stopped the run.
+/// Runs `request` as `--yes` does, and calls `after_forecast` when the cordon starts. Returns what stopped
+/// the run.
 async fn run_with(env: &TestEnv, request: &Request, after_forecast: impl Fn()) -> Result<(), String> {
     let policy = Policy::default();
     let prepared = prepare(&env.backends, &policy, request, &Caller::Unattended).await.expect("a plan");
     let steps = prepared.plan.steps.clone();
+
     let mut run = User::new(&env.backends).begin_prepared(&prepared).await.expect("a run").run;
     let mut result = Ok(());
     while let Some(event) = run.events.recv().await {
@@ -142,7 +144,8 @@ async fn refuses_pod_whose_claim_is_being_deleted() {
     assert_eq!(plan(&env, &Caller::Plan).await.readiness(), Readiness::Refused);
     assert_eq!(dialog(&env).await.readiness(), Readiness::Refused);
     let mut request = accepting("cannot-start");
-    (request.drain.force, request.drain.delete_emptydir_data) = (true, true);
+    request.drain.force = true;
+    request.drain.delete_emptydir_data = true;
     assert!(run(&env, &request).await.unwrap_err().contains("would destroy the data"));
     assert_eq!(pods_on(&env, "data", "worker-1"), 1);
 
@@ -177,6 +180,7 @@ async fn stops_if_the_replacement_would_not_start() {
             "RuntimeClass c does",
         ),
     ];
+
     for (damage, expected) in cases {
         let env = ledger_as(None).await;
         damage(&env);
@@ -187,6 +191,7 @@ async fn stops_if_the_replacement_would_not_start() {
                 prepared.stops
             );
         }
+
         let message = run(&env, &drain()).await.unwrap_err();
         assert!(message.contains(expected), "{message}");
         assert_eq!(pods_on(&env, "data", "worker-1"), 1);
@@ -234,6 +239,7 @@ async fn raises_no_false_alarms() {
         |env| deny_new_pods(env, "only controllers may create pods"),
         |env| deny_new_pods(env, "this webhook does not support dry run"),
     ];
+
     for (index, change) in cases.into_iter().enumerate() {
         let env = ledger_as(None).await;
         change(&env);
@@ -315,7 +321,8 @@ async fn forbidden_namespace_holds_only_its_own_pods() {
          [[workload]]\nkind = 'StatefulSet'\nnamespace = 'audit'\nname = 'collector'\nreplicas = 3\nspread = true\n\
          [[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'cart'\nreplicas = 6\nspread = true",
     );
-    let (resource, namespace) = (Some("pods/eviction".into()), Some("audit".into()));
+    let resource = Some("pods/eviction".into());
+    let namespace = Some("audit".into());
     env.sim.faults().forbid(RequestFilter { resource, namespace, ..RequestFilter::default() });
     let request = Request::new(Kind::Drain, vec!["worker-1".into(), "worker-2".into()]);
     let message = run(&env, &request).await.unwrap_err();
@@ -335,16 +342,19 @@ async fn refuses_completed_pod_whose_claim_is_being_deleted() {
             "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "data-ledger-0"}}],
         },
     });
+
     env.sim.store().create(&PODS, pod).unwrap();
     env.sim
         .store()
         .modify(&PODS, "data", "export", |pod| pod["status"]["phase"] = json!("Succeeded"))
         .unwrap();
+
     let request = Request::new(Kind::Drain, vec!["worker-2".into()]);
     // The claim's deletion may also begin after the forecast.
     let cordon = RequestFilter { verbs: vec!["patch".into()], ..RequestFilter::default() };
     env.sim.faults().add(Rule::always(cordon, Effect::DelayMs(100)));
     assert!(run_with(&env, &request, || delete_claim(&env)).await.is_err());
+
     let prepared = prepare(&env.backends, &Policy::default(), &request, &Caller::Plan).await.unwrap();
     assert_eq!((prepared.readiness(), pods_on(&env, "data", "worker-2")), (Readiness::Refused, 1));
 }

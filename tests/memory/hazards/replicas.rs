@@ -22,7 +22,9 @@ async fn run_counting(env: &TestEnv, request: &Request) -> (Result<(), String>, 
         pod["metadata"]["deletionTimestamp"].is_null()
             && conditions.any(|one| one["type"] == "Ready" && one["status"] == "True")
     };
-    let (mut lowest, mut running) = (usize::MAX, Box::pin(run(env, request)));
+
+    let mut lowest = usize::MAX;
+    let mut running = Box::pin(run(env, request));
     loop {
         lowest =
             lowest.min(env.sim.store().list(&PODS, Some("shop")).iter().filter(|pod| is_ready(pod)).count());

@@ -54,7 +54,8 @@ async fn reaches_each_member_through_port_forward() {
     assert_eq!(view.describe_clusters().as_deref(), Some("etcd 3/3, can lose 1"), "{view:#?}");
     assert_eq!((view.access.as_str(), view.tried.len()), ("port-forward", 0));
     let permit = rows_permit(Kind::Snapshot);
-    let (dir, cancel) = (fixture.dir.path().join("snapshots"), CancellationToken::new());
+    let dir = fixture.dir.path().join("snapshots");
+    let cancel = CancellationToken::new();
     let file = etcd.snapshot(None, &dir, |_, _| {}, &cancel, &permit).await.expect("a snapshot");
     assert_eq!(file.meta.size, 512 * 1024 + 32);
 
@@ -95,6 +96,7 @@ async fn falls_back_to_port_forward_when_ssh_forwarding_is_prohibited() {
     for node in CONTROL_PLANE_NODES {
         fixture.cluster.host(node).expect("host").update_faults(|faults| faults.forwarding_prohibited = true);
     }
+
     let etcd = with_discovery(&fixture, fixture.etcd(), &cluster).await;
     let view = etcd.fetch_status().await.expect("by the second way, with certificates from the hosts");
     assert_eq!(view.describe_clusters().as_deref(), Some("etcd 3/3, can lose 1"), "{view:#?}");
@@ -102,11 +104,13 @@ async fn falls_back_to_port_forward_when_ssh_forwarding_is_prohibited() {
     assert!(view.tried.iter().any(
         |attempt| attempt.starts_with("cp-1: ssh: ") && attempt.contains("prohibited by the SSH server")
     ));
+
     // If both methods fail, the error gives the reason for each.
     let options = EtcdOptions { access: Access::Auto, ..EtcdOptions::default() };
     let etcd =
         Etcd::new(options, dialer(&fixture.cluster), Some(fixture.hosts.clone())).with_port_forward(cluster);
     etcd.set_nodes(&fixture.nodes);
+
     let error = etcd.fetch_status().await.expect_err("no pod is known").to_string();
     assert!(
         error.contains("ssh: ") && error.contains("port-forward: ") && error.contains("no etcd pod"),
@@ -120,22 +124,27 @@ async fn reads_health_ports_over_ssh_without_sudo() {
     for node in CONTROL_PLANE_NODES {
         fixture.cluster.host(node).expect("host").update_faults(|faults| faults.sudo = Sudo::RebootOnly);
     }
+
     let etcd = fixture.etcd();
     let view = etcd.fetch_status().await.expect("health ports");
     assert_eq!(view.access, "health port, ssh");
     assert_eq!(view.members.len(), 3);
     assert!(view.members.iter().all(|member| member.health.is_healthy()), "{view:#?}");
     assert!(view.quorum().is_none(), "quorum is unknown");
+
     let leaders: Vec<_> = view.members.iter().filter(|member| member.is_leader()).collect();
     assert_eq!(leaders.iter().filter_map(|member| member.node.clone()).collect::<Vec<_>>(), ["cp-1".into()]);
     fixture.cluster.ensemble().update_faults("cp-2", |faults| faults.nospace = true);
+
     let view = etcd.fetch_status().await.expect("health ports");
     assert!(view.members.iter().all(|member| !member.health.is_healthy()), "{view:#?}");
     fixture.cluster.ensemble().update_faults("cp-2", |faults| faults.nospace = false);
+
     // If SSH forwarding is prohibited too, curl runs on the host instead.
     for node in CONTROL_PLANE_NODES {
         fixture.cluster.host(node).expect("host").update_faults(|faults| faults.forwarding_prohibited = true);
     }
+
     let view = etcd.fetch_status().await.expect("by curl");
     assert!(view.members.iter().all(|member| member.health.is_healthy()), "{view:#?}");
 }

@@ -1,5 +1,5 @@
-//! Tests for the host and etcd operations that a maintenance run needs, against the simulated cluster with a paused
-//! clock.
+//! Tests for the host and etcd operations that a maintenance run needs, against the simulated cluster with a
+//! paused clock.
 
 mod etcd_access;
 
@@ -53,10 +53,12 @@ impl Fixture {
         let key = dir.path().join("id_ed25519");
         std::fs::write(&key, &credentials.ssh_key).expect("write");
         std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o600)).expect("mode");
+
         let known_hosts = dir.path().join("known_hosts");
         let machines =
             || cluster.machines().iter().map(|machine| (machine.name(), machine.address().to_owned()));
         std::fs::write(&known_hosts, credentials.known_hosts(machines()).expect("keys")).expect("write");
+
         let options = SshOptions {
             user: Some("ops".to_owned()),
             identity_files: vec![key],
@@ -64,6 +66,7 @@ impl Fixture {
             use_agent: false,
             ..SshOptions::default()
         };
+
         let nodes = cluster
             .machines()
             .iter()
@@ -100,9 +103,11 @@ fn dialer(cluster: &Arc<Cluster>) -> Dialer {
 
 /// Returns a dialer that holds a clone of `open` for each open connection.
 fn counting_dialer(cluster: &Arc<Cluster>, open: &Arc<()>) -> Dialer {
-    let (cluster, open) = (Arc::clone(cluster), Arc::clone(open));
+    let cluster = Arc::clone(cluster);
+    let open = Arc::clone(open);
     Dialer::new(move |address| {
-        let (cluster, open) = (Arc::clone(&cluster), Arc::clone(&open));
+        let cluster = Arc::clone(&cluster);
+        let open = Arc::clone(&open);
         Box::pin(async move {
             let (near, mut far) = tokio::io::duplex(64 * 1024);
             let mut host = cluster.dial(&address).await?;
@@ -143,7 +148,8 @@ fn quorum_summary(view: &EtcdView) -> String {
 #[tokio::test(start_paused = true)]
 async fn tracks_reboot_through_boot_id_and_etcd_member() {
     let fixture = Fixture::new();
-    let (etcd, node) = (fixture.etcd(), fixture.node("cp-1"));
+    let etcd = fixture.etcd();
+    let node = fixture.node("cp-1");
     let view = etcd.fetch_status().await.expect("through SSH, with certificates read by sudo");
     assert_eq!((quorum_summary(&view).as_str(), view.access.as_str()), ("etcd 3/3, can lose 1", "ssh"));
     assert_eq!(view.leader().and_then(|leader| leader.node.clone()), Some("cp-1".into()));
@@ -157,14 +163,17 @@ async fn tracks_reboot_through_boot_id_and_etcd_member() {
     assert_eq!(before.boot_id, node.boot_id);
     let response = fixture.hosts.reboot(node, &permit, cleared(node.name.as_str())).await.expect("requested");
     assert_eq!(response, RebootResponse::Requested { status: Some(0) });
+
     let down = async {
         while fixture.hosts.boot_id(node).await.is_ok_and(|id| id == before.boot_id) {
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     };
     tokio::time::timeout(Duration::from_mins(1), down).await.expect("goes down");
+
     let view = etcd.fetch_status().await.expect("the others answer");
     assert_eq!(quorum_summary(&view), "etcd 2/3, can lose 0");
+
     let offline_member = view.member_on(&node.name).expect("still in the view");
     assert!(
         matches!(offline_member.health, MemberHealth::Silent(_)) && offline_member.status.is_some(),
@@ -181,9 +190,11 @@ async fn tracks_reboot_through_boot_id_and_etcd_member() {
             }
         }
     };
+
     let after = tokio::time::timeout(Duration::from_mins(2), back).await.expect("comes back");
     assert!(after.uptime < before.uptime || after.uptime < Duration::from_mins(2), "{after:?}");
     assert_eq!(after.boot_id, fixture.cluster.machine("cp-1").expect("machine").boot_id());
+
     let healthy = async {
         while etcd.fetch_status().await.is_ok_and(|view| quorum_summary(&view) != "etcd 3/3, can lose 1") {
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -192,6 +203,7 @@ async fn tracks_reboot_through_boot_id_and_etcd_member() {
     tokio::time::timeout(Duration::from_mins(1), healthy).await.expect("the member is back");
     assert!(etcd.linearizable_read(&node.name, ReadVia::OwnMember).await.is_ok());
     assert_eq!(etcd.hash_kv().await.expect("hashes").is_consistent(), Some(true));
+
     // The row still has the previous boot ID, so a second reboot is rejected.
     let error =
         fixture.hosts.reboot(node, &permit, cleared(node.name.as_str())).await.expect_err("stale row");
@@ -211,14 +223,17 @@ async fn distinguishes_refused_reboot_from_dropped_connection() {
     let cp1 = fixture.node("cp-1");
     let stopped = fixture.hosts.reboot(cp1, &rows::permit(Kind::Reboot, &["cp-1"]), stop).await;
     assert_eq!(stopped.expect_err("stopped").kind, FailureKind::Cancelled);
+
     host("cp-1").update_faults(|faults| faults.sudo = Sudo::Password);
     let error = reboot("cp-1").await.expect_err("a password is needed");
     assert_eq!((error.kind, error.code), (FailureKind::Refused, Some(1)));
     assert!(error.hint.is_some_and(|hint| hint.contains("NOPASSWD")));
+
     host("cp-2").update_faults(|faults| faults.reboot_inhibited = true);
     let error = reboot("cp-2").await.expect_err("inhibited");
     assert_eq!(error.kind, FailureKind::Refused);
     host("cp-3").update_faults(|faults| faults.reboot_cuts = true);
+
     let response = reboot("cp-3").await.expect("cut");
     assert_eq!(response, RebootResponse::Requested { status: None });
     let is_rebooting = |name| !fixture.cluster.machine(name).expect("machine").power().borrow().is_serving();
@@ -228,9 +243,11 @@ async fn distinguishes_refused_reboot_from_dropped_connection() {
 #[tokio::test(start_paused = true)]
 async fn detects_reboot_blockers() {
     let fixture = Fixture::new();
-    let (host, node) = (fixture.cluster.host("cp-1").expect("host"), fixture.node("cp-1"));
+    let host = fixture.cluster.host("cp-1").expect("host");
+    let node = fixture.node("cp-1");
     let clear = fixture.hosts.check_readiness(node).await.expect("readiness");
     assert_eq!((clear.privilege, clear.findings), (Privilege::Sudo, Vec::new()));
+
     host.update_faults(|faults| {
         faults.sudo = Sudo::RebootOnly;
         faults.reboot_inhibited = true;
@@ -238,12 +255,15 @@ async fn detects_reboot_blockers() {
         faults.nextroot = true;
         faults.upgrading = true;
     });
+
     let readiness = fixture.hosts.check_readiness(node).await.expect("readiness");
     assert_eq!(readiness.privilege, Privilege::RebootOnly);
+
     let checks: Vec<(&str, bool)> =
         readiness.findings.iter().map(|finding| (finding.check.as_str(), finding.blocks)).collect();
     let expected = [("kexec", false), ("soft-reboot", true), ("inhibitor", true), ("package-manager", true)];
     assert_eq!(checks, expected);
+
     host.update_faults(|faults| faults.sudo = Sudo::None);
     let readiness = fixture.hosts.check_readiness(node).await.expect("readiness");
     assert!(matches!(readiness.privilege, Privilege::Doubtful(_)), "{readiness:?}");
@@ -252,7 +272,8 @@ async fn detects_reboot_blockers() {
 #[tokio::test(start_paused = true)]
 async fn detects_problems_that_would_prevent_host_recovery() {
     let fixture = Fixture::new();
-    let (host, node) = (fixture.cluster.host("cp-1").expect("host"), fixture.node("cp-1"));
+    let host = fixture.cluster.host("cp-1").expect("host");
+    let node = fixture.node("cp-1");
     let blocking_checks = async |fstab: &str, disabled: Option<&str>| {
         host.update_faults(|faults| {
             faults.fstab = fstab.to_owned();
@@ -261,6 +282,7 @@ async fn detects_problems_that_would_prevent_host_recovery() {
         let readiness = fixture.hosts.check_readiness(node).await.expect("readiness");
         readiness.next_boot.expect("a comparison").fatal().map(|fault| fault.topic).collect::<Vec<_>>()
     };
+
     let fstab = "/dev/sdb1 none swap sw 0 0\nUUID=0-1 /data ext4 defaults 0 2\n";
     assert_eq!(blocking_checks(fstab, Some("containerd")).await, [Topic::Unit, Topic::Swap, Topic::Mount]);
     assert_eq!(blocking_checks("", Some("kubelet")).await, [Topic::Unit]);
@@ -268,6 +290,7 @@ async fn detects_problems_that_would_prevent_host_recovery() {
         blocking_checks("# /dev/sdb1 none swap sw 0 0\nUUID=0-1 /data ext4 nofail 0 2\n", None).await,
         []
     );
+
     let reports = NodeReports::new(&pitstop::domain::ClusterState::from_nodes([node.clone()]), node);
     assert_eq!(fixture.hosts.trace_startup(&reports).await.broken(), None);
 }
@@ -284,11 +307,13 @@ async fn verifies_backups_and_removes_failed_ones() {
     let fixture = Fixture::new();
     let etcd = fixture.etcd();
     let permit = rows::permit(Kind::Reboot, &["cp-2"]);
-    let (dir, cancel) = (fixture.dir.path().join("snapshots"), CancellationToken::new());
+    let dir = fixture.dir.path().join("snapshots");
+    let cancel = CancellationToken::new();
     let file =
         etcd.snapshot(Some(&"cp-2".into()), &dir, |_, _| {}, &cancel, &permit).await.expect("snapshot");
     assert_eq!((file.meta.member.as_str(), file.meta.size), ("cp-3", 512 * 1024 + 32));
     assert_eq!(store::verify(&file.path).expect("whole"), file);
+
     let paths = ArchiveContents::from_paths(&["etc/kubernetes"]);
     let archive = fixture
         .hosts
@@ -326,6 +351,7 @@ async fn explains_why_etcd_is_unreachable() {
     for name in ["cp-1", "cp-2", "cp-3"] {
         fixture.cluster.host(name).expect("host").update_faults(|faults| faults.sudo = Sudo::RebootOnly);
     }
+
     let unseen = fixture
         .etcd()
         .fetch_status()
@@ -335,12 +361,14 @@ async fn explains_why_etcd_is_unreachable() {
         .expect("certificates cannot be read");
     assert!(unseen.contains("sudo: a password is required"), "{unseen}");
     assert!(unseen.contains("etcd.ca"), "what to do: {unseen}");
+
     for name in ["cp-1", "cp-2", "cp-3"] {
         fixture.cluster.host(name).expect("host").update_faults(|faults| {
             faults.sudo = Sudo::All;
             faults.forwarding_prohibited = true;
         });
     }
+
     let error = fixture.etcd().fetch_status().await.expect_err("no tunnels");
     assert_eq!(error.kind, FailureKind::Forbidden, "{error}");
     assert!(error.to_string().contains("AllowTcpForwarding"), "{error}");

@@ -50,18 +50,22 @@ async fn reboot_waits_with_the_label_set_and_then_removes_it() {
     for (skips_drain, was_cordoned) in [(false, false), (true, false), (false, true)] {
         let env = balanced();
         set_cordon(&env, was_cordoned);
+
         let mut request = request(Kind::Reboot, &[NODE]);
         request.drain.skip = skips_drain;
         if skips_drain {
             env.excuse("drained/pods");
         }
-        let (started, mut seen) = (Instant::now(), None);
+
+        let started = Instant::now();
+        let mut seen = None;
         let on_step = |kind: StepKind| {
             if kind == StepKind::Reboot {
                 seen = Some((label(&env, NODE), has_waited(started)));
             }
             false
         };
+
         let (view, _) = follow(begin(&env, &request).await, on_step).await;
         assert_eq!(seen, Some((Some("pitstop".to_owned()), true)));
         assert_eq!((view.state, label(&env, NODE), view.left), (RunState::Done, None, Vec::new()));
@@ -89,6 +93,7 @@ async fn interrupted_wait_is_resumed_or_reverted() {
     for (aborts, was_cordoned) in [(false, false), (true, false), (true, true)] {
         let env = balanced();
         set_cordon(&env, was_cordoned);
+
         let started = Instant::now();
         let run = begin(&env, &excluding_drain(&[NODE])).await;
         let (view, _) = follow(run, |kind| kind == StepKind::Drain).await;
@@ -97,8 +102,10 @@ async fn interrupted_wait_is_resumed_or_reverted() {
             "{:?}",
             view.left
         );
+
         let mut backends = env.backends.clone();
         backends.settings.timing.load_balancer_delay = Duration::ZERO;
+
         let view = take_over(&backends, &view, (!aborts).then_some(&[][..])).await;
         assert_eq!((label(&env, NODE).is_none(), started.elapsed() < DELAY), (aborts, aborts));
         assert_eq!(view.steps.iter().filter(|step| step.is_undo).count(), usize::from(aborts));
@@ -112,6 +119,7 @@ async fn plan_and_run_keep_the_last_node_in_the_load_balancer() {
     let mut request = excluding_drain(&[NODE, "worker-2"]);
     request.drain.parallel = 2;
     request.accept.insert("no-node".into(), "known".into());
+
     let prepared = prepare(&env.backends, &Policy::default(), &request, &Caller::Plan).await.expect("a plan");
     let text = prepared.load_balancers.unwrap_or_default();
     assert!(
@@ -124,6 +132,7 @@ async fn plan_and_run_keep_the_last_node_in_the_load_balancer() {
         "{:?}",
         prepared.warnings
     );
+
     let (_, warnings) = follow(begin(&env, &request).await, |_| false).await;
     assert!(warnings.contains(&prepared.warnings[0]), "{warnings:?}");
     assert_eq!((label(&env, NODE).is_some(), label(&env, "worker-2")), (true, None));
@@ -180,7 +189,9 @@ async fn node_with_a_stale_label_registers_before_the_next_is_labeled() {
     let request = request(Kind::Reboot, &[NODE]);
     let prepared = prepare(&env.backends, &Policy::default(), &request, &Caller::Plan).await.expect("a plan");
     assert!(prepared.load_balancers.is_some() && prepared.warnings.is_empty(), "{:?}", prepared.warnings);
-    let (started, mut seen) = (Instant::now(), None);
+
+    let started = Instant::now();
+    let mut seen = None;
     let on_step = |kind: StepKind| {
         if kind == StepKind::Reboot {
             seen = Some((

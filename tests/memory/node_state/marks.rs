@@ -28,6 +28,7 @@ async fn annotations_are_removed_from_a_cordon_that_another_user_took_over() {
         }
         false
     };
+
     let mut request = request(Kind::Reboot, &[NODE]);
     request.accept.insert("node-changed".into(), "known".into());
     let (view, _) = follow(begin(&env, &request).await, on_step).await;
@@ -47,6 +48,7 @@ async fn marks_are_removed_if_another_user_uncordons_between_two_attempts() {
             };
             env.sim.faults().add(Rule::always(patches, Effect::Fail(429)));
         }
+
         if kind == StepKind::Uncordon {
             let sim = env.sim.clone();
             tokio::spawn(async move {
@@ -81,7 +83,8 @@ async fn uncordon_never_succeeds_on_a_node_that_stays_cordoned() {
     // Each read takes 100ms, so the other user's cordon arrives between each pair of them in turn.
     for delay in (50..600).step_by(100) {
         let env = cluster();
-        let (verbs, resource) = (vec!["get".into()], Some("nodes".into()));
+        let verbs = vec!["get".into()];
+        let resource = Some("nodes".into());
         let reads = RequestFilter { verbs, resource, ..RequestFilter::default() };
         env.sim.faults().add(Rule::always(reads, Effect::DelayMs(100)));
         let run = begin(&env, &request(Kind::Uncordon, &[NODE])).await;
@@ -92,6 +95,7 @@ async fn uncordon_never_succeeds_on_a_node_that_stays_cordoned() {
         let ((view, _), ()) = tokio::join!(follow(run, |_| false), cordon);
         states.push((view.state, is_cordoned(&env, NODE)));
     }
+
     // Only a cordon that comes after the last read can follow a success.
     let refused = states.iter().position(|(state, _)| *state == RunState::Failed).expect("a refusal");
     assert!(states[refused].1, "{states:?}");

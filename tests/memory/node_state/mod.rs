@@ -1,5 +1,5 @@
-//! What a run reads from and writes to a node besides its cordon: the comparison before the uncordon, the load balancer
-//! label, Events and conditions.
+//! What a run reads from and writes to a node besides its cordon: the comparison before the uncordon, the
+//! load balancer label, Events and conditions.
 
 mod datastore;
 mod load_balancers;
@@ -95,10 +95,11 @@ async fn take_over(backends: &Backends, view: &RunView, accept: Option<&[&str]>)
     follow(user.take_over(&record, accept.is_none()).await.expect("a run").run, |_| false).await.0
 }
 
-/// Follows a run until it ends or needs a decision, and returns it with its warnings. Calls `on_step` when a step of the
-/// run or of its first node starts, and interrupts the run if that returns `true`.
+/// Follows a run until it ends or needs a decision, and returns it with its warnings. Calls `on_step` when a
+/// step of the run or of its first node starts, and interrupts the run if that returns `true`.
 async fn follow(mut run: Run, mut on_step: impl FnMut(StepKind) -> bool) -> (RunView, Vec<String>) {
-    let (mut view, mut warnings): (Option<RunView>, _) = (None, Vec::new());
+    let mut view: Option<RunView> = None;
+    let mut warnings = Vec::new();
     while let Some(event) =
         tokio::time::timeout(Duration::from_hours(1), run.events.recv()).await.expect("no hang")
     {
@@ -106,6 +107,7 @@ async fn follow(mut run: Run, mut on_step: impl FnMut(StepKind) -> bool) -> (Run
             Some(view) => view.apply(&event),
             None => view = RunView::from_first_event(&event),
         }
+
         let top = view.as_ref().expect("a plan");
         let (source, change) = match &event.change {
             RunChange::Child { step, child } => {
@@ -113,6 +115,7 @@ async fn follow(mut run: Run, mut on_step: impl FnMut(StepKind) -> bool) -> (Run
             }
             change => (Some(top), change),
         };
+
         match change {
             RunChange::StepStarted { step, .. } => {
                 let source =

@@ -46,6 +46,7 @@ fn agent_name(env: &TestEnv) -> String {
 async fn lost_devices_stop_a_roll_on_any_machine_until_accepted() {
     let env = cluster();
     set_gpus(&env, "8");
+
     let mut view =
         run_with(&env, &request(Kind::Roll, &WORKERS), StepKind::Down, |env| set_gpus(env, "0")).await;
     let elsewhere = other_machine(&env);
@@ -57,6 +58,7 @@ async fn lost_devices_stop_a_roll_on_any_machine_until_accepted() {
         assert!(view.state != RunState::Done && is_cordoned(&env, NODE));
         assert_eq!(reboots(&env), [1, 0]);
     }
+
     view = take_over(&elsewhere, &view, Some(&["node-restored"])).await;
     assert_eq!((view.state, reboots(&env), is_cordoned(&env, NODE)), (RunState::Done, [1, 1], false));
 }
@@ -79,6 +81,7 @@ async fn loss_after_the_uncordon_holds_a_resumed_roll() {
     let mut env = cluster();
     env.backends.settings.timing.settle = Duration::from_mins(1);
     set_gpus(&env, "8");
+
     let view =
         run_with(&env, &request(Kind::Roll, &WORKERS), StepKind::Settle, |env| set_gpus(env, "0")).await;
     let elsewhere = other_machine(&env);
@@ -89,6 +92,7 @@ async fn loss_after_the_uncordon_holds_a_resumed_roll() {
         view.held
     );
     assert_eq!(reboots(&env), [1, 0]);
+
     set_gpus(&env, "8");
     assert_eq!(take_over(&elsewhere, &view, Some(&[])).await.state, RunState::Done);
 }
@@ -101,6 +105,7 @@ async fn new_conditions_taints_and_failing_agents_keep_the_node_cordoned() {
         let taint = json!([{"key": "readiness.k8s.io/storage", "effect": "NoSchedule"}]);
         edit_node(env, NODE, |node| node["spec"]["taints"] = taint);
     };
+
     let crashing = |env: &TestEnv| {
         let crash = |pod: &mut Value| pod["metadata"]["annotations"]["sim.pitstop.dev/crash"] = json!("true");
         env.sim.store().modify(&PODS, "edge", &agent_name(env), crash).expect("the pod");
@@ -110,6 +115,7 @@ async fn new_conditions_taints_and_failing_agents_keep_the_node_cordoned() {
         (tainted, "worker-1 has the new taint readiness.k8s.io/storage:NoSchedule"),
         (crashing, "edge/gateway-"),
     ];
+
     for (damage, expected) in cases {
         let env = cluster();
         let view = run_with(&env, &request(Kind::Reboot, &[NODE]), StepKind::Down, damage).await;
@@ -140,6 +146,7 @@ async fn check_reports_only_problem_conditions() {
         add_condition(&env, json!({"type": kind, "status": "True"}));
     }
     assert_eq!(check(&env, "node-conditions").await.verdict, Verdict::Passed);
+
     add_condition(
         &env,
         json!({"type": "ReadonlyFilesystem", "status": "True", "reason": "FilesystemIsReadOnly"}),

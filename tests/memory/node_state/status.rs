@@ -46,9 +46,11 @@ async fn reboot_publishes_each_action_and_clears_its_conditions() {
         }
         false
     };
+
     follow(begin(&env, &request(Kind::Reboot, &[NODE])).await, on_step).await;
     assert_eq!(seen, ["Drained PitstopDrainCompleted", "MaintenanceInProgress PitstopMaintenance"]);
     assert_eq!(conditions(&env), Vec::<String>::new());
+
     let expected =
         ["Cordoned", "DrainCompleted", "DrainStarted", "HealthVerified", "RebootRequested", "Uncordoned"];
     assert_eq!(event_reasons(&env), expected);
@@ -137,14 +139,17 @@ async fn conditions_of_other_tools_are_marks_and_are_left_alone() {
     ] {
         let env = cluster();
         set_cordon(&env, is_cordoned);
+
         let since = if is_old { old.to_owned() } else { env.sim.store().now() };
         let kind = "MaintenanceInProgress";
         add_condition(
             &env,
             json!({"type": kind, "status": status, "reason": "AdminRequested", "lastTransitionTime": since}),
         );
+
         let locks = check(&env, "locks").await;
         assert_eq!(locks.verdict == Verdict::Failed, blocks, "{locks:?}");
+
         if is_old && !blocks {
             complete(&env, Kind::Reboot).await;
             assert_eq!(conditions(&env), ["MaintenanceInProgress AdminRequested"]);

@@ -54,10 +54,12 @@ fn random_scenario(rng: &mut StdRng) -> String {
             scenario += &format!("[[node]]\nname = '{node}'\n{}\n", faults.choose(rng).unwrap());
         }
     }
+
     if rng.random_bool(0.5) {
         scenario +=
             &format!("[[workload]]\nnamespace = 'shop'\nname = 'app'\n{}\n", WORKLOADS.choose(rng).unwrap());
     }
+
     if rng.random_bool(0.06) {
         let matching = format!("{{ resource = '{}' }}", RESOURCES.choose(rng).unwrap());
         scenario += &format!(
@@ -106,6 +108,7 @@ fn random_request(rng: &mut StdRng) -> Request {
         9 => request(Kind::Defrag, &[]),
         _ => request(Kind::Replace, &[node]),
     };
+
     if rng.random_bool(0.2) {
         request.accept.insert(
             (*["drain-blocked", "job-fails", "host-access"].choose(rng).unwrap()).into(),
@@ -127,7 +130,9 @@ async fn check_case(seed: u64) -> Readiness {
     let stage = TestEnv::new(&scenario);
     // let the scenario's events take effect
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let (backends, request) = (random_setup(rng, &stage), random_request(rng));
+
+    let backends = random_setup(rng, &stage);
+    let request = random_request(rng);
     let prepared = plan(&backends, &request).await;
     let started = run(&backends, &request).await;
     let agrees = match (prepared.readiness(), &started) {
@@ -141,7 +146,11 @@ async fn check_case(seed: u64) -> Readiness {
             .any(|stop| text.contains(&stop.message) || text.starts_with("currently blocked")),
         _ => false,
     };
-    let (kind, nodes, refusals, stops) = (request.kind, &request.nodes, &prepared.refusals, &prepared.stops);
+
+    let kind = request.kind;
+    let nodes = &request.nodes;
+    let refusals = &prepared.refusals;
+    let stops = &prepared.stops;
     assert!(
         agrees,
         "seed {seed}: {kind} {nodes:?}\n{scenario}\nplan: {refusals:?} {stops:?}\nrun: {started:?}"

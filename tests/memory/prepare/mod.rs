@@ -60,6 +60,7 @@ async fn run(backends: &Backends, request: &Request) -> Start {
     if let Some(failure) = prepared.refusals.first() {
         return Start::Refused(failure.clone());
     }
+
     let steps = prepared.plan.steps.clone();
     let mut run = User::new(backends).begin_prepared(&prepared).await.expect("a run").run;
     let is_preparation =
@@ -72,6 +73,7 @@ async fn run(backends: &Backends, request: &Request) -> Start {
             _ => {}
         }
     };
+
     run.cancel.cancel();
     while run.events.recv().await.is_some() {}
     result
@@ -248,10 +250,13 @@ fn dialog_shows_the_preflight_result() {
 #[tokio::test(start_paused = true)]
 async fn window_must_also_be_open_by_the_clock_of_the_cluster() {
     const HOUR: i64 = 3_600_000;
+
     let env = TestEnv::new("size = { control_planes = 1, workers = 2 }\n");
-    let (mut backends, now) = (env.backends.clone(), pitstop::backend::clock::now().0);
+    let mut backends = env.backends.clone();
+    let now = pitstop::backend::clock::now().0;
     let [from, to] = [now - HOUR, now + HOUR].map(pitstop::domain::Stamp);
     backends.settings.timing.windows = crate::window::daily_window(from, to);
+
     let is_daytime = (6..18).contains(&(now / HOUR % 24));
     let far_off = if is_daytime { "Thu, 01 Jan 2026 00:00:00 GMT" } else { "Thu, 01 Jan 2026 12:00:00 GMT" };
     for (date, expected) in [(None, (0, 0)), (Some(far_off), (1, 1))] {

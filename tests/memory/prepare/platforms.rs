@@ -1,4 +1,5 @@
-//! Platforms without a shell or a machine are recognized before a run acts, and DaemonSets count only where they should run.
+//! Platforms without a shell or a machine are recognized before a run acts, and DaemonSets count only where
+//! they should run.
 
 use super::{assert_refused, plan, request, roll, upgrade};
 use futures::FutureExt as _;
@@ -38,10 +39,12 @@ fn scenario(fields: &str) -> String {
     format!("[size]\nworkers = 3\n[[node]]\nname = 'worker-1'\nhost = {{ hang = true }}\n{fields}\n")
 }
 
-/// Runs `request` to its end, without `prepare`. `on_step` receives each step that starts, also in a node run.
+/// Runs `request` to its end, without `prepare`. `on_step` receives each step that starts, also in a node
+/// run.
 async fn execute(env: &TestEnv, request: &Request, mut on_step: impl FnMut(StepKind, &str)) -> RunView {
     let mut run = User::new(&env.backends).begin_despite_refusals(request).await.run;
     run.commands = tokio::sync::mpsc::channel(1).0;
+
     let mut view = RunView::from_first_event(&run.events.recv().await.expect("the plan")).expect("a view");
     while let Some(event) = run.events.recv().await {
         view.apply(&event);
@@ -201,10 +204,12 @@ async fn roll_leaves_out_nodes_that_it_cannot_service() {
         assert!(matches!(&excluded[..], [one] if one.node.as_str() == "worker-1"), "{excluded:?}");
         assert_eq!(excluded[0].is_by_platform(), is_intended, "{fields}");
     }
+
     let env = TestEnv::new(&scenario(FARGATE));
     // The plan that the user confirms leaves those nodes out.
     env.excuse("success/not-serviced");
     assert_done(&execute(&env, &roll(RollAction::Reboot, &["worker-1", "worker-2"]), |_, _| {}).await);
+
     let reboots = WORKERS.map(|node| env.sim.machine(node).expect("a machine").reboots());
     assert_eq!(reboots, [0, 1, 0]);
 }
@@ -223,6 +228,7 @@ async fn fargate_pod_gets_a_new_node_and_its_old_one_may_disappear() {
     let drain = request(Kind::Drain, &["worker-1"]);
     let prepared = plan(&env.backends, &drain).await;
     assert_eq!(prepared.readiness(), Readiness::Ready, "{:?}", prepared.stops);
+
     let store = env.sim.store();
     let delete_node = async {
         while !store
@@ -337,7 +343,8 @@ async fn talos_guide_reboots_the_etcd_leader() {
     };
     let nodes = ["cp-1", "cp-2", "cp-3"].map(node).concat();
     let mut env = TestEnv::new(&format!("[etcd]\nleader = 'cp-1'\nsize_kib = 64\nused_kib = 32\n{nodes}"));
-    let (home, dialer) = (env.dir.path().to_owned(), sim_dialer(&env));
+    let home = env.dir.path().to_owned();
+    let dialer = sim_dialer(&env);
     let reboot = request(Kind::Reboot, &["cp-1"]);
 
     let talosctl = home.join("talosctl");
@@ -365,7 +372,8 @@ async fn talos_guide_reboots_the_etcd_leader() {
     argv[0] = home.join(&argv[0]).display().to_string();
     // Virtual time races ahead while a real process runs.
     service.command_timeout = Duration::from_hours(1000);
-    (env.backends.settings.service, env.backends.hosts) = (service, None);
+    env.backends.settings.service = service;
+    env.backends.hosts = None;
     env.backends.etcd = Some(Etcd::new(EtcdOptions::default(), dialer.clone(), None));
     assert_refused(&env.backends, &reboot, "talosctl read").await;
 

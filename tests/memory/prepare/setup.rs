@@ -63,6 +63,7 @@ async fn power_cycle_needs_its_password_file_and_ipmitool() {
         protocol: Protocol::Ipmi { program: "no-such-ipmitool".into(), interface: "lanplus".into() },
     };
     env.backends.settings.service.bmc.insert("worker-1".into(), bmc);
+
     let request = request(Kind::PowerCycle, &["worker-1"]);
     assert_refused(&env.backends, &request, "password").await;
     std::fs::write(password, "secret\n").unwrap();

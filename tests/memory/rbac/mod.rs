@@ -61,11 +61,13 @@ impl Audit {
 
     /// Plans and executes a run. Without a BMC, a power action is planned but cannot succeed.
     async fn run(&mut self, env: &TestEnv, request: Request) {
-        let (policy, kind) = (Policy::default(), request.kind);
+        let policy = Policy::default();
+        let kind = request.kind;
         let prepared = prepare(&env.backends, &policy, &request, &Caller::Plan).await.expect("a plan");
         let needs_bmc = kind.rules().cuts_power;
         assert_eq!(prepared.refusals.len(), usize::from(needs_bmc), "{kind}: {:?}", prepared.refusals);
         self.warnings.extend(prepared.warnings.iter().map(|warning| format!("plan: {warning}")));
+
         let mut run = User::new(&env.backends).begin_despite_refusals(&request).await;
         while let Some(event) = run.next_event().await {
             let current = run.view();
@@ -80,6 +82,7 @@ impl Audit {
                 _ => {}
             }
         }
+
         self.collect(env);
         let view = run.view.expect("a run");
         let states: Vec<_> = view.steps.iter().map(|step| &step.state).collect();
@@ -92,6 +95,7 @@ impl Audit {
                 block_on(self.run_kind(kind));
             }
         }
+
         for (namespace, name, remedy) in [
             ("billing", "invoice-api", Remedy::Surge),
             ("billing", "ledger", Remedy::Restart),
@@ -119,6 +123,7 @@ impl Audit {
             let options = RollOptions { action, canary: false, ..RollOptions::default() };
             Request { roll: Some(Box::new(options)), outage: true, ..on(kind, nodes) }
         };
+
         let (scenario, requests) = match kind {
             Kind::Cordon | Kind::PowerCycle | Kind::PowerOff | Kind::Query => {
                 ("minimal", vec![on(kind, &["worker-1"])])
@@ -136,25 +141,29 @@ impl Audit {
             }
             Kind::Snapshot | Kind::Defrag => (SMALL, vec![on(kind, &[])]),
             Kind::Unlock => ("minimal", vec![on(kind, &[])]),
-            // Remedies are run separately. A migration only runs `check` and `compare`, whose requests the tests of the
-            // viewer role cover.
+            // Remedies are run separately. A migration only runs `check` and `compare`, whose requests the
+            // tests of the viewer role cover.
             Kind::Resolve | Kind::Move => return,
         };
+
         let env = self.env(scenario);
         if kind == Kind::Unlock {
-            let (store, name) = (env.sim.store(), json!({"name": "pitstop", "namespace": "kube-system"}));
+            let store = env.sim.store();
+            let name = json!({"name": "pitstop", "namespace": "kube-system"});
             let spec =
                 json!({"holderIdentity": "bob", "leaseDurationSeconds": 30, "renewTime": store.now_micro()});
             let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": name, "spec": spec});
             store.create(&LEASES, lease).expect("a lease");
         }
+
         for request in requests {
             self.run(&env, request).await;
         }
     }
 }
 
-/// Runs `future` in virtual time. Each cluster needs its own runtime, because a simulator starts at the real time.
+/// Runs `future` in virtual time. Each cluster needs its own runtime, because a simulator starts at the real
+/// time.
 fn block_on(future: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
     let limited = async { tokio::time::timeout(Duration::from_hours(3), future).await };

@@ -61,6 +61,7 @@ async fn role_cannot_run_code_or_create_other_objects() {
         ("", "configmaps", ""),
         ("coordination.k8s.io", "leases", ""),
     ];
+
     for (group, resource, subresource) in workloads.into_iter().chain(others) {
         for verb in ["create", "update", "patch"] {
             let review =

@@ -1,4 +1,5 @@
-//! The fixture for the remedy tests: a cluster with blocking PDBs, and helpers that run remedies as the CLI does.
+//! The fixture for the remedy tests: a cluster with blocking PDBs, and helpers that run remedies as the CLI
+//! does.
 
 use pitstop::domain::base::ids::{BudgetKey, NodeName};
 use pitstop::domain::forecast::options::DrainOptions;
@@ -138,8 +139,8 @@ impl Fixture {
         run_to_end(run, |_| {}).await
     }
 
-    /// Returns the successful writes to the API server, each as its verb, its resource or subresource, and the `spec`
-    /// of its body.
+    /// Returns the successful writes to the API server, each as its verb, its resource or subresource, and
+    /// the `spec` of its body.
     pub fn write_requests(&self) -> Vec<String> {
         let history = self.env.sim.store().audit_log();
         history
@@ -160,8 +161,8 @@ impl Fixture {
     }
 }
 
-/// Consumes a run's events until it ends, passing each change to `on_change`. A failed run is neither retried nor
-/// aborted.
+/// Consumes a run's events until it ends, passing each change to `on_change`. A failed run is neither retried
+/// nor aborted.
 pub async fn run_to_end(mut run: Run, mut on_change: impl FnMut(&RunChange)) -> RunView {
     let mut view: Option<RunView> = None;
     loop {

@@ -15,13 +15,14 @@ use pitstop_testkit::User;
 use serde_json::json;
 use std::time::Duration;
 
-/// Simulates a process killed during `remedy` and returns its journal. The API is down when the run is cancelled, so
-/// nothing can be reverted.
+/// Simulates a process killed during `remedy` and returns its journal. The API is down when the run is
+/// cancelled, so nothing can be reverted.
 async fn interrupt_remedy(fixture: &Fixture, budget: &str, remedy: Remedy) -> journal::Record {
     interrupt_remedy_with_stall(fixture, budget, remedy, None).await
 }
 
-/// Like `interrupt_remedy`, but stalls the disruption controller for `length`, or indefinitely if it is `None`.
+/// Like `interrupt_remedy`, but stalls the disruption controller for `length`, or indefinitely if it is
+/// `None`.
 async fn interrupt_remedy_with_stall(
     fixture: &Fixture,
     budget: &str,
@@ -34,7 +35,8 @@ async fn interrupt_remedy_with_stall(
     let faults = fixture.env.sim.faults().clone();
     let view = run_to_end(run, |change| {
         if matches!(change, RunChange::TemporaryChanges { changes: borrowed } if !borrowed.is_empty()) {
-            let (faults, cancel) = (faults.clone(), cancel.clone());
+            let faults = faults.clone();
+            let cancel = cancel.clone();
             tokio::spawn(async move {
                 tokio::time::sleep(Duration::from_secs(3)).await;
                 faults.set_connection(Connection::Down);
@@ -43,6 +45,7 @@ async fn interrupt_remedy_with_stall(
         }
     })
     .await;
+
     assert_eq!(view.state, RunState::Interrupted);
     assert_eq!(view.left.len(), 1, "{:?}", view.left);
     fixture.env.sim.faults().set_connection(Connection::Open);
@@ -95,8 +98,10 @@ async fn resumed_surge_keeps_original_replica_count() {
     fixture.cordon_node_of("billing", "invoice-api");
     let record = interrupt_remedy(&fixture, "billing/invoice-api", Remedy::Surge).await;
     assert_eq!(fixture.replicas("billing/invoice-api"), 2);
+
     let soon = Some(pitstop::sim::scenario::Span(Duration::from_secs(1)));
     fixture.env.sim.act(pitstop::sim::scenario::Action::StallDisruptionController { length: soon }).await;
+
     let run = User::new(&fixture.env.backends).resume(&record).await.expect("it is gone on with").run;
     let mut max_changes = 0;
     let view = run_to_end(run, |change| {
@@ -170,15 +175,18 @@ async fn reports_leftover_as_changed_reverted_or_unknown() {
     // The test itself edits the PDB.
     fixture.env.excuse("report/setting");
     fixture.cordon_node_of("billing", "ledger");
+
     let record = interrupt_remedy(&fixture, "billing/ledger", Remedy::Relax).await;
     fixture.modify_budget("billing/ledger", |budget| budget["spec"]["maxUnavailable"] = json!(2));
     assert!(
         matches!(&leftover_states(&fixture, &record).await[..], [LeftoverState::Changed(message)] if message.contains('2'))
     );
+
     let view = take_over(&fixture, &record, true).await;
     assert_eq!(find_difference(&view, "PDB billing/ledger").left, "maxUnavailable 2");
     fixture.modify_budget("billing/ledger", |budget| budget["spec"]["maxUnavailable"] = json!(0));
     assert_eq!(leftover_states(&fixture, &record).await, [LeftoverState::PutBack]);
+
     fixture.env.sim.faults().set_connection(Connection::Down);
     assert!(matches!(&leftover_states(&fixture, &record).await[..], [LeftoverState::Unknown(_)]));
 }
@@ -189,13 +197,15 @@ async fn resumed_remedy_completes_and_reverts_temporary_changes() {
         let fixture = Fixture::new();
         let app = budget.split_once('/').expect("two parts").1;
         let node = fixture.cordon_node_of("billing", app);
-        let (spec, replicas) = (fixture.budget_spec(budget), fixture.replicas(budget));
+        let spec = fixture.budget_spec(budget);
+        let replicas = fixture.replicas(budget);
         let stalled = Some(Span(Duration::from_secs(20)));
         let record = interrupt_remedy_with_stall(&fixture, budget, remedy, stalled).await;
         let view = take_over(&fixture, &record, false).await;
         assert_eq!(view.state, RunState::Done, "{budget}: {view:#?}");
         assert!(view.left.is_empty() && view.temporary_changes.is_empty(), "{budget}: {:?}", view.left);
         assert_eq!((fixture.budget_spec(budget), fixture.replicas(budget)), (spec, replicas), "{budget}");
+
         let evictions =
             fixture.write_requests().into_iter().filter(|change| change == "create eviction").count();
         assert_eq!(evictions, 1, "{budget}: {:?}", fixture.write_requests());

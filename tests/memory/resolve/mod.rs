@@ -1,5 +1,5 @@
-//! Tests each remedy for a blocked eviction against the simulated cluster. Checks the API requests, their order and
-//! that temporary changes are reverted.
+//! Tests each remedy for a blocked eviction against the simulated cluster. Checks the API requests, their
+//! order and that temporary changes are reverted.
 
 mod blocks;
 pub(crate) mod fixture;
@@ -50,6 +50,7 @@ async fn classifies_each_blocking_pdb() {
             analysis.summary
         );
     }
+
     assert!(!fixture.diagnose("data/kafka").await.is_blocked);
     assert!(
         fixture.write_requests().is_empty(),
@@ -93,6 +94,7 @@ async fn surge_raises_and_restores_hpa_min_replicas() {
     fixture.env.excuse("report/setting");
     let name = "ingress-nginx/ingress-nginx-controller";
     fixture.cordon_node_of("ingress-nginx", "ingress-nginx-controller");
+
     let view = fixture.run_remedy(name, Remedy::Surge).await;
     assert_done(&view);
     assert_eq!(
@@ -104,6 +106,7 @@ async fn surge_raises_and_restores_hpa_min_replicas() {
         ]
     );
     assert_eq!(fixture.object(&HORIZONTAL_POD_AUTOSCALERS, name)["spec"]["minReplicas"], 2);
+
     tokio::time::sleep(Duration::from_mins(1)).await;
     assert_eq!(fixture.replicas(name), 2, "the autoscaler scales back down");
 }
@@ -126,6 +129,7 @@ async fn rollout_restart_moves_pods_off_node() {
 async fn relax_restores_pdb_after_one_eviction() {
     let fixture = Fixture::new();
     fixture.cordon_node_of("billing", "ledger");
+
     let spec = fixture.budget_spec("billing/ledger");
     let view = fixture.run_remedy("billing/ledger", Remedy::Relax).await;
     assert_done(&view);
@@ -151,10 +155,12 @@ async fn relax_evicts_multiple_pods_one_at_a_time() {
         pods.iter().find(is_on_other_node).and_then(|pod| pod["metadata"]["name"].as_str()).expect("another");
     let store = fixture.env.sim.store();
     store.modify(&PODS, "billing", name, |pod| pod["spec"]["nodeName"] = json!(node)).expect("the pod");
+
     let resolution = fixture.diagnose("billing/ledger").await.choose_all(Remedy::Relax);
     assert_eq!(resolution.targets.len(), 2);
     let spec = fixture.budget_spec("billing/ledger");
     assert_done(&run_to_end(fixture.start_resolution(resolution).await, |_| {}).await);
+
     let round = [
         r#"patch poddisruptionbudgets {"maxUnavailable":1}"#,
         "create eviction",
@@ -162,6 +168,7 @@ async fn relax_evicts_multiple_pods_one_at_a_time() {
     ];
     assert_eq!(fixture.write_requests(), [round, round].concat());
     assert_eq!(fixture.budget_spec("billing/ledger"), spec);
+
     let remaining = fixture.pods("billing", "ledger");
     assert!(remaining.len() == 3 && remaining.iter().all(|pod| is_on_other_node(&pod)), "{remaining:?}");
 }
@@ -170,6 +177,7 @@ async fn relax_evicts_multiple_pods_one_at_a_time() {
 async fn allow_unhealthy_sets_and_restores_eviction_policy() {
     let fixture = Fixture::new();
     fixture.cordon_node_of("search", "ranker");
+
     let spec = fixture.budget_spec("search/ranker");
     let view = fixture.run_remedy("search/ranker", Remedy::AllowUnhealthy).await;
     assert_done(&view);
@@ -216,6 +224,7 @@ async fn disable_eviction_deletes_remaining_pods() {
     );
     let fixture = Fixture { env };
     let node = fixture.cordon_node_of("a", "x");
+
     let view = fixture.run_remedy("a/x", Remedy::DisableEviction).await;
     assert_done(&view);
     assert!(fixture.pods("a", "x").iter().all(|pod| pod["spec"]["nodeName"] != node.as_str()));
@@ -262,6 +271,7 @@ async fn relax_restores_pdb_when_eviction_is_denied() {
 async fn surge_fails_without_rescaling_after_external_scale_down() {
     let fixture = Fixture::new();
     fixture.cordon_node_of("billing", "invoice-api");
+
     let run = fixture.start_remedy("billing/invoice-api", Remedy::Surge).await;
     let store = fixture.env.sim.store().clone();
     let view = run_to_end(run, |change| {
@@ -276,11 +286,13 @@ async fn surge_fails_without_rescaling_after_external_scale_down() {
     })
     .await;
     assert_eq!(view.state, RunState::Failed);
+
     let Outcome::Failed(failure) = outcome(&view, StepKind::Remedy) else { panic!("{view:#?}") };
     assert!(
         failure.to_string().contains("another user or tool set") && failure.to_string().contains(" to 1"),
         "{failure}"
     );
+
     let scales = fixture.write_requests().iter().filter(|line| line.starts_with("patch scale")).count();
     assert_eq!(scales, 1, "scaled once, and not again: {:?}", fixture.write_requests());
 }
@@ -298,8 +310,10 @@ async fn concurrent_drain_does_not_use_relaxed_disruption() {
     let cancel = drain.cancel.clone();
     let drained = tokio::spawn(run_to_end(drain, |_| {}));
     tokio::time::sleep(Duration::from_secs(20)).await;
+
     let view = fixture.run_remedy("billing/ledger", Remedy::Relax).await;
     assert_done(&view);
+
     let history = fixture.env.sim.store().audit_log();
     let is_ledger_write =
         |line: &&pitstop::sim::store::AuditEntry| line.path.contains("/ledger") && line.code < 300;
@@ -313,6 +327,7 @@ async fn concurrent_drain_does_not_use_relaxed_disruption() {
         [("patch", false), ("create", true), ("patch", false)],
         "one eviction, between the patches"
     );
+
     cancel.cancel();
     drained.await.expect("the drain ends");
 }

@@ -1,4 +1,5 @@
-//! A remedy that is available completes with the impact that it states, and one that stalls says why and is undone.
+//! A remedy that is available completes with the impact that it states, and one that stalls says why and is
+//! undone.
 
 use super::fixture::{Fixture, assert_done, run_to_end};
 use pitstop::domain::{Remedy, RunChange, RunState};
@@ -92,10 +93,13 @@ async fn stalled_remedy_names_the_cause_within_30s_and_is_undone() {
                 .expect("the node");
         }
     };
+
     for remedy in [Remedy::Surge, Remedy::Restart] {
         for (obstruct, cause) in [(cordon_all, "FailedScheduling"), (limit_to_one_pod, "exceeded quota")] {
             let (fixture, _) = blocked("Deployment", 1, "port = 80").await;
-            let (pods, started, mut told) = (fixture.pods("shop", "app"), Instant::now(), None);
+            let pods = fixture.pods("shop", "app");
+            let started = Instant::now();
+            let mut told = None;
             let view = run_to_end(fixture.start_remedy(APP, remedy).await, |change| match change {
                 RunChange::StepEnded { step: 0, .. } => obstruct(&fixture),
                 RunChange::Noted { text, .. } if text.contains(cause) => {
@@ -104,11 +108,13 @@ async fn stalled_remedy_names_the_cause_within_30s_and_is_undone() {
                 _ => {}
             })
             .await;
+
             assert!(
                 told.is_some_and(|after| after <= Duration::from_secs(30)),
                 "{remedy}, {cause}: {told:?}"
             );
             sleep(Duration::from_secs(5)).await;
+
             let status = &fixture.object(&DEPLOYMENTS, APP)["status"];
             assert_eq!(
                 (view.state, &status["replicas"], &status["updatedReplicas"]),

@@ -1,4 +1,5 @@
-//! Tests that remedies recheck the cluster before acting, handle timeouts and pass skip requests to the right drain.
+//! Tests that remedies recheck the cluster before acting, handle timeouts and pass skip requests to the right
+//! drain.
 
 use super::fixture::{Fixture, assert_done, outcome, run_to_end};
 use pitstop::domain::base::ids::NodeName;
@@ -86,11 +87,13 @@ async fn refuses_deletion_if_replica_failed_after_confirmation() {
         let crash = json!({ "do": "crash", "namespace": "a", "name": name });
         fixture.env.sim.act(serde_json::from_value(crash).expect("an action")).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
+
         // Not even an acceptance covers a failure that the user has not seen.
         let mut request = Request::from_resolution(resolution);
         request.accept.insert("members-down".to_owned(), "agreed".to_owned());
         let view = run_to_end(User::new(&fixture.env.backends).begin(&request).await.run, |_| {}).await;
         assert_eq!(view.state, RunState::Failed, "{remedy}");
+
         let Outcome::Failed(failure) = outcome(&view, kind) else { panic!("{remedy}: {view:#?}") };
         assert!(failure.to_string().contains("down from 3"), "{failure}");
         assert!(fixture.write_requests().is_empty(), "{remedy}: {:?}", fixture.write_requests());
@@ -122,19 +125,23 @@ async fn skip_pod_applies_only_to_the_waiting_drain() {
     let node = fixture.cordon_node_of("a", "x");
     let without_drain = fixture.run_remedy("a/x", Remedy::SkipPod).await;
     assert_eq!(without_drain.state, RunState::Failed, "there is no drain to notify");
+
     let first = start_drain(&fixture, &node, 2).await;
     let drained = tokio::spawn(run_to_end(first, |_| {}));
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_done(&fixture.run_remedy("a/x", Remedy::SkipPod).await);
+
     let view = drained.await.expect("the drain ends");
     assert_eq!(view.state, RunState::Done);
     let Outcome::Warned(message) = outcome(&view, StepKind::Drain) else { panic!("{view:#?}") };
     assert!(message.contains("skipped by user: a/x-"), "{message}");
+
     let second = start_drain(&fixture, &node, 3).await;
     let cancel = second.cancel.clone();
     let drained = tokio::spawn(run_to_end(second, |_| {}));
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert!(!drained.is_finished(), "the skip applied only to the first drain");
+
     cancel.cancel();
     drained.await.expect("the drain ends");
 }

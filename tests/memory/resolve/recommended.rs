@@ -105,6 +105,7 @@ fn with_rollout(user: Option<&str>) -> (Fixture, String) {
         "apiVersion": "argoproj.io/v1alpha1", "kind": "Rollout", "name": "app", "controller": true,
         "uid": fixture.object(rollouts, APP)["metadata"]["uid"],
     }]);
+
     let name =
         store.list(&REPLICA_SETS, Some("shop"))[0]["metadata"]["name"].as_str().expect("a name").to_owned();
     store

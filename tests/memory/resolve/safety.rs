@@ -1,4 +1,5 @@
-//! Remedies against the simulated cluster: data, foreign cordons, missing replacements, and the verdict on waiting.
+//! Remedies against the simulated cluster: data, foreign cordons, missing replacements, and the verdict on
+//! waiting.
 
 use super::fixture::{Fixture, assert_done, outcome, parse_key, run_to_end};
 use pitstop::domain::base::failure::FailureKind;
@@ -29,7 +30,8 @@ fn bench(workloads: &str) -> Fixture {
 async fn only_primary_is_not_evicted_even_with_yes() {
     let bench = Fixture::new();
     let pod = bench.object(&PODS, "data/orders-1");
-    let (store, node) = (bench.env.sim.store(), pod["spec"]["nodeName"].as_str().expect("a node"));
+    let store = bench.env.sim.store();
+    let node = pod["spec"]["nodeName"].as_str().expect("a node");
     store.modify(&NODES, "", node, |node| node["spec"]["unschedulable"] = json!(true)).expect("the node");
     let analysis = bench.diagnose("data/orders-primary").await;
     for remedy in [Remedy::Relax, Remedy::DeleteHealthy, Remedy::DisableEviction] {
@@ -50,21 +52,26 @@ async fn remedies_do_not_destroy_a_claim_that_is_being_deleted() {
     // The test itself edits the PDB.
     bench.env.excuse("report/setting");
     bench.cordon_node_of("data", "books");
+
     let claims = &pitstop::sim::store::resources::PERSISTENT_VOLUME_CLAIMS;
     let marked = bench.env.sim.store().modify(claims, "data", "data-books-0", |claim| {
         claim["metadata"]["finalizers"] = json!(["kubernetes.io/pvc-protection"]);
     });
     marked.expect("the claim");
+
     let options = pitstop::sim::store::DeleteOptions::default();
     bench.env.sim.store().delete(claims, "data", "data-books-0", &options).expect("the claim");
+
     let analysis = bench.diagnose("data/books").await;
     for remedy in [Remedy::Relax, Remedy::DeleteHealthy, Remedy::DisableEviction, Remedy::DeleteBudget] {
         assert!(analysis.offer(remedy).expect("an offer").first_unmet().is_some(), "{remedy}");
     }
+
     let resolution = analysis.choose(Remedy::DeleteHealthy);
     // Once the PDB no longer blocks, the remedy evicts the pod normally.
     bench.modify_budget("data/books", |budget| budget["spec"]["maxUnavailable"] = json!(1));
     tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+
     let view = run_to_end(bench.start_resolution(resolution).await, |_| {}).await;
     assert!(format!("{view:?}").contains("would destroy the data"), "{view:#?}");
     assert!(bench.object(&PODS, "data/books-0")["metadata"]["deletionTimestamp"].is_null());
@@ -123,6 +130,7 @@ async fn forecast_and_diagnosis_agree_on_whether_waiting_helps() {
             }
         }
     }
+
     assert!(
         compared.contains(&parse_key("data/orders-primary"))
             && compared.contains(&parse_key("search/shards"))

@@ -128,6 +128,7 @@ async fn pause_refuses_new_rolls_and_survives_other_runs() {
         assert!(refusal(&admit(&env, Kind::Roll, &["cp-1"], options).await).contains("rolls are paused"));
     }
     assert_eq!(refusal(&admit(&env, Kind::Reboot, &["worker-1"], no_canary_options()).await), "");
+
     pause(&env, Some("false"));
     for is_paused in [false, true] {
         let request = Request::new(Kind::Reboot, vec!["worker-1".into()]);
@@ -174,10 +175,12 @@ async fn upgrade_does_not_pass_an_excluded_control_plane_node() {
     let nodes = ["cp-1", "cp-2", "cp-3", "worker-1"];
     exclude(&env, "cp-3", Some("true"));
     assert!(refusal(&admit(&env, Kind::Roll, &nodes, upgrade_options()).await).contains("before any worker"));
+
     exclude(&env, "cp-3", None);
     let mut roll = WatchedRoll::start(&env, &nodes, upgrade_options(), flag_confirmation()).await;
     roll.wait_until(is_node_started).await;
     exclude(&env, "cp-3", Some("true"));
+
     let (view, _) = roll.finish().await;
     assert!(
         view.held.as_ref().is_some_and(|why| why.contains("before any worker")),

@@ -60,7 +60,8 @@ fn backends_outside_window(env: &TestEnv) -> Backends {
         format!("{:02}:{:02}", minutes / 60, minutes % 60)
     };
     let Stamp(millis) = now();
-    let (from, to) = (format_time(millis + 6 * 3_600_000), format_time(millis + 7 * 3_600_000));
+    let from = format_time(millis + 6 * 3_600_000);
+    let to = format_time(millis + 7 * 3_600_000);
     let mut backends = env.backends.clone();
     backends.settings.timing.windows = Windows(vec![Window::new(&[], &from, &to, "UTC").expect("a window")]);
     backends
@@ -76,10 +77,12 @@ async fn preconfirmed_roll_pauses_when_resumed_outside_window() {
         } else {
             roll.wait_until(node_step_started(DRAIN_STEP)).await;
         }
+
         let record = interrupt(&env, roll).await;
         let mut roll = resume_roll(&env, &backends_outside_window(&env), &record, is_reboot_requested).await;
         let held = roll.wait_until(is_held).await;
         assert!(format!("{held:?}").contains("window closed"), "{held:?}");
+
         let (view, watch) = roll.finish().await;
         assert_ne!(view.state, RunState::Done, "{}", describe_run(&view));
         assert_eq!(watch.reboots("worker-2") + watch.reboots("worker-3"), 0, "no other node is touched");
@@ -124,7 +127,8 @@ async fn remainder_of_resumed_node_is_not_reported_as_its_duration() {
     assert!(message("worker-2").starts_with("rebooted in "), "{}", message("worker-2"));
 }
 
-/// A reason not to start another node must not stop the roll from following a kubeadm that is already running.
+/// A reason not to start another node must not stop the roll from following a kubeadm that is already
+/// running.
 #[tokio::test(start_paused = true)]
 async fn resumed_upgrade_follows_running_kubeadm_before_checks() {
     let env = TestEnv::new("default");
@@ -136,10 +140,12 @@ async fn resumed_upgrade_follows_running_kubeadm_before_checks() {
             if matches!(&child.change, RunChange::Noted { text, .. } if text.contains(message)))
     };
     roll.wait_until(|change| has_note(change, "Preparing for \"kube-apiserver")).await;
+
     let record = interrupt(&env, roll).await;
     assert!(record.may_have_sent_request(), "the guards allow it to continue");
     let mut roll = resume_roll(&env, &env.backends, &record, true).await;
     roll.wait_until(|change| has_note(change, "was already started; waiting for it to finish")).await;
+
     let node_run = roll
         .view()
         .roll
@@ -147,6 +153,7 @@ async fn resumed_upgrade_follows_running_kubeadm_before_checks() {
         .and_then(|roll| roll.node_runs.iter().find_map(|node_run| node_run.child.as_ref()));
     let preflight = &node_run.expect("the run of the node").steps[0];
     assert_eq!(preflight.attempts, 1, "no check runs first");
+
     let (view, _) = roll.finish().await;
     assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
 }
@@ -163,16 +170,17 @@ async fn abort_waits_for_kubeadm_before_uncordoning() {
             if matches!(&child.change, RunChange::Noted { text, .. } if text.contains("Preparing for \"kube-apiserver")))
     };
     roll.wait_until(is_preparing).await;
+
     let record = interrupt(&env, roll).await;
-    let (hosts, row) = (
-        env.backends.hosts.clone().expect("SSH"),
-        env.backends.cluster.fetch_node(&"cp-2".into()).await.expect("cp-2"),
-    );
+    let hosts = env.backends.hosts.clone().expect("SSH");
+    let row = env.backends.cluster.fetch_node(&"cp-2".into()).await.expect("cp-2");
     let count_blockers = async || hosts.check_readiness(&row).await.expect("checked").blocking().count();
     assert_eq!(count_blockers().await, 1, "reboots are blocked during the upgrade");
+
     let abort = User::new(&env.backends).abort(&record).await.expect("an abort");
     let (view, watch) = WatchedRoll::new(&env, abort).finish().await;
     assert_eq!(count_blockers().await, 0);
+
     let node_run =
         view.roll.as_ref().and_then(|roll| roll.node_runs[0].child.as_deref()).expect("the run of the node");
     let undone: Vec<_> = node_run.steps.iter().filter(|step| step.is_undo).collect();
@@ -204,9 +212,11 @@ async fn requeues_node_whose_run_had_not_started() {
             break;
         }
     }
+
     let record = interrupt(&env, roll).await;
     let queue = &record.view.as_ref().and_then(|view| view.roll.as_ref()).expect("a roll").queue;
     assert_eq!(queue.len(), 2, "the first has begun");
+
     let (view, watch) = resume_roll(&env, &env.backends, &record, true).await.finish().await;
     assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     assert_eq!(watch.order, WORKERS);
@@ -221,16 +231,19 @@ async fn resumes_failed_control_plane_nodes_sequentially() {
     let nodes = ["cp-1", "cp-2", "cp-3"];
     let mut roll = WatchedRoll::start(&env, &nodes, options, flag_confirmation()).await;
     roll.wait_until(|change| matches!(change, RunChange::StepEnded { step: 4, .. })).await;
+
     let cordon = RequestFilter {
         verbs: vec!["patch".to_owned()],
         resource: Some("nodes".to_owned()),
         ..RequestFilter::default()
     };
     env.sim.faults().forbid(cordon);
+
     let (view, _) = roll.finish().await;
     assert_eq!(view.state, RunState::Failed, "{}", describe_run(&view));
     assert!(nodes.iter().all(|node| matches!(node_outcome(&view, node), Outcome::Failed(_))));
     env.sim.faults().clear();
+
     let record = read_record(&env, &view);
     let (view, watch) = resume_roll(&env, &env.backends, &record, true).await.finish().await;
     assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
@@ -242,18 +255,22 @@ async fn resumes_failed_control_plane_nodes_sequentially() {
 async fn stops_when_canary_ends_with_warning() {
     let mut env = TestEnv::new("default");
     env.backends.settings.timing.settle = Duration::from_mins(3);
+
     let options = RollOptions { max_unavailable: "3".parse().expect("three"), ..RollOptions::default() };
     let mut roll = WatchedRoll::start(&env, &WORKERS, options, flag_confirmation()).await;
     roll.wait_until(node_step_started(14)).await;
     env.sim.machine("worker-3").expect("a machine").power_off();
+
     let held = roll.wait_until(is_held).await;
     assert!(format!("{held:?}").contains("worker-1 finished with a warning"), "{held:?}");
+
     let (view, watch) = roll.finish().await;
     assert_eq!(view.state, RunState::Interrupted, "{}", describe_run(&view));
     assert!(
         matches!(node_outcome(&view, "worker-1"), Outcome::Warned(message) if message.contains("worker-3"))
     );
     assert_eq!(watch.reboots("worker-2"), 0, "the canary is not released");
+
     let record = read_record(&env, &view);
     let mut roll = resume_roll(&env, &env.backends, &record, true).await;
     let held = roll.wait_until(is_held).await;
@@ -266,6 +283,7 @@ async fn reports_failed_undo_of_postponed_node() {
     let env = TestEnv::new("default");
     let mut roll = WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
     roll.wait_until(node_step_started(DRAIN_STEP)).await;
+
     let matching = RequestFilter {
         verbs: vec!["patch".to_owned()],
         resource: Some("nodes".to_owned()),
@@ -274,8 +292,10 @@ async fn reports_failed_undo_of_postponed_node() {
     let rule =
         Rule { matching, effect: Effect::Fail(500), times: None, duration: Some(Duration::from_mins(5)) };
     env.sim.faults().add(rule);
+
     let step = roll.view().steps.iter().position(|step| step.step.kind == StepKind::NodeRun).expect("a step");
     roll.send(RunCommand::Postpone(step)).await;
+
     let (view, watch) = roll.finish().await;
     assert_eq!(view.state, RunState::Failed, "{}", describe_run(&view));
     assert!(
@@ -285,8 +305,10 @@ async fn reports_failed_undo_of_postponed_node() {
     );
     assert_eq!(watch.order, ["worker-1"]);
     assert!(view.left.iter().any(|leftover| leftover.contains("worker-1 is cordoned")), "{:?}", view.left);
+
     // On resume, the undo finishes first and the node is then rolled from the start.
     tokio::time::sleep(Duration::from_mins(5)).await;
+
     let record = read_record(&env, &view);
     let (view, watch) = resume_roll(&env, &env.backends, &record, true).await.finish().await;
     assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
@@ -300,6 +322,7 @@ async fn resumes_roll_interrupted_during_node_undo() {
         let env = TestEnv::new("default");
         let mut roll = WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
         roll.wait_until(node_step_started(DRAIN_STEP)).await;
+
         let step =
             roll.view().steps.iter().position(|step| step.step.kind == StepKind::NodeRun).expect("a step");
         let abort = RunCommand::ForNode { step, command: Box::new(RunCommand::Abort) };
@@ -308,6 +331,7 @@ async fn resumes_roll_interrupted_during_node_undo() {
             matches!(change, RunChange::Child { child, .. } if matches!(child.change, RunChange::Undoing { .. }))
         })
         .await;
+
         let record = interrupt(&env, roll).await;
         let (view, watch) = resume_roll(&env, &env.backends, &record, true).await.finish().await;
         assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
@@ -322,15 +346,18 @@ async fn does_not_repeat_node_with_unreadable_journal() {
     let env = TestEnv::new("default");
     let mut roll = WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
     roll.wait_until(is_request_sent).await;
+
     let record = interrupt(&env, roll).await;
     let node_run = &record.view.as_ref().and_then(|view| view.roll.as_ref()).expect("a roll").node_runs[0];
     let path = journal_path(&env, node_run.run.as_ref().expect("its run").as_str());
     let text = std::fs::read_to_string(&path).expect("its journal");
     std::fs::write(&path, text.replacen("\"line\":\"event\"", "\"line\":\"evemt\"", 1)).expect("damaged");
+
     let damaged = journal::read(&record.path).expect("the roll's is whole");
     assert!(damaged.may_have_sent_request(), "a damaged journal cannot rule out a request");
     let (view, watch) = resume_roll(&env, &env.backends, &damaged, true).await.finish().await;
     assert_eq!(view.state, RunState::Failed, "{}", describe_run(&view));
+
     let name = path.file_name().expect("a name").to_string_lossy().into_owned();
     assert!(
         matches!(node_outcome(&view, "worker-1"), Outcome::Failed(failure) if failure.message.contains(&name))
@@ -343,18 +370,21 @@ async fn handles_abort_before_node_run_starts() {
     let env = TestEnv::new("default");
     let mut roll = WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
     roll.wait_until(|change| matches!(change, RunChange::StepEnded { step: 4, .. })).await;
+
     let matching = RequestFilter {
         verbs: vec!["list".to_owned()],
         resource: Some("nodes".to_owned()),
         ..RequestFilter::default()
     };
     env.sim.faults().add(Rule::always(matching, Effect::DelayMs(5_000)));
+
     loop {
         let event = roll.next_event().await.expect("a node run starts");
         if matches!(event.change, RunChange::StepStarted { step, .. } if is_node_run(roll.view(), step)) {
             break;
         }
     }
+
     roll.send(RunCommand::Abort).await;
     loop {
         let Some(event) = roll.next_event().await else { break };
@@ -389,6 +419,7 @@ async fn decision_is_shown_for_the_failed_node_before_a_waiting_one() {
     while roll.view.as_ref().map_or(0, started) < 2 {
         roll.next_event().await.expect("two node runs");
     }
+
     let mut view = roll.view().clone();
     let node_runs =
         view.roll.iter_mut().flat_map(|roll| &mut roll.node_runs).filter(|node| node.child.is_some());
@@ -405,6 +436,7 @@ async fn queued_node_with_an_interrupted_run_is_not_postponed() {
     let env = TestEnv::new("default");
     let mut roll = WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
     roll.wait_until(node_step_started(DRAIN_STEP)).await;
+
     let record = interrupt(&env, roll).await;
     let mut roll = resume_roll(&env, &env.backends, &record, false).await;
     let step = loop {
@@ -416,6 +448,7 @@ async fn queued_node_with_an_interrupted_run_is_not_postponed() {
         roll.send(RunCommand::Confirm(step)).await;
     };
     roll.send(RunCommand::Postpone(step)).await;
+
     let is_answer = |change: &RunChange| matches!(change, RunChange::Noted { .. } | RunChange::Queued { .. });
     let answer = roll.wait_until(is_answer).await;
     assert!(format!("{answer:?}").contains("worker-1 cannot be postponed"), "{answer:?}");

@@ -65,8 +65,8 @@ impl WatchedRoll {
         Self { driver: driver.confirming_undo(), stop, watch }
     }
 
-    /// Runs the roll to its end. Closes the command channel if the roll fails or waits for input, unless it is being
-    /// undone.
+    /// Runs the roll to its end. Closes the command channel if the roll fails or waits for input, unless it
+    /// is being undone.
     async fn finish(mut self) -> (RunView, NodeWatcher) {
         while let Some(event) = self.next_event().await {
             let is_undoing = self.view().steps.iter().any(|step| step.is_undo);
@@ -109,6 +109,7 @@ async fn fleet_roll_respects_unavailability_limits() {
     let env = TestEnv::new("fleet");
     let mut nodes: Vec<String> = (1..=3).map(|number| format!("cp-{number}")).collect();
     nodes.extend((1..=sized(7, 47)).map(|number| format!("worker-{number}")));
+
     let names: Vec<&str> = nodes.iter().map(String::as_str).collect();
     let options = RollOptions { max_unavailable: "3".parse().expect("a quota"), ..RollOptions::default() };
     let stop = CancellationToken::new();
@@ -117,12 +118,14 @@ async fn fleet_roll_respects_unavailability_limits() {
     let (view, watch) = roll.finish().await;
     stop.cancel();
     assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
+
     witness.await.expect("the checker").verify("fleet", &nodes, true);
     for node in &nodes {
         assert_eq!(watch.reboots(node), 1, "{node}");
     }
     assert_eq!((watch.peak_control_planes, watch.peak_workers, watch.peak_per_zone), (1, 3, 1));
     assert!(!watch.roles_overlapped, "no worker starts while the control plane is serviced");
+
     let first: Vec<&str> = watch.order.iter().take(4).map(String::as_str).collect();
     assert_eq!(first, ["cp-2", "cp-3", "cp-1", "worker-1"], "the leader is the last of its group");
     assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
@@ -178,8 +181,8 @@ async fn keep_going_rolls_other_nodes_within_max_unavailable() {
     assert_eq!(watch.unrestored_nodes(), ["worker-2"]);
 }
 
-/// Returns a scenario in which a PDB blocks the eviction of its only pod. `extra` is appended, for example to scale up
-/// the owner later.
+/// Returns a scenario in which a PDB blocks the eviction of its only pod. `extra` is appended, for example to
+/// scale up the owner later.
 fn blocking_pdb_scenario(extra: &str) -> String {
     format!(
         r#"
@@ -213,6 +216,7 @@ action = { do = "scale", namespace = "shop", name = "ledger", replicas = 2 }
     let (view, watch) =
         WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await.finish().await;
     assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
+
     let roll = view.roll.as_ref().expect("a roll");
     let node_run =
         roll.node_runs.iter().find(|node_run| node_run.node.as_str() == blocked_node).expect("its run");
@@ -247,6 +251,7 @@ async fn abort_reverts_current_node_and_all_markers() {
     })
     .await;
     roll.send(RunCommand::Abort).await;
+
     let (view, watch) = roll.finish().await;
     assert_eq!(view.state, RunState::Aborted, "{}", describe_run(&view));
     assert_eq!(watch.order, ["worker-1"]);
@@ -330,12 +335,14 @@ async fn resumes_interrupted_roll() {
         reboot_requests += usize::from(matches!(&event.change, RunChange::Child { child, .. }
             if matches!(child.change, RunChange::RequestSent { .. })));
     }
+
     // That event precedes the request, which a stop can withdraw until its step has ended.
     roll.wait_until(|change| {
         matches!(change, RunChange::Child { child, .. } if matches!(child.change, RunChange::StepEnded { .. }))
     })
     .await;
     roll.run.cancel.cancel();
+
     let (view, _) = roll.finish().await;
     assert_eq!(view.state, RunState::Interrupted, "{}", describe_run(&view));
     assert!(view.left.iter().any(|leftover| leftover.contains("cp-3")), "{:?}", view.left);
@@ -343,17 +350,21 @@ async fn resumes_interrupted_roll() {
     let path = journal::directory(&env.backends.settings.state_dir).join(format!("{}.jsonl", view.id));
     let record = journal::read(&path).expect("its journal");
     assert!(record.may_have_sent_request());
+
     let run = User::new(&env.backends).resume(&record).await.expect("resumed");
     let (view, watch) = WatchedRoll::new(&env, run).finish().await;
     assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     assert_eq!((watch.peak_control_planes, watch.peak_workers, watch.roles_overlapped), (1, 1, false));
+
     let reboots = |node: &str| watch.reboots(node);
     assert_eq!(reboots("cp-2"), 0, "it was done before");
     assert!(reboots("cp-3") <= 1, "the node in progress is not rebooted twice");
+
     for node in ["cp-1", "worker-1", "worker-2", "worker-3"] {
         assert_eq!(reboots(node), 1, "{node}");
     }
     assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
+
     // A node run cannot be resumed on its own.
     let child = journal::History::open(&env.backends.settings.state_dir)
         .read_all()

@@ -60,13 +60,16 @@ async fn runs_checks_twice_after_each_drained_node() {
     // Failures that predate the roll are ignored.
     env.sim.act(crash("kube-system", "kube-proxy-*")).await;
     tokio::time::sleep(Duration::from_mins(1)).await;
+
     let (view, _) = WatchedRoll::start(&env, &["worker-1", "worker-2"], drain_only(), flag_confirmation())
         .await
         .finish()
         .await;
     assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
+
     let node_runs = node_run_records(&env);
     assert_eq!(node_runs.len(), 2);
+
     for node_run in &node_runs {
         let message = match outcome(node_run, StepKind::Components) {
             Some(Outcome::Done(message)) => message,
@@ -117,13 +120,16 @@ async fn does_not_repeat_prompt_after_confirmation() {
         Confirmation::Typed(blocked_node.clone()),
     )
     .await;
-    let (mut prompts, mut is_confirmed) = (0, false);
+
+    let mut prompts = 0;
+    let mut is_confirmed = false;
     while let Some(event) = roll.next_event().await {
         match event.change {
             RunChange::State { state: RunState::Waiting, .. } => {
                 assert!(!is_confirmed, "prompted again: {}", describe_run(roll.view()));
                 roll.send(RunCommand::Automatic).await;
-                (prompts, is_confirmed) = (prompts + 1, true);
+                prompts = prompts + 1;
+                is_confirmed = true;
             }
             RunChange::State { state: RunState::Running, .. } => is_confirmed = false,
             RunChange::State { state: RunState::Failed, .. } => break,
@@ -165,6 +171,7 @@ async fn reports_changes_made_by_command() {
     let mut roll = WatchedRoll::start(&env, &["worker-1", "worker-2"], options, flag_confirmation()).await;
     // Simulate the command's effect on the first node, whose kubelet restarts with a new version.
     roll.wait_for_step(StepKind::Verify).await;
+
     let software = Action::Software {
         node: "worker-1".to_owned(),
         version: Some("v1.36.0".to_owned()),
@@ -173,8 +180,10 @@ async fn reports_changes_made_by_command() {
         restart: true,
     };
     env.sim.act(software).await;
+
     let (view, watch) = roll.finish().await;
     assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
+
     let message = |node| match node_outcome(&view, node) {
         Outcome::Done(message) => message.clone(),
         other => panic!("{other:?}"),
@@ -196,19 +205,21 @@ async fn does_not_run_command_when_guard_fails() {
     let service = &mut env.backends.settings.service;
     service.commands.get_mut("patch").expect("the command").argv = argv(&["touch", &state]);
     service.guards.insert("patch".to_owned(), argv(&["test", "!", "-e", &state]));
+
     let (view, _) = WatchedRoll::start(&env, &["worker-1", "worker-2"], options, flag_confirmation())
         .await
         .finish()
         .await;
     assert_eq!(view.state, RunState::Failed, "{}", describe_run(&view));
     assert!(matches!(node_outcome(&view, "worker-1"), Outcome::Done(_)), "{}", describe_run(&view));
+
     let Outcome::Failed(failure) = node_outcome(&view, "worker-2") else { panic!("{}", describe_run(&view)) };
     assert!(failure.to_line().contains("precondition of patch failed for worker-2"), "{failure}");
     assert!(env.nodes().iter().all(|node| node["spec"]["unschedulable"] != true), "it was not even cordoned");
 }
 
-/// Returns a maintenance window that closes in `remaining`, and its closing time. Sleeps first so that it closes on a
-/// full minute.
+/// Returns a maintenance window that closes in `remaining`, and its closing time. Sleeps first so that it
+/// closes on a full minute.
 async fn window_closing_in(remaining: Duration) -> (Windows, Stamp) {
     let remaining_ms = i64::try_from(remaining.as_millis()).expect("a span of a test");
     let padding = (-(now().0 + remaining_ms)).rem_euclid(60_000);
@@ -229,15 +240,18 @@ async fn does_not_start_node_run_that_would_overrun_window() {
     // Five minutes are reserved for a worker, which actually takes about one. The estimate gets a 25% margin.
     let (windows, closes) = window_closing_in(Duration::from_secs(400)).await;
     env.backends.settings.timing.windows = windows;
+
     let options = RollOptions { node_interval: Duration::from_mins(2), ..no_canary_options() };
     let mut roll = WatchedRoll::start(&env, &WORKERS, options, flag_confirmation()).await;
     let held = roll.wait_until(|change| matches!(change, RunChange::Held { .. })).await;
     let RunChange::Held { why: reason, .. } = &held.change else { panic!("{held:?}") };
+
     assert!(
         reason.contains("would not finish within the maintenance window") && reason.contains("in this roll"),
         "{reason}"
     );
     assert!(held.at < closes);
+
     let (view, watch) = roll.finish().await;
     assert_eq!(view.state, RunState::Interrupted, "{}", describe_run(&view));
     assert!((1..3).contains(&watch.order.len()), "some were done, not all: {:?}", watch.order);
@@ -341,11 +355,15 @@ async fn applies_canary_pause_only_after_canary() {
     let options = RollOptions { canary_pause, ..RollOptions::default() };
     let (view, _) = WatchedRoll::start(&env, &WORKERS, options, flag_confirmation()).await.finish().await;
     assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
+
     let roll = view.roll.as_ref().expect("a roll");
     let span_of = |number: usize| {
         (roll.node_runs[number].began.expect("begun"), roll.node_runs[number].ended.expect("over"))
     };
-    let (first, second, third) = (span_of(0), span_of(1), span_of(2));
+    let first = span_of(0);
+    let second = span_of(1);
+    let third = span_of(2);
+
     // Timestamps have millisecond precision.
     let pause = second.0.since(first.1) + Duration::from_millis(1);
     assert!(pause >= canary_pause, "{pause:?}");

@@ -57,6 +57,7 @@ async fn upgrades_cluster_to_next_minor_version() {
         .await
         .finish()
         .await;
+
     assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
     assert!(describe_run(&view).contains("cp-3: /etc/kubernetes"), "{}", describe_run(&view));
     assert_eq!(component_versions(&env), (vec!["v1.35.1".to_owned(); 6], vec!["v1.35.1".to_owned(); 3]));
@@ -65,6 +66,7 @@ async fn upgrades_cluster_to_next_minor_version() {
     assert!(nodes.iter().all(|node| watch.reboots(node) == 0));
     assert_eq!(daemonset_restarts(&env), 0, "needrestart restarted services");
     assert_eq!(watch.unrestored_nodes(), Vec::<&str>::new());
+
     // The upgrade history is available when the same user upgrades another cluster.
     let history = |to: &str| {
         let to = to.parse().expect("a version");
@@ -124,10 +126,12 @@ async fn upgrades_single_control_plane_node_if_outage_is_accepted() {
     let RollOptions { action: RollAction::Upgrade(upgrade), .. } = upgrade_options("v1.35.1") else {
         unreachable!()
     };
+
     let options = RollOptions {
         action: RollAction::Upgrade(Upgrade { reboots: true, ..upgrade }),
         ..no_canary_options()
     };
+
     let nodes = ["cp-1", "worker-1", "worker-2"].map(NodeName::from);
     let request =
         Request { roll: Some(Box::new(options)), outage: true, ..Request::new(Kind::Roll, nodes.to_vec()) };
@@ -161,6 +165,7 @@ async fn detects_download_failures_before_changing_nodes() {
     ] {
         let env = TestEnv::new("default");
         set_upgrade_fault(&env, "cp-2", Some(upgrade)).await;
+
         let mut roll =
             WatchedRoll::start(&env, &["cp-1", "cp-2"], upgrade_options("v1.35.1"), flag_confirmation())
                 .await;
@@ -168,6 +173,7 @@ async fn detects_download_failures_before_changing_nodes() {
         assert!(describe_run(roll.view()).contains(expected), "{upgrade:?}: {}", describe_run(roll.view()));
         assert!(describe_run(roll.view()).contains("cp-2"));
         assert_eq!(component_versions(&env).1, vec!["v1.34.2".to_owned(); 3]);
+
         set_upgrade_fault(&env, "cp-2", None).await;
         roll.retry_and_continue().await;
         let (view, _) = roll.finish().await;
@@ -210,6 +216,7 @@ async fn kubeadm_failure_is_diagnosed_and_can_be_retried() {
     ] {
         let env = TestEnv::new("default");
         set_upgrade_fault(&env, "cp-2", Some(upgrade)).await;
+
         let mut roll =
             WatchedRoll::start(&env, &["cp-2", "cp-3"], upgrade_options("v1.35.1"), flag_confirmation())
                 .await;
@@ -220,9 +227,11 @@ async fn kubeadm_failure_is_diagnosed_and_can_be_retried() {
             "{}",
             describe_run(roll.view())
         );
+
         // Retrying with the same version recovers the node.
         set_upgrade_fault(&env, "cp-2", None).await;
         roll.retry_and_continue().await;
+
         let (view, watch) = roll.finish().await;
         assert_eq!(view.state, RunState::Done, "{upgrade:?}: {}", describe_run(&view));
         assert_eq!(watch.order, ["cp-2", "cp-3"]);
@@ -285,14 +294,17 @@ async fn skips_and_reports_workers_that_were_already_unavailable() {
     )
     .await;
     assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
+
     for expected in
         ["worker-1 still runs v1.34.2: it was not Ready", "worker-2 still runs v1.34.2: it was cordoned"]
     {
         assert!(warnings.contains(expected), "{warnings}");
     }
+
     // Two nodes were unavailable from the start, followed by the four that are upgraded.
     assert_eq!(watch.order[..2], ["worker-1", "worker-2"]);
     assert_eq!(watch.order.len(), 6, "{:?}", watch.order);
+
     // A cordoned node is upgraded if it is the only one requested.
     let (view, _) = WatchedRoll::start(&env, &["worker-2"], upgrade_options("v1.34.5"), flag_confirmation())
         .await
@@ -320,12 +332,14 @@ async fn reports_blocking_pdb_and_succeeds_after_its_removal() {
     .await;
     assert_ne!(view.state, RunState::Done, "{}", describe_run(&view));
     assert_eq!(component_versions(&env).0.iter().filter(|version| *version == "v1.34.5").count(), 5);
+
     let expected = "worker-2 still runs v1.34.2: blocked by PDB shop/ledger (shop/ledger-";
     assert!(
         warnings.contains(expected) && warnings.contains("pitstop plan resolve shop/ledger"),
         "{warnings}"
     );
     env.sim.store().remove(&pitstop::sim::store::resources::POD_DISRUPTION_BUDGETS, "shop", "ledger");
+
     let (view, watch) = WatchedRoll::start(&env, &nodes, upgrade_options("v1.34.5"), flag_confirmation())
         .await
         .finish()
@@ -360,10 +374,12 @@ async fn kubelet_restart_waits_for_another_control_plane_node() {
         };
         while roll.next_event().await.is_some() && !has_run_kubeadm(roll.view()) {}
         env.sim.act(Action::MachineOff { node: "cp-3".to_owned() }).await;
+
         let has_failed =
             |change: &RunChange| matches!(change, RunChange::State { state: RunState::Failed, .. });
         let waited = tokio::time::timeout(Duration::from_mins(2), roll.wait_until(has_failed)).await;
         assert!(waited.is_err(), "{}", describe_run(roll.view()));
+
         if returns {
             env.sim.act(Action::MachineOn { node: "cp-3".to_owned() }).await;
             roll.finish().await;

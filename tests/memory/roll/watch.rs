@@ -1,4 +1,5 @@
-//! Observes nodes in the simulated API server during a roll, recording concurrent unavailability and reboot counts.
+//! Observes nodes in the simulated API server during a roll, recording concurrent unavailability and reboot
+//! counts.
 
 use pitstop::sim::store::Store;
 use pitstop::sim::store::feed::Subscription;
@@ -53,6 +54,7 @@ impl NodeWatcher {
             order: Vec::new(),
             roles_overlapped: false,
         };
+
         for node in nodes {
             watcher.record_node(&node);
         }
@@ -79,15 +81,18 @@ impl NodeWatcher {
         if node["kind"] != "Node" {
             return;
         }
+
         let name = node["metadata"]["name"].as_str().expect("a name").to_owned();
         let labels = &node["metadata"]["labels"];
         let state = self.nodes.entry(name.clone()).or_default();
         state.is_control_plane = !labels["node-role.kubernetes.io/control-plane"].is_null();
         state.zone = labels["topology.kubernetes.io/zone"].as_str().unwrap_or_default().to_owned();
+
         let was_unavailable = state.is_unavailable;
         state.is_unavailable = node["spec"]["unschedulable"] == true || !is_ready(node);
         let taints = node["spec"]["taints"].as_array().map(Vec::as_slice).unwrap_or_default();
         state.has_roll_taint = taints.iter().any(|taint| taint["key"] == "pitstop.dev/scheduled");
+
         if let Some(boot) = node["status"]["nodeInfo"]["bootID"].as_str() {
             state.boot_ids.insert(boot.to_owned());
         }

@@ -19,7 +19,8 @@ async fn a_night_with_nothing_to_do_leaves_no_pod_and_no_journal() {
     assert_cluster_is_free(&env).await;
 }
 
-/// Kills the Job's first pod at the first event that satisfies `is_fatal`, and expects its successor to finish the roll.
+/// Kills the Job's first pod at the first event that satisfies `is_fatal`, and expects its successor to
+/// finish the roll.
 async fn continue_after(is_fatal: fn(&RunEvent) -> bool) {
     let env = TestEnv::new(CLUSTER).via_pod();
     for node in ["worker-1", "worker-3"] {
@@ -78,6 +79,7 @@ async fn a_node_that_cannot_be_drained_does_not_hold_the_others() {
     let env = TestEnv::new(&format!("{CLUSTER}{UNDRAINABLE}"));
     let mark = |node| env.sim.host(node).expect("a host").update_faults(|host| host.reboot_required = true);
     mark("worker-1");
+
     for (night, due, expected) in [
         ("monday", Some("worker-2"), [0, 1, 0]),
         ("tuesday", None, [0, 1, 0]),
@@ -102,8 +104,11 @@ async fn a_hook_that_is_due_does_not_let_a_blocked_node_hold_the_others() {
         let argv = ["sh", "-c", &format!("echo {name} >>{}", log.display())].map(str::to_owned).into();
         Some(CommandSpec { argv, timeout: Duration::from_hours(24) })
     };
+
     let service = &mut env.backends.settings.service;
-    (service.before, service.after) = (hook("before"), hook("after"));
+    service.before = hook("before");
+    service.after = hook("after");
+
     let mark = |node| env.sim.host(node).expect("a host").update_faults(|host| host.reboot_required = true);
     mark("worker-1");
     for (night, due) in [("monday", "worker-2"), ("tuesday", "worker-3")] {
@@ -112,6 +117,7 @@ async fn a_hook_that_is_due_does_not_let_a_blocked_node_hold_the_others() {
         job.expect_on("cp-1", Exit::Findings).await;
         job.fail();
     }
+
     assert_eq!(reboots(&env, WORKERS), [0, 1, 1]);
     assert_eq!(std::fs::read_to_string(log).expect("a log"), "before\nafter\nbefore\n");
     assert_cluster_is_free(&env).await;

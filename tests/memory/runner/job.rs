@@ -54,7 +54,8 @@ impl<'a> TestJob<'a> {
     /// Creates the Job's next pod on `node`.
     pub async fn pod_on(&mut self, node: &str) -> Pod<'a> {
         self.pods += 1;
-        let (env, name) = (self.env, format!("{}-runner-{}", self.name, self.pods));
+        let env = self.env;
+        let name = format!("{}-runner-{}", self.name, self.pods);
         let owner = json!({"apiVersion": "batch/v1", "kind": "Job", "name": self.name, "uid": self.uid, "controller": true});
         let pod = json!({
             "apiVersion": "v1", "kind": "Pod",
@@ -81,8 +82,10 @@ impl<'a> TestJob<'a> {
             requested_by: self.run.as_ref().map(|_| "ann@desk".to_owned()),
             snapshot_volume: Some(env.backends.settings.snapshot_dir.clone()),
         };
+
         let mut network = Network::default();
         network.latency = Some(Duration::from_millis(1));
+
         let mut backends = env.backends.clone();
         backends.cluster = network.cluster(&env.sim);
         backends.reserved = Reservations::default();
@@ -90,6 +93,7 @@ impl<'a> TestJob<'a> {
         backends.settings.state_dir = env.dir.path().join(&name);
         backends.settings.runner = Some(identity.clone());
         backends.apply_host_access();
+
         let runner = Runner {
             job: Job { identity, run: self.run.clone(), confirmed: None, resumption: None },
             backends,
@@ -129,7 +133,8 @@ impl Pod<'_> {
         ending
     }
 
-    /// Runs the pod until an event matches, and then cuts it off from the API server as a force deletion would.
+    /// Runs the pod until an event matches, and then cuts it off from the API server as a force deletion
+    /// would.
     pub async fn kill_at(&self, is_due: impl Fn(&RunEvent) -> bool + Send + Sync) {
         self.cut_off_at(is_due).await;
         self.env.sim.store().remove(&PODS, "default", &self.runner.job.identity.pod);
@@ -137,7 +142,8 @@ impl Pod<'_> {
 
     /// Like [`Self::kill_at`], but the Pod object stays as it is.
     pub async fn cut_off_at(&self, is_due: impl Fn(&RunEvent) -> bool + Send + Sync) {
-        let (killed, network) = (CancellationToken::new(), &self.network);
+        let killed = CancellationToken::new();
+        let network = &self.network;
         let run = self.run(|event| {
             if is_due(event) {
                 network.suspend();

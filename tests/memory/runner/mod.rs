@@ -82,7 +82,8 @@ async fn assert_cluster_is_free(env: &TestEnv) {
 }
 
 fn grant_permit(purpose: PermitPurpose, record: &Record) -> Permit {
-    let (request, flag) = (record.request(), Confirmation::Flag { context: None });
+    let request = record.request();
+    let flag = Confirmation::Flag { context: None };
     let facts = GuardInput::default();
     grant_for(purpose, &Policy::default(), &request, facts, flag).expect("a permit")
 }
@@ -110,6 +111,7 @@ async fn terminate_after_first_reboot(job: &mut TestJob<'_>) {
         })
         .await;
     assert_eq!((ending.exit, ending.exit.code()), (Exit::HandedOver, 75), "{}", ending.summary);
+
     // A reboot counts once the machine is back.
     sleep(Duration::from_mins(1)).await;
 }
@@ -125,8 +127,10 @@ async fn sigterm_hands_over_and_successor_resumes_at_once() {
     let mut job = TestJob::detached(&env, "roll-worker-9-1", ROLL_WORKERS);
     terminate_after_first_reboot(&mut job).await;
     assert_eq!(fetch_lock(&env).await.unwrap().holder, "job/default/detached");
+
     let pod = job.pod_on("cp-2").await;
-    let (started, mut waited) = (Instant::now(), None);
+    let started = Instant::now();
+    let mut waited = None;
     let ending = pod.run(|_| waited = waited.or(Some(started.elapsed()))).await;
     assert_eq!(ending.exit, Exit::Done, "{}", ending.summary);
     assert!(waited.unwrap() < Duration::from_secs(10), "{waited:?}");
@@ -153,6 +157,7 @@ async fn runner_without_a_successor_reports_the_node_that_it_leaves() {
             }
             pod.runner.terminate.cancel();
         });
+
         let ending = ending.await;
         assert_eq!(ending.exit, Exit::Findings, "{}", ending.summary);
         let has = |text| ending.summary.contains(text);
@@ -168,11 +173,14 @@ async fn force_deletion_after_reboot_request_repeats_no_reboot() {
         let mut job = TestJob::scheduled(&env, "nightly", args);
         let first = job.pod_on("cp-1").await;
         first.kill_at(is_reboot_accepted).await;
+
         let second = job.pod_on("cp-2").await;
-        let (started, mut waited) = (Instant::now(), None);
+        let started = Instant::now();
+        let mut waited = None;
         let ending = second.run(|_| waited = waited.or(Some(started.elapsed()))).await;
         assert_eq!(ending.exit, Exit::Done, "{args}: {}", ending.summary);
         assert!(waited.unwrap() >= env.backends.settings.timing.lease, "{args}: took over after {waited:?}");
+
         // The first process was only cut off.
         first.network.resume();
         sleep(Duration::from_mins(10)).await;
@@ -186,7 +194,8 @@ async fn force_deletion_after_reboot_request_repeats_no_reboot() {
 async fn successor_waits_while_previous_pod_still_drives_the_run() {
     let env = TestEnv::new(CLUSTER);
     let mut job = TestJob::scheduled(&env, "nightly", ROLL_WORKERS);
-    let (first, second) = (job.pod_on("cp-1").await, job.pod_on("cp-2").await);
+    let first = job.pod_on("cp-1").await;
+    let second = job.pod_on("cp-2").await;
     let overlap = async {
         sleep(Duration::from_secs(40)).await;
         second.run(|event| panic!("took over: {event:?}")).await
@@ -209,9 +218,13 @@ async fn changes_nothing_if_journal_cannot_be_stored() {
 #[tokio::test(start_paused = true)]
 async fn reboot_waits_until_its_intent_is_stored() {
     const OUTAGE: Duration = Duration::from_mins(6);
+
     let env = TestEnv::new(CLUSTER);
     let pod = TestJob::scheduled(&env, "nightly", "reboot worker-1").pod_on("cp-1").await;
-    let (started, mut accepted_after, mut has_rechecked) = (Instant::now(), None, false);
+    let started = Instant::now();
+
+    let mut accepted_after = None;
+    let mut has_rechecked = false;
     let ending = pod.run(|event| match change_of(event) {
         RunChange::RequestSent { .. } => {
             let rule = Rule::always(journal_writes(), Effect::Fail(503));
@@ -221,6 +234,7 @@ async fn reboot_waits_until_its_intent_is_stored() {
         _ if is_reboot_accepted(event) => accepted_after = Some(started.elapsed()),
         _ => {}
     });
+
     let ending = ending.await;
     assert_eq!(ending.exit, Exit::Done, "{}", ending.summary);
     assert!(accepted_after.unwrap() > OUTAGE && has_rechecked, "{accepted_after:?}");

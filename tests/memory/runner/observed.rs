@@ -16,7 +16,8 @@ async fn observe<T: PartialEq + Send>(
     args: &'static str,
     mut sample: impl FnMut(&Tracker, &RunEvent) -> Option<T> + Send,
 ) -> (Exit, Vec<T>) {
-    let (mut tracker, mut samples) = (Tracker::default(), Vec::new());
+    let mut tracker = Tracker::default();
+    let mut samples = Vec::new();
     let mut pod = TestJob::detached(env, "roll-1", args).pod_on("cp-1").await;
     pod.runner.wait = Duration::from_secs(5);
     let run = pod.run(|event| {
@@ -39,6 +40,7 @@ async fn metrics_follow_the_nodes_that_need_a_reboot() {
     let env = TestEnv::new(CLUSTER);
     env.sim.host("worker-1").expect("a host").update_faults(|host| host.reboot_required = true);
     env.sim.host("worker-3").expect("a host").update_faults(|host| host.reboot_required = true);
+
     let (exit, metrics) =
         observe(&env, "roll --all --if-needed --no-canary --node-interval 0", |tracker, event| {
             assert_eq!(tracker.attention(), None);
@@ -48,6 +50,7 @@ async fn metrics_follow_the_nodes_that_need_a_reboot() {
             })
         })
         .await;
+
     assert_eq!((exit, metrics.len()), (Exit::Done, 2));
     assert_samples(
         &metrics[1],
@@ -67,6 +70,7 @@ async fn metrics_follow_the_nodes_that_need_a_reboot() {
 async fn drain_that_becomes_blocked_is_one_stop_despite_retries() {
     let mut env = TestEnv::new(CLUSTER);
     env.backends.settings.timing.ready_timeout = Duration::from_mins(1);
+
     let (exit, stops) = observe(&env, "roll worker-1 --timeout 90s", |tracker, event| {
         // The forecast has passed by the time of the cordon.
         let is_step_start = matches!(change_of(event), RunChange::StepStarted { .. });
@@ -74,6 +78,7 @@ async fn drain_that_becomes_blocked_is_one_stop_despite_retries() {
             let block = |budget: &mut serde_json::Value| budget["spec"]["maxUnavailable"] = 0.into();
             env.sim.store().modify(&POD_DISRUPTION_BUDGETS, "default", "web", block).expect("the PDB");
         }
+
         let attention = tracker.attention();
         if let Some(attention) = attention.filter(|attention| attention.obstacle == Obstacle::Blocked) {
             assert!(
@@ -85,6 +90,7 @@ async fn drain_that_becomes_blocked_is_one_stop_despite_retries() {
         Some(attention.map(|attention| attention.obstacle))
     })
     .await;
+
     assert_eq!(exit, Exit::Findings);
     let count = |obstacle| stops.iter().filter(|stop| **stop == Some(obstacle)).count();
     assert_eq!((count(Obstacle::Blocked), count(Obstacle::Postponed)), (1, 1), "{stops:?}");

@@ -98,14 +98,17 @@ async fn paused_roll_continues_in_the_next_job() {
             .contains("pause")
     );
     set_paused(&env, false);
+
     // This Job's successor resumes a run that another Job started.
     let mut job = TestJob::scheduled(&env, "wednesday", ROLL_WORKERS);
     job.expect_on("worker-2", Exit::HandedOver).await;
+
     let own = env.backends.cluster.fetch_node(&"worker-2".into()).await.unwrap();
     assert!(
         own.taints.iter().any(|taint| taint.starts_with("pitstop.dev")),
         "the taints are restored: {own:?}"
     );
+
     job.expect_on("cp-1", Exit::Done).await;
     assert_eq!(reboots(&env, WORKERS), [1, 1, 1]);
     assert_eq!(stored_runs(&env).await.len(), 1);
@@ -174,8 +177,10 @@ async fn window_that_closes_during_a_node_leaves_it_in_service() {
         } else {
             job.pod_on(node).await.kill_at(is_reboot_accepted).await;
         }
+
         let mut late = job.pod_on("cp-2").await;
         late.runner.backends.settings.timing.windows = daily_window(now().plus(HOUR), now().plus(HOUR * 2));
+
         let ending = late.run(|_| {}).await;
         assert_eq!(ending.exit, Exit::Done, "{}", ending.summary);
         assert_eq!(reboots(&env, WORKERS), [expected, 0, 0]);
@@ -222,12 +227,14 @@ async fn next_job_returns_a_node_that_came_back_late() {
     let env = TestEnv::new(CLUSTER);
     let machine = env.sim.machine("worker-1").unwrap().clone();
     machine.set_reboot_outcome(RebootOutcome::NeverReturns);
+
     for night in ["monday", "tuesday"] {
         let mut job = TestJob::scheduled(&env, night, ROLL_WORKERS);
         assert!(job.expect_on("cp-1", Exit::Findings).await.contains("worker-1 is cordoned"));
         job.fail();
         assert_eq!(reboots(&env, ["worker-2", "worker-3"]), [0, 0], "{night}");
     }
+
     machine.set_reboot_outcome(RebootOutcome::Normal);
     machine.power_on();
     sleep(Duration::from_mins(5)).await;

@@ -22,7 +22,8 @@ async fn pod_without_volume<'a>(job: &mut TestJob<'a>, node: &str) -> Pod<'a> {
 
 /// Returns the names of the backups on `node`, after verifying their snapshots as a restore would.
 fn backups_on(env: &TestEnv, node: &str) -> BTreeSet<String> {
-    let (fetched, mut names) = (tempfile::tempdir().unwrap(), BTreeSet::new());
+    let fetched = tempfile::tempdir().unwrap();
+    let mut names = BTreeSet::new();
     let mut snapshots = Vec::new();
     for (path, content) in env.sim.host(node).unwrap().stored_files() {
         let (directory, file) = path[BACKUP_DIRECTORY.len() + 1..].split_once('/').unwrap();
@@ -33,6 +34,7 @@ fn backups_on(env: &TestEnv, node: &str) -> BTreeSet<String> {
         }
     }
     assert_eq!(snapshots.len(), names.iter().filter(|name| !name.ends_with(".part")).count(), "{names:?}");
+
     for path in snapshots {
         store::verify(&path).expect("a valid snapshot");
     }
@@ -117,6 +119,7 @@ async fn nightly_job_without_storage_reboots_the_workers_and_names_the_control_p
     for node in ["cp-1", "worker-1"] {
         env.sim.host(node).unwrap().update_faults(|host| host.reboot_required = true);
     }
+
     for name in ["monday", "tuesday"] {
         let mut job = TestJob::scheduled(&env, name, "roll --all --if-needed");
         let ending = pod_without_volume(&mut job, "worker-2").await.run(|_| {}).await;
@@ -140,10 +143,12 @@ async fn successor_reboots_only_with_a_lasting_backup() {
         &|change| matches!(change, RunChange::StepStarted { step: 3, .. }),
         &|change| matches!(change, RunChange::RequestSent { .. }),
     ];
+
     for (index, is_due) in points.into_iter().enumerate() {
         let env = TestEnv::new(CLUSTER).via_pod();
         let mut job = TestJob::scheduled(&env, "nightly", "reboot cp-2");
         pod_without_volume(&mut job, "worker-1").await.kill_at(|event| is_due(change_of(event))).await;
+
         let kept_at_reboot = AtomicUsize::new(0);
         let successor = pod_without_volume(&mut job, "worker-2").await;
         let ending = successor.run(|event| {
@@ -152,6 +157,7 @@ async fn successor_reboots_only_with_a_lasting_backup() {
                 kept_at_reboot.store(complete.count(), Ordering::Relaxed);
             }
         });
+
         let ending = ending.await;
         assert_eq!(ending.exit, Exit::Done, "{index}: {}", ending.summary);
         assert_eq!(reboots(&env, ["cp-2"]), [1], "{index}");
@@ -167,16 +173,19 @@ async fn snapshot_that_has_become_too_old_is_replaced() {
         pod_without_volume(&mut TestJob::scheduled(&env, "nightly", "reboot cp-2"), "worker-1").await;
     // The wait for load balancers simulates a slow drain.
     pod.runner.backends.settings.timing.load_balancer_delay = std::time::Duration::from_mins(55);
+
     let service = serde_json::json!({
         "apiVersion": "v1", "kind": "Service", "metadata": {"name": "edge", "namespace": "default"},
         "spec": {"type": "LoadBalancer", "ports": [{"port": 80}]},
         "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}},
     });
     env.sim.store().create(&pitstop::sim::store::resources::SERVICES, service).unwrap();
+
     let expose = |node: &mut serde_json::Value| {
         node["metadata"]["labels"].as_object_mut().unwrap().retain(|key, _| !key.contains("load-balancers"));
     };
     env.sim.store().modify(&pitstop::sim::store::resources::NODES, "", "cp-2", expose).unwrap();
+
     let mut is_replaced = false;
     let ending =
         pod.run(|event| is_replaced |= note(event).is_some_and(|text| text.starts_with("took a new"))).await;

@@ -18,7 +18,8 @@ use tokio::time::sleep;
 
 const POD: &str = "nightly-runner-1";
 
-/// Inspects the cluster as one pod of the watchdog does, and returns the notifications or the kind of its failure.
+/// Inspects the cluster as one pod of the watchdog does, and returns the notifications or the kind of its
+/// failure.
 async fn try_inspect(env: &TestEnv) -> Result<Vec<Notice>, FailureKind> {
     inspect_with(&env.backends).await
 }
@@ -109,6 +110,7 @@ async fn run_without_a_runner_is_reported_once() {
         }
         sleep(Duration::from_mins(3)).await;
         assert_eq!(inspect(&env).await, [], "a successor may yet start");
+
         sleep(Duration::from_mins(3)).await;
         let notices = try_inspect(&env).await.expect("an inspection");
         let [Notice { cause: Cause::NeedsYou, text }] = notices.as_slice() else { panic!("{notices:?}") };

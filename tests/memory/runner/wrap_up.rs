@@ -1,4 +1,5 @@
-//! A scheduled Job returns what earlier Jobs have left, whatever has changed since, and then selects nodes anew.
+//! A scheduled Job returns what earlier Jobs have left, whatever has changed since, and then selects nodes
+//! anew.
 
 use super::job::TestJob;
 use super::{CLUSTER, WORKERS, assert_cluster_is_free, change_of, is_reboot_accepted, reboots, stored_runs};
@@ -18,7 +19,8 @@ fn mark(env: &TestEnv, nodes: &[&str]) {
     }
 }
 
-/// Sets the hooks around each node to commands that append `before NAME NODE` and `after NAME NODE` to the file `hooks`.
+/// Sets the hooks around each node to commands that append `before NAME NODE` and `after NAME NODE` to the
+/// file `hooks`.
 fn set_hooks(env: &mut TestEnv, name: &str) {
     let log = env.dir.path().join("hooks");
     let hook = |when: &str| {
@@ -27,7 +29,8 @@ fn set_hooks(env: &mut TestEnv, name: &str) {
         Some(CommandSpec { argv, timeout: Duration::from_hours(24) })
     };
     let health = &mut env.backends.settings.service.health;
-    (health.before_node, health.after_node) = (hook("before"), hook("after"));
+    health.before_node = hook("before");
+    health.after_node = hook("after");
 }
 
 fn hooks_run(env: &TestEnv) -> String {
@@ -89,7 +92,8 @@ async fn hook_that_was_removed_is_reported_and_not_run() {
     Box::pin(fail_job(&env, is_reboot_accepted)).await;
 
     let health = &mut env.backends.settings.service.health;
-    (health.before_node, health.after_node) = (None, None);
+    health.before_node = None;
+    health.after_node = None;
     let summary = TestJob::scheduled(&env, "tuesday", NIGHTLY).expect_on("cp-1", Exit::Done).await;
     assert_eq!(hooks_run(&env), "before old worker-1");
     assert!(summary.contains("no longer configured"), "{summary}");
@@ -146,6 +150,7 @@ budget = { min_available = 1 }
 "#;
     let env = TestEnv::new(&format!("{CLUSTER}{undrainable}"));
     mark(&env, &["cp-1", "cp-2", "worker-1"]);
+
     let summary = TestJob::scheduled(&env, "monday", NIGHTLY).expect_on("cp-3", Exit::Findings).await;
     assert_eq!(reboots(&env, ["cp-1", "cp-2", "worker-1"]), [1, 0, 1], "{summary}");
     assert!(summary.contains("cp-2 has been postponed"), "{summary}");

@@ -9,8 +9,8 @@ use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
-/// A cluster whose pods all start on the first worker and terminate slowly. The second worker is uncordoned after they
-/// are scheduled.
+/// A cluster whose pods all start on the first worker and terminate slowly. The second worker is uncordoned
+/// after they are scheduled.
 const SLOW_TERMINATION: &str = "[size]\ncontrol_planes = 1\nworkers = 2\n[[node]]\nname = \"worker-2\"\ncordoned = true\n\
     [[event]]\nat = \"1ms\"\naction = { do = \"uncordon\", node = \"worker-2\" }\n\
     [[workload]]\nkind = \"Deployment\"\nnamespace = \"shop\"\nname = \"web\"\nreplicas = 12\nstop = \"20s\"\n\
@@ -25,12 +25,14 @@ fn eviction_count(env: &TestEnv) -> usize {
 async fn aborted_drain_counts_terminating_pods() {
     let env = TestEnv::new(SLOW_TERMINATION);
     tokio::time::sleep(Duration::from_secs(1)).await;
+
     let mut driver = start(&env.backends, Kind::Drain, "worker-1", true).await;
     driver.wait_for_step(StepKind::Drain).await;
     driver.wait_until(|change| matches!(change, RunChange::Noted { .. })).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
     driver.send(RunCommand::Abort).await;
     assert_eq!(driver.wait_for_end().await, RunState::Aborted);
+
     let expected = format!("{} pods evicted from worker-1", eviction_count(&env));
     assert!(eviction_count(&env) >= 2, "{expected}");
     assert!(
@@ -47,13 +49,16 @@ async fn aborted_drain_reports_unanswered_evictions() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let matching = RequestFilter { resource: Some("pods/eviction".into()), ..RequestFilter::default() };
         env.sim.faults().add(Rule::always(matching, Effect::DelayMs(delay)));
+
         let mut driver = start(&env.backends, Kind::Drain, "worker-1", true).await;
         driver.wait_for_step(StepKind::Drain).await;
         driver.wait_until(|change| matches!(change, RunChange::Noted { .. })).await;
         driver.send(RunCommand::Abort).await;
         assert_eq!(driver.wait_for_end().await, RunState::Aborted);
+
         drop(driver.run.commands);
         tokio::time::sleep(Duration::from_secs(10)).await;
+
         let records = journal::list(&env.backends.settings.state_dir);
         let record = records.first().expect("a journal").as_ref().expect("readable");
         let unanswered = record

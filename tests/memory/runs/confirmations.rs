@@ -29,6 +29,7 @@ async fn prompts(mut driver: RunDriver) -> Vec<StepKind> {
             driver.send(RunCommand::Confirm(driver.view().current().expect("a step"))).await;
         }
     }
+
     assert_eq!(driver.view().state, RunState::Done);
     prompts
 }
@@ -83,10 +84,12 @@ async fn handover_ends_a_blocked_drain_at_once() {
         driver.send(RunCommand::Confirm(driver.view().current().expect("a step"))).await;
     }
     driver.wait_for_step(Drain).await;
+
     let requested = tokio::time::Instant::now();
     driver.send(RunCommand::HandOver).await;
     driver.wait_until(|change| matches!(change, RunChange::Decided { .. })).await;
     assert!(driver.view().is_handing_over() && requested.elapsed().is_zero());
+
     driver.wait_for_end().await;
     assert!(
         driver.view().is_handed_over() && requested.elapsed().as_secs() < 60,

@@ -1,5 +1,6 @@
-//! Tests for migrating to another cluster. Automated checks run on their own, manual steps need confirmation even in
-//! automatic mode, and removing the old cluster requires its name and the end of the retention period.
+//! Tests for migrating to another cluster. Automated checks run on their own, manual steps need confirmation
+//! even in automatic mode, and removing the old cluster requires its name and the end of the retention
+//! period.
 
 use pitstop::backend::clock::now;
 use pitstop::backend::dial::Dialer;
@@ -21,6 +22,7 @@ async fn migration_confirms_and_journals_each_step() {
     let mut env = TestEnv::new("default");
     let program = ["sh", "-c", "echo \"$2: 18 of 18\"; test \"$0\" = check || exit 2"].map(str::to_owned);
     env.backends.settings.service.program = program.to_vec();
+
     let old_context = env.backends.settings.context.clone();
     let plan_input = PlanInput::fetch(&env.backends).await.expect("a cluster");
     let retention = Duration::from_secs(2);
@@ -31,9 +33,11 @@ async fn migration_confirms_and_journals_each_step() {
     };
     let steps = plan(&request, &plan_input);
     let last = steps.steps.len() - 1;
+
     let mut run =
         User::new(&env.backends).confirming(Confirmation::Key).automatic(false).begin(&request).await.run;
-    let (mut step, mut rejections) = (0, Vec::new());
+    let mut step = 0;
+    let mut rejections = Vec::new();
     while let Some(event) = run.events.recv().await {
         match event.change {
             RunChange::StepEnded { step: ended, .. } => step = ended + 1,
@@ -52,14 +56,17 @@ async fn migration_confirms_and_journals_each_step() {
             _ => {}
         }
     }
+
     assert!(
         rejections[0].starts_with("cannot start before ") && rejections[1].starts_with("to confirm, type "),
         "{rejections:?}"
     );
+
     let records = journal::list(&env.backends.settings.state_dir);
     let record = records.first().expect("a journal").as_ref().expect("readable");
     assert_eq!((record.state(), record.describe_leftovers().len()), (RunState::Done, 0));
     assert!(record.header.run.as_str().starts_with("move-cluster-"));
+
     let view = record.view.as_ref().expect("a view");
     let ended = |index: usize| match &view.steps[index].state {
         StepState::Ended(outcome, _) => outcome.clone(),
@@ -73,6 +80,7 @@ async fn migration_confirms_and_journals_each_step() {
         "{:?}",
         ended(1)
     );
+
     let holder = &env.backends.settings.holder;
     assert!(
         matches!(ended(4), Outcome::Done(message) if message == format!("switch traffic to staging: confirmed by {holder}"))
@@ -84,7 +92,8 @@ const WEB: &str = "[size]\ncontrol_planes = 1\nworkers = 1\n\
 
 /// Starts two clusters. The first has a Service probe, and reaches the second as context `green`.
 fn blue_and_green() -> (TestEnv, TestEnv) {
-    let (mut blue, green) = (TestEnv::new(WEB), TestEnv::new(WEB));
+    let mut blue = TestEnv::new(WEB);
+    let green = TestEnv::new(WEB);
     let mut spec = ProbeSpec::new(ProbeTarget::parse("service://shop/web:80/").expect("a target"));
     spec.pace.count = 12;
     let cluster = green.backends.cluster.clone();
@@ -109,7 +118,8 @@ async fn migrate(env: &TestEnv, mut on_end: impl FnMut(usize, Outcome)) -> Optio
     let request = Request { to: Some("green".into()), ..Request::new(Kind::Move, Vec::new()) };
     let mut run =
         User::new(&env.backends).confirming(Confirmation::Key).automatic(false).begin(&request).await.run;
-    let (mut step, mut failed) = (0, None);
+    let mut step = 0;
+    let mut failed = None;
     while let Some(event) = run.events.recv().await {
         let command = match event.change {
             RunChange::StepEnded { step: ended, outcome, .. } => {
@@ -141,7 +151,8 @@ async fn interrupted_migration_lists_the_manual_steps_that_were_done() {
     let request = Request { to: Some("green".into()), ..Request::new(Kind::Move, Vec::new()) };
     let mut run =
         User::new(&env.backends).confirming(Confirmation::Key).automatic(false).begin(&request).await.run;
-    let (mut next, mut remaining) = (0, Vec::new());
+    let mut next = 0;
+    let mut remaining = Vec::new();
     while let Some(event) = run.events.recv().await {
         match event.change {
             RunChange::StepEnded { step, .. } => next = step + 1,
@@ -153,6 +164,7 @@ async fn interrupted_migration_lists_the_manual_steps_that_were_done() {
             _ => {}
         }
     }
+
     assert!(
         matches!(&remaining[..], [_, last] if last.ends_with("switch traffic to green")),
         "{remaining:?}"
@@ -163,6 +175,7 @@ async fn interrupted_migration_lists_the_manual_steps_that_were_done() {
 async fn new_cluster_is_probed_before_and_after_the_switch() {
     let (blue, green) = blue_and_green();
     set_failing(&green, 100);
+
     let mut results = Vec::new();
     migrate(&blue, |step, outcome| {
         // The application fails on the first attempt of each measurement.
@@ -176,6 +189,7 @@ async fn new_cluster_is_probed_before_and_after_the_switch() {
         }
     })
     .await;
+
     let expected = [
         ("3 failed: the applications are not ready for traffic on green", "| green 12 of 12 failed"),
         ("3 probe ", "| green p95"),
@@ -183,6 +197,7 @@ async fn new_cluster_is_probed_before_and_after_the_switch() {
         ("5 probe ", "check of green: check green passed"),
     ];
     assert_eq!(results.len(), expected.len(), "{results:#?}");
+
     for (result, (start, part)) in results.iter().zip(expected) {
         assert!(result.starts_with(start) && result.contains(part), "{result}");
     }
@@ -194,6 +209,7 @@ async fn old_cluster_is_not_probed_after_the_switch_and_its_removal_is_verified(
     let marker = blue.dir.path().join("destroyed");
     let argv = vec!["ls".to_owned(), marker.display().to_string()];
     blue.backends.settings.service.move_check = Some(CommandSpec { argv, timeout: Duration::from_mins(1) });
+
     let mut last = Vec::new();
     let failed = migrate(&blue, |step, outcome| match step {
         5 => set_failing(&blue, 100),
@@ -204,6 +220,7 @@ async fn old_cluster_is_not_probed_after_the_switch_and_its_removal_is_verified(
         _ => {}
     })
     .await;
+
     assert_eq!(failed, Some(0));
     assert!(
         matches!(&last[..], [Outcome::Failed(_), Outcome::Done(text)] if text.contains("verified by ls")),

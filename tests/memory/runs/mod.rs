@@ -106,15 +106,18 @@ async fn retry_succeeds_after_cause_is_removed() {
         "spec": { "holderIdentity": "bob", "leaseDurationSeconds": 3600, "renewTime": store.now_micro() },
     });
     store.create(&LEASES, lease).expect("a lease");
+
     let request = Request::new(Kind::Reboot, vec!["worker-1".into()]);
     let mut driver = User::new(&env.backends).begin_despite_refusals(&request).await;
     driver.wait_for_state(RunState::Failed).await;
     assert!(matches!(driver.outcome(StepKind::Preflight), Outcome::Failed(_)));
+
     store.remove(&LEASES, "kube-system", "pitstop");
     driver.send(RunCommand::Retry).await;
     driver.wait_for_state(RunState::Waiting).await;
     assert_eq!(driver.current_step(), StepKind::Lock);
     assert_eq!(driver.view().steps[0].attempts, 2);
+
     // After a failure the run is in step-by-step mode.
     driver.send(RunCommand::Automatic).await;
     assert_eq!(driver.wait_for_end().await, RunState::Done);
@@ -128,11 +131,13 @@ async fn interrupted_drain_sends_no_more_evictions() {
     let mut driver = start(&env.backends, Kind::Drain, "worker-1", true).await;
     driver.wait_for_step(StepKind::Drain).await;
     driver.wait_until(|change| matches!(change, RunChange::Noted { .. })).await;
+
     let start = tokio::time::Instant::now();
     driver.run.cancel.cancel();
     let at_cancel = evictions();
     assert_eq!(driver.wait_for_end().await, RunState::Interrupted);
     assert!(start.elapsed() < Duration::from_millis(100), "{:?}", start.elapsed());
+
     tokio::time::sleep(Duration::from_mins(10)).await;
     assert_eq!(evictions(), at_cancel);
     assert!(driver.view().left[0].contains("worker-1 is cordoned by this run"));
@@ -143,17 +148,21 @@ async fn journal_matches_live_events() {
     let env = TestEnv::new("default");
     let mut driver = start(&env.backends, Kind::Reboot, "worker-1", true).await;
     driver.wait_for_step(StepKind::Cordon).await;
+
     let records = journal::list(&env.backends.settings.state_dir);
     let active = records.first().expect("a journal").as_ref().expect("readable");
     assert!(active.is_alive && !active.is_unfinished());
     assert_eq!(driver.wait_for_end().await, RunState::Done);
+
     drop(driver.run.commands);
     tokio::time::sleep(Duration::from_secs(1)).await;
+
     let records = journal::list(&env.backends.settings.state_dir);
     let record = records.first().expect("a journal").as_ref().expect("readable");
     assert_eq!((record.state(), record.is_alive), (RunState::Done, false));
     assert!(record.unanswered.is_empty(), "{:?}", record.unanswered);
     assert!(record.describe_leftovers().is_empty());
+
     let step_states = |view: &RunView| view.steps.iter().map(|step| step.state.clone()).collect::<Vec<_>>();
     assert_eq!(
         step_states(record.view.as_ref().expect("a view")),
@@ -225,11 +234,13 @@ async fn cordon_cancelled_during_read_sends_no_patch() {
             ..RequestFilter::default()
         };
         let slow = Rule::always(reads, Effect::DelayMs(400));
+
         let mut driver = start(&env.backends, Kind::Cordon, "worker-1", true).await;
         env.sim.faults().add(slow);
         driver.wait_for_step(StepKind::Cordon).await;
         // The step reads the node, and the cordon call then reads it again.
         tokio::time::sleep(Duration::from_millis(600)).await;
+
         if abort {
             driver.send(RunCommand::Abort).await;
         } else {
@@ -237,6 +248,7 @@ async fn cordon_cancelled_during_read_sends_no_patch() {
         }
         driver.wait_for_end().await;
         tokio::time::sleep(Duration::from_mins(1)).await;
+
         let patches = env.sim.store().audit_log();
         let patches: Vec<_> = patches.iter().filter(|line| line.path.ends_with("/nodes/worker-1")).collect();
         assert!(patches.is_empty(), "{patches:?}");
@@ -253,12 +265,15 @@ async fn preserves_concurrent_cordon_by_another_user() {
     };
     let throttle = Rule { times: Some(1), ..Rule::always(patches, Effect::Throttle(5)) };
     env.sim.faults().add(throttle);
+
     let mut driver = start(&env.backends, Kind::Reboot, "worker-1", true).await;
     driver.wait_for_step(StepKind::Cordon).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
+
     let cordon = |node: &mut serde_json::Value| node["spec"]["unschedulable"] = json!(true);
     env.sim.store().modify(&NODES, "", "worker-1", cordon).expect("the node");
     assert_eq!(driver.wait_for_end().await, RunState::Done);
+
     let Outcome::Skipped(reason) = driver.outcome(StepKind::Cordon) else { panic!("{:?}", driver.view()) };
     let message = reason.message();
     assert!(message.contains("was just cordoned"), "{message}");
@@ -272,14 +287,17 @@ async fn reboot_interrupted_before_request_is_not_reported_as_requested() {
     let mut driver = start(&env.backends, Kind::Reboot, "worker-1", false).await;
     // Stall the step before it starts, or the request can get ahead of this task.
     driver.wait_for_state(RunState::Waiting).await;
+
     while driver.current_step() != StepKind::Reboot {
         driver.send(RunCommand::Confirm(driver.view().current().expect("a step"))).await;
         driver.wait_for_state(RunState::Waiting).await;
     }
+
     let reads = RequestFilter { resource: Some("nodes".into()), ..RequestFilter::default() };
     env.sim.faults().add(Rule::always(reads, Effect::DelayMs(400)));
     driver.send(RunCommand::Confirm(driver.view().current().expect("a step"))).await;
     driver.wait_for_step(StepKind::Reboot).await;
+
     let machine = env.sim.machine("worker-1").expect("a machine");
     let boot = machine.boot_id();
     driver.run.cancel.cancel();
@@ -293,12 +311,14 @@ async fn second_abort_does_not_cancel_undo() {
     let env = TestEnv::new("default");
     let mut driver = start(&env.backends, Kind::Reboot, "worker-1", true).await;
     driver.wait_for_step(StepKind::Drain).await;
+
     let reads = RequestFilter {
         verbs: vec!["get".into()],
         resource: Some("nodes".into()),
         ..RequestFilter::default()
     };
     env.sim.faults().add(Rule::always(reads, Effect::DelayMs(400)));
+
     for _ in 0..3 {
         driver.send(RunCommand::Abort).await;
     }
@@ -306,6 +326,7 @@ async fn second_abort_does_not_cancel_undo() {
     driver.wait_for_step(StepKind::Uncordon).await;
     driver.send(RunCommand::Abort).await;
     assert_eq!(driver.wait_for_end().await, RunState::Aborted);
+
     let node = env.backends.cluster.fetch_node(&"worker-1".into()).await.expect("the node");
     assert!(!node.cordoned, "{:?}", driver.view().left);
 }
@@ -353,14 +374,17 @@ async fn accepting_check_requires_reason_and_overridable_failure() {
         ..RequestFilter::default()
     };
     env.sim.faults().add(Rule::always(updates, Effect::Forbid));
+
     let request = Request::new(Kind::Reboot, vec!["worker-1".into()]);
     let mut driver = User::new(&env.backends).begin_despite_refusals(&request).await;
     driver.wait_for_state(RunState::Failed).await;
+
     let accept = |gate: &str, reason: &str| RunCommand::Accept {
         step: 0,
         gate: gate.into(),
         reason: reason.to_owned(),
     };
+
     for (gate, reason) in
         [("permissions", " "), ("api", "it is open"), ("locks", "it passed"), ("host-identity", "sure")]
     {
@@ -369,19 +393,23 @@ async fn accepting_check_requires_reason_and_overridable_failure() {
         assert!(matches!(refused.change, RunChange::Noted { warn: true, .. }));
     }
     driver.send(accept("permissions", "read the role")).await;
+
     let decided = driver.wait_until(|change| matches!(change, RunChange::Decided { .. })).await;
     let RunChange::Decided { command: RunCommand::Accept { reason, .. }, by, .. } = decided.change else {
         panic!("another decision");
     };
+
     assert_eq!((reason.as_str(), by), ("read the role", env.backends.settings.holder.clone()));
     driver.send(RunCommand::Retry).await;
     driver.wait_for_state(RunState::Waiting).await;
+
     let permissions_verdict = |driver: &RunDriver, step: usize| {
         let gates = &driver.view().steps[step].gates;
         gates.iter().find(|gate| gate.name == "permissions").map(|gate| gate.verdict.clone())
     };
     let accepted = Some(Verdict::Accepted("read the role".into()));
     assert_eq!(permissions_verdict(&driver, 0), accepted);
+
     driver.send(RunCommand::Automatic).await;
     assert_eq!(driver.wait_for_end().await, RunState::Done);
     let recheck = driver.view().steps.iter().position(|view| view.step.kind == StepKind::Recheck);

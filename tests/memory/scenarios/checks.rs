@@ -6,7 +6,8 @@ use pitstop::engine::gate::{CheckPurpose, GateInput, evaluate_checks};
 use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 
-/// Lets the cluster run for `after`, then returns the sorted findings as `Kind title` and all evaluated checks.
+/// Lets the cluster run for `after`, then returns the sorted findings as `Kind title` and all evaluated
+/// checks.
 async fn run_checks(env: &TestEnv, after: Duration) -> (Vec<String>, Vec<Gate>) {
     tokio::time::sleep(after).await;
     let input = GateInput::fetch(&env.backends, None, CheckPurpose::Check).await;
@@ -25,7 +26,8 @@ fn block_on_paused(future: impl Future<Output = ()>) {
     runtime.expect("a runtime").block_on(future);
 }
 
-/// Asserts that the scenario produces exactly the `expected` findings and that no check has an unknown verdict.
+/// Asserts that the scenario produces exactly the `expected` findings and that no check has an unknown
+/// verdict.
 fn assert_findings(scenario: &str, after_secs: u64, expected: &[&str]) {
     block_on_paused(async {
         let env = TestEnv::new(scenario);
@@ -83,6 +85,7 @@ fn reports_each_unhealthy_object() {
         "PodDisruptionBudget billing/invoice-api",
         "StaticPod kube-scheduler",
     ];
+
     block_on_paused(async {
         let env = TestEnv::new("ailing");
         // By now worker-4 has recovered for the third time and has been Ready for a while.
@@ -135,6 +138,7 @@ fn only_active_markers_of_other_tools_count_as_locks() {
     ] {
         assert_findings(&format!("[[node]]\nname = \"worker-1\"\n{marker}"), 10, &["Node worker-1"]);
     }
+
     let finished = "annotations = { \"machineconfiguration.openshift.io/state\" = \"Done\" }\n\
                 labels = { \"plan.upgrade.cattle.io/k3s\" = \"0123\" }";
     // Both annotations only mean that the node is due for maintenance at some point.

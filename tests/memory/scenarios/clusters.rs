@@ -1,7 +1,7 @@
 //! Property test that checks drain predictions against real drains on small random clusters.
 //!
-//! Owners, PDBs, crashing pods, capacity, taints, cordons and volumes are randomized. The simulator has its own
-//! implementation of PDB accounting and scheduling.
+//! Owners, PDBs, crashing pods, capacity, taints, cordons and volumes are randomized. The simulator has its
+//! own implementation of PDB accounting and scheduling.
 
 use pitstop::domain::forecast::drain::{DrainVerdict, Expectation, Forecast, Replacement};
 use pitstop::domain::run::guard::Request;
@@ -56,6 +56,7 @@ fn workload_strategy() -> impl Strategy<Value = WorkloadSpec> {
     let field = prop::sample::select(vec!["min_available", "max_unavailable"]);
     let budget = prop::option::weighted(0.8, (field, amount, prop::bool::weighted(0.2)));
     let rarely = prop::bool::weighted(0.15);
+
     (kind, 1..=4_u8, rarely, rarely, cpu, rarely, budget, prop::bool::weighted(0.07)).prop_map(
         |(kind, replicas, crash, spread, cpu, local, budget, overlap)| WorkloadSpec {
             kind,
@@ -93,6 +94,7 @@ impl ClusterSpec {
                 "[[node]]\nname = \"{name}\"\ncpu = \"{cpu}\"\ncordoned = {cordoned}\ntaints = {taints}"
             );
         }
+
         for (index, workload) in self.workloads.iter().enumerate() {
             let WorkloadSpec { kind, replicas, crash, spread, local, .. } = workload;
             let _ = writeln!(
@@ -107,6 +109,7 @@ impl ClusterSpec {
                 let unhealthy = if always { "AlwaysAllow" } else { "IfHealthyBudget" };
                 let _ = writeln!(text, "budget = {{ {field} = {amount}, unhealthy = \"{unhealthy}\" }}");
             }
+
             if workload.overlap {
                 let _ = writeln!(
                     text,
@@ -179,6 +182,7 @@ fn compare_prediction(
         view.steps.iter().map(|step| format!("{} {:?}", step.step.kind.name(), step.state)).collect();
     let details =
         || format!("foretold: {}\n{:#?}\n{}", verdict.describe(), prediction.nodes, steps.join("\n"));
+
     match &verdict {
         DrainVerdict::Finishes | DrainVerdict::Waits { .. } => {
             prop_assert!(view.state == RunState::Done, "{}", details());
@@ -186,13 +190,15 @@ fn compare_prediction(
         DrainVerdict::Blocked { .. } => prop_assert!(view.state == RunState::Failed, "{}", details()),
         DrainVerdict::Unclear { .. } => {}
     }
+
     // Nodes after the first blocked one are not attempted.
     let tried = prediction.nodes.iter().take_while(|node| !node.verdict.is_blocked()).count() + 1;
     if prediction.nodes.iter().take(tried).any(|node| matches!(node.verdict, DrainVerdict::Unclear { .. })) {
         return Ok(());
     }
-    // Check only the first node. On later nodes its replacement pods, whose names are unknown, compete for the same
-    // disruptions.
+
+    // Check only the first node. On later nodes its replacement pods, whose names are unknown, compete for
+    // the same disruptions.
     for pod in prediction.nodes.iter().take(1).flat_map(|node| &node.pods) {
         let exists = after.contains_key(pod.pod.uid.as_str());
         match &pod.expectation {
@@ -203,6 +209,7 @@ fn compare_prediction(
             Expectation::Unclear { .. } | Expectation::Stays => {}
         }
     }
+
     if tried <= prediction.nodes.len() && prediction.nodes.len() > 1 {
         return Ok(());
     }
@@ -223,6 +230,7 @@ fn compare_scheduling(
     };
     let unschedulable = apps_where(|replacement| matches!(replacement, Replacement::Nowhere { .. }));
     let uncertain = apps_where(|replacement| matches!(replacement, Replacement::Unclear { .. }));
+
     // Which of several competing pods stays unschedulable depends on timing, so check only whether any does.
     let total_unscheduled = |pods: &BTreeMap<String, Value>| count_unscheduled(pods).values().sum::<usize>();
     let has_new_unscheduled = total_unscheduled(after) > total_unscheduled(before);
@@ -251,6 +259,7 @@ fn drain_matches_prediction() {
         ))),
         ..ProptestConfig::default()
     };
+
     let result = TestRunner::new(config).run(&cluster_strategy(), |spec| {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -264,6 +273,7 @@ fn drain_matches_prediction() {
             reject @ TestCaseError::Reject(_) => reject,
         })
     });
+
     if let Err(error) = result {
         panic!("{error}");
     }

@@ -37,6 +37,7 @@ fn handle_get(objects: &[Value], path: &str) -> Response {
         "/apis" => return json_response(200, &json!({"kind": "APIGroupList", "groups": []})),
         _ => {}
     }
+
     // Skip the `api/v1` or `apis/GROUP/VERSION` prefix.
     let prefix_len = if path.starts_with("/api/") { 2 } else { 3 };
     let parts: Vec<&str> = path.trim_matches('/').split('/').skip(prefix_len).collect();
@@ -50,6 +51,7 @@ fn handle_get(objects: &[Value], path: &str) -> Response {
             && namespace.is_none_or(|namespace| object["metadata"]["namespace"] == namespace)
             && rest.get(1).is_none_or(|name| object["metadata"]["name"] == *name)
     };
+
     let mut found = objects.iter().filter(is_match);
     if rest.len() < 2 {
         let items: Vec<&Value> = found.collect();
@@ -58,6 +60,7 @@ fn handle_get(objects: &[Value], path: &str) -> Response {
             &json!({"kind": "List", "metadata": {"resourceVersion": "1"}, "items": items}),
         );
     }
+
     found.next().map_or_else(
         || {
             json_response(
@@ -85,14 +88,18 @@ async fn check_distribution(name: &str) -> (Vec<String>, Vec<String>) {
     let mut objects: Vec<Value> = serde_json::from_str(&text).expect("objects");
     let leases: Vec<Value> = objects.iter().filter(|item| item["kind"] == "Node").map(node_lease).collect();
     objects.extend(leases);
+
     let objects = Arc::new(objects);
     let router = axum::Router::new().fallback(move |request: axum::extract::Request| {
         let objects = objects.clone();
         async move { handle_get(&objects, request.uri().path()) }
     });
+
     let mut env = TestEnv::new("minimal");
     env.backends.cluster = Cluster::from_client(kube::Client::new(router, "default"), name);
-    (env.backends.etcd, env.backends.hosts) = (None, None);
+    env.backends.etcd = None;
+    env.backends.hosts = None;
+
     let gates = evaluate_checks(&GateInput::fetch(&env.backends, None, CheckPurpose::Check).await);
     let clock = pitstop::backend::clock::now();
     let found =

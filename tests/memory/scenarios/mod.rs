@@ -1,5 +1,5 @@
-//! End-to-end runs against the in-memory simulated cluster, on a paused clock. Each file in `scenarios/` defines a
-//! request, the faults to inject, the expected step outcomes and the expected final state.
+//! End-to-end runs against the in-memory simulated cluster, on a paused clock. Each file in `scenarios/`
+//! defines a request, the faults to inject, the expected step outcomes and the expected final state.
 //!
 //! The real engine and backends are used. They connect to the simulator over HTTP, gRPC with TLS, and SSH.
 

@@ -1,4 +1,5 @@
-//! Tests the lock and the final check of a power cycle. The real steps run on the simulated cluster, without a BMC.
+//! Tests the lock and the final check of a power cycle. The real steps run on the simulated cluster, without
+//! a BMC.
 
 use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
 use pitstop::domain::run::config::Policy;
@@ -25,9 +26,11 @@ async fn run_with_warnings(env: &TestEnv, node: &str) -> (RunView, Vec<String>) 
     let locked = GuardInput { lock: Some("bob@there"), ..guard_input };
     let denied = grant(&Policy::default(), &request, locked, Confirmation::Typed(node.to_owned()));
     assert!(denied.expect_err("locked").message.contains("the maintenance lock is held"));
+
     let mut run =
         User::new(&env.backends).confirming(confirmation).begin_despite_refusals(&request).await.run;
-    let (mut view, mut warnings): (Option<RunView>, _) = (None, Vec::new());
+    let mut view: Option<RunView> = None;
+    let mut warnings = Vec::new();
     while let Some(event) = run.events.recv().await {
         match &mut view {
             Some(view) => view.apply(&event),
@@ -76,12 +79,14 @@ fn control_plane_power_cycle_takes_lock() {
         let env = TestEnv::new("default");
         let view = run_power_cycle(&env, "cp-1").await;
         assert!(matches!(step_outcome(&view, StepKind::Lock), Some(Outcome::Done(_))), "{view:#?}");
+
         // No BMC is configured, so the step fails without changing anything and the lock is released.
         let Some(Outcome::Failed(failure)) = step_outcome(&view, StepKind::Power) else {
             panic!("{view:#?}")
         };
         assert!(failure.message.contains("no BMC is configured"), "{failure}");
         assert!(view.left.is_empty(), "{:?}", view.left);
+
         let lease = env.backends.cluster.fetch_lease("kube-system").await.expect("readable");
         assert!(lease.is_none(), "{lease:?}");
         let view = run_power_cycle(&env, "worker-1").await;
@@ -102,8 +107,10 @@ fn power_cycle_shares_lock_only_with_own_run_on_same_node() {
             assert!(failure.to_line().contains(holder), "{failure}");
             assert!(step_outcome(&view, StepKind::Power).is_none(), "{view:#?}");
         }
+
         let env = TestEnv::new("default");
         create_lock(&env, HOLDER, "cp-1");
+
         let view = run_power_cycle(&env, "cp-1").await;
         let Some(Outcome::Skipped(reason)) = step_outcome(&view, StepKind::Lock) else { panic!("{view:#?}") };
         let message = reason.message();
@@ -117,17 +124,20 @@ fn power_cycle_shares_lock_only_with_own_run_on_same_node() {
 async fn warns_about_peers_that_neither_etcd_nor_a_heartbeat_vouches_for() {
     for has_etcd in [true, false] {
         let mut env = TestEnv::new("default");
-        let (resource, namespace) = (Some("leases".to_owned()), Some("kube-node-lease".to_owned()));
+        let resource = Some("leases".to_owned());
+        let namespace = Some("kube-node-lease".to_owned());
         env.sim.faults().forbid(RequestFilter { resource, namespace, ..RequestFilter::default() });
         if !has_etcd {
             env.backends.etcd = None;
         }
+
         // Any attempt to use this BMC fails with a local error.
         let protocol =
             Protocol::Ipmi { program: env.dir.path().join("ipmitool"), interface: "lanplus".into() };
         let password = PasswordSource::File(env.dir.path().join("password"));
         let bmc = Bmc { host: "127.0.0.1".into(), port: None, user: "ops".into(), password, protocol };
         env.backends.settings.service.bmc.insert("cp-1".into(), bmc);
+
         let (_, warnings) = run_with_warnings(&env, "cp-1").await;
         let about_peers = warnings.iter().filter(|text| text.contains("cp-2, cp-3"));
         assert_eq!(about_peers.count(), usize::from(!has_etcd), "{warnings:?}");

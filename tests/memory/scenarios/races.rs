@@ -19,7 +19,8 @@ fn start_with_two_clients() -> (sim::Cluster, Cluster, Cluster) {
     let sim = sim::Cluster::start(Scenario::load("minimal").expect("a scenario"), Pace::default());
     let sim = sim.expect("a cluster");
     let connect = || Cluster::from_client(kube::Client::new(sim.endpoint(), "default"), "sim");
-    let (ann, bob) = (connect(), connect());
+    let ann = connect();
+    let bob = connect();
     (sim, ann, bob)
 }
 
@@ -82,13 +83,14 @@ async fn concurrent_acquisition_has_one_winner() {
     let permit = reboot_permit();
     let mut winners = std::collections::BTreeMap::<String, usize>::new();
     for round in 0..ROUNDS {
-        // Vary which client goes first. Every other Lease is left with a failure note and adopted instead of being
-        // released.
+        // Vary which client goes first. Every other Lease is left with a failure note and adopted instead of
+        // being released.
         let mut claims = [lease_claim("ann", round), lease_claim("bob", round)];
         let adopts = round % 2 == 1;
         for claim in &mut claims {
             claim.adopt = adopts;
         }
+
         let results = if round % 4 < 2 {
             race(&ann, &bob, claims, &permit).await
         } else {
@@ -97,6 +99,7 @@ async fn concurrent_acquisition_has_one_winner() {
         };
         let held = assert_one_winner(&ann, results, round).await;
         *winners.entry(held.claim.holder.clone()).or_default() += 1;
+
         let failure_note = (round % 2 == 0).then_some("drain failed");
         ann.release_lease(&held, failure_note, &permit).await.expect("it is ours");
     }
@@ -115,22 +118,27 @@ async fn only_one_client_adopts_stale_lock() {
             observed: Some(Box::new(observed.clone())),
             ..lease_claim(holder, round)
         };
+
         let plain_claims = [lease_claim("ann", round), lease_claim("bob", round)];
         for result in race(&ann, &bob, plain_claims, &permit).await {
             assert!(matches!(result, Err(LeaseError::Held(_))), "round {round}: taken over silently");
         }
+
         let results = race(&ann, &bob, [adopting("ann"), adopting("bob")], &permit).await;
         assert_one_winner(&ann, results, round).await;
         tokio::time::advance(Duration::from_secs(31)).await;
     }
+
     let lost = ann.renew_lease(&mut stale.clone(), "drain", &permit).await;
     assert!(matches!(lost, Err(LeaseError::Held(_))), "{lost:?}");
 }
 
-/// Starts a reboot as a separate process would, cancels it once it holds the lock, and returns its final view.
+/// Starts a reboot as a separate process would, cancels it once it holds the lock, and returns its final
+/// view.
 async fn reboot_until_locked(mut backends: Backends, holder: &str, node: &str) -> RunView {
     backends.settings.state_dir = backends.settings.state_dir.join(holder);
     backends.settings.holder = format!("{holder}@desk");
+
     let request = Request::new(Kind::Reboot, vec![node.into()]);
     let mut run = User::new(&backends).automatic(false).begin(&request).await;
     while let Some(event) = run.next_event().await {
@@ -158,8 +166,8 @@ async fn reboot_until_locked(mut backends: Backends, holder: &str, node: &str) -
     run.view.expect("a run")
 }
 
-/// Two consoles start rebooting different control-plane nodes at the same time. Even if both pass their checks, only
-/// one acquires the lock and the other changes nothing.
+/// Two consoles start rebooting different control-plane nodes at the same time. Even if both pass their
+/// checks, only one acquires the lock and the other changes nothing.
 #[test]
 fn only_one_of_two_simultaneous_runs_proceeds() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
@@ -178,10 +186,12 @@ fn only_one_of_two_simultaneous_runs_proceeds() {
                 has_lock(&first_view) != has_lock(&second_view),
                 "round {round}: {first_view:#?} {second_view:#?}"
             );
+
             let (winner, loser) =
                 if has_lock(&first_view) { (&first_view, &second_view) } else { (&second_view, &first_view) };
             winners.insert(winner.nodes[0].to_string());
             assert_eq!(loser.state, RunState::Failed, "round {round}");
+
             let failed = loser.steps.iter().find_map(|view| match &view.state {
                 StepState::Ended(Outcome::Failed(failure), _) => Some((view.step.kind, failure.to_line())),
                 _ => None,
@@ -194,6 +204,7 @@ fn only_one_of_two_simultaneous_runs_proceeds() {
             assert!(message.contains(&format!("on {}", winner.nodes[0])), "round {round}: {message}");
             assert!(loser.left.is_empty() && winner.left.is_empty(), "round {round}: {:?}", loser.left);
         }
+
         let history = env.sim.store().audit_log();
         assert!(
             history.iter().all(|entry| !entry.path.starts_with("/api/v1/nodes/cp")),

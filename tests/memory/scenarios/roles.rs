@@ -1,4 +1,5 @@
-//! Tests the shipped RBAC roles against the requests that pitstop makes. The simulated API server enforces the roles.
+//! Tests the shipped RBAC roles against the requests that pitstop makes. The simulated API server enforces
+//! the roles.
 
 use pitstop::domain::base::failure::FailureKind;
 use pitstop::domain::base::ids::Generation;
@@ -84,6 +85,7 @@ fn viewer_role_can_read_but_not_write() {
     block_on_paused(async {
         let env = TestEnv::with_user("default", Some("viewer"));
         run_watches(&env).await;
+
         let input = GateInput::fetch(&env.backends, None, CheckPurpose::Check).await;
         let unknown: Vec<_> =
             evaluate_checks(&input).into_iter().filter(|gate| gate.verdict == Verdict::Unknown).collect();
@@ -91,6 +93,7 @@ fn viewer_role_can_read_but_not_write() {
         assert_eq!(forbidden_requests(&env), Vec::<String>::new());
         assert_eq!(execute_run(&env, Kind::Cordon, "worker-1").await, RunState::Failed);
         assert_eq!(forbidden_requests(&env), ["patch nodes"]);
+
         let permissions = pitstop::domain::run::access::required(Kind::Cordon, LockChoice::Take);
         let reviews = env.backends.cluster.review_permissions(permissions).await.expect("answers");
         let reason =
@@ -111,8 +114,10 @@ fn read_only_is_enforced_by_guard_and_client() {
         let policy = Policy { read_only: true, ..Policy::default() };
         let denied = grant(&policy, &request, guard_input, flag()).expect_err("no permit");
         assert!(denied.message.contains("read-only"), "{denied}");
+
         // Even a wrongly granted permit cannot change anything.
         env.backends.cluster = env.backends.cluster.read_only();
+
         let permit = grant(&Policy::default(), &request, guard_input, flag()).expect("a permit");
         let row = env.backends.cluster.fetch_node(&"worker-1".into()).await.expect("reading is allowed");
         let note = pitstop::domain::cluster::node::CordonNote {
@@ -122,6 +127,7 @@ fn read_only_is_enforced_by_guard_and_client() {
             reason: None,
             prior_cordoned: None,
         };
+
         let stop = tokio_util::sync::CancellationToken::new();
         let error = env.backends.cluster.cordon(&row, &note, &permit, &stop).await.expect_err("refused");
         assert_eq!(error.kind, FailureKind::Denied);

@@ -41,10 +41,12 @@ fn denies_reboot_while_another_control_plane_node_is_down() {
         let mut env = unlabelled_env();
         // Without etcd access, the decision must rest on the Node objects alone.
         env.backends.etcd = None;
+
         let cp_1 =
             env.sim.machines().iter().find(|machine| machine.name() == "cp-1").expect("a machine").clone();
         cp_1.power_off();
         tokio::time::sleep(Duration::from_mins(2)).await;
+
         let plan_input = PlanInput::fetch(&env.backends).await.expect("facts");
         let denied = required_level(
             &Policy::default(),
@@ -53,6 +55,7 @@ fn denies_reboot_while_another_control_plane_node_is_down() {
         );
         let message = denied.expect_err("a second control plane would be down").message;
         assert!(message.contains("cp-1"), "{message}");
+
         required_level(
             &Policy::default(),
             &new_request(Kind::Reboot, "worker-1"),

@@ -57,6 +57,7 @@ fn nodes() -> Vec<NodeRow> {
         }),
         ..node("worker-2")
     };
+
     let under_pressure = NodeRow { pressure: vec!["Memory".to_owned()], ..node("worker-3") };
     let not_ready =
         NodeRow { readiness: Readiness::NotReady, ready_since: Some(ago(840)), ..node("worker-4") };
@@ -66,6 +67,7 @@ fn nodes() -> Vec<NodeRow> {
         foreign_locks: vec!["kured is holding its reboot lock".into()],
         ..node("worker-5")
     };
+
     vec![
         node("cp-1"),
         node("cp-2"),
@@ -101,6 +103,7 @@ fn pods() -> Vec<PodRow> {
         ("monitoring", "prometheus", vec!["worker-3"]),
         ("batch", "report", vec!["worker-1", "worker-5", "cp-1"]),
     ];
+
     spread
         .iter()
         .flat_map(|(namespace, app, nodes)| {
@@ -113,8 +116,8 @@ fn pods() -> Vec<PodRow> {
         .collect()
 }
 
-/// Returns a PDB that selects `app=NAME`. `counts` holds the healthy, desired and expected pods and the allowed
-/// disruptions.
+/// Returns a PDB that selects `app=NAME`. `counts` holds the healthy, desired and expected pods and the
+/// allowed disruptions.
 fn budget(namespace: &str, name: &str, demand: BudgetConstraint, counts: [i32; 4]) -> BudgetRow {
     let [healthy, desired, expected, allowed] = counts;
     BudgetRow { allowed, ..budget::sample_of(namespace, name, demand, [healthy, desired, expected]) }
@@ -181,7 +184,8 @@ pub fn etcd() -> EtcdView {
 pub fn etcd_led_by(leader: u64) -> EtcdView {
     let mut view = etcd();
     for status in view.members.iter_mut().filter_map(|member| member.status.as_mut()) {
-        (status.leader, status.term) = (leader, 15);
+        status.leader = leader;
+        status.term = 15;
     }
     view
 }
@@ -238,6 +242,7 @@ pub fn loaded() -> Model {
             "FailedMount: payments/ledger-6d4cf56db6-x7k2p: volume pvc-31c0 is attached to another node",
         ),
     ];
+
     let mut msgs = vec![
         Msg::Connected(FIRST_GENERATION, "eu-west-prod-1".to_owned()),
         Msg::Observed(FIRST_GENERATION, Observation::Version("v1.34.2".to_owned())),
@@ -252,6 +257,7 @@ pub fn loaded() -> Model {
         Msg::Source(FIRST_GENERATION, Source::Etcd, live(2)),
         Msg::Source(FIRST_GENERATION, Source::Ssh, live(9)),
     ];
+
     msgs.extend(events.map(|line| Msg::Observed(FIRST_GENERATION, Observation::Event(line))));
     for msg in msgs {
         send(&mut model, msg);
@@ -259,8 +265,8 @@ pub fn loaded() -> Model {
     model
 }
 
-/// Returns a model in which the API server became unreachable 37 seconds ago, along with one etcd member. The other
-/// data is stale.
+/// Returns a model in which the API server became unreachable 37 seconds ago, along with one etcd member. The
+/// other data is stale.
 pub fn unreachable() -> Model {
     let mut model = connected();
     let mut view = etcd_led_by(2);
@@ -268,6 +274,7 @@ pub fn unreachable() -> Model {
     view.members[0].health = MemberHealth::Silent(timeout);
     view.members[0].lag = None;
     view.recoveries.remove(0);
+
     let failure =
         Failure::new(FailureKind::Unreachable, "the API server at https://10.1.4.11:6443 is unreachable")
             .with_cause("connection refused")
@@ -283,6 +290,7 @@ pub fn unreachable() -> Model {
         Msg::Source(FIRST_GENERATION, Source::Ssh, Liveness::absent("no SSH user is configured")),
         Msg::LogDropped(37),
     ];
+
     for msg in msgs {
         send(&mut model, msg);
     }
@@ -297,6 +305,7 @@ pub fn unauthorized() -> Model {
         ..Setup::default()
     };
     let mut model = Model::new(setup, (120, 40), NOW);
+
     let context = "gke_acme-platform-production_europe-west1-b_customers-blue".to_owned();
     let failure = Failure::new(FailureKind::Unauthorized, "the API server did not accept the token")
         .with_hint("log in to your cluster again, then press ctrl-r");
@@ -306,6 +315,7 @@ pub fn unauthorized() -> Model {
         Msg::Source(FIRST_GENERATION, Source::Etcd, Liveness::absent("nodes are not loaded yet")),
         Msg::Source(FIRST_GENERATION, Source::Ssh, Liveness::absent("no SSH user is configured")),
     ];
+
     for msg in msgs {
         send(&mut model, msg);
     }

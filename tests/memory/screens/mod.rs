@@ -113,6 +113,7 @@ fn cell_style(buffer: &Buffer, x: u16, y: u16) -> String {
         (Color::Reset, Color::Reset) => String::new(),
         (fg, bg) => format!("{}/{}", colour(fg), colour(bg)),
     };
+
     for (modifier, label) in [
         (Modifier::BOLD, " bold"),
         (Modifier::DIM, " dim"),

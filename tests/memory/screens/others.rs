@@ -12,7 +12,8 @@ use pitstop::domain::run::kinds::Kind;
 use pitstop::domain::run::leftover::{LeftoverChange, LeftoverState};
 use std::time::Duration;
 
-/// Returns a model in which another user holds the maintenance lock. The lock is stale unless `is_alive` is set.
+/// Returns a model in which another user holds the maintenance lock. The lock is stale unless `is_alive` is
+/// set.
 pub fn locked(is_alive: bool) -> Model {
     let mut model = connected();
     model.known.cluster.lock = Some(LeaseRow {
@@ -42,8 +43,8 @@ pub fn eviction_forbidden() -> Model {
     model
 }
 
-/// Returns a model with the verified leftovers of an earlier run: one still in effect, one already reverted and one
-/// unknown.
+/// Returns a model with the verified leftovers of an earlier run: one still in effect, one already reverted
+/// and one unknown.
 pub fn with_leftovers() -> Model {
     let mut model = connected();
     let run = RunId::from("reboot-cp-2-20261120T025901-77aa");
@@ -59,6 +60,7 @@ pub fn with_leftovers() -> Model {
         ),
         ("3 pods evicted from cp-2 do not move back", None),
     ];
+
     let earlier_run = UnfinishedRun {
         run: run.clone(),
         brief: "cp-2 is cordoned".to_owned(),
@@ -76,6 +78,7 @@ pub fn with_leftovers() -> Model {
         reviews: None,
     };
     send(&mut model, Msg::Unfinished(vec![earlier_run]));
+
     let now = leftovers.map(|(description, now)| LeftoverChange { what: description.to_owned(), now });
     send(&mut model, Msg::LeftoversChecked(run, now.to_vec()));
     model

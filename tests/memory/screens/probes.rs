@@ -48,6 +48,7 @@ pub fn failing_probe() -> Model {
         ];
         emit(&mut model, ago(secs_ago), RunChange::Probed { probes });
     }
+
     let reason = "probe shop: 3 of 20 failed in the last 10s: connection refused".to_owned();
     emit(&mut model, ago(1), pitstop::domain::Hold::Probes(reason).at(11));
     emit(&mut model, ago(1), RunChange::State { state: RunState::Running, automatic: false });
@@ -63,6 +64,7 @@ pub fn check_with_offender() -> Model {
             .with_owner("kube-system/DaemonSet kube-proxy")
             .since(Some(ago(140)))
             .hint("kubectl -n kube-system logs kube-proxy-x2m4q --previous");
+
     let pod = Offender {
         event: Some(
             "BackOff kube-system/kube-proxy-x2m4q: back-off restarting failed container (x6)".to_owned(),
@@ -70,6 +72,7 @@ pub fn check_with_offender() -> Model {
         log: Some("E1120 03:11:02 server.go:558] invalid configuration: mode ipvs is not there".to_owned()),
         ..pod
     };
+
     let gate = Gate::failed("critical-pods", "every system-critical pod is Ready", vec![pod], ago(2));
     emit(&mut model, ago(2), RunChange::GateRead { step: 11, gate });
     model

@@ -61,6 +61,7 @@ impl UpdateBuilder {
             Msg::Observed(FIRST_GENERATION, Observation::Budgets(Delta::Reset(vec![budget(3)]))),
             Msg::Source(FIRST_GENERATION, Source::Api, Liveness::Live(NOW)),
         ];
+
         for msg in msgs {
             send(&mut builder.model, msg);
         }
@@ -118,13 +119,16 @@ impl UpdateBuilder {
         self.evict(name, "web", 9);
         self.advance(16);
         self.update_node(name, |row, at| {
-            (row.readiness, row.ready_since) = (Readiness::Unknown, Some(at));
+            row.readiness = Readiness::Unknown;
+            row.ready_since = Some(at);
         });
         self.advance(70);
+
         self.update_node(name, |row, at| {
             row.boot_id = format!("{}-anew", row.boot_id);
             row.version = "v1.35.1".to_owned();
-            (row.readiness, row.ready_since) = (Readiness::Ready, Some(at));
+            row.readiness = Readiness::Ready;
+            row.ready_since = Some(at);
         });
         self.advance(6);
         self.update_node(name, |row, _| (row.cordoned, row.cordon) = (false, None));
@@ -138,8 +142,8 @@ impl UpdateBuilder {
     }
 }
 
-/// Returns an update that has finished the control plane and two workers. A third worker is down and a fourth is
-/// draining.
+/// Returns an update that has finished the control plane and two workers. A third worker is down and a fourth
+/// is draining.
 pub fn in_progress() -> Model {
     let mut builder = UpdateBuilder::new();
     builder.advance(1860);
@@ -147,6 +151,7 @@ pub fn in_progress() -> Model {
         builder.roll_node(name);
         builder.advance(6);
     }
+
     builder.cordon("worker-5");
     builder.evict("worker-5", "front", 9);
     builder.advance(2);

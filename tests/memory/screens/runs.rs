@@ -145,6 +145,7 @@ fn build_step(row: &StepRow) -> Step {
         StepKind::Residual => vec!["volumes that are mounted outside of Kubernetes".to_owned()],
         _ => Vec::new(),
     };
+
     Step {
         node: Some(NodeName::from(NODE)),
         gates: gates.iter().map(|gate| (*gate).into()).collect(),
@@ -204,6 +205,7 @@ pub fn after_steps(done: usize) -> Model {
     let steps = STEPS.iter().map(build_step).collect();
     let plan = Plan::new(Kind::Reboot, vec![NODE.into()], steps);
     emit(&mut model, at, RunChange::Planned { plan });
+
     for (index, (took_ms, message)) in STEP_RESULTS[..done].iter().enumerate() {
         at = at.plus(Duration::from_secs(4));
         send(&mut model, Msg::Tick(at));
@@ -217,6 +219,7 @@ pub fn after_steps(done: usize) -> Model {
         let outcome = Outcome::Done((*message).to_owned());
         emit(&mut model, at, RunChange::StepEnded { step: index, outcome, took_ms: *took_ms, caveat: None });
     }
+
     send(&mut model, Msg::Tick(NOW));
     model
 }
@@ -230,6 +233,7 @@ fn apply_step_effects(model: &mut Model, kind: StepKind) {
         reason: Some("reboot".to_owned()),
         prior_cordoned: Some(false),
     };
+
     let lease = LeaseRow {
         holder: "anna@bastion-2".to_owned(),
         run: Some(run_id()),
@@ -241,6 +245,7 @@ fn apply_step_effects(model: &mut Model, kind: StepKind) {
         failure_note: None,
         observed: None,
     };
+
     let Some(row) = model.known.cluster.nodes.get(&NODE.into()).cloned() else { return };
     let observation = match kind {
         StepKind::Lock => Observation::Lock(Some(lease)),
@@ -295,6 +300,7 @@ pub fn before_reboot() -> Model {
 /// Returns the twelve pods of the fixture's drain, five of which are gone.
 fn drained_pods() -> Vec<PodProgress> {
     use EvictionStatus as S;
+
     let rows = [
         (1, "payments", "ledger", S::Blocked, "0 disruptions allowed (1/1 required)"),
         (5, "web", "cart", S::Waiting, "0 disruptions allowed (2/3 required)"),
@@ -302,6 +308,7 @@ fn drained_pods() -> Vec<PodProgress> {
         (1, "web", "search", S::Replacing, "replacement is starting on worker-3"),
         (4, "web", "docs", S::Done, "replacement is Ready on worker-3"),
     ];
+
     let pods = rows.into_iter().flat_map(|(count, namespace, app, status, reason)| {
         (1..=count).map(move |number| PodProgress {
             pod: PodKey {
@@ -326,6 +333,7 @@ pub fn draining() -> Model {
     for name in STEPS[6].3 {
         emit(&mut model, ago(12), RunChange::GateRead { step: 6, gate: passed_gate(name) });
     }
+
     let progress = Progress { is_host_up: false, host_log: None,
         text: "5 of 12 pods gone, 1 terminating, 6 waiting; 1 pod is stuck".to_owned(),
         done: Some(5),
@@ -365,6 +373,7 @@ pub fn failed() -> Model {
     let mut model = after_steps(8);
     set_state(&mut model, RunState::Running, false);
     emit(&mut model, ago(20), RunChange::StepStarted { step: 8, attempt: 1 });
+
     let gates = [
         Gate::new(
             "etcd-quorum",
@@ -382,9 +391,11 @@ pub fn failed() -> Model {
         ),
         passed_gate("nodes-ready"),
     ];
+
     for gate in gates {
         emit(&mut model, ago(14), RunChange::GateRead { step: 8, gate });
     }
+
     let failure = Failure::new(FailureKind::Denied, "2 of 12 checks failed")
         .with_cause("etcd-quorum: without cp-1 1 voter remains, 2 required")
         .with_hint("recover cp-3, then retry");
@@ -400,6 +411,7 @@ pub fn failed_overridable() -> Model {
     let mut model = after_steps(8);
     set_state(&mut model, RunState::Running, false);
     emit(&mut model, ago(20), RunChange::StepStarted { step: 8, attempt: 1 });
+
     let pods = Gate::new(
         "critical-pods",
         "system-critical pods are Ready",
@@ -408,6 +420,7 @@ pub fn failed_overridable() -> Model {
         ago(14),
     );
     emit(&mut model, ago(14), RunChange::GateRead { step: 8, gate: pods });
+
     let failure = Failure::new(FailureKind::Denied, "1 check failed: critical-pods");
     let ended =
         RunChange::StepEnded { step: 8, outcome: Outcome::Failed(failure), took_ms: 6_200, caveat: None };
@@ -430,10 +443,12 @@ pub fn draining_two_nodes() -> Model {
             ..template
         }
     };
+
     let steps =
         nodes.iter().flat_map(|node| [step_for(node, &STEPS[4]), step_for(node, &STEPS[6])]).collect();
     let plan = Plan::new(Kind::Drain, nodes.clone(), steps);
     emit(&mut model, ago(60), RunChange::Planned { plan });
+
     for (index, message) in
         ["was schedulable before", "5 pods evicted", "was schedulable before"].iter().enumerate()
     {
@@ -446,6 +461,7 @@ pub fn draining_two_nodes() -> Model {
             RunChange::StepEnded { step: index, outcome, took_ms: 8_000, caveat: None },
         );
     }
+
     emit(&mut model, ago(30), RunChange::StepStarted { step: 3, attempt: 1 });
     model
 }
@@ -485,14 +501,17 @@ pub fn undone() -> Model {
     );
     apply_step_effects(&mut model, StepKind::Uncordon);
     apply_step_effects(&mut model, StepKind::Unlock);
+
     let steps = [&STEPS[13], &STEPS[15]].map(build_step).to_vec();
     emit(&mut model, ago(8), RunChange::Undoing { steps });
     emit(&mut model, ago(8), RunChange::StepStarted { step: 16, attempt: 1 });
+
     let ended = Outcome::Done("schedulable again".to_owned());
     emit(&mut model, ago(7), RunChange::StepEnded { step: 16, outcome: ended, took_ms: 110, caveat: None });
     emit(&mut model, ago(7), RunChange::StepStarted { step: 17, attempt: 1 });
     let ended = Outcome::Done("released".to_owned());
     emit(&mut model, ago(6), RunChange::StepEnded { step: 17, outcome: ended, took_ms: 35, caveat: None });
+
     let leftovers = vec!["5 pods evicted from cp-1 do not move back".to_owned()];
     emit(
         &mut model,

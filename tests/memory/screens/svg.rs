@@ -1,5 +1,5 @@
-//! Renders frames as SVG. Each span of identically styled cells becomes a `<text>` element that is stretched to its
-//! columns.
+//! Renders frames as SVG. Each span of identically styled cells becomes a `<text>` element that is stretched
+//! to its columns.
 
 use ratatui::buffer::Buffer;
 use ratatui::style::{Color, Modifier};
@@ -16,12 +16,14 @@ const FOREGROUND: &str = "#d3d7de";
 /// How long each frame of an animation is shown, in seconds.
 const FRAME_SECS: usize = 4;
 
-/// Renders equally sized frames as a looping animation. Viewers without animation support show the first frame.
+/// Renders equally sized frames as a looping animation. Viewers without animation support show the first
+/// frame.
 pub fn render_animation(frames: &[Buffer]) -> String {
     let area = frames.first().expect("a screen").area;
-    let (width, height) =
-        (area.width * CELL.0 + 2 * MARGIN, area.height * CELL.1 + MARGIN + TITLE_BAR_HEIGHT + 10);
-    let (total_secs, frame_share) = (frames.len() * FRAME_SECS, 10_000 / frames.len());
+    let width = area.width * CELL.0 + 2 * MARGIN;
+    let height = area.height * CELL.1 + MARGIN + TITLE_BAR_HEIGHT + 10;
+    let total_secs = frames.len() * FRAME_SECS;
+    let frame_share = 10_000 / frames.len();
     let mut out = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" width=\"{width}\" height=\"{height}\">\n\
          <style>text{{font:15px 'JetBrains Mono','DejaVu Sans Mono',Menlo,Consolas,monospace}}.b{{font-weight:700}}\n\
@@ -30,6 +32,7 @@ pub fn render_animation(frames: &[Buffer]) -> String {
         frame_share / 100,
         frame_share % 100
     );
+
     for (index, buffer) in frames.iter().enumerate() {
         let class = if index == 0 {
             String::new()
@@ -39,6 +42,7 @@ pub fn render_animation(frames: &[Buffer]) -> String {
         writeln!(out, "<g fill=\"{FOREGROUND}\"{class}>").unwrap();
         writeln!(out, "<rect width=\"{width}\" height=\"{height}\" rx=\"10\" fill=\"{BACKGROUND}\"/>")
             .unwrap();
+
         for (index, colour) in ["#3a424e"; 3].iter().enumerate() {
             writeln!(out, "<circle cx=\"{}\" cy=\"16\" r=\"5\" fill=\"{colour}\"/>", 22 + index * 18)
                 .unwrap();
@@ -46,6 +50,7 @@ pub fn render_animation(frames: &[Buffer]) -> String {
         write_frame(&mut out, buffer);
         out.push_str("</g>\n");
     }
+
     out.push_str("</svg>\n");
     out
 }
@@ -66,18 +71,22 @@ fn write_frame(out: &mut String, buffer: &Buffer) {
 }
 
 fn has_same_style(buffer: &Buffer, a: u16, b: u16, y: u16) -> bool {
-    let (a, b) = (&buffer[(a, y)], &buffer[(b, y)]);
+    let a = &buffer[(a, y)];
+    let b = &buffer[(b, y)];
     (a.fg, a.bg, a.modifier) == (b.fg, b.bg, b.modifier)
 }
 
 /// Writes the background and text of one span of cells.
 fn write_span(out: &mut String, buffer: &Buffer, (start, end, y): (u16, u16, u16), text: &str) {
     let cell = &buffer[(start, y)];
-    let (mut fg, mut bg) = (hex_color(cell.fg, FOREGROUND), hex_color(cell.bg, BACKGROUND));
+    let mut fg = hex_color(cell.fg, FOREGROUND);
+    let mut bg = hex_color(cell.bg, BACKGROUND);
     if cell.modifier.contains(Modifier::REVERSED) {
         std::mem::swap(&mut fg, &mut bg);
     }
-    let (left, top) = (MARGIN + start * CELL.0, TITLE_BAR_HEIGHT + y * CELL.1);
+
+    let left = MARGIN + start * CELL.0;
+    let top = TITLE_BAR_HEIGHT + y * CELL.1;
     let width = (end - start) * CELL.0;
     if bg != BACKGROUND {
         writeln!(
@@ -87,7 +96,9 @@ fn write_span(out: &mut String, buffer: &Buffer, (start, end, y): (u16, u16, u16
         )
         .unwrap();
     }
-    // Position the text after each wide gap separately, because the width of a space varies between SVG renderers.
+
+    // Position the text after each wide gap separately, because the width of a space varies between SVG
+    // renderers.
     let mut column = 0;
     for piece in text.split_inclusive("  ") {
         let trimmed = piece.trim();

@@ -1,12 +1,13 @@
-//! Tests that using a simulated cluster never contacts another host. In an isolated network namespace, neither a full
-//! reboot nor commands run without the cluster's own config file send a packet over the default route.
+//! Tests that using a simulated cluster never contacts another host. In an isolated network namespace,
+//! neither a full reboot nor commands run without the cluster's own config file send a packet over the
+//! default route.
 
 use pitstop_testkit::require;
 use pitstop_testkit::served::pitstop;
 use std::process::Command;
 
-/// Runs both processes in one network namespace. A final packet to the other end of the namespace's veth pair proves
-/// that the packet counter works.
+/// Runs both processes in one network namespace. A final packet to the other end of the namespace's veth pair
+/// proves that the packet counter works.
 const SCRIPT: &str = r#"
 set -e
 ip link set lo up
@@ -35,6 +36,7 @@ fn simulated_cluster_sends_no_external_traffic() {
     if !probe.is_ok_and(|output| output.status.success()) {
         return pitstop_testkit::requirements::skip("needs user namespaces");
     }
+
     let home = tempfile::tempdir().expect("a directory");
     let template = pitstop(home.path());
     let mut command = Command::new("unshare");
@@ -43,9 +45,11 @@ fn simulated_cluster_sends_no_external_traffic() {
     command
         .env("PITSTOP", template.get_program())
         .env("PATH", format!("/usr/sbin:/sbin:{}", std::env::var("PATH").unwrap_or_default()));
+
     let output = command.output().expect("unshare, of util-linux");
     let stdout = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{stdout}\n{}", String::from_utf8_lossy(&output.stderr));
+
     let packet_counts: Vec<&str> = stdout.lines().filter_map(|line| line.strip_prefix("left:")).collect();
     assert_eq!(
         packet_counts,

@@ -1,6 +1,6 @@
-//! Crash recovery tests for a control-plane reboot. The process is killed with SIGKILL at the end and in the middle of
-//! every step and resumed each time. The result in the cluster, which another process serves, must be that of an
-//! uninterrupted run.
+//! Crash recovery tests for a control-plane reboot. The process is killed with SIGKILL at the end and in the
+//! middle of every step and resumed each time. The result in the cluster, which another process serves, must
+//! be that of an uninterrupted run.
 
 mod loopback;
 mod replace;
@@ -20,8 +20,8 @@ struct TestEnv {
     served: ServedCluster,
 }
 
-/// The default cluster with a long boot time, so that the run has to wait for the node however loaded the test machine
-/// is.
+/// The default cluster with a long boot time, so that the run has to wait for the node however loaded the
+/// test machine is.
 const SLOW_BOOT_SCENARIO: &str =
     concat!(include_str!("../../../assets/scenarios/default.toml"), "\n[timings]\nboot = \"10m\"\n");
 
@@ -47,6 +47,7 @@ impl TestEnv {
         if let Some(text) = die_at {
             command.env("PITSTOP_DIE_AT", text);
         }
+
         let output = command.output().expect("pitstop runs");
         let killed = is_killed(output.status);
         assert!(
@@ -69,6 +70,7 @@ impl TestEnv {
             .stderr(Stdio::null())
             .spawn()
             .expect("it runs");
+
         let lines = BufReader::new(child.stdout.take().expect("its output")).lines();
         let mut output = Vec::new();
         for line in lines {
@@ -80,6 +82,7 @@ impl TestEnv {
                 break;
             }
         }
+
         let status = child.wait().expect("its end");
         assert!(is_killed(status), "{status:?} before any progress in step {step}: {}", output.join("\n"));
         true
@@ -122,8 +125,8 @@ enum KillPoint {
     StepProgress(usize),
 }
 
-/// Reboots `node`, killing the process at each kill point and resuming in a new one. The last process completes the
-/// run.
+/// Reboots `node`, killing the process at each kill point and resuming in a new one. The last process
+/// completes the run.
 async fn reboot_with_kills(env: TestEnv, node: &str, kill_points: &[KillPoint]) {
     let boot_id = env.boot_id(node).await;
     let mut kills = Vec::new();
@@ -140,6 +143,7 @@ async fn reboot_with_kills(env: TestEnv, node: &str, kill_points: &[KillPoint]) 
             KillPoint::StepProgress(step) => env.run_until_progress(&args, *step),
         };
         kills.push((kill_point.clone(), is_killed));
+
         let finished = !is_killed;
         assert!(!finished || count == kill_points.len(), "it ended before it was killed: {kills:?}");
     }
@@ -176,6 +180,7 @@ async fn assert_cluster_state(env: &TestEnv, node: &str, boot_id: &str) {
         }
     }
     assert!(!evicted.is_empty() && evicted.values().all(|times| *times == 1), "{evicted:?}");
+
     let cordons = history.iter().filter(|entry| {
         entry["path"] == format!("/api/v1/nodes/{node}")
             && entry["code"] == 200
@@ -196,12 +201,15 @@ fn assert_report_complete(env: &TestEnv, kills: usize) {
     let text = std::fs::read_to_string(env.journal_path()).expect("the journal");
     let headers = text.lines().filter(|line| line.starts_with("{\"line\":\"header\"")).count();
     assert_eq!(headers, kills + 1, "every process wrote its header");
+
     let output = env.served.command().args(["runs", "report", "-o", "json"]).output().expect("a report");
     let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(report["state"], "done", "{report}");
     assert_eq!(report["sessions"].as_array().expect("processes").len(), kills + 1);
+
     let steps = report["steps"].as_array().expect("steps");
     assert!(steps.len() == STEP_COUNT && steps.iter().all(|step| !step["outcome"].is_null()), "{steps:?}");
+
     let changes = report["changes"].as_array().expect("changes");
     let is_done = |name: &str| {
         let is_match = |change: &&Value| change["change"].as_str().is_some_and(|text| text.starts_with(name));
@@ -210,6 +218,7 @@ fn assert_report_complete(env: &TestEnv, kills: usize) {
     for name in ["take the maintenance lock", "cordon ", "evict ", "reboot ", "uncordon ", "give the"] {
         assert!(is_done(name), "{name}: {changes:?}");
     }
+
     let predictions = report["predictions"].as_array().expect("predictions");
     assert!(predictions.iter().any(|entry| entry["asked"] != 0), "{predictions:?}");
     assert!(report["decisions"].as_array().is_some_and(|list| !list.is_empty()));
@@ -251,12 +260,14 @@ async fn resumes_after_kill_around_every_change() {
         format!("uncordon {node}"),
         "give the maintenance lock back".to_owned(),
     ];
+
     let lines = |change: &String| {
         let at_line =
             |line: &str| KillPoint::JournalText(format!("\"line\":\"{line}\"&\"change\":\"{change}"));
         // A request that was journaled but not sent is repeated on resume, so every intent gets a result.
         [at_line("intent"), at_line("result")]
     };
+
     let mut kill_points: Vec<KillPoint> = changes.iter().flat_map(lines).collect();
     // The reboot is recorded as requested, but its intent is not journaled yet.
     let recorded = KillPoint::JournalText("\"line\":\"memory\"&\"reboot_requested\":1".to_owned());
@@ -264,7 +275,8 @@ async fn resumes_after_kill_around_every_change() {
     reboot_with_kills(TestEnv::start(), node, &kill_points).await;
 }
 
-/// Kills the process from outside while a step is waiting. There is no wait for a host that goes down immediately.
+/// Kills the process from outside while a step is waiting. There is no wait for a host that goes down
+/// immediately.
 #[tokio::test(flavor = "multi_thread")]
 async fn resumes_after_kill_during_wait() {
     let kill_points: Vec<KillPoint> = [0, 2, 6, 8, 11, 12].map(KillPoint::StepProgress).to_vec();
@@ -281,7 +293,8 @@ fn list_run(env: &TestEnv) -> Value {
     serde_json::from_slice(&output.stdout).expect("one run")
 }
 
-/// Another process undoes a killed run. The report covers both processes, and the exit codes match the documentation.
+/// Another process undoes a killed run. The report covers both processes, and the exit codes match the
+/// documentation.
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_run_can_be_aborted_and_reported() {
     let env = TestEnv::start();
@@ -307,20 +320,24 @@ async fn killed_run_can_be_aborted_and_reported() {
     let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(report["state"], "aborted", "{report}");
     assert_eq!(report["sessions"].as_array().map(Vec::len), Some(2));
+
     let undone: Vec<&Value> = report["steps"].as_array().expect("steps")[STEP_COUNT..].iter().collect();
     assert_eq!(undone.len(), 2, "uncordon and unlock: {undone:?}");
     assert!(undone.iter().all(|step| step["outcome"]["done"].is_string()), "{undone:?}");
+
     let compared = report["compared"].as_array().expect("what differs");
     let is_same =
         |name: &str| compared.iter().any(|entry| entry["what"] == name && entry["found"] == entry["left"]);
     for name in ["worker-1 scheduling", "worker-1 boot", "maintenance lock"] {
         assert!(is_same(name), "{name}: {compared:?}");
     }
+
     let leftovers = report["left"].as_array().expect("what stays");
     assert!(
         leftovers.iter().all(|entry| entry.as_str().is_some_and(|text| text.contains("evicted from"))),
         "{leftovers:?}"
     );
+
     let markdown = env.served.command().args(["runs", "report"]).output().expect("a report").stdout;
     let markdown = String::from_utf8(markdown).expect("text");
     assert!(markdown.contains("is being aborted by ann@"), "{markdown}");

@@ -1,5 +1,5 @@
-//! Crash recovery test for node replacement. The process is killed immediately before and after each removal or
-//! creation. Nothing may be removed twice, and the run must complete.
+//! Crash recovery test for node replacement. The process is killed immediately before and after each removal
+//! or creation. Nothing may be removed twice, and the run must complete.
 
 use super::{TestEnv, is_killed};
 use pitstop_testkit::served::ServedCluster;
@@ -16,10 +16,12 @@ fn resumed_replacement_removes_nothing_twice() {
         |change: &&str| ["intent", "result"].map(|line| format!("\"line\":\"{line}\"&\"change\":\"{change}"));
     let mut kill_points = CHANGES.iter().flat_map(lines);
     let mut args = vec!["run".to_owned(), "replace".to_owned(), "cp-2".to_owned()];
-    let (mut kill_point, mut failures) = (kill_points.next(), 0);
+    let mut kill_point = kill_points.next();
+    let mut failures = 0;
     loop {
         let mut command = env.served.command();
         command.args(&args).arg("--yes").env("PITSTOP_DIE_AT", kill_point.as_deref().unwrap_or_default());
+
         let output = command.output().expect("pitstop runs");
         let stdout = String::from_utf8_lossy(&output.stdout);
         if is_killed(output.status) {
@@ -32,11 +34,13 @@ fn resumed_replacement_removes_nothing_twice() {
             assert!(stdout.contains("its result is unknown"), "{stdout}");
             failures += 1;
         }
+
         let run = env.journal_path().file_stem().expect("a name").to_string_lossy().into_owned();
         args = vec!["runs".to_owned(), "resume".to_owned(), run];
         // A new machine takes a moment to join.
         std::thread::sleep(Duration::from_secs(2));
     }
+
     assert_eq!(
         failures, 1,
         "only the kill before the result is journaled fails; later resumes find the new node"

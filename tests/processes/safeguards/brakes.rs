@@ -10,7 +10,8 @@ fn brake_holds_a_roll_in_either_form_and_names_its_removal() {
     for verb in ["label", "annotate"] {
         for brake in ["namespace kube-system pitstop.dev/paused", "node worker-1 pitstop.dev/exclude"] {
             site.kubectl(&format!("{verb} {brake}=true"));
-            let (ended, removal) = (site.refuses("roll worker-1 --yes"), format!("{verb} {brake}-"));
+            let ended = site.refuses("roll worker-1 --yes");
+            let removal = format!("{verb} {brake}-");
             assert!(ended.mentions(&removal), "{ended:?}");
             site.kubectl(&removal);
         }

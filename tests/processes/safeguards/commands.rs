@@ -25,8 +25,10 @@ fn check_written_as_one_string_stops_the_run() {
 fn checks_and_hooks_receive_the_kubeconfig_and_nothing_else() {
     let site = Site::new(SMALL);
     // `env` would take a program with `=` in its name for a variable.
-    let (program, seen) = (site.path("a=b"), site.path("seen"));
+    let program = site.path("a=b");
+    let seen = site.path("seen");
     std::os::unix::fs::symlink("/bin/sh", &program).expect("a link");
+
     let command = |label: &str| {
         format!(
             "['{}', '-c', 'echo {label} {{context}} $(grep -c current-context $KUBECONFIG) >>{}']",
@@ -34,9 +36,11 @@ fn checks_and_hooks_receive_the_kubeconfig_and_nothing_else() {
             seen.display()
         )
     };
+
     let hook = format!("[cluster.pitstop-sim.around]\nbefore_node = {}\n", command("hook"));
     site.configure(&(health_check(&command("check")) + &hook));
     assert_eq!(site.run("reboot worker-1 --yes").code, 0);
+
     let seen = std::fs::read_to_string(seen).expect("the commands ran");
     for label in ["check", "hook"] {
         let line = format!("{label} pitstop-sim 1");

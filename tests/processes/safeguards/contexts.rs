@@ -17,7 +17,8 @@ enum Effect {
     Refuses,
 }
 
-/// A context, the table with its SSH settings, the tables with a closed window, the top-level settings, and the effect.
+/// A context, the table with its SSH settings, the tables with a closed window, the top-level settings, and
+/// the effect.
 type Row = (&'static str, &'static str, &'static [&'static str], &'static str, Effect);
 
 const CHECK: &str = "[[health_check]]\nname = 'db'\ncommand = ['false']\ncontexts = ['*prod*']";
@@ -51,17 +52,20 @@ const ROWS: [Row; 16] = [
 /// Configures each row in turn, and compares its effect. `reboot` receives the row's number and its context.
 fn assert_effects(reboot: impl Fn(&Site, usize, &str) -> Ended) {
     let site = Site::new(SMALL);
-    let (kubeconfig, mut wrong) = (site.read("kubeconfig"), Vec::new());
+    let kubeconfig = site.read("kubeconfig");
+    let mut wrong = Vec::new();
     for (number, row @ (context, with_ssh, with_window, top, expected)) in ROWS.into_iter().enumerate() {
         std::fs::write(site.path("kubeconfig"), kubeconfig.replace("pitstop-sim\n", &format!("{context}\n")))
             .expect("a file");
         let mut text = top.replace("CLOSED", &closed_window()) + "\n";
         text += &site.original.replace("[cluster.pitstop-sim", &format!("[cluster.'{with_ssh}'"));
         text += &format!("[cluster.'{with_ssh}'.hosts]\naccess = 'ssh'\n");
+
         for table in with_window {
             text += &format!("[[cluster.'{table}'.window]]\n{}", closed_window());
         }
         site.replace_config(&text);
+
         let boot_id = site.node(WORKER).boot_id;
         let ended = reboot(&site, number, context);
         let effect = match (site.node(WORKER).boot_id != boot_id, ended.code) {
@@ -74,6 +78,7 @@ fn assert_effects(reboot: impl Fn(&Site, usize, &str) -> Ended) {
             (false, 2) => Some(Effect::Refuses),
             _ => None,
         };
+
         if effect != Some(expected) {
             wrong.push(format!("{row:?}: {effect:?}: {:.300}{:.300}", ended.stderr, ended.stdout));
         }
@@ -100,9 +105,11 @@ fn shared_file_through_the_chart() {
         ]);
         helm.arg(format!("--set=clusterName={context}"))
             .arg(format!("--set-file=config={}", site.path("config.toml").display()));
+
         let rendered = Ended::of(&mut helm);
         let Some((_, config)) = rendered.stdout.split_once("config.toml: |") else { return rendered };
         site.replace_config(config);
+
         let ended = Ended::of(
             site.runner(&format!("job-{number}"), "runner reboot worker-1").env("PITSTOP_WEBHOOK", &webhook),
         );

@@ -16,7 +16,8 @@ fn two_clusters(scenario: &str) -> Site {
     site
 }
 
-/// Returns a command that records what it received and which cluster kubectl selects, and then exits with `status`.
+/// Returns a command that records what it received and which cluster kubectl selects, and then exits with
+/// `status`.
 fn witness(site: &Site, label: &str, status: u8) -> String {
     let cluster = "config view --minify -o jsonpath={.clusters[0].name}";
     let explicit = "--kubeconfig $KUBECONFIG --context {context}";
@@ -28,7 +29,8 @@ fn witness(site: &Site, label: &str, status: u8) -> String {
 }
 
 fn assert_witnesses(site: &Site, expected: &[&str]) {
-    let (seen, mut labels) = (site.read("seen"), BTreeSet::new());
+    let seen = site.read("seen");
+    let mut labels = BTreeSet::new();
     for line in seen.lines() {
         let (label, rest) = line.split_once(' ').expect("a label");
         assert!(rest.starts_with("pitstop-sim pitstop-sim pitstop-sim ") && !rest.contains('{'), "{line}");
@@ -61,6 +63,7 @@ fn every_kind_of_command_gets_the_cluster_of_the_run() {
     ));
     site.run("--context pitstop-sim power-cycle worker-3 --yes");
     site.run("--context pitstop-sim reboot worker-2 --yes");
+
     site.replace_config(&site.original.replace(
         "access = \"direct\"",
         &format!("access = 'command'\ncommand = {}", witness(&site, "etcd", 1)),
@@ -90,6 +93,7 @@ fn hook_of_a_killed_run_ends_before_the_abort_reverts_it() {
     let before =
         format!("trap \"sleep 2; echo ended >>{log}; exit\" TERM; echo started >>{log}; sleep 30 & wait");
     site.configure(&format!("[cluster.pitstop-sim.around]\nbefore = ['sh', '-c', '{before}']\nafter = ['sh', '-c', 'echo reverted >>{log}']"));
+
     let mut run = site.command("reboot worker-1 --yes").stdout(Stdio::null()).spawn().expect("pitstop runs");
     while site.read("log").is_empty() {
         assert!(run.try_wait().expect("a status").is_none());

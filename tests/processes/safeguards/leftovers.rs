@@ -26,7 +26,8 @@ fn balanced_site() -> Site {
     site
 }
 
-/// Patches a node as kubectl would, and returns the keys of the labels, annotations and conditions that pitstop set.
+/// Patches a node as kubectl would, and returns the keys of the labels, annotations and conditions that
+/// pitstop set.
 fn patch_node(site: &Site, name: &str, patch: serde_json::Value) -> Vec<String> {
     let node = block_on(async {
         let nodes: Api<Node> = Api::all(client(site).await);

@@ -52,6 +52,7 @@ fn console_follows_a_context_switch() {
     terminal.wait_for_text("[read-only]");
     terminal.send_keys(":ctx pitstop-sim\r");
     terminal.wait_until_gone("[read-only]");
+
     terminal.send_keys(":ctx prod\r");
     terminal.wait_for_text("[read-only]");
     terminal.wait_for_text(WORKER);

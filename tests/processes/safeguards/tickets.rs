@@ -41,10 +41,12 @@ fn remedy_appears_in_the_report_of_the_drain_that_it_unblocked() {
     assert_eq!(site.run("resolve billing/api --remedy restart --yes").code, 0);
     assert!(drain.wait().expect("a status").success());
     assert_eq!(site.run("runs report -o json").json()["kind"], "resolve", "the newest run is the default");
+
     let report = site.run("runs report drain -o json").json();
     assert_eq!((&report["reason"], &report["remedies"][0]["remedy"]), (&"INC-7".into(), &"restart".into()));
     let full = site.run("runs report drain");
     assert!(!full.mentions("not evicted"), "{full:?}");
+
     let summary = site.run("runs report drain --summary");
     assert!(summary.mentions("Decisions: restart for PDB billing/api"), "{summary:?}");
     assert!(summary.stdout.lines().take_while(|line| !line.starts_with("```")).count() <= 12, "{summary:?}");

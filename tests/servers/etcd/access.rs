@@ -1,5 +1,5 @@
-//! Tests other access methods with real etcd members: a proxy command, health ports without a client certificate, and
-//! two clusters at once.
+//! Tests other access methods with real etcd members: a proxy command, health ports without a client
+//! certificate, and two clusters at once.
 
 use pitstop::backend::dial::{Dialer, Stream};
 use pitstop::backend::etcd::{Access, Etcd, EtcdOptions, ReadVia};
@@ -45,7 +45,8 @@ async fn connects_through_proxy_command() {
     assert_eq!(view.access, "command");
     assert_eq!(view.describe_clusters().as_deref(), Some("etcd 3/3, can lose 1"));
     let permit = rows::permit(Kind::Snapshot, &[]);
-    let (dir, cancel) = (members.path("snapshots"), CancellationToken::new());
+    let dir = members.path("snapshots");
+    let cancel = CancellationToken::new();
     etcd.snapshot(None, &dir, |_, _| {}, &cancel, &permit).await.expect("a snapshot through a program");
 
     let failing = |text: &str| {
@@ -84,20 +85,24 @@ async fn reads_status_from_health_ports_without_certificate() {
 
     let view = etcd.fetch_status().await.expect("without a certificate");
     assert_eq!(view.access, "health port, command");
+
     let nodes_by_id = |view: &pitstop::domain::cluster::etcd::EtcdView| -> BTreeMap<u64, Option<NodeName>> {
         view.members.iter().map(|member| (member.id, member.node.clone())).collect()
     };
     assert_eq!(nodes_by_id(&view), nodes_by_id(&expected));
     assert_eq!(healthy_count(&view), 3, "{view:#?}");
+
     let leaders: Vec<u64> = view.members.iter().filter(|member| member.is_leader()).map(|m| m.id).collect();
     assert_eq!(leaders, [expected.leader().expect("a leader").id]);
+
     for (actual, expected) in view.members.iter().zip(&expected.members) {
-        let (actual, expected) =
-            (actual.status.as_ref().expect("reported"), expected.status.as_ref().expect("known"));
+        let actual = actual.status.as_ref().expect("reported");
+        let expected = expected.status.as_ref().expect("known");
         assert_eq!((&actual.version, actual.term), (&expected.version, 0));
         assert!(actual.db_size > 0 && actual.applied > 0 && actual.quota == Some(2 << 30), "{actual:?}");
         assert_eq!(actual.revision, expected.revision);
     }
+
     // Health ports give no information about quorum, even if all members are healthy.
     assert!(view.quorum().is_none() && view.leader().is_none());
     assert!(
@@ -107,7 +112,8 @@ async fn reads_status_from_health_ports_without_certificate() {
     );
     assert_eq!(view.describe_clusters().as_deref(), Some("etcd: 3 reachable, quorum unknown"));
 
-    let (stopped, rest) = (2, [0, 1]);
+    let stopped = 2;
+    let rest = [0, 1];
     members.stop(stopped);
     let view = members.wait_until(&etcd, |view| healthy_count(view) == 2).await;
     let down = view.member_on(&"cp-3".into()).expect("it stays in the view");
@@ -158,7 +164,8 @@ fn loopback_dialer(ports: BTreeMap<String, u16>) -> Dialer {
 /// Returns a client that has only certificates configured and discovers its endpoints.
 fn discovering_client(options: EtcdOptions, ports: BTreeMap<String, u16>) -> Etcd {
     let options = EtcdOptions { access: Access::Direct, endpoints: BTreeMap::new(), ..options };
-    let (nodes, etcd) = (nodes_with_addresses(), Etcd::new(options, loopback_dialer(ports), None));
+    let nodes = nodes_with_addresses();
+    let etcd = Etcd::new(options, loopback_dialer(ports), None);
     etcd.set_discovery(discover(&nodes, &kops_etcd_pods()));
     etcd.set_nodes(&nodes);
     etcd
@@ -173,14 +180,17 @@ async fn quorum_is_unknown_for_second_cluster_that_rejects_client() {
         ports.insert(format!("10.0.0.{n}:4001"), first.client);
         ports.insert(format!("10.0.0.{n}:4002"), second.client);
     }
+
     // The client trusts both CAs, but each cluster accepts only its own client certificates.
     let read = |members: &EtcdCluster| std::fs::read_to_string(members.path("ca.crt")).expect("a file");
     let both = main.path("both.crt");
     std::fs::write(&both, read(&main) + &read(&events)).expect("written");
+
     let etcd = discovering_client(EtcdOptions { ca: Some(both), ..main.options() }, ports);
     let view = etcd.fetch_status().await.expect("the main cluster answers");
     assert_eq!((healthy_count(&view), view.others.len()), (3, 1));
     assert!(view.others[0].quorum().is_none() && view.others[0].unseen.is_some(), "{:#?}", view.others[0]);
+
     let summary = view.describe_clusters().expect("a summary");
     assert_eq!(summary, "etcd main 3/3, can lose 1; etcd events quorum unknown");
 }
@@ -201,13 +211,16 @@ async fn monitors_both_kops_clusters() {
         Some("etcd main 3/3, can lose 1; etcd events 3/3, can lose 1")
     );
     assert_eq!(etcd.hash_all().await.expect("hashes").len(), 2);
+
     etcd.linearizable_read(&"cp-1".into(), ReadVia::OtherMember).await.expect("read in both");
     let (name, events) = etcd.named_extra_clusters().into_iter().next().expect("events");
-    let (dir, permit) = (members.path("snapshots"), rows::permit(Kind::Snapshot, &[]));
+    let dir = members.path("snapshots");
+    let permit = rows::permit(Kind::Snapshot, &[]);
     let result = events.snapshot(None, &dir, |_, _| {}, &CancellationToken::new(), &permit).await;
     let location = result.expect("a snapshot of events").meta.place.expect("a place");
     assert_eq!((name.as_str(), location.name.as_str(), location.port), ("events", "events", 4002));
     members.stop(0);
+
     let view =
         members.wait_until(&etcd, |view| view.clusters().all(|cluster| healthy_count(cluster) == 2)).await;
     let summary = view.describe_clusters().expect("a summary");

@@ -11,12 +11,14 @@ use pitstop::domain::run::progress::{RunState, RunView};
 use pitstop_testkit::etcd::{EtcdCluster, healthy_count};
 use pitstop_testkit::{User, require, rows};
 
-/// Starts three members with a quota of 8 MiB, and writes 1 MiB to `key(n)` until each member has raised NOSPACE.
+/// Starts three members with a quota of 8 MiB, and writes 1 MiB to `key(n)` until each member has raised
+/// NOSPACE.
 async fn full_members(key: impl Fn(usize) -> String) -> EtcdCluster {
     let members = EtcdCluster::start_with(3, &["--quota-backend-bytes=8388608"]).await;
     let value = vec![b'x'; 1024 * 1024];
     assert!((0..40).take_while(|n| members.put(0, &key(*n), &value)).count() < 40, "never full");
-    // A member raises its own alarm only for a write that arrives after it has committed enough data, so keep writing.
+    // A member raises its own alarm only for a write that arrives after it has committed enough data, so keep
+    // writing.
     let is_full = |view: &EtcdView| {
         for index in 0..3 {
             assert!(!members.put(index, "/registry/rejected", &value));
@@ -50,7 +52,8 @@ async fn clears_nospace_on_all_members() {
 #[tokio::test(flavor = "multi_thread")]
 async fn refuses_until_the_live_data_fits_the_enforced_quota() {
     require!("etcd", "etcdctl");
-    // The simulated etcd pods declare the default quota, so the real one has to come from the members' metrics.
+    // The simulated etcd pods declare the default quota, so the real one has to come from the members'
+    // metrics.
     let mut members = EtcdCluster::start(3).await;
     members.fill(12);
     members.restart_with(&["--quota-backend-bytes=8388608"]).await;

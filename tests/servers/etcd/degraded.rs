@@ -48,6 +48,7 @@ async fn denies_reboot_during_nospace_alarm() {
     let value = vec![b'x'; 1024 * 1024];
     let written = (0..40).take_while(|number| members.put(0, &format!("/registry/{number}"), &value)).count();
     assert!(written < 40, "the quota was never reached");
+
     let etcd = members.etcd();
     let view = members.wait_until(&etcd, |view| !view.alarms().is_empty()).await;
     let concerns = view.concerns();
@@ -57,9 +58,11 @@ async fn denies_reboot_during_nospace_alarm() {
             .any(|text| text.starts_with("alarm NOSPACE on cp-") && text.contains("rejects all writes")),
         "{concerns:?}"
     );
+
     let denied = check_reboot(&view, "cp-2").expect_err("denied");
     assert!(denied.message.contains("rebooting cp-2 is denied: etcd reports alarm NOSPACE"), "{denied}");
     assert!(denied.message.contains("pitstop defrag"), "{denied}");
+
     // Snapshots must still work, since this is when one is needed.
     let dir = members.path("snapshots");
     let permit = rows::permit(Kind::Snapshot, &[]);
@@ -105,6 +108,7 @@ async fn detects_removed_members_left_in_database() {
     members.etcdctl(0, &["snapshot", "save", &snapshot]);
     members.stop(1);
     members.stop(0);
+
     let new = members.path("cp-1.new");
     let cluster = format!("cp-1=https://127.0.0.1:{}", members.all[0].peer);
     let peer = cluster.trim_start_matches("cp-1=");
@@ -117,12 +121,14 @@ async fn detects_removed_members_left_in_database() {
         &format!("--initial-advertise-peer-urls={peer}"),
         &format!("--data-dir={}", new.display()),
     ]);
+
     let data = members.path("cp-1.data");
     std::fs::rename(&data, members.path("old")).expect("moved");
     std::fs::rename(&new, &data).expect("moved");
     members.launch(0, &cluster, "existing");
     let etcd = members.etcd();
     members.wait_until(&etcd, |view| view.members.len() == 1 && healthy_count(view) == 1).await;
+
     let differences = stored_member_differences(&etcd).await.concat();
     let version = two_members.members[0].status.as_ref().and_then(|status| parse_version(&status.version));
     let keeps_old_members = version < Some((3, 5, 0));
@@ -131,6 +137,7 @@ async fn detects_removed_members_left_in_database() {
         differences.iter().all(|message| message.contains("which is no longer a member")),
         "{differences:?}"
     );
+
     let gate = etcd_upgrade_gate(&members).await;
     assert_eq!(gate.verdict, if keeps_old_members { Verdict::Failed } else { Verdict::Passed }, "{gate:?}");
     assert_eq!(gate.evidence.contains("may lose quorum"), keeps_old_members, "{gate:?}");

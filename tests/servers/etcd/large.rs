@@ -56,7 +56,8 @@ async fn snapshots_and_restores_200_mib() {
     let theirs = members.path("theirs.db");
     let source = members.index_of(&file.meta.member);
     members.etcdctl(source, &["snapshot", "save", &theirs.display().to_string()]);
-    let (ours, theirs) = (snapshot_status(&members, &file.path), snapshot_status(&members, &theirs));
+    let ours = snapshot_status(&members, &file.path);
+    let theirs = snapshot_status(&members, &theirs);
     for key in ["hash", "revision", "totalKey"] {
         assert_eq!(ours[key], theirs[key], "{key}: {ours} {theirs}");
     }
@@ -78,6 +79,7 @@ fn start_restored(members: &EtcdCluster, file: &Path) -> (RestoredMember, String
     let file = file.display().to_string();
     let restore = [&["restore", &file, "--data-dir", &data], &name[..], &cluster_args[..]].concat();
     members.run_snapshot_tool(&restore);
+
     let log = std::fs::File::create(members.path("restored.log")).expect("log");
     let process = Command::new("etcd")
         .args(["--name", "new", "--data-dir", &data])
@@ -88,6 +90,7 @@ fn start_restored(members: &EtcdCluster, file: &Path) -> (RestoredMember, String
         .stderr(log)
         .spawn()
         .expect("etcd");
+
     let running = RestoredMember(process);
     let count = Command::new("etcdctl")
         .env("ETCDCTL_API", "3")
@@ -95,6 +98,7 @@ fn start_restored(members: &EtcdCluster, file: &Path) -> (RestoredMember, String
         .args(["get", "/registry/large/", "--prefix", "--keys-only"])
         .output()
         .expect("etcdctl");
+
     let keys = String::from_utf8_lossy(&count.stdout);
     let keys = keys.lines().filter(|line| line.starts_with("/registry/")).count();
     (running, keys.to_string())

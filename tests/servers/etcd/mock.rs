@@ -50,6 +50,7 @@ pub async fn serve_mock(fault: SnapshotFault) -> Etcd {
         .add_service(MaintenanceServer::new(MockMember(fault)))
         .add_service(ClusterServer::new(MockMember(fault)));
     tokio::spawn(router.serve_with_incoming(incoming));
+
     let dialer = Dialer::new(move |_| {
         let sender = sender.clone();
         Box::pin(async move {
@@ -61,6 +62,7 @@ pub async fn serve_mock(fault: SnapshotFault) -> Etcd {
             Ok(Box::new(client) as Stream)
         })
     });
+
     let options = EtcdOptions {
         access: Access::Direct,
         endpoints: [(NodeName::from("cp-1"), "http://liar:2379".to_owned())].into(),
@@ -77,10 +79,12 @@ impl MockMember {
         let magic: u32 = if self.0 == SnapshotFault::NotADatabase { 0xDEAD_BEEF } else { 0xED0C_DAED };
         db[16..20].copy_from_slice(&magic.to_le_bytes());
         db[24..28].copy_from_slice(&4096_u32.to_le_bytes());
+
         let digest = Sha256::digest(&db).to_vec();
         if self.0 == SnapshotFault::FlippedByte {
             db[PAGES * 2048] ^= 0x20;
         }
+
         let total = db.len() + if self.0 == SnapshotFault::WrongSize { 4096 } else { 0 };
         let mut sent = 0;
         let mut messages = Vec::new();
@@ -93,6 +97,7 @@ impl MockMember {
                 version: String::new(),
             }));
         }
+
         messages.push(Ok(SnapshotResponse { blob: digest.into(), ..SnapshotResponse::default() }));
         match self.0 {
             SnapshotFault::TruncatedStream => messages.truncate(2),

@@ -53,12 +53,15 @@ async fn status_of_healthy_cluster_matches_etcdctl() {
     assert_eq!(view.quorum().expect("quorum").describe(), "etcd 3/3, can lose 1");
     assert_eq!((view.access.as_str(), view.disagreement.as_deref()), ("direct", None));
     assert_eq!(view.concerns(), Vec::<String>::new());
+
     let expected = members.etcdctl(0, &["endpoint", "status", "-w", "json"]);
     let expected: serde_json::Value = serde_json::from_str(&expected).expect("json");
     let status = &expected[0]["Status"];
     assert_eq!(view.cluster_id, status["header"]["cluster_id"].as_u64());
+
     let first = view.member_on(&"cp-1".into()).expect("cp-1");
     assert_eq!((Some(first.id), first.name.as_str()), (status["header"]["member_id"].as_u64(), "cp-1"));
+
     let actual = first.status.as_ref().expect("status");
     assert_eq!(
         (actual.version.as_str(), actual.revision),
@@ -90,15 +93,18 @@ async fn moves_leader_and_stores_restorable_snapshot() {
     for key in 0..50 {
         members.etcdctl(0, &["put", &format!("/registry/pods/{key}"), &"x".repeat(500)]);
     }
+
     let view = etcd.fetch_status().await.expect("view");
     let leader = view.leader().expect("leader").clone();
     let node = leader.node.clone().expect("on a node");
     let permit = rows::permit(Kind::Reboot, &[node.as_str()]);
     let moved = etcd.move_leader(&node, &permit).await.expect("moved");
     assert_ne!(moved, leader.name);
+
     let after = etcd.fetch_status().await.expect("view");
     assert_eq!(after.leader().map(|member| member.name.clone()), Some(moved.clone()));
     assert_eq!(etcd.move_leader(&node, &permit).await.expect("nothing to do"), moved);
+
     let other = NodeName::from(moved.as_str());
     let denied = etcd.move_leader(&other, &permit).await.expect_err("not covered by the permit");
     assert_eq!(denied.kind, FailureKind::Denied);
@@ -111,19 +117,24 @@ async fn moves_leader_and_stores_restorable_snapshot() {
     assert_ne!(file.meta.member, node.0);
     assert_ne!(file.meta.member, moved, "a follower serves it");
     assert_eq!((file.meta.revision, file.meta.cluster_id.len()), (51, 16));
+
     let name = file.path.file_name().expect("name").to_string_lossy().into_owned();
     assert_eq!(file_names(&dir), [name.clone(), format!("{name}.json")]);
+
     let total = file.meta.size - 32;
     assert_eq!(reported.lock().expect("lock").last(), Some(&(total, total)));
     assert_eq!(store::verify(&file.path).expect("whole"), file);
     assert_eq!(store::newest_verified(&dir, Some(&file.meta.cluster_id)).expect("list"), Some(file.clone()));
+
     let line = format!("{}  {}\n", file.meta.sha256, file.path.display());
     std::fs::write(members.path("sums"), line).expect("write");
     let sums = Command::new("sha256sum").arg("-c").arg(members.path("sums")).output().expect("sha256sum");
     assert!(sums.status.success(), "{sums:?}");
+
     let status = members.run_snapshot_tool(&["status", &file.path.display().to_string(), "-w", "json"]);
     let status: serde_json::Value = serde_json::from_str(&status).expect("json");
     assert_eq!(status["revision"], 51);
+
     let restored = members.path("restored");
     let data_dir_arg = format!("--data-dir={}", restored.display());
     members.run_snapshot_tool(&["restore", &file.path.display().to_string(), &data_dir_arg]);
@@ -182,19 +193,23 @@ async fn reports_lost_quorum_and_still_takes_snapshot() {
     let etcd = members.etcd();
     members.stop(1);
     members.stop(2);
+
     let has_lost_quorum = |view: &pitstop::domain::cluster::etcd::EtcdView| {
         view.quorum().is_some_and(|quorum| quorum.margin().is_none()) && view.leader().is_none()
     };
     let view = members.wait_until(&etcd, |view| has_lost_quorum(view) && healthy_count(view) == 0).await;
     let survivor = view.member_on(&"cp-1".into()).expect("cp-1");
     assert_eq!(survivor.health, MemberHealth::Unhealthy(vec!["has no leader".into()]));
+
     let error = etcd.linearizable_read(&"cp-2".into(), ReadVia::OtherMember).await.expect_err("no quorum");
     assert_eq!(error.kind, FailureKind::Unreachable);
+
     let permit = rows::permit(Kind::Snapshot, &[]);
     let dir = members.path("snapshots");
     let file =
         etcd.snapshot(None, &dir, |_, _| {}, &CancellationToken::new(), &permit).await.expect("snapshot");
     assert_eq!(file.meta.member, "cp-1");
+
     let excluding_survivor =
         etcd.snapshot(Some(&"cp-1".into()), &dir, |_, _| {}, &CancellationToken::new(), &permit).await;
     assert!(excluding_survivor.expect_err("none left").to_string().contains("other than the one on cp-1"));
@@ -204,7 +219,8 @@ async fn reports_lost_quorum_and_still_takes_snapshot() {
 async fn learner_is_listed_but_not_counted_as_voter() {
     require!("etcd", "etcdctl");
     let mut members = EtcdCluster::start(1).await;
-    let (client, peer) = (free_port(), free_port());
+    let client = free_port();
+    let peer = free_port();
     let urls = format!("--peer-urls=https://127.0.0.1:{peer}");
     members.etcdctl(0, &["member", "add", "cp-2", "--learner", &urls]);
     let etcd = members.etcd();
@@ -280,6 +296,7 @@ async fn observer_emits_views_and_liveness() {
     assert!(matches!(updates.recv().await, Some(EtcdUpdate::Hosts(hosts)) if hosts.len() == 1));
     assert!(matches!(updates.recv().await, Some(EtcdUpdate::View(view)) if healthy_count(&view) == 1));
     assert!(matches!(updates.recv().await, Some(EtcdUpdate::Liveness(Liveness::Live(_)))));
+
     members.stop(0);
     loop {
         match updates.recv().await.expect("an update") {
@@ -291,8 +308,10 @@ async fn observer_emits_views_and_liveness() {
             EtcdUpdate::Liveness(other) => panic!("{other:?}"),
         }
     }
+
     cancel.cancel();
     while updates.recv().await.is_some() {}
+
     let unconfigured =
         Etcd::new(EtcdOptions { access: Access::None, ..EtcdOptions::default() }, Dialer::tcp(), None);
     let mut updates = observe_etcd(unconfigured, Duration::from_secs(5), CancellationToken::new());
@@ -311,6 +330,7 @@ async fn corrupt_snapshot_leaves_no_files() {
         (SnapshotFault::WrongSize, "bytes, expected"),
         (SnapshotFault::NotADatabase, "not an etcd database file"),
     ];
+
     for (fault, expected) in cases {
         let dir = tempfile::tempdir().expect("dir");
         let etcd = serve_mock(fault).await;

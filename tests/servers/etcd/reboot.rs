@@ -1,5 +1,6 @@
-//! Tests complete control-plane reboots in real time, with real etcd members that stop and start with their simulated
-//! machines. Covers the checks before the reboot, the leadership transfer and the checks afterwards.
+//! Tests complete control-plane reboots in real time, with real etcd members that stop and start with their
+//! simulated machines. Covers the checks before the reboot, the leadership transfer and the checks
+//! afterwards.
 
 use crate::outcomes::{describe_step, describe_steps, run_to_completion};
 use pitstop::backend::etcd::Etcd;
@@ -28,7 +29,8 @@ fn default_env(members: &EtcdCluster) -> TestEnv {
     env_with_real_etcd(members, "[size]\ncontrol_planes = 3\nworkers = 2\n").0
 }
 
-/// Returns a simulated cluster backed by real etcd members, and a client for the simulated members that they replace.
+/// Returns a simulated cluster backed by real etcd members, and a client for the simulated members that they
+/// replace.
 pub fn env_with_real_etcd(members: &EtcdCluster, scenario: &str) -> (TestEnv, Etcd) {
     let mut env = TestEnv::with_pace(scenario, None, Pace::new(20.0));
     let simulated = env.backends.etcd.replace(members.etcd()).expect("a way to etcd");
@@ -65,7 +67,8 @@ async fn follow_power_state(members: Arc<Mutex<EtcdCluster>>, machine: Machine, 
             (true, false) => stop_member(&mut members.lock().expect("lock"), machine.name(), mode),
             (false, true) => {
                 let mut members = members.lock().expect("lock");
-                let (index, initial) = (members.index_of(machine.name()), members.initial_cluster());
+                let index = members.index_of(machine.name());
+                let initial = members.initial_cluster();
                 members.launch(index, &initial, "existing");
             }
             _ => {}
@@ -82,6 +85,7 @@ fn stop_member(members: &mut EtcdCluster, name: &str, mode: RestartMode) {
         let line = listed.lines().find(|line| line.contains(&format!(" {name},"))).expect("the member");
         let id = line.split(',').next().expect("its id");
         members.etcdctl(other, &["member", "remove", id]);
+
         let peer = format!("--peer-urls=https://127.0.0.1:{}", members.all[index].peer);
         // etcd rejects a new member until the others have been connected for 5 seconds.
         let add = || members.etcdctl_command(other).args(["member", "add", name, &peer]).output();
@@ -113,14 +117,17 @@ async fn rebooted_leader_rejoins_with_same_member_id() {
     assert_eq!(view.state, RunState::Done, "{}", describe_steps(&view));
     let moved = describe_step(&view, StepKind::MoveLeader);
     assert!(moved.ends_with("is now the leader") && !moved.contains(&before.name), "{moved}");
+
     let detail = gate_evidence(&view, StepKind::Preflight, "etcd-healthy");
     assert!(detail.starts_with(&format!("Passed: leader {}, term", before.name)), "{detail}");
     assert!(gate_evidence(&view, StepKind::Recheck, "etcd-read").starts_with("Passed: responded in"));
     let detail = gate_evidence(&view, StepKind::Verify, "etcd-member");
     assert!(detail.starts_with(&format!("Passed: {:x}, applied", before.id)), "{detail}");
+
     let detail = gate_evidence(&view, StepKind::Verify, "etcd-hash");
     assert_eq!(detail, "Passed: 3 members agree at revision 51");
     assert_eq!(machine.reboots(), 1);
+
     let after = etcd.fetch_status().await.expect("view");
     assert_eq!(
         (healthy_count(&after), after.member_on(&before.name.as_str().into()).map(|row| row.id)),
@@ -140,6 +147,7 @@ async fn run_fails_if_member_rejoins_with_new_id() {
         machine.clone(),
         RestartMode::DataLost,
     ));
+
     let view = run_reboot(&env, "cp-2").await;
     let outcome = describe_step(&view, StepKind::Verify);
     assert_eq!(view.state, RunState::Failed, "{outcome}");

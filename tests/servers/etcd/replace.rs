@@ -1,5 +1,5 @@
-//! Tests replacing a permanently lost member of a real etcd cluster. It is removed by ID through another member, but
-//! never while it responds or is needed for quorum, and a new member takes its place.
+//! Tests replacing a permanently lost member of a real etcd cluster. It is removed by ID through another
+//! member, but never while it responds or is needed for quorum, and a new member takes its place.
 
 use super::reboot::{env_with_real_etcd, gate_evidence};
 use crate::outcomes::{describe_step, describe_steps, run_to_completion};
@@ -48,7 +48,8 @@ async fn removes_member_only_if_lost_and_quorum_is_kept() {
     require!("etcd", "etcdctl");
     let mut members = EtcdCluster::start(3).await;
     let etcd = members.etcd();
-    let (node, permit) = (NodeName::from("cp-2"), rows::permit(Kind::Replace, &["cp-2"]));
+    let node = NodeName::from("cp-2");
+    let permit = rows::permit(Kind::Replace, &["cp-2"]);
     let other_permit = rows::permit(Kind::Replace, &["cp-3"]);
     let id = member_id(&etcd, &node).await;
 

@@ -1,5 +1,5 @@
-//! Disaster recovery test in which two of three etcd members are lost, and the API server with them. It snapshots the
-//! surviving member and runs the printed restore procedure verbatim.
+//! Disaster recovery test in which two of three etcd members are lost, and the API server with them. It
+//! snapshots the surviving member and runs the printed restore procedure verbatim.
 
 use super::reboot::env_with_real_etcd;
 use crate::outcomes::{describe_step, run_to_completion};
@@ -47,11 +47,12 @@ async fn run_snapshot(backends: &Backends) -> String {
     describe_step(&view, StepKind::Backup)
 }
 
-/// Installs stub commands and returns a `PATH` that finds them first. `cp-1` maps to this machine, other hosts are
-/// unreachable, and commands unrelated to etcd do nothing.
+/// Installs stub commands and returns a `PATH` that finds them first. `cp-1` maps to this machine, other
+/// hosts are unreachable, and commands unrelated to etcd do nothing.
 fn install_stub_commands(members: &EtcdCluster) -> String {
     let dir = members.path("bin");
     std::fs::create_dir(&dir).expect("a directory");
+
     let host_guard = "case $1 in cp-1) ;; *) echo \"$1: no route to host\" >&2; exit 255;; esac";
     let programs = [
         ("ssh", format!("{host_guard}\nshift\nexec sh -c \"$*\"")),
@@ -61,6 +62,7 @@ fn install_stub_commands(members: &EtcdCluster) -> String {
         ("pkill", String::new()),
         ("pitstop", String::new()),
     ];
+
     for (name, text) in programs {
         let path = dir.join(name);
         std::fs::write(&path, format!("#!/bin/sh\n{text}\n")).expect("written");
@@ -108,11 +110,13 @@ async fn printed_restore_plan_recovers_from_quorum_loss() {
 
     let outcome = run_snapshot(&backends).await;
     assert!(outcome.contains("this snapshot from cp-1"), "{outcome}");
+
     let RestorePlan { recipe, file } =
         plan_restore(&backends, &RestoreRequest::default()).await.expect("a way");
     let path = install_stub_commands(&members);
     let (joining, parts) = recipe.parts.split_last().expect("parts");
     assert!(joining.lines.iter().any(|line| line.contains("member add cp-2")), "{joining:?}");
+
     for line in parts.iter().flat_map(|part| &part.lines) {
         // Emulate the service manager.
         if line.contains("systemctl stop etcd") {
@@ -125,10 +129,12 @@ async fn printed_restore_plan_recovers_from_quorum_loss() {
             members.launch(0, &initial, "existing");
         }
     }
+
     let name = file.path.file_name().expect("a name");
     std::fs::remove_file(std::path::Path::new("/var/tmp").join(name)).expect("the copy");
     let keys = members.etcdctl(0, &["get", "--prefix", "--keys-only", "/registry/pods/"]);
     assert_eq!(keys.split_whitespace().count(), 21, "{keys}");
+
     members.etcdctl(0, &["put", "/registry/pods/new", "written"]);
     let listed = members.etcdctl(0, &["member", "list"]);
     assert_eq!(listed.lines().count(), 1, "{listed}");

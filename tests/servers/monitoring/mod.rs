@@ -21,8 +21,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// The path under which an API server proxies a Service. Both servers use it as their route prefix, so that they can
-/// also stand in for the API server.
+/// The path under which an API server proxies a Service. Both servers use it as their route prefix, so that
+/// they can also stand in for the API server.
 const PROXY: &str = "/api/v1/namespaces/monitoring/services/main:web/proxy";
 const POLL: Duration = Duration::from_millis(200);
 const MAX_POLLS: usize = 450;
@@ -47,6 +47,7 @@ impl Server {
         for (name, text) in files {
             std::fs::write(dir.path().join(name), text).expect("a file");
         }
+
         let child = Command::new(program)
             .args(["--config.file=config.yml", &format!("--web.listen-address=127.0.0.1:{port}")])
             .arg(format!("--web.route-prefix={PROXY}"))
@@ -54,6 +55,7 @@ impl Server {
             .current_dir(dir.path())
             .stderr(Stdio::null())
             .spawn();
+
         let server = Self { child: child.expect("the server; tests/run installs it"), port, dir };
         wait_until("the server is ready", || server.request("GET", "/-/ready", "").is_some());
         server
@@ -64,6 +66,7 @@ impl Server {
             "global: {{scrape_interval: 1s, evaluation_interval: 1s}}\nrule_files: [rules.yml]\n\
              scrape_configs: [{{job_name: test, static_configs: [{{targets: ['127.0.0.1:{exporter}']}}]}}]"
         );
+
         let rules = "groups: [{name: test, rules: [
             {alert: Degraded, expr: ceph_pg_clean < ceph_pg_total, labels: {severity: critical}},
             {alert: RebootRequired, expr: vector(1), labels: {severity: critical}},
@@ -157,9 +160,11 @@ async fn queries_and_alerts_never_pass_on_a_restarted_prometheus() {
     require!("prometheus");
     let metrics = Arc::new(Mutex::new("ceph_pg_total 32\nceph_pg_clean 32\ncnpg_pg_replication_lag 0\n"));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let (exporter, served) = (listener.local_addr().expect("an address").port(), metrics.clone());
+    let exporter = listener.local_addr().expect("an address").port();
+    let served = metrics.clone();
     let app = axum::Router::new().fallback(move || std::future::ready(*served.lock().expect("a lock")));
     tokio::spawn(axum::serve(listener, app).into_future());
+
     let server = Server::prometheus(free_port(), exporter);
     let mut env = TestEnv::new("minimal");
     let configure = |address: &str, query: &str| {
@@ -169,6 +174,7 @@ async fn queries_and_alerts_never_pass_on_a_restarted_prometheus() {
         );
         options(Path::new(""), &text)
     };
+
     let mut health = configure(&server.url(), "count(ceph_pg_clean != 32) or vector(0)");
     health.checks.extend(["ceph-pgs", "cnpg-lag"].map(recipe));
     env.backends.settings.service.health = health;
@@ -200,18 +206,21 @@ async fn queries_and_alerts_never_pass_on_a_restarted_prometheus() {
 #[tokio::test]
 async fn https_uses_the_token_and_ca_files() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
     let mut env = TestEnv::new("minimal");
     let dir = env.dir.path().to_owned();
     let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
     std::fs::write(dir.join("server.crt"), issued.cert.pem()).expect("a file");
     std::fs::write(dir.join("token"), "PLANTED\n").expect("a file");
     std::fs::write(dir.join("expired"), "PLANTED-OLD\n").expect("a file");
+
     let key = rustls::pki_types::PrivateKeyDer::Pkcs8(issued.signing_key.serialize_der().into());
     let tls = rustls::ServerConfig::builder_with_provider(Arc::new(pitstop::backend::crypto_provider()));
     let tls = tls.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
     let tls = tls.with_single_cert(vec![issued.cert.der().clone()], key).expect("a key");
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
+
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(tls));
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
@@ -225,6 +234,7 @@ async fn https_uses_the_token_and_ca_files() {
             stream.write_all(response.as_bytes()).await.expect("a client");
         }
     });
+
     for (token, ca, evidence) in [
         ("token", "server.crt", "no firing alert"),
         ("expired", "server.crt", "HTTP 401"),

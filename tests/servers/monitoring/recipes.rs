@@ -1,4 +1,5 @@
-//! Runs the documented commands for Ceph, Longhorn and CloudNativePG against a kubectl that prints sample data.
+//! Runs the documented commands for Ceph, Longhorn and CloudNativePG against a kubectl that prints sample
+//! data.
 
 use super::check;
 use pitstop::domain::Verdict;
@@ -7,7 +8,8 @@ use pitstop_testkit::recipes::recipe;
 use pitstop_testkit::require;
 use serde_json::{Value, json};
 
-/// Asserts that the recipe passes on `healthy`, and fails with the given text after each edit or if kubectl fails.
+/// Asserts that the recipe passes on `healthy`, and fails with the given text after each edit or if kubectl
+/// fails.
 async fn assert_recipe(name: &str, healthy: Value, edits: &[(&str, Value, &str)]) {
     let mut env = TestEnv::new("minimal");
     let data = env.dir.path().join("data.json");
@@ -16,9 +18,11 @@ async fn assert_recipe(name: &str, healthy: Value, edits: &[(&str, Value, &str)]
     documented.args[2].insert_str(0, &kubectl);
     env.backends.settings.service.health.checks = vec![documented];
     assert_eq!(check(&env.backends).await[0].verdict, Verdict::Failed, "{name} without data");
+
     std::fs::write(&data, healthy.to_string()).expect("a file");
     let gates = check(&env.backends).await;
     assert_eq!(gates[0].verdict, Verdict::Passed, "{gates:?}");
+
     for (pointer, value, evidence) in edits {
         let mut degraded = healthy.clone();
         *degraded.pointer_mut(pointer).expect("a field") = value.clone();
@@ -40,6 +44,7 @@ async fn ceph_recipe_requires_clean_placement_groups() {
         "osdmap": {"num_osds": 4, "num_up_osds": 3, "num_in_osds": 3},
         "pgmap": {"num_pgs": 32, "pgs_by_state": states},
     });
+
     let state = "/pgmap/pgs_by_state/1/state_name";
     let edits = [
         (state, json!("active+undersized+degraded"), "2 PGs are active+undersized+degraded"),

@@ -38,8 +38,8 @@ fn received_alert(labels: &Value) -> Value {
     json!({"labels": labels, "startsAt": minutes_ago(1), "status": {}})
 }
 
-/// Serves a healthy Prometheus and Alertmanager, except where `respond` returns a body. It receives the last segment of
-/// the path, and how often that was requested before.
+/// Serves a healthy Prometheus and Alertmanager, except where `respond` returns a body. It receives the last
+/// segment of the path, and how often that was requested before.
 async fn serve(respond: impl Fn(&str, usize) -> Option<Value> + Send + Sync + 'static) -> String {
     let state = Arc::new((respond, Mutex::new(BTreeMap::<String, usize>::new()), minutes_ago(600)));
     let app = axum::Router::new().fallback(move |uri: http::Uri| {
@@ -52,6 +52,7 @@ async fn serve(respond: impl Fn(&str, usize) -> Option<Value> + Send + Sync + 's
             .entry(page.to_owned())
             .and_modify(|count| *count += 1)
             .or_default();
+
         std::future::ready(axum::Json(respond(page, count).unwrap_or_else(|| match page {
             "time" => scalar(now().0 / 1000),
             "query" => scalar(0),
@@ -64,6 +65,7 @@ async fn serve(respond: impl Fn(&str, usize) -> Option<Value> + Send + Sync + 's
             _ => json!([]),
         })))
     });
+
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
     tokio::spawn(axum::serve(listener, app).into_future());
@@ -88,15 +90,18 @@ fn with(key: &str, value: Value, mut body: Value) -> Value {
 
 #[tokio::test]
 async fn the_worst_response_decides() {
-    let (restarted, pending) =
-        (success(json!({"startTime": minutes_ago(5)})), rules(json!([rule_alert("pending", 5)])));
+    let restarted = success(json!({"startTime": minutes_ago(5)}));
+    let pending = rules(json!([rule_alert("pending", 5)]));
     let is_pending_since_restart = move |page: &str, count: usize| match page {
         "rules" => Some(pending.clone()),
         _ => rarely("runtimeinfo", restarted.clone())(page, count),
     };
+
     let critical = received_alert(&json!({"alertname": "A", "severity": "critical"}));
-    let (query, prometheus, alertmanager) =
-        ((QUERY, "prometheus", ""), ("", "prometheus", BLOCK), ("", "alertmanager", BLOCK));
+    let query = (QUERY, "prometheus", "");
+    let prometheus = ("", "prometheus", BLOCK);
+    let alertmanager = ("", "alertmanager", BLOCK);
+
     let always =
         |wanted: &'static str, body: Value| move |page: &str, _| (page == wanted).then(|| body.clone());
     let firing = rules(json!([rule_alert("firing", 9)]));
@@ -150,7 +155,9 @@ async fn the_worst_response_decides() {
             Verdict::Failed,
         ),
     ];
-    let (mut env, mut wrong) = (TestEnv::new("minimal"), Vec::new());
+
+    let mut env = TestEnv::new("minimal");
+    let mut wrong = Vec::new();
     for (name, (checks, server, keys), url, expected) in cases {
         configure(&mut env, checks, &[server], &url, keys);
         let gate = check(&env.backends).await.remove(0);
@@ -179,6 +186,7 @@ async fn another_clusters_silenced_alert_excuses_nothing() {
         }
         _ => None,
     });
+
     let mut env = TestEnv::new("minimal");
     configure(&mut env, "", &["prometheus", "alertmanager"], &url.await, BLOCK);
     assert_eq!(check(&env.backends).await[0].verdict, Verdict::Failed);
@@ -210,12 +218,14 @@ async fn a_run_does_not_retry_until_a_lucky_reading() {
         configure(&mut env, QUERY, &["prometheus"], &url, "");
         env.backends.settings.timing.poll = Duration::from_millis(100);
         env.backends.settings.service.health.checks[0].after_drain = false;
+
         let user = User::new(&env.backends);
         let mut prepared =
             user.prepare(&Request::new(Kind::Drain, vec!["worker-1".into()])).await.expect("a plan");
         prepared.plan.steps.retain(|step| step.kind == pitstop::domain::StepKind::Health);
         // The plan has lost its drain.
         env.excuse("success/not-serviced");
+
         let mut run = user.begin_prepared(&prepared).await.expect("a run").run;
         let state = loop {
             match run.events.recv().await.expect("an event").change {

@@ -47,8 +47,10 @@ impl Drop for Process {
 #[test]
 fn silence_is_renewed_expires_after_a_kill_and_ends_on_failure() {
     require!("prometheus", "prometheus-alertmanager");
-    let (server, served) = (Server::alertmanager(), ServedCluster::start("default"));
-    let (hold, config) = (served.home().join("hold"), served.sim_dir().join("config.toml"));
+    let server = Server::alertmanager();
+    let served = ServedCluster::start("default");
+    let hold = served.home().join("hold");
+    let config = served.sim_dir().join("config.toml");
     std::fs::write(&hold, "").expect("a file");
     let original = std::fs::read_to_string(&config).expect("a configuration");
     let monitoring = format!("[cluster.pitstop-sim.monitoring]\nalertmanager = '{}'\n", server.url());
@@ -65,10 +67,12 @@ fn silence_is_renewed_expires_after_a_kill_and_ends_on_failure() {
     server.fire("OwnInstance", "instance", "127.10.1.11:9100");
     server.fire("OtherNode", "node", "worker-10");
     server.fire("OtherInstance", "instance", "127.10.1.111:9100");
+
     for alert in server.list("/api/v2/alerts") {
         let is_own = alert["labels"]["alertname"].to_string().contains("Own");
         assert_eq!(alert["status"]["state"] == "suppressed", is_own, "{alert}");
     }
+
     let wait_for_renewal = || {
         let before = server.silences();
         wait_until("both are renewed", || {
@@ -113,7 +117,8 @@ fn silence_is_renewed_expires_after_a_kill_and_ends_on_failure() {
 #[tokio::test]
 async fn only_a_persons_silence_excuses_an_alert() {
     require!("prometheus", "prometheus-alertmanager");
-    let (server, mut env) = (Server::alertmanager(), TestEnv::new("default"));
+    let server = Server::alertmanager();
+    let mut env = TestEnv::new("default");
     let facts = PlanInput::fetch(&env.backends).await.expect("facts");
     let request = Request::new(Kind::Drain, vec!["worker-1".into()]);
     let input = GuardInput::from_cluster(&facts.cluster);
@@ -129,7 +134,9 @@ async fn only_a_persons_silence_excuses_an_alert() {
 
     let client =
         backends.settings.service.health.monitoring.alertmanager(&backends.cluster).expect("a client");
-    let (run, node, end) = (RunId("drain-1".into()), &request.nodes[0], now().plus(Duration::from_mins(5)));
+    let run = RunId("drain-1".into());
+    let node = &request.nodes[0];
+    let end = now().plus(Duration::from_mins(5));
     let [silence, _] = Silence::for_node(facts.cluster.nodes.get(node).expect("a node"), &run, "ann");
     client.put_silence(&permit, node, &silence, end).await.expect("created");
     assert!(client.put_silence(&permit, &"worker-2".into(), &silence, end).await.is_err(), "not permitted");
@@ -151,7 +158,8 @@ async fn only_a_persons_silence_excuses_an_alert() {
 #[test]
 fn listed_silences_cover_ceph_spare_other_clusters_and_end_with_an_abort() {
     require!("prometheus", "prometheus-alertmanager");
-    let (server, served) = (Server::alertmanager(), ServedCluster::start("minimal"));
+    let server = Server::alertmanager();
+    let served = ServedCluster::start("minimal");
     let config = served.sim_dir().join("config.toml");
     let original = std::fs::read_to_string(&config).expect("a configuration");
     let monitoring =
@@ -189,11 +197,13 @@ fn listed_silences_cover_ceph_spare_other_clusters_and_end_with_an_abort() {
 #[tokio::test]
 async fn a_persons_silence_excuses_an_alert_that_is_pending_since_a_restart() {
     require!("prometheus", "prometheus-alertmanager");
-    let (alertmanager, port) = (Server::alertmanager(), pitstop_testkit::ports::free_port());
+    let alertmanager = Server::alertmanager();
+    let port = pitstop_testkit::ports::free_port();
     let config = format!(
         "global: {{scrape_interval: 1s, evaluation_interval: 1s, external_labels: {{cluster: eu}}}}\n\
          rule_files: [rules.yml]\nscrape_configs: [{{job_name: self, static_configs: [{{targets: ['127.0.0.1:{port}']}}]}}]"
     );
+
     let rules = "groups: [{name: g, rules: [{alert: Down, expr: vector(1), for: 15m, labels: {severity: critical}}]}]";
     let files = [("config.yml", config.as_str()), ("rules.yml", rules)];
     let prometheus = Server::start("prometheus", port, &files, &["--storage.tsdb.path=data"]);
@@ -205,8 +215,10 @@ async fn a_persons_silence_excuses_an_alert_that_is_pending_since_a_restart() {
         });
         alertmanager.request("POST", "/api/v2/silences", &body.to_string()).expect("created");
     };
+
     let mut env = TestEnv::new("minimal");
-    let (first, second) = (prometheus.url(), alertmanager.url());
+    let first = prometheus.url();
+    let second = alertmanager.url();
     let text = format!(
         "[cluster.'*'.monitoring]\nprometheus = '{first}'\nalertmanager = '{second}'\nblock_on = ['severity=critical']"
     );

@@ -19,16 +19,19 @@ pub struct Simulator {
 }
 
 impl Simulator {
-    /// Starts the simulator. Prints a notice and returns `None` if it is not installed (`tests/run` installs it).
+    /// Starts the simulator. Prints a notice and returns `None` if it is not installed (`tests/run` installs
+    /// it).
     pub fn start() -> Option<Self> {
         if !has_programs(&["ipmi_sim", "ipmitool"]) {
             return None;
         }
+
         let dir = tempfile::tempdir().expect("dir");
         let port = free_port();
         let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).expect("write");
         let power = dir.path().join("power");
         write("power", "0");
+
         let script = dir.path().join("chassis");
         // ipmi_sim calls this script with arguments such as `get power` or `set power 1`.
         let text = format!(
@@ -38,6 +41,7 @@ impl Simulator {
         );
         std::fs::write(&script, text).expect("write");
         make_executable(&script);
+
         write(
             "lan.conf",
             &format!(
@@ -50,14 +54,18 @@ impl Simulator {
                 script.display()
             ),
         );
+
         write(
             "sim.emu",
             "mc_setbmc 0x20\nmc_add 0x20 0 no-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02\nsel_enable 0x20 1000 0x0a\nmc_enable 0x20\n",
         );
-        // The simulator never lists its cipher suites. Pin one, or ipmitool waits several seconds on each call.
+
+        // The simulator never lists its cipher suites. Pin one, or ipmitool waits several seconds on each
+        // call.
         let program = dir.path().join("ipmitool");
         std::fs::write(&program, "#!/bin/sh\nexec ipmitool -C 3 \"$@\"\n").expect("write");
         make_executable(&program);
+
         let process = Command::new("ipmi_sim")
             .arg("-n")
             .arg("-c")
@@ -71,6 +79,7 @@ impl Simulator {
             .stderr(Stdio::null())
             .spawn()
             .expect("ipmi_sim");
+
         let sim = Self { dir, port, program, process };
         sim.wait_until_ready();
         Some(sim)
@@ -99,6 +108,7 @@ impl Simulator {
                 .args(["-N", "1", "-R", "1", "chassis", "power", "status"])
                 .env("IPMI_PASSWORD", PASSWORD)
                 .output();
+
             if result.is_ok_and(|output| output.status.success()) {
                 return;
             }

@@ -1,5 +1,5 @@
-//! Tests power control through BMCs: IPMI with a real `ipmitool` against Debian's `ipmi_sim`, and Redfish against a
-//! mock TLS server. Passwords must never appear in errors.
+//! Tests power control through BMCs: IPMI with a real `ipmitool` against Debian's `ipmi_sim`, and Redfish
+//! against a mock TLS server. Passwords must never appear in errors.
 
 mod ipmi;
 pub mod redfish;
@@ -75,6 +75,7 @@ async fn ipmi_reads_and_changes_power_state() {
         .expect("switched on");
     assert_eq!(before, PowerState::Off);
     assert_eq!(valid.fetch_power_state(&node_name()).await.expect("status"), PowerState::On);
+
     let before = valid
         .power_off(&node_name(), &permit(Kind::PowerOff), Some(NextBoot::Pxe), cleared())
         .await
@@ -82,6 +83,7 @@ async fn ipmi_reads_and_changes_power_state() {
     assert_eq!(before, PowerState::On);
     assert!(sim.next_boot().contains("pxe"), "{}", sim.next_boot());
     assert_eq!(valid.fetch_power_state(&node_name()).await.expect("status"), PowerState::Off);
+
     valid
         .power_off(&node_name(), &permit(Kind::PowerCycle), None, cleared())
         .await
@@ -117,16 +119,19 @@ async fn redfish_reads_and_changes_power_state() {
                 session,
             },
         };
+
         let valid = bmc(redfish::PASSWORD, Some(server.fingerprint.clone()), false);
         assert_eq!(valid.fetch_power_state(&node_name()).await.expect("status"), PowerState::On);
         let by_ca = bmc(redfish::PASSWORD, None, true);
         assert_eq!(by_ca.fetch_power_state(&node_name()).await.expect("by its authority"), PowerState::On);
+
         let before = valid
             .power_cycle(&node_name(), &permit(Kind::PowerCycle), None, cleared())
             .await
             .expect("cycled");
         assert_eq!(before, PowerState::On);
         assert_eq!(server.resets(), ["PowerCycle"]);
+
         server.set_power("Off");
         valid
             .power_cycle(&node_name(), &permit(Kind::PowerCycle), None, cleared())
@@ -137,11 +142,13 @@ async fn redfish_reads_and_changes_power_state() {
             .await
             .expect("switched off");
         assert_eq!(valid.fetch_power_state(&node_name()).await.expect("status"), PowerState::Off);
+
         valid
             .power_off(&node_name(), &permit(Kind::PowerOff), None, cleared())
             .await
             .expect("is off already");
         assert_eq!(server.resets(), ["PowerCycle", "On", "boots from Pxe", "ForceOff"]);
+
         if session {
             assert_eq!(server.sessions(), 0, "every session was ended");
         }
@@ -226,6 +233,7 @@ async fn power_cycles_across_vendor_quirks() {
                     session,
                 },
             };
+
             bmc.power_cycle(&node_name(), &permit(Kind::PowerCycle), None, cleared()).await.expect(vendor);
             assert_eq!(server.resets(), resets, "{vendor}");
             assert_eq!(bmc.fetch_power_state(&node_name()).await.expect(vendor), PowerState::On);
@@ -260,6 +268,7 @@ async fn ipmi_works_with_operator_privilege() {
             PowerState::On
         );
     }
+
     let error = scripted_bmc(dir.path(), reject).fetch_power_state(&node_name()).await.expect_err("neither");
     assert_eq!(error.kind, FailureKind::Forbidden, "{error}");
     assert!(error.to_string().contains("the OPERATOR privilege level"), "{error}");

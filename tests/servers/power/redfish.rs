@@ -1,4 +1,5 @@
-//! A mock Redfish service over TLS, with one system, basic and session authentication, and some vendor quirks.
+//! A mock Redfish service over TLS, with one system, basic and session authentication, and some vendor
+//! quirks.
 
 use axum::body::Bytes;
 use axum::extract::State;
@@ -84,11 +85,13 @@ async fn handle_request(
 ) -> Response {
     let mut state = state.lock().expect("lock");
     state.requests += 1;
+
     let path = uri.path();
     if state.quirks.requires_trailing_slash && !path.ends_with('/') {
         let location = format!("https://ilo-7.example.org{path}/");
         return (StatusCode::PERMANENT_REDIRECT, [(header::LOCATION, location)]).into_response();
     }
+
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     let path = path.trim_end_matches('/').trim_start_matches("/redfish/v1/");
     if path == "SessionService/Sessions" {
@@ -97,6 +100,7 @@ async fn handle_request(
     if !is_authorized(&headers) {
         return unauthorized();
     }
+
     match (method.as_str(), path) {
         ("GET", "Systems") => {
             Json(json!({"Members": [{"@odata.id": "/redfish/v1/Systems/one"}]})).into_response()
@@ -169,10 +173,12 @@ impl Server {
             .and_then(|params| params.self_signed(&key))
             .expect("certificate");
         std::fs::write(dir.path().join("ca.pem"), certificate.pem()).expect("write");
+
         let mut fingerprint = String::new();
         for byte in Sha256::digest(certificate.der()) {
             let _ = write!(fingerprint, "{byte:02X}:");
         }
+
         let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
         let config =
             rustls::ServerConfig::builder_with_provider(Arc::new(pitstop::backend::crypto_provider()))
@@ -181,15 +187,18 @@ impl Server {
                 .with_no_client_auth()
                 .with_single_cert(vec![certificate.der().clone()], key)
                 .expect("config");
+
         let state: SharedState =
             Arc::new(Mutex::new(BmcState { quirks, power: "On".to_owned(), ..BmcState::default() }));
         let router = Router::new().fallback(handle_request).with_state(state.clone());
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("listener");
         let port = listener.local_addr().expect("address").port();
+
         let acceptor = TlsAcceptor::from(Arc::new(config));
         let task = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (acceptor, router) = (acceptor.clone(), router.clone());
+                let acceptor = acceptor.clone();
+                let router = router.clone();
                 tokio::spawn(async move {
                     let Ok(stream) = acceptor.accept(stream).await else { return };
                     let service = TowerToHyperService::new(router);

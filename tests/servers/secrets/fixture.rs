@@ -49,7 +49,8 @@ fn write_file(path: &Path, text: &str) -> String {
 impl SecretsFixture {
     pub async fn new() -> Self {
         let served = ServedCluster::start("default");
-        let (home, sim) = (served.home().to_owned(), served.sim_dir());
+        let home = served.home().to_owned();
+        let sim = served.sim_dir();
         let store = serve(&home.join("s3")).await;
         let proxy = Proxy::start(&store, Some(&format!("ann:{PROXY_PASSWORD}"))).await;
         let webhook_bodies = Arc::new(Mutex::new(Vec::new()));
@@ -69,6 +70,7 @@ impl SecretsFixture {
         install_exec_plugin(&sim);
         let password = write_file(&home.join("bmc-password"), &format!("{}\n", redfish::PASSWORD));
         write_configs(&sim, &recipient, &bmc, &password);
+
         let google = serde_json::json!({
             "type": "authorized_user", "client_id": "ann", "client_secret": CLIENT_SECRET, "refresh_token": REFRESH_TOKEN,
         });
@@ -88,6 +90,7 @@ impl SecretsFixture {
             ("AZURE_STORAGE_ACCOUNT_KEY", &STANDARD.encode(AZURE_KEY)),
             ("USER", "ann"),
         ];
+
         let environment =
             environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         secrets.extend(constant_secrets());
@@ -138,6 +141,7 @@ fn constant_secrets() -> Vec<String> {
         redfish::PASSWORD,
         "PLANTED-token",
     ];
+
     let mut secrets = Vec::new();
     for secret in plain {
         secrets.push(secret.to_owned());
@@ -174,12 +178,13 @@ fn collect_key_material(sim: &Path) -> Vec<String> {
             }
         }
     }
+
     found.retain(|secret| secret.len() >= 12);
     found
 }
 
-/// Moves the kubeconfig's credentials into an exec plugin. Also writes a kubeconfig whose plugin prints truncated
-/// output.
+/// Moves the kubeconfig's credentials into an exec plugin. Also writes a kubeconfig whose plugin prints
+/// truncated output.
 fn install_exec_plugin(sim: &Path) {
     let path = sim.join("kubeconfig");
     let text = std::fs::read_to_string(&path).expect("read");
@@ -187,6 +192,7 @@ fn install_exec_plugin(sim: &Path) {
         let line = text.lines().find_map(|line| line.trim().strip_prefix(key)).expect("a value");
         String::from_utf8(STANDARD.decode(line.trim()).expect("base64")).expect("PEM")
     };
+
     let credential = serde_json::json!({
         "apiVersion": "client.authentication.k8s.io/v1",
         "kind": "ExecCredential",
@@ -196,6 +202,7 @@ fn install_exec_plugin(sim: &Path) {
             "clientKeyData": value("client-key-data:"),
         },
     });
+
     let credential = credential.to_string();
     let program = write_file(&sim.join("credential.json"), &credential);
     let broken = write_file(&sim.join("broken.json"), &credential[..credential.len() / 2]);
@@ -233,7 +240,8 @@ async fn start_webhook_server(webhook_bodies: Arc<Mutex<Vec<String>>>) -> String
         while let Ok((mut socket, _)) = listener.accept().await {
             let webhook_bodies = Arc::clone(&webhook_bodies);
             tokio::spawn(async move {
-                let (mut text, mut buf) = (String::new(), [0; 4096]);
+                let mut text = String::new();
+                let mut buf = [0; 4096];
                 while !text.contains("\"}") {
                     match socket.read(&mut buf).await {
                         Ok(count @ 1..) => text.push_str(&String::from_utf8_lossy(&buf[..count])),

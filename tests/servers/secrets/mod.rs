@@ -1,5 +1,5 @@
-//! Tests that credentials never leak. Searches for every known secret in all output and files from a reboot with backup
-//! and upload, a power cycle, several failures and a recorded console session.
+//! Tests that credentials never leak. Searches for every known secret in all output and files from a reboot
+//! with backup and upload, a power cycle, several failures and a recorded console session.
 
 mod fixture;
 
@@ -76,6 +76,7 @@ fn run_console(fixture: &SecretsFixture, captured: &mut Captured) {
     terminal.send_keys(PASSPHRASE);
     terminal.wait_for_armed_dialog("Enter unlock");
     terminal.send_keys("\r");
+
     terminal.wait_until_gone("SSH key passphrase required");
     terminal.send_keys(":power worker-1\r");
     terminal.wait_for_text("worker-1 power state: on");
@@ -115,6 +116,7 @@ fn run_failing_commands(fixture: &SecretsFixture, captured: &mut Captured) {
             "this is an age secret key",
         ),
     ];
+
     for (label, child, expected) in children {
         let output = child.wait_with_output().expect("it ends");
         let code = output.status.code();
@@ -132,6 +134,7 @@ async fn secrets_never_appear_in_output_or_files() {
     run(&fixture, &mut captured, &["snapshot", "-o", "json"], 0);
     run(&fixture, &mut captured, &["run", "power-cycle", "worker-1", "--yes"], 0);
     assert_eq!(fixture.bmc.resets(), ["PowerCycle"]);
+
     run_failing_commands(&fixture, &mut captured);
     run_console(&fixture, &mut captured);
     for args in [
@@ -144,9 +147,11 @@ async fn secrets_never_appear_in_output_or_files() {
     ] {
         run(&fixture, &mut captured, args, 0);
     }
+
     for body in fixture.webhook_bodies.lock().expect("lock").iter() {
         captured.push(("a notification".to_owned(), body.clone().into_bytes()));
     }
+
     let dirs = [
         fixture.served.home().join("state"),
         fixture.served.sim_dir().join("snapshots"),
@@ -155,6 +160,7 @@ async fn secrets_never_appear_in_output_or_files() {
     for path in dirs.iter().flat_map(|source| list_files(source)) {
         captured.push((path.display().to_string(), std::fs::read(&path).expect("read")));
     }
+
     let kinds = [".log", "/runs/", "recordings", ".db.age", ".tar.age", ".tar.age.json", "a notification"];
     for kind in kinds {
         assert!(
@@ -163,6 +169,7 @@ async fn secrets_never_appear_in_output_or_files() {
             captured.iter().map(|(source, _)| source).collect::<Vec<_>>()
         );
     }
+
     assert!(fixture.secret_count() > 40, "{} secrets were planted", fixture.secret_count());
     for (source, bytes) in &captured {
         assert!(fixture.find_leak(bytes).is_none(), "{source} holds {:?}", fixture.find_leak(bytes));

@@ -1,5 +1,5 @@
-//! Tests SSH authentication with encrypted keys and user certificates, and the verification of host keys and host
-//! certificates.
+//! Tests SSH authentication with encrypted keys and user certificates, and the verification of host keys and
+//! host certificates.
 
 use super::server::{Agent, Server, generate_key, read_public_key, run_checked};
 use super::{test_node, whoami};
@@ -55,13 +55,15 @@ async fn encrypted_key_prompts_once_and_never_leaks_passphrase() {
         assert_eq!(output.status, Some(0));
         assert!(!format!("{hosts:?}").contains(PASSPHRASE));
     }
+
     let log = std::fs::read_to_string(server.path("sshd.log")).expect("log");
     assert!(!log.contains(PASSPHRASE));
 }
 
 /// Signs `public_key` with the CA key at `ca`.
 fn sign_key(ca: &Path, public_key: &Path, principal: &str, extra_args: &[&str]) {
-    let (ca, file) = (ca.display().to_string(), public_key.display().to_string());
+    let ca = ca.display().to_string();
+    let file = public_key.display().to_string();
     let base = ["-q", "-s", &ca, "-I", "a certificate", "-n", principal];
     run_checked("ssh-keygen", &[&base[..], extra_args, &[&file]].concat());
 }
@@ -72,6 +74,7 @@ async fn authenticates_with_user_certificate_from_file_or_agent() {
     let dir = tempfile::tempdir().expect("dir");
     let ca = generate_key(dir.path(), "ca", "ed25519", "");
     let server = Server::start(&format!("TrustedUserCAKeys {}", ca.with_extension("pub").display()));
+
     for kind in ["ed25519", "rsa", "ecdsa"] {
         let key = generate_key(dir.path(), kind, kind, "");
         let options_with = |certificates: Vec<PathBuf>| SshOptions {
@@ -82,8 +85,10 @@ async fn authenticates_with_user_certificate_from_file_or_agent() {
         whoami(options_with(Vec::new())).await.expect_err("the key alone is unknown");
         sign_key(&ca, &key.with_extension("pub"), &server.user, &[]);
         assert_eq!(whoami(options_with(Vec::new())).await.expect(kind), server.user);
+
         let agent = Agent::start(&tempfile::tempdir_in(dir.path()).expect("dir").keep());
         agent.add(&key);
+
         let by_agent = SshOptions {
             identity_files: vec![server.path("none")],
             use_agent: true,
@@ -91,21 +96,25 @@ async fn authenticates_with_user_certificate_from_file_or_agent() {
             ..server.options()
         };
         assert_eq!(whoami(by_agent).await.expect("by the agent"), server.user, "{kind}");
+
         // A certificate that is not next to its key must be configured explicitly.
         let moved = dir.path().join(format!("{kind}.moved"));
         std::fs::rename(dir.path().join(format!("{kind}-cert.pub")), &moved).expect("move");
         whoami(options_with(Vec::new())).await.expect_err("not configured");
         assert_eq!(whoami(options_with(vec![moved])).await.expect("named"), server.user);
     }
+
     // A certificate issued for another principal is rejected.
     let key = generate_key(dir.path(), "foreign", "ed25519", "");
     sign_key(&ca, &key.with_extension("pub"), "somebody-else", &[]);
+
     let options = SshOptions { identity_files: vec![key], ..server.options() };
     let error = whoami(options).await.expect_err("another's");
     assert!(error.to_string().contains("with certificate \"a certificate\": rejected"), "{error}");
 }
 
-/// The signing CA, the principal, extra `ssh-keygen` arguments, the `known_hosts` contents and the expected result.
+/// The signing CA, the principal, extra `ssh-keygen` arguments, the `known_hosts` contents and the expected
+/// result.
 type Case<'a> = (&'a Path, &'a str, &'a [&'a str], String, Result<(), &'a str>);
 
 #[tokio::test]
@@ -118,12 +127,14 @@ async fn verifies_host_certificate_against_known_ca() {
     let server = Server::start(&format!("HostCertificate {}", certificate.display()));
     let host_key = server.path("host_ed25519.pub");
     let name = format!("[127.0.0.1]:{}", server.port);
+
     // sshd reads its certificate only at startup.
     let certify = |server: &mut Server, signer: &Path, principal: &str, extra_args: &[&str]| {
         sign_key(signer, &host_key, principal, &[&["-h"][..], extra_args].concat());
         std::fs::rename(server.path("host_ed25519-cert.pub"), &certificate).expect("certificate");
         server.restart();
     };
+
     let mut server = server;
     let authority = format!("@cert-authority {name} {}\n", read_public_key(&ca));
     let plain = format!("{name} {}\n", read_public_key(&server.path("host_ed25519")));
@@ -138,6 +149,7 @@ async fn verifies_host_certificate_against_known_ca() {
         (&other, "127.0.0.1", &[], format!("{authority}{plain}"), Ok(())),
         (&ca, "127.0.0.1", &[], format!("{authority}{revoked}"), Err("revoked")),
     ];
+
     for (signer, principal, extra_args, known_hosts, expected) in cases {
         certify(&mut server, signer, principal, extra_args);
         server.set_known_hosts(&known_hosts);
@@ -146,6 +158,7 @@ async fn verifies_host_certificate_against_known_ca() {
             expected.is_ok(),
             "OpenSSH itself: {principal} {extra_args:?} {known_hosts}"
         );
+
         match (whoami(server.options()).await, expected) {
             (Ok(user), Ok(())) => assert_eq!(user, server.user),
             (Err(error), Err(message)) => {
@@ -180,10 +193,8 @@ async fn unknown_host_prompts_and_is_recorded_in_separate_file() {
     hosts.run(&test_node(), &["true"]).await.expect("trusted now");
     let file = record.display().to_string();
     run_checked("ssh-keygen", &["-F", &host.name, "-f", &file]);
-    let (text, user_file) = (
-        std::fs::read_to_string(&record).expect("ours"),
-        server.path("known_hosts").metadata().expect("theirs"),
-    );
+    let text = std::fs::read_to_string(&record).expect("ours");
+    let user_file = server.path("known_hosts").metadata().expect("theirs");
     assert_eq!((text, user_file.len()), (format!("{} {}\n", host.name, host.key), 0));
 
     // A changed key is rejected without a prompt.
@@ -196,7 +207,8 @@ async fn unknown_host_prompts_and_is_recorded_in_separate_file() {
     assert_eq!(hosts.trust(host).expect_err("no prompt").kind, FailureKind::Conflict);
 }
 
-/// A hardened or FIPS host may offer only one of these. The SSH library's defaults change between its releases.
+/// A hardened or FIPS host may offer only one of these. The SSH library's defaults change between its
+/// releases.
 #[tokio::test]
 async fn host_with_a_single_algorithm_is_reachable() {
     require!("sshd", "ssh-keygen");

@@ -1,8 +1,9 @@
-//! A simulated machine behind a real SSH server. sshd stops and starts with the machine's power, and real programs
-//! handle the commands.
+//! A simulated machine behind a real SSH server. sshd stops and starts with the machine's power, and real
+//! programs handle the commands.
 //!
-//! Only the boot ID, machine ID, sudoers and `systemctl` are faked, by bind mounts in a per-command namespace. Without
-//! permission to mount, the command line is rewritten to use the fakes instead, and the user is never reported as root.
+//! Only the boot ID, machine ID, sudoers and `systemctl` are faked, by bind mounts in a per-command
+//! namespace. Without permission to mount, the command line is rewritten to use the fakes instead, and the
+//! user is never reported as root.
 
 use super::server::Server;
 use super::sudo::can_mount;
@@ -66,11 +67,13 @@ fn write_machine_files(root: &Path, machine: &Machine, behavior: RebootBehavior)
         std::fs::write(&path, text).expect("write");
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).expect("mode");
     };
+
     let dir = root.display();
     std::fs::set_permissions(root, std::fs::Permissions::from_mode(0o755)).expect("mode");
     write("boot_id", &machine.boot_id(), 0o644);
     write("machine-id", &machine.machine_id(), 0o644);
     write("sudoers", "nobody ALL=(root) NOPASSWD: /usr/bin/systemctl reboot\n", 0o440);
+
     let on_reboot = match behavior {
         RebootBehavior::Exits => "exit 0",
         RebootBehavior::Disconnects => "sleep 60",
@@ -80,12 +83,14 @@ fn write_machine_files(root: &Path, machine: &Machine, behavior: RebootBehavior)
          is-active*) echo inactive; exit 3 ;;\nesac\n"
     );
     write("systemctl", &systemctl, 0o755);
+
     let inside = format!(
         "#!/bin/sh\nfor pair in boot_id:/proc/sys/kernel/random/boot_id machine-id:/etc/machine-id sudoers:/etc/sudoers \
          systemctl:/usr/bin/systemctl; do\n  mount --bind \"{dir}/${{pair%%:*}}\" \"${{pair#*:}}\" || exit 97\ndone\n\
          exec setpriv --reuid nobody --regid nogroup --clear-groups sh -c \"$SSH_ORIGINAL_COMMAND\"\n"
     );
     write("inside", &inside, 0o755);
+
     let launcher = if can_mount() && Path::new("/usr/bin/systemctl").exists() {
         format!("exec unshare -mpf --mount-proc -- {dir}/inside")
     } else {
@@ -95,6 +100,7 @@ fn write_machine_files(root: &Path, machine: &Machine, behavior: RebootBehavior)
              -e 's#/etc/machine-id#{dir}/machine-id#' -e 's#^id -u$#echo 1000#')\""
         )
     };
+
     write(
         "answer",
         &format!("#!/bin/sh\nprintf '%s\\n' \"$SSH_ORIGINAL_COMMAND\" >> {dir}/asked\n{launcher}\n"),
@@ -102,16 +108,19 @@ fn write_machine_files(root: &Path, machine: &Machine, behavior: RebootBehavior)
     );
 }
 
-/// Reboots the machine when its fake `systemctl` is called, and keeps sshd running only while the machine is on.
+/// Reboots the machine when its fake `systemctl` is called, and keeps sshd running only while the machine is
+/// on.
 async fn follow_power_state(mut server: Server, machine: Machine, root: PathBuf) {
     let mut power = machine.power();
-    let (mut handled, mut was_on) = (0, true);
+    let mut handled = 0;
+    let mut was_on = true;
     loop {
         let requested = std::fs::read_to_string(root.join("reboots")).unwrap_or_default().lines().count();
         if requested > handled {
             handled = requested;
             machine.reboot();
         }
+
         let state = power.borrow_and_update().clone();
         match (std::mem::replace(&mut was_on, state.on), state.on) {
             (true, false) => server.stop(),

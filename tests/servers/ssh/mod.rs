@@ -1,5 +1,5 @@
-//! Tests the host backend against a real OpenSSH server on loopback. These tests cannot reboot the test machine:
-//! whenever a reboot is requested, the server runs a test script instead of the command.
+//! Tests the host backend against a real OpenSSH server on loopback. These tests cannot reboot the test
+//! machine: whenever a reboot is requested, the server runs a test script instead of the command.
 
 mod login;
 mod machine;
@@ -64,9 +64,11 @@ async fn authenticates_with_each_key_type_and_reports_rejected_keys() {
     let locked = generate_key(server.dir.path(), "locked", "ed25519", "open sesame");
     let open = generate_key(server.dir.path(), "open", "ed25519", "");
     std::fs::set_permissions(&open, std::fs::Permissions::from_mode(0o644)).expect("mode");
+
     let files = [wrong, locked, open, server.path("none")];
     let error = whoami(options_with(&files)).await.expect_err("no key fits");
     assert_eq!(error.kind, FailureKind::Unauthorized);
+
     let message = error.to_string();
     for part in [
         "wrong: rejected",
@@ -76,6 +78,7 @@ async fn authenticates_with_each_key_type_and_reports_rejected_keys() {
     ] {
         assert!(message.contains(part), "{part}: {message}");
     }
+
     let identity_files = [&files[..1], &[server.path("good")]].concat();
     assert_eq!(whoami(options_with(&identity_files)).await.expect("the second key"), server.user);
 }
@@ -94,7 +97,8 @@ async fn authenticates_with_agent_for_encrypted_key_file() {
     let error = whoami(options(vec![server.path("none")])).await.expect_err("no keys");
     assert!(error.to_string().contains("agent: no keys loaded"), "{error}");
 
-    // Load more keys than the server allows attempts, with the right one last. The public key file identifies it.
+    // Load more keys than the server allows attempts, with the right one last. The public key file identifies
+    // it.
     for number in 0..8 {
         agent.add(&generate_key(server.dir.path(), &format!("other{number}"), "ed25519", ""));
     }
@@ -115,6 +119,7 @@ async fn host_key_verification_matches_openssh() {
     let server = Server::with_host_keys(&["ed25519", "rsa"], "");
     let port = server.port;
     let name = format!("[127.0.0.1]:{port}");
+
     let [ed, rsa, other] = ["host_ed25519", "host_rsa", "good"].map(|key| read_public_key(&server.path(key)));
     let other_rsa = read_public_key(&generate_key(server.dir.path(), "foreign_rsa", "rsa", ""));
     let trusted = [
@@ -130,6 +135,7 @@ async fn host_key_verification_matches_openssh() {
         format!("{name} {other_rsa}\n{name} {ed}\n"),
         format!("@revoked * {other}\n{name} {ed}\n"),
     ];
+
     let refused = [
         (String::new(), "unknown"),
         (format!("127.0.0.2 {ed}\n"), "unknown"),
@@ -141,6 +147,7 @@ async fn host_key_verification_matches_openssh() {
         (format!("@revoked {name} {ed}\n{name} {ed}\n"), "is revoked"),
         (format!("@cert-authority {name} {ed}\n"), "is unsigned or signed by a different one"),
     ];
+
     // A host must be reported as unknown exactly when `ssh-keygen -F` does not find it.
     let file = server.path("known_hosts").display().to_string();
     let is_found = || run_program("ssh-keygen", &["-F", &name, "-f", &file]).status.success();
@@ -151,6 +158,7 @@ async fn host_key_verification_matches_openssh() {
         assert!(is_found() || text.starts_with("127.0.0.1 "), "ssh-keygen -F: {text}");
         assert_eq!(whoami(server.options()).await.expect(text), server.user);
     }
+
     for (text, expected) in &refused {
         server.set_known_hosts(text);
         assert_eq!(is_found(), *expected != "unknown", "ssh-keygen -F: {text}");
@@ -159,14 +167,17 @@ async fn host_key_verification_matches_openssh() {
         assert_eq!(error.kind, FailureKind::Identity, "{error}");
         assert!(error.to_string().contains(expected), "{expected}: {error}");
     }
+
     // Both clients trust an entry that ssh-keygen has hashed.
     server.set_known_hosts(&format!("{name} {ed}\n"));
     run_checked("ssh-keygen", &["-q", "-H", "-f", &file]);
     assert!(std::fs::read_to_string(&file).expect("file").starts_with("|1|") && is_found());
     assert!(server.is_trusted_by_openssh());
     assert_eq!(whoami(server.options()).await.expect("hashed"), server.user);
+
     // Stricter than OpenSSH: a malformed entry for the host rejects it.
     server.set_known_hosts(&format!("{name} ssh-ed25519 AAAA\n{name} {ed}\n"));
+
     let error = whoami(server.options()).await.expect_err("broken line");
     assert!(
         error.to_string().contains("could not read ") && error.to_string().contains("known_hosts:1: "),
@@ -195,18 +206,22 @@ async fn unknown_host_is_trusted_once_in_known_hosts() {
 async fn preserves_arguments_output_and_exit_status() {
     require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
-    let (hosts, node) = (server.hosts(), test_node());
+    let hosts = server.hosts();
+    let node = test_node();
     let script = "printf out; printf err >&2; exit 7";
     let output = hosts.run(&node, &["sh", "-c", script]).await.expect("ran");
     assert_eq!((output.stdout.as_str(), output.stderr.as_str(), output.status), ("out", "err", Some(7)));
+
     let special_args = ["a b", "$(id)", "it's", "*", "", "\n", ";"];
     let argv = [&["printf", "%s|"], &special_args[..]].concat();
     let output = hosts.run(&node, &argv).await.expect("ran");
     assert_eq!(output.stdout, special_args.map(|arg| format!("{arg}|")).concat());
+
     let output = hosts.run(&node, &["no-such-program"]).await.expect("ran");
     assert_eq!(output.status, Some(127));
     let output = hosts.run(&node, &["sh", "-c", "kill -TERM $$"]).await.expect("ran");
     assert_eq!((output.status, output.signal.as_deref()), (None, Some("TERM")));
+
     // A shell that outlives the command reports the signal as a status.
     let output = hosts.run(&node, &["sh", "-c", "sh -c 'kill -TERM $$'; exit $?"]).await.expect("ran");
     assert_eq!((output.status, output.signal.as_deref()), (None, Some("TERM")));
@@ -218,7 +233,8 @@ async fn preserves_arguments_output_and_exit_status() {
 fn counting_dialer() -> (Dialer, Arc<AtomicUsize>, Arc<std::sync::Mutex<CancellationToken>>) {
     let count = Arc::new(AtomicUsize::new(0));
     let disconnect: Arc<std::sync::Mutex<CancellationToken>> = Arc::default();
-    let (counter, disconnector) = (Arc::clone(&count), Arc::clone(&disconnect));
+    let counter = Arc::clone(&count);
+    let disconnector = Arc::clone(&disconnect);
     let dialer = Dialer::new(move |address| {
         counter.fetch_add(1, Ordering::SeqCst);
         let token = CancellationToken::new();
@@ -240,17 +256,21 @@ async fn reuses_connection_and_reconnects_after_loss() {
     require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
     let (dialer, count, disconnect) = counting_dialer();
-    let (hosts, node) = (Hosts::new(server.options(), dialer), test_node());
+    let hosts = Hosts::new(server.options(), dialer);
+    let node = test_node();
     for _ in 0..3 {
         hosts.run(&node, &["true"]).await.expect("ran");
     }
+
     let cloned = hosts.clone();
     let (first, second) = tokio::join!(hosts.run(&node, &["true"]), cloned.run(&node, &["true"]));
     assert!(first.is_ok() && second.is_ok());
     assert_eq!(count.load(Ordering::SeqCst), 1);
+
     disconnect.lock().expect("lock").cancel();
     assert_eq!(hosts.run(&node, &["true"]).await.expect("on a new connection").status, Some(0));
     assert_eq!(count.load(Ordering::SeqCst), 2);
+
     // If the connection drops mid-command, there is no exit status and the command is not rerun.
     let marker_file = server.path("marks");
     let script = format!("echo x >> {}; sleep 30", marker_file.display());
@@ -262,6 +282,7 @@ async fn reuses_connection_and_reconnects_after_loss() {
         }
         disconnect.lock().expect("lock").cancel();
     };
+
     let (output, ()) = tokio::join!(running, disconnector);
     let output = output.expect("an answer without a status");
     assert_eq!((output.status, output.signal), (None, None));
@@ -281,6 +302,7 @@ async fn keeps_only_recently_viewed_hosts_connected() {
         hosts.mark_displayed(&row.name);
         hosts.run(&nodes[1], &["true"]).await.expect("the host is in use");
     }
+
     let opened = count.load(Ordering::SeqCst);
     for (number, reconnects) in [(10, 0), (3, 0), (1, 0), (0, 1), (2, 2)] {
         hosts.boot_id(&nodes[number]).await.expect("a boot");
@@ -297,12 +319,15 @@ async fn detects_unresponsive_host_during_command() {
     let node = test_node();
     hosts.run(&node, &["true"]).await.expect("ran");
     server.signal_all("-STOP");
+
     let start = tokio::time::Instant::now();
     let error = hosts.run(&node, &["true"]).await.expect_err("unreachable");
     assert!(error.kind.is_transient(), "{error}");
+
     // Unanswered keepalives abort a running command before its own timeout.
     server.signal_all("-CONT");
     hosts.run(&node, &["true"]).await.expect("ran again");
+
     let marker_file = server.path("marks");
     let script = format!("echo x > {}; sleep 60", marker_file.display());
     let argv = ["sh", "-c", &script];
@@ -312,6 +337,7 @@ async fn detects_unresponsive_host_during_command() {
         }
         server.signal_all("-STOP");
     };
+
     let (output, ()) = tokio::join!(hosts.run(&node, &argv), freezing);
     let output = output.expect("an answer without a status");
     assert_eq!((output.status, output.signal), (None, None), "after {:?}", start.elapsed());
@@ -322,7 +348,8 @@ async fn detects_unresponsive_host_during_command() {
 async fn host_facts_match_local_machine() {
     require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let server = Server::start("");
-    let (hosts, node) = (server.hosts(), test_node());
+    let hosts = server.hosts();
+    let node = test_node();
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default().trim().to_owned();
     let facts = hosts.fetch_facts(&node).await.expect("facts");
     assert_eq!(facts.boot_id, read("/proc/sys/kernel/random/boot_id"));
@@ -330,6 +357,7 @@ async fn host_facts_match_local_machine() {
     assert_eq!(facts.machine_id, read("/etc/machine-id"));
     assert_eq!(facts.kernel, run_checked("uname", &["-r"]).trim());
     assert!(!facts.os.is_empty() && facts.uptime.as_secs() > 0, "{facts:?}");
+
     let readiness = hosts.check_readiness(&node).await.expect("readiness");
     if server.user == "root" {
         assert_eq!(readiness.privilege, Privilege::Root);
@@ -347,7 +375,9 @@ async fn tunnel_forwards_bytes_and_classifies_errors() {
         let (mut read, mut write) = stream.split();
         tokio::io::copy(&mut read, &mut write).await.expect("copy");
     };
-    let (hosts, node) = (server.hosts(), test_node());
+
+    let hosts = server.hosts();
+    let node = test_node();
     let client = async {
         let mut stream = hosts.tunnel(&node, &address).await.expect("tunnel");
         stream.write_all(b"ping").await.expect("write");
@@ -357,9 +387,11 @@ async fn tunnel_forwards_bytes_and_classifies_errors() {
         stream.shutdown().await.expect("end");
     };
     tokio::join!(echo, client);
+
     let closed = format!("127.0.0.1:{}", pitstop_testkit::ports::free_port());
     let error = hosts.tunnel(&node, &closed).await.err().expect("closed port");
     assert_eq!(error.kind, FailureKind::Unreachable, "{error}");
+
     let no_forwarding = Server::start("AllowTcpForwarding no");
     let error = no_forwarding.hosts().tunnel(&node, &address).await.err().expect("forbidden");
     assert_eq!(error.kind, FailureKind::Forbidden, "{error}");
@@ -369,15 +401,21 @@ async fn tunnel_forwards_bytes_and_classifies_errors() {
 #[tokio::test]
 async fn archive_is_complete_private_and_has_metadata() {
     require!("sshd", "ssh", "ssh-keygen");
+
     // Strip the sudo prefix so that the test does not need sudo.
     let server = Server::start("ForceCommand eval \"${SSH_ORIGINAL_COMMAND#sudo -n }\"");
     let source = server.path("kubernetes");
     std::fs::create_dir_all(source.join("pki")).expect("dirs");
     std::fs::write(source.join("pki/ca.key"), "KEY").expect("write");
     std::fs::write(source.join("big"), vec![7_u8; 300_000]).expect("write");
+
     let source_path = source.display().to_string();
-    let (hosts, node, permit) = (server.hosts(), test_node(), rows::permit(Kind::Reboot, &["cp-1"]));
-    let (dir, cancel) = (server.path("backups"), CancellationToken::new());
+    let hosts = server.hosts();
+    let node = test_node();
+    let permit = rows::permit(Kind::Reboot, &["cp-1"]);
+    let dir = server.path("backups");
+    let cancel = CancellationToken::new();
+
     let last = AtomicUsize::new(0);
     let progress = |bytes: u64| last.store(usize::try_from(bytes).expect("small"), Ordering::SeqCst);
     let file = hosts
@@ -391,9 +429,11 @@ async fn archive_is_complete_private_and_has_metadata() {
         )
         .await
         .expect("archive");
+
     assert_eq!(last.load(Ordering::SeqCst) as u64, file.meta.size);
     assert_eq!((file.meta.entries, file.meta.node.as_str()), (4, "cp-1"));
     assert_eq!(file.path.metadata().expect("file").permissions().mode() & 0o777, 0o600);
+
     let sum = run_checked("sha256sum", &[&file.path.display().to_string()]);
     assert!(sum.starts_with(&file.meta.sha256), "{sum}");
     let listed = run_checked("tar", &["-tf", &file.path.display().to_string()]);
@@ -421,12 +461,15 @@ async fn classifies_closed_port_and_unresponsive_peer() {
     let options = SshOptions { port: Some(pitstop_testkit::ports::free_port()), ..server.options() };
     let error = whoami(options).await.expect_err("closed port");
     assert_eq!(error.kind, FailureKind::Unreachable, "{error}");
+
     let mut no_address = test_node();
     no_address.address = None;
     let error = server.hosts().boot_id(&no_address).await.expect_err("no address");
     assert!(error.to_string().contains("ssh.addresses"), "{error}");
+
     // A peer that accepts the connection but never responds.
     tokio::time::pause();
+
     let unresponsive = Dialer::new(|_| {
         Box::pin(async {
             let (client, peer) = tokio::io::duplex(1024);
@@ -452,6 +495,7 @@ async fn refused_or_accepted_connection_shows_machine_is_powered() {
     };
     let refuses = || Err(std::io::ErrorKind::ConnectionRefused.into());
     assert!(probe("10.0.0.11", refuses).await.expect("it runs").contains("refuses"));
+
     let accepts = || Ok(Box::new(tokio::io::duplex(1).0) as Stream);
     assert!(probe("10.0.0.11", accepts).await.expect("it runs").contains("accepts"));
     assert_eq!(probe("10.0.0.11", || Err(std::io::ErrorKind::HostUnreachable.into())).await, None);

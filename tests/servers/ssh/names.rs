@@ -1,5 +1,5 @@
-//! Tests that a node's host is resolved as `ssh NODE` would resolve it, and by each of its addresses. Also covers
-//! quirks of real-world servers.
+//! Tests that a node's host is resolved as `ssh NODE` would resolve it, and by each of its addresses. Also
+//! covers quirks of real-world servers.
 
 use super::server::{Server, read_public_key, run_program};
 use pitstop::backend::dial::Dialer;
@@ -29,6 +29,7 @@ fn options_with_config(server: &Server, entry: &str) -> SshOptions {
         path("known_hosts")
     );
     std::fs::write(&config, text).expect("write");
+
     SshOptions {
         openssh: Some(OpenSsh { program: "ssh".into(), config: Some(config) }),
         accepted_keys_file: Some(server.path("record")),
@@ -136,8 +137,10 @@ async fn a_host_found_by_name_is_rejected_if_reading_its_machine_id_times_out() 
     let server = Server::start(&format!("ForceCommand touch {}; sleep 3", marker.display()));
     let key = read_public_key(&server.path("host_ed25519"));
     server.set_known_hosts(&format!("[localhost]:{} {key}\n", server.port));
+
     let mut node = node_with_addresses("localhost", &[UNUSED_ADDRESS]);
     node.machine_id = "0123456789abcdef".to_owned();
+
     let skip_ahead = async {
         while !marker.exists() {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -146,6 +149,7 @@ async fn a_host_found_by_name_is_rejected_if_reading_its_machine_id_times_out() 
         tokio::time::advance(Duration::from_secs(31)).await;
         tokio::time::resume();
     };
+
     let (result, ()) = tokio::join!(run_echo(options_with_config(&server, "Host *"), &node), skip_ahead);
     let error = result.expect_err("an unverified host");
     assert!(error.to_string().contains("timed out reading its machine ID"), "{error}");
@@ -164,7 +168,8 @@ async fn a_command_that_reads_stdin_gets_end_of_input() {
 async fn prompts_once_per_host_and_never_for_changed_key() {
     require!("sshd", "ssh", "ssh-keygen");
     let server = Server::start("");
-    let (key, other) = (read_public_key(&server.path("host_ed25519")), read_public_key(&server.path("good")));
+    let key = read_public_key(&server.path("host_ed25519"));
+    let other = read_public_key(&server.path("good"));
     let node = node_with_addresses("localhost", &["127.0.0.1"]);
     for (known_hosts, expected_prompts) in [
         (String::new(), 1),
@@ -229,6 +234,7 @@ async fn concurrent_commands_succeed_with_low_max_sessions() {
                     );
                 }
             }
+
             let log = std::fs::read_to_string(server.path("sshd.log")).expect("log");
             let logins = log.matches("Accepted publickey").count();
             assert!(logins <= 2 * round, "MaxSessions {max_sessions}: {logins} logins in {round} rounds");

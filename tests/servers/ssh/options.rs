@@ -1,5 +1,5 @@
-//! Tests the `ssh_config` options that control host trust and key selection. Each case is compared with `ssh` itself,
-//! using the same configuration.
+//! Tests the `ssh_config` options that control host trust and key selection. Each case is compared with `ssh`
+//! itself, using the same configuration.
 
 use super::server::{Agent, Server, generate_key, read_public_key, run_checked, run_program};
 use super::{test_node, whoami};
@@ -73,10 +73,8 @@ impl Fixture {
 async fn host_key_alias_is_matched_without_port() {
     require!("sshd", "ssh", "ssh-keygen");
     let fixture = Fixture::new();
-    let (key, other) = (
-        read_public_key(&fixture.server.path("host_ed25519")),
-        read_public_key(&fixture.server.path("good")),
-    );
+    let key = read_public_key(&fixture.server.path("host_ed25519"));
+    let other = read_public_key(&fixture.server.path("good"));
     let port = fixture.server.port;
     let alias = "HostKeyAlias node-alias";
     fixture.server.set_known_hosts(&format!("node-alias {key}\n"));
@@ -110,10 +108,12 @@ async fn expands_tokens_and_variables_in_known_hosts_paths() {
         .expect("write");
     fixture.server.set_known_hosts("");
     fixture.login_and_compare("").await.expect_err("unknown");
+
     let key = read_public_key(&fixture.server.path("host_ed25519"));
     std::fs::write(fixture.server.path("al-0.0"), format!("al {key}\n")).expect("write");
     let lines = format!("HostKeyAlias al\nUserKnownHostsFile {}", fixture.path("%k-0.0"));
     fixture.login_and_compare(&lines).await.expect("by its alias");
+
     let lines = format!("UserKnownHostsFile {}", fixture.path("%h-%p-al"));
     fixture.login_and_compare(&lines).await.expect("by host and port");
     let lines = format!("UserKnownHostsFile {}", fixture.path("${NO_SUCH_VARIABLE}"));
@@ -124,10 +124,8 @@ async fn expands_tokens_and_variables_in_known_hosts_paths() {
 async fn rejects_host_keys_revoked_by_list_or_krl() {
     require!("sshd", "ssh", "ssh-keygen");
     let fixture = Fixture::new();
-    let (key, other) = (
-        read_public_key(&fixture.server.path("host_ed25519")),
-        read_public_key(&fixture.server.path("good")),
-    );
+    let key = read_public_key(&fixture.server.path("host_ed25519"));
+    let other = read_public_key(&fixture.server.path("good"));
     let list = fixture.server.path("revoked");
     let lines = format!("RevokedHostKeys {}", list.display());
     let error = fixture.login_and_compare(&lines).await.expect_err("a list that is not there revokes all");
@@ -155,9 +153,11 @@ async fn supports_known_hosts_command() {
     let known_hosts = std::fs::read_to_string(fixture.server.path("known_hosts")).expect("known hosts");
     fixture.server.set_known_hosts("");
     std::fs::write(fixture.server.path("told"), known_hosts).expect("write");
+
     let program = write_script(&fixture.server.path("keys"), "echo \"$1 $2\" >> \"$0.asked\"; cat \"$3\"");
     let lines = |file: &str| format!("KnownHostsCommand {program} %I %H \"{}\"", fixture.path(file));
     fixture.login_and_compare(&lines("told")).await.expect("known by the program");
+
     let calls = std::fs::read_to_string(fixture.server.path("keys.asked")).expect("the log");
     let port = fixture.server.port;
     assert!(
@@ -171,7 +171,8 @@ async fn supports_known_hosts_command() {
 async fn supports_proxy_command() {
     require!("sshd", "ssh", "ssh-keygen");
     let fixture = Fixture::new();
-    // ssh stops the proxy with SIGHUP. Its last bytes must still reach the server, which otherwise keeps waiting.
+    // ssh stops the proxy with SIGHUP. Its last bytes must still reach the server, which otherwise keeps
+    // waiting.
     let tunnel = format!(
         "trap : HUP\nexec 3<>/dev/tcp/127.0.0.1/{}\ncat <&3 &\ncat >&3\nkill $!",
         fixture.server.port
@@ -179,10 +180,12 @@ async fn supports_proxy_command() {
     let program = fixture.server.path("tunnel");
     std::fs::write(&program, format!("#!/bin/bash\necho \"$@\" >> \"$0.asked\"\n{tunnel}\n")).expect("write");
     std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("mode");
+
     let key = read_public_key(&fixture.server.path("host_ed25519"));
     fixture.server.set_known_hosts(&format!("[127.0.0.1]:7 {key}\n"));
     let lines = format!("Port 7\nProxyCommand {} %h %p %r \"$HOME\"", program.display());
     fixture.login_and_compare(&lines).await.expect("through it");
+
     let calls = std::fs::read_to_string(fixture.server.path("tunnel.asked")).expect("the log");
     let home = std::env::var("HOME").unwrap_or_default();
     assert_eq!(calls.lines().next(), Some(format!("127.0.0.1 7 {} {home}", fixture.server.user).as_str()));
@@ -205,10 +208,12 @@ async fn public_key_file_selects_agent_key() {
     for number in 0..7 {
         agent.add(&generate_key(fixture.server.dir.path(), &format!("other{number}"), "ed25519", ""));
     }
+
     let key = generate_key(fixture.server.dir.path(), "work", "rsa", "");
     agent.add(&key);
     fixture.server.authorize(&key);
     std::fs::remove_file(&key).expect("the private half is in the agent only");
+
     let config_for = |file: &str, extra: &str| {
         format!(
             "IdentityAgent {}\nIdentitiesOnly yes\nIdentityFile {}\n{extra}",
@@ -216,6 +221,7 @@ async fn public_key_file_selects_agent_key() {
             fixture.path(file)
         )
     };
+
     // Only the first identity file is under test. Remove the default key, which would also log in.
     std::fs::remove_file(fixture.server.path("good")).expect("remove");
     std::fs::remove_file(fixture.server.path("good.pub")).expect("remove");
@@ -234,16 +240,19 @@ async fn certificate_file_works_with_agent_key() {
     let config = server.path("ssh_config");
     let fixture = Fixture { server, config };
     let agent = Agent::start(dir.path());
+
     for kind in ["ed25519", "rsa"] {
         let key = generate_key(dir.path(), kind, kind, "");
         agent.add(&key);
         std::fs::remove_file(&key).expect("the private half is in the agent only");
+
         let public = key.with_extension("pub").display().to_string();
         let lines = format!(
             "IdentityAgent {}\nIdentityFile {public}\nCertificateFile {}",
             agent.socket.display(),
             dir.path().join(format!("{kind}-cert.pub")).display()
         );
+
         std::fs::remove_file(fixture.server.path("good")).ok();
         fixture.login_and_compare(&lines).await.expect_err("the key alone is unknown");
         let authority = ca.display().to_string();
@@ -259,6 +268,7 @@ async fn shell_command_uses_console_settings() {
     let record = server.path("record");
     std::fs::copy(server.path("known_hosts"), &record).expect("recorded by the console");
     std::fs::remove_file(server.path("known_hosts")).expect("remove");
+
     let options = SshOptions {
         user: Some(server.user.clone()),
         identity_files: vec![server.path("good")],
@@ -268,11 +278,13 @@ async fn shell_command_uses_console_settings() {
         jump_hosts: Some(Vec::new()),
         ..SshOptions::default()
     };
+
     let row = NodeRow { address: Some(format!("127.0.0.1:{}", server.port)), ..test_node() };
     let argv = Hosts::new(options.clone(), Dialer::tcp()).ssh_command(&row).expect("a command");
     let mut argv: Vec<&str> = argv.iter().map(String::as_str).collect();
     argv.extend(["echo", "in"]);
     assert_eq!(run_checked(argv[0], &argv[1..]), "in\n");
+
     let option = NodeRow { address: Some("-oProxyCommand=id".to_owned()), ..row };
     assert!(Hosts::new(options, Dialer::tcp()).ssh_command(&option).is_err());
 }

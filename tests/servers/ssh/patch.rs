@@ -29,7 +29,8 @@ impl PatchHost {
 
     /// Starts a script over a connection that is dropped right away.
     async fn start(&self, script: &str) -> Result<PatchLaunch, Error> {
-        let (hosts, permit) = (self.host.server.hosts(), permit(Kind::Reboot, &["cp-1"]));
+        let hosts = self.host.server.hosts();
+        let permit = permit(Kind::Reboot, &["cp-1"]);
         hosts
             .start_patch(&test_node(), &self.name, &["sh", "-c", script], &permit, async {
                 Ok(pitstop::backend::Clearance::issue(test_node().name))
@@ -38,7 +39,9 @@ impl PatchHost {
     }
 
     async fn poll_until(&self, is_over: impl Fn(PatchProcess, &str) -> bool) -> (PatchProcess, String) {
-        let (hosts, mut output, mut offset) = (self.host.server.hosts(), String::new(), 0);
+        let hosts = self.host.server.hosts();
+        let mut output = String::new();
+        let mut offset = 0;
         for _ in 0..500 {
             let status = hosts.patch_status(&test_node(), &self.name, offset).await.expect("a status");
             output.push_str(&status.output);

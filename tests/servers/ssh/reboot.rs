@@ -13,8 +13,8 @@ use std::path::PathBuf;
 
 const BOOT_ID: &str = "11111111-2222-3333-4444-555555555555";
 
-/// Starts a server that runs a stub script for every command. `on_reboot` is the shell code that handles a reboot
-/// request.
+/// Starts a server that runs a stub script for every command. `on_reboot` is the shell code that handles a
+/// reboot request.
 fn reboot_stub_server(on_reboot: &str) -> Server {
     let dir = tempfile::tempdir().expect("dir").keep();
     let script = dir.join("answer");
@@ -34,10 +34,12 @@ async fn request_reboot(on_reboot: &str, boot_id: &str) -> (Result<RebootRespons
     let server = reboot_stub_server(on_reboot);
     let mut node = test_node();
     boot_id.clone_into(&mut node.boot_id);
+
     let result = server
         .hosts()
         .reboot(&node, &rows::permit(Kind::Reboot, &["cp-1"]), async { Ok(Clearance::issue("cp-1".into())) })
         .await;
+
     let config = std::fs::read_to_string(server.path("sshd_config")).expect("config");
     let script =
         config.lines().find_map(|line| line.strip_prefix("ForceCommand exec ")).expect("script").to_owned();
@@ -48,8 +50,8 @@ async fn request_reboot(on_reboot: &str, boot_id: &str) -> (Result<RebootRespons
     (result, commands)
 }
 
-/// A shutdown can kill the command that requested it. bash replaces itself with the command, so sshd reports the signal;
-/// dash waits for the command and exits with a status.
+/// A shutdown can kill the command that requested it. bash replaces itself with the command, so sshd reports
+/// the signal; dash waits for the command and exits with a status.
 #[tokio::test]
 async fn killed_reboot_command_has_unknown_outcome() {
     require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");

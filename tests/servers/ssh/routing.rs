@@ -27,6 +27,7 @@ async fn uses_ssh_config_unless_overridden() {
         server.path("known_hosts").display()
     );
     std::fs::write(&config, text).expect("write");
+
     let options = SshOptions {
         use_agent: false,
         openssh: Some(openssh_with_config(config.clone())),
@@ -62,22 +63,26 @@ fn jump_options(jump: &Server, inner: &Server) -> SshOptions {
 #[tokio::test]
 async fn rejects_jump_host_with_changed_key() {
     require!("sshd", "ssh", "ssh-keygen");
-    let (jump, inner) = (Server::start(""), Server::start(""));
-    let (inner_key, recorded) =
-        (read_public_key(&inner.path("host_ed25519")), read_public_key(&jump.path("good")));
+    let jump = Server::start("");
+    let inner = Server::start("");
+    let inner_key = read_public_key(&inner.path("host_ed25519"));
+    let recorded = read_public_key(&jump.path("good"));
     jump.set_known_hosts(&format!(
         "[127.0.0.1]:{} {recorded}\n[127.0.0.1]:{} {inner_key}\n",
         jump.port, inner.port
     ));
+
     let hosts = Hosts::new(jump_options(&jump, &inner), Dialer::tcp());
     let error = hosts.run(&test_node(), &["true"]).await.expect_err("the jump host's key has changed");
     assert_eq!(error.kind, FailureKind::Identity);
+
     let message = error.to_string();
     assert!(
         message.contains("jump host 127.0.0.1") && message.contains("does not match the one in"),
         "{message}"
     );
     assert_eq!(*hosts.watch_prompts().borrow(), Vec::<SshPrompt>::new());
+
     let log = std::fs::read_to_string(inner.path("sshd.log")).expect("log");
     assert!(!log.contains("Accepted"), "{log}");
 }
@@ -85,8 +90,10 @@ async fn rejects_jump_host_with_changed_key() {
 #[tokio::test]
 async fn connects_through_jump_host_and_verifies_both_keys() {
     require!("sshd", "ssh", "ssh-keygen");
-    let (jump, inner) = (Server::start(""), Server::start(""));
+    let jump = Server::start("");
+    let inner = Server::start("");
     inner.authorize(&jump.path("good"));
+
     let trust_hosts = |with_jump: bool, with_inner: bool| {
         let mut text = String::new();
         for (server, is_trusted) in [(&jump, with_jump), (&inner, with_inner)] {
@@ -100,12 +107,14 @@ async fn connects_through_jump_host_and_verifies_both_keys() {
         }
         jump.set_known_hosts(&text);
     };
+
     let options = jump_options(&jump, &inner);
     trust_hosts(true, true);
     let hosts = Hosts::new(options.clone(), Dialer::tcp());
     let output =
         hosts.run(&test_node(), &["sh", "-c", "echo $SSH_CONNECTION"]).await.expect("through the jump host");
     assert!(output.stdout.trim().ends_with(&format!(" 127.0.0.1 {}", inner.port)), "{output:?}");
+
     let log = std::fs::read_to_string(jump.path("sshd.log")).expect("log");
     assert!(log.contains("Accepted publickey"), "{log}");
 
@@ -148,6 +157,7 @@ async fn rejects_shell_and_option_injection_in_addresses() {
     let config = server.path("ssh_config");
     std::fs::write(&config, format!("Match exec \"touch {}-%h\"\n  User x\n", marker.display()))
         .expect("write");
+
     for address in [
         format!("-oProxyCommand=touch {}", marker.display()),
         format!("$(touch {})", marker.display()),
@@ -163,19 +173,23 @@ async fn rejects_shell_and_option_injection_in_addresses() {
         let error = hosts.run(&hostile, &["true"]).await.expect_err(&address);
         assert_eq!(error.kind, FailureKind::Denied, "{error}");
     }
+
     let entries = std::fs::read_dir(server.dir.path()).expect("dir").flatten();
     let markers: Vec<_> =
         entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("mark")).collect();
     assert!(markers.is_empty(), "{markers:?}");
+
     // A malicious node name is only ever displayed.
     let mut hostile_name = test_node();
     hostile_name.name = "$(touch x); -oProxyCommand=y".into();
+
     let output = server
         .hosts()
         .run(&hostile_name, &["echo", "hello"])
         .await
         .expect("the name is no part of a command");
     assert_eq!(output.stdout, "hello\n");
+
     run_checked(
         "ssh-keygen",
         &[

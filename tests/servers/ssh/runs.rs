@@ -1,5 +1,5 @@
-//! Tests complete reboots on the simulated cluster in real time, with one node behind a real SSH server. Covers a
-//! reboot that drops the connection, a host that keeps its boot ID and a host that never returns.
+//! Tests complete reboots on the simulated cluster in real time, with one node behind a real SSH server.
+//! Covers a reboot that drops the connection, a host that keeps its boot ID and a host that never returns.
 
 use super::machine::{RebootBehavior, SshHost};
 use crate::outcomes::{describe_step, describe_steps, run_to_completion};
@@ -32,9 +32,11 @@ impl Fixture {
     fn new(outcome: RebootOutcome, behavior: RebootBehavior) -> Self {
         let mut env = TestEnv::with_pace(SMALL_CLUSTER, None, Pace::new(20.0));
         // Use the short timeout only for events that never happen.
-        let (short, long) = (Duration::from_secs(5), Duration::from_mins(2));
+        let short = Duration::from_secs(5);
+        let long = Duration::from_mins(2);
         let machine = env.sim.machine(NODE).expect("a machine").clone();
         machine.set_reboot_outcome(outcome);
+
         let host = SshHost::start(&machine, behavior);
         env.backends.hosts = Some(host.hosts.clone());
         env.backends.settings.timing = Timing {
@@ -132,6 +134,7 @@ async fn unchanged_boot_id_fails_run_without_second_request() {
         (RebootOutcome::KeepsBootId, StepKind::Back, "has not rebooted yet"),
         (RebootOutcome::Ignored, StepKind::Down, "has not rebooted yet"),
     ];
+
     for (outcome, step, expected) in cases {
         let fixture = Fixture::new(outcome, RebootBehavior::Exits);
         let view = fixture.run_reboot().await;
@@ -143,6 +146,7 @@ async fn unchanged_boot_id_fails_run_without_second_request() {
             "{outcome:?}: {}",
             fixture.held_lease()
         );
+
         // Resuming the run does not request another reboot either.
         let view = fixture.resume_run().await;
         assert_eq!(view.state, RunState::Failed, "{outcome:?}: {}", describe_steps(&view));

@@ -69,9 +69,11 @@ impl Server {
         let dir = tempfile::tempdir().expect("directory");
         let path = dir.path();
         generate_key(path, "good", "ed25519", "");
+
         let host_keys = kinds.iter().map(|kind| generate_key(path, &format!("host_{kind}"), kind, ""));
         let host_keys: Vec<PathBuf> = host_keys.collect();
         std::fs::copy(path.join("good.pub"), path.join("authorized")).expect("copy");
+
         let port = free_port();
         let file = |name: &str| path.join(name).display().to_string();
         let mut config = String::new();
@@ -80,16 +82,19 @@ impl Server {
         for key in &host_keys {
             let _ = writeln!(config, "HostKey {}", key.display());
         }
+
         let _ = writeln!(config, "AuthorizedKeysFile {}\nPasswordAuthentication no", file("authorized"));
         // Override `HOME` to skip the user's shell startup files, which are irrelevant here and can be slow.
         let _ = writeln!(config, "SetEnv HOME={}", path.display());
         let _ =
             writeln!(config, "KbdInteractiveAuthentication no\nPermitRootLogin prohibit-password\n{extra}");
         std::fs::write(path.join("sshd_config"), config).expect("write");
+
         let user = run_checked("id", &["-un"]).trim().to_owned();
         if user == "root" {
             std::fs::create_dir_all("/run/sshd").expect("the directory that sshd runs in");
         }
+
         let process = spawn_sshd(&path.join("sshd_config"));
         let mut server = Self { dir, port, user, process };
         server.wait_until_listening();
@@ -249,6 +254,7 @@ impl Agent {
                 |error| panic_not_installed("ssh-agent", &error),
                 |process| Self { socket: socket.clone(), process },
             );
+
         for _ in 0..200 {
             if std::os::unix::net::UnixStream::connect(&socket).is_ok() {
                 return agent;

@@ -1,5 +1,6 @@
-//! Tests the detection of sudo privileges against a real sudo. Each case mounts its own sudoers file in a private
-//! namespace, so the machine is not modified. This requires root; otherwise the cases are skipped with a notice.
+//! Tests the detection of sudo privileges against a real sudo. Each case mounts its own sudoers file in a
+//! private namespace, so the machine is not modified. This requires root; otherwise the cases are skipped
+//! with a notice.
 
 use super::server::{Server, run_program};
 use super::test_node;
@@ -8,14 +9,18 @@ use pitstop_testkit::require;
 
 const REBOOT: &str = "/usr/bin/systemctl reboot";
 
-/// Starts a server that runs commands as an unprivileged user, with the given sudoers rules and a German locale.
+/// Starts a server that runs commands as an unprivileged user, with the given sudoers rules and a German
+/// locale.
 fn server_with_sudoers(sudoers: &str) -> Server {
     let dir = tempfile::tempdir().expect("dir").keep();
-    let (rules, script) = (dir.join("sudoers"), dir.join("as-nobody"));
+    let rules = dir.join("sudoers");
+    let script = dir.join("as-nobody");
     std::fs::write(&rules, format!("{sudoers}\n")).expect("write");
+
     // sudo only reads rules that are owned by root.
     must_succeed("chown", &["0:0", &rules.display().to_string()]);
     must_succeed("chmod", &["440", &rules.display().to_string()]);
+
     let text = format!(
         "#!/bin/sh\nexport LC_ALL=C.UTF-8 LANGUAGE=de\nexec unshare -m -- sh -c 'mount --bind {} /etc/sudoers && exec setpriv --reuid nobody --regid nogroup \
          --clear-groups sh -c \"$SSH_ORIGINAL_COMMAND\"'\n",
@@ -54,11 +59,13 @@ async fn classifies_sudoers_rules() {
         pitstop_testkit::requirements::skip("needs sudo, root and a mount namespace");
         return;
     }
+
     assert_eq!(detect_privilege("nobody ALL=(ALL:ALL) NOPASSWD: ALL").await, Privilege::Sudo);
     assert_eq!(
         detect_privilege(&format!("nobody ALL=(root) NOPASSWD: {REBOOT}")).await,
         Privilege::RebootOnly
     );
+
     // Common spellings of the rule, and rules that may precede it.
     for rule in [
         "nobody ALL=(root) NOPASSWD: /bin/systemctl reboot",
@@ -68,9 +75,11 @@ async fn classifies_sudoers_rules() {
     ] {
         assert_eq!(detect_privilege(rule).await, Privilege::RebootOnly, "{rule}");
     }
+
     // `use_pty` makes no difference, even though pitstop allocates no terminal.
     let with_pty = format!("Defaults use_pty\nnobody ALL=(root) NOPASSWD: {REBOOT}");
     assert_eq!(detect_privilege(&with_pty).await, Privilege::RebootOnly);
+
     for (rules, expected) in [
         ("nobody ALL=(ALL:ALL) ALL".to_owned(), "requires a password"),
         (

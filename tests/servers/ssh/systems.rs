@@ -1,5 +1,5 @@
-//! Tests the detection of reboot blockers from the command output of various distributions, through a real SSH server.
-//! Locks are real, held on files that a stub `stat` presents as the package managers' lock files.
+//! Tests the detection of reboot blockers from the command output of various distributions, through a real
+//! SSH server. Locks are real, held on files that a stub `stat` presents as the package managers' lock files.
 
 use super::server::Server;
 use super::test_node;
@@ -27,15 +27,18 @@ impl StubHost {
             // The result must not depend on whether root runs the tests.
             ("sudo", "shift; exec \"$@\""),
         ];
+
         for (name, text) in defaults.iter().chain(programs) {
             let path = dir.join(name);
             std::fs::write(&path, format!("#!/bin/sh\n{text}\n")).expect("write");
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).expect("mode");
         }
+
         let wrapper = dir.join("answer");
         let text = format!("#!/bin/sh\nPATH={}:$PATH\nexec sh -c \"$SSH_ORIGINAL_COMMAND\"\n", dir.display());
         std::fs::write(&wrapper, text).expect("write");
         std::fs::set_permissions(&wrapper, std::fs::Permissions::from_mode(0o755)).expect("mode");
+
         let server = Server::start(&format!("ForceCommand {}", wrapper.display()));
         Self { server, programs: dir }
     }
@@ -82,7 +85,8 @@ async fn locked_ostree_deployment_is_no_reason_to_reboot() {
 async fn slow_needs_restarting_hides_no_marker_and_is_not_taken_for_a_no() {
     require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let slow = ("dnf", "exec sleep 35");
-    let (with_marker, without) = ([slow, ("stat", "echo '5 5 /run/reboot-needed'")], [slow]);
+    let with_marker = [slow, ("stat", "echo '5 5 /run/reboot-needed'")];
+    let without = [slow];
     let (with_marker, without) = tokio::join!(needs_reboot(&with_marker), needs_reboot(&without));
     assert!(matches!(with_marker, RebootRequirement::Needed(_)), "{with_marker:?}");
     assert!(matches!(without, RebootRequirement::Unknown(_)), "{without:?}");
@@ -127,6 +131,7 @@ async fn detects_package_transaction_on_each_distribution() {
         let findings = StubHost::new(&[(program, text)]).findings(check).await;
         assert!(matches!(&findings[..], [(true, _)]), "{system}: {findings:?}");
     }
+
     let daemon = ("pgrep", "echo '77 /usr/bin/rpm-ostree start-daemon'");
     let busy = ("rpm-ostree", "printf 'State: busy\\nTransaction: upgrade\\n'");
     let findings = StubHost::new(&[daemon, busy]).findings("package-manager").await;
@@ -159,6 +164,7 @@ async fn detects_held_package_manager_lock() {
         format!("echo \"$(/usr/bin/stat -c '%D %i' {}) /var/lib/rpm/.rpm.lock\"; exit 1", path.display());
     let host = StubHost::new(&[("stat", &stat)]);
     assert_eq!(host.findings("package-manager").await, []);
+
     file.lock().expect("locked");
     let findings = host.findings("package-manager").await;
     let expected = format!(

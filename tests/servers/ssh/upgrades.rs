@@ -1,5 +1,5 @@
-//! Tests the host commands that an upgrade uses, through a real SSH server: package queries on various distributions
-//! and detached systemd units.
+//! Tests the host commands that an upgrade uses, through a real SSH server: package queries on various
+//! distributions and detached systemd units.
 
 use super::systems::StubHost;
 use super::test_node;
@@ -50,9 +50,11 @@ async fn finds_removed_flag_in_kubelet_drop_in() {
     let root = tempfile::tempdir().expect("dir");
     let drop_ins = root.path().join("etc/systemd/system/kubelet.service.d");
     std::fs::create_dir_all(&drop_ins).expect("made");
+
     let line = "Environment=KUBELET_EXTRA_ARGS=--pod-infra-container-image=pause:3.9\n";
     std::fs::write(drop_ins.join("20-pause.conf"), line).expect("written");
     std::fs::write(drop_ins.join("30-before.conf"), format!("# {line}")).expect("written");
+
     // Use the real grep, with the temporary directory as the host's root.
     let grep = format!(
         "cd {}; for word; do shift; case $word in /[euv]??/*) word=.$word ;; esac; set -- \"$@\" \"$word\"; done\n\
@@ -82,21 +84,26 @@ async fn detached_unit_reports_output_and_exit_status() {
         "for word; do shift; case \"$word\" in --unit=*) name=${{word#--unit=}} ;; --) break ;; esac; done\n\
          \"$@\" >{dir_path}/$name.log 2>&1; echo $? >{dir_path}/$name.status"
     );
+
     let control = format!(
         "for name; do :; done\n[ \"$1\" = show ] || {{ rm -f {dir_path}/$name.*; exit 0; }}\n\
          [ -f {dir_path}/$name.status ] || {{ echo LoadState=not-found; exit 0; }}\nstatus=$(cat {dir_path}/$name.status)\n\
          if [ $status = 0 ]; then echo ActiveState=active; echo SubState=exited; else echo ActiveState=failed; echo Result=exit-code; fi\n\
          echo LoadState=loaded; echo ExecMainStatus=$status; echo InvocationID=$name"
     );
+
     let journal = format!("for word; do :; done\ncat {dir_path}/${{word#_SYSTEMD_INVOCATION_ID=}}.log");
     let host = StubHost::new(&[("systemd-run", &run), ("systemctl", &control), ("journalctl", &journal)]);
-    let (hosts, node) = (host.server.hosts(), test_node());
+    let hosts = host.server.hosts();
+    let node = test_node();
     let permit = permit(Kind::Reboot, &[node.name.as_str()]);
     assert_eq!(hosts.fetch_unit(&node, "pitstop-x").await.expect("an answer"), None);
+
     let argv = ["sh", "-c", "echo 'one $HOME * two'; echo token=abc >&2; exit 3"].map(str::to_owned);
     hosts.start_unit(&node, "pitstop-x", &argv, &permit).await.expect("begun");
     let unit = hosts.fetch_unit(&node, "pitstop-x").await.expect("an answer").expect("a unit");
     assert_eq!(unit.exit_code, Some(3));
+
     let lines = hosts.fetch_unit_log(&node, &unit).await.expect("lines");
     assert_eq!(lines.first().map(String::as_str), Some("one $HOME * two"));
     hosts.remove_unit(&node, &unit, "pitstop-x").await.expect("forgotten");

@@ -1,5 +1,5 @@
-//! A minimal mock of Azure Blob Storage and Google Cloud Storage, with blocks, block lists, multipart uploads and
-//! blobs.
+//! A minimal mock of Azure Blob Storage and Google Cloud Storage, with blocks, block lists, multipart uploads
+//! and blobs.
 
 use axum::Router;
 use axum::body::Bytes;
@@ -34,6 +34,7 @@ impl MockBlobStore {
             .fallback(handle_request)
             .layer(DefaultBodyLimit::disable())
             .with_state(self.clone());
+
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("address");
         tokio::spawn(async move {
@@ -108,7 +109,9 @@ async fn handle_request(
     if state.rejects_all || !is_authorized {
         return error_response(StatusCode::FORBIDDEN, "AuthenticationFailed");
     }
-    let (path, query) = (uri.path().to_owned(), uri.query().unwrap_or_default().to_owned());
+
+    let path = uri.path().to_owned();
+    let query = uri.query().unwrap_or_default().to_owned();
     let param = |name: &str| query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
     match (method, param("comp").or(param("uploadId")).or(param("uploads"))) {
         (Method::POST, Some("")) => {

@@ -1,5 +1,5 @@
-//! Tests the real binary with object stores that are configured through the environment: S3, GCS, Azure and stores
-//! behind a proxy.
+//! Tests the real binary with object stores that are configured through the environment: S3, GCS, Azure and
+//! stores behind a proxy.
 
 use super::blobs::{AZURE_STORAGE_NAME, MockBlobStore};
 use super::proxy::{Proxy, start_tls_terminator};
@@ -11,7 +11,8 @@ use std::process::Output;
 
 const AZURE_KEY: &str = "cGxhbnRlZC1henVyZS1rZXk=";
 
-/// Runs `pitstop snapshot --to` with extra environment variables. Also returns stdout and stderr as one string.
+/// Runs `pitstop snapshot --to` with extra environment variables. Also returns stdout and stderr as one
+/// string.
 fn run_snapshot(served: &ServedCluster, to: &str, environment: &[(&str, &str)]) -> (Output, String) {
     let mut command = served.command();
     command.args(["snapshot", "--to", to]).envs(environment.iter().copied());
@@ -61,8 +62,8 @@ async fn gcs_multipart_upload_succeeds_and_bad_credentials_are_reported() {
     );
 }
 
-/// Installs a stub program that prints `text` if called with `args` and fails otherwise. Returns a `PATH` that contains
-/// it.
+/// Installs a stub program that prints `text` if called with `args` and fails otherwise. Returns a `PATH`
+/// that contains it.
 fn install_stub(served: &ServedCluster, name: &str, args: &str, text: &str) -> String {
     let dir = served.home().join("bin");
     std::fs::create_dir_all(&dir).expect("dir");
@@ -81,9 +82,11 @@ async fn aws_sso_and_role_profiles_use_aws_cli() {
     let store = serve(&root).await;
     let to = format!("s3://{BUCKET}/etcd");
     std::fs::create_dir_all(served.home().join(".aws")).expect("dir");
+
     let config = "[profile sso]\nsso_session = work\nsso_account_id = 1\nsso_role_name = backup\n\
                   [profile role]\nrole_arn = arn:aws:iam::1:role/backup\nsource_profile = sso\n";
     std::fs::write(served.home().join(".aws/config"), config).expect("write");
+
     let printed =
         format!("{{\"Version\": 1, \"AccessKeyId\": \"{KEY_ID}\", \"SecretAccessKey\": \"{SECRET}\"}}");
     for (profile, expected_objects) in [("sso", 2), ("role", 4)] {
@@ -94,6 +97,7 @@ async fn aws_sso_and_role_profiles_use_aws_cli() {
         assert_eq!(output.status.code(), Some(0), "{text}");
         assert_eq!(list_objects(&root).len(), expected_objects);
     }
+
     let (output, text) = run_snapshot(
         &served,
         &to,
@@ -101,6 +105,7 @@ async fn aws_sso_and_role_profiles_use_aws_cli() {
     );
     assert_eq!(output.status.code(), Some(1), "{text}");
     assert!(text.contains("could not run aws"), "{text}");
+
     // With instance metadata disabled, no instance role is looked up.
     let none = [("AWS_ENDPOINT_URL", store.as_str()), ("AWS_EC2_METADATA_DISABLED", "true")];
     let (_, text) = run_snapshot(&served, &to, &none);
@@ -114,6 +119,7 @@ async fn gcs_federated_credentials_use_gcloud() {
     let store = blobs.serve().await;
     let login = served.home().join("login.json");
     std::fs::write(&login, "{\"type\": \"external_account\"}").expect("write");
+
     let path =
         install_stub(&served, "gcloud", "auth application-default print-access-token", "planted-token");
     let environment = [
@@ -122,6 +128,7 @@ async fn gcs_federated_credentials_use_gcloud() {
         ("GOOGLE_ALLOW_HTTP", "true"),
         ("PATH", &path),
     ];
+
     let (output, printed) = run_snapshot(&served, &format!("gs://{BUCKET}/etcd"), &environment);
     assert_eq!(output.status.code(), Some(0), "{printed}");
     assert!(has_complete_upload(&blobs) && !printed.contains("planted-token"), "{printed}");
@@ -139,6 +146,7 @@ async fn accepts_azure_cli_environment_variables() {
         ("AZURE_STORAGE_KEY", AZURE_KEY),
         ("AZURE_STORAGE_SERVICE_ENDPOINT", &endpoint),
     ];
+
     for (count, environment) in
         [(2, &separate_vars[..]), (4, &[("AZURE_STORAGE_CONNECTION_STRING", connection.as_str())][..])]
     {

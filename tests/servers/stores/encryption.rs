@@ -46,6 +46,7 @@ async fn age_decrypts_only_with_recipient_keys() {
     let (ann, for_ann) = generate_identity(dir, "ann.key");
     let (bob, for_bob) = generate_identity(dir, "bob.key");
     let (eve, _) = generate_identity(dir, "eve.key");
+
     // Cover the edge cases around age's 64 KiB chunk boundaries.
     for length in [0, 1, 65_535, 65_536, 65_537, 131_072, 1_000_000] {
         let (file, bytes) = write_backup(dir, length);
@@ -53,13 +54,16 @@ async fn age_decrypts_only_with_recipient_keys() {
             .await
             .expect("sealed");
         assert!(!file.exists(), "only the encrypted file remains");
+
         for key in [&ann, &bob] {
             let decrypted = decrypt(key, &encrypted);
             assert!(decrypted.status.success(), "{length}: {}", String::from_utf8_lossy(&decrypted.stderr));
             assert!(decrypted.stdout == bytes, "{length}: other bytes");
         }
+
         let refused = decrypt(&eve, &encrypted);
         assert!(!refused.status.success() && refused.stdout.is_empty(), "{length}");
+
         let mut bytes = std::fs::read(&encrypted).expect("read");
         let last = bytes.len() - 1;
         bytes[last] ^= 1;

@@ -1,5 +1,5 @@
-//! Tests uploads to object storage against a real S3 server, including wrong credentials and connections that drop or
-//! corrupt data.
+//! Tests uploads to object storage against a real S3 server, including wrong credentials and connections that
+//! drop or corrupt data.
 
 mod blobs;
 mod clouds;
@@ -85,6 +85,7 @@ impl Fixture {
                 }
             }
         }
+
         names.sort();
         names
     }
@@ -114,18 +115,23 @@ async fn upload_is_verified_and_includes_sidecar() {
         .expect("copied");
     assert_eq!(copied.location, format!("s3://{BUCKET}/etcd/prod/{FILE_NAME}"));
     assert_eq!(copied.size, FILE_SIZE as u64);
+
     let reported = reported.into_inner().expect("lock");
     assert_eq!(reported.last(), Some(&(2 * FILE_SIZE as u64, 2 * FILE_SIZE as u64)), "sent and read back");
     let remote = fixture.dir.path().join("s3").join(BUCKET).join("etcd/prod");
     assert_eq!(fixture.list_objects(), [FILE_NAME.to_owned(), format!("{FILE_NAME}.json")]);
+
     for name in [FILE_NAME.to_owned(), format!("{FILE_NAME}.json")] {
-        let (local, remote) = (fixture.dir.path().join(&name), remote.join(&name));
+        let local = fixture.dir.path().join(&name);
+        let remote = remote.join(&name);
         assert_eq!(std::fs::read(local).expect("here"), std::fs::read(remote).expect("there"), "{name}");
     }
+
     let retry = fixture.copy(&fixture.endpoint).await.expect("an earlier try of the same file counts");
     assert_eq!(retry.size, FILE_SIZE as u64);
     let other = remote.join(format!("{FILE_NAME}.json"));
     std::fs::write(&other, "{}").expect("another sidecar");
+
     let retry = fixture.copy(&fixture.endpoint).await.expect_err("another one is there");
     assert_eq!(retry.kind, FailureKind::Conflict);
     assert!(retry.to_string().contains("not overwriting"), "{retry}");
@@ -154,6 +160,7 @@ async fn supports_credential_process() {
         let text = format!("[backup]\ncredential_process = {process}\n");
         std::fs::write(fixture.dir.path().join("credentials"), text).expect("write");
     };
+
     let printed = fixture.dir.path().join("printed");
     let text =
         format!("{{\"Version\": 1, \"AccessKeyId\": \"{KEY_ID}\", \"SecretAccessKey\": \"{SECRET}\"}}");
@@ -161,6 +168,7 @@ async fn supports_credential_process() {
     profile(&format!("cat {}", printed.display()));
     fixture.copy(&fixture.endpoint).await.expect("copied");
     profile(&format!("cat {}; echo the vault is sealed >&2; exit 2", printed.display()));
+
     let error = fixture.copy(&fixture.endpoint).await.expect_err("no credentials");
     assert_eq!(error.kind, FailureKind::Unauthorized, "{error}");
     assert!(error.to_string().contains("the vault is sealed"), "{error}");
@@ -245,15 +253,18 @@ async fn copies_to_local_directory() {
         std::fs::read(&fixture.file).expect("read")
     );
     assert!(other.join(format!("{FILE_NAME}.json")).exists());
+
     let retry = || async {
         fixture
             .upload(&to, "")
             .copy(&fixture.file, |_, _| {}, &CancellationToken::new(), &snapshot_permit())
             .await
     };
+
     retry().await.expect("an earlier try of the same file counts");
     std::fs::write(other.join(FILE_NAME), "spoiled").expect("write");
     assert_eq!(retry().await.expect_err("differs from the sidecar").kind, FailureKind::Conflict);
+
     let denied = rows::permit(Kind::Drain, &["w"]);
     let error =
         fixture.upload(&to, "").copy(&fixture.file, |_, _| {}, &CancellationToken::new(), &denied).await;

@@ -17,7 +17,8 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Starts a proxy that forwards to `http://HOST:PORT`. If `auth` (`USER:PASSWORD`) is set, clients must present it.
+    /// Starts a proxy that forwards to `http://HOST:PORT`. If `auth` (`USER:PASSWORD`) is set, clients must
+    /// present it.
     pub async fn start(target: &str, auth: Option<&str>) -> Self {
         let target = target.trim_start_matches("http://").to_owned();
         let auth = auth.map(|auth| base64::engine::general_purpose::STANDARD.encode(auth));
@@ -53,9 +54,11 @@ async fn forward_connection(
             _ => return,
         }
     }
+
     let text = String::from_utf8_lossy(&head).into_owned();
     let request_line = text.lines().next().unwrap_or_default().to_owned();
     request_lines.lock().expect("lock").push(request_line.clone());
+
     let has_credentials = |auth: &String| {
         text.contains(&format!("roxy-authorization: Basic {auth}\r\n"))
             || text.contains(&format!("Proxy-Authorization: Basic {auth}\r\n"))
@@ -67,6 +70,7 @@ async fn forward_connection(
         return;
     }
     let Ok(mut upstream) = TcpStream::connect(&target).await else { return };
+
     let result = if request_line.starts_with("CONNECT ") {
         client.write_all(b"HTTP/1.1 200 Connected\r\n\r\n").await
     } else {
@@ -77,7 +81,8 @@ async fn forward_connection(
     }
 }
 
-/// Serves TLS for `name` in front of a server. Returns the listen address and the CA certificate in PEM format.
+/// Serves TLS for `name` in front of a server. Returns the listen address and the CA certificate in PEM
+/// format.
 pub async fn start_tls_terminator(target: &str, name: &str) -> (String, String) {
     let target = target.trim_start_matches("http://").to_owned();
     let authority = Authority::generate("store-ca").expect("authority");
@@ -93,12 +98,14 @@ pub async fn start_tls_terminator(target: &str, name: &str) -> (String, String) 
         .with_no_client_auth()
         .with_single_cert(certs, key)
         .expect("a certificate with its key");
+
     let acceptor = TlsAcceptor::from(Arc::new(config));
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("address").to_string();
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            let (acceptor, target) = (acceptor.clone(), target.clone());
+            let acceptor = acceptor.clone();
+            let target = target.clone();
             tokio::spawn(async move {
                 let Ok(mut client) = acceptor.accept(client).await else { return };
                 let Ok(mut upstream) = TcpStream::connect(&target).await else { return };

@@ -1,5 +1,5 @@
-//! A directory-backed S3 server that requires checksums like a bucket with Object Lock, and a TCP proxy that injects
-//! faults.
+//! A directory-backed S3 server that requires checksums like a bucket with Object Lock, and a TCP proxy that
+//! injects faults.
 
 use axum::http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -25,6 +25,7 @@ pub async fn serve(root: &Path) -> String {
     std::fs::create_dir_all(root.join(BUCKET)).expect("a bucket");
     let mut builder = S3ServiceBuilder::new(FileSystem::new(root).expect("a directory"));
     builder.set_auth(SimpleAuth::from_single(KEY_ID, SECRET));
+
     let service = builder.build();
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("address");
@@ -94,7 +95,8 @@ async fn forward_connection(client: TcpStream, upstream: TcpStream, fault: Netwo
     let (mut client_read, mut client_write) = client.into_split();
     let (mut upstream_read, mut upstream_write) = upstream.into_split();
     let upload = async {
-        let (mut buffer, mut sent) = (vec![0; 64 * 1024], 0);
+        let mut buffer = vec![0; 64 * 1024];
+        let mut sent = 0;
         while let Ok(count @ 1..) = client_read.read(&mut buffer).await {
             sent += count;
             if matches!(fault, NetworkFault::DropConnections(first) if number < first && sent > 100_000) {
@@ -105,8 +107,10 @@ async fn forward_connection(client: TcpStream, upstream: TcpStream, fault: Netwo
             }
         }
     };
+
     let download = async {
-        let (mut buffer, mut received) = (vec![0; 64 * 1024], 0);
+        let mut buffer = vec![0; 64 * 1024];
+        let mut received = 0;
         let mut is_altered = false;
         while let Ok(count @ 1..) = upstream_read.read(&mut buffer).await {
             received += count;
@@ -119,6 +123,7 @@ async fn forward_connection(client: TcpStream, upstream: TcpStream, fault: Netwo
             }
         }
     };
+
     tokio::select! {
         () = upload => {}
         () = download => {}

@@ -76,11 +76,13 @@ fn resolve_with_surge(moment: Moment) {
         if moment == Moment::Draining {
             set_min_available(&env, 1);
         }
+
         let mut pod = TestJob::detached(&env, ID, "roll worker-1").pod_on("cp-1").await;
         if moment == Moment::WaitingBeforeCordon {
             // This is also how long a node stays postponed.
             pod.runner.backends.settings.timing.ready_timeout = Duration::from_secs(30);
         }
+
         let tighten_after_forecast = |event: &RunEvent| {
             let RunChange::Child { child, .. } = &event.change else { return };
             if matches!(&child.change, RunChange::StepEnded { outcome: Outcome::Done(text), .. } if text.contains("cordoned"))
@@ -88,6 +90,7 @@ fn resolve_with_surge(moment: Moment) {
                 set_min_available(&env, 2);
             }
         };
+
         let console = open_console(&env, async |driver| {
             let sign = match moment {
                 Moment::Postponed => "is postponed until",
@@ -96,19 +99,23 @@ fn resolve_with_surge(moment: Moment) {
             };
             driver.wait_for(sign).await;
             driver.wait_for("B resolve").await;
+
             let is_cordoned = env.nodes().iter().any(|node| node["spec"]["unschedulable"] == true);
             assert_eq!(is_cordoned, moment == Moment::Draining);
+
             driver.type_text("B").await;
             driver.wait_for("surge").await;
             driver.press(KeyCode::Enter, KeyModifiers::NONE).await;
             driver.wait_for("Type the name: till").await;
             driver.wait_for_dialog("Enter apply").await;
             driver.type_line("till").await;
+
             let started = tokio::time::Instant::now();
             driver.wait_for("roll done in").await;
             assert!(started.elapsed() < Duration::from_mins(4), "{:?}", started.elapsed());
             driver.hang_up();
         });
+
         let (ending, ()) = tokio::join!(Box::pin(pod.run(tighten_after_forecast)), Box::pin(console));
         assert_eq!((ending.exit, reboots(&env, ["worker-1"])), (Exit::Done, [1]), "{}", ending.summary);
         assert_eq!(env.sim.store().get(&DEPLOYMENTS, "shop", "till").unwrap()["spec"]["replicas"], 2);

@@ -137,30 +137,37 @@ pub(super) async fn pause(env: &TestEnv, id: &str) {
 async fn pause_finishes_the_node_and_survives_a_change_of_runner() {
     let env = TestEnv::new(CLUSTER);
     let mut job = TestJob::detached(&env, ID, ROLL_WORKERS);
-    let (first, second) = (job.pod_on("cp-1").await, job.pod_on("cp-2").await);
+    let first = job.pod_on("cp-1").await;
+    let second = job.pod_on("cp-2").await;
     let pods = async {
         assert_eq!(first.run(|_| {}).await.exit, Exit::HandedOver);
         sleep(Duration::from_secs(20)).await;
         second.run(|_| {}).await
     };
+
     let user = async {
         let mut client = Client::attach(laptop(&env), ID).await;
         client.until(is_working_on_a_node).await;
         client.send(RunCommand::Pause).await.unwrap();
         first.runner.terminate.cancel();
         client.until(|view| view.contact == Some(Contact::HandingOver)).await;
+
         let view = client.until_state(RunState::Paused).await;
         assert_eq!((view.paused_by.as_deref(), view.contact), (Some(BOB), Some(Contact::Live)));
+
         sleep(Duration::from_mins(2)).await;
         assert_eq!(reboots(&env, WORKERS), [1, 0, 0]);
         assert!(env.nodes().iter().all(|node| node["spec"]["unschedulable"] != true));
         assert!(attach::reach(&client.backends, "roll-", drop).await.is_some());
+
         client.send(resume()).await.unwrap();
         client.until(|view| view.ended.is_some()).await
     };
+
     let (ending, view) = tokio::join!(Box::pin(pods), Box::pin(user));
     assert_eq!((ending.exit, view.state), (Exit::Done, RunState::Done), "{}", ending.summary);
     assert_eq!(reboots(&env, WORKERS), [1, 1, 1]);
+
     let by_bob: Vec<String> =
         decisions(&env).await.into_iter().filter(|(by, _)| by == BOB).map(|(_, what)| what).collect();
     assert_eq!(by_bob, ["paused the roll after the current node", "resumed"]);
@@ -180,6 +187,7 @@ async fn retry_counts_only_for_its_attempt() {
         ..RequestFilter::default()
     };
     env.sim.faults().add(Rule::always(patches, Effect::Fail(422)));
+
     let user = async {
         let mut client = Client::attach(laptop(&env), id).await;
         let first = client.until_state(RunState::Failed).await.position();
@@ -193,6 +201,7 @@ async fn retry_counts_only_for_its_attempt() {
         assert!(client.send(RunCommand::HandOver).await.is_err());
         client.send(RunCommand::Retry).await.unwrap();
     };
+
     let (ending, ()) = tokio::join!(Box::pin(pod.run(|_| {})), Box::pin(user));
     assert_eq!(ending.exit, Exit::Done, "{}", ending.summary);
     assert_eq!(decisions(&env).await, vec![(BOB.to_owned(), "retried".to_owned()); 2]);
@@ -206,19 +215,23 @@ async fn resume_checks_again_and_passes_only_what_is_fixed_or_accepted() {
         let mut pod = TestJob::detached(&env, ID, "roll worker-1").pod_on("cp-1").await;
         // This is also how long a node stays postponed.
         pod.runner.backends.settings.timing.ready_timeout = Duration::from_secs(30);
+
         let user = async {
             let mut client = Client::attach(laptop(&env), ID).await;
             let forecasts = |view: &RunView| {
                 let steps = &view.decision_target().0.steps;
                 steps.iter().find(|step| step.step.kind == StepKind::Predict).unwrap().attempts
             };
+
             client.until_state(RunState::Waiting).await;
             client.send(resume()).await.unwrap();
             client.until(|view| view.state == RunState::Waiting && forecasts(view) == 2).await;
             assert!(env.nodes().iter().all(|node| node["spec"]["unschedulable"] != true));
+
             let accept =
                 |name: &str| RunCommand::Resume { accept: [(name.to_owned(), "known".to_owned())].into() };
             assert!(client.send(accept("etcd-quorum")).await.is_err());
+
             if !is_fixed {
                 client.send(accept("drain-blocked")).await.unwrap();
                 client.until(is_working_on_a_node).await;
@@ -228,6 +241,7 @@ async fn resume_checks_again_and_passes_only_what_is_fixed_or_accepted() {
                 client.send(resume()).await.unwrap();
             }
         };
+
         let (ending, ()) = tokio::join!(Box::pin(pod.run(|_| {})), Box::pin(user));
         assert_eq!(ending.exit, Exit::Done, "{}", ending.summary);
         let accepted = (BOB.to_owned(), "overrode check drain-blocked: known".to_owned());
@@ -269,9 +283,11 @@ async fn runner_refuses_commands_that_are_expired_foreign_claimed_or_malformed()
             ("reply.c", json!({"at": now(), "answer": {"claimed": "previous"}}).to_string()),
             ("command.d", "{".to_owned()),
         ];
+
         let add = |map: &mut Value| entries.iter().for_each(|(key, text)| map["data"][*key] = json!(text));
         env.sim.store().modify(&CONFIG_MAPS, "kube-system", "pitstop-status", add).unwrap();
         sleep(Duration::from_secs(10)).await;
+
         let data = &status_object(&env)["data"];
         for (id, reason) in
             [("a", "expired"), ("b", "another run"), ("c", "was replaced"), ("d", "not support")]
@@ -301,21 +317,26 @@ async fn outage_and_silence_are_never_shown_as_live() {
         client.until(|view| view.contact == Some(Contact::Live)).await;
         env.sim.faults().set_connection_for(Connection::Down, Duration::from_secs(45));
         client.until(|view| matches!(view.contact, Some(Contact::Unreachable { .. }))).await;
+
         let view = client.until(|view| !matches!(view.contact, Some(Contact::Unreachable { .. }))).await;
         assert_eq!(view.contact, Some(Contact::Live));
         pod.network.suspend();
+
         let started = now();
         client.until(|view| matches!(view.contact, Some(Contact::Silent { .. }))).await;
         assert!(now().since(started) < Duration::from_mins(1));
         assert!(attach::reach(&client.backends, ID, drop).await.is_none());
+
         let failure = client.send(RunCommand::Abort).await.unwrap_err();
         assert!(failure.message.contains("nothing was changed"), "{failure}");
         assert!(!status_object(&env)["data"].to_string().contains("command."));
+
         let fail =
             |job: &mut Value| job["status"]["conditions"] = json!([{"type": "Failed", "status": "True"}]);
         env.sim.store().modify(&JOBS, "default", "detached", fail).unwrap();
         assert_eq!(client.until(|view| view.ended.is_some()).await.state, RunState::Interrupted);
     };
+
     let runner = async {
         pod.run(|_| {}).await;
         std::future::pending::<()>().await;
@@ -328,7 +349,8 @@ async fn without_access_to_the_status_the_journal_copy_is_followed() {
     let env = TestEnv::new(CLUSTER);
     let pod = TestJob::detached(&env, ID, ROLL_WORKERS).pod_on("cp-1").await;
     let user = async {
-        let (mut network, mut backends) = (Network::default(), laptop(&env));
+        let mut network = Network::default();
+        let mut backends = laptop(&env);
         network.forbidden_path = Some("pitstop-status");
         backends.cluster = network.cluster(&env.sim);
         let mut client = Client::attach(backends, ID).await;
@@ -360,7 +382,9 @@ async fn roll_in_another_terminal_can_be_paused_and_continued() {
         Request { roll: Some(Box::default()), ..Request::new(Kind::Roll, WORKERS.map(Into::into).into()) };
     let policy = Policy::default();
     let mut run = User::new(&env.backends).begin(&request).await.run;
-    let (id, bob) = (run.id.to_string(), laptop(&env));
+    let id = run.id.to_string();
+    let bob = laptop(&env);
+
     let options = RunOptions {
         is_confirmed: true,
         context: None,
@@ -372,7 +396,9 @@ async fn roll_in_another_terminal_can_be_paused_and_continued() {
         painter: Painter::detect(true, false),
         notifier: Notifier::default(),
     };
-    let (mut has_asked, mut has_paused) = (false, false);
+
+    let mut has_asked = false;
+    let mut has_paused = false;
     while let Some(event) = run.events.recv().await {
         match event.change {
             RunChange::NodeRunStarted { .. } if !std::mem::replace(&mut has_asked, true) => {
@@ -403,8 +429,8 @@ async fn skipped_pod_counts_only_for_its_attempt_and_the_report_names_everyone()
         let pods = env.backends.cluster.list_pods_in_namespace("shop").await.unwrap();
         let pod = &pods.iter().find(|pod| pod.node == Some("worker-1".into())).unwrap().key;
         for (name, attempt, reply) in [("a", 9, "has advanced"), ("b", position.attempt, "accepted")] {
-            let (position, expires) =
-                (RunPosition { attempt, ..position.clone() }, now().plus(Duration::from_mins(1)));
+            let position = RunPosition { attempt, ..position.clone() };
+            let expires = now().plus(Duration::from_mins(1));
             let command = json!({"run": id, "position": position, "by": BOB, "expires": expires, "action": {"skip_pod": pod}});
             let add = |map: &mut Value| map["data"][format!("command.{name}")] = json!(command.to_string());
             env.sim.store().modify(&CONFIG_MAPS, "kube-system", "pitstop-status", add).unwrap();
@@ -414,6 +440,7 @@ async fn skipped_pod_counts_only_for_its_attempt_and_the_report_names_everyone()
         }
         (BOB.to_owned(), format!("skipped pod {pod}"))
     };
+
     let (_, decision) = tokio::join!(Box::pin(runner.run(|_| {})), Box::pin(user));
     assert!(decisions(&env).await.contains(&decision));
     let report = RunReport::new(&stored_runs(&env).await[0]);
