@@ -226,8 +226,8 @@ fn after_help_section(command: &Command, path: &str, seen: &mut Vec<(String, Str
         let title = section[0];
         let body = body.join("\n").trim_end().to_owned();
         if title == "Examples:" {
-            // A single example only repeats the description and the usage.
-            if body.lines().count() > 2 {
+            // The guides have the examples of the other commands.
+if ["pitstop", "pitstop completions", "pitstop man"].contains(&path) {
                 text += &format!("\n```sh\n{body}\n```\n");
             }
         } else if let Some((earlier, _)) = seen.iter().find(|(_, text)| *text == body) {
@@ -332,7 +332,7 @@ fn keys() {
 fn entry_section(entry: &Entry, level: &str, summary: &str, usage: &str) -> String {
     let [advice_label, usage_label] = entry.labels();
     let commands = entry.commands.join("\n");
-    let commands = if commands.is_empty() { commands } else { format!("\n```sh\n{commands}\n```\n") };
+    let commands = if commands.is_empty() || entry.kind != "remedy" { String::new() } else { format!("\n```sh\n{commands}\n```\n") };
     let usage =
         if usage.is_empty() { String::new() } else { format!("\n**{usage_label}:** {}\n", inline(usage)) };
     format!(
@@ -359,9 +359,9 @@ fn override_table(entries: &[&Entry]) -> String {
 
 #[test]
 fn checks() {
-    let mut page = "# Checks\n\n`pitstop explain NAME` prints any entry on this page. A result that is unknown counts as \
-        a failure. The table that starts each section shows which checks you can override. An override needs a reason, which is recorded in the run's journal. In the commands, replace the \
-        uppercase words with your own values; `etcdctl` also needs your cluster's endpoints and certificates.\n"
+    let mut page = "# Checks\n\n`pitstop explain NAME` prints any entry on this page, with the commands that find \
+        the cause. An unknown result counts as a failure. Each section starts with the checks that you can \
+        override. An override needs a reason, which is recorded in the run's journal.\n"
         .to_owned();
     let entries = entries();
     for (kind, title) in KINDS.iter().filter(|(kind, _)| *kind != "remedy") {
