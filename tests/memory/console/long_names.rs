@@ -51,7 +51,10 @@ impl Typist<'_> {
             assert!(below_header.contains(text), "{text:?} is missing:\n{screen}");
         }
         assert!(!screen.contains("PgDn") && !screen.contains("not required"), "{screen}");
-        assert!(screen.matches("will not finish").count() <= 1, "{screen}");
+        let dialog = screen.rsplit_once("╭─ ").expect("a dialog").1;
+        let dialog = dialog.split_once('╯').expect("its end").0;
+        assert!(dialog.matches("will not finish").count() <= 1, "{screen}");
+        assert!(!dialog.contains("for remedies"), "{screen}");
         self.press(keys).await;
     }
 }
@@ -184,15 +187,15 @@ fn remedies_for_a_lost_node_show_their_essentials() {
 
 #[test]
 fn decisions_about_a_stopped_run_show_their_essentials() {
-    play_in(&SMALL.replace("cordoned = true", "lost = \"7m\""), async |user| {
+    play_in(&SMALL.replace("6hm5\"", "6hm5\", host = { disabled = \"kubelet\" }"), async |user| {
         user.press(&format!(":reboot {WORKER}\n")).await;
-        user.answer(&["Preflight failed", WORKER, "9xq2", "Enter start"], "6hm5\n").await;
+        user.answer(&["Preflight failed", WORKER, "kubelet", "Enter start"], "6hm5\n").await;
         user.see("T retry").await;
 
         user.press("T").await;
         user.answer(&["y retry", "6hm5"], "\x1b").await;
         user.press("O").await;
-        user.answer(&["Enter accept", "6hm5", "9xq2", "Reason"], "\x1b").await;
+        user.answer(&["Enter accept", "6hm5", "kubelet", "Reason"], "\x1b").await;
     });
 }
 
@@ -202,6 +205,7 @@ fn skipping_a_node_shows_its_essentials() {
         user.press(":upgrade v1.35.0\n").await;
         user.answer(&["checks passed"], "v1.35.0\n").await;
         user.answer(&["y snapshot"], "y").await;
+        user.answer(&["y download"], "y").await;
         user.answer(&["m4qd?"], "\x1bK").await;
         user.answer(&["y skip", "m4qd"], "\x1b").await;
     });
@@ -228,8 +232,7 @@ fn unknown_host_key_shows_its_essentials() {
         let mut user = Typist { console, env, keys: 0 };
         user.see("SSH prompt: a").await;
         user.press("a").await;
-        user.answer(&["Trust the host key", "SHA256:", "control-plane-europe-west4", "Enter trust"], "\x1b")
-            .await;
+        user.answer(&["Trust the host key", "SHA256:", OTHER_WORKER, "y trust"], "\x1b").await;
         console.hang_up();
     });
 }

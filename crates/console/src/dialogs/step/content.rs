@@ -289,7 +289,16 @@ fn forecast_facts(run: &RunView) -> Vec<Fact> {
         _ => (FactTone::Attention, "unavailable; the drain may not finish".to_owned()),
     };
 
-    let mut facts = vec![Fact::with_tone(tone, "forecast", text)];
+    // A warning repeats its findings for each pod, which is a detail here.
+    let mut facts = if predict.state.is_done() && !predict.gates.is_empty() {
+        let mut facts =
+            labeled_list(tone, "forecast", predict.gates.iter().map(|gate| gate.evidence.clone()));
+        facts.push(Fact::with_tone(FactTone::Dim, "", text));
+        facts
+    } else {
+        vec![Fact::with_tone(tone, "forecast", text)]
+    };
+
     let items = predict.progress.as_ref().map_or(&[][..], |progress| &progress.items);
     facts.extend(
         items.iter().take(MAX_FORECAST_ITEMS).map(|item| Fact::with_tone(FactTone::Dim, "", item.clone())),
