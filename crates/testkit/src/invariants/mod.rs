@@ -1,5 +1,4 @@
-//! Checks pitstop's safety guarantees against the history of a cluster. docs/concepts/safety.md lists the
-//! invariants.
+//! Checks pitstop's safety guarantees against the history of a cluster. docs/concepts/safety.md lists them.
 
 mod evidence;
 mod programs;
