@@ -95,8 +95,11 @@ impl HostSession {
         let refused = RejectedKey::default();
         let guard = HostKeyVerifier::new(known_hosts, hop, Arc::clone(&refused));
 
-        // A tunnel that closes indicates nothing about the host at its far end.
-        let is_direct = !is_tunneled && hop.proxy_command.is_none();
+        // A tunnel that closes indicates nothing about the host at its far end. A port on this machine is
+        // usually the near end of one.
+        let is_local = target.host == "localhost"
+            || target.host.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback());
+        let is_direct = !is_tunneled && !is_local && hop.proxy_command.is_none();
         let handshake_timeout = hop.connect_timeout.unwrap_or(LOGIN_TIMEOUT);
         let opened = timeout(handshake_timeout, client::connect_stream(config, stream, guard)).await;
         let mut handle =
