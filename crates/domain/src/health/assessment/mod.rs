@@ -285,14 +285,15 @@ impl Observations<'_> {
                 Some(NodeName::from(offender.name.as_str()))
                     .filter(|name| self.cluster.nodes.contains_key(name))
             }
-            OffenderKind::EtcdMember => self
-                .cluster
-                .etcd
-                .as_ref()?
-                .all_members()
-                .find(|member| member.label() == offender.name)?
-                .node
-                .clone(),
+            OffenderKind::EtcdMember => {
+                // A replacement can have renamed the member since the finding was made.
+                let named = NodeName::from(offender.name.as_str());
+                let mut members = self.cluster.etcd.as_ref()?.all_members();
+                members
+                    .find(|member| member.label() == offender.name || member.node.as_ref() == Some(&named))?
+                    .node
+                    .clone()
+            }
             _ => offender.node.clone(),
         }
     }

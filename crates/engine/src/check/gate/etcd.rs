@@ -170,7 +170,7 @@ pub(super) fn quorum_offenders(view: &EtcdView, summary: &str) -> Vec<Offender> 
     let missed = unhealthy.filter(|member| !member.has_only_nospace());
     let missed = missed.map(|member| {
         let state = if member.access_failure().is_some() { "cannot be observed" } else { "is unhealthy" };
-        member_offender(member, format!("{state}: {summary}"))
+        member_offender(member, format!("{state} ({summary})"))
     });
     let missed =
         missed.map(|offender| if view.has_lost_quorum() { offender.hint(RESTORE_HINT) } else { offender });

@@ -110,7 +110,7 @@ fn computes_quorum_without_the_node() {
     let gates = evaluate_checks(&input);
     let gate = gates.iter().find(|gate| gate.name == "etcd-quorum").unwrap();
     assert_eq!(gate.verdict, Verdict::Failed);
-    assert_eq!(gate.evidence, "cp-3 is unhealthy: 2 of 3 voters are healthy; 1 without cp-2, quorum is 2");
+    assert_eq!(gate.evidence, "cp-3 is unhealthy (2 of 3 voters are healthy; 1 without cp-2, quorum is 2)");
 }
 
 #[test]
