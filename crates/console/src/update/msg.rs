@@ -6,6 +6,7 @@ use crate::input::keymap::Key;
 use crate::input::mouse::{Gesture, MouseTarget};
 use crate::model::history::RunHistory;
 use crate::pages::fetch::{Content, FetchRequest};
+use pitstop_domain::base::text::{capitalize, join};
 use pitstop_domain::cluster::detail::PodDetail;
 use pitstop_domain::cluster::host::RebootNeed;
 use pitstop_domain::cluster::power::PowerReading;
@@ -62,10 +63,7 @@ impl UnfinishedRun {
     /// Summarizes the run, as in `Reboot of cp-2 was interrupted; cp-2 is cordoned`. The run's context is
     /// included if it differs from `current_context`, because node names can repeat across clusters.
     pub fn summary(&self, current_context: &str) -> String {
-        let mut kind = self.request.kind.to_string();
-        if let Some(first) = kind.get_mut(..1) {
-            first.make_ascii_uppercase();
-        }
+        let kind = capitalize(&self.request.kind.to_string());
 
         let target = match self.request.nodes.as_slice() {
             [] => String::new(),
@@ -79,10 +77,17 @@ impl UnfinishedRun {
             return format!("{kind}{target}{context} was handed over by {}", self.holder);
         }
 
-        let leftovers = match (self.is_reverted(), self.brief.is_empty()) {
-            (true, _) => "no changes remain".to_owned(),
-            (false, true) => self.left.join(", "),
-            (false, false) => self.brief.clone(),
+        // `brief` comes from the journal and leads with the first leftover, which may have been reverted since.
+        let is_put_back = |change: &LeftoverChange| change.now == Some(LeftoverState::PutBack);
+        let mut checked = self.now.iter().filter(|change| change.now.is_some());
+        let leftovers = if self.is_reverted() {
+            "no changes remain".to_owned()
+        } else if checked.next().is_some_and(is_put_back) {
+            join(checked.filter(|change| !is_put_back(change)).map(|change| &change.what), ", ")
+        } else if self.brief.is_empty() {
+            self.left.join(", ")
+        } else {
+            self.brief.clone()
         };
         format!("{kind}{target}{context} was interrupted; {leftovers}")
     }
