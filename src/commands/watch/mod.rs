@@ -541,7 +541,10 @@ impl Watcher {
 /// Returns a key that changes only when the status changes meaningfully, and once a minute during a stall.
 fn status_key(status: &WatchStatus, format: Format, at: Stamp) -> String {
     let stuck = match &status.pace {
-        UpdatePace::Stuck(stall) => format!("{} {}", stall.why, at.since(stall.since).as_secs() / 60),
+        // The description can contain a duration, so it is not part of the key.
+        UpdatePace::Stuck(stall) => {
+            format!("{:?} {:?} {}", stall.node, stall.budget, at.since(stall.since).as_secs() / 60)
+        }
         UpdatePace::Blind(_) => "blind".to_owned(),
         UpdatePace::Quiet(_) => status.unwell.join(" "),
         _ => String::new(),
