@@ -190,10 +190,3 @@ fn plan_of_a_large_roll_fits_a_screen() {
     assert_eq!(code, Some(0), "{output}");
     assert!(output.lines().count() <= 24, "{output}");
 }
-
-#[test]
-fn forwarded_port_that_resets_does_not_show_that_its_host_runs() {
-    let (code, output) = run(&ServedCluster::start("one-member-down"), "check --hosts");
-    assert_eq!(code, Some(2), "{output}");
-    assert!(!output.contains("cp-3 is running") && !output.contains("access to cp-3"), "{output}");
-}

@@ -227,3 +227,15 @@ async fn host_with_a_single_algorithm_is_reachable() {
     }
     assert!(refused.is_empty(), "{refused:#?}");
 }
+
+#[tokio::test]
+async fn forwarded_port_that_closes_does_not_show_that_its_host_runs() {
+    let forwarder = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let port = forwarder.local_addr().expect("its address").port();
+    tokio::spawn(async move { while forwarder.accept().await.is_ok() {} });
+
+    let options =
+        SshOptions { user: Some("ops".into()), port: Some(port), use_agent: false, ..SshOptions::default() };
+    let error = Hosts::new(options, Dialer::tcp()).run(&test_node(), &["true"]).await.expect_err("closed");
+    assert_eq!((error.kind, error.no_login), (FailureKind::Unreachable, None));
+}
