@@ -318,12 +318,14 @@ fn bench_outage() {
     let home = tempfile::tempdir().expect("a directory");
     let mut scenario = "[size]\ncontrol_planes = 3\nworkers = 5000\npods = 150000\nzones = 3\n".to_owned();
     for number in (3..=5000).step_by(3) {
-        scenario += &format!("[[node]]\nname = 'worker-{number}'\nlost = '1m'\n");
+        scenario +=
+            &format!("[[event]]\nat = '1s'\naction = {{ do = 'machine-off', node = 'worker-{number}' }}\n");
     }
     let path = home.path().join("outage.toml");
     std::fs::write(&path, scenario).expect("a file");
     let served = serve(home.path(), &path.display().to_string());
-    std::thread::sleep(IDLE_PERIOD);
+    // The nodes are reported as down after their grace period, and their pods are evicted five minutes later.
+    std::thread::sleep(IDLE_PERIOD * 5);
     lower_priority(served.0.id());
 
     let others = child_pids();
