@@ -147,14 +147,13 @@ fn largest_first_key(number: Option<impl TryInto<i64>>) -> SortKey {
 /// Counts the nodes that are down, cordoned or marked.
 pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
     let observed = &model.known;
-    let count = |predicate: fn(&NodePhase, &NodeRow) -> bool| {
-        observed.cluster.nodes.values().filter(|row| predicate(&node_phase(model, row), row)).count()
-    };
+    let nodes = &observed.cluster.nodes;
+    let down = model.lists.node_order.count_troubled(nodes, |row| node_phase(model, row).is_down());
 
     let mut counts = Vec::new();
     for (number, label, tone) in [
-        (count(|phase, _| phase.is_down()), "down", Tone::Bad),
-        (count(|_, row| row.cordoned), "cordoned", Tone::Warn),
+        (down, "down", Tone::Bad),
+        (nodes.values().filter(|row| row.cordoned).count(), "cordoned", Tone::Warn),
         (model.lists.nodes.marked.len(), "marked", Tone::Accent),
     ] {
         if number > 0 {

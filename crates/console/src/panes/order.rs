@@ -5,7 +5,7 @@ use super::Column;
 use super::filter::Filter;
 use crate::model::Model;
 use crate::model::list::Query;
-use pitstop_domain::base::table::KeySetId;
+use pitstop_domain::base::table::{KeySetId, Row, Table};
 use std::cell::OnceCell;
 use std::cmp::Ordering;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -22,6 +22,8 @@ struct CachedOrder {
     texts: Vec<OnceCell<String>>,
     /// The indexes of the visible rows, and the query that selected them.
     order: Option<(Query, Vec<usize>)>,
+    /// The number of rows that the pane's title reports as a problem.
+    troubled: Option<usize>,
 }
 
 impl Clone for OrderCache {
@@ -81,10 +83,16 @@ impl OrderCache {
         texts.any(|(row, text)| text.get_or_init(|| searchable_text(model, columns, row)).contains(term))
     }
 
+    /// Returns how many of the rows of `table` are troubled. Like the order, this is kept until they change.
+    pub(super) fn count_troubled<R: Row>(&self, table: &Table<R>, is_troubled: impl Fn(&R) -> bool) -> usize {
+        let mut cached = self.lock(table.key_set_id(), table.len());
+        *cached.troubled.get_or_insert_with(|| table.values().filter(|row| is_troubled(row)).count())
+    }
+
     fn lock(&self, key_set: KeySetId, len: usize) -> MutexGuard<'_, CachedOrder> {
         let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if cached.key_set != key_set || cached.texts.len() != len {
-            *cached = CachedOrder { key_set, texts: vec![OnceCell::new(); len], order: None };
+            *cached = CachedOrder { key_set, texts: vec![OnceCell::new(); len], order: None, troubled: None };
         }
         cached
     }

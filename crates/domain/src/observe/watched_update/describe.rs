@@ -48,12 +48,7 @@ impl WatchedUpdate {
     /// Describes recent crashes if more than one node was affected.
     fn describe_crashes(&self) -> Option<String> {
         let now = self.seen.unwrap_or_default();
-        let is_recent = |track: &&NodeTracker| track.done_at.is_some_and(|at| now.since(at) < FORGET_AFTER);
-        let crashed = self
-            .tracks
-            .values()
-            .filter(|track| track.updates > 0 && track.has_crashed() && !track.is_unwitnessed);
-        let number = crashed.filter(is_recent).count();
+        let number = self.tracks.crashes().iter().filter(|at| now.since(**at) < FORGET_AFTER).count();
         (number > 1).then(|| format!("{} recently rebooted unexpectedly", pluralize(number, "node")))
     }
 
