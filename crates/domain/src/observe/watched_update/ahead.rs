@@ -176,7 +176,9 @@ impl WatchedUpdate {
         }
 
         let before = std::mem::take(&mut self.outlook);
-        let is_settled = before.computed.is_none() || self.active_nodes().is_empty();
+        // A pod that has waited for its node is still Pending just after the uncordon.
+        let is_at_rest = self.active_nodes().is_empty() && !self.has_harmed_applications();
+        let is_settled = before.computed.is_none() || is_at_rest;
         let was_expected = |budget: &BudgetKey| before.blocks.iter().any(|block| block.budget == *budget);
 
         let mut outlook = Outlook {
@@ -190,7 +192,7 @@ impl WatchedUpdate {
         };
 
         let (blocks, losses) = self.look_ahead(now, cluster, &mut outlook.forecasts);
-        for loss in outlook.update_losses(losses, self.active_nodes().is_empty(), now) {
+        for loss in outlook.update_losses(losses, is_at_rest, now) {
             let entry = TimelineEntry::new(now, TimelineEvent::WillStrand, loss.to_string());
             self.timeline.push(TimelineEntry { node: Some(loss.node), ..entry });
         }

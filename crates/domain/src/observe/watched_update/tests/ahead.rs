@@ -129,3 +129,17 @@ fn forecast_is_announced_once_and_lasts_between_the_first_nodes() {
         sim.rolling_update.timeline.iter().filter(|entry| entry.event == TimelineEvent::WillBlock);
     assert_eq!(announced.count(), 1);
 }
+
+#[test]
+fn brief_block_while_a_moved_pod_returns_is_not_forecast() {
+    let mut sim = roll_in_progress();
+    sim.desired = Some(9);
+    sim.reboot("worker-3", "kops");
+    sim.update_node("worker-3", |row| row.version = NEW_VERSION.into());
+
+    sim.set_budget(3, 3, 0);
+    sim.advance(3);
+    assert!(blocked_nodes(&sim).is_empty());
+    sim.advance(10);
+    assert_eq!(blocked_nodes(&sim), ["worker-4", "worker-5"]);
+}
