@@ -200,9 +200,10 @@ fn action_facts(
     facts.extend(impact_facts(model, target, view, is_irreversible));
 
     // The forecast is usually also the warning.
-    warnings.retain(|warning| {
-        !facts.iter().any(|fact| fact.tone == FactTone::Attention && warning.ends_with(&fact.text))
-    });
+    if matches!(view.step.kind, StepKind::Cordon | StepKind::Drain) {
+        let shown = target.recent_warnings(index).find(|(kind, _)| *kind == StepKind::Predict);
+        warnings.retain(|warning| shown.is_none_or(|(_, text)| !warning.ends_with(text)));
+    }
     facts.extend(warnings.into_iter().map(|text| Fact::with_tone(FactTone::Attention, "warning", text)));
 
     let previous = target.steps[..index].iter().rfind(|view| view.attempts > 0);
