@@ -96,6 +96,7 @@ pub fn accept_dialog(model: &Model, run: &RunView) -> Option<InputDialog> {
     }
 
     let mut facts = Vec::new();
+    facts.extend(run.single_node().map(|node| Fact::plain(crate::widgets::fact::TARGET, node.as_str())));
     for gate in failed {
         let tone = if gate.verdict == Verdict::Unknown { FactTone::Attention } else { FactTone::Bad };
         facts.push(Fact::with_tone(tone, "check", format!("{}: {}", gate.name, gate.evidence)));
