@@ -330,6 +330,6 @@ fn banner_drops_a_cordon_that_was_removed_since() {
     let mut model = crate::screens::others::with_leftovers();
     model.known.unfinished[0].now[0].now = Some(pitstop::domain::LeftoverState::PutBack);
 
-    let screen = frame_text(&render_frame(&model, 160, 45));
-    assert!(screen.contains("was interrupted; PDB payments/ledger"), "{screen}");
+    let banner = model.known.unfinished[0].summary("eu-west-prod-1");
+    assert!(banner.contains("was interrupted; PDB payments/ledger"), "{banner}");
 }

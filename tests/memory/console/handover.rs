@@ -11,7 +11,7 @@ use super::{confirm_actions, is_cordoned, start_reboot};
 use pitstop_testkit::console::{block_on_paused, run_console_sized};
 use pitstop_testkit::env::TestEnv;
 
-fn connect(backends: Backends) -> ConnectBackends {
+pub(super) fn connect(backends: Backends) -> ConnectBackends {
     Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed())
 }
 

@@ -2,7 +2,8 @@
 
 use crossterm::event::{KeyCode, KeyModifiers};
 use pitstop::domain::RunState;
-use pitstop_testkit::console::{ConsoleDriver, with_console_sized};
+use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
+use pitstop_testkit::console::{ConsoleDriver, run_console_sized, with_console_sized};
 use pitstop_testkit::env::TestEnv;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -186,16 +187,14 @@ fn remedies_for_a_lost_node_show_their_essentials() {
 }
 
 #[test]
-fn decisions_about_a_stopped_run_show_their_essentials() {
+fn accepting_a_check_shows_its_essentials() {
     play_in(&SMALL.replace("6hm5\"", "6hm5\", host = { disabled = \"kubelet\" }"), async |user| {
         user.press(&format!(":reboot {WORKER}\n")).await;
         user.answer(&["Preflight failed", WORKER, "kubelet", "Enter start"], "6hm5\n").await;
         user.see("T retry").await;
 
-        user.press("T").await;
-        user.answer(&["y retry", "6hm5"], "\x1b").await;
         user.press("O").await;
-        user.answer(&["Enter accept", "6hm5", "kubelet", "Reason"], "\x1b").await;
+        user.answer(&["Enter accept", WORKER, "kubelet", "Reason"], "\x1b").await;
     });
 }
 
@@ -206,7 +205,7 @@ fn skipping_a_node_shows_its_essentials() {
         user.answer(&["checks passed"], "v1.35.0\n").await;
         user.answer(&["y snapshot"], "y").await;
         user.answer(&["y download"], "y").await;
-        user.answer(&["m4qd?"], "\x1bK").await;
+        user.answer(&["m4qd now?"], "\x1bK").await;
         user.answer(&["y skip", "m4qd"], "\x1b").await;
     });
 }
@@ -220,8 +219,23 @@ fn resuming_shows_its_essentials() {
         user.answer(&["y drain"], "\x1b:handover\n").await;
         user.see("Run handed over").await;
 
-        user.press(&format!("\x1b:reboot {WORKER}\n")).await;
-        user.answer(&["Enter resume", "6hm5", "is cordoned"], "\x1b").await;
+        let env = user.env;
+        let dir = env.dir.path().join("bob");
+        let mut colleague = env.backends.clone();
+        colleague.settings.holder = "bob@laptop".to_owned();
+        colleague.settings.state_dir.clone_from(&dir);
+
+        let second =
+            run_console_sized((80, 24), super::handover::connect(colleague), &dir, async |console| {
+                let mut user = Typist { console, env, keys: 0 };
+                user.see("was handed").await;
+                user.press("l").await;
+                user.see("N resume").await;
+                user.press("N").await;
+                user.answer(&["Enter resume", "6hm5", "cordoned"], "\x1b").await;
+                console.hang_up();
+            });
+        Box::pin(second).await;
     });
 }
 
@@ -234,5 +248,25 @@ fn unknown_host_key_shows_its_essentials() {
         user.press("a").await;
         user.answer(&["Trust the host key", "SHA256:", OTHER_WORKER, "y trust"], "\x1b").await;
         console.hang_up();
+    });
+}
+
+#[test]
+fn retrying_shows_its_essentials() {
+    play_in(SMALL, async |user| {
+        user.press(&format!(":reboot {WORKER}\n")).await;
+        user.answer(&["checks passed"], "6hm5\n").await;
+        user.see("y cordon").await;
+        let patches = RequestFilter {
+            verbs: vec!["patch".into()],
+            resource: Some("nodes".into()),
+            ..RequestFilter::default()
+        };
+        user.env.sim.faults().add(Rule::always(patches, Effect::Forbid));
+        user.press("y").await;
+        user.see("T retry").await;
+
+        user.press("T").await;
+        user.answer(&["y retry", "6hm5", "failed"], "\x1b").await;
     });
 }
