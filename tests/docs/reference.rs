@@ -227,7 +227,7 @@ fn after_help_section(command: &Command, path: &str, seen: &mut Vec<(String, Str
         let body = body.join("\n").trim_end().to_owned();
         if title == "Examples:" {
             // The guides have the examples of the other commands.
-if ["pitstop", "pitstop completions", "pitstop man"].contains(&path) {
+            if ["pitstop", "pitstop completions", "pitstop man"].contains(&path) {
                 text += &format!("\n```sh\n{body}\n```\n");
             }
         } else if let Some((earlier, _)) = seen.iter().find(|(_, text)| *text == body) {
@@ -332,7 +332,11 @@ fn keys() {
 fn entry_section(entry: &Entry, level: &str, summary: &str, usage: &str) -> String {
     let [advice_label, usage_label] = entry.labels();
     let commands = entry.commands.join("\n");
-    let commands = if commands.is_empty() || entry.kind != "remedy" { String::new() } else { format!("\n```sh\n{commands}\n```\n") };
+    let commands = if commands.is_empty() || entry.kind != "remedy" {
+        String::new()
+    } else {
+        format!("\n```sh\n{commands}\n```\n")
+    };
     let usage =
         if usage.is_empty() { String::new() } else { format!("\n**{usage_label}:** {}\n", inline(usage)) };
     format!(
@@ -359,10 +363,11 @@ fn override_table(entries: &[&Entry]) -> String {
 
 #[test]
 fn checks() {
-    let mut page = "# Checks\n\n`pitstop explain NAME` prints any entry on this page, with the commands that find \
+    let mut page =
+        "# Checks\n\n`pitstop explain NAME` prints any entry on this page, with the commands that find \
         the cause. An unknown result counts as a failure. Each section starts with the checks that you can \
         override. An override needs a reason, which is recorded in the run's journal.\n"
-        .to_owned();
+            .to_owned();
     let entries = entries();
     for (kind, title) in KINDS.iter().filter(|(kind, _)| *kind != "remedy") {
         let group: Vec<&Entry> = entries.iter().filter(|entry| entry.kind == *kind).collect();
