@@ -312,7 +312,7 @@ async fn keeps_only_recently_viewed_hosts_connected() {
 
 #[tokio::test]
 async fn detects_unresponsive_host_during_command() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let mut server = Server::start("");
     let timeout = Some(std::time::Duration::from_secs(10));
     let hosts = Hosts::new(SshOptions { connect_timeout: timeout, ..server.options() }, Dialer::tcp());
@@ -400,7 +400,7 @@ async fn tunnel_forwards_bytes_and_classifies_errors() {
 
 #[tokio::test]
 async fn archive_is_complete_private_and_has_metadata() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
 
     // Strip the sudo prefix so that the test does not need sudo.
     let server = Server::start("ForceCommand eval \"${SSH_ORIGINAL_COMMAND#sudo -n }\"");

@@ -122,7 +122,7 @@ async fn expands_tokens_and_variables_in_known_hosts_paths() {
 
 #[tokio::test]
 async fn rejects_host_keys_revoked_by_list_or_krl() {
-    require!("sshd", "ssh", "ssh-keygen");
+    require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let fixture = Fixture::new();
     let key = read_public_key(&fixture.server.path("host_ed25519"));
     let other = read_public_key(&fixture.server.path("good"));
