@@ -128,7 +128,7 @@ async fn does_not_repeat_prompt_after_confirmation() {
             RunChange::State { state: RunState::Waiting, .. } => {
                 assert!(!is_confirmed, "prompted again: {}", describe_run(roll.view()));
                 roll.send(RunCommand::Automatic).await;
-                prompts = prompts + 1;
+                prompts += 1;
                 is_confirmed = true;
             }
             RunChange::State { state: RunState::Running, .. } => is_confirmed = false,

@@ -34,7 +34,7 @@ impl RunView {
             let end = row.bars.first().zip(typical).map_or(now, |(first, typical)| first.from.plus(typical));
             row.push(BarKind::Expected, now, end);
             free_at = free_at.max(end);
-            active = active + 1;
+            active += 1;
         }
 
         let queue: Vec<&NodeRunView> = roll
