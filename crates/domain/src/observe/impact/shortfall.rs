@@ -216,7 +216,9 @@ impl Shortfall {
         recovered.retain(|pod| is_serving(pod) && self.replica_of(&pod.key).is_some());
         recovered.sort_by_key(|pod| pod.ready_changed);
         let mut ready = pods.iter().filter(|pod| is_serving(pod)).count() - recovered.len();
-        self.before.get_or_insert(ready + self.lost.len());
+        if self.before.is_none() {
+            self.before = Some(ready + self.lost.len() - self.count_exchanged(&pods, sample));
+        }
 
         self.drop_surplus(&pods, ready, sample.now, record);
         self.confirm(ready, sample.now);
@@ -229,6 +231,17 @@ impl Shortfall {
             ready += 1;
             record.set(&self.app.clone(), self.state(ready, &pods, sample), self.changed_at);
         }
+    }
+
+    /// Counts the pods that were removed just as another became Ready, as in a rollout. They were no
+    /// additional replicas, even if the application grows at that moment.
+    fn count_exchanged(&self, pods: &[&PodRow], sample: &Sample<'_>) -> usize {
+        let is_removed = |it: &&LostReplica| {
+            it.blame == Blame::Unexplained && it.loss != Loss::Failed && it.seen == sample.now
+        };
+        let arrived =
+            pods.iter().filter(|pod| sample.has_become_ready(pod) && self.replica_of(&pod.key).is_none());
+        arrived.count().min(self.lost.iter().filter(is_removed).count())
     }
 
     pub fn find_successors_in(&mut self, sample: &Sample<'_>) {

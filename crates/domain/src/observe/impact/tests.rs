@@ -225,3 +225,14 @@ fn application_that_is_deleted_after_its_pod_was_not_down() {
     case.wait(5);
     assert_eq!(spans(&case.impact.apps.unrelated), []);
 }
+
+#[test]
+fn rollout_that_ends_as_the_application_grows_is_no_loss() {
+    let mut case = Case::new(&[pod("web-1", "worker-1"), pod("web-2", "worker-2")]);
+    case.set(unready("web-3"));
+
+    case.desired = 4;
+    case.tracker.apply(None, Delta::Upsert(pod("web-3", "worker-2")), &mut case.impact);
+    case.replace("web-2", unready("web-4"));
+    assert_eq!(spans(&case.impact.apps.unrelated), []);
+}

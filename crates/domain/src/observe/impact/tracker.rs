@@ -38,6 +38,10 @@ pub(super) struct Sample<'a> {
 }
 
 impl Sample<'_> {
+    pub fn has_become_ready(&self, pod: &PodRow) -> bool {
+        is_serving(pod) && !self.earlier.get(&pod.key).is_some_and(is_serving)
+    }
+
     pub fn is_new(&self, pod: &PodRow) -> bool {
         !self.earlier.contains_key(&pod.key)
     }
