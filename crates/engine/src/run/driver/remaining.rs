@@ -233,6 +233,14 @@ impl EndingRun {
     }
 
     fn add_possible_marks(&self, uncleared: &BTreeSet<NodeName>, found: &mut Vec<Leftover>) {
+        // An aborted node run keeps the cordon of a node that is not verified.
+        let node_runs = self.view.roll.iter().flat_map(|roll| &roll.node_runs);
+        for leftover in node_runs.filter_map(|it| it.child.as_deref()).flat_map(RunView::leftovers) {
+            if let Some(change @ (Change::Cordon(_) | Change::Exclude(_))) = leftover.change {
+                add(found, change, leftover.description);
+            }
+        }
+
         found.extend(uncleared.iter().map(leftover_marks));
         for node in nodes_under_maintenance(&self.view, self.end).difference(uncleared) {
             if !lists(found, &Change::Cordon(node.clone())) {
