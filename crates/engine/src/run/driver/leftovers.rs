@@ -147,7 +147,10 @@ impl Leftovers<'_> {
     /// Two pods of a Job can start the same run, and two users can resume a run that has released its lock.
     async fn read_lock(&self) -> Reading<Option<RunId>> {
         let backends = &self.shared.backends;
-        if !self.shared.events.any_step(StepKind::Lock, |step| step.attempts > 0 || self.is_shared()) {
+        // A query takes no lock, but another pod may have gone on to the roll.
+        let may_be_held = (self.shared.plan.is_query() && self.is_shared())
+            || self.shared.events.any_step(StepKind::Lock, |step| step.attempts > 0 || self.is_shared());
+        if !may_be_held {
             return Reading::Unaffected;
         }
         read(|| async {
