@@ -491,7 +491,11 @@ impl Shortfall {
         }
 
         let is_urgent = is_vacant && now.since(self.vacated_at) < PROBATION;
+        let may_be_scaled_down =
+            self.lost.iter().any(|replica| !replica.is_wanted && replica.node().is_none());
         Some(match self.queried_at.filter(|at| *at >= self.vacated_at) {
+            // A scale-down that is soon reversed leaves no trace, so this cannot wait for a successor.
+            None if may_be_scaled_down => self.vacated_at,
             None if is_urgent || self.prospect == Prospect::Failing => {
                 self.vacated_at.plus(Duration::from_millis(300))
             }

@@ -236,3 +236,12 @@ fn rollout_that_ends_as_the_application_grows_is_no_loss() {
     case.replace("web-2", unready("web-4"));
     assert_eq!(spans(&case.impact.apps.unrelated), []);
 }
+
+#[test]
+fn size_is_read_at_once_if_no_maintenance_explains_a_removal() {
+    for (node, queries) in [("worker-2", 1), ("worker-1", 0)] {
+        let mut case = Case::new(&[pod("web-1", node)]);
+        case.apply(Delta::Remove(unready("web-1")));
+        assert_eq!(case.tracker.take_queries(case.now()).len(), queries, "{node}");
+    }
+}
