@@ -205,7 +205,9 @@ fn history_cell(model: &Model, row: &MemberRow) -> Cell {
         Some(HealthMark::Unknown) => (Tone::Unknown, glyphs.unknown),
         Some(HealthMark::Elected) => (Tone::Strong, "L"),
         Some(HealthMark::Serviced) => (Tone::Busy, glyphs.rebooting),
-        Some(HealthMark::Down) => (Tone::Bad, if model.setup.appearance.ascii { "x" } else { "×" }),
+        Some(HealthMark::Down | HealthMark::NoQuorum) => {
+            (Tone::Bad, if model.setup.appearance.ascii { "x" } else { "×" })
+        }
     };
 
     history

@@ -253,6 +253,11 @@ pub(super) fn apply_etcd_status(model: &mut Model, view: EtcdView) -> Vec<Effect
     let mut history = std::mem::take(&mut model.known.etcd_history);
     history.record(&view, |member| is_serviced(model, member));
     model.known.etcd_history = history;
+    model
+        .known
+        .startups
+        .chains
+        .retain(|node, chain| !view.member_on(node).is_some_and(|member| chain.is_outdated_by(member)));
     model.known.cluster.etcd = Some(view);
 
     for (level, text) in lines {

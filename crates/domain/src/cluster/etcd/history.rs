@@ -17,6 +17,8 @@ pub enum HealthMark {
     Healthy,
     Unknown,
     Elected,
+    /// The member ran, but its cluster had no quorum.
+    NoQuorum,
     /// The member was down because its node was being serviced.
     Serviced,
     Down,
@@ -101,6 +103,8 @@ impl EtcdHistory {
                     HealthMark::Serviced
                 } else if cluster.is_unreachable() || member.access_failure().is_some() {
                     HealthMark::Unknown
+                } else if cluster.shows_no_leader_for(member) && cluster.has_lost_quorum() {
+                    HealthMark::NoQuorum
                 } else {
                     HealthMark::Down
                 };

@@ -86,6 +86,11 @@ impl EtcdView {
         self.unseen.is_none() && member.is_responsive() && !member.is_serving()
     }
 
+    /// Returns `true` if the member has no leader, while others have one.
+    pub fn is_cut_off(&self, member: &MemberRow) -> bool {
+        self.shows_no_leader_for(member) && self.quorum_presence() == Presence::Up
+    }
+
     /// Returns `true` if enough voters respond to show a leader.
     pub fn has_responding_majority(&self) -> bool {
         self.count_voters(MemberRow::is_responsive).margin().is_some()

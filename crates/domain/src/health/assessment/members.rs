@@ -19,7 +19,7 @@ pub(super) fn outage(seen: &Observations<'_>, node: &NodeName) -> Option<Problem
         let sighting = member.sighting(seen.cluster);
         let span = seen.duration_since(sighting.last_up);
         let text = match sighting.presence {
-            Presence::Up if etcd.shows_no_leader_for(member) && etcd.quorum_presence() == Presence::Up => {
+            Presence::Up if etcd.is_cut_off(member) => {
                 format!("etcd on {node} has no leader, while other members have one")
             }
             Presence::Down => format!("etcd on {node} is down{span}"),
@@ -81,7 +81,8 @@ pub(super) fn recent_failure(seen: &Observations<'_>, node: &NodeName) -> Option
     let (urgency, state) = match seen.etcd_history.of(member).and_then(|chart| chart.last_outage()) {
         Some(HealthMark::Serviced) => return None,
         Some(_) => (Urgency::Warning, "failed, and has been back"),
-        // Only the cluster has recorded the return, which may have been planned.
+        // The member has only lacked quorum, or only the cluster has recorded a return that may have been
+        // planned.
         None => (Urgency::Pending, "has been back only"),
     };
     let text = format!("etcd on {node} {state}{}", seen.duration_since(Some(since)));

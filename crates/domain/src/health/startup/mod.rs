@@ -10,7 +10,7 @@ mod tests;
 
 use crate::base::failure::{Failure, LoginFailure};
 use crate::base::time::Stamp;
-use crate::cluster::etcd::EtcdView;
+use crate::cluster::etcd::{EtcdView, MemberRow};
 use crate::cluster::next_boot::Difference;
 use crate::cluster::node::NodeRow;
 use crate::cluster::state::ClusterState;
@@ -104,7 +104,7 @@ pub struct NodeReports {
     pub is_member_healthy: Option<bool>,
     pub is_api_server_ready: Option<bool>,
     pub is_ready: Option<bool>,
-    /// Whether the member has no leader although enough others are up.
+    /// Whether the member has no leader although others have one.
     pub is_member_cut_off: bool,
     /// `false` only if quorum is known to be lost.
     pub has_quorum: bool,
@@ -160,8 +160,8 @@ impl NodeReports {
             return self;
         };
 
-        // A member that lacks a leader because most others are down is not at fault.
-        self.is_member_cut_off = etcd.shows_no_leader_for(member) && etcd.has_responding_majority();
+        // If no member has a leader, as during an election, nothing shows that this one is at fault.
+        self.is_member_cut_off = etcd.is_cut_off(member);
         if member.is_serving() || !member.is_responsive() || self.is_member_cut_off {
             self.is_member_healthy = Some(member.is_serving());
         }
@@ -337,6 +337,11 @@ impl StartupChain {
             link.state = LinkState::Unknown;
             "the kubelet no longer reports Ready".clone_into(&mut link.text);
         }
+    }
+
+    /// Returns whether the chain blames a member for lacking the leader that it has since found.
+    pub fn is_outdated_by(&self, member: &MemberRow) -> bool {
+        member.is_serving() && self.broken().is_some_and(|link| link.symptom == Some(Symptom::CutOff))
     }
 
     pub fn broken(&self) -> Option<&Link> {
