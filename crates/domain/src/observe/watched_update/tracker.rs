@@ -492,7 +492,8 @@ impl NodeTracker {
             }
             NodePhase::Back => {
                 let changes = self.baseline.describe_changes(&self.now);
-                (TimelineEvent::Back, format!("{name} is back but not Ready yet: {changes}"))
+                let reason = prefixed("; ", self.ready_message.as_ref());
+                (TimelineEvent::Back, format!("{name} is back but not Ready yet: {changes}{reason}"))
             }
             NodePhase::Ready => {
                 let after = prefixed(" after ", (before == NodePhase::Down).then(|| format_duration(span)));
