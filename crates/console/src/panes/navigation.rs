@@ -29,7 +29,18 @@ impl RowChanges {
             Msg::Observed(_, Observation::Nodes(_)) => Self::Nodes,
             Msg::Observed(_, Observation::Budgets(_)) => Self::Budgets,
             Msg::Observed(..) => Self::Tracks,
-            Msg::Key(..) | Msg::Paste(_) | Msg::Mouse(..) | Msg::Log(_) | Msg::ContainerLog(..) => Self::None,
+            // Probes and samples arrive all the time, and rarely affect an order. The next tick catches up.
+            Msg::Key(..)
+            | Msg::Paste(_)
+            | Msg::Mouse(..)
+            | Msg::Log(_)
+            | Msg::ContainerLog(..)
+            | Msg::Host(..)
+            | Msg::Source(..)
+            | Msg::Etcd(..)
+            | Msg::Findings(..)
+            | Msg::Unchecked(..)
+            | Msg::AppRead(..) => Self::None,
             _ => Self::All,
         }
     }

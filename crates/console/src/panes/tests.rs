@@ -75,3 +75,16 @@ fn collapses_repeated_events_unless_filtered_by_origin() {
     model.lists.log.query.filter = "from:event".to_owned();
     assert_eq!(visible_log(&model).len(), 4);
 }
+
+#[test]
+fn status_report_keeps_the_cached_order_of_the_nodes() {
+    use pitstop_domain::{Delta, Observation};
+
+    let mut model = crate::samples::model();
+    let key_set = model.known.cluster.nodes.key_set_id();
+    let report = Observation::Nodes(Delta::Upsert(crate::samples::node("worker-1")));
+    let msg = crate::update::msg::Msg::Observed(model.known.generation, report);
+
+    crate::update::update(&mut model, msg);
+    assert_eq!(model.known.cluster.nodes.key_set_id(), key_set);
+}

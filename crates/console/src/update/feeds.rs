@@ -139,7 +139,8 @@ fn apply_node_delta(model: &mut Model, delta: Delta<NodeRow>) {
             }
         }
         Delta::Upsert(row) => {
-            let old = model.known.cluster.nodes.remove(&row.name);
+            // Removing the row would discard every order that is cached for this set of names.
+            let old = model.known.cluster.nodes.get_shared(&row.name).cloned();
             upsert_node(model, old.as_deref(), row, false);
         }
         Delta::Remove(row) => {
