@@ -64,8 +64,16 @@ impl<K: Ord> Default for ListState<K> {
 impl<K: Ord + Clone> ListState<K> {
     /// Returns the index of the selected row in `keys`.
     pub fn position(&self, keys: &[K]) -> Option<usize> {
+        self.position_by(keys, |key| key)
+    }
+
+    /// Returns the index of the selected one of `rows`, without a search unless it has moved.
+    pub fn position_by<R>(&self, rows: &[R], key: impl Fn(&R) -> &K) -> Option<usize> {
         let selected = self.selected.as_ref()?;
-        keys.iter().position(|key| key == selected)
+        if rows.get(self.place).is_some_and(|row| key(row) == selected) {
+            return Some(self.place);
+        }
+        rows.iter().position(|row| key(row) == selected)
     }
 
     /// Returns the selected key, if it is in `keys`.

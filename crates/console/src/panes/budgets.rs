@@ -52,7 +52,8 @@ pub const COLUMNS: &[PdbColumn] = &[
 pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
     let pdbs = model.known.cluster.budgets();
     let blocking = model.blocking_pdbs.len();
-    let never = model.lists.budget_order.count_troubled(pdbs, |row| always_blocks(model, row));
+    let never =
+        model.lists.budget_order.count(super::Tally::AlwaysBlocking, pdbs, |row| always_blocks(model, row));
     let verb = |number: usize| if number == 1 { "blocks" } else { "block" };
     let has_run = model.open_run().is_some_and(|run| !run.state.is_terminal());
     // The run counts blocked pods, and a different number next to it would only confuse.

@@ -27,6 +27,7 @@ pub use watched_update::COLUMNS as TRACKS;
 
 use crate::model::{Model, Pane};
 use crate::widgets::cell::Tone;
+use order::Tally;
 use pitstop_domain::base::table::KeySetId;
 use pitstop_domain::base::text::natural_cmp;
 use pitstop_domain::{BudgetKey, BudgetRow, MemberRow, NodeName, NodeRow, NodeTracker, Source, TableKind};
@@ -72,6 +73,10 @@ pub fn visible_nodes(model: &Model) -> Vec<&NodeRow> {
         all_nodes(model),
         None,
     )
+}
+
+pub fn count_cordoned(model: &Model) -> usize {
+    model.lists.node_order.count(Tally::Cordoned, &model.known.cluster.nodes, |row| row.cordoned)
 }
 
 fn all_nodes(model: &Model) -> (KeySetId, Vec<&NodeRow>) {
@@ -134,13 +139,9 @@ pub fn visible_tracks(model: &Model) -> Vec<&NodeTracker> {
 pub fn selected_index(model: &Model, pane: Pane) -> Option<usize> {
     let lists = &model.lists;
     match pane {
-        Pane::Nodes => {
-            visible_nodes(model).iter().position(|row| Some(&row.name) == lists.nodes.selected.as_ref())
-        }
+        Pane::Nodes => lists.nodes.position_by(&visible_nodes(model), |row| &row.name),
         Pane::Etcd => lists.etcd.position(&member_keys(model)),
-        Pane::Budgets => {
-            visible_budgets(model).iter().position(|row| Some(&row.key) == lists.budgets.selected.as_ref())
-        }
+        Pane::Budgets => lists.budgets.position_by(&visible_budgets(model), |row| &row.key),
         Pane::Log => {
             let number = lists.log.selected?;
             let keys = line_keys(model);

@@ -108,8 +108,13 @@ pub(crate) fn move_selection(model: &mut Model, pane: Pane, delta: isize) {
 pub(crate) fn select(model: &mut Model, pane: Pane, index: usize) {
     match pane {
         Pane::Nodes => {
-            let keys = panes::node_keys(model);
-            model.lists.nodes.select(&keys, index);
+            // In a large cluster, copying every name would be much of a key's work.
+            let rows = panes::visible_nodes(model);
+            let index = index.min(rows.len().saturating_sub(1));
+            if let Some(name) = rows.get(index).map(|row| row.name.clone()) {
+                model.lists.nodes.place = index;
+                model.lists.nodes.selected = Some(name);
+            }
         }
         Pane::Etcd => {
             let keys = panes::member_keys(model);

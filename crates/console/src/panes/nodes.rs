@@ -148,12 +148,13 @@ fn largest_first_key(number: Option<impl TryInto<i64>>) -> SortKey {
 pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
     let observed = &model.known;
     let nodes = &observed.cluster.nodes;
-    let down = model.lists.node_order.count_troubled(nodes, |row| node_phase(model, row).is_down());
+    let down =
+        model.lists.node_order.count(super::Tally::Down, nodes, |row| node_phase(model, row).is_down());
 
     let mut counts = Vec::new();
     for (number, label, tone) in [
         (down, "down", Tone::Bad),
-        (nodes.values().filter(|row| row.cordoned).count(), "cordoned", Tone::Warn),
+        (super::count_cordoned(model), "cordoned", Tone::Warn),
         (model.lists.nodes.marked.len(), "marked", Tone::Accent),
     ] {
         if number > 0 {

@@ -8,6 +8,7 @@ use crate::model::list::Query;
 use pitstop_domain::base::table::{KeySetId, Row, Table};
 use std::cell::OnceCell;
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The cached order of one table. It is derived data, so a clone starts empty and all caches compare equal.
@@ -22,8 +23,15 @@ struct CachedOrder {
     texts: Vec<OnceCell<String>>,
     /// The indexes of the visible rows, and the query that selected them.
     order: Option<(Query, Vec<usize>)>,
-    /// The number of rows that the pane's title reports as a problem.
-    troubled: Option<usize>,
+    counts: BTreeMap<Tally, usize>,
+}
+
+/// A kind of row that a pane's title counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Tally {
+    Down,
+    Cordoned,
+    AlwaysBlocking,
 }
 
 impl Clone for OrderCache {
@@ -83,16 +91,21 @@ impl OrderCache {
         texts.any(|(row, text)| text.get_or_init(|| searchable_text(model, columns, row)).contains(term))
     }
 
-    /// Returns how many of the rows of `table` are troubled. Like the order, this is kept until they change.
-    pub(super) fn count_troubled<R: Row>(&self, table: &Table<R>, is_troubled: impl Fn(&R) -> bool) -> usize {
+    /// Returns how many of the rows of `table` match. Like the order, this is kept until they change.
+    pub(super) fn count<R: Row>(
+        &self,
+        tally: Tally,
+        table: &Table<R>,
+        matches: impl Fn(&R) -> bool,
+    ) -> usize {
         let mut cached = self.lock(table.key_set_id(), table.len());
-        *cached.troubled.get_or_insert_with(|| table.values().filter(|row| is_troubled(row)).count())
+        *cached.counts.entry(tally).or_insert_with(|| table.values().filter(|row| matches(row)).count())
     }
 
     fn lock(&self, key_set: KeySetId, len: usize) -> MutexGuard<'_, CachedOrder> {
         let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if cached.key_set != key_set || cached.texts.len() != len {
-            *cached = CachedOrder { key_set, texts: vec![OnceCell::new(); len], order: None, troubled: None };
+            *cached = CachedOrder { key_set, texts: vec![OnceCell::new(); len], ..CachedOrder::default() };
         }
         cached
     }

@@ -61,7 +61,7 @@ pub fn pdbs_to_resolve(model: &Model) -> Vec<BudgetKey> {
 fn pdbs_of_old_cordon(model: &Model) -> Vec<BudgetKey> {
     // This is evaluated for every frame.
     const MAX_NODES: usize = 8;
-    if model.live_runs().any(|run| run.kind.rules().drains) {
+    if panes::count_cordoned(model) == 0 || model.live_runs().any(|run| run.kind.rules().drains) {
         return Vec::new();
     }
 

@@ -8,10 +8,10 @@ use crate::panes::layout::max_visible_nodes;
 use pitstop_domain::NodeName;
 
 fn nodes_on_screen(model: &Model) -> Vec<NodeName> {
-    let keys = panes::node_keys(model);
-    let window =
-        visible_range(model.lists.nodes.position(&keys).or(Some(0)), keys.len(), max_visible_nodes(model));
-    keys.get(window).unwrap_or_default().to_vec()
+    let rows = panes::visible_nodes(model);
+    let selected = model.lists.nodes.position_by(&rows, |row| &row.name);
+    let window = visible_range(selected.or(Some(0)), rows.len(), max_visible_nodes(model));
+    rows.get(window).unwrap_or_default().iter().map(|row| row.name.clone()).collect()
 }
 
 /// Probes the visible hosts that have not been probed since their last boot.
