@@ -63,6 +63,9 @@ impl StartupChain {
             Symptom::Stopped => format!("run sudo systemctl start {unit}, unless it was stopped on purpose"),
             Symptom::Disabled => format!("run sudo systemctl enable --now {unit}"),
             Symptom::Masked => format!("run sudo systemctl unmask {unit}, and start it"),
+            Symptom::StaleStatus => {
+                format!("wait 2 minutes; if it is still not Ready, run sudo systemctl restart {unit}")
+            }
             _ if !self.faults.is_empty() => for_fault(&self.faults[0]),
             Symptom::Unresponsive => {
                 format!("read sudo journalctl -u {unit} -n 50, then run sudo systemctl restart {unit}")

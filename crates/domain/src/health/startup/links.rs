@@ -2,7 +2,7 @@
 
 use super::{HostLog, Link, LinkState, NodeReports, ServerReading, StartupReading, Symptom, UnitReading};
 use crate::base::text::prefixed;
-use crate::base::time::format_rounded;
+use crate::base::time::{Stamp, format_rounded};
 use crate::cluster::node::Readiness;
 use std::time::Duration;
 
@@ -16,10 +16,12 @@ const STEADY_AFTER: Duration = Duration::from_secs(8);
 const POD_GRACE: Duration = Duration::from_secs(40);
 /// How long after the kubelet's start a running component may be unhealthy.
 const HEALTH_GRACE: Duration = Duration::from_mins(1);
+/// A kubelet renews its lease every 10s, and counts as silent after at least 40s.
+const RECENT_HEARTBEAT: Duration = Duration::from_secs(30);
 
 impl StartupReading {
     /// Returns the links after the host's. Each is judged alone.
-    pub(super) fn links(&self, reports: &NodeReports) -> Vec<Link> {
+    pub(super) fn links(&self, reports: &NodeReports, now: Stamp) -> Vec<Link> {
         let mut links: Vec<Link> = self.runtime.iter().map(|unit| self.runtime_link(unit, reports)).collect();
         links.extend(self.kubelet.iter().map(|unit| self.unit_link(unit)));
 
@@ -48,7 +50,7 @@ impl StartupReading {
                 link
             });
         }
-        links.push(self.ready_link(reports));
+        links.push(self.ready_link(reports, now));
 
         let controllers = self.controllers.iter().map(|(name, server)| self.server_link(name, server, None));
         if links.iter().all(|link| matches!(link.state, LinkState::Up | LinkState::Unknown)) {
@@ -132,11 +134,15 @@ impl StartupReading {
         }
     }
 
-    fn ready_link(&self, reports: &NodeReports) -> Link {
+    fn ready_link(&self, reports: &NodeReports, now: Stamp) -> Link {
         let node = &reports.node;
         let is_this_boot = node.boot_id.is_empty() || node.boot_id == self.boot_id;
         let is_reporting = is_this_boot && node.readiness == Readiness::NotReady;
         let reason = prefixed(": ", node.ready_message.as_ref().filter(|_| is_reporting));
+        let has_reconnected = node.readiness == Readiness::Unknown
+            && self.kubelet.is_some()
+            && node.heartbeat > node.ready_since
+            && node.heartbeat.is_some_and(|at| now.since(at) < RECENT_HEARTBEAT);
 
         let (state, text) = match reports.is_ready {
             None => (LinkState::Unknown, "the node's status is unknown".to_owned()),
@@ -145,6 +151,9 @@ impl StartupReading {
                 (LinkState::Waiting, format!("the kubelet has not reported Ready yet{reason}"))
             }
             Some(_) if is_reporting => (LinkState::Broken, format!("the kubelet reports NotReady{reason}")),
+            Some(_) if has_reconnected => {
+                (LinkState::Broken, "the kubelet has reconnected, but has not reported Ready yet".to_owned())
+            }
             Some(_) if self.kubelet.is_none() => {
                 (LinkState::Broken, "no kubelet reports, and none of its usual units exists".to_owned())
             }
@@ -152,7 +161,9 @@ impl StartupReading {
                 (LinkState::Broken, "the kubelet runs, but does not report to the API server".to_owned())
             }
         };
-        let symptom = (state == LinkState::Broken).then_some(Symptom::Unhealthy);
+
+        let symptom = if has_reconnected { Symptom::StaleStatus } else { Symptom::Unhealthy };
+        let symptom = (state == LinkState::Broken).then_some(symptom);
         Link { state, text, symptom, ..Link::new(super::READY_LINK, self.kubelet_log()) }
     }
 }

@@ -189,6 +189,8 @@ pub enum Symptom {
     Unresponsive,
     /// An etcd member cannot talk to the others.
     CutOff,
+    /// The kubelet reaches the API server, but has not replaced the status that its absence has caused.
+    StaleStatus,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -258,7 +260,7 @@ pub struct StartupChain {
 impl StartupChain {
     pub fn new(reading: &StartupReading, reports: &NodeReports, at: Stamp) -> Self {
         let mut links = vec![Link::new("host", None).with(LinkState::Up, "responds")];
-        links.extend(reading.links(reports));
+        links.extend(reading.links(reports, at));
 
         let mut not_up =
             links.iter_mut().filter(|link| matches!(link.state, LinkState::Waiting | LinkState::Broken));

@@ -197,3 +197,19 @@ fn error_that_keeps_repeating_displaces_the_noise_of_a_start() {
     let quotes = TimedLog::from_journal("kubelet", &log, Stamp(160_000)).current_errors();
     assert!(matches!(HostLogLines::reveal(&quotes), [only] if only.contains("proxyconnect")));
 }
+
+#[test]
+fn kubelet_that_renews_its_lease_is_not_called_silent() {
+    let reading = StartupReading { etcd: None, api_server: None, ..booted(900) };
+    for (heartbeat, symptom) in [(295_000, Symptom::StaleStatus), (200_000, Symptom::Unhealthy)] {
+        let node = NodeRow {
+            readiness: crate::cluster::node::Readiness::Unknown,
+            ready_since: Some(Stamp(100_000)),
+            heartbeat: Some(Stamp(heartbeat)),
+            ..NodeRow::placeholder("cp-1".into())
+        };
+
+        let chain = StartupChain::new(&reading, &NodeReports::of_row(&node), Stamp(300_000));
+        assert_eq!(chain.broken().and_then(|link| link.symptom), Some(symptom));
+    }
+}
