@@ -218,9 +218,12 @@ fn pods_that_are_evicted_together_are_counted_together() {
 
 #[test]
 fn application_that_is_deleted_after_its_pod_was_not_down() {
-    let mut case = Case::new(&[pod("web-1", "worker-2")]);
-    case.apply(Delta::Remove(unready("web-1")));
+    let mut case = Case::new(&[pod("web-1", "worker-1")]);
+    case.replace("web-1", pod("web-2", "worker-2"));
+    case.apply(Delta::Remove(unready("web-2")));
     case.wait(7);
+    assert_eq!(spans(&case.impact.apps.unrelated), [(20, None)]);
+
     case.desired = 0;
     case.wait(5);
     assert_eq!(spans(&case.impact.apps.unrelated), []);
@@ -240,7 +243,7 @@ fn rollout_that_ends_as_the_application_grows_is_no_loss() {
 #[test]
 fn size_is_read_at_once_if_no_maintenance_explains_a_removal() {
     for (node, queries) in [("worker-2", 1), ("worker-1", 0)] {
-        let mut case = Case::new(&[pod("web-1", node)]);
+        let mut case = Case::new(&[pod("web-1", node), pod("web-2", "worker-1")]);
         case.apply(Delta::Remove(unready("web-1")));
         assert_eq!(case.tracker.take_queries(case.now()).len(), queries, "{node}");
     }
