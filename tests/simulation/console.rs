@@ -253,7 +253,9 @@ impl Operator {
         let sees_etcd = matches!(source_state(model, Source::Etcd), SourceState::Live(_));
         if text.contains("R reboot") && is_first_request && sees_etcd {
             world.reached.lock().insert("reboot prompt".to_owned());
-            world.history.add(Fact::OfferedReboot { node: run.nodes[0].to_string() });
+            // The prompt of a roll is about its next node.
+            let node = step.and_then(|step| run.steps[step].step.node.as_ref()).unwrap_or(&run.nodes[0]);
+            world.history.add(Fact::OfferedReboot { node: node.to_string() });
         }
     }
 }
