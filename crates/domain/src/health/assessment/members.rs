@@ -78,8 +78,14 @@ pub(super) fn recent_failure(seen: &Observations<'_>, node: &NodeName) -> Option
     let mut own = etcd.all_members().filter(|member| member.node.as_ref() == Some(node));
     let (member, since) = own.find_map(|member| Some((member, etcd.recent_return(member)?)))?;
 
+    let is_missing = |other: &MemberRow| {
+        let is_expected = other.node.as_ref().is_some_and(|node| seen.expected_activity(node).is_some());
+        !other.is_responsive() && !is_expected
+    };
     let (urgency, state) = match seen.etcd_history.of(member).and_then(|chart| chart.last_outage()) {
         Some(HealthMark::Serviced) => return None,
+        // A member that is back must not displace one that is not.
+        Some(_) if etcd.all_members().any(is_missing) => (Urgency::Pending, "failed, and has been back"),
         Some(_) => (Urgency::Warning, "failed, and has been back"),
         // The member has only lacked quorum, or only the cluster has recorded a return that may have been
         // planned.
