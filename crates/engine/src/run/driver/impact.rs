@@ -17,7 +17,7 @@ const MAX_WATCHED_PODS: usize = 5_000;
 /// How long a step waits for the first list of pods.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
 
-const TICK: Duration = Duration::from_secs(1);
+pub(super) const TICK: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct ImpactWatch {
@@ -65,6 +65,14 @@ impl ImpactWatch {
         }
     }
 
+    /// Starts watching for a whole roll, unless the cluster has too many pods.
+    pub(super) fn before_node_runs(&mut self, shared: &Arc<RunContext>) {
+        if self.task.is_none() && can_watch_all(shared) {
+            self.task =
+                Some(AbortOnDropHandle::new(tokio::spawn(super::roll_impact::follow(shared.clone()))));
+        }
+    }
+
     /// Stops watching, so that no checkpoint follows the end of the run, and journals the result.
     pub(super) async fn finish(&mut self, shared: &RunContext) {
         if let Some(task) = self.task.take() {
@@ -84,6 +92,10 @@ impl ImpactWatch {
     }
 }
 
+fn can_watch_all(shared: &RunContext) -> bool {
+    shared.backends.cluster.last_pod_count().is_some_and(|count| count <= MAX_WATCHED_PODS)
+}
+
 /// Returns the namespaces to watch, where `None` stands for all.
 async fn scopes(shared: &RunContext) -> Result<BTreeSet<Option<Text>>, pitstop_backend::Error> {
     let cluster = &shared.backends.cluster;
@@ -92,7 +104,7 @@ async fn scopes(shared: &RunContext) -> Result<BTreeSet<Option<Text>>, pitstop_b
     {
         return Ok([Some(resolution.budget.namespace.clone())].into());
     }
-    if cluster.last_pod_count().is_some_and(|count| count <= MAX_WATCHED_PODS) {
+    if can_watch_all(shared) {
         return Ok([None].into());
     }
 
@@ -159,7 +171,7 @@ async fn follow(shared: Arc<RunContext>, tracker: Arc<Mutex<RunImpactTracker>>, 
 }
 
 /// Journals the start and the end of an outage at once, so that the report of a run in progress is current.
-fn save_if_notable(shared: &RunContext, journaled: &mut Vec<(Stamp, Prospect)>) {
+pub(super) fn save_if_notable(shared: &RunContext, journaled: &mut Vec<(Stamp, Prospect)>) {
     let current: Vec<_> = shared.with_impact(|impact| {
         let periods = impact.apps.current().into_iter().chain(impact.apps.current_unrelated());
         let is_news = |outage: &&AppOutage| outage.is_notable() && !outage.is_earlier;

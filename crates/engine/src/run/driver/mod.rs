@@ -23,6 +23,7 @@ mod imported;
 mod leftovers;
 mod probes;
 mod remaining;
+mod roll_impact;
 mod run_probes;
 mod selection;
 mod status;
@@ -408,6 +409,7 @@ impl Driver {
         }
         // Each node run starts its own pod.
         self.release_host_pods().boxed().await;
+        self.impact.before_node_runs(&self.shared);
         Roll::new(self).run().boxed().await
     }
 
