@@ -55,6 +55,11 @@ impl TestEnv {
         Self { auditor: Some(Auditor::start(&sim, dir.path())), sim, backends, dir }
     }
 
+    /// Returns the backends of a new process on the same machine, which has read nothing yet.
+    pub fn restarted(&self) -> Backends {
+        build_backends(&self.sim, self.dir.path(), None, sim_dialer(self.sim.clone()))
+    }
+
     /// Allows one class of violation of the safety invariants, because the test's user gives up that
     /// guarantee.
     pub fn excuse(&self, class: &str) {

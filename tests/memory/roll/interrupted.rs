@@ -9,6 +9,7 @@ use pitstop::domain::run::window::{Window, Windows};
 use pitstop::engine::Backends;
 use pitstop::engine::journal::Record;
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
+use pitstop::sim::scenario::Action;
 use pitstop_testkit::User;
 use std::path::PathBuf;
 
@@ -99,6 +100,24 @@ async fn interrupt_near_end_of_first_node(env: &TestEnv) -> Record {
     // On a paused clock, the remaining steps would take no time at all.
     env.sim.faults().add(Rule::always(RequestFilter::default(), Effect::DelayMs(5)));
     record
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_process_records_outages_with_another_cause() {
+    let env =
+        TestEnv::new("[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'cart'\nreplicas = 1\n");
+    let record = interrupt_near_end_of_first_node(&env).await;
+    let mut roll = resume_roll(&env, &env.restarted(), &record, true).await;
+
+    roll.wait_until(is_request_sent).await;
+    roll.follow_for(Duration::from_secs(20)).await;
+    env.sim.act(Action::Crash { namespace: "shop".into(), name: "cart*".into() }).await;
+    roll.follow_for(Duration::from_secs(20)).await;
+
+    let impact = interrupt(&env, roll).await.checkpoint.impact;
+    let apps: Vec<&str> = impact.apps.unrelated.iter().map(|outage| outage.app.name.as_str()).collect();
+    assert_eq!(apps, ["cart"]);
+    assert!(impact.has_gap, "nothing observed the applications between the two processes");
 }
 
 #[tokio::test(start_paused = true)]

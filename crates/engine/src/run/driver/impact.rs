@@ -1,23 +1,21 @@
 //! Watches the pods of a run's nodes and their applications, for the run's record of impact.
 
+use super::impact_scope::ImpactScope;
 use crate::context::RunContext;
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use pitstop_backend::clock::now;
 use pitstop_domain::observe::impact::{AppOutage, Impact, Prospect, RunImpactTracker};
-use pitstop_domain::{Delta, Stamp, StepKind, Text};
-use std::collections::BTreeSet;
+use pitstop_domain::{Delta, Stamp, StepKind};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Above this many pods in the cluster, only the namespaces of the nodes' pods are watched.
-const MAX_WATCHED_PODS: usize = 5_000;
 /// How long a step waits for the first list of pods.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) const TICK: Duration = Duration::from_secs(1);
+const TICK: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct ImpactWatch {
@@ -36,17 +34,7 @@ impl ImpactWatch {
             let has_begun = shared
                 .events
                 .with_view(|view| view.steps.iter().any(|it| affects_pods(it.step.kind) && it.attempts > 0));
-            let is_remedy = shared.plan.resolve.is_some();
-            let tracker = shared
-                .with_impact(|impact| RunImpactTracker::new(shared.plan.nodes.clone(), is_remedy, impact));
-            *self.tracker.lock() = tracker;
-
-            let listed = CancellationToken::new();
-            self.task = Some(AbortOnDropHandle::new(tokio::spawn(follow(
-                shared.clone(),
-                self.tracker.clone(),
-                listed.clone(),
-            ))));
+            let listed = self.start(shared, ImpactScope::OwnNodes);
 
             let is_late = has_begun == Some(true)
                 || tokio::time::timeout(START_TIMEOUT, listed.cancelled()).await.is_err();
@@ -67,10 +55,26 @@ impl ImpactWatch {
 
     /// Starts watching for a whole roll, unless the cluster has too many pods.
     pub(super) fn before_node_runs(&mut self, shared: &Arc<RunContext>) {
-        if self.task.is_none() && can_watch_all(shared) {
-            self.task =
-                Some(AbortOnDropHandle::new(tokio::spawn(super::roll_impact::follow(shared.clone()))));
+        if self.task.is_none() {
+            let has_begun = shared.events.with_view(|view| {
+                view.steps.iter().any(|it| it.step.kind == StepKind::NodeRun && it.attempts > 0)
+            });
+            shared.with_impact(|impact| impact.has_gap |= has_begun == Some(true));
+            self.start(shared, ImpactScope::for_roll(shared));
         }
+    }
+
+    /// Returns a token that is cancelled once the pods are listed, or cannot be.
+    fn start(&mut self, shared: &Arc<RunContext>, mut scope: ImpactScope) -> CancellationToken {
+        let is_remedy = shared.plan.resolve.is_some();
+        let tracker = scope
+            .record(shared, |impact| RunImpactTracker::new(shared.plan.nodes.clone(), is_remedy, impact));
+        *self.tracker.lock() = tracker;
+
+        let listed = CancellationToken::new();
+        let task = tokio::spawn(follow(shared.clone(), scope, self.tracker.clone(), listed.clone()));
+        self.task = Some(AbortOnDropHandle::new(task));
+        listed
     }
 
     /// Stops watching, so that no checkpoint follows the end of the run, and journals the result.
@@ -92,86 +96,63 @@ impl ImpactWatch {
     }
 }
 
-fn can_watch_all(shared: &RunContext) -> bool {
-    shared.backends.cluster.last_pod_count().is_some_and(|count| count <= MAX_WATCHED_PODS)
-}
-
-/// Returns the namespaces to watch, where `None` stands for all.
-async fn scopes(shared: &RunContext) -> Result<BTreeSet<Option<Text>>, pitstop_backend::Error> {
-    let cluster = &shared.backends.cluster;
-    if let Some(resolution) =
-        shared.plan.resolve.as_ref().filter(|it| it.remedy != pitstop_domain::Remedy::DisableEviction)
-    {
-        return Ok([Some(resolution.budget.namespace.clone())].into());
-    }
-    if can_watch_all(shared) {
-        return Ok([None].into());
-    }
-
-    let mut namespaces: BTreeSet<Option<Text>> = shared.with_impact(|impact| {
-        impact
-            .apps
-            .caused()
-            .chain(&impact.apps.unrelated)
-            .map(|outage| Some(outage.app.namespace.clone()))
-            .collect()
-    });
-
-    for node in &shared.plan.nodes {
-        let pods = cluster.list_pods_on_node(node).await?;
-        namespaces
-            .extend(pods.into_iter().filter(|pod| pod.needs_eviction()).map(|pod| Some(pod.key.namespace)));
-    }
-    Ok(namespaces)
-}
-
-async fn follow(shared: Arc<RunContext>, tracker: Arc<Mutex<RunImpactTracker>>, listed: CancellationToken) {
+async fn follow(
+    shared: Arc<RunContext>,
+    mut scope: ImpactScope,
+    tracker: Arc<Mutex<RunImpactTracker>>,
+    listed: CancellationToken,
+) {
     let _release_step = listed.clone().drop_guard();
-    let Ok(mut unlisted) = scopes(&shared).await else {
+    let Ok(mut unlisted) = scope.namespaces(&shared).await else {
         return shared.with_impact(|impact| impact.has_gap = true);
     };
+    let cluster = &shared.backends.cluster;
     let mut events = futures::stream::SelectAll::new();
-    for scope in unlisted.clone() {
-        events.push(
-            shared.backends.cluster.observe_pods(scope.as_deref()).map(move |event| (scope.clone(), event)),
-        );
+    for namespace in unlisted.clone() {
+        events.push(cluster.observe_pods(namespace.as_deref()).map(move |event| (namespace.clone(), event)));
     }
 
     let mut readings = futures::stream::FuturesUnordered::new();
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
 
+    let mut has_pods = false;
     let mut journaled = Vec::new();
     loop {
         tokio::select! {
             biased;
             Some(reading) = readings.next() => tracker.lock().apply_reading(&reading),
             _ = tick.tick() => {
-                let queries = tracker.lock().take_queries(now());
-                readings.extend(queries.into_iter().map(|query| shared.backends.cluster.read_app(query).boxed()));
+                let mut queries = tracker.lock().take_queries(now());
+                queries.retain(|query| scope.needs(query));
+                readings.extend(queries.into_iter().map(|query| cluster.read_app(query).boxed()));
                 save_if_notable(&shared, &mut journaled);
             }
             event = events.next() => {
-                let Some((scope, event)) = event else { return };
+                let Some((namespace, event)) = event else { return };
                 if matches!(event, Ok(Delta::Reset(_)) | Err(_)) {
-                    unlisted.remove(&scope);
+                    unlisted.remove(&namespace);
                 }
-                shared.with_impact(|impact| match event {
-                    Ok(delta) => tracker.lock().apply(scope.as_ref(), delta, impact),
-                    Err(_) => impact.has_gap = true,
-                });
+                has_pods |= event.is_ok();
+                match event {
+                    Ok(delta) => scope.record(&shared, |it| tracker.lock().apply(namespace.as_ref(), delta, it)),
+                    Err(_) => shared.with_impact(|impact| impact.has_gap = true),
+                }
             }
         }
 
         if unlisted.is_empty() {
-            shared.with_impact(|impact| tracker.lock().evaluate(now(), impact));
+            // A failed list does not show that an application has no pods.
+            if has_pods {
+                scope.record(&shared, |impact| tracker.lock().evaluate(now(), impact));
+            }
             listed.cancel();
         }
     }
 }
 
 /// Journals the start and the end of an outage at once, so that the report of a run in progress is current.
-pub(super) fn save_if_notable(shared: &RunContext, journaled: &mut Vec<(Stamp, Prospect)>) {
+fn save_if_notable(shared: &RunContext, journaled: &mut Vec<(Stamp, Prospect)>) {
     let current: Vec<_> = shared.with_impact(|impact| {
         let periods = impact.apps.current().into_iter().chain(impact.apps.current_unrelated());
         let is_news = |outage: &&AppOutage| outage.is_notable() && !outage.is_earlier;
