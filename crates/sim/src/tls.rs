@@ -57,6 +57,11 @@ impl<'a> Subject<'a> {
     }
 }
 
+/// Names the curve, because rcgen's default, P-384, makes each simulated handshake many times slower.
+fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 /// A self-signed certificate authority.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Authority {
@@ -67,7 +72,7 @@ pub struct Authority {
 impl Authority {
     /// Generates a key and a self-signed CA certificate with the common name `name`.
     pub fn generate(name: &str) -> Result<Self, Error> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let cert = Self::params(name)?.self_signed(&key)?;
         Ok(Self { name: name.to_owned(), pair: Pair { cert: cert.pem(), key: key.serialize_pem() } })
     }
@@ -93,7 +98,7 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         set_validity(&mut params, LEAF_YEARS);
 
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let cert = params.signed_by(&key, &issuer)?;
         Ok(Pair { cert: cert.pem(), key: key.serialize_pem() })
     }
