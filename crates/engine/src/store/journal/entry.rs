@@ -65,7 +65,9 @@ impl Entry {
     /// Reads the journal as far as its plan.
     pub fn plan(&self) -> Option<Plan> {
         self.lines()?.skip(1).find_map(|line| {
-            let JournalLine::Event { event } = serde_json::from_str(&line).ok()? else { return None };
+            // `from_str` would compile the parser of every journal type a second time.
+            let line = serde_json::from_slice(line.as_bytes()).ok()?;
+            let JournalLine::Event { event } = line else { return None };
             let RunChange::Planned { plan } = event.change else { return None };
             Some(plan)
         })
