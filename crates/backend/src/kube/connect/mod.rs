@@ -4,6 +4,7 @@
 mod document;
 mod files;
 mod identity;
+mod impersonation;
 mod login;
 mod oidc;
 mod overrides;
@@ -131,6 +132,12 @@ pub(super) async fn build_client(
         }
         config.auth_info.token = Some(text.into());
     }
+
+    let Ok(headers) = impersonation::take_headers(&mut config.auth_info) else {
+        let error = local_error("the identity to impersonate contains a control character");
+        return Err(error.hint("check --as, --as-group and the kubeconfig's user"));
+    };
+    config.headers.extend(headers);
 
     // Building a client blocks: it reads files, and a legacy auth provider runs a program.
     let factory: ClientFactory = Arc::new(move || Ok(ClientBuilder::try_from(config.clone())?.build()));

@@ -192,6 +192,28 @@ fn merge_options(base: KubeOptions, overrides: KubeOptions) -> KubeOptions {
 }
 
 #[tokio::test]
+async fn impersonates_names_outside_ascii() {
+    let (address, mut requests) = start_server("HTTP/1.1 403 Forbidden\r\nContent-Length: 2\r\n\r\n{}").await;
+    let file = temp_file(&format!(
+        "clusters: [{{name: c, cluster: {{server: 'http://{address}'}}}}]
+contexts: [{{name: c, context: {{cluster: c, user: u}}}}]
+users:
+- name: u
+  user: {{as: josé, as-uid: '7', as-groups: [ops, équipe], as-user-extra: {{example.net/site: [zürich]}}}}
+"
+    ));
+    let api = Cluster::connect(&options_for(&file, Some("c"))).await.unwrap();
+    api.list_budgets().await.unwrap_err();
+
+    let request = requests.recv().await.unwrap();
+    let sent: Vec<&str> = request.lines().filter_map(|line| line.strip_prefix("impersonate-")).collect();
+    assert_eq!(
+        sent,
+        ["user: josé", "uid: 7", "group: ops", "group: équipe", "extra-example.net%2fsite: zürich"]
+    );
+}
+
+#[tokio::test]
 async fn sends_impersonation_and_compression_headers() {
     let (address, mut requests) =
         start_server("HTTP/1.1 429 Too Many Requests\r\nContent-Length: 2\r\nConnection: close\r\n\r\n{}")
