@@ -172,11 +172,12 @@ impl Endpoint {
 /// Reads a token file and returns the value of the `Authorization` header.
 fn read_token(file: &Path) -> Result<HeaderValue, String> {
     let name = file.display();
-    let text = std::fs::read_to_string(file).map(Zeroizing::new);
+    let text = crate::input_file::read_secret(file);
     let text = text.map_err(|error| format!("could not read token file {name}: {error}"))?;
     let value = HeaderValue::from_str(&Zeroizing::new(format!("Bearer {}", text.trim())));
     let value = value.ok().filter(|_| !text.trim().is_empty());
-    let mut value = value.ok_or_else(|| format!("token file {name} must contain exactly one line"))?;
+    let mut value =
+        value.ok_or_else(|| format!("token file {name} must contain exactly one line of ASCII text"))?;
     value.set_sensitive(true);
     Ok(value)
 }
@@ -194,6 +195,13 @@ fn error_text(body: &[u8]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn token_file_may_have_a_byte_order_mark() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "\u{feff}abc\r\n").unwrap();
+        assert_eq!(read_token(file.path()).unwrap(), "Bearer abc");
+    }
 
     #[test]
     fn parses_addresses_and_rejects_credentials() {

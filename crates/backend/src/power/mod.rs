@@ -117,7 +117,7 @@ impl Bmc {
         if let PasswordSource::File(path) = &self.password
             && (path.is_file() || path.is_dir() || !path.exists())
         {
-            Machine { bmc: self, node }.parse_password(path, std::fs::read_to_string(path))?;
+            Machine { bmc: self, node }.parse_password(path, crate::input_file::read_secret(path))?;
         }
         Ok(())
     }
@@ -240,15 +240,24 @@ impl Machine<'_> {
                 )
                 .await
             }
-            PasswordSource::File(path) => self.parse_password(path, tokio::fs::read_to_string(path).await),
+            PasswordSource::File(path) => {
+                // A pipe blocks until its writer is done.
+                let file = path.clone();
+                let read = tokio::task::spawn_blocking(move || crate::input_file::read_secret(&file));
+                self.parse_password(path, read.await.unwrap_or_else(|error| Err(error.into())))
+            }
         }
     }
 
-    fn parse_password(self, path: &Path, content: std::io::Result<String>) -> Result<Zeroizing<String>> {
+    fn parse_password(
+        self,
+        path: &Path,
+        content: std::io::Result<Zeroizing<String>>,
+    ) -> Result<Zeroizing<String>> {
         let fail = |reason: &str| {
             Error::local("read the password for", self.label(), reason).because(path.display())
         };
-        let text = Zeroizing::new(content.map_err(|error| fail(&error.to_string()))?);
+        let text = content.map_err(|error| fail(&error.to_string()))?;
         let line = text.lines().next().filter(|line| !line.is_empty());
         Ok(Zeroizing::new(line.ok_or_else(|| fail("the file is empty"))?.to_owned()))
     }

@@ -153,14 +153,16 @@ pub(super) async fn build_client(
 
 /// Prefers `tokenFile` over an inline token, which may be stale.
 ///
-/// A token with surrounding whitespace, such as a trailing newline, is trimmed and inlined. kubectl accepts
-/// such a file, but a header cannot contain it.
+/// kube sends the file's bytes as they are, and a header can contain neither a newline nor a byte order mark.
+/// If the file holds more than the token, the token is therefore inlined.
 fn prefer_token_file(user: &mut AuthInfo) {
-    let text =
-        user.token_file.as_ref().and_then(|file| std::fs::read_to_string(file).ok()).unwrap_or_default();
+    let Some(path) = user.token_file.as_deref().map(std::path::Path::new) else { return };
+    let text = crate::input_file::read_secret(path).unwrap_or_default();
     let token = text.trim();
+
     if !token.is_empty() {
-        user.token = (token != text).then(|| token.to_owned().into());
+        let is_whole_file = path.metadata().is_ok_and(|file| file.len() == token.len() as u64);
+        user.token = (!is_whole_file).then(|| token.to_owned().into());
     }
 }
 

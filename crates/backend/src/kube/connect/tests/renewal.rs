@@ -286,3 +286,17 @@ async fn token_file_overrides_inline_token() {
     write(&path, &server.kubeconfig("lab", "{token: stale, tokenFile: token}"));
     assert_eq!(connect(&path).await.version().await.unwrap(), "v1.34.2");
 }
+
+#[tokio::test]
+async fn token_file_may_be_saved_on_windows() {
+    let server = TokenServer::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("config");
+    write(&path, &server.kubeconfig("lab", "{tokenFile: token}"));
+
+    let utf16: Vec<u8> = "\u{feff}first\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in ["\u{feff}first".as_bytes(), &utf16] {
+        std::fs::write(dir.path().join("token"), bytes).unwrap();
+        assert_eq!(connect(&path).await.version().await.unwrap(), "v1.34.2");
+    }
+}
