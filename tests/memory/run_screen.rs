@@ -141,6 +141,19 @@ fn etcd_outage_is_an_error_only_if_it_is_not_planned() {
 }
 
 #[test]
+fn log_records_the_loss_of_quorum_that_follows_the_loss_of_members() {
+    let losses =
+        |model: &Model| model.log.iter().filter(|(_, line)| line.text.contains("QUORUM LOST")).count();
+    let mut model = cluster::connected();
+    set_etcd(&mut model, 3, 2, 3);
+    assert_eq!(losses(&model), 0, "the leader has not stepped down yet");
+
+    set_etcd(&mut model, 3, 2, 0);
+    set_etcd(&mut model, 3, 2, 0);
+    assert_eq!(losses(&model), 1);
+}
+
+#[test]
 fn header_does_not_show_etcd_as_healthy_without_quorum() {
     let mut model = cluster::connected();
     set_etcd(&mut model, 3, 2, 0);

@@ -217,9 +217,10 @@ fn describe_node_changes(old: &NodeRow, row: &NodeRow) -> Vec<(Level, String)> {
 /// Stores the result of an etcd poll and logs changes of leader or fault tolerance.
 pub(super) fn apply_etcd_status(model: &mut Model, view: EtcdView) -> Vec<Effect> {
     let leader = |view: &EtcdView| view.leader().map(|member| member.id);
+    // A leader steps down some seconds after its peers have failed, and the margin does not change again.
     let margin = |view: &EtcdView| -> Vec<_> {
         view.clusters()
-            .map(|cluster| cluster.quorum().map(pitstop_domain::cluster::etcd::Quorum::margin))
+            .map(|cluster| (!cluster.has_lost_quorum(), cluster.quorum().map(|quorum| quorum.margin())))
             .collect()
     };
 
