@@ -242,11 +242,18 @@ impl Routes {
             }
         }
 
-        let warning = format!(
-            "{} accepted a request but did not respond; another API server did. Configure the load balancer to \
-             check /readyz, not just the port",
-            stalled.address()
-        );
+        // The other routes lead directly to one API server each.
+        let is_from_kubeconfig =
+            self.state.read().all.first().is_some_and(|first| Arc::ptr_eq(first, stalled));
+        let advice = if is_from_kubeconfig {
+            "If it is a load balancer, make it check /readyz, not just the port"
+        } else {
+            "If this continues, check that API server and its etcd member"
+        };
+
+        let address = stalled.address();
+        let warning =
+            format!("{address} accepted a request but did not respond; another attempt succeeded. {advice}");
         tracing::warn!("{warning}");
         self.state.write().stall_warning = Some(warning);
         self.restart_watches();
@@ -482,6 +489,17 @@ mod tests {
 
     fn addresses(routes: &Routes) -> Vec<String> {
         routes.by_preference().iter().map(|route| route.address.clone()).collect()
+    }
+
+    #[tokio::test]
+    async fn only_the_kubeconfigs_server_can_be_a_load_balancer() {
+        let routes = routes_to("https://10.0.0.1:6443");
+        routes.set_alternates(&["10.0.0.2:6443".into()]);
+
+        for (route, expected) in routes.by_preference().iter().zip([true, false]) {
+            routes.switch_from_stalled(route, AttemptVia::Original, routes.restart_count()).await;
+            assert_eq!(routes.stall_warning().unwrap().contains("load balancer"), expected);
+        }
     }
 
     #[test]
