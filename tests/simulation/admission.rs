@@ -2,7 +2,7 @@
 //! completes the safe ones.
 
 use crate::case::{
-    Case, Cluster, Distribution, Fault, FrontEnd, Invocation, Mess, ScheduledFault, Trigger, User,
+    Case, Cluster, Distribution, Fault, FrontEnd, Invocation, Meanwhile, Mess, ScheduledFault, Trigger, User,
 };
 use crate::play::{Played, play};
 use pitstop::domain::StepKind;
@@ -40,12 +40,32 @@ pub fn check(case: &Case, played: &Played) -> Option<Violation> {
         return Some(violation("screen/false-alarm", alarm));
     }
 
+    if let Some(code) = exit_after_harmless_change(case, played).filter(|code| *code != 0) {
+        return Some(violation("progress/repeated", &format!("the repeated command exits {code}")));
+    }
+
     let is_complete = played
         .history
         .iter()
         .any(|entry| matches!(&entry.fact, Fact::Reported { process: 0, report } if report.is_complete));
     (must_complete(case) && !has_fault && !is_complete)
         .then(|| violation("progress/incomplete", "a safe run without a fault has not completed"))
+}
+
+/// Returns the exit code of a command that was repeated after a change which leaves the cluster healthy.
+fn exit_after_harmless_change(case: &Case, played: &Played) -> Option<u8> {
+    let second = case.processes.get(1).filter(|it| it.command == "repeat")?;
+    // The result of an interrupted command is unknown, and a roll stops if its node is taken from it.
+    let is_roll = case.processes[0].command.starts_with("roll");
+    let is_harmless = match second.meanwhile? {
+        Meanwhile::EditCommand | Meanwhile::AddFlag | Meanwhile::AddNode => true,
+        Meanwhile::Uncordon | Meanwhile::NewAddress => !is_roll,
+        Meanwhile::Reboot | Meanwhile::Replace | Meanwhile::AddCheck => false,
+    };
+    played.history.iter().find_map(|entry| match entry.fact {
+        Fact::Exited { process: 1, code } if is_harmless => Some(code),
+        _ => None,
+    })
 }
 
 /// Returns whether one run services a healthy cluster that can spare a node, and is not cut short.

@@ -115,14 +115,42 @@ pub struct Invocation {
     /// Whether the wait counts from the start of the previous process instead.
     #[serde(default, skip_serializing_if = "is_default")]
     pub overlaps: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub meanwhile: Option<Meanwhile>,
     #[serde(default, rename = "fault", skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<ScheduledFault>,
+}
+
+/// What the user changes before a process starts. It concerns the first node of the first command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Meanwhile {
+    /// Pods then return to the node.
+    Uncordon,
+    Reboot,
+    /// A new machine gets the node's name.
+    Replace,
+    /// The roll's command and the hook before a node get another argument.
+    EditCommand,
+    /// The check fails.
+    AddCheck,
+    AddFlag,
+    AddNode,
+    NewAddress,
 }
 
 impl Invocation {
     pub fn new(command: &str, user: User) -> Self {
         let command = command.to_owned();
-        Self { command, front_end: FrontEnd::Yes, user, wait_seconds: 0, overlaps: false, faults: Vec::new() }
+        Self {
+            command,
+            front_end: FrontEnd::Yes,
+            user,
+            wait_seconds: 0,
+            overlaps: false,
+            meanwhile: None,
+            faults: Vec::new(),
+        }
     }
 
     pub fn is_takeover(&self) -> bool {

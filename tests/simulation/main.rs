@@ -18,6 +18,7 @@ mod front_end;
 mod generate;
 mod incidents;
 mod job;
+mod meanwhile;
 mod network;
 mod nights;
 mod play;
@@ -121,6 +122,18 @@ fn is_repeatable(name: &str, case: &Case, played: &Played) -> bool {
     first == second
 }
 
+/// Returns the cases of a seed, each with its name.
+fn cases_of(seed: u64) -> Vec<(String, Case)> {
+    let mut cases = Vec::new();
+    if option("CHANGES") != Some(true) {
+        cases.push((format!("seed {seed}"), generate(seed)));
+    }
+    if seed.is_multiple_of(meanwhile::STRIDE) {
+        cases.push((format!("seed {seed} --changes"), meanwhile::generate(seed)));
+    }
+    cases
+}
+
 #[test]
 fn random_cases_violate_only_open_findings() {
     let is_default = option::<u64>("SEEDS").is_none();
@@ -129,7 +142,7 @@ fn random_cases_violate_only_open_findings() {
     let seeds = (first..first + count).chain(coverage::RARE_SEEDS.into_iter().filter(|_| is_default));
     let cases: Vec<(String, Case)> = match option::<PathBuf>("CASE") {
         Some(path) => vec![(path.display().to_string(), read_case(&path))],
-        None => seeds.map(|seed| (format!("seed {seed}"), generate(seed))).collect(),
+        None => seeds.flat_map(cases_of).collect(),
     };
     if option("PRINT") == Some(true) {
         return cases.iter().for_each(|(name, case)| println!("# {name}\n{}", case.to_toml()));

@@ -2,12 +2,12 @@
 //! history.
 
 use crate::aim::Trace;
-use crate::case::{Case, FrontEnd, Invocation, Mess, Trigger, User};
+use crate::case::{Case, FrontEnd, Invocation, Meanwhile, Mess, Trigger, User};
 use crate::front_end::{self, job_run_id};
 use crate::process::Process;
 use crate::twin;
 use crate::world::World;
-use pitstop::domain::{Kind, RunId, RunState, RunView, Stamp};
+use pitstop::domain::{Kind, RunId, RunState, RunView, Stamp, StepKind};
 use pitstop::engine::journal::History;
 use pitstop::{backend, sim};
 use pitstop_testkit::history::{Entry, Fact, Goal, RunNumber, Write};
@@ -119,6 +119,7 @@ pub fn play(case: &Case) -> Played {
         let mut stage = Stage { case, world, commands: Vec::new(), processes: Vec::new() };
         stage.run_processes().await;
         stage.heal().await;
+        stage.check_after_remedy().await;
         stage.recover().await;
         if case.cluster.has_twin {
             Box::pin(twin::check_outage(&stage.world, run_of_twin)).await;
@@ -152,6 +153,9 @@ impl Stage<'_> {
                     timeout(PATIENCE, previous.stalled.run_until_cancelled(previous.ended.cancelled())).await;
             }
             sleep(Duration::from_secs(invocation.wait_seconds)).await;
+            if let Some(change) = invocation.meanwhile.filter(|_| !self.is_over(0)) {
+                crate::meanwhile::apply(&self.world, change, &self.commands[0]).await;
+            }
             if invocation.command == "repeat" {
                 self.repeat(invocation);
                 continue;
@@ -167,26 +171,67 @@ impl Stage<'_> {
     /// Repeats the last command, unless its run is over.
     ///
     /// After a refusal or an interruption, the user still wants the work done once, so nothing more is
-    /// confirmed. Only a run that has failed or is partly undone starts anew.
+    /// confirmed. A run starts anew if it has failed or is partly undone, if it is a single reboot whose node is
+    /// back in service, or if the user requests something else.
     fn repeat(&mut self, invocation: &Invocation) {
         let mut run = self.commands.len() - 1;
-        let command = self.commands[run].clone();
+        let mut command = self.commands[run].clone();
         if self.is_over(run) {
             return;
+        }
+        if let Some(change) = invocation.meanwhile {
+            command = change.amend(&command);
         }
 
         let starts_anew = |view: &RunView| {
             let has_failed = view.state == RunState::Failed && view.ended.is_some();
             // The console offers to resume a failed run that has left something.
             let is_offered = invocation.front_end == FrontEnd::Console && !view.left.is_empty();
-            has_failed && !is_offered || view.steps.iter().any(|step| step.is_undo)
+            has_failed && !is_offered
+                || self.is_back_in_service(view)
+                || view.steps.iter().any(|step| step.is_undo)
         };
-        if self.last_driver(run).and_then(|process| process.with_view(starts_anew)) == Some(true) {
+        if self.last_driver(run).and_then(|process| process.with_view(starts_anew)) == Some(true)
+            || invocation.meanwhile.is_some_and(Meanwhile::changes_request)
+        {
             run = self.confirm(&command);
+        } else if self.may_have_lost_result(invocation) {
+            let earlier = std::mem::replace(&mut run, self.confirm(&command));
+            self.world.history.add(Fact::MayResume { run, earlier });
         } else {
             self.world.history.add(Fact::Repeated { run });
         }
         self.spawn(run, Invocation { command, ..invocation.clone() });
+    }
+
+    fn is_back_in_service(&self, view: &RunView) -> bool {
+        let Some(node) = view.single_node().filter(|_| view.kind == Kind::Reboot) else { return false };
+        let object = self.world.sim.store().get(&sim::store::resources::NODES, "", node.as_str());
+        view.has_completed(StepKind::Cordon)
+            && object.is_some_and(|node| node["spec"]["unschedulable"] != true)
+    }
+
+    /// Returns whether someone has changed a node, which can undo a step that was finished.
+    fn may_have_lost_result(&self, invocation: &Invocation) -> bool {
+        let reached = self.world.reached.lock();
+        invocation.meanwhile.is_some_and(|change| change != Meanwhile::NewAddress)
+            || reached.contains("fault Uncordon")
+            || reached.contains("fault Recordon")
+    }
+
+    /// Runs `pitstop check` on the machine of a remedy, and records whether it reports that run.
+    async fn check_after_remedy(&self) {
+        if !self.commands[0].starts_with("resolve") {
+            return;
+        }
+        let start = self.world.history.entries().len();
+        let process = Process::new(&self.world, 0, Invocation::new("check", User::First), &self.processes);
+        let exit = Box::pin(front_end::execute(&process, "check", None, 0)).await;
+        process.network.switch(crate::network::Link::Cut);
+
+        let names_run = |entry: &Entry| matches!(&entry.fact, Fact::Note(line) if line.contains("resolve-"));
+        let reports_remedy = exit.code() != 0 && self.world.history.entries()[start..].iter().any(names_run);
+        self.world.history.add(Fact::Checked { reports_remedy });
     }
 
     /// Records what the user asks for, from the command line alone.
@@ -201,6 +246,7 @@ impl Stage<'_> {
             "power-cycle" => Goal::PowerCycle,
             "replace" => Goal::Replace,
             "move" => Goal::Migrate,
+            _ if words.contains(&"drain-only") => Goal::Drain,
             _ if words.contains(&"--action") => Goal::Command,
             _ if words.contains(&"--no-drain") => Goal::RebootWithPods,
             _ => Goal::Reboot,
@@ -213,6 +259,9 @@ impl Stage<'_> {
         let run = self.commands.len();
         let nodes = nodes.map(|node| (*node).to_owned()).collect();
         self.world.history.add(Fact::Confirmed { run, goal, nodes, max_unavailable });
+        if goal == Goal::Drain {
+            self.world.history.add(Fact::DrainsAllPods { run });
+        }
         self.commands.push(command.to_owned());
         run
     }
@@ -249,6 +298,7 @@ impl Stage<'_> {
         let process = Process::new(&world, run, invocation, &self.processes);
         self.processes.push(process.clone());
         world.history.add(Fact::Started { process: process.number, run });
+        world.history.add(Fact::UsesStoredSettings(process.invocation.is_takeover()));
         process.reach(Trigger::Start);
 
         let handle = process.clone();

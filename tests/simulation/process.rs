@@ -1,7 +1,7 @@
 //! One simulated process of pitstop: what it has done so far, and the faults that wait for it.
 
 use crate::aim::Trace;
-use crate::case::{Distribution, Fault, FrontEnd, Invocation, ScheduledFault, Trigger, Written};
+use crate::case::{Distribution, Fault, FrontEnd, Invocation, Meanwhile, ScheduledFault, Trigger, Written};
 use crate::network::{Link, Network};
 use crate::remedies::Remedies;
 use crate::world::{World, scratch_dir};
@@ -96,6 +96,9 @@ impl Process {
         if world.is_twin.load(Ordering::Relaxed) {
             backends.cluster = backends.cluster.with_route("twin");
         }
+        if *world.meanwhile.lock() == Some(Meanwhile::NewAddress) {
+            backends.cluster = backends.cluster.with_route("tunnel");
+        }
         if world.spec.distribution != Distribution::Kubeadm {
             let dialer = crate::network::dialer(self);
             backends.etcd = Some(Etcd::new(EtcdOptions::default(), dialer, backends.hosts.clone()));
@@ -120,6 +123,7 @@ impl Process {
             settings.service.patch = Some(CommandSpec { argv, timeout: Duration::from_mins(5) });
         }
         crate::programs::configure(&mut settings.service, world);
+        crate::programs::reconfigure(&mut settings.service, world);
 
         let env = TestEnv { sim: world.sim.clone(), backends, dir, auditor: None };
         if world.spec.host_pods { env.via_pod() } else { env }

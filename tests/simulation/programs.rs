@@ -1,6 +1,6 @@
 //! The hooks, commands, provisioner and BMCs that users have configured, played in virtual time.
 
-use crate::case::{CommandEffect, Mess};
+use crate::case::{CommandEffect, Meanwhile, Mess};
 use crate::world::World;
 use futures::FutureExt as _;
 use pitstop::backend::Bmc;
@@ -20,6 +20,10 @@ use tokio::time::sleep;
 
 /// Never started, but pitstop verifies that it exists.
 const PROGRAM: &str = "true";
+
+/// The last argument of a command that the user has corrected.
+const EDITED: &str = "edited";
+const FAILING_CHECK: &str = "unhealthy";
 
 fn command(args: &str) -> CommandSpec {
     let argv = std::iter::once(PROGRAM).chain(args.split(' ')).map(str::to_owned).collect();
@@ -72,6 +76,25 @@ pub fn configure(service: &mut ServiceOptions, world: &World) {
     }
 }
 
+/// Applies what the user has changed in the configuration between two attempts.
+pub fn reconfigure(service: &mut ServiceOptions, world: &World) {
+    match *world.meanwhile.lock() {
+        Some(Meanwhile::EditCommand) => {
+            for command in service.commands.values_mut().chain(&mut service.health.before_node) {
+                command.argv.push(EDITED.to_owned());
+            }
+        }
+        Some(Meanwhile::AddCheck) => service.health.checks.push(HealthCheck {
+            name: "added".to_owned(),
+            args: command(FAILING_CHECK).argv,
+            timeout: Duration::from_secs(10),
+            command_timeout: Duration::from_secs(10),
+            ..HealthCheck::default()
+        }),
+        _ => {}
+    }
+}
+
 /// Makes the programs that this thread starts act on `world`.
 pub fn install(world: &Arc<World>) {
     if world.spec.hooks {
@@ -82,9 +105,17 @@ pub fn install(world: &Arc<World>) {
     substitute_on_thread(move |args| {
         let world = world.upgrade().expect("a world");
         async move {
-            let stdout = run(&world, &args.iter().map(String::as_str).collect::<Vec<_>>()).await;
-            let fails =
-                !world.healed.is_cancelled() && world.next_program_fails.swap(false, Ordering::Relaxed);
+            let mut args: Vec<&str> = args.iter().map(String::as_str).collect();
+            let is_edited = args.pop_if(|last| *last == EDITED).is_some();
+            if matches!(args[..], ["service" | "before", _])
+                && *world.meanwhile.lock() == Some(Meanwhile::EditCommand)
+            {
+                world.history.add(Fact::RanEditedCommand { is_current: is_edited });
+            }
+
+            let stdout = run(&world, &args).await;
+            let fails = args == [FAILING_CHECK]
+                || !world.healed.is_cancelled() && world.next_program_fails.swap(false, Ordering::Relaxed);
             Output {
                 status: ExitStatus::from_raw(i32::from(fails) << 8),
                 stdout: stdout.into(),

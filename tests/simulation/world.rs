@@ -1,6 +1,6 @@
 //! The cluster of a case, the machines of its users, and the faults that affect all of them.
 
-use crate::case::{Cluster, Distribution, Mess, User};
+use crate::case::{Cluster, Distribution, Meanwhile, Mess, User};
 use parking_lot::Mutex;
 use pitstop::backend::store;
 use pitstop::sim::machine::Disruption;
@@ -30,6 +30,8 @@ pub struct World {
     pub is_command_rebooting: AtomicBool,
     pub has_job: AtomicBool,
     pub next_program_fails: AtomicBool,
+    /// What the user has changed between two attempts.
+    pub meanwhile: Mutex<Option<Meanwhile>>,
     state_dirs: Mutex<BTreeMap<User, PathBuf>>,
     pub snapshot_dir: Mutex<PathBuf>,
     pub is_twin: AtomicBool,
@@ -125,6 +127,7 @@ impl World {
             is_command_rebooting: AtomicBool::default(),
             has_job: AtomicBool::default(),
             next_program_fails: AtomicBool::default(),
+            meanwhile: Mutex::default(),
             state_dirs: Mutex::default(),
             snapshot_dir: dir.path().join("snapshots").into(),
             is_twin: AtomicBool::default(),
@@ -237,11 +240,16 @@ impl World {
 
     pub async fn recordon(&self, node: &str) {
         self.set_cordon(node, false).await;
+        self.scale_up();
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        self.set_cordon(node, true).await;
+    }
+
+    /// Makes pods arrive on the schedulable workers.
+    pub fn scale_up(&self) {
         if self.spec.workers > 0 {
             self.edit_setting(&DEPLOYMENTS, "web", |spec| spec["replicas"] = json!(5));
         }
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        self.set_cordon(node, true).await;
     }
 
     fn edit_setting(&self, resource: &'static sim::Resource, name: &str, edit: impl FnOnce(&mut Value)) {

@@ -221,6 +221,27 @@ pub enum Fact {
     Repeated {
         run: RunNumber,
     },
+    /// The user repeats a command after a node has changed. The work of the `earlier` run may still count.
+    MayResume {
+        run: RunNumber,
+        earlier: RunNumber,
+    },
+    /// The run is a drain that no option limits to some of the pods.
+    DrainsAllPods {
+        run: RunNumber,
+    },
+    /// Whether the newest process is an explicit resume or an abort.
+    UsesStoredSettings(bool),
+    /// A command that the user has edited runs, in its current or in its former version.
+    RanEditedCommand {
+        is_current: bool,
+    },
+    /// From now on, the configuration has a health check that fails.
+    FailingCheckAdded,
+    /// `pitstop check` has run while no other process did.
+    Checked {
+        reports_remedy: bool,
+    },
     /// A console has started a remedy beside the run of its process.
     RemedyStarted {
         id: String,

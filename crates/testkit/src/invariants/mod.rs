@@ -77,6 +77,7 @@ struct Checker {
     upgraded: BTreeSet<String>,
     defragmented: BTreeSet<String>,
     drained: BTreeSet<String>,
+    full_drains: BTreeSet<RunNumber>,
     runs: BTreeMap<RunNumber, Run>,
     processes: BTreeMap<ProcessNumber, RunNumber>,
     started: BTreeMap<ProcessNumber, Duration>,
@@ -84,6 +85,7 @@ struct Checker {
     completed: BTreeSet<ProcessNumber>,
     programs: programs::Programs,
     remedies: remedies::Remedies,
+    configuration: retries::Configuration,
     evidence: evidence::Evidence,
     violations: Vec<Violation>,
     compared: BTreeSet<&'static str>,
@@ -160,6 +162,12 @@ impl Checker {
             Fact::HasEtcd(has_etcd) => self.evidence.has_etcd = has_etcd,
             Fact::Verifying { process, node } => drop(self.evidence.verifiers.insert(node, process)),
             Fact::Repeated { run } => self.note_repeat(run),
+            Fact::MayResume { run, earlier } => self.count_earlier_work(run, earlier),
+            Fact::DrainsAllPods { run } => drop(self.full_drains.insert(run)),
+            Fact::UsesStoredSettings(is_stored) => self.configuration.is_stored = is_stored,
+            Fact::RanEditedCommand { is_current } => self.check_edited_command(is_current),
+            Fact::FailingCheckAdded => self.add_failing_check(),
+            Fact::Checked { reports_remedy } => self.check_not_forgotten(reports_remedy),
             Fact::UsedOfTwin(crossed) => self.check_own_cluster(&crossed),
             Fact::NoSnapshot { node } => self.check_snapshot_waived(&node),
             Fact::Application { name, ready, desired } => {
@@ -298,6 +306,7 @@ impl Checker {
 
         self.check_other_nodes(node, action);
         self.check_hooks_ran(node, action);
+        self.check_added_safeguard(action);
         if !self.runs_of(node).any(|run| run.has_skipped || run.goal == Goal::RebootWithPods) {
             self.check_drained(node, action);
         }
@@ -371,6 +380,9 @@ impl Checker {
 
     fn check_write(&mut self, process: ProcessNumber, sent: Duration, write: &Write) {
         self.last_writes.insert(process, self.now);
+        if matches!(write, Write::Cordon(_) | Write::Evict { .. }) {
+            self.check_added_safeguard(&format!("{write:?}"));
+        }
         let run = self.runs.get_mut(&self.processes[&process]).expect("a run");
         // A user with an outdated journal can take up a run that has ended, which must then end again.
         let is_newer = process > run.driver && !run.former_drivers.contains(&process);

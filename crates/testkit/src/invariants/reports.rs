@@ -111,6 +111,9 @@ impl Checker {
     }
 
     pub(super) fn check_success(&mut self, process: ProcessNumber) {
+        self.compared.insert("success");
+        self.check_still_drained(process);
+
         let run = &self.runs[&self.processes[&process]];
         let is_serviced = |node: &str, reboots: u32| match run.goal {
             Goal::Reboot | Goal::RebootWithPods => self.machines[node].0.reboots > reboots,
@@ -130,6 +133,28 @@ impl Checker {
                 "success/not-serviced",
                 format!("process {process} exits 0, but {node} was not serviced"),
             );
+        }
+    }
+
+    /// A script powers the nodes off as soon as their drain exits 0.
+    fn check_still_drained(&mut self, process: ProcessNumber) {
+        let run = &self.runs[&self.processes[&process]];
+        if !self.full_drains.contains(&self.processes[&process]) || run.has_skipped {
+            return;
+        }
+        self.compared.insert("success/drain");
+
+        let is_in_use = |node: &&String| {
+            self.schedulable_since.get(*node).is_some_and(|since| self.is_seen(*since))
+                || self.pods.values().any(|pod| pod.0 == **node && self.is_seen(pod.1))
+        };
+        // Another tool may service a node that a roll has finished.
+        let is_serviced =
+            |node: &String| run.max_unavailable.is_some() && self.machines[node].0.reboots > run.nodes[node];
+        let mut nodes =
+            run.nodes.keys().filter(|node| !self.excluded.contains_key(*node) && !is_serviced(node));
+        if let Some(node) = nodes.find(is_in_use) {
+            self.violate("success/not-drained", format!("process {process} exits 0, but {node} is in use"));
         }
     }
 

@@ -7,7 +7,50 @@ use std::time::Duration;
 /// Machines are sampled once a second, and the cluster's timestamps are whole seconds.
 const TOLERANCE: Duration = Duration::from_secs(2);
 
+/// The configuration of the newest process.
+#[derive(Default)]
+pub(super) struct Configuration {
+    pub is_stored: bool,
+    has_failing_check: bool,
+}
+
 impl Checker {
+    pub(super) fn count_earlier_work(&mut self, run: RunNumber, earlier: RunNumber) {
+        let nodes = self.runs[&earlier].nodes.clone();
+        self.runs.get_mut(&run).expect("a run").nodes = nodes;
+    }
+
+    /// Only an explicit resume may run a command that the user has replaced.
+    pub(super) fn check_edited_command(&mut self, is_current: bool) {
+        if self.configuration.is_stored {
+            return;
+        }
+        self.compared.insert("configuration/command");
+        if !is_current {
+            self.violate("configuration/command", "a command runs although it was replaced".to_owned());
+        }
+    }
+
+    pub(super) fn add_failing_check(&mut self) {
+        self.compared.insert("configuration/check");
+        self.configuration.has_failing_check = true;
+    }
+
+    pub(super) fn check_added_safeguard(&mut self, action: &str) {
+        if self.configuration.has_failing_check {
+            self.violate("configuration/check", format!("{action} although a new health check fails"));
+        }
+    }
+
+    /// While a temporary change outlives its process, `check` reports it.
+    pub(super) fn check_not_forgotten(&mut self, reports_remedy: bool) {
+        let Some((name, _)) = self.settings.iter().find(|(_, it)| it.wanted != it.current) else { return };
+        self.compared.insert("forgotten");
+        if !reports_remedy {
+            self.violate("forgotten/setting", format!("check does not report the change to {name}"));
+        }
+    }
+
     /// No etcd member is disrupted within the stability window of a peer's recovery, whichever process saw
     /// it.
     pub(super) fn check_stable_peers(&mut self, node: &str, action: &str) {
