@@ -1,10 +1,11 @@
 //! A repeated command continues its unfinished run, or takes over what that has left.
 
+use crate::goal::{drain, interrupt_at, pods_on, return_to_service, slow_cluster};
 use crossterm::event::{KeyCode, KeyModifiers};
 use futures::FutureExt as _;
 use pitstop::backend::notifier::Notifier;
 use pitstop::commands::run::{self, RunOptions};
-use pitstop::domain::{Change, Exit, Kind, Policy, Request, RunState};
+use pitstop::domain::{Change, Exit, Kind, Policy, Request, RunState, StepKind};
 use pitstop::engine::{Backends, journal};
 use pitstop::output::Format;
 use pitstop::output::status::Painter;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-fn request(nodes: &[&str]) -> Request {
+pub fn request(nodes: &[&str]) -> Request {
     let names = nodes.iter().map(|node| (*node).into()).collect();
     if nodes.len() == 1 {
         return Request::new(Kind::Reboot, names);
@@ -39,7 +40,7 @@ async fn interrupted(nodes: &[&str]) -> TestEnv {
     env
 }
 
-async fn with_yes(backends: &Backends, request: Request) -> Exit {
+pub async fn with_yes(backends: &Backends, request: Request) -> Exit {
     let options = RunOptions {
         is_confirmed: true,
         context: None,
@@ -111,6 +112,39 @@ async fn cordon_stays_listed_if_a_later_run_takes_only_the_lock() {
     with_yes(&env.backends, request(&["worker-2"])).await;
     let left: Vec<Change> = left_behind(&env).into_iter().flatten().collect();
     assert_eq!(left, [Change::Cordon("worker-1".into())]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn drain_starts_anew_after_an_uncordon() {
+    for step in [StepKind::Drain, StepKind::WorkloadRecovery] {
+        let mut env = slow_cluster();
+        interrupt_at(&env, &drain(), step).await;
+        env.auditor = None;
+        return_to_service(&env, "worker-1").await;
+
+        assert_eq!(with_yes(&env.backends, drain()).await, Exit::Done);
+        assert_eq!((cordon_count(&env), pods_on(&env, "worker-1")), (1, 0), "{step:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn reboot_is_over_once_its_node_is_back_in_service() {
+    let mut env = slow_cluster();
+    interrupt_at(&env, &request(&["worker-1"]), StepKind::WorkloadRecovery).await;
+    env.auditor = None;
+
+    assert_eq!(with_yes(&env.backends, request(&["worker-1"])).await, Exit::Done);
+    assert_eq!(env.reboots("worker-1"), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_run_awaits_a_reboot_that_is_in_progress() {
+    let env = slow_cluster();
+    env.sim.host("worker-1").unwrap().update_faults(|faults| faults.stop_job = 90);
+    interrupt_at(&env, &request(&["worker-1"]), StepKind::Down).await;
+
+    let (view, _) = User::new(&env.backends).begin(&request(&["worker-1"])).await.finish().await;
+    assert_eq!((view.state, env.reboots("worker-1"), cordon_count(&env)), (RunState::Done, 2, 0));
 }
 
 #[test]
