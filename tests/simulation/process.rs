@@ -286,7 +286,7 @@ impl Embedder for Process {
         }
 
         let Some(view) = &progress.view else { return };
-        if let RunChange::Finished { state, left, open } = &event.change {
+        if let RunChange::Finished { state, left, open, .. } = &event.change {
             let report = summarize(view, *state, left.len(), open);
             self.print(&format!("{state:?}, with {left:?}"));
             self.world.history.add(Fact::Reported { process: self.number, report: report.clone() });

@@ -32,7 +32,7 @@ impl Remedies {
                 process.reach(Trigger::Step(view.steps[*step].step.kind, count));
             }
             RunChange::StepEnded { .. } => process.print(&format!("remedy: {:?}", event.change)),
-            RunChange::Finished { state, left, open } => {
+            RunChange::Finished { state, left, open, .. } => {
                 let has_setting = summarize(view, *state, left.len(), open).has_setting;
                 process.print(&format!("remedy: {state:?}, with {left:?}"));
                 process.world.history.add(Fact::RemedyEnded { id: event.run.to_string(), has_setting });

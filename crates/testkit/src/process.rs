@@ -148,7 +148,7 @@ impl RecordedProcess {
         if crate::facts::is_skip_by_user(&event.change) {
             history.add(Fact::Skipped { run: self.run });
         }
-        let RunChange::Finished { state, left, open } = &event.change else { return };
+        let RunChange::Finished { state, left, open, .. } = &event.change else { return };
         history
             .add(Fact::Reported { process: self.number, report: summarize(view, *state, left.len(), open) });
         if self.is_success_visible {

@@ -299,6 +299,9 @@ pub async fn show(
         print_line(&RunResult::of(view).headline())?;
         uncordon_reminder(view).iter().try_for_each(|text| print_line(text))?;
     }
+    if let Some(failure) = record.view.as_ref().and_then(RunView::goal_failure) {
+        print_line(&format!("FAILED: {}", failure.message))?;
+    }
     if record.is_torn {
         print_line("the last journal line is truncated (the process was killed)")?;
     }

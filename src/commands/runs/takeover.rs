@@ -164,6 +164,10 @@ pub async fn explain_missing_journal(backends: &Backends, id: &str) -> Option<Fa
 
 /// Prints how to resume or abort the run if it failed or was interrupted with leftover changes.
 pub(crate) fn print_recovery_hint(view: &RunView) {
+    // A resume would only find the same, and the failure has its own hint.
+    if view.goal_failure().is_some() {
+        return;
+    }
     if matches!(view.state, RunState::Failed | RunState::Interrupted) && !view.left.is_empty() {
         let id = &view.id;
         print_notice(&format!(

@@ -32,6 +32,7 @@ pub fn summarize_run(model: &Model, run: &RunView) -> RunOutcome {
         RunResult::with_cordons(run, |node| model.known.cluster.nodes.get(node).map(|row| row.cordoned));
     let mut problems: Vec<String> =
         run.nodes.iter().filter_map(|node| node_problem(model, run, node)).collect();
+    problems.splice(..0, run.goal_failure().map(|failure| failure.message.clone()));
     if run.state == RunState::Done {
         problems.extend(missing_replacements(model, run));
         problems.extend(remaining_pods(model, run));
@@ -119,7 +120,10 @@ fn other_warnings(result: &RunResult, is_drain_known: bool) -> impl Iterator<Ite
     let warnings = result.warnings.iter().filter(move |warning| match warning.source {
         WarningSource::Step(_) => false,
         WarningSource::Caveat(StepKind::Drain) => !is_drain_known,
-        WarningSource::Caveat(_) | WarningSource::Hold | WarningSource::SkippedNode => true,
+        WarningSource::Caveat(_)
+        | WarningSource::Hold
+        | WarningSource::SkippedNode
+        | WarningSource::LaterChange => true,
     });
     warnings.map(|warning| warning.text.clone())
 }

@@ -6,6 +6,7 @@ pub mod attention;
 pub mod change;
 pub mod chart;
 pub mod config;
+pub mod goal;
 pub mod guard;
 pub mod kinds;
 pub mod leftover;

@@ -138,6 +138,8 @@ pub fn for_result(run: &RunView, context: &str, change: &RunChange) -> Option<No
     let left = (!left.is_empty()).then(|| format!("not reverted: {}", left.join("; ")));
     let details = if *state == RunState::Done {
         RunResult::of(run).headline() + &prefixed("; ", left)
+    } else if let Some(failure) = run.goal_failure() {
+        failure.message.clone() + &prefixed("; ", left)
     } else {
         left.unwrap_or_else(|| "all temporary changes were reverted".to_owned())
     };

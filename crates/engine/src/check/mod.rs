@@ -4,4 +4,5 @@ pub(crate) mod attachments;
 pub mod checklist;
 pub mod forecast;
 pub mod gate;
+pub(crate) mod goal;
 pub(crate) mod step_checks;

@@ -166,11 +166,14 @@ impl Attendant {
     /// Returns why this process has stopped driving the run.
     pub fn departure(&self) -> Departure {
         let state = self.view.as_ref().map(|view| view.state);
+        let has_missed_goal = self.view.as_ref().is_some_and(|view| view.goal_failure().is_some());
         match (state, &self.unanswered) {
             (Some(RunState::Interrupted | RunState::Failed), _) if self.is_leaving => Departure::Signal,
             (_, Some(stop)) => Departure::Unanswered(stop.cause),
             (Some(RunState::Aborted), _) if self.is_abort => Departure::EndedAbort,
-            (Some(RunState::Failed), _) if !self.has_started_step => Departure::TakeoverFailed,
+            (Some(RunState::Failed), _) if !self.has_started_step && !has_missed_goal => {
+                Departure::TakeoverFailed
+            }
             _ => Departure::Ended,
         }
     }

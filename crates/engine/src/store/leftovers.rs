@@ -33,7 +33,7 @@ pub async fn verify(backends: &Backends, record: &Record) -> Vec<LeftoverChange>
     entries
 }
 
-async fn has_alarm(backends: &Backends) -> Result<bool, Failure> {
+pub(crate) async fn has_alarm(backends: &Backends) -> Result<bool, Failure> {
     let etcd = backends.etcd.as_ref().ok_or_else(|| failure!(Local, "etcd is not configured"))?;
     locate_etcd(backends, &backends.cluster.list_node_objects().await?).await;
     let view = etcd.fetch_status().await?;

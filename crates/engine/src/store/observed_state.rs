@@ -9,7 +9,7 @@ use pitstop_domain::{FailureKind, NodeName, NodeRow};
 use std::collections::BTreeSet;
 
 /// Fetches those of `nodes` that exist, with one list if there are many.
-async fn fetch_nodes(backends: &Backends, nodes: &[NodeName]) -> Result<Vec<NodeRow>, Error> {
+pub(crate) async fn fetch_nodes(backends: &Backends, nodes: &[NodeName]) -> Result<Vec<NodeRow>, Error> {
     let mut rows = Vec::new();
     if nodes.len() > LARGE_RUN {
         let wanted: BTreeSet<&NodeName> = nodes.iter().collect();

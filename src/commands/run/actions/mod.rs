@@ -364,7 +364,11 @@ fn final_line(run: &RunView, state: RunState, event: &RunEvent) -> Line {
                 (mark, format!("{completed}: {}", result.headline()))
             }
         }
-        RunState::Failed => (Mark::Failed, format!("Run {} {}", run.id, state.verb_phrase())),
+        RunState::Failed => {
+            let reason =
+                crate::domain::base::text::prefixed(": ", run.goal_failure().map(|failure| &failure.message));
+            (Mark::Failed, format!("Run {} {}{reason}", run.id, state.verb_phrase()))
+        }
         _ => (Mark::Warning, format!("Run {} {}", run.id, state.verb_phrase())),
     };
     Line { details, ..Line::new(mark, "", text) }

@@ -81,6 +81,6 @@ impl RunView {
     }
 
     pub(crate) fn finished(self, state: RunState) -> Self {
-        self.with(RunChange::Finished { state, left: Vec::new(), open: Vec::new() })
+        self.with(RunChange::Finished { state, left: Vec::new(), open: Vec::new(), goal: None })
     }
 }

@@ -30,6 +30,7 @@ pub use view::RunView;
 pub(crate) use view::sample;
 
 use super::change::Change;
+use super::goal::GoalReport;
 use super::plan::{Plan, Step};
 use super::remote::Contact;
 use super::roll::{Brake, PauseRole};
@@ -477,6 +478,8 @@ pub enum RunChange {
         /// The change behind each leftover, if it could be identified. Empty if written by an older version.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         open: Vec<Option<Change>>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        goal: Option<Box<GoalReport>>,
     },
 }
 

@@ -373,8 +373,14 @@ fn finished_entry(run: &RunView, state: RunState, leftovers: &[String]) -> LogEn
         _ if lines.is_empty() => lines.push(describe_no_leftovers(run).to_owned()),
         _ => {}
     }
+
     let result = RunResult::of(run);
-    let headline = prefixed(": ", (state == RunState::Done).then(|| result.headline()));
+    let mut headline = prefixed(": ", (state == RunState::Done).then(|| result.headline()));
+    if let Some(failure) = run.goal_failure() {
+        headline = format!(": {}", failure.message);
+        let causes = failure.causes.iter().map(|cause| format!("cause: {cause}"));
+        lines.splice(..0, causes.chain(failure.hint.iter().map(|hint| format!("hint: {hint}"))));
+    }
     LogEntry::info(format!("run {} {}{headline}", run.id, state.verb_phrase()))
         .with_lines(lines)
         .warn_if(state != RunState::Done || !leftovers.is_empty() || !result.warnings.is_empty())

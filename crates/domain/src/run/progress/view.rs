@@ -10,6 +10,7 @@ use crate::forecast::options::DrainOptions;
 use crate::health::gate::{Gate, Verdict};
 use crate::remedy::Resolution;
 use crate::run::change::{Change, PatchHistory, PatchState, RecordedChanges};
+use crate::run::goal::GoalReport;
 use crate::run::kinds::Kind;
 use crate::run::plan::{Step, StepKind};
 use crate::run::remote::{Contact, job_of_holder};
@@ -45,6 +46,8 @@ pub struct RunView {
     /// The change behind each entry of `left`, if known.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub open: Vec<Option<Change>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub goal: Option<Box<GoalReport>>,
     /// The reason why the run stopped advancing automatically. Cleared when the next step starts.
     pub held: Option<String>,
     #[serde(default, skip_serializing_if = "Unanswered::is_empty")]
@@ -130,6 +133,7 @@ impl RunView {
             steps,
             left: Vec::new(),
             open: Vec::new(),
+            goal: None,
             held: None,
             unanswered: Unanswered::default(),
             window: WindowState::Always,
@@ -221,6 +225,7 @@ impl RunView {
         self.unanswered = Unanswered::default();
         self.left.clear();
         self.open.clear();
+        self.goal = None;
         self.compared.clear();
 
         for view in &mut self.steps {
@@ -365,7 +370,8 @@ impl RunView {
             RunChange::Undoing { steps } => {
                 self.steps.extend(steps.iter().cloned().map(|step| StepView::new(step, true)));
             }
-            RunChange::Finished { state, left, open } => {
+            RunChange::Finished { state, left, open, goal } => {
+                self.goal.clone_from(goal);
                 self.state = *state;
                 self.ended = Some(event.at);
                 self.left.clone_from(left);

@@ -5,7 +5,7 @@ use super::plan::StepKind;
 use super::policy::{Attendance, StopCause};
 use super::progress::summary::{final_cordon, summarize};
 use super::progress::{Caveat, Outcome, RunState, RunView, StepState, StepView};
-use crate::base::failure::FailureKind;
+use crate::base::failure::{Failure, FailureKind};
 use crate::base::ids::NodeName;
 use crate::base::text::pluralize;
 use crate::health::gate::GateId;
@@ -64,6 +64,8 @@ pub enum WarningSource {
     SkippedNode,
     /// The caveat of a step that succeeded. It does not affect the exit code.
     Caveat(StepKind),
+    /// What someone else has done to a finished node. It does not affect the exit code either.
+    LaterChange,
 }
 
 /// Something that whoever reads the result must know.
@@ -116,7 +118,10 @@ impl RunResult {
     pub fn with_cordons(view: &RunView, is_cordoned: impl Fn(&NodeName) -> Option<bool>) -> Self {
         let conclusion = match view.state {
             RunState::Done => Conclusion::Completed,
-            RunState::Failed => Conclusion::Failed(view.steps.iter().find_map(failure_kind)),
+            RunState::Failed => {
+                let of_goal = view.goal_failure().map(|failure| failure.kind);
+                Conclusion::Failed(of_goal.or_else(|| view.steps.iter().find_map(failure_kind)))
+            }
             RunState::Aborted if view.has_failed_undo() => Conclusion::AbortFailed,
             RunState::Aborted => Conclusion::Aborted,
             RunState::Interrupted | RunState::Waiting | RunState::Running | RunState::Paused => {
@@ -131,6 +136,8 @@ impl RunResult {
             warnings.push(RunWarning { source: WarningSource::Hold, text: hold.why.clone() });
         }
         warnings.extend(skipped_nodes(view));
+        let remarks = view.goal.iter().flat_map(|goal| goal.remarks.clone());
+        warnings.extend(remarks.map(|text| RunWarning { source: WarningSource::LaterChange, text }));
         warnings.extend(caveats(view));
 
         Self {
@@ -197,7 +204,7 @@ impl RunResult {
             // A user has seen these as they occurred.
             WarningSource::Step(_) | WarningSource::Hold => who.is_unattended(),
             WarningSource::SkippedNode => true,
-            WarningSource::Caveat(_) => false,
+            WarningSource::Caveat(_) | WarningSource::LaterChange => false,
         })
     }
 
@@ -248,8 +255,16 @@ impl StepView {
 }
 
 impl RunView {
-    /// Describes the last step that failed, if any.
+    /// Returns the failure of a run whose result the cluster does not show.
+    pub fn goal_failure(&self) -> Option<&Failure> {
+        self.goal.as_ref()?.failure.as_ref()
+    }
+
+    /// Describes the missing result or the last step that failed, if any.
     pub fn describe_failure(&self) -> Option<String> {
+        if let Some(failure) = self.goal_failure() {
+            return Some(failure.to_line());
+        }
         self.steps.iter().rev().find_map(|view| {
             let StepState::Ended(Outcome::Failed(failure), _) = &view.state else { return None };
             if view.step.kind == StepKind::NodeRun {

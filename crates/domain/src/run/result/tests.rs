@@ -101,8 +101,12 @@ fn a_completed_run_exits_alike_with_yes_and_in_a_job() {
         }
     }
 
-    let left =
-        RunChange::Finished { state: RunState::Done, left: vec!["a taint".to_owned()], open: Vec::new() };
+    let left = RunChange::Finished {
+        state: RunState::Done,
+        left: vec!["a taint".to_owned()],
+        open: Vec::new(),
+        goal: None,
+    };
     assert!(!RunResult::of(&reboot().with(left)).is_clean());
 }
 

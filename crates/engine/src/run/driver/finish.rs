@@ -17,6 +17,7 @@ use futures::FutureExt as _;
 use pitstop_backend::{Error, Etcd};
 use pitstop_domain::cluster::etcd::discovery::control_plane_paths;
 use pitstop_domain::observe::impact::FinalNodeState;
+use pitstop_domain::run::goal::GoalReport;
 use pitstop_domain::run::policy::Trigger;
 use pitstop_domain::run::state_diff::{IntendedChanges, StateSnapshot, compare, compare_reverted};
 use pitstop_domain::run::undo::plan_undo;
@@ -122,7 +123,8 @@ impl Driver {
             shared.events.warn(step, taken_over_failure(&message).to_line()).await;
             let show = cmd!("pitstop runs show {}", shared.lock_owner());
             let left = vec![format!("unknown, because another process took over the run; run {show}")];
-            let end = RunChange::Finished { state: RunState::Interrupted, left, open: vec![None] };
+            let end =
+                RunChange::Finished { state: RunState::Interrupted, left, open: vec![None], goal: None };
             return shared.events.emit(end).await;
         }
 
@@ -160,7 +162,8 @@ impl Driver {
 
         let (left, open) =
             leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();
-        shared.events.emit(RunChange::Finished { state: end, left, open }).await;
+        let goal = (self.goal != GoalReport::default()).then(|| Box::new(self.goal.clone()));
+        shared.events.emit(RunChange::Finished { state: end, left, open, goal }).await;
         shared.sync_journal_copy(step, false).await;
         store_final_copy(shared).await;
     }

@@ -9,7 +9,8 @@
 //! | --- | --- | --- |
 //! | `Running` | The next step needs a confirmation | `Waiting` or `Paused` |
 //! | `Running` | A step fails | `Failed` |
-//! | `Running` | The last step, or the last step of an undo, ends | `Done` or `Aborted` |
+//! | `Running` | The last step ends | `Done` if the cluster shows the run's goal; otherwise `Failed` |
+//! | `Running` | The last step of an undo ends | `Aborted` |
 //! | `Waiting`, `Paused`, `Failed` | A decision arrives, including an abort | `Running` |
 //! | `Waiting`, `Paused`, `Failed` | No decision will come | `Running`, if a Job can return the node to service; otherwise the run ends |
 //! | any | A signal, a handover or a takeover | `Interrupted` |
@@ -17,6 +18,7 @@
 mod attempt;
 mod commands;
 mod finish;
+mod goal;
 mod handover;
 mod impact;
 mod impact_scope;
@@ -54,6 +56,7 @@ use attempt::Attempt;
 use commands::Decision;
 use futures::FutureExt;
 use pitstop_backend::clock::now;
+use pitstop_domain::run::goal::GoalReport;
 use pitstop_domain::run::policy::{Abandoned, Control, RollEnding, Trigger};
 use pitstop_domain::run::resume::OnResume;
 use pitstop_domain::{
@@ -234,6 +237,7 @@ pub(crate) struct Driver {
     alarm: Option<String>,
     status: status::StatusPublisher,
     impact: impact::ImpactWatch,
+    goal: GoalReport,
     pub(crate) cancel: CancellationToken,
     /// The state that listeners saw last, and whether it was automatic. `None` makes the next one be
     /// published in any case.
@@ -255,6 +259,7 @@ impl Driver {
             alarm: None,
             status: status::StatusPublisher::new(),
             impact: impact::ImpactWatch::default(),
+            goal: GoalReport::default(),
             cancel,
             state: None,
         }
@@ -287,7 +292,7 @@ impl Driver {
         let mut index = 0;
         // Whether the step at `index` starts without a new decision, as a retry does.
         let mut is_decided = false;
-        let mut end = RunState::Done;
+        let mut has_failed_node = false;
         while let Some(step) = self.shared.plan.steps.get(index).cloned() {
             if let Some(reason) = step.not_applicable {
                 self.skip_step(index, Outcome::not_needed(reason)).await;
@@ -296,9 +301,9 @@ impl Driver {
             }
 
             if step.kind == StepKind::NodeRun {
-                end = match self.run_nodes().await {
-                    RollEnding::Completed => RunState::Done,
-                    RollEnding::CompletedWithFailures => RunState::Failed,
+                has_failed_node = match self.run_nodes().await {
+                    RollEnding::Completed => false,
+                    RollEnding::CompletedWithFailures => true,
                     RollEnding::Aborted => return self.abort().boxed().await,
                     RollEnding::Failed => return RunState::Failed,
                     RollEnding::Interrupted => return RunState::Interrupted,
@@ -363,7 +368,7 @@ impl Driver {
                 Attempt::Ended(Outcome::Done(_) | Outcome::Skipped(_)) => index += 1,
             }
         }
-        end
+        if has_failed_node { RunState::Failed } else { self.verify_goal().boxed().await }
     }
 
     /// Logs the safeguards in force. A node run has those of its roll.

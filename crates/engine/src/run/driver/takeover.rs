@@ -19,7 +19,7 @@ use pitstop_domain::run::policy::WrapUp;
 use pitstop_domain::run::resume::{OnResume, repeat_hooks, resume_blocker};
 use pitstop_domain::{
     Change, Failure, FailureKind, Mode, NodeName, NodeRow, OpId, Permit, Plan, RunChange, RunCommand,
-    RunState, RunView, Step, StepKind, cmd,
+    RunState, RunView, Step, StepKind, StepView, cmd,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -235,6 +235,10 @@ impl Driver {
             Err(failure) => return self.fail_takeover(failure).await,
         };
 
+        if let Some(end) = self.refuse_if_undone().boxed().await {
+            return end;
+        }
+
         // The `after` hooks follow the uncordon, and a process whose record is lost may have reached them.
         let has_node_hook = self.shared.events.any_step(StepKind::BeforeNode, |step| step.state.is_done());
         let is_back_in_service = has_node_hook && nodes.iter().any(|row| !row.cordoned);
@@ -304,7 +308,11 @@ impl Driver {
         for node in &self.shared.plan.nodes {
             let initial = checkpoint.found.as_ref().and_then(|found| found.nodes.get(node));
             let uid = initial.map(|initial| initial.uid.clone()).or_else(|| checkpoint.node_uid.clone());
-            let found = self.fetch_node(node).await.map_err(|error| node_lookup_failure(node, error))?;
+            let found = match self.fetch_node(node).await {
+                // An autoscaler removes an empty node.
+                Err(error) if error.kind == FailureKind::NotFound && self.has_left_drained(node) => continue,
+                found => found.map_err(|error| node_lookup_failure(node, error))?,
+            };
             if uid.is_some_and(|uid| uid != found.uid) {
                 return Err(failure!(
                     Identity,
@@ -315,6 +323,13 @@ impl Driver {
             rows.push(found);
         }
         Ok(rows)
+    }
+
+    fn has_left_drained(&self, node: &NodeName) -> bool {
+        let has_drained =
+            |view: &StepView| view.state.is_done() && view.step.node.as_ref().is_none_or(|it| it == node);
+        self.shared.plan.kind.rules().leaves_cordoned
+            && self.shared.events.any_step(StepKind::Drain, has_drained)
     }
 
     /// Fetches a node, retrying transient errors because the control plane may be restarting.

@@ -103,8 +103,9 @@ impl NodeRun {
     pub fn to_failure(&self) -> Failure {
         // A failed undo takes precedence over the failure that caused it.
         let failed = self.last_failure().map(|(_, failure)| failure.kind);
+        let of_goal = self.view.as_ref().and_then(|view| Some(view.goal_failure()?.kind));
         // A run with no failed step was held by a warning, which is classified like a failed check.
-        let kind = failed.unwrap_or(FailureKind::Denied);
+        let kind = of_goal.or(failed).unwrap_or(FailureKind::Denied);
         Failure::new(kind, format!("the node run for {} failed: {}", self.node, self.stop_reason()))
     }
 
@@ -118,6 +119,9 @@ impl NodeRun {
     /// Returns a one-line explanation of why the run has stopped.
     pub fn stop_reason(&self) -> String {
         let Some(view) = &self.view else { return "no reason reported".to_owned() };
+        if let Some(failure) = view.goal_failure() {
+            return failure.to_string();
+        }
         let has_undo_steps = view.steps.iter().any(|step| step.is_undo);
         if let (Some(reason), false) = (&view.held, has_undo_steps) {
             return reason.clone();

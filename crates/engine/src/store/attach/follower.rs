@@ -408,8 +408,12 @@ impl Follower {
         }
 
         let ended = *view.ended.get_or_insert_with(now);
-        let result =
-            RunChange::Finished { state: view.state, left: view.left.clone(), open: view.open.clone() };
+        let result = RunChange::Finished {
+            state: view.state,
+            left: view.left.clone(),
+            open: view.open.clone(),
+            goal: view.goal.clone(),
+        };
         if let Some(mut view) = self.take_snapshot() {
             view.contact = Some(Contact::Live);
             self.emit(now(), RunChange::Attached { view: Box::new(view) }).await;

@@ -95,7 +95,12 @@ fn lists_unanswered_changes_unless_run_succeeded() {
         let change = "evict shop/web-1 (u1)".to_owned();
         journal.write(&JournalLine::Intent { at: Stamp(3000), step: 1, change, what: None }, true).unwrap();
         journal
-            .write_event(&event(RunChange::Finished { state, left: Vec::new(), open: Vec::new() }))
+            .write_event(&event(RunChange::Finished {
+                state,
+                left: Vec::new(),
+                open: Vec::new(),
+                goal: None,
+            }))
             .unwrap();
 
         let path = journal.path().to_owned();

@@ -132,6 +132,9 @@ pub struct RunReport {
     pub what: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<String>,
+    /// How the cluster differed from the run's goal, if the run has failed for that reason.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unmet_goal: Option<String>,
     pub nodes: Vec<NodeName>,
     pub context: String,
     /// The run's state, which is `interrupted` if its process exited without recording a result.
@@ -206,6 +209,7 @@ impl RunReport {
             result: view
                 .filter(|_| record.state() == RunState::Done)
                 .map(|view| RunResult::of(view).headline()),
+            unmet_goal: view.and_then(RunView::goal_failure).map(|failure| failure.message.clone()),
             nodes: header.nodes.clone(),
             context: header.context.clone(),
             state: record.state(),

@@ -11,6 +11,7 @@ use pitstop_domain::{Outcome, Stamp, StepKind};
 pub(super) fn describe(report: &RunReport) -> Vec<String> {
     let mut problems = Vec::new();
     for run in report.with_node_runs() {
+        problems.extend(run.unmet_goal.clone());
         problems.extend(run.faults.iter().map(|fault| describe_fault(run, fault)));
     }
     problems.extend(report.observed.apps.statements());

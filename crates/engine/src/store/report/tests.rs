@@ -121,7 +121,12 @@ fn report_covers_original_and_resuming_process() {
     write_event(
         &journal,
         5010,
-        RunChange::Finished { state: RunState::Done, left: vec!["x | y".into()], open: Vec::new() },
+        RunChange::Finished {
+            state: RunState::Done,
+            left: vec!["x | y".into()],
+            open: Vec::new(),
+            goal: None,
+        },
     );
 
     let report = RunReport::new(&journal::read(&path).expect("readable"));

@@ -1,0 +1,167 @@
+//! What the finished steps of a run claim about a node, and whether the node shows it.
+
+use crate::base::failure::Failure;
+use crate::base::ids::{NodeName, PodKey, RunId};
+use crate::base::text::{abbreviate, pluralize};
+use crate::base::time::Stamp;
+use crate::base::version::Version;
+use crate::cluster::node::NodeRow;
+use crate::cluster::pod::PodRow;
+use crate::forecast::options::DrainOptions;
+use crate::forecast::pod_class::{PodClass, classify};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+const MAX_NAMED_PODS: usize = 3;
+
+/// How the cluster differed from a run's goal when the run ended.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GoalReport {
+    /// Why the run has failed although none of its steps has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Failure>,
+    /// What others have done since to the nodes that the run had finished.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub remarks: Vec<String>,
+}
+
+/// A way in which the cluster differs from what a step has left.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Deviation {
+    /// The result is gone, or has never existed.
+    Unmet(String),
+    /// Someone has replaced or serviced a node that a roll had finished. That roll has done its part, but a
+    /// new request cannot count on it.
+    Superseded(String),
+    /// The result still counts.
+    Remark(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NodeClaim {
+    /// Every other claim includes this one.
+    SameMachine,
+    Cordoned,
+    /// It runs no pod that the drain should have removed.
+    Empty,
+    /// Like `Empty`, for a drain that may have been allowed to leave pods. An unbroken cordon is sufficient.
+    NoNewPods,
+    Schedulable,
+    /// It does not have this run's cordon.
+    Released,
+    Ready,
+    BootedSince(String),
+    Runs(Version),
+}
+
+/// What a run has recorded about one of its nodes.
+pub struct NodeGoal<'a> {
+    pub name: &'a NodeName,
+    /// `None` if it is unknown, or if the run may have replaced the node.
+    pub uid: Option<&'a str>,
+    /// The node before the run.
+    pub initial: Option<&'a super::state_diff::NodeSnapshot>,
+    /// The run and its node runs.
+    pub runs: &'a BTreeSet<RunId>,
+    /// Whether a node run has already verified the node, and its roll has continued with others.
+    pub is_finished_by_roll: bool,
+}
+
+impl NodeGoal<'_> {
+    /// Compares `claim` with the Node object. For its pods, see [`Self::needs_pods`].
+    pub fn judge(&self, claim: &NodeClaim, row: Option<&NodeRow>) -> Option<Deviation> {
+        let name = self.name;
+        // An autoscaler removes an empty node.
+        let Some(row) = row else { return Some(Deviation::Remark(format!("{name} has since been deleted"))) };
+        if self.uid.is_some_and(|uid| uid != row.uid) {
+            let text = format!("{name} has been replaced by a new node with the same name");
+            return Some(if self.is_finished_by_roll {
+                Deviation::Superseded(text)
+            } else {
+                Deviation::Unmet(text)
+            });
+        }
+
+        let unmet = |text: &str| Some(Deviation::Unmet(format!("{name} {text}")));
+        let remark = |text: &str| Some(Deviation::Remark(format!("{name} {text}")));
+        match claim {
+            NodeClaim::Cordoned if !row.cordoned && self.is_finished_by_roll && self.is_serviced(row) => {
+                Some(Deviation::Superseded(format!("{name} has since been serviced and is schedulable")))
+            }
+            NodeClaim::Cordoned if !row.cordoned => unmet("is no longer cordoned"),
+            NodeClaim::Schedulable if row.cordoned => unmet("is cordoned again"),
+            // The user may have skipped the uncordon of a node run, which the roll lists as remaining.
+            NodeClaim::Released if self.has_own_cordon(row) && self.is_finished_by_roll => None,
+            NodeClaim::Released if self.has_own_cordon(row) => unmet("is still cordoned by this run"),
+            NodeClaim::Released if row.cordoned && !self.was_cordoned() => {
+                remark("has since been cordoned by another user or tool")
+            }
+            NodeClaim::Ready if !row.is_ready() && self.is_finished_by_roll => remark("is not Ready now"),
+            NodeClaim::Ready if !row.is_ready() => unmet("is not Ready"),
+            NodeClaim::BootedSince(boot) if row.boot_id == *boot => unmet("still has its old boot ID"),
+            NodeClaim::Runs(target)
+                if Version::parse_lenient(&row.version).is_none_or(|now| now < *target) =>
+            {
+                unmet(&format!("runs {} instead of {target}", row.version))
+            }
+            NodeClaim::SameMachine
+            | NodeClaim::Cordoned
+            | NodeClaim::Empty
+            | NodeClaim::NoNewPods
+            | NodeClaim::Schedulable
+            | NodeClaim::Released
+            | NodeClaim::Ready
+            | NodeClaim::BootedSince(_)
+            | NodeClaim::Runs(_) => None,
+        }
+    }
+
+    /// Returns whether `claim` must also be compared with the node's pods. Without the cordon, that is the
+    /// deviation.
+    pub fn needs_pods(&self, claim: &NodeClaim, row: &NodeRow) -> bool {
+        let is_unbroken = self.has_own_cordon(row) || self.was_cordoned();
+        row.cordoned && (*claim == NodeClaim::Empty || *claim == NodeClaim::NoNewPods && !is_unbroken)
+    }
+
+    fn was_cordoned(&self) -> bool {
+        self.initial.is_some_and(|initial| initial.cordoned)
+    }
+
+    fn has_own_cordon(&self, row: &NodeRow) -> bool {
+        let note = row.cordon.as_ref().filter(|note| row.cordoned && note.prior_cordoned != Some(true));
+        note.and_then(|note| note.run.as_ref()).is_some_and(|run| self.runs.contains(run))
+    }
+
+    fn is_serviced(&self, row: &NodeRow) -> bool {
+        self.initial.is_some_and(|initial| {
+            initial.boot_id != row.boot_id || !initial.version.is_empty() && initial.version != row.version
+        })
+    }
+}
+
+/// Returns the deviation if `node` runs a pod that a drain with `options` removes, and the user has not skipped.
+pub fn judge_pods(
+    node: &NodeName,
+    pods: &[PodRow],
+    options: &DrainOptions,
+    skipped: &BTreeSet<PodKey>,
+    now: Stamp,
+) -> Option<Deviation> {
+    let must_leave = |pod: &&PodRow| {
+        // The drain has measured the time by the cluster's clock.
+        let is_not_awaited = pod.deleting.is_some() && !options.skip_wait_for_delete.is_zero();
+        let may_return = pod.is_daemon() || pod.is_pitstop() || pod.tolerates_cordon;
+        if is_not_awaited || may_return || pod.is_finished() || skipped.contains(&pod.key) {
+            return false;
+        }
+        !matches!(classify(pod, options, true, now), PodClass::Skip(_))
+    };
+
+    let keys: Vec<&PodKey> = pods.iter().filter(must_leave).map(|pod| &pod.key).collect();
+    if keys.is_empty() {
+        return None;
+    }
+    let count = pluralize(keys.len(), "pod");
+    Some(Deviation::Unmet(format!("{node} runs {count} again ({})", abbreviate(keys, MAX_NAMED_PODS))))
+}
