@@ -14,6 +14,7 @@ pub(crate) mod command;
 pub(crate) mod cordon;
 pub(crate) mod defragment;
 pub(crate) mod drain;
+pub(crate) mod earlier_reboot;
 pub mod eviction;
 pub(crate) mod gates;
 pub mod health;

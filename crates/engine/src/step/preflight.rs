@@ -32,6 +32,7 @@ pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> 
 
 /// Runs the checks and the command guard, and saves the baseline.
 pub(crate) async fn run_preflight(ctx: &StepContext) -> StepResult {
+    Box::pin(super::earlier_reboot::await_in_preflight(ctx)).await;
     ctx.set_status("running checks");
     let (input, mut gates) = wait_for_checks(ctx).await?;
 
