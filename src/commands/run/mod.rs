@@ -25,6 +25,7 @@ use crate::domain::{
     ConfirmLevel, Confirmation, Exit, Failure, FailureKind, Kind, NodeRow, NodeScope, Permit, PermitPurpose,
     Policy, Request,
 };
+use crate::engine::plan::repeat::Executor;
 use crate::engine::plan::select::prepare_selected;
 use crate::engine::session::{self, Admitted, Launch, Proposal};
 use crate::engine::{
@@ -158,7 +159,9 @@ pub(super) async fn run_with_rows(
     if options.is_dry_run {
         return plan::plan(&backends, policy, &request, options.preview()).await;
     }
-    if let Some(id) = Box::pin(repeated::run_to_resume(&backends, &request, options)).await? {
+    if let Some(id) =
+        Box::pin(repeated::run_to_resume(&backends, &request, options, Executor::ThisProcess)).await?
+    {
         let local = journal::find(&backends.settings.state_dir, Some(id.as_str()));
         let mut record =
             remote_runs::prepare_takeover(&backends, id.as_str(), local, |text| print_notice(&text)).await?;

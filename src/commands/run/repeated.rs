@@ -2,24 +2,37 @@
 
 use super::RunOptions;
 use crate::backend::clock::now;
+use crate::domain::base::text::abbreviate;
 use crate::domain::base::time::format_age;
-use crate::domain::run::repeat::Likeness;
-use crate::domain::{Failure, FailureKind, Request, RunId, RunState};
+use crate::domain::run::repeat::{Difference, Likeness};
+use crate::domain::{Failure, FailureKind, Request, RollAction, RunId, RunState};
+use crate::engine::plan::repeat::{self, Executor};
 use crate::engine::store::unfinished::{self, UnfinishedRun};
-use crate::engine::{Backends, Record, remote_runs};
+use crate::engine::{Backends, remote_runs};
 use crate::output::print_notice;
 use crate::output::prompt::{self, LinePrompt};
+use std::time::Duration;
+
+const MAX_NAMED_NODES: usize = 20;
+/// How long the comparison with the cluster may take before the wait is reported.
+const SILENCE_LIMIT: Duration = Duration::from_secs(5);
 
 /// The unfinished run that is most like a request.
 struct Precedent {
     run: UnfinishedRun,
     likeness: Likeness,
+    difference: Option<Difference>,
 }
 
 impl Precedent {
-    async fn find(backends: &Backends, request: &Request, is_selection: bool) -> Option<Self> {
+    async fn find(
+        backends: &Backends,
+        request: &Request,
+        is_selection: bool,
+        executor: Executor,
+    ) -> Result<Option<Self>, Failure> {
         if !request.kind.is_worth_resuming() {
-            return None;
+            return Ok(None);
         }
 
         let mut best: Option<Self> = None;
@@ -37,37 +50,123 @@ impl Precedent {
             let is_relevant =
                 likeness > Likeness::Unrelated || record.is_unsettled() && request.resolve.is_none();
             if has_stopped && is_relevant && best.as_ref().is_none_or(|best| likeness > best.likeness) {
-                best = Some(Self { run, likeness });
+                best = Some(Self { run, likeness, difference: None });
             }
         }
-        best
+
+        if let Some(best) = &mut best {
+            best.difference = best.compare(backends, executor).await?;
+        }
+        Ok(best)
+    }
+
+    async fn compare(&self, backends: &Backends, executor: Executor) -> Result<Option<Difference>, Failure> {
+        let mut comparison =
+            Box::pin(repeat::find_difference(backends, &self.run.record, self.likeness, executor));
+        if let Ok(result) = tokio::time::timeout(SILENCE_LIMIT, &mut comparison).await {
+            return result;
+        }
+        print_notice(&format!(
+            "{}; waiting for the API server, whose node may be rebooting",
+            self.describe()
+        ));
+        comparison.await
     }
 
     fn is_resumed_by_yes(&self) -> bool {
-        self.likeness == Likeness::Identical && self.run.was_interrupted_recently()
+        self.difference.is_none() && self.run.was_interrupted_recently()
     }
 
-    fn mention(&self) {
-        let show = crate::cmd!("pitstop runs show {}", self.run.record.header.run);
-        print_notice(&format!("{}, and this is a new run; see {show}", describe(&self.run.record)));
+    /// Returns whether a user could still want to finish the run.
+    fn is_worth_offering(&self) -> bool {
+        self.likeness > Likeness::Unrelated
+            && !matches!(self.difference, Some(Difference::Undone(_) | Difference::Over(_)))
     }
-}
 
-fn describe(record: &Record) -> String {
-    let ended = if record.state() == RunState::Failed { "failed" } else { "was interrupted" };
-    format!("run {} {ended} {} ago", record.header.run, format_age(now().since(record.last_activity())))
+    fn describe(&self) -> String {
+        let record = &self.run.record;
+        let ended = if record.state() == RunState::Failed { "failed" } else { "was interrupted" };
+        format!("run {} {ended} {} ago", record.header.run, format_age(now().since(record.last_activity())))
+    }
+
+    /// Reports why `request` starts a new run, and what that repeats.
+    fn announce_new_run(&self, request: &Request) {
+        let record = &self.run.record;
+        let reason = match &self.difference {
+            _ if self.likeness == Likeness::Unrelated => {
+                format!("; see {}", crate::cmd!("pitstop runs show {}", record.header.run))
+            }
+            Some(difference) => format!(", because {difference}"),
+            None if record.state() == RunState::Failed => {
+                ", because only an interrupted one resumes by itself".to_owned()
+            }
+            None => ", because one resumes by itself only with --yes and within an hour".to_owned(),
+        };
+        print_notice(&format!("{}, and this is a new run{reason}", self.describe()));
+
+        let repeats_nodes = self.announce_repeated_nodes(request);
+        if self.is_worth_offering() || repeats_nodes && request.roll.is_some() {
+            let resume = crate::cmd!("pitstop runs resume {}", record.header.run);
+            print_notice(&format!("to finish the earlier run with its own settings instead, run {resume}"));
+        }
+    }
+
+    /// Names the nodes that a new run disrupts a second time, and returns whether there are any.
+    fn announce_repeated_nodes(&self, request: &Request) -> bool {
+        let verb = match request.roll.as_deref() {
+            _ if self.likeness == Likeness::Unrelated => return false,
+            // These skip the nodes that are done.
+            Some(roll) if roll.if_needed || matches!(roll.action, RollAction::Upgrade(it) if !it.reboots) => {
+                return false;
+            }
+            Some(roll) if roll.action == RollAction::DrainOnly => return false,
+            Some(roll) if matches!(roll.action, RollAction::Command(_)) => "runs its command on",
+            Some(_) | None => "reboots",
+        };
+
+        let mut nodes = self.run.serviced_nodes();
+        nodes.retain(|node| request.nodes.contains(node));
+        if !nodes.is_empty() {
+            print_notice(&format!("a new run {verb} {} again", abbreviate(&nodes, MAX_NAMED_NODES)));
+        }
+        !nodes.is_empty()
+    }
+
+    /// Returns whether the user chooses to resume. Either choice leads to a confirmation.
+    async fn prompt(&self, request: &Request) -> Result<bool, Failure> {
+        let (remark, question) = match &self.difference {
+            None => (String::new(), "Press Enter to resume it, or type new:"),
+            Some(difference) => (
+                format!(", but {difference}"),
+                "Press Enter to start a new run, or type resume to finish that one with its own settings:",
+            ),
+        };
+        print_notice(&format!("{}{remark}", self.describe()));
+        self.announce_repeated_nodes(request);
+
+        match LinePrompt::new().read_choice(question).await?.as_deref() {
+            Some("" | "y" | "yes") => Ok(self.difference.is_none()),
+            Some("resume") => Ok(true),
+            Some("new") => Ok(false),
+            _ => Err(Failure::new(FailureKind::Cancelled, format!("{} was not confirmed", request.kind))),
+        }
+    }
 }
 
 /// Reports what `--yes` would do about an unfinished run.
 pub(in crate::commands) async fn preview(backends: &Backends, request: &Request) {
-    let Some(precedent) = Precedent::find(backends, request, false).await else { return };
-    if precedent.is_resumed_by_yes() {
-        print_notice(&format!(
-            "{}; --yes would resume it instead of following this plan",
-            describe(&precedent.run.record)
-        ));
-    } else {
-        precedent.mention();
+    match Precedent::find(backends, request, false, Executor::ThisProcess).await {
+        Ok(Some(precedent)) if precedent.is_resumed_by_yes() => {
+            print_notice(&format!(
+                "{}; --yes would resume it instead of following this plan",
+                precedent.describe()
+            ));
+        }
+        Ok(Some(precedent)) => precedent.announce_new_run(request),
+        Ok(None) => {}
+        Err(failure) => {
+            print_notice(&format!("could not compare an unfinished run with the cluster ({failure})"))
+        }
     }
 }
 
@@ -76,32 +175,25 @@ pub(super) async fn run_to_resume(
     backends: &Backends,
     request: &Request,
     options: &RunOptions,
+    executor: Executor,
 ) -> Result<Option<RunId>, Failure> {
-    let Some(precedent) = Precedent::find(backends, request, options.selects_nodes).await else {
+    let Some(precedent) = Precedent::find(backends, request, options.selects_nodes, executor).await? else {
         return Ok(None);
     };
     let record = &precedent.run.record;
-    let id = record.header.run.clone();
 
     if options.is_confirmed && precedent.is_resumed_by_yes() {
-        print_notice(&format!("{}; resuming it, with its own nodes and settings", describe(record)));
-        return Ok(Some(id));
+        print_notice(&format!("{}; resuming it, because this is the same work", precedent.describe()));
+        return Ok(Some(record.header.run.clone()));
     }
-    if options.is_confirmed || !prompt::is_interactive() || precedent.likeness == Likeness::Unrelated {
-        precedent.mention();
-        return Ok(None);
+    if options.is_confirmed || !prompt::is_interactive() || !precedent.is_worth_offering() {
+        precedent.announce_new_run(request);
+    } else if precedent.prompt(request).await? {
+        return Ok(Some(record.header.run.clone()));
     }
 
-    let difference = match precedent.likeness {
-        Likeness::Identical => "",
-        Likeness::SameWork => ", and has other options",
-        Likeness::Overlapping | Likeness::Unrelated => ", and has some of these nodes",
-    };
-    print_notice(&format!("{}{difference}; a new run repeats what it has done", describe(record)));
-    // Either choice leads to a confirmation.
-    match LinePrompt::new().read_choice("Press Enter to resume it, or type new:").await?.as_deref() {
-        Some("" | "y" | "yes" | "resume") => Ok(Some(id)),
-        Some("new") => Ok(None),
-        _ => Err(Failure::new(FailureKind::Cancelled, format!("{} was not confirmed", request.kind))),
+    if precedent.likeness > Likeness::Unrelated {
+        Box::pin(repeat::await_reboot(backends, record, request, print_notice)).await;
     }
+    Ok(None)
 }

@@ -2,9 +2,10 @@
 
 use super::guard::Request;
 use super::kinds::Kind;
-use super::roll::RollOptions;
-use crate::forecast::options::DrainOptions;
+use crate::base::ids::NodeName;
+use crate::cluster::node::NodeRow;
 use std::collections::BTreeSet;
+use std::fmt;
 use std::time::Duration;
 
 /// For how long after an interruption `--yes` resumes an identical request.
@@ -19,6 +20,37 @@ pub enum Likeness {
     /// It does the same to the same nodes, with other options.
     SameWork,
     Identical,
+}
+
+/// Why a request is not the work of an unfinished run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Difference {
+    Nodes,
+    Options,
+    /// Holds the names of the commands, safeguards and other settings that have changed.
+    Settings(Vec<String>),
+    /// Describes the result of a finished step that the cluster no longer shows.
+    Undone(String),
+    /// The run was a reboot of this node, which is back in service.
+    Over(NodeName),
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Nodes => f.write_str("the nodes differ"),
+            Self::Options => f.write_str("the options differ"),
+            Self::Settings(names) => write!(f, "the settings have changed ({})", names.join(", ")),
+            Self::Undone(text) => f.write_str(text),
+            Self::Over(node) => write!(f, "{node} is back in service"),
+        }
+    }
+}
+
+/// Returns whether the unfinished reboot of a single node is over, so that the next request is for another one.
+/// `has_begun` is whether the reboot was requested or has happened.
+pub fn is_reboot_over(row: &NodeRow, has_begun: bool) -> bool {
+    has_begun && !row.cordoned
 }
 
 impl Kind {
@@ -66,23 +98,27 @@ impl Request {
             && remedy(self) == remedy(earlier)
     }
 
-    /// Ignores free text, and what the earlier run has derived from the state of the cluster.
+    /// Compares the whole requests, except for free text and for what derives from the cluster or the time.
     fn has_options_of(&self, earlier: &Self) -> bool {
-        let mut drain = DrainOptions { reason: earlier.drain.reason.clone(), ..self.drain.clone() };
-        if drain.skip_wait_for_delete.is_zero() {
-            drain.skip_wait_for_delete = earlier.drain.skip_wait_for_delete;
-        }
-        let roll = |request: &Self| {
-            request.roll.as_deref().map(|roll| RollOptions { is_selected: false, ..roll.clone() })
+        let mut request = Self {
+            nodes: earlier.nodes.clone(),
+            blocked: earlier.blocked,
+            keep_until: earlier.keep_until,
+            ..self.clone()
         };
+        request.drain.reason = earlier.drain.reason.clone();
+        for (name, reason) in &mut request.accept {
+            *reason = earlier.accept.get(name).cloned().unwrap_or_default();
+        }
 
-        drain == earlier.drain
-            && roll(self) == roll(earlier)
-            && self.lock == earlier.lock
-            && self.next_boot == earlier.next_boot
-            && self.resolve == earlier.resolve
-            && self.accept.keys().eq(earlier.accept.keys())
-            // A plan records an accepted outage only if it causes one.
-            && (self.outage || !earlier.outage)
+        if request.drain.skip_wait_for_delete.is_zero() {
+            request.drain.skip_wait_for_delete = earlier.drain.skip_wait_for_delete;
+        }
+        if let (Some(roll), Some(earlier)) = (&mut request.roll, &earlier.roll) {
+            roll.is_selected = earlier.is_selected;
+        }
+        // A plan records an accepted outage only if it causes one.
+        request.outage &= earlier.outage;
+        request == *earlier
     }
 }

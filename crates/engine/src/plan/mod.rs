@@ -9,6 +9,7 @@ pub mod kinds;
 pub(crate) mod node_cost;
 pub mod prepare;
 pub(crate) mod rebuild;
+pub mod repeat;
 pub mod restore;
 pub mod roll_forecast;
 pub mod safeguards;

@@ -104,6 +104,19 @@ pub(crate) fn rebuild(
     plan.steps.iter().zip(expected).enumerate().map(merge).collect()
 }
 
+/// Returns `plan` with the steps that today's settings yield for the same nodes, roles and order.
+pub(crate) fn replan(record: &Record, plan: &Plan, backends: &Backends) -> Plan {
+    let facts = planning_input(record, plan, planned_control_planes(plan), backends);
+    let request = request_of(plan);
+    let steps = match &plan.roll {
+        Some(roll) => kinds::roll_in_order(&request, &facts, roll).steps,
+        // Its steps depend on the state of etcd, and on no setting.
+        None if plan.kind == Kind::Defrag => plan.steps.clone(),
+        None => kinds::plan(&request, &facts).steps,
+    };
+    Plan { steps, ..plan.clone() }
+}
+
 fn check_bounds(spec: &RunSpec) -> Result<(), String> {
     let drain = &spec.request.drain;
     let roll = spec.request.roll.iter();

@@ -9,7 +9,7 @@ use pitstop_backend::clock::now;
 use pitstop_domain::cluster::identity::Kinship;
 use pitstop_domain::run::repeat::{Likeness, RETRY_PERIOD};
 use pitstop_domain::run::resume::resume_blocker;
-use pitstop_domain::{Change, Failure, NodeName, Request, RunState};
+use pitstop_domain::{Change, Failure, NodeName, NodeRunView, Request, RunState, StepKind, StepView};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -111,13 +111,26 @@ impl UnfinishedRun {
             earlier.nodes.retain(|node| old.contains(node));
         }
 
-        let has_other_patch = spec::SpecSlot::used_by(plan).any(|slot| slot == spec::SpecSlot::Patch)
-            && !spec::patch_matches(backends, record);
-        request.likeness_to(&earlier).min(if has_other_patch {
-            Likeness::SameWork
-        } else {
-            Likeness::Identical
-        })
+        request.likeness_to(&earlier)
+    }
+
+    /// Returns the nodes to which the run may have sent a reboot request or a roll's command.
+    pub fn serviced_nodes(&self) -> Vec<NodeName> {
+        let Some(view) = self.record.view.as_ref().filter(|view| view.kind.rules().reboots) else {
+            return Vec::new();
+        };
+        let Some(roll) = &view.roll else {
+            return if self.record.may_have_sent_request() { view.nodes.clone() } else { Vec::new() };
+        };
+
+        let is_sent = |step: &StepView| {
+            step.request_sent && matches!(step.step.kind, StepKind::Reboot | StepKind::Command)
+        };
+        let is_serviced = |run: &&NodeRunView| {
+            view.steps.get(run.step).is_some_and(|step| step.state.is_done())
+                || run.child.as_ref().is_some_and(|child| child.steps.iter().any(is_sent))
+        };
+        roll.node_runs.iter().filter(is_serviced).map(|run| run.node.clone()).collect()
     }
 
     fn can_resume(&self, backends: &Backends) -> bool {

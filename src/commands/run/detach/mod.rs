@@ -24,6 +24,7 @@ use crate::cmd;
 use crate::commands::plan;
 use crate::domain::base::text::join;
 use crate::domain::{Exit, Failure, FailureKind, Permit, Policy, Request, RunId};
+use crate::engine::plan::repeat::Executor;
 use crate::engine::{Backends, Caller, Prepared, prepare, run_id};
 use crate::output::{Format, print_json, print_line, print_notice};
 use crate::signals::Signals;
@@ -154,7 +155,8 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     if !options.is_dry_run
         && request.kind.rules().reboots
-        && let Some(id) = Box::pin(super::repeated::run_to_resume(&backends, request, options)).await?
+        && let Some(id) =
+            Box::pin(super::repeated::run_to_resume(&backends, request, options, Executor::Job)).await?
     {
         return Box::pin(resume(backends, policy, id.as_str(), Vec::new(), flags, options)).await;
     }

@@ -6,6 +6,7 @@
 //! them.
 
 pub(crate) mod details;
+mod difference;
 mod health;
 pub(crate) mod legacy;
 mod monitoring;
