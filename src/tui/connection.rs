@@ -310,6 +310,12 @@ async fn poll_leftovers(backends: Backends, mut runs: Vec<RunId>, tx: mpsc::Send
                 continue;
             }
 
+            // An imported run is compared together with its review.
+            let compared = super::history::compared_run(&backends, &record);
+            if !compared.changed_settings.is_empty() && !record.is_imported() {
+                let _ = tx.send(Msg::Unfinished(vec![compared])).await;
+            }
+
             let leftovers = verify(&backends, &record).await;
             let is_unresolved =
                 leftovers.iter().any(|leftover| matches!(leftover.now, Some(LeftoverState::Unknown(_))));

@@ -12,6 +12,7 @@ use crate::domain::run::undo::{plan_undo, summarize_changes};
 use crate::domain::{
     Failure, FailureKind, Generation, RunId, RunState, RunView, UpdateEnd, UpdateStage, WatchedUpdate,
 };
+use crate::engine::plan::repeat::{Executor, changed_settings};
 use crate::engine::simulations::past_upgrades;
 use crate::engine::store::unfinished;
 use crate::engine::{Backends, Record, journal, remote_runs, report, watched_updates};
@@ -114,14 +115,23 @@ pub fn unfinished_run(record: &Record) -> UnfinishedRun {
         undo: steps.chain(plan.remaining).collect(),
         obstacle: view
             .map_or_else(|| Some("it was killed before it made any changes".to_owned()), resume_blocker),
+        changed_settings: Vec::new(),
         reviews: None,
+    }
+}
+
+/// Like [`unfinished_run`], and compares the run's settings with those of this console.
+pub(super) fn compared_run(backends: &Backends, record: &Record) -> UnfinishedRun {
+    UnfinishedRun {
+        changed_settings: changed_settings(backends, record, Executor::ThisProcess),
+        ..unfinished_run(record)
     }
 }
 
 /// Describes a run that comes from the in-cluster copy, including what the user must review or why it cannot
 /// be resumed.
 fn reviewed_run(backends: &Backends, record: &Record) -> UnfinishedRun {
-    let mut run = unfinished_run(record);
+    let mut run = compared_run(backends, record);
     let resume = crate::engine::plan::restore::review(backends, record, false).unwrap_or_else(|failure| {
         run.obstacle.get_or_insert(failure.to_line());
         TakeoverReview::default()
@@ -172,7 +182,7 @@ async fn clean_interruptions(backends: &Backends) -> Vec<UnfinishedRun> {
             runs.push(UnfinishedRun {
                 left: vec!["none".to_owned()],
                 brief: "no changes remain".to_owned(),
-                ..unfinished_run(record)
+                ..compared_run(backends, record)
             });
         }
     }
@@ -224,8 +234,11 @@ pub(super) async fn follow_run(
         let local = journal::find(&backends.settings.state_dir, Some(run.as_str())).ok();
         let record = remote_runs::newest(local, Some(remote));
         if let Some(record) = record.filter(|record| is_final && record.is_unsettled()) {
-            let run =
-                if record.is_imported() { reviewed_run(&backends, &record) } else { unfinished_run(&record) };
+            let run = if record.is_imported() {
+                reviewed_run(&backends, &record)
+            } else {
+                compared_run(&backends, &record)
+            };
             return drop(tx.send(Msg::Unfinished(vec![run])).await);
         }
         tokio::time::sleep(backends.settings.timing.poll).await;

@@ -159,6 +159,7 @@ pub fn unfinished_run(node: &str) -> crate::update::msg::UnfinishedRun {
         undo: vec![format!("uncordon {node}, if this run cordoned it (kubectl uncordon {node})")],
         handed_over: false,
         obstacle: None,
+        changed_settings: Vec::new(),
         reviews: None,
     }
 }

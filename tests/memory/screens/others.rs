@@ -75,6 +75,7 @@ pub fn with_leftovers() -> Model {
         undo: vec!["uncordon cp-2, if this run cordoned it (kubectl uncordon cp-2)".to_owned()],
         handed_over: false,
         obstacle: None,
+        changed_settings: Vec::new(),
         reviews: None,
     };
     send(&mut model, Msg::Unfinished(vec![earlier_run]));

@@ -48,6 +48,9 @@ pub struct UnfinishedRun {
     pub handed_over: bool,
     /// Why the run cannot be resumed, or `None` if it can.
     pub obstacle: Option<String>,
+    /// The settings that have changed since the run started. Empty until they have been compared.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changed_settings: Vec<String>,
     /// What the user must see before taking over a run that comes from the in-cluster copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reviews: Option<Box<TakeoverReviews>>,

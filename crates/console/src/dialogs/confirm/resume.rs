@@ -8,8 +8,8 @@ use crate::update::msg::UnfinishedRun;
 use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::run::guard::required_level_for;
-use pitstop_domain::run::repeat::Likeness;
-use pitstop_domain::{Failure, FailureKind, PermitPurpose, Request};
+use pitstop_domain::run::repeat::{Difference, Likeness, is_reboot_over};
+use pitstop_domain::{Failure, FailureKind, Kind, PermitPurpose, Request};
 
 /// Returns the kind of permit needed to undo or resume `run`.
 pub fn permit_purpose(run: &UnfinishedRun, aborts: bool) -> PermitPurpose {
@@ -26,9 +26,17 @@ pub fn conflicting_lock(model: &Model, run: &UnfinishedRun) -> Option<String> {
 pub(crate) fn offer_or_build(model: &Model, request: Request) -> Result<ConfirmDialog, Failure> {
     let mut runs: Vec<&UnfinishedRun> = model.known.unfinished.iter().collect();
     runs.retain(|run| request.likeness_to(&run.request) > Likeness::Unrelated);
+    let outdated = runs.iter().find_map(|run| find_difference(model, run));
+    runs.retain(|run| find_difference(model, run).is_none());
     runs.sort_by_key(|run| (request.likeness_to(&run.request), run.at));
     let Some(mut dialog) = runs.iter().rev().find_map(|run| build(model, run, false).ok()) else {
-        return super::content::build(model, request);
+        let mut dialog = super::content::build(model, request)?;
+        if let Some(difference) = outdated {
+            let text =
+                format!("This is a new run, because {difference}. :interrupted shows the unfinished one");
+            dialog.facts.insert(0, Fact::with_tone(FactTone::Attention, "repeated", text));
+        }
+        return Ok(dialog);
     };
 
     let choice = "It is unfinished. Tab starts a new run instead, which repeats its work";
@@ -37,6 +45,27 @@ pub(crate) fn offer_or_build(model: &Model, request: Request) -> Result<ConfirmD
         earlier.instead_of = Some(Box::new(request));
     }
     Ok(dialog)
+}
+
+/// Returns why a repeated request is no longer the work of `run`.
+fn find_difference(model: &Model, run: &UnfinishedRun) -> Option<Difference> {
+    if run.context != model.setup.policy.context {
+        return None;
+    }
+    if !run.changed_settings.is_empty() {
+        return Some(Difference::Settings(run.changed_settings.clone()));
+    }
+
+    let kind = run.request.kind;
+    for row in run.request.nodes.iter().filter_map(|node| model.known.cluster.nodes.get(node)) {
+        if kind == Kind::Reboot && is_reboot_over(row, run.reboot_requested) {
+            return Some(Difference::Over(row.name.clone()));
+        }
+        if kind.rules().leaves_cordoned && !row.cordoned {
+            return Some(Difference::Undone(format!("{} is not cordoned", row.name)));
+        }
+    }
+    None
 }
 
 /// Builds the dialog, or returns why the run cannot be resumed or undone.
