@@ -1,6 +1,7 @@
 //! Merges a run's specification with the local configuration, and decides what needs the user's approval.
 
 use super::history;
+use crate::setup::health_options::disrupts_nodes;
 use crate::setup::service::CommandSpec;
 use crate::setup::settings::{Backends, Settings};
 use crate::store::journal::{self, Record};
@@ -303,7 +304,9 @@ impl SpecMerge<'_> {
 
         self.out.settings.service.health = options;
         self.missing.extend(merged.missing);
-        self.out.review.details.extend(merged.notes);
+        if disrupts_nodes(self.plan) {
+            self.out.review.details.extend(merged.notes);
+        }
         for (item, is_local) in merged.required {
             self.require(item, is_local);
         }

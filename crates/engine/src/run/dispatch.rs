@@ -15,9 +15,13 @@ use pitstop_domain::{GateId, Kind, StepKind};
 
 /// Executes a step, after it has repeated outdated health checks and updated the silence for the step's node.
 pub(crate) async fn execute_step(ctx: &StepContext) -> StepResult {
+    health::unplanned::check_before(ctx).boxed().await?;
     health::recheck_if_stale(ctx).boxed().await?;
     health::update_silences(ctx).boxed().await;
-    execute(ctx).await
+
+    let outcome = execute(ctx).await?;
+    health::unplanned::check_after(ctx).boxed().await?;
+    Ok(outcome)
 }
 
 /// Executes the step in `ctx`.

@@ -8,6 +8,7 @@ mod hooks;
 mod replication;
 mod silence;
 mod steps;
+pub(crate) mod unplanned;
 mod wait;
 
 pub use evaluate::{check_alerts, check_cluster, sample_alerts};

@@ -149,6 +149,12 @@ impl HealthSpec {
             options.checks.push(check);
         }
 
+        for check in &local_checks {
+            merge.notes.push(format!(
+                "also applying health check {}, which the run was not started with",
+                check.name
+            ));
+        }
         options.checks.append(&mut local_checks);
         self.monitoring.merge(&mut options.monitoring, is_own, &mut merge);
         merge
