@@ -150,7 +150,7 @@ pub(super) async fn check_reviewed(
     tx: &mpsc::Sender<Msg>,
 ) -> Result<Vec<String>, Failure> {
     let review = crate::engine::plan::restore::review(backends, record, aborts)?;
-    let needs_review = record.is_imported() || !review.unapproved.is_empty();
+    let needs_review = record.is_imported() || !review.unapproved.is_empty() || review.lacks_safeguard;
     if !needs_review {
         return Ok(review.details);
     }

@@ -10,6 +10,9 @@ pub struct TakeoverReview {
     pub details: Vec<String>,
     /// Commands and destinations from the in-cluster copy that need explicit approval.
     pub unapproved: Vec<String>,
+    /// Whether `details` name a configured safeguard without which the run would disrupt a node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_safeguard: bool,
     /// Digest of the run ID and both lists. Passing it back approves exactly what was shown.
     pub digest: String,
 }

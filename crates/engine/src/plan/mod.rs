@@ -1,6 +1,7 @@
 //! Builds, prepares and estimates plans, and verifies those of stored runs. The steps of each kind of run are
 //! listed in `kinds`.
 
+pub(crate) mod added_safeguards;
 pub mod brakes;
 pub mod estimate;
 pub mod history;

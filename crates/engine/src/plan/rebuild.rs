@@ -6,6 +6,7 @@
 
 use super::kinds;
 use crate::setup::plan_input::PlanInput;
+use crate::setup::service::CommandSpec;
 use crate::setup::settings::Backends;
 use crate::store::journal::Record;
 use crate::store::spec::slot::{SpecArgs, SpecSlot};
@@ -61,6 +62,15 @@ pub(crate) fn rebuild(
         }
     }
     spec.apply_options(&mut facts.settings);
+
+    // A machine that has resumed the roll may have added these hooks. Only a local command is ever run for them.
+    for slot in [SpecSlot::HookBeforeNode, SpecSlot::HookAfterNode] {
+        let has_step = plan.steps.iter().any(|step| step.kind == slot.step());
+        if roll.is_some() && has_step && !spec.values.contains_key(&slot) {
+            let missing = CommandSpec { argv: Vec::new(), timeout: Duration::ZERO };
+            slot.set(&mut facts.settings, plan, Some(slot.get(&backends.settings, plan).unwrap_or(missing)))?;
+        }
+    }
 
     let has_checks = plan.parent.is_some() && plan.steps.iter().any(|step| step.kind == StepKind::Health);
     spec.health.apply_for_planning(&mut facts.settings.service.health, has_checks);

@@ -1,5 +1,6 @@
 //! Merges a run's specification with the local configuration, and decides what needs the user's approval.
 
+use super::added_safeguards::find_unapplied;
 use super::history;
 use crate::setup::health_options::disrupts_nodes;
 use crate::setup::service::CommandSpec;
@@ -102,6 +103,10 @@ pub(crate) fn restore(
 
     if !aborts {
         merge.probes(&spec, backends);
+        for unapplied in find_unapplied(backends, record) {
+            merge.out.review.lacks_safeguard |= unapplied.is_ahead;
+            merge.note(unapplied.text);
+        }
     }
     merge.finish()
 }
@@ -238,6 +243,12 @@ impl SpecMerge<'_> {
             return Ok(());
         }
 
+        // A roll plans each node when it reaches it, so a hook that was added since applies to the others.
+        if value.is_none() && slot.is_hook() {
+            self.out.ignores_local |= local.is_some();
+            return Ok(());
+        }
+
         let is_local = local.as_ref().map(|local| &local.argv) == chosen.as_ref().map(|chosen| &chosen.argv);
         if let Some(value) = value.filter(|_| is_pending && chosen.is_some()) {
             self.require(slot_item(slot, value), is_local);
@@ -253,7 +264,10 @@ impl SpecMerge<'_> {
 
     fn options(&mut self, spec: &RunSpec) {
         self.out.ignores_local |= !spec.has_options_of(&self.out.settings);
+        let mut added = self.out.settings.components.clone();
+        added.retain(|local| spec.components.iter().all(|stored| stored.name != local.name));
         spec.apply_options(&mut self.out.settings);
+        self.out.settings.components.extend(added);
 
         let settings = &mut self.out.settings;
         // A copy must not choose where this machine writes or deletes files.

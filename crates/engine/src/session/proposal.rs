@@ -1,5 +1,6 @@
 //! What has to be confirmed before a run begins, resumes or is aborted.
 
+use crate::plan::added_safeguards::find_unapplied;
 use crate::plan::history;
 use crate::plan::prepare::{Prepared, lock_holder};
 use crate::run::driver::check_takeover;
@@ -54,12 +55,29 @@ pub struct Proposal<Subject = RunId> {
     /// Describes another holder of the maintenance lock, if there is one.
     pub(super) lock: Option<String>,
     cluster: Option<ClusterState>,
-    /// Whether the run has steps that a person performs, which no flag can confirm.
-    has_manual_steps: bool,
+    /// Why only a person can confirm the run, and no flag.
+    needs_person: Option<Failure>,
 }
 
-fn has_manual_steps(plan: &Plan) -> bool {
-    plan.steps.iter().any(|step| step.kind == StepKind::ByHand)
+fn find_manual_step(plan: &Plan) -> Option<Failure> {
+    plan.steps.iter().any(|step| step.kind == StepKind::ByHand).then(|| {
+        failure!(Local, "--yes cannot confirm the steps that you perform by hand")
+            .with_hint("remove --yes, and run the command in a terminal")
+    })
+}
+
+fn find_missing_safeguard(backends: &Backends, record: &Record) -> Option<Failure> {
+    let mut unapplied = find_unapplied(backends, record);
+    unapplied.retain(|it| it.is_ahead);
+    if unapplied.is_empty() {
+        return None;
+    }
+    let failure = failure!(Denied, "run {} cannot apply all configured safeguards", record.header.run);
+    Some(
+        failure
+            .with_causes(unapplied.into_iter().map(|it| it.text))
+            .with_hint("start a new run; to resume without them, remove --yes and confirm in a terminal"),
+    )
 }
 
 impl Proposal<Plan> {
@@ -74,7 +92,7 @@ impl Proposal<Plan> {
             request: prepared.request.clone(),
             lock: prepared.lock.clone(),
             cluster: Some(prepared.facts.cluster.clone()),
-            has_manual_steps: has_manual_steps(&prepared.plan),
+            needs_person: find_manual_step(&prepared.plan),
         })
     }
 }
@@ -111,7 +129,10 @@ impl Proposal<RunId> {
             lock: lock_holder(backends, &request, std::slice::from_ref(&record.header.run)).await,
             request,
             cluster: Some(input.cluster),
-            has_manual_steps: record.plan().is_some_and(has_manual_steps),
+            needs_person: record
+                .plan()
+                .and_then(find_manual_step)
+                .or_else(|| find_missing_safeguard(backends, record)),
         })
     }
 
@@ -126,7 +147,7 @@ impl Proposal<RunId> {
             request: record.request(),
             lock: None,
             cluster: None,
-            has_manual_steps: false,
+            needs_person: None,
         })
     }
 }
@@ -142,7 +163,7 @@ impl Proposal<()> {
             request,
             lock: None,
             cluster: None,
-            has_manual_steps: false,
+            needs_person: None,
         }
     }
 }
@@ -163,9 +184,8 @@ impl<Subject> Proposal<Subject> {
 
     /// Admits the run if `confirmation` is sufficient. The cluster state is dropped, because it can be large.
     pub fn grant(self, policy: &Policy, confirmation: Confirmation) -> Result<Admitted<Subject>, Failure> {
-        if self.has_manual_steps && matches!(confirmation, Confirmation::Flag { .. }) {
-            return Err(failure!(Local, "--yes cannot confirm the steps that you perform by hand")
-                .with_hint("remove --yes, and run the command in a terminal"));
+        if let (Some(failure), Confirmation::Flag { .. }) = (&self.needs_person, &confirmation) {
+            return Err(failure.clone());
         }
         let permit = grant_for(self.purpose, policy, &self.request, self.guard_input(), confirmation)?;
         Ok(Admitted { subject: self.subject, purpose: self.purpose, permit })

@@ -122,10 +122,14 @@ impl StoredMonitoring {
         let share = MAX_FOREIGN_MEMORY / (self.block_on.len() + self.ignore.len());
         let parse = |list| parse_all(list, |text| Matchers::parse(text, share.min(Matchers::MAX_MEMORY)));
         match (parse(&self.block_on), parse(&self.ignore), configured.alerts_item()) {
-            (Ok(block_on), Ok(ignore), replaced) => {
-                local.block_on = block_on;
+            (Ok(block_on), Ok(ignore), _) => {
+                // An alert that has been made blocking since then blocks too.
+                local.block_on.retain(|added| !self.block_on.contains(&added.to_string()));
+                local.block_on.extend(block_on);
                 local.ignore = ignore;
-                merge.ignored.extend(replaced);
+                for added in configured.ignore.iter().filter(|it| !self.ignore.contains(it)) {
+                    merge.ignored.push(format!("the exception for the alerts {added}"));
+                }
                 merge.required.push((item, false));
             }
             (Err(reason), _, corrected) | (_, Err(reason), corrected) => match corrected {

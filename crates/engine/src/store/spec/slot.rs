@@ -119,6 +119,10 @@ impl SpecSlot {
         )
     }
 
+    pub(crate) fn is_hook(self) -> bool {
+        matches!(self, Self::HookBefore | Self::HookAfter | Self::HookBeforeNode | Self::HookAfterNode)
+    }
+
     /// Reads the value as arguments and a timeout, which is zero for slots that have none.
     pub(crate) fn get(self, settings: &Settings, plan: &Plan) -> Option<CommandSpec> {
         let service = &settings.service;
