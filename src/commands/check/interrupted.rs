@@ -1,35 +1,57 @@
 //! Replaces the findings that an interrupted run explains with a single finding about that run.
 
+use crate::domain::base::text::join;
 use crate::domain::health::finding::Finding;
 use crate::domain::run::resume::resume_blocker;
 use crate::domain::{
-    ClusterState, GateId, NodeName, Offender, OffenderKind, RunId, RunState, RunView, Stamp,
+    ClusterState, Gate, GateId, LeftoverState, NodeName, Offender, OffenderKind, RunId, RunView, Stamp,
+    Verdict,
 };
-use crate::engine::{Backends, Record, remote_runs};
+use crate::engine::Record;
+use crate::engine::leftovers::LeftBehind;
 use crate::output::summary::name_nodes;
 
-/// Merges the findings of every run that still holds the lock or a cordon although its process has ended.
-pub(super) async fn merge_findings(
-    backends: &Backends,
+/// Returns the check `leftovers`, unless there are none.
+pub(super) fn check_edits(runs: &[LeftBehind], now: Stamp) -> Option<Gate> {
+    let mut offenders = Vec::new();
+    let mut unknown = Vec::new();
+    for LeftBehind { record, edits } in runs {
+        let Some(view) = &record.view else { continue };
+        let changes = join(edits.iter().map(|edit| edit.line()), "; ");
+        if edits.iter().any(|edit| edit.now == Some(LeftoverState::Still)) {
+            let mut offender = run_offender(record, view);
+            offender.what = format!("{}; {changes}", offender.what);
+            offenders.push(offender);
+        } else if !edits.is_empty() {
+            unknown.push(format!("run {} may have left a change {changes}", view.id));
+        }
+    }
+
+    if !offenders.is_empty() {
+        return Some(GateId::Leftovers.failed(offenders, now));
+    }
+    (!unknown.is_empty()).then(|| GateId::Leftovers.gate(Verdict::Unknown, unknown.join("; "), now))
+}
+
+/// Merges the findings of every run that has left changes although its process has ended.
+pub(super) fn merge_findings(
+    runs: &[LeftBehind],
     cluster: &ClusterState,
     findings: &mut Vec<Finding>,
     now: Stamp,
 ) {
-    let has_owner = cluster.lock.is_some() || cluster.nodes.values().any(|row| row.cordon.is_some());
-    if findings.is_empty() || !has_owner {
-        return;
+    for LeftBehind { record, .. } in runs {
+        if let Some(view) = &record.view {
+            merge_run(record, view, cluster, findings, now);
+        }
     }
+}
 
-    // Without the in-cluster copies, a run that was resumed on another machine would appear interrupted.
-    let Ok(remote) = remote_runs::list_runs(backends).await else { return };
-    for mut record in remote_runs::merge_open_runs(&backends.settings.state_dir, remote) {
-        if record.lock.as_ref().is_some_and(|lock| lock.is_stale(now)) {
-            remote_runs::watch_holder(backends, &mut record, |text| crate::output::print_notice(&text)).await;
-        }
-        if let Some(view) = record.view.as_ref().filter(|_| record.is_unsettled()) {
-            merge_run(&record, view, cluster, findings, now);
-        }
-    }
+fn run_offender(record: &Record, view: &RunView) -> Offender {
+    Offender::new("Run", view.id.as_str(), describe(record, view))
+        .with_owner(record.last_header().holder.clone())
+        .since(Some(record.last_activity()))
+        .hint(recovery_hint(view))
 }
 
 fn merge_run(
@@ -57,6 +79,7 @@ fn merge_run(
     };
     let is_explained = |finding: &Finding| match finding.gates[..] {
         [GateId::Locks] if finding.offender.kind == OffenderKind::Lease => holds_lock,
+        [GateId::Leftovers] => finding.offender.name == view.id.as_str(),
         _ => {
             cordoned.iter().any(|node| is_on_node(&finding.offender, node))
                 && (is_rebooting || finding.gates == [GateId::Cordons])
@@ -72,7 +95,10 @@ fn merge_run(
     gates.sort();
     gates.dedup();
 
-    let effects = explained.iter().filter(|finding| finding.offender.kind != OffenderKind::Lease);
+    let is_edit = |finding: &&Finding| finding.gates == [GateId::Leftovers];
+    let edits = explained.iter().find(is_edit);
+    let effects =
+        explained.iter().filter(|finding| finding.offender.kind != OffenderKind::Lease && !is_edit(finding));
     let describe_effect = |finding: &Finding| {
         let Offender { kind, name, what, .. } = &finding.offender;
         match finding.gates[..] {
@@ -84,16 +110,13 @@ fn merge_run(
 
     let consequences = effects.map(describe_effect).collect();
     let since = record.last_activity();
-    let offender = Offender::new("Run", view.id.as_str(), describe(record, view))
-        .with_owner(record.last_header().holder.clone())
-        .since(Some(since))
-        .hint(recovery_hint(view));
+    let offender = edits.map_or_else(|| run_offender(record, view), |finding| finding.offender.clone());
     let age_ms = u64::try_from(now.since(since).as_millis()).ok();
     findings.insert(0, Finding { gates, weight, offender, age_ms, consequences, nodes: Vec::new() });
 }
 
 fn describe(record: &Record, view: &RunView) -> String {
-    let ended = if record.state() == RunState::Failed { "failed" } else { "was interrupted" };
+    let ended = record.state().verb_phrase();
     let step = view.current().and_then(|index| view.steps.get(index));
     let step =
         step.map(|step| format!(" at \"{}\"", crate::domain::run::progress::text::step_name(&step.step)));

@@ -107,7 +107,10 @@ pub async fn evaluate(
 
 /// Checks the whole cluster and prints the result.
 pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Result<Exit, Failure> {
-    let (input, gates) = evaluate(backends, with_hosts, None).await?;
+    let (input, mut gates) = evaluate(backends, with_hosts, None).await?;
+    let stopped = Box::pin(crate::engine::leftovers::list(backends, |text| print_notice(&text))).await;
+    gates.extend(interrupted::check_edits(&stopped, input.at));
+
     let (not_checked, omitted): (&[GateId], _) = if with_hosts || backends.host_pods().is_some() {
         (&[], "")
     } else if input.cluster.nodes.values().all(|row| row.platform().is_some()) {
@@ -119,7 +122,7 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
     };
 
     let mut all_findings = collect_findings(&gates, input.clock);
-    Box::pin(interrupted::merge_findings(backends, &input.cluster, &mut all_findings, input.clock)).await;
+    interrupted::merge_findings(&stopped, &input.cluster, &mut all_findings, input.clock);
 
     let exit = exit_status(&gates);
     let problems = Box::pin(causes::assess_with_hosts(backends, &input, &mut all_findings)).await;

@@ -39,6 +39,11 @@ pub struct LeftoverChange {
 }
 
 impl LeftoverChange {
+    /// Returns whether the change is in effect, or could not be read.
+    pub fn may_be_in_effect(&self) -> bool {
+        matches!(self.now, Some(LeftoverState::Still | LeftoverState::Unknown(_)))
+    }
+
     /// Formats the change, prefixed with its state if there is one.
     pub fn line(&self) -> String {
         match &self.now {
@@ -129,7 +134,7 @@ impl TemporaryChange {
     pub fn state_for(&self, now: &ObjectReading) -> LeftoverState {
         if *now == self.original_value() {
             LeftoverState::PutBack
-        } else if *now == self.applied_value() {
+        } else if *now == self.applied_value() || matches!(now, ObjectReading::Marked(_)) {
             LeftoverState::Still
         } else {
             LeftoverState::Changed(format!("now {}", now.describe()))

@@ -1,15 +1,46 @@
 //! Checks what an earlier run left behind against both the Kubernetes API and etcd.
 
-use super::change_status;
 use super::journal::Record;
+use super::{change_status, remote_runs, unfinished};
 use crate::setup::locate::locate_etcd;
 use crate::setup::settings::Backends;
 use futures::FutureExt as _;
+use pitstop_backend::clock::now;
 use pitstop_domain::run::undo::defrag::disarm;
-use pitstop_domain::{EtcdView, Failure, LeftoverChange, LeftoverState, cmd};
+use pitstop_domain::{Change, EtcdView, Failure, LeftoverChange, LeftoverState, cmd};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(7);
+
+/// A stopped run of this cluster, and its temporary changes that are not known to be reverted.
+pub struct LeftBehind {
+    pub record: Record,
+    pub edits: Vec<LeftoverChange>,
+}
+
+/// Lists the stopped runs that have left changes, newest first. `notify` is called before a wait for a lock.
+pub async fn list(backends: &Backends, notify: impl Fn(String)) -> Vec<LeftBehind> {
+    let mut found = Vec::new();
+    for run in Box::pin(unfinished::list(backends, unfinished::Reach::All)).await {
+        let mut record = run.record;
+        if record.lock.as_ref().is_some_and(|lock| lock.is_stale(now())) {
+            Box::pin(remote_runs::watch_holder(backends, &mut record, &notify)).await;
+        }
+        if !record.is_unsettled() {
+            continue;
+        }
+
+        let mut edits = Vec::new();
+        for (recorded, entry) in record.leftovers().into_iter().zip(Box::pin(verify(backends, &record)).await)
+        {
+            if matches!(recorded.change, Some(Change::Borrow(_))) && entry.may_be_in_effect() {
+                edits.push(entry);
+            }
+        }
+        found.push(LeftBehind { record, edits });
+    }
+    found
+}
 
 /// Returns what `record`'s run left behind, each entry with its current state. Read-only.
 pub async fn verify(backends: &Backends, record: &Record) -> Vec<LeftoverChange> {

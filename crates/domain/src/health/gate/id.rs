@@ -85,6 +85,7 @@ gate_ids! {
     Permissions = "permissions", Check, StopsYes, Always, Lasting: "the user has all RBAC permissions required for the run";
     Safeguards = "safeguards", Check, Stops, Never(Unacceptable::Unlisted), Lasting: "every configured safeguard and command can take effect";
     Locks = "locks", Check, Stops, Never(Unacceptable::Lock), Lasting: "no other maintenance is in progress on this cluster";
+    Leftovers = "leftovers", Check, Word, Never(Unacceptable::Unlisted), Lasting: "no stopped run has left a temporary change in effect";
     Cordons = "cordons", Check, Word, Never(Unacceptable::Unlisted), Transient: "no node is cordoned";
     Node = "node", Check, StopsYes, BeforeReboot(Unacceptable::Node), Transient: "the node is Ready and has a recent heartbeat";
     NodeLost = "node-lost", Check, Stops, Never(Unacceptable::Alive), Lasting: "the node is lost (not Ready, no heartbeat, host unreachable and powered off)";

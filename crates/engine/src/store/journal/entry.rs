@@ -123,7 +123,9 @@ impl Entry {
         let last =
             buffer[..count].strip_suffix(b"\n").and_then(|text| text.rsplit(|byte| *byte == b'\n').next());
         let Ok(Line { event }) = serde_json::from_slice(last.unwrap_or_default()) else { return false };
-        event.event == "finished" && matches!(event.state, RunState::Done | RunState::Aborted)
+        // The abort of a remedy may have failed to revert its edit.
+        let is_undone = event.state == RunState::Aborted && !self.is(Kind::Resolve);
+        event.event == "finished" && (event.state == RunState::Done || is_undone)
     }
 
     /// Reads this run if it took over the lock of `run`.

@@ -137,11 +137,17 @@ impl Record {
         !self.is_alive && self.view.as_ref().is_none_or(|view| view.ended.is_none())
     }
 
-    /// Returns whether the run failed or was interrupted, and left changes behind.
+    /// Returns whether the run has stopped, and has left changes behind that need a resume or an abort.
     pub fn is_unsettled(&self) -> bool {
-        !self.is_alive
-            && !matches!(self.state(), RunState::Done | RunState::Aborted)
-            && !self.describe_leftovers().is_empty()
+        let is_open = match self.state() {
+            RunState::Done => false,
+            // Unlike a cordon, an edit by a remedy cannot be recognized without its journal.
+            RunState::Aborted => {
+                self.header.kind == Kind::Resolve && self.view.as_ref().is_some_and(RunView::has_failed_undo)
+            }
+            _ => true,
+        };
+        !self.is_alive && is_open && !self.describe_leftovers().is_empty()
     }
 
     /// Describes the changes that the run left behind.
