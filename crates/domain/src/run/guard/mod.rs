@@ -289,8 +289,8 @@ pub fn check_node_count(kind: Kind, nodes: usize) -> Result<(), Failure> {
     }
 }
 
-/// Fails if the request has no nodes, too many or an unknown one. A resumed rolling update may include
-/// deleted nodes, which it skips.
+/// Fails if the request has no nodes, too many or an unknown one. A resumed roll or drain may include
+/// nodes that were deleted since, for example by an autoscaler.
 fn validate_nodes(request: &Request, input: GuardInput<'_>, purpose: PermitPurpose) -> Result<(), Failure> {
     let kind = request.kind;
     let scope = request.kind.rules().nodes;
@@ -302,8 +302,9 @@ fn validate_nodes(request: &Request, input: GuardInput<'_>, purpose: PermitPurpo
     }
 
     check_node_count(kind, request.nodes.len())?;
-    let is_resumed_roll = kind == Kind::Roll && purpose != PermitPurpose::Begin;
-    let Some(cluster) = input.listed_cluster().filter(|_| !is_resumed_roll) else { return Ok(()) };
+    let may_lack_nodes =
+        (kind == Kind::Roll || kind.rules().leaves_cordoned) && purpose != PermitPurpose::Begin;
+    let Some(cluster) = input.listed_cluster().filter(|_| !may_lack_nodes) else { return Ok(()) };
     match request.nodes.iter().find(|node| !cluster.nodes.contains_key(*node)) {
         Some(node) => Err(unknown_node(node, &cluster.nodes)),
         None => Ok(()),
