@@ -23,7 +23,7 @@ use crate::domain::base::text::matches_glob;
 use crate::domain::health::gate::explain_hint;
 use crate::domain::{
     ConfirmLevel, Confirmation, Exit, Failure, FailureKind, Kind, NodeRow, NodeScope, Permit, PermitPurpose,
-    Policy, Request,
+    Policy, Request, RunId,
 };
 use crate::engine::plan::repeat::Executor;
 use crate::engine::plan::select::prepare_selected;
@@ -39,6 +39,7 @@ use crate::setup::{Environment, read_only_glob};
 use crate::signals::Signals;
 use crate::tui::launch::resolve_appearance;
 use driver::RunFollower;
+use repeated::Course;
 use request::{RunFlags, no_resources_found};
 use std::time::Duration;
 use tokio::time::MissedTickBehavior;
@@ -159,15 +160,11 @@ pub(super) async fn run_with_rows(
     if options.is_dry_run {
         return plan::plan(&backends, policy, &request, options.preview()).await;
     }
-    if let Some(id) =
-        Box::pin(repeated::run_to_resume(&backends, &request, options, Executor::ThisProcess)).await?
-    {
-        let local = journal::find(&backends.settings.state_dir, Some(id.as_str()));
-        let mut record =
-            remote_runs::prepare_takeover(&backends, id.as_str(), local, |text| print_notice(&text)).await?;
-        let accept = request.accept.into_iter().collect();
-        return Box::pin(super::runs::takeover::resume(backends, policy, &mut record, options, accept)).await;
-    }
+    let request =
+        match Box::pin(repeated::choose_course(&backends, &request, options, Executor::ThisProcess)).await? {
+            Course::Start(lock) => Request { lock, ..request },
+            Course::Resume(id) => return Box::pin(resume(backends, policy, &id, request, options)).await,
+        };
 
     let caller =
         if options.is_confirmed || !prompt::is_interactive() { Caller::Unattended } else { Caller::Prompt };
@@ -205,6 +202,21 @@ pub(super) async fn run_with_rows(
     drop(prepared);
     let run = session::begin(backends, admitted, Launch::default());
     follow(run, options, policy.context.clone(), prompt).await
+}
+
+/// Resumes the run that `request` repeats.
+pub(super) async fn resume(
+    backends: Backends,
+    policy: &Policy,
+    id: &RunId,
+    request: Request,
+    options: &RunOptions,
+) -> Result<Exit, Failure> {
+    let local = journal::find(&backends.settings.state_dir, Some(id.as_str()));
+    let mut record =
+        remote_runs::prepare_takeover(&backends, id.as_str(), local, |text| print_notice(&text)).await?;
+    let accept = request.accept.into_iter().collect();
+    Box::pin(super::runs::takeover::resume(backends, policy, &mut record, options, accept)).await
 }
 
 /// Prints the summary of a run that a Job will execute, with additional `rows`, and obtains the permit for

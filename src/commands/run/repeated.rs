@@ -5,7 +5,7 @@ use crate::backend::clock::now;
 use crate::domain::base::text::abbreviate;
 use crate::domain::base::time::format_age;
 use crate::domain::run::repeat::{Difference, Likeness};
-use crate::domain::{Failure, FailureKind, Request, RollAction, RunId, RunState};
+use crate::domain::{Failure, FailureKind, LockChoice, Request, RollAction, RunId, RunState};
 use crate::engine::plan::repeat::{self, Executor};
 use crate::engine::store::unfinished::{self, UnfinishedRun};
 use crate::engine::{Backends, remote_runs};
@@ -16,6 +16,13 @@ use std::time::Duration;
 const MAX_NAMED_NODES: usize = 20;
 /// How long the comparison with the cluster may take before the wait is reported.
 const SILENCE_LIMIT: Duration = Duration::from_secs(5);
+
+/// How a command continues.
+pub(super) enum Course {
+    Resume(RunId),
+    /// A new run starts, and obtains the lock in this way.
+    Start(LockChoice),
+}
 
 /// The unfinished run that is most like a request.
 struct Precedent {
@@ -81,6 +88,25 @@ impl Precedent {
     fn is_worth_offering(&self) -> bool {
         self.likeness > Likeness::Unrelated
             && !matches!(self.difference, Some(Difference::Undone(_) | Difference::Over(_)))
+    }
+
+    /// Returns whether the run's lock is in the way of the new run, and the command could have resumed under it. A
+    /// killed process has not marked its lock. The new run still verifies that no one renews it.
+    async fn passes_on_lock(&self, backends: &Backends) -> bool {
+        let record = &self.run.record;
+        let is_handed_over = record.view.as_ref().is_some_and(|view| view.is_handed_over());
+        let is_retry =
+            self.likeness == Likeness::Identical && self.run.was_interrupted_recently() && !is_handed_over;
+        if record.copy.is_some() && !is_retry {
+            return false;
+        }
+
+        let settings = &backends.settings;
+        let Ok(Some(lock)) = backends.cluster.fetch_lease(&settings.lease_namespace).await else {
+            return false;
+        };
+        lock.run.as_ref() == Some(&record.header.run)
+            && lock.conflict(&settings.holder, LockChoice::Take, now()).is_some()
     }
 
     fn describe(&self) -> String {
@@ -170,30 +196,32 @@ pub(in crate::commands) async fn preview(backends: &Backends, request: &Request)
     }
 }
 
-/// Returns the run to resume, or `None` to start a new one.
-pub(super) async fn run_to_resume(
+/// Decides between a resume and a new run, and reports why.
+pub(super) async fn choose_course(
     backends: &Backends,
     request: &Request,
     options: &RunOptions,
     executor: Executor,
-) -> Result<Option<RunId>, Failure> {
+) -> Result<Course, Failure> {
     let Some(precedent) = Precedent::find(backends, request, options.selects_nodes, executor).await? else {
-        return Ok(None);
+        return Ok(Course::Start(request.lock));
     };
     let record = &precedent.run.record;
 
     if options.is_confirmed && precedent.is_resumed_by_yes() {
         print_notice(&format!("{}; resuming it, because this is the same work", precedent.describe()));
-        return Ok(Some(record.header.run.clone()));
+        return Ok(Course::Resume(record.header.run.clone()));
     }
     if options.is_confirmed || !prompt::is_interactive() || !precedent.is_worth_offering() {
         precedent.announce_new_run(request);
     } else if precedent.prompt(request).await? {
-        return Ok(Some(record.header.run.clone()));
+        return Ok(Course::Resume(record.header.run.clone()));
     }
 
-    if precedent.likeness > Likeness::Unrelated {
-        Box::pin(repeat::await_reboot(backends, record, request, print_notice)).await;
+    if precedent.likeness == Likeness::Unrelated {
+        return Ok(Course::Start(request.lock));
     }
-    Ok(None)
+    Box::pin(repeat::await_reboot(backends, record, request, print_notice)).await;
+    let adopts = request.lock == LockChoice::Take && precedent.passes_on_lock(backends).await;
+    Ok(Course::Start(if adopts { LockChoice::Adopt } else { request.lock }))
 }

@@ -3,6 +3,7 @@
 use super::guard::Request;
 use super::kinds::Kind;
 use crate::base::ids::NodeName;
+use crate::cluster::lock::LockChoice;
 use crate::cluster::node::NodeRow;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -116,6 +117,10 @@ impl Request {
         }
         if let (Some(roll), Some(earlier)) = (&mut request.roll, &earlier.roll) {
             roll.is_selected = earlier.is_selected;
+        }
+        // A repeated command adopts the lock of a killed run without the flag.
+        if request.lock == LockChoice::Take && earlier.lock == LockChoice::Adopt {
+            request.lock = LockChoice::Adopt;
         }
         // A plan records an accepted outage only if it causes one.
         request.outage &= earlier.outage;

@@ -17,6 +17,7 @@ pub use launch::Launched;
 pub use resume::DetachedResume;
 pub(in crate::commands) use resume::resume;
 
+use super::repeated::{Course, choose_course};
 use super::{RunOptions, confirm_detached};
 use crate::backend::kube::JobKey;
 use crate::cli::DetachFlags;
@@ -155,8 +156,8 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     if !options.is_dry_run
         && request.kind.rules().reboots
-        && let Some(id) =
-            Box::pin(super::repeated::run_to_resume(&backends, request, options, Executor::Job)).await?
+        && let Course::Resume(id) =
+            Box::pin(choose_course(&backends, request, options, Executor::Job)).await?
     {
         return Box::pin(resume(backends, policy, id.as_str(), Vec::new(), flags, options)).await;
     }
