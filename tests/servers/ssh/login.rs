@@ -219,6 +219,8 @@ async fn host_with_a_single_algorithm_is_reachable() {
         "KexAlgorithms ecdh-sha2-nistp256",
         "Ciphers aes256-ctr\nMACs hmac-sha2-256",
         "Ciphers aes256-gcm@openssh.com",
+        "Ciphers aes128-gcm@openssh.com",
+        "KexAlgorithms sntrup761x25519-sha512@openssh.com",
     ] {
         let server = Server::start(setting);
         if let Err(error) = server.hosts().run(&test_node(), &["true"]).await {
@@ -226,6 +228,14 @@ async fn host_with_a_single_algorithm_is_reachable() {
         }
     }
     assert!(refused.is_empty(), "{refused:#?}");
+}
+
+#[tokio::test]
+async fn unsupported_algorithm_is_reported_with_its_setting() {
+    require!("sshd", "ssh-keygen");
+    let server = Server::start("Ciphers aes256-ctr\nMACs umac-128-etm@openssh.com");
+    let error = server.hosts().run(&test_node(), &["true"]).await.expect_err("no common MAC").to_string();
+    assert!(error.contains("MACs") && error.contains("umac-128-etm"), "{error}");
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use crate::{Dialer, Error, Result, Stream};
 use pitstop_domain::{FailureKind, LoginFailure};
 use russh::client::{self, Config, Handle, Msg};
 use russh::keys::Algorithm;
-use russh::{Channel, ChannelOpenFailure, Disconnect, Preferred, SshId, kex};
+use russh::{AlgorithmKind, Channel, ChannelOpenFailure, Disconnect, Preferred, SshId, cipher, kex};
 use std::borrow::Cow;
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -230,8 +230,10 @@ fn map_channel_result<T>(target: &HostTarget, opened: Result<Result<T, russh::Er
     opened.map_err(|error| map_ssh_error(op, target, &error))
 }
 
-/// Key exchanges that russh does not offer by default. A hardened or FIPS host may accept no other.
-const FALLBACK_KEX: [kex::Name; 7] = [
+/// Key exchanges for a hardened or FIPS host that accepts no other.
+const FALLBACK_KEX: [kex::Name; 11] = [
+    kex::MLKEM768NISTP256_SHA256,
+    kex::MLKEM1024NISTP384_SHA384,
     kex::ECDH_SHA2_NISTP256,
     kex::ECDH_SHA2_NISTP384,
     kex::ECDH_SHA2_NISTP521,
@@ -239,6 +241,9 @@ const FALLBACK_KEX: [kex::Name; 7] = [
     kex::DH_G18_SHA512,
     kex::DH_G17_SHA512,
     kex::DH_G15_SHA512,
+    // Last, because their implementation is slow and a pre-release. X25519 protects the exchange too.
+    kex::SNTRUP761X25519_SHA512,
+    kex::SNTRUP761X25519_SHA512_OPENSSH,
 ];
 
 /// Builds the client configuration, excluding SHA-1 host key algorithms.
@@ -262,7 +267,9 @@ fn client_config(recorded: &[String], has_authority: bool) -> Config {
     config.client_id = SshId::Standard(Cow::Borrowed(concat!("SSH-2.0-pitstop_", env!("CARGO_PKG_VERSION"))));
     config.preferred.key = Cow::Owned(keys);
     config.preferred.host_key_certificates = Cow::Owned(certificates);
+    config.preferred.kex.to_mut().retain(|name| !FALLBACK_KEX.contains(name));
     config.preferred.kex.to_mut().extend(FALLBACK_KEX);
+    config.preferred.cipher.to_mut().push(cipher::AES_128_GCM);
     config.keepalive_interval = Some(KEEPALIVE.0);
     config.keepalive_max = KEEPALIVE.1;
     config.nodelay = true;
@@ -284,9 +291,18 @@ pub(super) fn map_ssh_error(op: &'static str, target: &HostTarget, error: &russh
             unreachable("the host could not connect, or its MaxSessions limit was reached")
         }
         E::ChannelOpenFailure(reason) => fail(FailureKind::Refused, &format!("refused: {reason:?}")),
-        E::NoCommonAlgo { kind, theirs, .. } => {
-            let message = format!("no common algorithm for {kind:?}; the host offers {}", theirs.join(", "));
+        E::NoCommonAlgo { kind, ours, theirs } => {
+            let setting = match kind {
+                AlgorithmKind::Kex => "KexAlgorithms",
+                AlgorithmKind::Key => "HostKeyAlgorithms",
+                AlgorithmKind::Cipher => "Ciphers",
+                AlgorithmKind::Mac => "MACs",
+                AlgorithmKind::Compression => "Compression",
+            };
+            let message = format!("no common algorithm for {setting}; the host offers {}", theirs.join(", "));
+            let supported = ours[..ours.len().min(3)].join(" or ");
             fail(FailureKind::Unexpected, &message)
+                .hint(format!("add {supported} to {setting} in its sshd_config"))
         }
         E::IO(error) => unreachable(&error.to_string()),
         E::KeepaliveTimeout | E::ConnectionTimeout => unreachable("connection timed out"),
