@@ -10,13 +10,13 @@ use crate::domain::remedy::{Consent, Met, NodeChoice, Offer, PodToMove, Recommen
 use crate::domain::run::guard::required_level;
 use crate::domain::{
     Analysis, BudgetKey, ConfirmLevel, DrainOptions, Exit, Failure, FailureKind, GuardInput, NodeName,
-    Policy, Remedy, Request,
+    Policy, Remedy, Request, Resolution,
 };
 use crate::engine::prepare::Readiness;
 use crate::engine::resolve::{diagnose_ahead, diagnose_budget, list_blocks, remote, restrict_skips};
 use crate::engine::{Backends, Caller, PlanInput, prepare};
 use crate::output::text::{width, wrap_command, wrap_labeled};
-use crate::output::{Format, print_json, print_line};
+use crate::output::{Format, print_json, print_line, print_notice};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -73,6 +73,19 @@ impl ResolveArgs {
             Targets::Named(self.pod_names(&budget)?)
         };
         Box::pin(diagnose_budget(&backends.cluster, &budget, &targets)).await
+    }
+
+    /// Like [`Self::diagnose`], but includes every blocked node that `--remedy` can take in turn.
+    async fn diagnose_for_remedy(&self, backends: &Backends) -> Result<Analysis, Failure> {
+        let first = self.diagnose(backends).await?;
+        let NodeChoice::FirstOf(nodes) = &first.node_choice else { return Ok(first) };
+        if self.is_ahead || self.remedy.is_none_or(Remedy::acts_on_node) {
+            return Ok(first);
+        }
+
+        let targets = Targets::OnNodes(nodes.clone());
+        let all = Box::pin(diagnose_budget(&backends.cluster, &first.budget, &targets)).await?;
+        Ok(Analysis { node_choice: first.node_choice, ..all })
     }
 
     /// Returns the names of the `--pod` arguments, which must be in the namespace of `budget`.
@@ -191,8 +204,16 @@ async fn explain(
     let refusals = objections.map(|objections| &objections.refusals[..]);
     let limits = objections.map(|objections| &objections.limits[..]);
     let result = refusals.map(|list| if list.is_empty() { Readiness::Ready } else { Readiness::Refused });
-    let mut analysis = args.diagnose(backends).await?;
-    analysis.notes.extend(uncertain_node(&analysis).map(|failure| failure.to_line()));
+    let mut analysis = args.diagnose_for_remedy(backends).await?;
+    analysis.notes.extend(missing_node(&analysis).map(|failure| failure.to_line()));
+    if let NodeChoice::FirstOf(nodes) = &analysis.node_choice
+        && !args.is_ahead
+    {
+        let nodes = NodeName::list(nodes);
+        analysis
+            .notes
+            .push(format!("{} blocks several nodes ({nodes}); to select one, add --node", analysis.budget));
+    }
 
     let input = PlanInput::fetch(backends).await?;
     restrict_skips(&mut analysis, &input.cluster, &backends.settings);
@@ -378,7 +399,7 @@ pub async fn run(
         return plan(&backends, policy, args, options.preview()).await;
     };
 
-    let mut analysis = args.diagnose(&backends).await?;
+    let mut analysis = args.diagnose_for_remedy(&backends).await?;
     // What the user wanted to wait for has already happened.
     if remedy == Remedy::Wait && !analysis.is_blocked && !options.is_dry_run {
         return plan(&backends, policy, args, options.preview()).await;
@@ -392,7 +413,7 @@ pub async fn run(
         if let Some(offer) = analysis.offer(remedy) {
             args.missing_consent(offer).ensure_none(remedy)?;
         }
-        let request = Request::from_resolution(analysis.choose(remedy)).with_drain(&args.drain);
+        let request = Request::from_resolution(choose(&analysis, remedy)).with_drain(&args.drain);
         Ok(Request { accept: args.accept.clone(), ..request })
     });
 
@@ -415,12 +436,30 @@ pub async fn run(
     }
 
     let request = denial.map_or(request, Err)?;
+    report_remaining_nodes(&analysis, &request);
     let offer = analysis.offer(remedy).into_iter();
     let rows = offer.flat_map(|offer| {
         let warnings = offer.traps.iter().map(|warning| ("Warning", warning.clone()));
         [("Effect", offer.effect.clone()), ("After", offer.restores.clone())].into_iter().chain(warnings)
     });
     Box::pin(super::run::run_with_rows(backends, policy, request, options, rows.collect())).await
+}
+
+fn choose(analysis: &Analysis, remedy: Remedy) -> Resolution {
+    match analysis.node_choice {
+        NodeChoice::FirstOf(_) => analysis.choose_in_turn(remedy),
+        NodeChoice::Certain | NodeChoice::Preview => analysis.choose(remedy),
+    }
+}
+
+/// A remedy that deletes or skips takes only one of several blocked nodes.
+fn report_remaining_nodes(analysis: &Analysis, request: &Request) {
+    let NodeChoice::FirstOf(mut remaining) = analysis.node_choice.clone() else { return };
+    remaining.retain(|node| !request.nodes.contains(node));
+    if !remaining.is_empty() && analysis.pending.is_empty() {
+        let nodes = NodeName::list(&remaining);
+        print_notice(&format!("{} also blocks {nodes}; repeat this command afterward", analysis.budget));
+    }
 }
 
 /// Returns the failure for a remedy that only a missing RBAC permission makes unavailable.
@@ -433,14 +472,13 @@ fn permission_failure(analysis: &Analysis, remedy: Remedy) -> Option<Failure> {
 }
 
 /// Returns why no remedy may be applied until the user specifies the node.
-fn uncertain_node(analysis: &Analysis) -> Option<Failure> {
-    let budget = &analysis.budget;
-    let node = analysis.node().filter(|_| analysis.pending.is_empty())?;
-    let message = match &analysis.node_choice {
-        NodeChoice::Certain => return None,
-        NodeChoice::FirstOf(nodes) => format!("{budget} blocks several nodes ({})", NodeName::list(nodes)),
-        NodeChoice::Preview => format!("{budget} blocks no cordoned node, so this is a preview"),
-    };
+fn missing_node(analysis: &Analysis) -> Option<Failure> {
+    if analysis.node_choice != NodeChoice::Preview || !analysis.pending.is_empty() {
+        return None;
+    }
+
+    let node = analysis.node()?;
+    let message = format!("{} blocks no cordoned node, so this is a preview", analysis.budget);
     Some(
         Failure::new(FailureKind::Denied, message)
             .with_hint(format!("specify the node, as in --node {node}")),
@@ -452,7 +490,7 @@ fn ensure_applicable(analysis: &Analysis, remedy: Remedy) -> Result<(), Failure>
     let denied = |message: String| {
         Err(Failure::new(FailureKind::Denied, message).with_cause(analysis.summary.clone()))
     };
-    if let Some(failure) = uncertain_node(analysis).filter(|_| remedy.is_mutating()) {
+    if let Some(failure) = missing_node(analysis).filter(|_| remedy.is_mutating()) {
         return Err(failure);
     }
 

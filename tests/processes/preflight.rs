@@ -113,7 +113,7 @@ fn plan_does_not_wrap_a_command_in_a_reason() {
 }
 
 #[test]
-fn resolve_lists_blocks_and_needs_a_node_if_there_are_several() {
+fn resolve_lists_blocks_and_takes_only_the_specified_node() {
     let served = serve(
         "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'web'\nreplicas = 3\nbudget = { min_available = 3 }\n",
     );
@@ -128,7 +128,6 @@ fn resolve_lists_blocks_and_needs_a_node_if_there_are_several() {
 
     let (code, page) = query("resolve shop/web --node worker-2");
     assert!(code == 2 && page["node"] == "worker-2" && page["recommended"]["remedy"] == "surge", "{page}");
-    assert_eq!(run(&served, "resolve shop/web --remedy surge --yes").0, 2);
     assert_eq!(run(&served, "resolve shop/web --remedy surge --node worker-2 --yes").0, 0);
     assert_eq!(run(&served, "resolve --node worker-2").0, 0);
     assert_eq!(run(&served, "resolve --node worker-1").0, 2);

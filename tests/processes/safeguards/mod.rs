@@ -15,6 +15,7 @@ mod leftovers;
 mod lost_settings;
 mod previews;
 mod read_only;
+mod remedies;
 mod retries;
 mod suspension;
 mod tickets;

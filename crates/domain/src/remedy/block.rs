@@ -17,6 +17,7 @@ pub enum Targets {
     /// Those on the node that is most likely being drained.
     Inferred,
     OnNode(NodeName),
+    OnNodes(Vec<NodeName>),
     Named(Vec<String>),
     /// These pods, and not their successors of the same name.
     Exact(Vec<PodKey>),
@@ -94,6 +95,9 @@ impl BudgetFacts {
             pod.is_target = match targets {
                 Targets::Inferred => false,
                 Targets::OnNode(node) => row.node.as_ref() == Some(node) && row.needs_eviction(),
+                Targets::OnNodes(nodes) => {
+                    row.node.as_ref().is_some_and(|node| nodes.contains(node)) && row.needs_eviction()
+                }
                 Targets::Named(names) => names.iter().any(|name| row.key.name == *name),
                 Targets::Exact(keys) => keys.contains(&row.key),
             };
@@ -101,7 +105,7 @@ impl BudgetFacts {
 
         match targets {
             Targets::Inferred => self.infer_node(),
-            Targets::OnNode(_) => self.release_terminating(),
+            Targets::OnNode(_) | Targets::OnNodes(_) => self.release_terminating(),
             Targets::Named(_) | Targets::Exact(_) => {}
         }
     }

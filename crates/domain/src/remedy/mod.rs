@@ -33,6 +33,7 @@ pub use recommend::{Harm, Recommendation};
 
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::ids::{BudgetKey, NodeName, PodKey};
+use crate::base::text::natural_cmp;
 use crate::base::time::Stamp;
 use crate::cluster::node::Readiness;
 use crate::cluster::state::ClusterState;
@@ -136,6 +137,11 @@ impl Remedy {
     /// Returns whether the remedy evicts or deletes the target pods itself.
     pub fn moves_pods(self) -> bool {
         !matches!(self.means(), Means::Manual | Means::Indirect)
+    }
+
+    /// Returns whether the remedy acts on a whole node, and not only on the pods of its PDB.
+    pub fn acts_on_node(self) -> bool {
+        matches!(self, Self::SkipNode | Self::DisableEviction | Self::OutOfService)
     }
 
     /// Returns whether pitstop applies the remedy and it does more than wait.
@@ -262,6 +268,21 @@ impl Analysis {
         Resolution { targets, ..chosen }
     }
 
+    /// Like `choose`, but takes the nodes of the targets in turn. A PDB is relaxed once for each.
+    pub fn choose_in_turn(&self, remedy: Remedy) -> Resolution {
+        let mut chosen = self.choose(remedy);
+        if remedy != Remedy::Relax {
+            chosen.targets.sort_by(|a, b| natural_cmp(a.node.as_str(), b.node.as_str()));
+        } else if self.offer(remedy).is_some_and(|offer| !offer.is_single_use) {
+            for target in self.targets.iter().filter(|target| target.is_ready) {
+                if chosen.targets.iter().all(|earlier| earlier.node != target.node) {
+                    chosen.targets.push(target.clone());
+                }
+            }
+        }
+        chosen
+    }
+
     /// Builds the resolution for `remedy`. Per-pod remedies target one pod; the others target every pod that
     /// they apply to.
     pub fn choose(&self, remedy: Remedy) -> Resolution {
@@ -277,7 +298,7 @@ impl Analysis {
         if matches!(remedy, Remedy::DeleteUnready | Remedy::DeleteHealthy | Remedy::Relax | Remedy::SkipPod) {
             targets.truncate(1);
         }
-        if matches!(remedy, Remedy::SkipNode | Remedy::DisableEviction | Remedy::OutOfService)
+        if remedy.acts_on_node()
             && let Some(first) = targets.first().map(|target| target.node.clone())
         {
             targets.retain(|target| target.node == first);
