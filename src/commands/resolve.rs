@@ -10,15 +10,17 @@ use crate::domain::remedy::{Consent, Met, NodeChoice, Offer, PodToMove, Recommen
 use crate::domain::run::guard::required_level;
 use crate::domain::{
     Analysis, BudgetKey, ConfirmLevel, DrainOptions, Exit, Failure, FailureKind, GuardInput, NodeName,
-    Policy, Remedy, Request, Resolution,
+    Policy, Remedy, Request, Resolution, RunId,
 };
 use crate::engine::prepare::Readiness;
-use crate::engine::resolve::{diagnose_ahead, diagnose_budget, list_blocks, remote, restrict_skips};
+use crate::engine::resolve::{
+    WaitingDrains, diagnose_ahead, diagnose_budget, list_blocks, remote, restrict_skips,
+};
 use crate::engine::{Backends, Caller, PlanInput, prepare};
 use crate::output::text::{width, wrap_command, wrap_labeled};
 use crate::output::{Format, print_json, print_line, print_notice};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The flags that the command takes.
 pub(crate) const FLAGS: &[Group] = &[ACCEPT, EVICTION, &["remedy", "node", "pod", "ahead"]];
@@ -41,9 +43,26 @@ pub struct ResolveArgs {
     pub accept: BTreeMap<String, String>,
 }
 
+/// The request for a remedy, with the consent of the flags and of the drains that wait for it.
+struct ConsentedRequest {
+    request: Request,
+    /// The drains whose consent it uses.
+    lenders: BTreeSet<RunId>,
+    missing: Consent,
+}
+
 impl ResolveArgs {
-    fn missing_consent(&self, offer: &Offer) -> Consent {
-        offer.needs.without(&self.drain, |finding| self.accept.contains_key(finding.as_str()))
+    fn request(&self, analysis: &Analysis, remedy: Remedy, drains: &WaitingDrains) -> ConsentedRequest {
+        let needs = analysis.offer(remedy).map(|offer| offer.needs.clone()).unwrap_or_default();
+        let missing_from = |request: &Request| {
+            needs.without(&request.drain, |finding| request.accept.contains_key(finding.as_str()))
+        };
+
+        let mut request = Request::from_resolution(choose(analysis, remedy)).with_drain(&self.drain);
+        request.accept = self.accept.clone();
+        let missing_from_flags = missing_from(&request);
+        let lenders = drains.lend_consent(&mut request, &missing_from_flags);
+        ConsentedRequest { missing: missing_from(&request), lenders, request }
     }
 
     fn budget(&self) -> Result<BudgetKey, Failure> {
@@ -225,11 +244,15 @@ async fn explain(
     )
     .await;
 
+    let drains = Box::pin(WaitingDrains::find(backends, &analysis)).await;
     let guard_input = GuardInput { cluster: Some(&input.cluster), lock: lock.as_deref() };
     let offers: Vec<OfferJson<'_>> = analysis
         .offers
         .iter()
-        .map(|offer| evaluate_offer(args, policy, guard_input, &analysis, offer))
+        .map(|offer| {
+            let missing = args.request(&analysis, offer.remedy, &drains).missing;
+            evaluate_offer(&missing, policy, guard_input, &analysis, offer)
+        })
         .collect();
 
     match options.format {
@@ -274,7 +297,7 @@ async fn explain(
 }
 
 fn evaluate_offer<'a>(
-    args: &ResolveArgs,
+    missing: &Consent,
     policy: &Policy,
     guard_input: GuardInput<'_>,
     analysis: &Analysis,
@@ -283,7 +306,6 @@ fn evaluate_offer<'a>(
     let confirm_level = offer.is_runnable().then(|| {
         required_level(policy, &Request::from_resolution(analysis.choose(offer.remedy)), guard_input)
     });
-    let missing = args.missing_consent(offer);
     let (confirm, denied) = match confirm_level {
         Some(Ok(level)) => {
             (Some(level), (!missing.is_empty()).then(|| format!("requires{}", missing.flags())))
@@ -409,13 +431,10 @@ pub async fn run(
         restrict_skips(&mut analysis, &PlanInput::fetch(&backends).await?.cluster, &backends.settings);
     }
 
-    let request = ensure_applicable(&analysis, remedy).and_then(|()| {
-        if let Some(offer) = analysis.offer(remedy) {
-            args.missing_consent(offer).ensure_none(remedy)?;
-        }
-        let request = Request::from_resolution(choose(&analysis, remedy)).with_drain(&args.drain);
-        Ok(Request { accept: args.accept.clone(), ..request })
-    });
+    let drains = Box::pin(WaitingDrains::find(&backends, &analysis)).await;
+    let ConsentedRequest { request, lenders, missing } = args.request(&analysis, remedy, &drains);
+    let request =
+        ensure_applicable(&analysis, remedy).and_then(|()| missing.ensure_none(remedy)).map(|()| request);
 
     let denial = permission_failure(&analysis, remedy);
     if options.is_dry_run {
@@ -442,6 +461,7 @@ pub async fn run(
         let warnings = offer.traps.iter().map(|warning| ("Warning", warning.clone()));
         [("Effect", offer.effect.clone()), ("After", offer.restores.clone())].into_iter().chain(warnings)
     });
+    let rows = rows.chain(lenders.iter().map(|run| ("Consent", format!("uses the flags of run {run}"))));
     Box::pin(super::run::run_with_rows(backends, policy, request, options, rows.collect())).await
 }
 

@@ -13,6 +13,13 @@ pub struct Risk {
     pub evidence: String,
 }
 
+impl Risk {
+    /// Returns whether an ordinary eviction has this risk too. The others arise from overriding the PDB.
+    pub fn applies_to_drain(&self) -> bool {
+        !matches!(self.finding, GateId::MembersDown | GateId::OperatorBypass)
+    }
+}
+
 /// What a remedy needs in addition to its confirmation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Consent {

@@ -306,7 +306,7 @@ pub fn merge_open_runs(state_dir: &std::path::Path, remote: Vec<Result<Record, F
 }
 
 /// Like [`merge_runs`], and adds to `local` this machine's journals of the runs in `remote`.
-pub(super) fn merge_selected_runs(
+pub(crate) fn merge_selected_runs(
     history: &super::journal::History,
     mut local: Vec<Record>,
     remote: Vec<Result<Record, Failure>>,

@@ -7,6 +7,7 @@ use crate::cluster::operators::Operator;
 use crate::cluster::pod::PodRow;
 use crate::forecast::drain::{ForecastInput, RemedyForecast, RemedyStep, Replacement, data_warnings, play};
 use crate::health::gate::GateId;
+use crate::remedy::Remedy;
 use crate::remedy::facts::Fetched;
 use crate::remedy::impact::{add_risks, is_interchangeable, members};
 use crate::remedy::managers::primary_role;
@@ -137,7 +138,8 @@ impl Offer {
         forecast: Option<RemedyForecast>,
         moved: &[&PodRow],
     ) -> Self {
-        if self.remedy.moves_pods() {
+        // A restart evicts nothing, but the pods that it replaces lose their data too.
+        if self.remedy.moves_pods() || self.remedy == Remedy::Restart {
             self.needs.force = moved.iter().any(|pod| pod.owner.is_none());
             self.needs.delete_emptydir_data = moved.iter().any(|pod| !pod.empty_dirs.is_empty());
         }

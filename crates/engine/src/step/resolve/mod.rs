@@ -20,6 +20,7 @@ mod stall;
 mod surge;
 mod temporary;
 mod wait;
+mod waiting_drains;
 
 pub use ahead::diagnose_ahead;
 pub use read::{fetch_budget_facts, list_blocks};
@@ -27,6 +28,7 @@ pub(crate) use recovery::await_recovery;
 pub use skip_node::restrict_skips;
 pub(crate) use skip_node::skip_node;
 pub use temporary::revert;
+pub use waiting_drains::WaitingDrains;
 
 use crate::context::{StepContext, StepResult};
 use crate::step::eviction::Removal;

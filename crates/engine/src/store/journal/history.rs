@@ -111,6 +111,12 @@ impl History {
         records
     }
 
+    /// Reads the runs that a process on this machine is driving.
+    pub fn in_progress(&self) -> Vec<Record> {
+        let locked = self.recent().filter(|entry| super::record::is_locked(&entry.path()));
+        locked.filter(|entry| self.is_top_level(entry)).flat_map(Entry::read).collect()
+    }
+
     /// Reads the runs with these IDs, as far as they exist on this machine.
     pub fn read_named(&self, runs: &[&RunId]) -> Vec<Record> {
         let named = self.all().filter(|entry| runs.iter().any(|run| run.as_str() == entry.id));
