@@ -78,7 +78,7 @@ impl NodeShell {
     /// Waits for the shell to exit. This method is cancel safe.
     pub(super) async fn wait(&mut self) -> Result<(), Failure> {
         let result = self.child.wait().await;
-        self.kubeconfig.save_tokens().await;
+        self.kubeconfig.release().await;
 
         match result {
             // ssh exits with 255 on its own errors. Any other status comes from the user's last command.

@@ -1,4 +1,4 @@
-//! A local command has one kubeconfig file, pinned to the run's context, which does not outlive it.
+//! A local command has one kubeconfig file, pinned to the run's context, which does not outlive the run.
 
 use super::{Ended, SMALL, Site, WORKER};
 use pitstop_testkit::require;
@@ -64,6 +64,31 @@ fn later_command_ignores_another_cluster_with_the_same_name() {
 
     reboot(&site);
     assert_eq!(site.read("seen"), "pitstop-sim");
+}
+
+#[test]
+fn login_of_a_hook_lasts_for_the_whole_roll_but_selects_no_other_cluster() {
+    require!("kubectl");
+    let site = site();
+    let before = site.read("kubeconfig");
+    let login =
+        "kubectl config set-context login-{node} --cluster other; kubectl config use-context login-{node}";
+    let verify = "kubectl config get-contexts login-worker-1 login-{node}; kubectl get node {node}";
+    let hook =
+        |script| format!("['sh', '-ec', '{script}; echo $KUBECONFIG >>{}']", site.path("paths").display());
+    site.configure(&format!(
+        "[cluster.pitstop-sim.around]\nbefore_node = {}\nafter_node = {}",
+        hook(login),
+        hook(verify)
+    ));
+
+    let ended = site.run("roll worker-1 worker-2 --no-canary --node-interval 1s --yes");
+    assert_eq!(ended.code, 0, "{ended:?}");
+
+    let paths = site.read("paths");
+    let first = paths.lines().next().expect("a path");
+    assert_eq!(paths.lines().collect::<Vec<_>>(), [first; 4]);
+    assert!(eventually(|| !Path::new(first).exists()) && site.read("kubeconfig") == before);
 }
 
 #[test]

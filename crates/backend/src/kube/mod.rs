@@ -78,11 +78,11 @@ mod watchdog;
 #[cfg(test)]
 mod testing;
 
-pub(crate) use connect::TokenRelay;
 pub use connect::{
     KubeconfigNames, KubeconfigOverrides, LoginEvent, UNNAMED_CONTEXT, capture_plugin_output, command_target,
     kubeconfig_names, observe_logins,
 };
+pub(crate) use connect::{TokenRelay, read_kubeconfig_document};
 pub use endpoints::ServerReadiness;
 pub(crate) use exec::{ExecFrame, ExecStream};
 pub use hazards::MAX_INSPECTED_OWNERS;
@@ -100,6 +100,7 @@ pub(crate) use service::MAX_SERVICE_BYTES;
 pub use survey::{NotReadyCount, ReadyEndpoint};
 pub use temporary::{AutoscalerMinimum, ScaleObject};
 
+use crate::local::{LocalCommand, RunKubeconfig, Subject};
 use crate::{Error, Result};
 use api_error::ClientIdentity;
 use endpoints::{Route, Routes};
@@ -116,7 +117,7 @@ use request::{core_path, node_path};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 use watch::ListScope;
@@ -172,6 +173,8 @@ pub struct Cluster {
     inner: Arc<ClusterInner>,
     maintenance_namespace: Arc<str>,
     target: Arc<CommandTarget>,
+    /// Weak, so that a handle that outlives its run keeps no credentials on disk.
+    run_kubeconfig: Weak<RunKubeconfig>,
     address: Arc<address::ClusterAddress>,
 }
 
@@ -264,6 +267,7 @@ impl Cluster {
         Self {
             maintenance_namespace: options.maintenance_namespace.as_deref().unwrap_or("kube-system").into(),
             target: CommandTarget::current(),
+            run_kubeconfig: Weak::new(),
             address: route.cluster_address().into(),
             inner: ClusterInner::new(
                 Routes::new(route),
@@ -297,6 +301,18 @@ impl Cluster {
     /// Returns the target that printed commands need in order to reach this cluster.
     pub fn command_target(&self) -> Arc<CommandTarget> {
         Arc::clone(&self.target)
+    }
+
+    /// Lets the commands of this handle and of its later clones share a kubeconfig, while the result exists.
+    pub fn share_kubeconfig(&mut self) -> Arc<RunKubeconfig> {
+        let shared = self.run_kubeconfig.upgrade().unwrap_or_default();
+        self.run_kubeconfig = Arc::downgrade(&shared);
+        shared
+    }
+
+    /// Prepares a configured command that reaches this cluster.
+    pub fn local_command(&self, template: &[String], subject: Subject<'_>) -> Result<LocalCommand> {
+        Ok(LocalCommand::new(template, subject, self.command_target())?.in_run(self.run_kubeconfig.clone()))
     }
 
     /// Returns the API server currently in use, as `host:port`.

@@ -2,13 +2,14 @@
 
 use super::group::{ProcessGroup, Reaper};
 use super::kubeconfig::CommandKubeconfig;
+use super::run_kubeconfig::RunKubeconfig;
 use crate::host::is_host_name;
 use crate::{Error, Result, process};
 use pitstop_domain::FailureKind;
 use pitstop_domain::base::command::CommandTarget;
 use pitstop_domain::base::secret::redact;
 use pitstop_domain::base::shell::placeholder;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use tokio::process::{Child, Command};
 
 /// The values of `{context}`, `{node}` and `{address}`.
@@ -44,6 +45,7 @@ impl Subject<'_> {
 pub struct LocalCommand {
     argv: Vec<String>,
     target: Arc<CommandTarget>,
+    run: Weak<RunKubeconfig>,
 }
 
 /// A process to start, and the kubeconfig that must last as long as it runs.
@@ -55,13 +57,21 @@ pub(crate) struct PreparedCommand {
 impl LocalCommand {
     /// Fails if a placeholder has no valid value.
     pub fn new(template: &[String], subject: Subject<'_>, target: Arc<CommandTarget>) -> Result<Self> {
-        Ok(Self { argv: subject.fill(template)?, target })
+        Ok(Self { argv: subject.fill(template)?, target, run: Weak::new() })
+    }
+
+    pub(crate) fn in_run(self, run: Weak<RunKubeconfig>) -> Self {
+        Self { run, ..self }
     }
 
     /// Returns a command that pitstop has composed. It has no placeholders, and selects its cluster with
     /// flags.
     pub fn plain(args: &[impl AsRef<str>]) -> Self {
-        Self { argv: args.iter().map(|arg| arg.as_ref().to_owned()).collect(), target: Arc::default() }
+        Self {
+            argv: args.iter().map(|arg| arg.as_ref().to_owned()).collect(),
+            target: Arc::default(),
+            run: Weak::new(),
+        }
     }
 
     pub fn argv(&self) -> &[String] {
@@ -81,7 +91,8 @@ impl LocalCommand {
 
         let mut command = process::command(program);
         command.args(arguments);
-        let kubeconfig = CommandKubeconfig::attach(&mut command, &self.target)?;
+        let run = self.run.upgrade().unwrap_or_default();
+        let kubeconfig = CommandKubeconfig::attach_in(run, &mut command, &self.target)?;
         Ok(PreparedCommand { command, kubeconfig })
     }
 

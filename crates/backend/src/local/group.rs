@@ -52,7 +52,7 @@ impl Reaper {
         shell.stdin(input).stdout(lock.map_or_else(Stdio::null, Stdio::from));
 
         // A command that cleans up after SIGTERM still needs its kubeconfig.
-        let keepalive = kubeconfig.directory.as_ref().and_then(PrivateDir::keepalive);
+        let keepalive = kubeconfig.directory().and_then(PrivateDir::keepalive);
         shell.stderr(keepalive.map_or_else(Stdio::null, Stdio::from));
 
         let started = shell.kill_on_drop(false).process_group(0).spawn();
@@ -124,13 +124,13 @@ impl ProcessGroup {
         }
     }
 
-    /// Lets the background processes of a finished command keep running, without its kubeconfig.
+    /// Lets the background processes of a finished command keep running.
     pub(super) async fn release(mut self) {
         self.id = None;
         if let Some(reaper) = &mut self.reaper {
             drop(writeln!(reaper.0));
         }
-        self.kubeconfig.save_tokens().await;
+        self.kubeconfig.release().await;
     }
 }
 
@@ -140,7 +140,7 @@ impl Drop for ProcessGroup {
         if self.reaper.is_none() {
             self.signal(Signal::TERM);
         } else if self.id.is_some()
-            && let Some(directory) = &mut self.kubeconfig.directory
+            && let Some(directory) = self.kubeconfig.directory()
         {
             directory.leave_to_remover();
         }

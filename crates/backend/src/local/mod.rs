@@ -3,11 +3,14 @@
 mod command;
 mod group;
 mod kubeconfig;
+mod kubeconfig_edits;
 mod private_dir;
+mod run_kubeconfig;
 
 pub(crate) use command::PreparedCommand;
 pub use command::{LocalCommand, Subject};
 pub use kubeconfig::CommandKubeconfig;
+pub use run_kubeconfig::RunKubeconfig;
 
 use crate::{Error, Result};
 use futures::FutureExt;
@@ -209,7 +212,7 @@ pub async fn read_secret(local: &LocalCommand, limit: Duration) -> Result<Zeroiz
         Ok::<_, std::io::Error>((text, child.wait().await?))
     };
     let result = timeout(limit, read_output).await;
-    kubeconfig.save_tokens().await;
+    kubeconfig.release().await;
 
     match result {
         Ok(Ok((text, status))) if status.success() => {

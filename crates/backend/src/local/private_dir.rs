@@ -6,6 +6,7 @@ use std::io::{self, PipeWriter};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 const PREFIX: &str = "pitstop-command-";
 
@@ -21,10 +22,10 @@ rm -rf -- "$0"
 pub(super) struct PrivateDir {
     path: PathBuf,
     /// Shows other pitstop processes that the directory is in use.
-    _lock: File,
+    lock: File,
     /// The input of the shell that removes the directory. `None` without a shell.
     remover: Option<PipeWriter>,
-    is_left_to_remover: bool,
+    is_left_to_remover: AtomicBool,
 }
 
 impl PrivateDir {
@@ -54,11 +55,17 @@ impl PrivateDir {
 
         let remover = start_remover(&path, &lock)
             .inspect_err(|error| tracing::warn!("{} may outlive a crash: {error}", path.display()));
-        Ok(Self { path, _lock: lock, remover: remover.ok(), is_left_to_remover: false })
+        Ok(Self { path, lock, remover: remover.ok(), is_left_to_remover: AtomicBool::new(false) })
     }
 
     pub(super) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Returns whether the path still leads to the directory that was created.
+    pub(super) fn is_intact(&self) -> bool {
+        let (Ok(own), Ok(found)) = (self.lock.metadata(), self.path.symlink_metadata()) else { return false };
+        own.dev() == found.dev() && own.ino() == found.ino()
     }
 
     /// Returns a handle for another process. If pitstop is killed, the directory lasts until that one exits.
@@ -67,14 +74,14 @@ impl PrivateDir {
     }
 
     /// Lets the directory outlast this value, until every [`Self::keepalive`] is closed.
-    pub(super) fn leave_to_remover(&mut self) {
-        self.is_left_to_remover = self.remover.is_some();
+    pub(super) fn leave_to_remover(&self) {
+        self.is_left_to_remover.store(self.remover.is_some(), Ordering::Relaxed);
     }
 }
 
 impl Drop for PrivateDir {
     fn drop(&mut self) {
-        if !self.is_left_to_remover {
+        if !*self.is_left_to_remover.get_mut() {
             drop(fs::remove_dir_all(&self.path));
         }
     }

@@ -22,6 +22,7 @@ use crate::store::lock::LeaseRenewer;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use pitstop_backend::clock::now;
+use pitstop_backend::local::RunKubeconfig;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::run::change::RecordedChanges;
@@ -44,6 +45,8 @@ use tokio_util::sync::CancellationToken;
 /// State shared by all steps of a run.
 pub struct RunContext {
     pub backends: Backends,
+    /// Keeps the kubeconfig of the run's commands. The run of a node shares that of its roll.
+    _kubeconfig: Arc<RunKubeconfig>,
     pub permit: Permit,
     pub attendance: Attendance,
     pub run: RunId,
@@ -86,7 +89,7 @@ pub struct RunContext {
 
 impl RunContext {
     pub fn new(
-        backends: Backends,
+        mut backends: Backends,
         permit: Permit,
         run: RunId,
         plan: Plan,
@@ -97,6 +100,7 @@ impl RunContext {
         let accepted = Overrides::from_reasons(&plan.accept);
         Self {
             attendance: backends.settings.attendance(&permit),
+            _kubeconfig: backends.cluster.share_kubeconfig(),
             backends,
             permit,
             run,

@@ -178,6 +178,6 @@ impl Backends {
         node: &NodeName,
         address: Option<&str>,
     ) -> pitstop_backend::Result<LocalCommand> {
-        LocalCommand::new(template, self.subject(node, address), self.cluster.command_target().clone())
+        self.cluster.local_command(template, self.subject(node, address))
     }
 }

@@ -35,6 +35,12 @@ pub(super) fn load(path: &Path) -> Result<Option<Kubeconfig>, String> {
     Ok(Some(config))
 }
 
+/// Reads a kubeconfig as JSON, and leaves its paths as they are.
+pub(crate) fn read_kubeconfig_document(path: &Path) -> Option<Value> {
+    let bytes = input_file::read(path, input_file::KUBECONFIG).ok()?;
+    serde_json::to_value(parse(&decode(&bytes).ok()?).ok()?).ok()
+}
+
 /// Parses and merges all YAML documents in `text`. Earlier documents take precedence.
 pub(super) fn parse(text: &str) -> Result<Kubeconfig, String> {
     let strict = serde_saphyr::from_multiple_with_options(text, yaml_options(DuplicateKeyPolicy::Error));

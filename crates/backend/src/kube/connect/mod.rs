@@ -14,6 +14,7 @@ mod target;
 mod token_relay;
 mod token_store;
 
+pub(crate) use document::read_kubeconfig_document;
 pub use files::{KubeconfigNames, kubeconfig_names};
 pub use login::{LoginEvent, capture_plugin_output, observe_logins};
 pub use overrides::KubeconfigOverrides;

@@ -91,7 +91,7 @@ pub(crate) async fn record_manual_step(ctx: &StepContext) -> StepResult {
     let mut message = format!("{}: confirmed by {}", ctx.step.what, ctx.settings().holder);
     if let Some(check) = ctx.settings().service.move_check.as_ref().filter(|_| is_last) {
         let subject = Subject { context: &ctx.settings().context, node: None, address: None };
-        let program = LocalCommand::new(&check.argv, subject, ctx.cluster().command_target().clone())?;
+        let program = ctx.cluster().local_command(&check.argv, subject)?;
         let (status, last_line) = run_logged(ctx, &program, || check.timeout + ctx.extra_time()).await?;
         let command = redact(&shell::join(&check.argv));
         let output = prefixed(": ", Some(last_line).filter(|line| !line.is_empty()));
