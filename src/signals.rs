@@ -4,7 +4,13 @@ use crate::domain::{Failure, FailureKind};
 use crate::output::embedding::{Embedder, embedder};
 use std::process::Stdio;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::time::Instant;
+
+/// Signals this close together are one request to stop. `timeout` signals the process and then its group,
+/// and systemd can follow SIGTERM with SIGHUP. A second request would skip the cleanup.
+const ECHO_PERIOD: Duration = Duration::from_millis(500);
 
 /// The source of a command's interrupts.
 pub(crate) enum Signals {
@@ -36,6 +42,7 @@ pub(crate) struct Listeners {
     terminate: Signal,
     /// The SIGHUP listener, or `None` if the process was started to outlive its terminal.
     hangup: Option<Signal>,
+    last_request: Option<Instant>,
 }
 
 impl Listeners {
@@ -49,10 +56,21 @@ impl Listeners {
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,
             hangup: if is_nohup() { None } else { Some(listen(SignalKind::hangup())?) },
+            last_request: None,
         })
     }
 
     async fn next(&mut self) {
+        loop {
+            self.receive().await;
+            if self.last_request.is_none_or(|last| last.elapsed() >= ECHO_PERIOD) {
+                self.last_request = Some(Instant::now());
+                return;
+            }
+        }
+    }
+
+    async fn receive(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}

@@ -17,6 +17,7 @@ mod previews;
 mod read_only;
 mod remedies;
 mod retries;
+mod signals;
 mod suspension;
 mod tickets;
 mod two_clusters;
