@@ -41,6 +41,10 @@ pub fn load_scenario(name: &str) -> Result<Scenario, Failure> {
     let unusable = |reason: String| to_failure(format!("could not load scenario {name:?}: {reason}"));
     let bytes = input_file::read_cluster(path).map_err(|error| unusable(error.to_string()))?;
     let text = decode(&bytes).map_err(unusable)?;
+    if !is_capture(&text) {
+        input_file::check_memory_to_parse(&text).map_err(unusable)?;
+    }
+
     Scenario::from_file_content(name, &text).map_err(|error| {
         let lines = text.lines().zip(1..).filter(|_| !is_capture(&text));
         let mut strays = lines

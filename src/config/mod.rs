@@ -56,7 +56,10 @@ pub fn read(path: &Path) -> Result<String, Failure> {
     let bytes = input_file::read(path, input_file::CONFIGURATION).map_err(|error| {
         read_error(error.to_string()).with_hint("check --config, PITSTOP_CONFIG and any link in the path")
     })?;
-    decode(&bytes).map_err(read_error)
+
+    let text = decode(&bytes).map_err(read_error)?;
+    input_file::check_memory_to_parse(&text).map_err(read_error)?;
+    Ok(text)
 }
 
 /// Parses a configuration. `path` is used in error messages, and relative paths are resolved against its

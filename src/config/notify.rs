@@ -1,7 +1,7 @@
 //! Notification settings (`[notify]`) and maintenance windows (`[[window]]`).
 
+use crate::backend::input_file;
 use crate::backend::webhook::Webhook;
-use crate::domain::base::decode::decode;
 use crate::domain::run::notice::{Cause, Desktop};
 use crate::domain::run::window::Window;
 use crate::domain::{Failure, FailureKind};
@@ -67,8 +67,7 @@ impl NotifyConfig {
         let url = match (env(WEBHOOK_ENV_VAR).filter(|text| !text.trim().is_empty()), &self.webhook_file) {
             (Some(url), _) => Some(url),
             (None, Some(path)) => {
-                let text =
-                    std::fs::read(path).map_err(|error| error.to_string()).and_then(|bytes| decode(&bytes));
+                let text = input_file::read_secret(path).map(|url| url.as_str().to_owned());
                 Some(text.map_err(|why| {
                     let message = format!("could not read webhook file {}: {why}", path.display());
                     Failure::new(FailureKind::Local, message)

@@ -40,8 +40,7 @@ pub struct ReplayOptions {
 /// Reads and parses the recording at `path`.
 pub fn read(path: &Path) -> Result<Recording, Failure> {
     let name = path.display();
-    let text = input_file::read(path, input_file::RECORDING)
-        .and_then(|bytes| String::from_utf8(bytes).map_err(io::Error::other))
+    let text = input_file::read_text(path, input_file::RECORDING)
         .map_err(|error| Failure::new(FailureKind::Local, format!("could not read {name}: {error}")))?;
     let parsed = Recording::parse(&text);
     parsed.map(|(_, recording)| recording).map_err(|mut failure| {

@@ -1,8 +1,9 @@
-//! Reads the files that a user names, and refuses an oversized one before it can exhaust the memory.
+//! Reads whole files, and refuses an oversized one before it can exhaust the memory.
 
 use pitstop_domain::base::decode::decode;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
+use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 use zeroize::Zeroizing;
 
@@ -13,10 +14,31 @@ pub struct Limit {
     mebibytes: u64,
 }
 
+impl Limit {
+    fn bytes(self) -> u64 {
+        self.mebibytes << 20
+    }
+
+    fn check(self, size: u64) -> io::Result<()> {
+        if size <= self.bytes() {
+            return Ok(());
+        }
+        let Self { kind, mebibytes } = self;
+        let message =
+            format!("it exceeds the limit of {mebibytes} MiB for a {kind}; check that it is the right file");
+        Err(io::Error::new(io::ErrorKind::FileTooLarge, message))
+    }
+}
+
 pub const CONFIGURATION: Limit = Limit { kind: "configuration", mebibytes: 8 };
 pub const KUBECONFIG: Limit = Limit { kind: "kubeconfig", mebibytes: 32 };
 pub const RECORDING: Limit = Limit { kind: "recording", mebibytes: 256 };
 const SECRET: Limit = Limit { kind: "token or password", mebibytes: 1 };
+pub(crate) const CREDENTIALS: Limit = Limit { kind: "key, certificate or credentials file", mebibytes: 8 };
+pub(crate) const HOST_KEYS: Limit = Limit { kind: "list of host keys", mebibytes: 128 };
+pub(crate) const SIDECAR: Limit = Limit { kind: "backup's metadata file", mebibytes: 8 };
+pub const STATE: Limit = Limit { kind: "state file", mebibytes: 256 };
+pub const JOURNAL: Limit = Limit { kind: "journal", mebibytes: 1024 };
 const SCENARIO: Limit = Limit { kind: "scenario", mebibytes: 8 };
 const CAPTURE: Limit = Limit { kind: "capture", mebibytes: 256 };
 
@@ -25,8 +47,60 @@ pub fn read(path: &Path, limit: Limit) -> io::Result<Vec<u8>> {
     read_rest(BufReader::new(File::open(path)?), limit)
 }
 
+/// Reads a whole file that must be UTF-8.
+pub fn read_text(path: &Path, limit: Limit) -> io::Result<String> {
+    String::from_utf8(read(path, limit)?)
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.utf8_error()))
+}
+
+/// Opens a file for reading line by line.
+pub fn open(path: &Path, limit: Limit) -> io::Result<impl BufRead + use<>> {
+    let file = File::open(path)?;
+    let size = file.metadata()?.len();
+    limit.check(size)?;
+    Ok(BufReader::new(file.take(size)))
+}
+
+/// Fails if a file that a library is about to read is oversized. The library reports any other problem.
+pub(crate) fn check_size(path: &Path, limit: Limit) -> io::Result<()> {
+    // A pipe can be read only once.
+    if path.metadata().is_ok_and(|file| file.file_type().is_fifo()) {
+        return Ok(());
+    }
+    match read(path, limit).map(Zeroizing::new) {
+        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Fails if the process cannot allocate what parsing this TOML or YAML may need, which would abort it.
+///
+/// The size of the file does not bound that well: a table takes 20 bytes to write, and 4 KiB to parse.
+pub fn check_memory_to_parse(text: &str) -> Result<(), String> {
+    let cost = |byte| match byte {
+        b'[' | b'{' => 3072,
+        b'.' | b'=' => 1024,
+        b',' | b':' => 256,
+        b' ' | b'\n' => 64,
+        _ => 0,
+    };
+    let lines = text.split_inclusive('\n').filter(|line| !line.trim_start().starts_with('#'));
+    let needed = lines.flat_map(str::bytes).map(cost).fold(text.len() * 8, usize::saturating_add);
+
+    // The pages are never touched, so this costs no memory.
+    let mut probe = Vec::<u8>::new();
+    let reserved = probe.try_reserve_exact(needed);
+    std::hint::black_box(&probe);
+    reserved.map_err(|_| {
+        format!(
+            "parsing it may need {} MiB of memory; remove unused entries, or raise the memory limit",
+            needed >> 20
+        )
+    })
+}
+
 /// Reads a token or a password as text. A byte order mark must not become a part of it.
-pub(crate) fn read_secret(path: &Path) -> io::Result<Zeroizing<String>> {
+pub fn read_secret(path: &Path) -> io::Result<Zeroizing<String>> {
     let bytes = Zeroizing::new(read(path, SECRET)?);
     decode(&bytes).map(Zeroizing::new).map_err(|message| io::Error::new(io::ErrorKind::InvalidData, message))
 }
@@ -39,16 +113,20 @@ pub fn read_cluster(path: &Path) -> io::Result<Vec<u8>> {
     read_rest(file, if is_json { CAPTURE } else { SCENARIO })
 }
 
-fn read_rest(file: BufReader<File>, Limit { kind, mebibytes }: Limit) -> io::Result<Vec<u8>> {
-    let limit = mebibytes << 20;
-    let mut bytes = Vec::new();
+fn read_rest(file: BufReader<File>, limit: Limit) -> io::Result<Vec<u8>> {
+    let size = file.get_ref().metadata()?.len();
+    limit.check(size)?;
+
     // A pipe or a device has no size, so the read is limited too.
-    if file.get_ref().metadata()?.len() > limit
-        || file.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit
-    {
-        let message =
-            format!("it exceeds the limit of {mebibytes} MiB for a {kind}; check that it is the right file");
-        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+    let mut rest = file.take(limit.bytes() + 1);
+    let mut bytes = Vec::new();
+    bytes.try_reserve_exact(usize::try_from(size).unwrap_or(0))?;
+    let result = rest.read_to_end(&mut bytes).map(|_| bytes);
+
+    // If the memory ends before the limit, the size is still the better explanation.
+    if result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::OutOfMemory) {
+        io::copy(&mut rest, &mut io::sink())?;
     }
-    Ok(bytes)
+    limit.check(limit.bytes() + 1 - rest.limit())?;
+    result
 }

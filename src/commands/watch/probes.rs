@@ -1,6 +1,7 @@
 //! Runs probes during a watch and prints their results whenever a verdict changes and at the end.
 
 use super::WatchLine;
+use crate::backend::input_file;
 use crate::domain::run::progress::text;
 use crate::domain::{Failure, FailureKind, ProbeReading, ReportTrigger, Stamp};
 use crate::engine::probe::{Baselines, ProbeGuard, ProbeRunner};
@@ -27,7 +28,7 @@ pub(super) struct Probes {
 fn read_baselines(path: &Path) -> Result<Baselines, Failure> {
     let fail =
         |reason: String| Failure::new(FailureKind::Local, format!("--baseline {}: {reason}", path.display()));
-    let text = std::fs::read_to_string(path).map_err(|error| fail(error.to_string()))?;
+    let text = input_file::read_text(path, input_file::STATE).map_err(|error| fail(error.to_string()))?;
     serde_json::from_str(&text).map_err(|error| {
         fail(format!("{error}")).with_hint("specify a file written by pitstop watch --baseline")
     })

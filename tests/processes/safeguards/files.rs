@@ -27,6 +27,49 @@ fn oversized_file_is_refused() {
     }
 }
 
+/// Runs pitstop in `home` with at most 512 MiB of data.
+#[cfg(target_os = "linux")]
+fn run_with_little_memory(home: &std::path::Path, args: &str) -> Ended {
+    let mut shell = std::process::Command::new("/bin/sh");
+    shell.args(["-c", &format!("ulimit -d 524288; exec \"$0\" {args}")]).arg(pitstop(home).get_program());
+    Ended::of(shell.env_clear().env("HOME", home).env("PATH", "/usr/bin:/bin").current_dir(home))
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn endless_input_is_refused_with_little_memory() {
+    let home = tempfile::tempdir().expect("a directory");
+    for user in [
+        "tokenFile: /dev/zero",
+        "client-certificate: /dev/zero",
+        "exec: {apiVersion: client.authentication.k8s.io/v1beta1, command: cat, args: [/dev/zero]}",
+    ] {
+        let kubeconfig = format!(
+            "current-context: a\ncontexts: [{{name: a, context: {{cluster: a, user: a}}}}]\n\
+             clusters: [{{name: a, cluster: {{server: 'https://127.0.0.1:9'}}}}]\nusers: [{{name: a, user: {{{user}}}}}]"
+        );
+        fs::write(home.path().join("kubeconfig"), kubeconfig).expect("a file");
+        let ended = run_with_little_memory(home.path(), "check --kubeconfig kubeconfig");
+        assert!(ended.code == 1 && ended.mentions("exceeds the limit"), "{user}: {ended:?}");
+    }
+
+    let ended = run_with_little_memory(home.path(), "replay /dev/zero");
+    assert!(ended.code == 1 && ended.mentions("exceeds the limit"), "{ended:?}");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn file_that_cannot_be_parsed_with_little_memory_is_refused() {
+    let home = tempfile::tempdir().expect("a directory");
+    let tables: String = (0..400_000).map(|index| format!("[cluster.c{index}]\n")).collect();
+    fs::write(home.path().join("large.toml"), tables).expect("a file");
+
+    for args in ["check --config ./large.toml", "sim --dir sim --scenario ./large.toml"] {
+        let ended = run_with_little_memory(home.path(), args);
+        assert!(ended.code == 1 && ended.mentions("memory limit"), "{args}: {ended:?}");
+    }
+}
+
 #[test]
 fn broken_link_to_the_default_configuration_is_an_error() {
     let site = Site::new(SMALL);

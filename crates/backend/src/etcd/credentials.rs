@@ -2,6 +2,7 @@
 
 use super::options::CertFiles;
 use crate::http::tls::config_builder;
+use crate::input_file;
 use crate::{Error, Hosts, Result};
 use pitstop_domain::cluster::etcd::discovery::EtcdLocation;
 use pitstop_domain::{NodeName, NodeRow};
@@ -111,8 +112,10 @@ fn candidate_paths(node: &NodeName, location: Option<&EtcdLocation>) -> Vec<[Str
 impl Credentials {
     /// Reads the credentials from local files.
     pub(super) fn from_files(files: CertFiles<'_>) -> Result<Self> {
-        let read =
-            |path: &Path| std::fs::read(path).map_err(|error| credentials_error(path.display(), error));
+        let read = |path: &Path| {
+            input_file::read(path, input_file::CREDENTIALS)
+                .map_err(|error| credentials_error(path.display(), error))
+        };
         Ok(Self { ca: read(files.ca)?, cert: read(files.cert)?, key: Zeroizing::new(read(files.key)?) })
     }
 

@@ -2,6 +2,7 @@
 //! contents.
 
 use super::prompts::PromptState;
+use crate::input_file;
 use crate::state_file::with_suffix;
 use russh::keys::{Certificate, HashAlg, PrivateKey, PublicKey};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -38,15 +39,15 @@ pub(super) fn load_key_files(
 ) -> Vec<KeyFile> {
     let mut configured = Vec::new();
     for path in certificates {
-        match Certificate::read_file(path) {
-            Ok(certificate) => configured.push(certificate),
-            Err(_) => notes.push(format!("{}: not a readable certificate", path.display())),
+        match read_certificate(path) {
+            Some(certificate) => configured.push(certificate),
+            None => notes.push(format!("{}: not a readable certificate", path.display())),
         }
     }
 
     let load = |path: &PathBuf| {
         let mut file = load_key_file(path, prompts);
-        let adjacent = Certificate::read_file(&with_suffix(path, "-cert.pub")).ok();
+        let adjacent = read_certificate(&with_suffix(path, "-cert.pub"));
         let matches_key = |certificate: &&Certificate| {
             file.public.as_ref().is_some_and(|key| key.key_data() == certificate.public_key())
         };
@@ -58,8 +59,16 @@ pub(super) fn load_key_files(
     paths.iter().map(load).collect()
 }
 
+fn read_certificate(path: &Path) -> Option<Certificate> {
+    Certificate::from_openssh(&input_file::read_text(path, input_file::CREDENTIALS).ok()?).ok()
+}
+
+fn read_public_key(path: &Path) -> Option<PublicKey> {
+    PublicKey::from_openssh(&input_file::read_text(path, input_file::CREDENTIALS).ok()?).ok()
+}
+
 fn load_key_file(path: &Path, prompts: &PromptState) -> KeyFile {
-    let read_pub_file = || PublicKey::read_openssh_file(with_suffix(path, ".pub")).ok();
+    let read_pub_file = || read_public_key(&with_suffix(path, ".pub"));
     let fail = |public: Option<PublicKey>, reason: KeyUnavailable| KeyFile {
         path: path.to_owned(),
         public: public.or_else(read_pub_file),
@@ -68,7 +77,7 @@ fn load_key_file(path: &Path, prompts: &PromptState) -> KeyFile {
     };
 
     let invalid = |reason: String| fail(None, KeyUnavailable::Invalid(reason));
-    let text = match std::fs::read_to_string(path) {
+    let text = match input_file::read_text(path, input_file::CREDENTIALS) {
         Ok(text) => zeroize::Zeroizing::new(text),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound && read_pub_file().is_some() => {
             return fail(None, KeyUnavailable::PublicOnly);
@@ -125,7 +134,7 @@ fn load_key_file(path: &Path, prompts: &PromptState) -> KeyFile {
 
 /// Reads the key at `path` and decrypts it with `passphrase`.
 pub(super) fn decrypt_key_file(path: &Path, passphrase: &str) -> Result<PrivateKey, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+    let text = input_file::read_text(path, input_file::CREDENTIALS).map_err(|error| error.to_string())?;
     let text = zeroize::Zeroizing::new(text);
     decode(&text, Some(passphrase)).ok_or_else(|| "incorrect passphrase".to_owned())
 }

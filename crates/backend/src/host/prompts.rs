@@ -6,6 +6,7 @@
 use super::keys;
 use super::known_hosts::{HostKey, KeyVerdict, KnownHosts};
 use super::ssh::SshClient;
+use crate::input_file;
 use crate::state_file::create_private_dir;
 use crate::{Error, Result};
 use parking_lot::Mutex;
@@ -118,7 +119,8 @@ fn append_line(file: &Path, line: &str) -> std::io::Result<()> {
     if let Some(dir) = file.parent() {
         create_private_dir(dir)?;
     }
-    let lacks_newline = std::fs::read(file).is_ok_and(|text| !text.is_empty() && !text.ends_with(b"\n"));
+    let lacks_newline = input_file::read(file, input_file::HOST_KEYS)
+        .is_ok_and(|text| !text.is_empty() && !text.ends_with(b"\n"));
     let mut out = std::fs::OpenOptions::new().append(true).create(true).mode(0o600).open(file)?;
     let line = if lacks_newline { format!("\n{line}") } else { line.to_owned() };
     out.write_all(line.as_bytes())?;

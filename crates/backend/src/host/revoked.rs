@@ -1,6 +1,7 @@
 //! Checks host keys against the `RevokedHostKeys` file, which is either a list of public keys or a key
 //! revocation list (KRL).
 
+use crate::input_file;
 use crate::process;
 use russh::keys::{Certificate, PublicKey, PublicKeyOrCertificate};
 use std::io::ErrorKind;
@@ -17,7 +18,7 @@ const KEYGEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns whether `file` revokes the presented key, its certificate or the certificate's authority.
 pub(super) async fn is_revoked(file: &Path, presented: &PublicKeyOrCertificate) -> Result<bool, String> {
-    let list = tokio::fs::read(file).await.map_err(|error| error.to_string())?;
+    let list = input_file::read(file, input_file::HOST_KEYS).map_err(|error| error.to_string())?;
     let certificate = presented.certificate();
     let authority = certificate.map(|certificate| PublicKey::new(certificate.signature_key().clone(), ""));
     let keys: Vec<PublicKey> = std::iter::once(presented.public_key()).chain(authority).collect();

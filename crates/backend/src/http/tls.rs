@@ -1,6 +1,7 @@
 //! TLS client configuration: one crypto provider, one set of protocol versions, one way to load certificate
 //! authorities.
 
+use crate::input_file;
 use hyper_rustls::ConfigBuilderExt as _;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -40,7 +41,7 @@ pub fn client_config(ca: Option<&Path>) -> io::Result<ClientConfig> {
 /// Loads every certificate in a PEM file as a trusted authority. The result is empty if the file has none.
 pub fn load_roots(path: &Path) -> Result<RootCertStore, BoxError> {
     let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_file_iter(path)? {
+    for certificate in CertificateDer::pem_slice_iter(&input_file::read(path, input_file::CREDENTIALS)?) {
         roots.add(certificate?)?;
     }
     Ok(roots)

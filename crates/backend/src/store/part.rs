@@ -3,6 +3,7 @@
 
 use super::verify::{Checksum, Verifier};
 use super::writer::Writer;
+use crate::input_file;
 use crate::state_file::{create_private_dir, with_suffix};
 use crate::{Error, Result};
 use pitstop_domain::base::text::format_bytes;
@@ -55,7 +56,8 @@ pub(crate) fn sidecar_path(path: &Path) -> PathBuf {
 
 /// Reads and parses the sidecar of a stored file. The error is a message about that file.
 pub(super) fn read_sidecar<M: DeserializeOwned>(path: &Path) -> Result<M, String> {
-    let text = std::fs::read(sidecar_path(path)).map_err(|error| format!("metadata file: {error}"))?;
+    let text = input_file::read(&sidecar_path(path), input_file::SIDECAR)
+        .map_err(|error| format!("metadata file: {error}"))?;
     serde_json::from_slice(&text).map_err(|error| format!("metadata file: {error}"))
 }
 

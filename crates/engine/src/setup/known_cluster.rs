@@ -1,6 +1,7 @@
 //! A file under `known/`, and the choice of the one that describes the cluster in use.
 
 use pitstop_backend::dial::{joined, split_port};
+use pitstop_backend::input_file;
 use pitstop_backend::state_file::write_atomic;
 use pitstop_domain::cluster::etcd::discovery::EtcdLocation;
 use pitstop_domain::cluster::identity::{ClusterIdentity, Kinship};
@@ -47,7 +48,7 @@ fn file_name(identity: &ClusterIdentity) -> String {
 
 impl KnownCluster {
     fn read(path: &Path) -> Option<Self> {
-        let known: Self = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
+        let known: Self = serde_json::from_slice(&input_file::read(path, input_file::STATE).ok()?).ok()?;
         (known.format == FORMAT_VERSION).then_some(known)
     }
 

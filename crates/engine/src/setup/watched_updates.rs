@@ -5,6 +5,7 @@
 
 use super::settings::Backends;
 use pitstop_backend::clock::now;
+use pitstop_backend::input_file;
 use pitstop_backend::state_file::write_atomic;
 use pitstop_domain::{ClusterState, Failure, Stamp, TableKind, WatchedUpdate};
 use serde::{Deserialize, Serialize};
@@ -146,9 +147,10 @@ pub fn load(state_dir: &Path, context: &str, now: Stamp) -> Option<WatchedUpdate
 }
 
 fn read(path: &Path) -> Option<StoredUpdate<WatchedUpdate>> {
-    let stored: StoredUpdate<WatchedUpdate> = serde_json::from_slice(&fs::read(path).ok()?)
-        .inspect_err(|error| tracing::warn!("could not read {}: {error}", path.display()))
-        .ok()?;
+    let stored: StoredUpdate<WatchedUpdate> =
+        serde_json::from_slice(&input_file::read(path, input_file::STATE).ok()?)
+            .inspect_err(|error| tracing::warn!("could not read {}: {error}", path.display()))
+            .ok()?;
     (stored.format == FORMAT_VERSION).then_some(stored)
 }
 

@@ -2,11 +2,11 @@
 //! operation on the same nodes.
 
 use super::journal::{self, Record};
+use pitstop_backend::input_file;
 use pitstop_backend::state_file::{create_private_dir, write_atomic};
 use pitstop_domain::health::upgrade::PastUpgrade;
 use pitstop_domain::{Kind, NodeName, Plan, Rehearsal, RollAction, RunState, StepKind, StepState, StepView};
 use sha2::{Digest, Sha256};
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -89,7 +89,7 @@ pub fn median_reboot_time(state_dir: &Path, context: &str) -> Option<Duration> {
 pub fn annotate_plan(state_dir: &Path, context: &str, plan: &mut Plan) {
     let action = plan.roll_action().cloned().unwrap_or_default();
     let path = result_path(state_dir, context, &operation_key(plan.kind, &action), &plan.nodes);
-    let Ok(bytes) = fs::read(&path) else { return };
+    let Ok(bytes) = input_file::read(&path, input_file::STATE) else { return };
     match serde_json::from_slice::<Rehearsal>(&bytes) {
         Ok(simulation) => simulation.annotate_plan(plan),
         Err(error) => tracing::warn!("{} is not a valid simulation result: {error}", path.display()),

@@ -4,6 +4,7 @@
 //! (`check_host_key`) in OpenSSH. This implementation is stricter in one respect: a matching line that cannot
 //! be parsed rejects the host.
 
+use crate::input_file;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use pitstop_domain::base::text::matches_glob;
@@ -126,7 +127,7 @@ impl KnownHosts {
     pub(super) fn load(paths: &[PathBuf]) -> Result<Self, (PathBuf, std::io::Error)> {
         let mut files = Vec::new();
         for path in paths {
-            match std::fs::read(path) {
+            match input_file::read(path, input_file::HOST_KEYS) {
                 Ok(bytes) => files.push((path.clone(), String::from_utf8_lossy(&bytes).into_owned())),
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
                 Err(error) => return Err((path.clone(), error)),

@@ -43,6 +43,8 @@ pub(crate) fn read_kubeconfig_document(path: &Path) -> Option<Value> {
 
 /// Parses and merges all YAML documents in `text`. Earlier documents take precedence.
 pub(super) fn parse(text: &str) -> Result<Kubeconfig, String> {
+    input_file::check_memory_to_parse(text)?;
+
     let strict = serde_saphyr::from_multiple_with_options(text, yaml_options(DuplicateKeyPolicy::Error));
     let documents: Vec<Kubeconfig> = strict.or_else(|_| parse_lenient(text))?;
     if let Some(message) = documents.iter().find_map(find_duplicate_name) {

@@ -1,5 +1,6 @@
 //! Loads a kubeconfig's certificates and keys, inline or from files. Errors name the field and the file.
 
+use crate::input_file;
 use ::kube::config::{AuthInfo, Cluster};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -15,7 +16,9 @@ fn read_field(field: &str, data: Option<&str>, file: Option<&str>) -> Result<Opt
         return STANDARD.decode(data).map(Some).map_err(|_| format!("{field}-data is not valid base64"));
     }
     let Some(file) = file.filter(|file| !file.is_empty()) else { return Ok(None) };
-    std::fs::read(file).map(Some).map_err(|error| format!("could not read {field} {file}: {error}"))
+    input_file::read(std::path::Path::new(file), input_file::CREDENTIALS)
+        .map(Some)
+        .map_err(|error| format!("could not read {field} {file}: {error}"))
 }
 
 /// Loads the cluster's CA certificates as DER, or `None` if none are configured.

@@ -117,7 +117,7 @@ pub(super) async fn build_client(
     config.headers.push((http::header::USER_AGENT, http::HeaderValue::from_static(USER_AGENT)));
 
     let local_error = |message| Error::local("connect", "", message);
-    prefer_token_file(&mut config.auth_info);
+    prefer_token_file(&mut config.auth_info)?;
 
     let mut expires_at = None;
     if let Some(credential) = plugin::obtain_credential(&config.auth_info, rejected_since).await? {
@@ -156,15 +156,22 @@ pub(super) async fn build_client(
 ///
 /// kube sends the file's bytes as they are, and a header can contain neither a newline nor a byte order mark.
 /// If the file holds more than the token, the token is therefore inlined.
-fn prefer_token_file(user: &mut AuthInfo) {
-    let Some(path) = user.token_file.as_deref().map(std::path::Path::new) else { return };
-    let text = crate::input_file::read_secret(path).unwrap_or_default();
+fn prefer_token_file(user: &mut AuthInfo) -> Result<()> {
+    let Some(path) = user.token_file.as_deref().map(std::path::Path::new) else { return Ok(()) };
+    let text = match crate::input_file::read_secret(path) {
+        // Without an inline token, kube would read all of the file.
+        Err(error) if error.kind() == std::io::ErrorKind::FileTooLarge && user.token.is_none() => {
+            return Err(Error::local("read the tokenFile", path.display(), error));
+        }
+        result => result.unwrap_or_default(),
+    };
     let token = text.trim();
 
     if !token.is_empty() {
         let is_whole_file = path.metadata().is_ok_and(|file| file.len() == token.len() as u64);
         user.token = (!is_whole_file).then(|| token.to_owned().into());
     }
+    Ok(())
 }
 
 fn load_in_cluster(options: &KubeOptions) -> Result<(Config, ClientIdentity)> {

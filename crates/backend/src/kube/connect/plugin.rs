@@ -22,11 +22,13 @@ use std::io::IsTerminal as _;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::process::{ChildStderr, Command};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+/// How much of a plugin's standard error the console reads.
+const MAX_MESSAGE_BYTES: u64 = 1 << 20;
 /// The timeout for a plugin while the console is open, where Ctrl-C cannot end it. Device codes are valid for
 /// 15 minutes.
 const CONSOLE_TIMEOUT: Duration = Duration::from_mins(15);
@@ -207,7 +209,7 @@ async fn run_plugin(exec: &ExecConfig, sender: Option<mpsc::Sender<String>>) -> 
     };
 
     let output = tokio::select! {
-        (output, ()) = futures::future::join(child.wait_with_output(), forwarded) => output,
+        (output, ()) = futures::future::join(process::collect_output(child), forwarded) => output,
         () = deadline => {
             let timed_out = collected().iter().fold(failure("the credential plugin timed out"), Error::because);
             return Err(timed_out.hint("log in with kubectl first, then retry"));
@@ -265,7 +267,7 @@ async fn forward_stderr(
     tx: &mpsc::Sender<String>,
     messages: &Mutex<Vec<String>>,
 ) {
-    let mut lines = BufReader::new(stderr).lines();
+    let mut lines = BufReader::new(stderr.take(MAX_MESSAGE_BYTES)).lines();
     while let Ok(Some(line)) = lines.next_line().await {
         let line = sanitize(line.trim());
         if line.is_empty() {

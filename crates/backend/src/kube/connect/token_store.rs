@@ -6,6 +6,7 @@
 
 use super::document;
 use super::oidc::{OidcSettings, setting};
+use crate::input_file;
 use pitstop_domain::base::decode::decode;
 use regex::{Captures, Regex};
 use serde_json::Value;
@@ -90,7 +91,11 @@ impl<'a> TokenStore<'a> {
 
     /// Reads the file, unless it is a pipe, whose content has already been consumed.
     fn read_bytes(&self) -> io::Result<Vec<u8>> {
-        if self.path.is_file() { fs::read(self.path) } else { Err(io::Error::other("not a regular file")) }
+        if self.path.is_file() {
+            input_file::read(self.path, input_file::KUBECONFIG)
+        } else {
+            Err(io::Error::other("not a regular file"))
+        }
     }
 
     fn user_name(&self) -> &str {

@@ -6,6 +6,7 @@
 use super::command::CommandProvider;
 use super::location::Scheme;
 use super::{S3Options, machine};
+use crate::input_file;
 use object_store::aws::{AmazonS3Builder, AwsCredential, Checksum};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -152,8 +153,9 @@ fn load_profile(profile: &str, credentials_path: Option<&Path>) -> Profile {
             .or_else(|| Some(PathBuf::from(non_empty_env("HOME")?).join(default_path)))
     };
 
-    let text =
-        |path: Option<PathBuf>| path.and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
+    let text = |path: Option<PathBuf>| {
+        path.and_then(|path| input_file::read_text(&path, input_file::CREDENTIALS).ok()).unwrap_or_default()
+    };
     let credentials_path = credentials_path.map(Path::to_owned);
     let credentials =
         text(credentials_path.or_else(|| default_path("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials")));

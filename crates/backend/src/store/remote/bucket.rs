@@ -5,6 +5,7 @@ use super::client::Connector;
 use super::location::Scheme;
 use super::{Bucket, OP, Progress, S3Options, SourceFile, VerifiedCopy, aws, azure, errors, google};
 use crate::error::cancellable;
+use crate::input_file;
 use crate::store::verify::{Checksum, Verifier as _};
 use crate::{Error, Result};
 use bytes::{Bytes, BytesMut};
@@ -34,8 +35,27 @@ fn retry_config() -> RetryConfig {
     RetryConfig { backoff, max_retries: 5, retry_timeout: Duration::from_mins(1) }
 }
 
+/// `object_store` reads these files itself, without a limit.
+fn check_credential_files(scheme: Scheme) -> Result<()> {
+    let variables: &[&str] = match scheme {
+        Scheme::S3 => &["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
+        Scheme::Gs => {
+            &["GOOGLE_APPLICATION_CREDENTIALS", "GOOGLE_SERVICE_ACCOUNT", "GOOGLE_SERVICE_ACCOUNT_PATH"]
+        }
+        Scheme::Az => &["AZURE_FEDERATED_TOKEN_FILE"],
+    };
+    for variable in variables {
+        let Some(path) = std::env::var_os(variable) else { continue };
+        input_file::check_size(path.as_ref(), input_file::CREDENTIALS)
+            .map_err(|error| crate::Error::local("read the file in", *variable, error))?;
+    }
+    Ok(())
+}
+
 /// Builds a client for `bucket` without sending any request.
 pub(super) fn build_client(bucket: &Bucket, s3: &S3Options) -> Result<Box<dyn ObjectStore>> {
+    check_credential_files(bucket.scheme)?;
+
     let connector = Connector { ca: aws::ca_bundle(s3) };
     let missing_credentials = |reason: &str| errors::missing_credentials(bucket, reason);
     // The three builders have the same methods, but share no trait.

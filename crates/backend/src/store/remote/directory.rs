@@ -1,6 +1,7 @@
 //! Copies a file to another directory, flushing and verifying it like any other stored file.
 
 use super::{OP, Progress, SourceFile, VerifiedCopy};
+use crate::input_file;
 use crate::store::part::{PartFile, sidecar_path};
 use crate::store::verify::{Checksum, Verifier as _};
 use crate::{Error, Result};
@@ -18,7 +19,7 @@ pub(super) async fn copy(
     let local_error = |error| source.io_error(error);
     let size = source.expected.size;
     let target = dir.join(&source.name);
-    if let Ok(existing) = tokio::fs::read(sidecar_path(&target)).await {
+    if let Ok(existing) = input_file::read(&sidecar_path(&target), input_file::SIDECAR) {
         let location = target.display().to_string();
         // An earlier attempt may have copied this file. Accept it if it still verifies.
         let parse = |text: &[u8]| serde_json::from_slice::<serde_json::Value>(text).ok();

@@ -6,6 +6,7 @@
 use super::command::CommandProvider;
 use super::location::Scheme;
 use super::machine;
+use crate::input_file;
 use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder, GoogleConfigKey};
 use std::env::var;
 use std::path::PathBuf;
@@ -49,7 +50,7 @@ fn read_default_credentials() -> Option<(PathBuf, String)> {
         Some(path) => path,
         None => configured().or_else(default_dir)?.join("application_default_credentials.json"),
     };
-    match std::fs::read_to_string(&path) {
+    match input_file::read_text(&path, input_file::CREDENTIALS) {
         Ok(text) => Some((path, text)),
         // An explicitly configured file must exist, so let the client report the error.
         Err(_) => var("GOOGLE_APPLICATION_CREDENTIALS").is_ok().then(|| (path, String::new())),

@@ -19,6 +19,7 @@ pub use location::{Bucket, Location, Scheme};
 
 use super::part::sidecar_path;
 use crate::error::cancellable;
+use crate::input_file;
 use crate::{Error, Result};
 use pitstop_domain::{Change, Permit};
 use serde::Deserialize;
@@ -82,8 +83,8 @@ impl<'a> SourceFile<'a> {
         let fail = |reason: String| Error::local(OP, path.display(), reason);
         let name = path.file_name().and_then(|name| name.to_str());
         let name = name.ok_or_else(|| fail("invalid file name".into()))?;
-        let sidecar =
-            std::fs::read(sidecar_path(path)).map_err(|error| fail(format!("metadata file: {error}")))?;
+        let sidecar = input_file::read(&sidecar_path(path), input_file::SIDECAR)
+            .map_err(|error| fail(format!("metadata file: {error}")))?;
         let expected =
             serde_json::from_slice(&sidecar).map_err(|error| fail(format!("metadata file: {error}")))?;
         Ok(Self { path, name: name.to_owned(), sidecar, expected })

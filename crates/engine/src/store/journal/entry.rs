@@ -2,11 +2,12 @@
 
 use super::JournalLine;
 use super::record::{self, Record};
+use pitstop_backend::input_file;
 use pitstop_domain::{Failure, Kind, NodeName, Plan, RunChange, RunId, RunState, Stamp};
 use serde::Deserialize;
 use std::cell::OnceCell;
 use std::fs::File;
-use std::io::{BufRead, BufReader};
+use std::io::BufRead;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -74,7 +75,7 @@ impl Entry {
     }
 
     fn lines(&self) -> Option<impl Iterator<Item = String>> {
-        Some(BufReader::new(File::open(self.path()).ok()?).lines().map_while(Result::ok))
+        Some(input_file::open(&self.path(), input_file::JOURNAL).ok()?.lines().map_while(Result::ok))
     }
 
     /// Reads the whole journal, with those of its node runs.
@@ -84,7 +85,7 @@ impl Entry {
 
     /// Reads the run for statistics. This omits node runs, checks, the log and all checkpoints but the last.
     pub fn skim(&self) -> Option<Record> {
-        let bytes = std::fs::read(self.path()).ok()?;
+        let bytes = input_file::read(&self.path(), input_file::JOURNAL).ok()?;
         let text = String::from_utf8_lossy(&bytes);
         // Quotes within a JSON string are escaped, so only the structure can match.
         let is_checkpoint = |line: &str| line.starts_with(r#"{"line":"memory""#);
@@ -130,7 +131,9 @@ impl Entry {
 
     /// Reads this run if it took over the lock of `run`.
     pub(super) fn read_if_heir_of(&self, run: &RunId) -> Option<Record> {
-        std::fs::read_to_string(self.path()).ok().filter(|text| text.contains(run.as_str()))?;
+        input_file::read_text(&self.path(), input_file::JOURNAL)
+            .ok()
+            .filter(|text| text.contains(run.as_str()))?;
         self.skim().filter(|record| record.checkpoint.took_over.as_ref() == Some(run))
     }
 }

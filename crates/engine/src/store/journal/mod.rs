@@ -36,6 +36,7 @@ pub use record::{AnnouncedChange, Record, read};
 use crate::store::checkpoint::Checkpoint;
 use crate::store::spec::RunSpec;
 use parking_lot::Mutex;
+use pitstop_backend::input_file;
 use pitstop_backend::state_file::create_private_dir;
 use pitstop_domain::{Change, Failure, Kind, NodeName, RunChange, RunEvent, RunId, Stamp, TemporaryChange};
 use serde::{Deserialize, Serialize};
@@ -293,7 +294,7 @@ impl Journal {
             Err(TryLockError::Error(error)) => return Err(io_failure(path, "locked")(error)),
         }
         // Read only after locking, since another process may have been writing until then.
-        let text = std::fs::read(path).map_err(io_failure(path, "read"))?;
+        let text = input_file::read(path, input_file::JOURNAL).map_err(io_failure(path, "read"))?;
         let record = node_runs::attach(record::parse(path, &text, false)?);
         let writer = LineWriter::resume(file, record.length).map_err(io_failure(path, "written"))?;
         Ok((Self { path: path.to_owned(), writer: Mutex::new(writer) }, record))

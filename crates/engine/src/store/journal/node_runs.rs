@@ -2,6 +2,7 @@
 
 use super::record::read_alone;
 use super::{JournalCopy, Record, io_failure};
+use pitstop_backend::input_file;
 use pitstop_domain::run::resume::is_upgrading;
 use pitstop_domain::{Failure, Kind, RunId, RunState};
 use std::collections::BTreeSet;
@@ -19,7 +20,7 @@ fn read_in_directory(directory: &Path, run: &RunId) -> Result<Option<Record>, Fa
         bail!(Denied, "{:?} is not a valid run ID", run.as_str());
     }
     let path = directory.join(format!("{run}.jsonl"));
-    let text = match std::fs::read(&path) {
+    let text = match input_file::read(&path, input_file::JOURNAL) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io_failure(&path, "read")(error)),

@@ -3,6 +3,7 @@
 use super::succession::Succession;
 use super::{JournalCopy, JournalHeader, JournalLine, Origin, VERSION, io_failure, legacy, node_runs};
 use crate::store::checkpoint::Checkpoint;
+use pitstop_backend::input_file;
 use pitstop_domain::cluster::identity::ClusterIdentity;
 use pitstop_domain::run::resume::{OnResume, is_upgrading, repeat_presumed_reboot, resume_actions};
 use pitstop_domain::run::undo;
@@ -287,7 +288,7 @@ pub fn read(path: &Path) -> Result<Record, Failure> {
 
 /// Reads a journal without those of its node runs.
 pub(super) fn read_alone(path: &Path) -> Result<Record, Failure> {
-    let text = std::fs::read(path).map_err(io_failure(path, "read"))?;
+    let text = input_file::read(path, input_file::JOURNAL).map_err(io_failure(path, "read"))?;
     parse(path, &text, is_locked(path))
 }
 

@@ -3,6 +3,7 @@
 //! The file is only a cache. Each line has a run's ID and the length of its journal, which changes if the run
 //! is resumed.
 
+use pitstop_backend::input_file;
 use pitstop_backend::state_file::write_atomic;
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,11 @@ pub(super) struct SettledRuns {
 impl SettledRuns {
     pub(super) fn load(state_dir: &Path) -> Self {
         let path = state_dir.join("settled-runs.v1");
-        let stored = std::fs::read_to_string(&path).unwrap_or_default().lines().map(str::to_owned).collect();
+        let stored = input_file::read_text(&path, input_file::STATE)
+            .unwrap_or_default()
+            .lines()
+            .map(str::to_owned)
+            .collect();
         Self { path, stored, current: Vec::new(), has_additions: false }
     }
 
