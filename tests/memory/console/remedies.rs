@@ -124,3 +124,53 @@ fn open_remedies_stay_with_their_node() {
         driver.hang_up();
     });
 }
+
+/// Applies "Resolve all" to a database with a PDB per rack. Asserts that it never lacks two of its six
+/// members, and that `remaining` of them stay on the node.
+fn resolve_all_racks(startup: &str, seconds: u32, remaining: usize) {
+    let rack = |name| {
+        format!(
+            "[[workload]]\nkind = 'StatefulSet'\nnamespace = 'db'\nname = '{name}'\nreplicas = 3\n\
+             ready = '{startup}'\nbudget = {{ max_unavailable = 0 }}\n"
+        )
+    };
+    let scenario = format!("size = {{ control_planes = 1, workers = 3 }}\n{}{}", rack("a"), rack("b"));
+    let is_ready = |pod: &serde_json::Value| {
+        let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
+        pod["metadata"]["deletionTimestamp"].is_null()
+            && conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
+    };
+
+    with_console_sized((80, 24), &scenario, async |driver, env| {
+        let store = env.sim.store();
+        driver.wait_for("worker-1").await;
+        store
+            .modify(&NODES, "", "worker-1", |node| node["spec"]["unschedulable"] = true.into())
+            .expect("the node");
+        driver.wait_for("B resolve").await;
+        driver.type_text("B").await;
+        driver.wait_for("Recommended").await;
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+        driver.type_text("a").await;
+        driver.wait_for_dialog("Resolve 2 blocking PDBs").await;
+        driver.type_line("2").await;
+
+        let pods = || store.list(&PODS, Some("db"));
+        for _ in 0..seconds {
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            assert!(pods().iter().filter(|pod| is_ready(pod)).count() >= 5);
+        }
+        assert_eq!(pods().iter().filter(|pod| pod["spec"]["nodeName"] == "worker-1").count(), remaining);
+        driver.hang_up();
+    });
+}
+
+#[test]
+fn resolve_all_relaxes_one_pdb_at_a_time() {
+    resolve_all_racks("20s", 90, 0);
+}
+
+#[test]
+fn resolve_all_stops_if_the_first_pdb_does_not_recover() {
+    resolve_all_racks("10m", 340, 1);
+}

@@ -13,6 +13,7 @@ pub use change::{BeforeSend, Direction};
 
 use crate::setup::backoff::backoff_delay;
 use crate::setup::overrides::Overrides;
+use crate::setup::remedy_queue::RemedyTicket;
 use crate::setup::settings::{Backends, Settings};
 use crate::store::checkpoint::Checkpoint;
 use crate::store::copier::Copier;
@@ -74,6 +75,7 @@ pub struct RunContext {
     /// When the health checks passed, until the disruption that they guard has started.
     pub health_passed: Mutex<Option<Stamp>>,
     pub silencer: Silencer,
+    pub(crate) remedy_ticket: Mutex<RemedyTicket>,
     /// The last step whose intent a Job has stored in the cluster.
     pub(crate) stored_step: Mutex<Option<usize>>,
     pub(crate) selection: Mutex<crate::context::run_state::SelectionState>,
@@ -100,6 +102,7 @@ impl RunContext {
         let accepted = Overrides::from_reasons(&plan.accept);
         Self {
             attendance: backends.settings.attendance(&permit),
+            remedy_ticket: Mutex::new(backends.reserved.remedy_queues.ticket(&backends.settings.context)),
             _kubeconfig: backends.cluster.share_kubeconfig(),
             backends,
             permit,

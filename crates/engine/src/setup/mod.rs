@@ -13,6 +13,7 @@ pub(crate) mod pending;
 pub mod plan_input;
 pub mod platform;
 pub mod probe;
+pub(crate) mod remedy_queue;
 pub mod reservations;
 pub mod runner_identity;
 pub mod service;

@@ -4,6 +4,7 @@
 //! The module also passes on the user's requests to skip a pod. All drains and resolutions of a process share
 //! one `Reservations`.
 
+use super::remedy_queue::RemedyQueues;
 use pitstop_domain::{BudgetKey, PodKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,6 +24,7 @@ pub struct Reservations {
     held: Arc<watch::Sender<BTreeMap<BudgetKey, ReservationPurpose>>>,
     /// Pods that the user has chosen to skip and that no drain has acknowledged yet.
     skip_requests: Arc<watch::Sender<BTreeSet<PodKey>>>,
+    pub(crate) remedy_queues: RemedyQueues,
 }
 
 impl Reservations {

@@ -40,6 +40,10 @@ pub fn build_all(model: &Model, node: &NodeName, plan: RemedyPlan) -> Result<Con
         required_batch_level(&model.setup.policy, node, &remedies, guard_input(model, lock.as_deref()))?;
 
     let mut facts: Vec<Fact> = remedies.iter().flat_map(|way| remedy_facts(model, way)).collect();
+    let resolutions = remedies.iter().filter_map(|request| request.resolve.as_ref());
+    if resolutions.filter(|resolution| resolution.remedy.weakens_protection()).count() > 1 {
+        facts.push(Fact::plain("order", "one PDB is relaxed at a time, with recovery in between"));
+    }
     facts.extend(unresolved.iter().enumerate().map(|(index, budget)| {
         let label = if index == 0 { "unresolved" } else { "" };
         let text = match model.analysis(budget).and_then(pitstop_domain::Analysis::recommendation) {

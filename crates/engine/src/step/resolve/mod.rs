@@ -9,6 +9,7 @@ mod access;
 mod ahead;
 mod eviction;
 mod out_of_service;
+mod queue;
 mod read;
 mod recheck;
 mod recovery;
@@ -142,6 +143,14 @@ fn check_preconditions(analysis: &Analysis, remedy: Remedy) -> StepResult {
 
 /// Runs the remedy step, then reverts its temporary changes whether or not it succeeded.
 pub(crate) async fn run_remedy(ctx: &StepContext) -> StepResult {
+    let result = apply_and_revert(ctx).boxed().await;
+    if matches!(result, Err(_) | Ok(Outcome::Failed(_))) {
+        ctx.shared.remedy_ticket.lock().leave_unrecovered();
+    }
+    result
+}
+
+async fn apply_and_revert(ctx: &StepContext) -> StepResult {
     let resolution = planned_resolution(ctx)?;
     if let Some(change) = surge::find_active(ctx).boxed().await {
         let result = with_remedy_timeout(ctx, surge::resume(ctx, &change).boxed()).await;
@@ -156,6 +165,7 @@ pub(crate) async fn run_remedy(ctx: &StepContext) -> StepResult {
     // stacked on top could not be reverted.
     temporary::revert_all(ctx, Ok(Outcome::Done(String::new()))).await?;
     crate::step::resolve::remote::announce_remedy(ctx).boxed().await?;
+    queue::wait_for_earlier_remedies(ctx).boxed().await?;
 
     // Reserve the PDB so that no drain in this process uses the disruption that the remedy frees up.
     let changes_budget = matches!(resolution.remedy, Remedy::Relax | Remedy::AllowUnhealthy);
@@ -206,16 +216,18 @@ async fn apply_remedy(ctx: &StepContext, remedy: Remedy) -> StepResult {
 async fn with_remedy_timeout(ctx: &StepContext, mut work: BoxFuture<'_, StepResult>) -> StepResult {
     let started = Instant::now();
     let limit = REMEDY_TIMEOUT * u32::try_from(planned_resolution(ctx)?.rounds()).unwrap_or(1);
+    // Earlier extensions were spent on waiting for the start.
+    let spent = ctx.extra_time();
+    let allowed = || limit + ctx.extra_time().saturating_sub(spent);
     loop {
-        let deadline = started + limit + ctx.extra_time();
+        let deadline = started + allowed();
         tokio::select! {
             biased;
             result = &mut work => return result,
             () = tokio::time::sleep_until(deadline) => {}
         }
-        if Instant::now() >= started + limit + ctx.extra_time() {
-            let failure =
-                failure!(Timeout, "the remedy timed out after {}", format_duration(limit + ctx.extra_time()));
+        if Instant::now() >= started + allowed() {
+            let failure = failure!(Timeout, "the remedy timed out after {}", format_duration(allowed()));
             return Err(failure.with_causes(ctx.shared.events.last_progress(ctx.index).map(|last| last.text)));
         }
     }
@@ -257,6 +269,7 @@ pub(crate) async fn check_before_deletions(ctx: &StepContext) -> Result<Option<O
     if resolution.remedy != Remedy::DisableEviction || ctx.checkpoint().moved.contains_key(&ctx.index) {
         return Ok(None);
     }
+    queue::wait_for_earlier_remedies(ctx).boxed().await?;
     if !recheck::before_change(ctx, &resolution.targets).boxed().await?.is_blocked {
         return Ok(Some(Outcome::not_needed(format!(
             "{} is no longer blocking, so nothing was deleted; drain the node normally",

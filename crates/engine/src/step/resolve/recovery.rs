@@ -27,6 +27,18 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Waits for the replacements, and fails if they do not appear or do not become Ready in time.
 pub(crate) async fn await_recovery(ctx: &StepContext) -> StepResult {
+    let result = Box::pin(wait_for_replacements(ctx)).await;
+
+    let mut ticket = ctx.shared.remedy_ticket.lock();
+    if result.is_ok() {
+        ticket.leave_recovered();
+    } else {
+        ticket.leave_unrecovered();
+    }
+    result
+}
+
+async fn wait_for_replacements(ctx: &StepContext) -> StepResult {
     let chosen = planned_resolution(ctx)?;
     if chosen.is_unreplaced {
         for target in &chosen.targets {
