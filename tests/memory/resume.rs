@@ -157,6 +157,7 @@ async fn does_not_verify_or_resume_run_of_other_cluster() {
     take_over(record.clone()).await.expect("the same cluster");
 
     let found = record.checkpoint.found.as_mut().expect("the state before the run");
+    found.cluster_uid.clear();
     found.nodes.values_mut().for_each(|node| node.uid = "of another cluster".into());
     let leftovers = change_status::verify(cluster, &settings.lease_namespace, &record).await;
     let is_unknown = |entry: &LeftoverChange| matches!(entry.now, None | Some(LeftoverState::Unknown(_)));

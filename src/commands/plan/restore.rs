@@ -1,7 +1,6 @@
 //! `pitstop plan restore`: prints the commands that restore etcd from the newest verified snapshot. It never
 //! runs them.
 
-use crate::backend::Error;
 use crate::backend::store::encryption::plaintext_path;
 use crate::backend::store::{SnapshotFile, verify};
 use crate::cli::flag_groups::Group;
@@ -26,6 +25,7 @@ pub(crate) const FLAGS: &[Group] = &[&["from", "despite-quorum", "require-quorum
 
 /// The timeout for each query, because the cluster may be down.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(8);
+const MAX_CANDIDATES: usize = 5;
 
 /// The JSON output of `pitstop plan restore`.
 #[derive(Debug, Serialize)]
@@ -125,18 +125,7 @@ pub async fn plan_restore(backends: &Backends, request: &RestoreRequest) -> Resu
     });
 
     let found = task.await.map_err(|error| Failure::new(FailureKind::Unexpected, error.to_string()))??;
-    let Some((file, kinship)) = found else {
-        let dir = backends.settings.snapshot_dir.display();
-        return Err(Failure::new(
-            FailureKind::NotFound,
-            format!("no complete snapshot of this cluster in {dir}"),
-        )
-        .with_hint(format!(
-            "run {} if any member is running (quorum is not required), or specify a snapshot with --from FILE; \
-                 from a bucket, download its .json file too",
-            crate::cmd!("pitstop snapshot")
-        )));
-    };
+    let Selected { file, kinship, origin } = found;
 
     let location = location.or_else(|| file.meta.place.clone());
     let mut peers = snapshot_peers(&file);
@@ -152,14 +141,20 @@ pub async fn plan_restore(backends: &Backends, request: &RestoreRequest) -> Resu
         location.as_ref(),
     );
 
+    if kinship != Kinship::Same || !backends.cluster.has_read_uid() {
+        recipe.notes.insert(
+            0,
+            format!("the API server has not confirmed the origin of this snapshot, which was {origin}"),
+        );
+    }
     if kinship != Kinship::Same {
-        let origin = if kinship == Kinship::Different {
+        let owner = if kinship == Kinship::Different {
             "another cluster, or an earlier etcd"
         } else {
             "an unknown cluster"
         };
         let note = format!(
-            "this snapshot is of {origin}. The commands stop etcd on its members, so verify that those are the hosts of {}",
+            "this snapshot is of {owner}. The commands stop etcd on its members, so verify that those are the hosts of {}",
             backends.settings.context
         );
         recipe.notes.insert(0, note);
@@ -181,20 +176,47 @@ pub async fn plan_restore(backends: &Backends, request: &RestoreRequest) -> Resu
     Ok(RestorePlan { file, recipe })
 }
 
-/// Verifies the snapshot at `from`, or else finds the newest valid one that provably belongs to the cluster.
-fn select_snapshot(
-    backends: &Backends,
-    from: Option<PathBuf>,
-) -> Result<Option<(SnapshotFile, Kinship)>, Error> {
+struct Selected {
+    file: SnapshotFile,
+    kinship: Kinship,
+    origin: String,
+}
+
+/// Verifies the snapshot at `from`, or else finds the newest valid one that belongs to the cluster.
+fn select_snapshot(backends: &Backends, from: Option<PathBuf>) -> Result<Selected, Failure> {
     let provenance = Provenance::load(backends);
+    let dir = &backends.settings.snapshot_dir;
     let file = match from {
         Some(path) => Some(verify(&path)?),
-        None => {
-            provenance.list(&backends.settings.snapshot_dir)?.iter().find_map(|file| verify(&file.path).ok())
-        }
+        None => provenance.list(dir)?.iter().find_map(|file| verify(&file.path).ok()),
     };
-    let kinship = file.as_ref().map(|file| provenance.kinship(file));
-    Ok(file.zip(kinship))
+
+    let file = file.ok_or_else(|| no_snapshot(backends, &provenance))?;
+    Ok(Selected { kinship: provenance.kinship(&file), origin: provenance.origin(&file), file })
+}
+
+/// Explains that no snapshot was selected, and lists those among which only the user can choose.
+fn no_snapshot(backends: &Backends, provenance: &Provenance) -> Failure {
+    let dir = &backends.settings.snapshot_dir;
+    let candidates = provenance.candidates(dir).unwrap_or_default();
+    if candidates.is_empty() {
+        let message = format!("no complete snapshot of this cluster in {}", dir.display());
+        return Failure::new(FailureKind::NotFound, message).with_hint(format!(
+            "run {} if any member is running (quorum is not required), or specify a snapshot with --from FILE; \
+             from a bucket, download its .json file too",
+            crate::cmd!("pitstop snapshot")
+        ));
+    }
+
+    let describe =
+        |file: &SnapshotFile| format!("{} may be one; {}", file.path.display(), provenance.origin(file));
+    let message = format!("could not verify which snapshots belong to {}", backends.settings.context);
+    Failure::new(FailureKind::NotFound, message)
+        .with_causes(candidates.iter().take(MAX_CANDIDATES).map(describe))
+        .with_hint(format!(
+            "select one of this cluster with {}",
+            crate::cmd!("pitstop plan restore --from FILE")
+        ))
 }
 
 /// Fetches the nodes and the status and location of etcd, as far as they are available.

@@ -1,6 +1,7 @@
 //! Two clusters share a state directory, a context name, their node names and their etcd cluster ID.
 
 use super::{Ended, SMALL, Site, WORKER};
+use pitstop_testkit::require;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 
@@ -77,4 +78,73 @@ fn unfinished_run_of_another_cluster_is_left_alone() {
     assert_eq!(run_in(&prod, &state, "reboot worker-1 --yes").code, 0);
     assert!(prod.node(WORKER).boot_id != boot_id && staging.node(WORKER).cordoned);
     assert_eq!(staging.run("runs resume --yes").code, 0);
+}
+
+/// Starts a cluster whose etcd is found through its nodes in any context, and takes a snapshot.
+fn site_with_snapshot() -> Site {
+    let site = site();
+    let mut settings: toml::Table = site.read("config.toml").parse().expect("TOML");
+    settings["cluster"]["pitstop-sim"].as_table_mut().expect("a table").remove("etcd");
+    site.replace_config(&settings.to_string().replace("[cluster.pitstop-sim", "[cluster.'*'"));
+
+    assert_eq!(site.run("snapshot").code, 0);
+    site
+}
+
+#[test]
+fn files_of_another_context_behind_the_same_url_are_only_candidates() {
+    require!("kubectl");
+    let site = site_with_snapshot();
+    site.kubectl("config set-credentials prod --token=expired");
+    site.kubectl("config set-context prod --cluster pitstop-sim --user prod");
+
+    for command in ["snapshot", "plan restore"] {
+        let ended = site.run(&format!("--context prod {command}"));
+        assert!(ended.code != 0 && ended.mentions("context pitstop-sim"), "{ended:?}");
+    }
+
+    // With a valid login, the cluster shows that it is the same.
+    site.kubectl("config set-context prod --user pitstop-sim-admin");
+    assert_eq!(site.run("--context prod plan restore").code, 0);
+}
+
+#[test]
+fn candidates_can_be_used_if_the_port_changes_in_an_outage() {
+    require!("kubectl");
+    let site = site_with_snapshot();
+    let path = restored(&site, &state_of(&site)).expect("a snapshot");
+    let path = path.as_str().expect("a path");
+    let address = site.node("cp-1").address.expect("an address");
+    site.kubectl("config set-cluster pitstop-sim --server https://127.0.0.1:9");
+
+    for (command, flag, candidate) in [("plan restore", "--from=", path), ("snapshot", "", address.as_str())]
+    {
+        let ended = site.run(command);
+        assert!(ended.code != 0 && ended.mentions(candidate), "{ended:?}");
+
+        // The name of a snapshot has its time in seconds.
+        std::thread::sleep(std::time::Duration::from_millis(500));
+        let ended = site.run(&format!("{command} {flag}{candidate}"));
+        assert_eq!(ended.code, 0, "{ended:?}");
+    }
+}
+
+#[test]
+fn another_uid_excludes_a_snapshot_and_a_journal_at_the_same_address() {
+    let site = site_with_snapshot();
+    let state = state_of(&site);
+    let snapshot = site.run("plan restore -o json").json()["snapshot"].clone();
+    let uid = snapshot["meta"]["cluster_uid"].as_str().expect("a UID");
+    super::retries::kill_a_reboot(&site);
+
+    let journals = std::fs::read_dir(state.join("pitstop/runs")).expect("a directory").flatten();
+    let sidecar = PathBuf::from(format!("{}.json", snapshot["path"].as_str().expect("a path")));
+    for path in journals.map(|entry| entry.path()).chain([sidecar]) {
+        let text = std::fs::read_to_string(&path).expect("a file");
+        std::fs::write(path, text.replace(uid, "of-the-earlier-cluster")).expect("a file");
+    }
+
+    assert_eq!(restored(&site, &state), None);
+    let ended = site.run("runs resume reboot-worker-1 --yes");
+    assert!(ended.code != 0 && site.node(WORKER).cordoned, "{ended:?}");
 }

@@ -72,8 +72,11 @@ impl Etcd {
         let sha256 = written.verdict.clone().map_err(|reason| {
             Error::unexpected(OP, &slot.label, format!("received an invalid snapshot: {reason}"))
         })?;
+        let kubernetes = self.inner.kube.get().map(crate::Cluster::identity).unwrap_or_default();
         let describe = |size, sha256| SnapshotMeta {
             cluster_id: format!("{cluster_id:016x}"),
+            cluster_uid: kubernetes.uid.clone(),
+            context: kubernetes.context.clone(),
             revision: status.revision,
             version: status.version.clone(),
             sha256,

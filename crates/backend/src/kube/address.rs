@@ -1,10 +1,9 @@
-//! Describes how the kubeconfig addresses a cluster, which is all that identifies it during an outage.
+//! Describes how the kubeconfig addresses a cluster, which is the only hint at its identity during an outage.
 
 use super::Cluster;
 use super::endpoints::host_port;
 use crate::store::part::hex;
 use ::kube::Config;
-use pitstop_domain::cluster::identity::ClusterIdentity;
 use ring::digest::{SHA256, digest};
 
 #[derive(Debug, Clone, Default)]
@@ -47,12 +46,6 @@ fn cluster_argument(args: &[String]) -> Option<&str> {
 }
 
 impl Cluster {
-    /// Returns the part of the cluster's identity that needs no request.
-    pub fn identity(&self) -> ClusterIdentity {
-        let ClusterAddress { authority, route, .. } = (*self.address).clone();
-        ClusterIdentity { authority, route, context: self.context().to_owned(), ..ClusterIdentity::default() }
-    }
-
     /// Returns the server as `host:port`, unless other clusters may be behind it too.
     pub fn direct_server(&self) -> Option<String> {
         self.address.is_direct.then(|| self.configured_server())

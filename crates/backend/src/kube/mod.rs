@@ -40,6 +40,7 @@ pub mod extract;
 mod hazards;
 mod hedge;
 mod host_pod;
+mod identity;
 mod inspect;
 mod job_config;
 mod jobs;
@@ -176,6 +177,8 @@ pub struct Cluster {
     /// Weak, so that a handle that outlives its run keeps no credentials on disk.
     run_kubeconfig: Weak<RunKubeconfig>,
     address: Arc<address::ClusterAddress>,
+    /// The UID of `kube-system` as it was last read, or empty if that is not permitted.
+    uid: Arc<parking_lot::Mutex<Option<String>>>,
 }
 
 struct ClusterInner {
@@ -269,6 +272,7 @@ impl Cluster {
             target: CommandTarget::current(),
             run_kubeconfig: Weak::new(),
             address: route.cluster_address().into(),
+            uid: Arc::default(),
             inner: ClusterInner::new(
                 Routes::new(route),
                 identity,

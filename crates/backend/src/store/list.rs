@@ -90,6 +90,8 @@ pub(super) mod tests {
         let sha256 = check.finish().expect("whole");
         let describe = |size, sha256| SnapshotMeta {
             cluster_id: "ab".into(),
+            cluster_uid: String::new(),
+            context: String::new(),
             revision: 1,
             version: "3.5.21".into(),
             sha256,

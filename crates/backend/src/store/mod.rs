@@ -30,6 +30,12 @@ use std::path::PathBuf;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotMeta {
     pub cluster_id: String,
+    /// The UID of `kube-system`. It is empty if the API server was down, and in releases up to 0.6.0.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub cluster_uid: String,
+    /// The context in which the snapshot was taken. It is only shown, and identifies nothing.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub context: String,
     /// The etcd revision when the snapshot started. The snapshot contains at least this revision.
     pub revision: i64,
     pub version: String,
@@ -57,13 +63,17 @@ pub struct SnapshotMeta {
 impl SnapshotMeta {
     /// Returns what the sidecar shows of the Kubernetes cluster.
     pub fn identity(&self) -> ClusterIdentity {
-        ClusterIdentity::default().with_nodes(self.members.iter().map(|member| &member.node_uid))
+        ClusterIdentity { uid: self.cluster_uid.clone(), ..ClusterIdentity::default() }
+            .with_nodes(self.members.iter().map(|member| &member.node_uid))
     }
 
     /// Returns whether one of the two snapshots can take the place of the other.
     pub fn is_of_same_etcd(&self, other: &Self) -> bool {
+        let own = self.identity();
+        // A restored copy of a cluster has its UID, so the machines must match too.
         self.cluster_id == other.cluster_id
-            && self.identity().compare(&other.identity()) != Kinship::Different
+            && own.compare_uids(&other.identity()) != Kinship::Different
+            && own.compare_nodes(&other.identity()) != Kinship::Different
     }
 }
 

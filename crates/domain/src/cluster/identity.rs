@@ -1,13 +1,15 @@
 //! The one rule for whether known nodes, a snapshot or a journal belong to a cluster.
 //!
-//! No single fact settles that. Clusters share context names, node names, the certificate authority of an
-//! access proxy, and even etcd's cluster ID, which follows from the members' addresses.
+//! The cluster's own objects decide. An address counts only if they cannot be compared: clusters share context
+//! names, URLs and certificate authorities, and one cluster can have several of each.
 
 use std::collections::BTreeSet;
 
 /// What is known about which cluster something belongs to. Whatever was not recorded is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterIdentity {
+    /// The UID of the namespace `kube-system`. A cluster that was restored from a snapshot of this one has it too.
+    pub uid: String,
     /// A digest of the certificate authority, or the server's address if the kubeconfig has none.
     pub authority: String,
     /// A digest of the server's whole URL, and of whatever else selects a cluster behind it.
@@ -31,30 +33,44 @@ impl ClusterIdentity {
         self
     }
 
-    /// Returns whether both were reached in exactly the same way.
-    pub fn has_address_of(&self, other: &Self) -> bool {
-        !self.route.is_empty()
-            && self.route == other.route
-            && self.authority == other.authority
-            && self.context == other.context
+    /// Compares the UIDs, or else presumes from the addresses.
+    pub fn compare(&self, other: &Self) -> Kinship {
+        match self.compare_uids(other) {
+            Kinship::Unknown => self.compare_addresses(other),
+            proven => proven,
+        }
     }
 
-    pub fn compare(&self, other: &Self) -> Kinship {
-        // One cluster can have several addresses, and can have replaced its nodes, so either fact is enough.
-        if self.has_address_of(other) || !self.nodes.is_disjoint(&other.nodes) {
-            return Kinship::Same;
+    /// Compares only what the clusters have reported: the UID of `kube-system`, or else those of the nodes.
+    pub fn compare_uids(&self, other: &Self) -> Kinship {
+        if self.uid.is_empty() || other.uid.is_empty() {
+            self.compare_nodes(other)
+        } else if self.uid == other.uid {
+            Kinship::Same
+        } else {
+            Kinship::Different
         }
+    }
 
+    pub fn compare_nodes(&self, other: &Self) -> Kinship {
+        if self.nodes.is_empty() || other.nodes.is_empty() {
+            Kinship::Unknown
+        } else if self.nodes.is_disjoint(&other.nodes) {
+            Kinship::Different
+        } else {
+            Kinship::Same
+        }
+    }
+
+    fn compare_addresses(&self, other: &Self) -> Kinship {
         let differs = |own: &str, other: &str| !own.is_empty() && !other.is_empty() && own != other;
         if differs(&self.authority, &other.authority) || differs(&self.route, &other.route) {
             return Kinship::Different;
         }
-        if !self.nodes.is_empty() && !other.nodes.is_empty() {
-            return Kinship::Different;
-        }
 
         // Releases up to 0.5.0 recorded no route.
-        if !self.authority.is_empty() && self.authority == other.authority && self.context == other.context {
+        let has_address = !self.authority.is_empty() || !self.route.is_empty() && self.route == other.route;
+        if has_address && self.authority == other.authority && self.context == other.context {
             Kinship::Same
         } else {
             Kinship::Unknown
@@ -68,6 +84,7 @@ mod tests {
 
     fn identity([authority, route, context, node]: [&str; 4]) -> ClusterIdentity {
         ClusterIdentity {
+            uid: String::new(),
             authority: authority.into(),
             route: route.into(),
             context: context.into(),
@@ -77,10 +94,21 @@ mod tests {
     }
 
     #[test]
+    fn uid_outranks_nodes_and_address() {
+        let own = ClusterIdentity { uid: "first".into(), ..identity(["ca", "url", "prod", "node"]) };
+        let rebuilt = ClusterIdentity { uid: "second".into(), ..own.clone() };
+        let moved = ClusterIdentity { uid: "first".into(), ..identity(["proxy", "tunnel", "admin", "new"]) };
+
+        assert_eq!(own.compare(&rebuilt), Kinship::Different);
+        assert_eq!(own.compare(&moved), Kinship::Same);
+    }
+
+    #[test]
     fn shared_authority_or_context_name_proves_nothing() {
         let own = identity(["ca", "url", "prod", "uid"]);
         for (other, expected) in [
-            (["ca", "url", "prod", "replaced"], Kinship::Same),
+            (["ca", "url", "prod", "rebuilt"], Kinship::Different),
+            (["ca", "url", "prod", ""], Kinship::Same),
             (["proxy", "tunnel", "admin", "uid"], Kinship::Same),
             (["ca", "", "prod", ""], Kinship::Same),
             (["ca", "url/staging", "prod", ""], Kinship::Different),

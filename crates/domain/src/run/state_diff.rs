@@ -27,6 +27,9 @@ pub struct NodeSnapshot {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateSnapshot {
     pub at: Stamp,
+    /// The UID of `kube-system`. It is empty if it could not be read, and in journals up to 0.6.0.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub cluster_uid: String,
     /// The nodes of the run that exist.
     pub nodes: BTreeMap<NodeName, NodeSnapshot>,
     /// The maintenance lock, or `None` if it was not read.
@@ -177,7 +180,7 @@ mod tests {
             pods: Some(3),
         };
         let held = lock.map_or(LockSnapshot::Free, |holder| LockSnapshot::Held(holder.to_owned()));
-        StateSnapshot { at: Stamp(0), nodes: [("cp-1".into(), node)].into(), lock: Some(held) }
+        StateSnapshot { nodes: [("cp-1".into(), node)].into(), lock: Some(held), ..StateSnapshot::default() }
     }
 
     #[test]

@@ -1,8 +1,11 @@
 //! A file under `known/`, and the choice of the one that describes the cluster in use.
 
+use pitstop_backend::clock::now;
 use pitstop_backend::dial::{joined, split_port};
 use pitstop_backend::input_file;
 use pitstop_backend::state_file::write_atomic;
+use pitstop_domain::base::text::{prefixed, sanitize};
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::etcd::discovery::EtcdLocation;
 use pitstop_domain::cluster::identity::{ClusterIdentity, Kinship};
 use pitstop_domain::{NodeRow, Stamp};
@@ -20,6 +23,8 @@ const DEFAULT_API_PORT: u16 = 6443;
 #[serde(default)]
 pub(super) struct KnownCluster {
     pub format: u32,
+    /// The UID of `kube-system`. It is empty if it could not be read, and in releases up to 0.6.0.
+    pub cluster_uid: String,
     #[serde(rename = "cluster")]
     pub authority: String,
     pub route: String,
@@ -57,33 +62,58 @@ impl KnownCluster {
         Self::read(&state_dir.join("known").join(file_name(own)))
     }
 
-    /// Like [`Self::read_own`], but falls back to the file of another context or of an earlier release.
+    /// Returns the file that can be used without the user's choice: that of this address, or of a cluster with
+    /// an API server at it.
     pub(super) fn find(state_dir: &Path, own: &ClusterIdentity, direct_server: Option<&str>) -> Option<Self> {
         if let Some(known) = Self::read_own(state_dir, own) {
-            return Some(known);
+            return Some(known).filter(|known| !known.contradicts(own));
         }
 
-        let prefix = name_prefix(&own.authority);
-        let mut files = Vec::new();
-        for entry in std::fs::read_dir(state_dir.join("known")).ok()?.flatten() {
-            if entry.file_name().to_string_lossy().starts_with(&prefix) {
-                files.extend(Self::read(&entry.path()).filter(|known| known.authority == own.authority));
-            }
-        }
-        Self::choose(files, &own.route, direct_server)
+        let mut files = Self::read_all(state_dir, &name_prefix(&own.authority));
+        files.retain(|known| known.authority == own.authority && !known.contradicts(own));
+        Self::choose(files, direct_server)
     }
 
-    /// Chooses among the files of one certificate authority.
-    fn choose(mut files: Vec<Self>, route: &str, direct_server: Option<&str>) -> Option<Self> {
+    /// Returns the files that share a part of this address, the likeliest first.
+    pub(super) fn candidates(state_dir: &Path, own: &ClusterIdentity) -> Vec<Self> {
+        let mut files = Self::read_all(state_dir, "");
+        files.retain(|known| {
+            let is_similar =
+                known.authority == own.authority || known.route == own.route || known.context == own.context;
+            is_similar && !known.contradicts(own)
+        });
+        files.sort_by_key(|known| std::cmp::Reverse((known.context == own.context, known.at)));
+        files
+    }
+
+    fn read_all(state_dir: &Path, prefix: &str) -> Vec<Self> {
+        let entries = std::fs::read_dir(state_dir.join("known")).into_iter().flatten().flatten();
+        let named = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(prefix));
+        named.filter_map(|entry| Self::read(&entry.path())).collect()
+    }
+
+    /// Returns whether at most the server's URL differs. Files up to 0.5.0 lack the context.
+    pub(super) fn may_have_moved_to(&self, own: &ClusterIdentity) -> bool {
+        // Without a certificate authority, the server takes its place.
+        let has_authority = self.authority == own.authority || self.authority == self.server;
+        has_authority && (self.context == own.context || self.context.is_empty())
+    }
+
+    pub(super) fn contradicts(&self, own: &ClusterIdentity) -> bool {
+        self.identity().compare_uids(own) == Kinship::Different
+    }
+
+    /// Chooses among the files of one certificate authority. That another context has the same URL is not
+    /// enough, because a proxy can route by the credentials.
+    fn choose(mut files: Vec<Self>, direct_server: Option<&str>) -> Option<Self> {
+        let server = direct_server?;
         let is_only_file = files.len() == 1;
-        files.retain(|known| match direct_server {
-            _ if known.route == route => true,
-            Some(server) if known.is_served_at(server) => true,
-            // The oldest files lack even the server, and count while nothing suggests a second cluster.
-            Some(server) => {
-                known.route.is_empty() && (known.server == server || known.server.is_empty() && is_only_file)
-            }
-            None => false,
+        let is_shared = files.iter().any(|known| !known.route.is_empty() && known.server == server);
+        files.retain(|known| {
+            // Files up to 0.5.0 lack the context, and the oldest even the server. They count while nothing
+            // suggests a second cluster.
+            let has_server = known.server == server || known.server.is_empty() && is_only_file;
+            known.is_served_at(server) || known.route.is_empty() && has_server && !is_shared
         });
 
         files.sort_by_key(|known| known.at);
@@ -91,6 +121,11 @@ impl KnownCluster {
         let is_unanimous =
             files.iter().all(|other| other.identity().compare(&newest.identity()) == Kinship::Same);
         is_unanimous.then_some(newest)
+    }
+
+    /// Removes the file, because another cluster is at its address now.
+    pub(super) fn remove(&self, state_dir: &Path) {
+        drop(std::fs::remove_file(state_dir.join("known").join(file_name(&self.identity()))));
     }
 
     /// Writes the file. An error is only logged.
@@ -104,9 +139,21 @@ impl KnownCluster {
         }
     }
 
-    fn identity(&self) -> ClusterIdentity {
+    /// Describes where and when the file was written.
+    pub(super) fn origin(&self) -> String {
+        let context = if self.context.is_empty() {
+            "an unknown context".to_owned()
+        } else {
+            format!("context {}", self.context)
+        };
+        let server = prefixed(" at ", Some(&self.server).filter(|server| !server.is_empty()));
+        sanitize(&format!("cached {} ago for {context}{server}", format_duration(now().since(self.at))))
+    }
+
+    pub(super) fn identity(&self) -> ClusterIdentity {
         let nodes = self.nodes.iter().chain(&self.workers).map(|row| row.uid.clone()).collect();
         ClusterIdentity {
+            uid: self.cluster_uid.clone(),
             authority: self.authority.clone(),
             route: self.route.clone(),
             context: self.context.clone(),
@@ -127,6 +174,7 @@ impl KnownCluster {
         // Compare the serialized form, because not all of a location is stored.
         let location = |known: &Self| serde_json::to_value(&known.place).ok();
         hosts(self) == hosts(other)
+            && self.cluster_uid == other.cluster_uid
             && self.etcd_id == other.etcd_id
             && self.api_servers == other.api_servers
             && location(self) == location(other)
@@ -201,7 +249,8 @@ mod tests {
     #[test]
     fn file_of_another_context_or_release_needs_a_matching_server() {
         for (files, server, is_found) in [
-            (vec![known("renamed", "url", "east:443")], None, true),
+            (vec![known("renamed", "url", "east:443")], Some("east:443"), false),
+            (vec![known("", "", "east:443"), known("staging", "url", "east:443")], Some("east:443"), false),
             (vec![known("prod", "other", "east:443")], Some("10.0.0.2:6443"), true),
             (vec![known("", "", "east:443")], Some("east:443"), true),
             (vec![known("", "", "")], Some("east:443"), true),
@@ -210,7 +259,7 @@ mod tests {
             (vec![known("", "", ""), known("staging", "other", "west:443")], Some("east:443"), false),
             (vec![known("lab", "url", "east:443"), known("staging", "url", "east:443")], None, false),
         ] {
-            assert_eq!(KnownCluster::choose(files.clone(), "url", server).is_some(), is_found, "{files:?}");
+            assert_eq!(KnownCluster::choose(files.clone(), server).is_some(), is_found, "{files:?}");
         }
     }
 }

@@ -7,6 +7,7 @@ use super::known_cluster::{FORMAT_VERSION, KnownCluster};
 use super::settings::Backends;
 use pitstop_backend::Etcd;
 use pitstop_backend::clock::now;
+use pitstop_domain::base::text::{join, sanitize};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::etcd::discovery::Discovery;
 use pitstop_domain::cluster::identity::ClusterIdentity;
@@ -21,12 +22,23 @@ const REFRESH_INTERVAL: Duration = Duration::from_hours(1);
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for listing nodes if there is no fallback.
 const LIST_TIMEOUT_NO_FALLBACK: Duration = Duration::from_secs(30);
+const MAX_CANDIDATES: usize = 5;
 const MAX_WORKERS: usize = 200;
 const ETCD_TIMEOUT: Duration = Duration::from_secs(8);
 
 fn load(backends: &Backends) -> Option<KnownCluster> {
     let cluster = &backends.cluster;
     KnownCluster::find(&backends.settings.state_dir, &cluster.identity(), cluster.direct_server().as_deref())
+}
+
+/// Returns the identity that the cluster has reported to this process, or else to an earlier one.
+pub(crate) fn last_known_identity(backends: &Backends) -> ClusterIdentity {
+    let mut own = backends.cluster.identity();
+    let known = load(backends).map(|known| known.identity()).unwrap_or_default();
+    if own.uid.is_empty() {
+        own.uid = known.uid;
+    }
+    own.with_nodes(&known.nodes)
 }
 
 /// Returns etcd's cluster ID, as a member has reported it now or to an earlier process.
@@ -58,13 +70,28 @@ pub(crate) async fn store(backends: &Backends, nodes: &[NodeRow]) {
     let hosts: Vec<NodeRow> = nodes.iter().filter(is_host).cloned().collect();
 
     let state_dir = &backends.settings.state_dir;
-    let identity = backends.cluster.identity();
-    // A cluster that was rebuilt at the same address must not inherit the ID of the old etcd.
-    let old = KnownCluster::read_own(state_dir, &identity)
-        .filter(|old| old.nodes.iter().any(|known| hosts.iter().any(|row| row.uid == known.uid)));
-    let ClusterIdentity { authority, route, context, .. } = identity;
+    let mut old = KnownCluster::read_own(state_dir, &backends.cluster.identity());
+    let has_same_hosts =
+        |old: &KnownCluster| old.nodes.iter().any(|known| hosts.iter().any(|row| row.uid == known.uid));
+    // Another cluster can appear at the address while a console is open.
+    if !backends.cluster.has_read_uid() || old.as_ref().is_some_and(|old| !has_same_hosts(old)) {
+        backends.cluster.read_uid().await;
+    }
+
+    let identity = backends.cluster.identity().with_nodes(nodes.iter().map(|row| &row.uid));
+    if let Some(other) = old.take_if(|old| old.contradicts(&identity)) {
+        other.remove(state_dir);
+    }
+    // A cluster that was restored on other machines must not inherit the ID of the old etcd.
+    let old = old.filter(has_same_hosts);
+
+    let ClusterIdentity { uid, authority, route, context, .. } = identity;
     let cached = KnownCluster {
         format: FORMAT_VERSION,
+        cluster_uid: match &old {
+            Some(old) if uid.is_empty() => old.cluster_uid.clone(),
+            _ => uid,
+        },
         authority,
         route,
         context,
@@ -110,16 +137,32 @@ pub fn restore(backends: &Backends) -> Option<(Vec<NodeRow>, Stamp)> {
     Some((cached.nodes, cached.at))
 }
 
-/// Sets the control-plane hosts by name, for when the API server cannot list them. SSH resolves their
-/// addresses.
+/// Sets the control-plane hosts, for when the API server cannot list them. SSH resolves their names.
+///
+/// The addresses of nodes that were cached for this context choose that candidate, with its node names and its
+/// location of etcd. Names choose nothing, because clusters share them.
 pub fn set_control_plane_hosts(backends: &Backends, hosts: &[NodeName]) {
+    let Some(etcd) = backends.etcd.as_ref().filter(|_| !hosts.is_empty()) else { return };
+
+    let own = backends.cluster.identity();
+    let candidates = KnownCluster::candidates(&backends.settings.state_dir, &own);
+    for known in candidates.into_iter().filter(|known| known.may_have_moved_to(&own)) {
+        let find = |host: &NodeName| {
+            known.nodes.iter().find(|row| row.address.as_deref() == Some(host.as_str())).cloned()
+        };
+        let Some(rows) = hosts.iter().map(find).collect::<Option<Vec<_>>>() else { continue };
+        if let Some(location) = known.place.filter(|_| etcd.needs_discovery()) {
+            etcd.set_cached_location(location);
+        }
+        etcd.set_nodes(&rows);
+        return;
+    }
+
     let row = |host: &NodeName| NodeRow {
         roles: vec!["control-plane".to_owned()],
         ..NodeRow::placeholder(host.clone())
     };
-    if let Some(etcd) = backends.etcd.as_ref().filter(|_| !hosts.is_empty()) {
-        etcd.set_nodes(&hosts.iter().map(row).collect::<Vec<_>>());
-    }
+    etcd.set_nodes(&hosts.iter().map(row).collect::<Vec<_>>());
 }
 
 /// A list of nodes, with a warning if it did not come from the API server.
@@ -137,24 +180,47 @@ pub async fn list_nodes(backends: &Backends) -> Result<NodeListing, Failure> {
     let cached = load(backends);
     let has_members = backends.etcd.as_ref().is_some_and(|etcd| !etcd.hosts().is_empty());
     let limit = if cached.is_some() || has_members { LIST_TIMEOUT } else { LIST_TIMEOUT_NO_FALLBACK };
-    let failure = match timeout(limit, backends.cluster.list_nodes()).await {
+    // The UID can exclude the cache even if the nodes cannot be listed.
+    let (listed, _) = futures::join!(
+        timeout(limit, backends.cluster.list_nodes()),
+        timeout(limit, backends.cluster.read_uid())
+    );
+    let failure = match listed {
         Ok(Ok(nodes)) => return Ok(NodeListing { nodes, warning: None }),
         Ok(Err(error)) => Failure::from(error),
         Err(_) => failure!(Timeout, "the API server did not respond within {}", format_duration(limit)),
     };
 
-    let (nodes, fallback) = match restore(backends) {
-        Some((nodes, saved_at)) => {
-            (nodes, format!("control-plane nodes cached {} ago", format_duration(now().since(saved_at))))
-        }
+    let (nodes, fallback) = match restore(backends).zip(cached) {
+        Some(((nodes, _), cached)) => (nodes, format!("control-plane nodes {}", cached.origin())),
         None if has_members => (Vec::new(), "the etcd members you specified".to_owned()),
-        None => {
-            let hint = format!("specify a control-plane host: {}", cmd!("pitstop snapshot NODE"));
-            return Err(failure.with_hint(hint));
-        }
+        None => return Err(offer_candidates(backends, failure)),
     };
     let warning = format!("the API server is unreachable ({failure}); using {fallback}");
     Ok(NodeListing { nodes, warning: Some(warning) })
+}
+
+/// Adds the cached clusters that may be this one to `failure`. Only the user can choose among them.
+fn offer_candidates(backends: &Backends, failure: Failure) -> Failure {
+    let candidates = KnownCluster::candidates(&backends.settings.state_dir, &backends.cluster.identity());
+    let host = |row: &NodeRow| row.address.clone().unwrap_or_else(|| row.name.to_string());
+    let describe = |known: &KnownCluster| {
+        let hosts = join(known.nodes.iter().map(|row| format!("{} ({})", row.name, host(row))), ", ");
+        format!("{} may belong to this cluster; {}", sanitize(&hosts), known.origin())
+    };
+
+    // A command with the hosts of another context would invite a snapshot of the wrong cluster.
+    let hint = match candidates.iter().find(|known| known.may_have_moved_to(&backends.cluster.identity())) {
+        Some(known) => {
+            let hosts: Vec<String> = known.nodes.iter().map(host).collect();
+            format!("if only the server's address has changed, run {}", cmd!("pitstop snapshot {}", ..hosts))
+        }
+        None if failure.kind == FailureKind::Unauthorized => {
+            format!("log in again, or specify a control-plane host with {}", cmd!("pitstop snapshot NODE"))
+        }
+        None => format!("specify a control-plane host: {}", cmd!("pitstop snapshot NODE")),
+    };
+    failure.with_causes(candidates.iter().take(MAX_CANDIDATES).map(describe)).with_hint(hint)
 }
 
 /// Replaces an API failure with a more specific one if etcd has lost quorum, in which case no API server can

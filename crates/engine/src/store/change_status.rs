@@ -59,9 +59,9 @@ pub async fn fetch_object_state(cluster: &Cluster, change: &TemporaryChange) -> 
 /// Compares the cluster of a run with this one. The result is unknown if that needs the nodes, and they
 /// cannot be listed.
 pub async fn kinship(cluster: &Cluster, record: &Record) -> Kinship {
-    let own = cluster.identity();
+    let own = cluster.identity_for(&record.identity()).await;
     let mut recorded = record.identity();
-    if record.copy.is_some() || own.has_address_of(&recorded) {
+    if record.copy.is_some() || own.compare(&recorded) == Kinship::Same {
         return Kinship::Same;
     }
 

@@ -41,7 +41,9 @@ pub async fn capture_state(
         state.lock = Some(lease.map_or(LockSnapshot::Free, |row| LockSnapshot::Held(row.holder)));
     }
 
-    for row in fetch_nodes(backends, nodes).await? {
+    let (rows, cluster_uid) = futures::join!(fetch_nodes(backends, nodes), cluster.read_uid());
+    state.cluster_uid = cluster_uid;
+    for row in rows? {
         let pods = if is_full { cluster.list_pods_on_node(&row.name).await.ok() } else { None };
         let node = NodeSnapshot {
             uid: row.uid.clone(),

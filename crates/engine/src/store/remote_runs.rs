@@ -241,7 +241,7 @@ async fn find_stopped(
             let message =
                 format!("run {run} belongs to a different cluster whose context is also named {context}");
             return Err(Failure::new(FailureKind::Identity, message)
-                .with_hint("specify that cluster's kubeconfig with --kubeconfig FILE"));
+                .with_hint("specify that cluster's kubeconfig with --kubeconfig FILE; if it was rebuilt, start a new run"));
         }
         return Ok(record);
     }

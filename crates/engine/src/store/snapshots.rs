@@ -1,11 +1,14 @@
-//! Finds the snapshots that provably belong to the cluster in use, also while it is down.
+//! Finds the snapshots that belong to the cluster in use, or may, also while it is down.
 
 use super::journal::{Entry, History};
 use crate::setup::node_cache;
 use crate::setup::settings::Backends;
+use pitstop_backend::clock::now;
 use pitstop_backend::store::{self, SnapshotEntry, SnapshotFile, SnapshotMeta};
 use pitstop_backend::{Error, Etcd};
 use pitstop_domain::NodeRow;
+use pitstop_domain::base::text::{join, sanitize};
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::identity::{ClusterIdentity, Kinship};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -30,7 +33,7 @@ impl Provenance {
 
         let (nodes, _) = node_cache::last_known_nodes(backends).unwrap_or_default();
         Self {
-            own: backends.cluster.identity().with_nodes(nodes.iter().map(|row| &row.uid)),
+            own: node_cache::last_known_identity(backends),
             nodes,
             etcd_id: node_cache::etcd_id(backends),
             etcd_name: backends.etcd.as_ref().and_then(Etcd::location).map(|location| location.name),
@@ -50,17 +53,46 @@ impl Provenance {
             return Kinship::Different;
         }
 
-        let recorded =
-            self.takers.get(&file.path).cloned().unwrap_or_default().with_nodes(&meta.identity().nodes);
-        // The sidecars of earlier releases identify a cluster only by its ID and its members.
-        let is_old = meta.identity().nodes.is_empty();
+        let recorded = self.identity_of(file);
         let has_members = self.etcd_id.is_some() || self.has_members_of(meta);
+        let has_other_machines = if meta.identity().nodes.is_empty() {
+            // Releases up to 0.5.0 recorded no UIDs, and could store a snapshot under another cluster's context.
+            self.lacks_nodes_of(meta)
+        } else {
+            // A restored copy of the cluster has its UID.
+            self.own.compare_nodes(&recorded) == Kinship::Different
+        };
+
         match self.own.compare(&recorded) {
             Kinship::Unknown if has_members => Kinship::Same,
-            // Such a release could store another cluster's snapshot under this one's context.
-            Kinship::Same if is_old && !has_members && self.lacks_nodes_of(meta) => Kinship::Unknown,
+            Kinship::Same if has_other_machines && !has_members => Kinship::Unknown,
+            // Another address proves nothing, because a tunnel can change its port.
+            Kinship::Different => self.own.compare_uids(&recorded),
             kinship => kinship,
         }
+    }
+
+    fn identity_of(&self, file: &SnapshotFile) -> ClusterIdentity {
+        let sidecar = file.meta.identity();
+        let mut identity = self.takers.get(&file.path).cloned().unwrap_or_default();
+        if !sidecar.uid.is_empty() {
+            identity.uid = sidecar.uid;
+        }
+        identity.with_nodes(&sidecar.nodes)
+    }
+
+    /// Describes when and where `file` was taken.
+    pub fn origin(&self, file: &SnapshotFile) -> String {
+        let meta = &file.meta;
+        let context = self.takers.get(&file.path).map_or(&meta.context, |taker| &taker.context);
+        let context =
+            if context.is_empty() { "an unknown context".to_owned() } else { format!("context {context}") };
+        let age = format_duration(now().since(meta.taken));
+        let peers = join(meta.members.iter().filter_map(|member| member.peer_urls.first()), ", ");
+        sanitize(&format!(
+            "taken {age} ago in {context}, from {} of etcd {} ({peers})",
+            meta.member, meta.cluster_id
+        ))
     }
 
     fn has_members_of(&self, meta: &SnapshotMeta) -> bool {
@@ -81,6 +113,25 @@ impl Provenance {
 
     /// Lists the cluster's snapshots in `dir` and wherever a recent run has stored one, newest first.
     pub fn list(&self, dir: &Path) -> Result<Vec<SnapshotFile>, Error> {
+        self.list_with(Kinship::Same, dir)
+    }
+
+    /// Lists the newest snapshot of each cluster that may be this one. Those in `dir` come first.
+    pub fn candidates(&self, dir: &Path) -> Result<Vec<SnapshotFile>, Error> {
+        let mut newest: Vec<SnapshotFile> = Vec::new();
+        for file in self.list_with(Kinship::Unknown, dir)? {
+            let supersedes = |newer: &SnapshotFile| {
+                newer.path.parent() == file.path.parent() && newer.meta.is_of_same_etcd(&file.meta)
+            };
+            if !newest.iter().any(supersedes) {
+                newest.push(file);
+            }
+        }
+        newest.sort_by_key(|file| file.path.parent() != Some(dir));
+        Ok(newest)
+    }
+
+    fn list_with(&self, kinship: Kinship, dir: &Path) -> Result<Vec<SnapshotFile>, Error> {
         let mut entries = store::list(dir)?;
         let others: BTreeSet<&Path> = self.takers.keys().filter_map(|path| path.parent()).collect();
         for other in others.into_iter().filter(|other| *other != dir) {
@@ -91,7 +142,7 @@ impl Provenance {
         let mut files = Vec::new();
         for entry in entries {
             if let SnapshotEntry::Snapshot(file) = entry
-                && self.kinship(&file) == Kinship::Same
+                && self.kinship(&file) == kinship
             {
                 files.push(*file);
             }

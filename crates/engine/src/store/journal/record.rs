@@ -110,6 +110,7 @@ impl Record {
     pub fn identity(&self) -> ClusterIdentity {
         let header = self.last_header();
         let address = ClusterIdentity {
+            uid: self.checkpoint.found.as_ref().map(|found| found.cluster_uid.clone()).unwrap_or_default(),
             authority: header.cluster.clone(),
             route: header.route.clone(),
             context: header.context.clone(),
