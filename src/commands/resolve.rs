@@ -5,6 +5,7 @@
 
 use super::plan::{PreviewOptions, result_label, result_lines};
 use super::run::RunOptions;
+use super::run::stopped_remedy;
 use crate::cli::flag_groups::{ACCEPT, EVICTION, Group};
 use crate::domain::remedy::{Consent, Met, NodeChoice, Offer, PodToMove, Recommendation, Targets};
 use crate::domain::run::guard::required_level;
@@ -203,6 +204,7 @@ pub async fn plan(
     args: &ResolveArgs,
     options: PreviewOptions,
 ) -> Result<Exit, Failure> {
+    Box::pin(stopped_remedy::report(backends, args)).await;
     if args.budgets.is_empty() && args.pods.is_empty() && !args.is_ahead {
         let blocks = Box::pin(list_blocks(&backends.cluster, args.node.as_ref())).await?;
         crate::output::blocks::print(&policy.context, args.node.as_ref(), &blocks, options.format)?;
@@ -420,6 +422,13 @@ pub async fn run(
     let Some(remedy) = args.remedy else {
         return plan(&backends, policy, args, options.preview()).await;
     };
+
+    if let Some(stopped) = Box::pin(stopped_remedy::report(&backends, args)).await
+        && remedy.makes_temporary_change()
+        && !options.is_dry_run
+    {
+        return Box::pin(stopped_remedy::resume_or_refuse(backends, policy, args, &stopped, options)).await;
+    }
 
     let mut analysis = args.diagnose_for_remedy(&backends).await?;
     // What the user wanted to wait for has already happened.

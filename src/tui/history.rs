@@ -178,7 +178,10 @@ async fn clean_interruptions(backends: &Backends) -> Vec<UnfinishedRun> {
     let mut runs = Vec::new();
     for run in Box::pin(unfinished::list(backends, unfinished::Reach::Recent)).await {
         let record = &run.record;
-        if is_clean(record) && record.header.kind.is_worth_resuming() && run.was_interrupted_recently() {
+        if is_clean(record)
+            && record.header.kind.is_worth_resuming()
+            && unfinished::was_interrupted_recently(record)
+        {
             runs.push(UnfinishedRun {
                 left: vec!["none".to_owned()],
                 brief: "no changes remain".to_owned(),

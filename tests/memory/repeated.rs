@@ -40,8 +40,8 @@ async fn interrupted(nodes: &[&str]) -> TestEnv {
     env
 }
 
-pub async fn with_yes(backends: &Backends, request: Request) -> Exit {
-    let options = RunOptions {
+pub fn yes() -> RunOptions {
+    RunOptions {
         is_confirmed: true,
         context: None,
         is_dry_run: false,
@@ -51,8 +51,11 @@ pub async fn with_yes(backends: &Backends, request: Request) -> Exit {
         is_verbose: false,
         painter: Painter::detect(true, false),
         notifier: Notifier::default(),
-    };
-    Box::pin(run::run(backends.clone(), &Policy::default(), request, &options)).await.unwrap()
+    }
+}
+
+pub async fn with_yes(backends: &Backends, request: Request) -> Exit {
+    Box::pin(run::run(backends.clone(), &Policy::default(), request, &yes())).await.unwrap()
 }
 
 fn cordon_count(env: &TestEnv) -> usize {

@@ -12,6 +12,7 @@ mod output;
 mod progress;
 pub(super) mod repeated;
 pub(super) mod request;
+pub(super) mod stopped_remedy;
 
 use super::r#move::move_request;
 use super::{connect, plan, resolve};
@@ -205,7 +206,7 @@ pub(super) async fn run_with_rows(
 }
 
 /// Resumes the run that `request` repeats.
-pub(super) async fn resume(
+async fn resume(
     backends: Backends,
     policy: &Policy,
     id: &RunId,

@@ -7,7 +7,7 @@ use crate::domain::base::time::format_age;
 use crate::domain::run::repeat::{Difference, Likeness};
 use crate::domain::{Failure, FailureKind, LockChoice, Request, RollAction, RunId, RunState};
 use crate::engine::plan::repeat::{self, Executor};
-use crate::engine::store::unfinished::{self, UnfinishedRun};
+use crate::engine::store::unfinished::{self, UnfinishedRun, was_interrupted_recently};
 use crate::engine::{Backends, remote_runs};
 use crate::output::print_notice;
 use crate::output::prompt::{self, LinePrompt};
@@ -81,7 +81,7 @@ impl Precedent {
     }
 
     fn is_resumed_by_yes(&self) -> bool {
-        self.difference.is_none() && self.run.was_interrupted_recently()
+        self.difference.is_none() && was_interrupted_recently(&self.run.record)
     }
 
     /// Returns whether a user could still want to finish the run.
@@ -95,8 +95,9 @@ impl Precedent {
     async fn passes_on_lock(&self, backends: &Backends) -> bool {
         let record = &self.run.record;
         let is_handed_over = record.view.as_ref().is_some_and(|view| view.is_handed_over());
-        let is_retry =
-            self.likeness == Likeness::Identical && self.run.was_interrupted_recently() && !is_handed_over;
+        let is_retry = self.likeness == Likeness::Identical
+            && was_interrupted_recently(&self.run.record)
+            && !is_handed_over;
         if record.copy.is_some() && !is_retry {
             return false;
         }
@@ -124,9 +125,9 @@ impl Precedent {
             }
             Some(difference) => format!(", because {difference}"),
             None if record.state() == RunState::Failed => {
-                ", because only an interrupted one resumes by itself".to_owned()
+                ", because only an interrupted one resumes automatically".to_owned()
             }
-            None => ", because one resumes by itself only with --yes and within an hour".to_owned(),
+            None => ", because one resumes automatically only with --yes and within an hour".to_owned(),
         };
         print_notice(&format!("{}, and this is a new run{reason}", self.describe()));
 
@@ -191,7 +192,7 @@ pub(in crate::commands) async fn preview(backends: &Backends, request: &Request)
         Ok(Some(precedent)) => precedent.announce_new_run(request),
         Ok(None) => {}
         Err(failure) => {
-            print_notice(&format!("could not compare an unfinished run with the cluster ({failure})"))
+            print_notice(&format!("could not compare an unfinished run with the cluster ({failure})"));
         }
     }
 }

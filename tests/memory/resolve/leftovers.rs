@@ -1,6 +1,7 @@
 //! Tests that the temporary changes left by a killed process can be reverted from its journal.
 
 use super::fixture::{Fixture, assert_done, outcome, run_to_end};
+use pitstop::commands::resolve::{self, ResolveArgs};
 use pitstop::domain::cluster::temporary_change::TemporaryChange;
 use pitstop::domain::remedy::Remedy;
 use pitstop::domain::run::leftover::LeftoverState;
@@ -8,7 +9,8 @@ use pitstop::domain::run::plan::StepKind;
 use pitstop::domain::run::progress::{Outcome, RunChange, RunState, RunView};
 use pitstop::domain::run::state_diff::StateDiff;
 use pitstop::domain::run::undo::plan_undo;
-use pitstop::engine::{change_status, journal};
+use pitstop::domain::{Exit, FailureKind, Policy};
+use pitstop::engine::{change_status, journal, leftovers};
 use pitstop::sim::api::faults::Connection;
 use pitstop::sim::scenario::Span;
 use pitstop_testkit::User;
@@ -167,6 +169,36 @@ async fn abort_compares_pdbs_and_owners_with_original_state() {
         let record = records.into_iter().flatten().next().expect("a journal");
         assert!(!record.is_unsettled() && record.describe_leftovers().is_empty());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeated_remedy_finishes_its_stopped_run_and_another_is_refused() {
+    let mut fixture = Fixture::new();
+    fixture.cordon_node_of("billing", "ledger");
+    let stall = Some(Span(Duration::from_secs(20)));
+    let record = interrupt_remedy_with_stall(&fixture, "billing/ledger", Remedy::Relax, stall).await;
+    // The history would lack the confirmations of the commands that follow.
+    fixture.env.auditor = None;
+    tokio::time::sleep(Duration::from_secs(30)).await;
+
+    let backends = &fixture.env.backends;
+    let apply = async |remedy| {
+        let args = ResolveArgs {
+            budgets: vec!["billing/ledger".into()],
+            remedy: Some(remedy),
+            ..ResolveArgs::default()
+        };
+        let result =
+            Box::pin(resolve::run(backends.clone(), &Policy::default(), &args, &crate::repeated::yes()))
+                .await;
+        result.map_err(|failure| failure.kind)
+    };
+    assert_eq!(leftovers::list(backends, drop).await[0].edits.len(), 1);
+    assert_eq!(apply(Remedy::Surge).await, Err(FailureKind::Denied));
+
+    assert_eq!(apply(Remedy::Relax).await, Ok(Exit::Done));
+    assert_eq!(leftover_states(&fixture, &record).await, [LeftoverState::PutBack]);
+    assert!(leftovers::list(backends, drop).await.is_empty());
 }
 
 #[tokio::test(start_paused = true)]

@@ -65,6 +65,10 @@ pub async fn kinship(cluster: &Cluster, record: &Record) -> Kinship {
         return Kinship::Same;
     }
 
+    if !own.uid.is_empty() && !recorded.uid.is_empty() {
+        return Kinship::Different;
+    }
+
     let Ok(rows) = cluster.list_node_objects().await else { return Kinship::Unknown };
     let own = own.with_nodes(rows.iter().map(|row| &row.uid));
     // That its nodes are gone proves nothing if the run may have replaced them, or they have no namesakes.

@@ -1,13 +1,14 @@
 //! Checks what an earlier run left behind against both the Kubernetes API and etcd.
 
-use super::journal::Record;
+use super::journal::{History, Record};
 use super::{change_status, remote_runs, unfinished};
 use crate::setup::locate::locate_etcd;
 use crate::setup::settings::Backends;
 use futures::FutureExt as _;
 use pitstop_backend::clock::now;
+use pitstop_domain::cluster::identity::Kinship;
 use pitstop_domain::run::undo::defrag::disarm;
-use pitstop_domain::{Change, EtcdView, Failure, LeftoverChange, LeftoverState, cmd};
+use pitstop_domain::{Change, EtcdView, Failure, Kind, LeftoverChange, LeftoverState, cmd};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(7);
@@ -18,6 +19,19 @@ pub struct LeftBehind {
     pub edits: Vec<LeftoverChange>,
 }
 
+impl LeftBehind {
+    async fn read(backends: &Backends, record: Record) -> Self {
+        let mut edits = Vec::new();
+        for (recorded, entry) in record.leftovers().into_iter().zip(Box::pin(verify(backends, &record)).await)
+        {
+            if matches!(recorded.change, Some(Change::Borrow(_))) && entry.may_be_in_effect() {
+                edits.push(entry);
+            }
+        }
+        Self { record, edits }
+    }
+}
+
 /// Lists the stopped runs that have left changes, newest first. `notify` is called before a wait for a lock.
 pub async fn list(backends: &Backends, notify: impl Fn(String)) -> Vec<LeftBehind> {
     let mut found = Vec::new();
@@ -26,20 +40,32 @@ pub async fn list(backends: &Backends, notify: impl Fn(String)) -> Vec<LeftBehin
         if record.lock.as_ref().is_some_and(|lock| lock.is_stale(now())) {
             Box::pin(remote_runs::watch_holder(backends, &mut record, &notify)).await;
         }
-        if !record.is_unsettled() {
-            continue;
+        if record.is_unsettled() && !is_resumed_elsewhere(backends, &record).await {
+            found.push(LeftBehind::read(backends, record).await);
         }
-
-        let mut edits = Vec::new();
-        for (recorded, entry) in record.leftovers().into_iter().zip(Box::pin(verify(backends, &record)).await)
-        {
-            if matches!(recorded.change, Some(Change::Borrow(_))) && entry.may_be_in_effect() {
-                edits.push(entry);
-            }
-        }
-        found.push(LeftBehind { record, edits });
     }
     found
+}
+
+/// Like [`list`], for the remedies. They have no in-cluster copy, so this usually sends no request.
+pub async fn list_remedies(backends: &Backends) -> Vec<LeftBehind> {
+    let mut found = Vec::new();
+    for record in History::open(&backends.settings.state_dir).unsettled() {
+        if record.header.kind == Kind::Resolve
+            && change_status::kinship(&backends.cluster, &record).await == Kinship::Same
+        {
+            found.push(LeftBehind::read(backends, record).await);
+        }
+    }
+    found
+}
+
+/// The lock shows a takeover even to a user who cannot read the in-cluster copy.
+async fn is_resumed_elsewhere(backends: &Backends, record: &Record) -> bool {
+    let Ok(Some(lock)) = backends.cluster.fetch_lease(&backends.settings.lease_namespace).await else {
+        return false;
+    };
+    record.copy.is_none() && remote_runs::is_held(&lock, record) && lock.holder != record.last_header().holder
 }
 
 /// Returns what `record`'s run left behind, each entry with its current state. Read-only.

@@ -50,7 +50,11 @@ pub async fn list(backends: &Backends, reach: Reach) -> Vec<UnfinishedRun> {
 
     let mut runs = Vec::new();
     for record in records.iter().filter(|record| is_open(record)) {
-        if timeout(CLUSTER_TIMEOUT, kinship(&backends.cluster, record)).await != Ok(Kinship::Same) {
+        // Overlooking the run would repeat its reboot. A resume compares the machines once the API is back.
+        let by_address = |_| backends.cluster.identity().compare(&record.identity());
+        if timeout(CLUSTER_TIMEOUT, kinship(&backends.cluster, record)).await.unwrap_or_else(by_address)
+            != Kinship::Same
+        {
             continue;
         }
         let is_replaced = records.iter().any(|later| replaces(later, record))
@@ -139,11 +143,10 @@ impl UnfinishedRun {
             && record.last_header().context == backends.settings.context
             && record.view.as_ref().is_some_and(|view| resume_blocker(view).is_none())
     }
+}
 
-    pub fn was_interrupted_recently(&self) -> bool {
-        let record = &self.record;
-        record.state() == RunState::Interrupted && now().since(record.last_activity()) <= RETRY_PERIOD
-    }
+pub fn was_interrupted_recently(record: &Record) -> bool {
+    record.state() == RunState::Interrupted && now().since(record.last_activity()) <= RETRY_PERIOD
 }
 
 /// Returns the nodes of the run, with those that a roll has left out or found to need no reboot.

@@ -178,7 +178,7 @@ pub fn patch_matches(backends: &Backends, record: &Record) -> bool {
 }
 
 /// Recovers the request from a plan. The reasons for accepted checks are omitted because they are free text.
-pub(crate) fn request_of(plan: &Plan) -> Request {
+pub fn request_of(plan: &Plan) -> Request {
     Request {
         drain: plan.drain.clone(),
         lock: plan.lock,
