@@ -6,6 +6,7 @@ use crate::plan::prepare::{Prepared, lock_holder};
 use crate::run::driver::check_takeover;
 use crate::setup::plan_input::PlanInput;
 use crate::setup::settings::Backends;
+use crate::store::change_status::is_same_cluster;
 use crate::store::journal::Record;
 use pitstop_domain::run::guard::{grant_for, required_level_for};
 use pitstop_domain::{
@@ -117,7 +118,17 @@ impl Proposal<RunId> {
                     "{}; retrying because a node in this run may be rebooting",
                     failure.to_line()
                 ));
-                PlanInput::fetch_with_retry(backends.clone()).await?
+                let input = PlanInput::fetch_with_retry(backends.clone()).await?;
+                // Until now, only the address could be compared.
+                if !Box::pin(is_same_cluster(&backends.cluster, record)).await {
+                    return Err(failure!(
+                        Identity,
+                        "run {} belongs to a different cluster at this address",
+                        record.header.run
+                    )
+                    .with_hint("start a new run"));
+                }
+                input
             }
             input => input?,
         };
