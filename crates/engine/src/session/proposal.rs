@@ -57,7 +57,7 @@ pub struct Proposal<Subject = RunId> {
     pub(super) lock: Option<String>,
     cluster: Option<ClusterState>,
     /// Why only a person can confirm the run, and no flag.
-    needs_person: Option<Failure>,
+    pub(super) needs_person: Option<Failure>,
 }
 
 fn find_manual_step(plan: &Plan) -> Option<Failure> {

@@ -72,6 +72,8 @@ pub(super) async fn begin(
             let mut proposal = Box::pin(Proposal::resume(backends, record, Vec::new(), |_| {})).await?;
             // No node starts, so the cluster need not be able to spare one.
             proposal.purpose = PermitPurpose::Resume { request_sent: true };
+            // For the same reason, a hook that was added since has nothing to guard.
+            proposal.needs_person = None;
             (proposal, false)
         }
     };
