@@ -34,7 +34,11 @@ pub(super) async fn load(
         }
         FetchRequest::Yaml(object) => return Ok(Content::Text(cluster.fetch_object_yaml(&object).await?)),
         FetchRequest::Checks { hosts } => {
-            let (input, gates) = target.scope(Box::pin(check::evaluate(&backends, hosts, watched))).await?;
+            let (input, mut gates) =
+                target.clone().scope(Box::pin(check::evaluate(&backends, hosts, watched))).await?;
+            let stopped = Box::pin(crate::engine::leftovers::list(&backends, drop)).await;
+            let _target = target.enter();
+            gates.extend(check::check_edits(&stopped, input.at));
             return Ok(Content::Checks(gates, input.clock));
         }
         FetchRequest::HostLog(node, log) => {

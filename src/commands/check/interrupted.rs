@@ -12,7 +12,7 @@ use crate::engine::leftovers::LeftBehind;
 use crate::output::summary::name_nodes;
 
 /// Returns the check `leftovers`, unless there are none.
-pub(super) fn check_edits(runs: &[LeftBehind], now: Stamp) -> Option<Gate> {
+pub(crate) fn check_edits(runs: &[LeftBehind], now: Stamp) -> Option<Gate> {
     let mut offenders = Vec::new();
     let mut unknown = Vec::new();
     for LeftBehind { record, edits } in runs {

@@ -13,6 +13,8 @@
 mod causes;
 mod interrupted;
 
+pub(crate) use interrupted::check_edits;
+
 use super::connect;
 use crate::cli::{GlobalFlags, Output};
 use crate::domain::base::text::pluralize;
@@ -109,7 +111,7 @@ pub async fn evaluate(
 pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Result<Exit, Failure> {
     let (input, mut gates) = evaluate(backends, with_hosts, None).await?;
     let stopped = Box::pin(crate::engine::leftovers::list(backends, |text| print_notice(&text))).await;
-    gates.extend(interrupted::check_edits(&stopped, input.at));
+    gates.extend(check_edits(&stopped, input.at));
 
     let (not_checked, omitted): (&[GateId], _) = if with_hosts || backends.host_pods().is_some() {
         (&[], "")
