@@ -32,7 +32,7 @@ async fn at_prompt(env: &TestEnv, step: StepKind) -> (RunDriver, RunCommand) {
 
 #[tokio::test(start_paused = true)]
 async fn member_that_fails_at_the_prompt_stops_the_reboot_however_soon_it_is_confirmed() {
-    for control_planes in [3, 5] {
+    for control_planes in pitstop_testkit::sweep(2, [3, 5]) {
         let env = cluster(control_planes);
         let (driver, confirm) = at_prompt(&env, StepKind::Reboot).await;
         env.set_member_stopped("cp-3", true);

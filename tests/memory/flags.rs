@@ -211,6 +211,8 @@ async fn flag_changes_the_plan_or_is_refused_or_warned_about() {
     let bench = Bench { facts: PlanInput::fetch(&env.backends).await.expect("facts"), env };
     let root = Cli::command();
     let mut applied = BTreeSet::new();
+    // Many flags share a command line, and parsing it takes most of this test's time.
+    let mut without_flag = BTreeMap::new();
     for action in Action::value_variants() {
         let has_kind = |form: &&str| match *form {
             "" => root.find_subcommand(action.name()).is_some(),
@@ -230,7 +232,11 @@ async fn flag_changes_the_plan_or_is_refused_or_warned_about() {
                 let Some(handling) = bench.handle(&line, flag).await else { continue };
 
                 if matches!(handling, Handling::Applied(_)) {
-                    assert_ne!(Some(&handling), bench.handle(&base, flag).await.as_ref(), "dropped: {line}");
+                    if !without_flag.contains_key(&base) {
+                        let handling = bench.handle(&base, flag).await;
+                        without_flag.insert(base.clone(), handling);
+                    }
+                    assert_ne!(Some(&handling), without_flag[&base].as_ref(), "dropped: {line}");
                     applied.insert(*flag);
                 }
 
