@@ -154,7 +154,12 @@ pub fn compare(
         Some(LockSnapshot::Held(holder)) => format!("held by {holder}"),
     };
     if [found, left].into_iter().flatten().any(|found| found.lock.is_some()) {
-        diffs.push(StateDiff::new("maintenance lock", lock(found), lock(left)));
+        // A run that takes over the lock of a stopped one is meant to release it.
+        let is_expected = matches!(
+            (found.and_then(|found| found.lock.as_ref()), left.and_then(|left| left.lock.as_ref())),
+            (Some(LockSnapshot::Held(_)), Some(LockSnapshot::Free))
+        );
+        diffs.push(StateDiff { is_expected, ..StateDiff::new("maintenance lock", lock(found), lock(left)) });
     }
     diffs
 }
@@ -198,6 +203,15 @@ mod tests {
             diffs.iter().all(|diff| diff.is_unchanged() || diff.is_expected),
             "a reboot is for another boot"
         );
+    }
+
+    #[test]
+    fn releasing_an_inherited_lock_is_expected() {
+        let held = snapshot(false, "b1", Some("ann@desk"));
+        let free = snapshot(false, "b1", None);
+        let lock = |found, left| compare(&[], Some(found), Some(left), IntendedChanges::default()).remove(0);
+        assert!(lock(&held, &free).is_expected);
+        assert!(!lock(&free, &held).is_expected);
     }
 
     #[test]
