@@ -161,12 +161,28 @@ pub(super) async fn run_with_rows(
     if options.is_dry_run {
         return plan::plan(&backends, policy, &request, options.preview()).await;
     }
-    let request =
-        match Box::pin(repeated::choose_course(&backends, &request, options, Executor::ThisProcess)).await? {
-            Course::Start(lock) => Request { lock, ..request },
-            Course::Resume(id) => return Box::pin(resume(backends, policy, &id, request, options)).await,
-        };
 
+    match Box::pin(repeated::choose_course(&backends, &request, options, Executor::ThisProcess)).await? {
+        Course::Resume(id) => Box::pin(resume(backends, policy, &id, request, options)).await,
+        Course::Start { lock, replaced } => {
+            let request = Request { lock, ..request };
+            let result = Box::pin(start_new(backends.clone(), policy, request, options, rows, prompt)).await;
+            if let Some(replaced) = replaced {
+                repeated::report_remains(&backends, &replaced, matches!(result, Ok(Exit::Done))).await;
+            }
+            result
+        }
+    }
+}
+
+async fn start_new(
+    backends: Backends,
+    policy: &Policy,
+    request: Request,
+    options: &RunOptions,
+    rows: Vec<(&'static str, String)>,
+    mut prompt: LinePrompt,
+) -> Result<Exit, Failure> {
     let caller =
         if options.is_confirmed || !prompt::is_interactive() { Caller::Unattended } else { Caller::Prompt };
     let prepared = Box::pin(prepare_selected(&backends, policy, &request, &caller)).await?;

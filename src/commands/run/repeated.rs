@@ -5,10 +5,10 @@ use crate::backend::clock::now;
 use crate::domain::base::text::abbreviate;
 use crate::domain::base::time::format_age;
 use crate::domain::run::repeat::{Difference, Likeness};
-use crate::domain::{Failure, FailureKind, LockChoice, Request, RollAction, RunId, RunState};
+use crate::domain::{Failure, FailureKind, LeftoverState, LockChoice, Request, RollAction, RunId, RunState};
 use crate::engine::plan::repeat::{self, Executor};
 use crate::engine::store::unfinished::{self, UnfinishedRun, was_interrupted_recently};
-use crate::engine::{Backends, remote_runs};
+use crate::engine::{Backends, Record, leftovers, remote_runs};
 use crate::output::print_notice;
 use crate::output::prompt::{self, LinePrompt};
 use std::time::Duration;
@@ -20,8 +20,11 @@ const SILENCE_LIMIT: Duration = Duration::from_secs(5);
 /// How a command continues.
 pub(super) enum Course {
     Resume(RunId),
-    /// A new run starts, and obtains the lock in this way.
-    Start(LockChoice),
+    Start {
+        lock: LockChoice,
+        /// The stopped run that the new one replaces.
+        replaced: Option<Box<Record>>,
+    },
 }
 
 /// The unfinished run that is most like a request.
@@ -205,7 +208,7 @@ pub(super) async fn choose_course(
     executor: Executor,
 ) -> Result<Course, Failure> {
     let Some(precedent) = Precedent::find(backends, request, options.selects_nodes, executor).await? else {
-        return Ok(Course::Start(request.lock));
+        return Ok(Course::Start { lock: request.lock, replaced: None });
     };
     let record = &precedent.run.record;
 
@@ -220,9 +223,34 @@ pub(super) async fn choose_course(
     }
 
     if precedent.likeness == Likeness::Unrelated {
-        return Ok(Course::Start(request.lock));
+        return Ok(Course::Start { lock: request.lock, replaced: None });
     }
     Box::pin(repeat::await_reboot(backends, record, request, print_notice)).await;
     let adopts = request.lock == LockChoice::Take && precedent.passes_on_lock(backends).await;
-    Ok(Course::Start(if adopts { LockChoice::Adopt } else { request.lock }))
+    let lock = if adopts { LockChoice::Adopt } else { request.lock };
+    Ok(Course::Start { lock, replaced: Some(Box::new(precedent.run.record)) })
+}
+
+/// Reports the changes of the `replaced` run that the new one has not taken over. A run reports only its own, so
+/// one that stops before its cordon would hide that the node is out of service.
+pub(super) async fn report_remains(backends: &Backends, replaced: &Record, has_succeeded: bool) {
+    let id = &replaced.header.run;
+    let reading = tokio::time::timeout(SILENCE_LIMIT, Box::pin(leftovers::verify(backends, replaced))).await;
+    let Ok(mut remains) = reading else {
+        let show = crate::cmd!("pitstop runs show {}", id);
+        print_notice(&format!("not checked: the changes of the earlier run; see {show}"));
+        return;
+    };
+
+    // A run that succeeds has also repeated the work that cannot be read from the cluster.
+    remains.retain(|change| match change.now {
+        Some(LeftoverState::Unknown(_)) => !has_succeeded,
+        _ => change.may_be_in_effect(),
+    });
+    for change in &remains {
+        print_notice(&format!("the earlier run has left a change {}", change.line()));
+    }
+    if !remains.is_empty() {
+        print_notice(&format!("to undo the earlier run, run {}", crate::cmd!("pitstop runs abort {}", id)));
+    }
 }

@@ -16,6 +16,7 @@ mod lost_settings;
 mod previews;
 mod read_only;
 mod remedies;
+mod repeated;
 mod retries;
 mod signals;
 mod suspension;
