@@ -22,6 +22,7 @@ jobs:
       matrix:
         command:
           - tests/run --full
+          - tests/differential
           - tests/simulate --release --seeds 3000
           - tests/simulate --release --nights --seeds 50
           - cargo install --locked cargo-deny && cargo deny --locked check --allow duplicate

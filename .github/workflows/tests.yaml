@@ -1,4 +1,4 @@
-# Runs the lints and every test for a pull request. This workflow has not been run yet.
+# Runs the lints and the same tests as .ci/run for a pull request. This workflow has not been run yet.
 name: Tests
 
 on:
@@ -20,7 +20,7 @@ jobs:
       matrix:
         command:
           - tests/lint
-          - tests/run && tests/run --rest && tests/run --long
+          - tests/run && tests/run --rest
     steps:
       - uses: actions/checkout@v4
         with:
