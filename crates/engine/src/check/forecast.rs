@@ -5,7 +5,7 @@ use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::cluster::feed::apply;
 use pitstop_domain::cluster::inspection::Inspection;
-use pitstop_domain::forecast::drain::{ForecastInput, NodeForecast, needs_inspection};
+use pitstop_domain::forecast::drain::{ForecastInput, NodeForecast, needs_inspection, uncounted_ready_pods};
 use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::health::drain_findings::blocking_findings;
 use pitstop_domain::{
@@ -47,6 +47,14 @@ impl DrainForecast {
     /// Returns the combined verdict of all nodes.
     pub fn verdict(&self) -> DrainVerdict {
         DrainVerdict::combine(self.nodes.iter().map(|node| &node.verdict))
+    }
+
+    /// Returns whether a PDB blocks only because its status does not count a Ready pod yet.
+    pub(crate) fn has_lagging_budget(&self) -> bool {
+        let DrainVerdict::Blocked { by: blocks } = self.verdict() else { return false };
+        let mut budgets =
+            blocks.iter().filter_map(|block| self.cluster.budgets().get(block.budget.as_ref()?));
+        budgets.any(|budget| uncounted_ready_pods(&self.cluster, budget).is_some())
     }
 
     /// Iterates over the forecasts of all pods.

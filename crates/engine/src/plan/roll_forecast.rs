@@ -8,7 +8,7 @@ use crate::plan::estimate::{RollEstimate, estimate_roll};
 use crate::setup::pending::pending_nodes;
 use crate::setup::settings::Backends;
 use crate::step::load_balancer::delayed_nodes;
-use crate::step::predict::{emit_forecast, ensure_pods_movable, findings_outcome};
+use crate::step::predict::{StatusLag, emit_forecast, ensure_pods_movable, findings_outcome};
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::and_more;
@@ -104,10 +104,16 @@ async fn without_skipped(backends: &Backends, plan: &Plan, roll: &Roll) -> Resul
 pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     ctx.set_status("reading nodes, pods and PDBs");
     let read = || forecast_roll(ctx.backends(), &ctx.shared.plan);
-    let Some(RollForecast { forecast, estimate }) = ctx.retry("reading nodes, pods and PDBs", read).await?
-    else {
-        return Ok(Outcome::not_needed("not a roll"));
+    let mut lag = StatusLag::new();
+    let RollForecast { forecast, estimate } = loop {
+        let Some(roll) = ctx.retry("reading nodes, pods and PDBs", read).await? else {
+            return Ok(Outcome::not_needed("not a roll"));
+        };
+        if !lag.wait(&roll.forecast).await {
+            break roll;
+        }
     };
+
     for text in &forecast.notes {
         ctx.warn(text.clone()).await;
     }

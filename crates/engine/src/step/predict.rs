@@ -45,6 +45,28 @@ const MAX_LISTED: usize = 12;
 /// How long a node run waits for PDBs to recover from the roll's other drains.
 const BUDGET_RECOVERY_GRACE: Duration = Duration::from_secs(45);
 
+/// Gives the disruption controller a few seconds to count a pod that has just become Ready. Until it has, a
+/// forecast shows a block that the drain would never meet.
+pub(crate) struct StatusLag {
+    rereads_left: u32,
+}
+
+impl StatusLag {
+    pub(crate) fn new() -> Self {
+        Self { rereads_left: 5 }
+    }
+
+    /// Returns whether it has waited, so that the forecast must be read again.
+    pub(crate) async fn wait(&mut self, forecast: &DrainForecast) -> bool {
+        if self.rereads_left == 0 || !forecast.has_lagging_budget() {
+            return false;
+        }
+        self.rereads_left -= 1;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        true
+    }
+}
+
 /// Forecasts whether each pod moves, stays or is blocked, and whether the drain will finish.
 ///
 /// Fails if a pod cannot be moved with the given options. Everything else is handled by the policy for its
@@ -61,10 +83,14 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     let targets = if is_drain { plan.nodes.as_slice() } else { std::slice::from_ref(node) };
     let deadline = Instant::now() + BUDGET_RECOVERY_GRACE;
     let waves = [targets.to_vec()];
+    let mut lag = StatusLag::new();
     let prediction = loop {
         let read = || Box::pin(forecast_inspecting(cluster, &waves, std::slice::from_ref(node), options));
         let mut prediction = ctx.retry("reading nodes, pods and PDBs", read).await?;
         prediction.nodes.retain(|entry| entry.node == *node);
+        if lag.wait(&prediction).await {
+            continue;
+        }
 
         // Other nodes of the roll use up allowed disruptions only temporarily.
         let waiting_helps = match prediction.verdict() {

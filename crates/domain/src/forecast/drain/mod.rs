@@ -40,7 +40,7 @@ pub use replicas::{is_protected, replicated_app};
 use serde::{Deserialize, Serialize};
 use simulation::{Assumption, SimulatedDrain, leaving_pods, simulate};
 use std::collections::BTreeSet;
-pub(crate) use verdict::uncounted_ready_pods;
+pub use verdict::uncounted_ready_pods;
 pub use verdict::{DrainBlock, DrainVerdict, permanent_block};
 pub(crate) use warnings::data_warnings;
 pub use warnings::{PodWarning, WarningKind};

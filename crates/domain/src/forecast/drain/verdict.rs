@@ -223,7 +223,7 @@ fn describe_lag(input: &ForecastInput<'_>, block: &BlockReason) -> Option<String
 }
 
 /// Returns the number of Ready pods if it allows a disruption that the PDB's status does not show yet.
-pub(crate) fn uncounted_ready_pods(
+pub fn uncounted_ready_pods(
     cluster: &ClusterState,
     budget: &crate::cluster::budget::BudgetRow,
 ) -> Option<i32> {
