@@ -384,8 +384,12 @@ impl Checker {
             self.check_added_safeguard(&format!("{write:?}"));
         }
         let run = self.runs.get_mut(&self.processes[&process]).expect("a run");
+        // A remedy can outlast the run that it has unblocked. Finishing it leaves that run's report in force.
+        let finishes_remedy = matches!(write, Write::Other(_))
+            && self.remedies.is_any_unfinished()
+            && run.final_report.as_ref().is_some_and(|(_, report)| report.is_complete);
         // A user with an outdated journal can take up a run that has ended, which must then end again.
-        let is_newer = process > run.driver && !run.former_drivers.contains(&process);
+        let is_newer = process > run.driver && !run.former_drivers.contains(&process) && !finishes_remedy;
         let takes_lock = *write == Write::Lock && self.lock_owner.as_ref().is_none_or(|it| it.0 != process);
 
         if is_newer || *write == Write::Lock && process != run.driver {

@@ -10,6 +10,12 @@ pub(super) struct Remedies {
     may_hold_changes: BTreeSet<String>,
 }
 
+impl Remedies {
+    pub(super) fn is_any_unfinished(&self) -> bool {
+        !self.may_hold_changes.is_empty()
+    }
+}
+
 impl Checker {
     fn changed_setting(&self) -> Option<String> {
         self.settings
