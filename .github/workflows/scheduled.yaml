@@ -23,7 +23,8 @@ jobs:
         command:
           - tests/run --full
           - tests/differential
-          - tests/simulate --release --seeds 3000
+          # The simulation keeps about 10 MB per case.
+          - for _ in 1 2 3 4 5 6; do tests/simulate --release --seeds 500; done
           - tests/simulate --release --nights --seeds 50
           - cargo install --locked cargo-deny && cargo deny --locked check --allow duplicate
     steps:
