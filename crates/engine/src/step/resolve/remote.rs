@@ -7,6 +7,7 @@ use crate::context::StepContext;
 use crate::setup::settings::Backends;
 use crate::store::attach::command::{Action, LIFETIME, send, send_action};
 use crate::store::attach::status::Status;
+use pitstop_backend::clock::now;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::run::remote::job_of_holder;
 use pitstop_domain::{
@@ -19,14 +20,24 @@ use tokio::time::Instant;
 const CORDON_TIMEOUT: Duration = Duration::from_mins(30);
 /// How long the published view may still show the stop that the remedy has ended.
 const STOP_GRACE: Duration = Duration::from_secs(30);
+/// How long after taking the lock a runner may have yet to publish its first view.
+const FIRST_VIEW: Duration = Duration::from_secs(15);
 
 /// Returns the view of the unfinished run whose Job holds the lock, if it is published.
 pub(crate) async fn live_view(backends: &Backends) -> Result<Option<RunView>, Failure> {
     let lock = backends.cluster.fetch_lease(&backends.settings.lease_namespace).await?;
     let lock = lock.filter(|lock| job_of_holder(&lock.holder).is_some() && lock.failure_note.is_none());
+    let age = lock.as_ref().and_then(|lock| lock.since).map_or(FIRST_VIEW, |since| now().since(since));
     let Some(run) = lock.and_then(|lock| lock.run) else { return Ok(None) };
-    let status = Status::of_run(&backends.cluster.fetch_run_status().await?, &run)?;
-    Ok(status.map(|status| status.view).filter(|view| view.ended.is_none()))
+
+    let deadline = Instant::now() + FIRST_VIEW.saturating_sub(age);
+    loop {
+        let status = Status::of_run(&backends.cluster.fetch_run_status().await?, &run)?;
+        if status.is_some() || Instant::now() >= deadline {
+            return Ok(status.map(|status| status.view).filter(|view| view.ended.is_none()));
+        }
+        tokio::time::sleep(backends.settings.timing.poll).await;
+    }
 }
 
 /// Like [`live_view`], for a step. A user who may not read the lock or the status finds no run.
