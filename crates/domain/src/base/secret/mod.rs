@@ -128,6 +128,12 @@ fn redact_token(token: &str, state: ScanState, out: &mut String) -> ScanState {
         return ScanState::Plain;
     }
 
+    // An error follows a path and a colon, even if the path has a word such as `secrets`.
+    if token.starts_with('/') && !token.trim_end_matches(':').contains(['=', ':']) {
+        out.push_str(&redact_by_pattern(token));
+        return ScanState::Plain;
+    }
+
     if let Some(index) = token.find(['=', ':']) {
         let (name, value) = token.split_at(index);
         if is_secret_name(name) {
@@ -282,6 +288,8 @@ mod tests {
             "run reboot-cp-1-20251120T090000-ab12 is done",
             "boot 5f0c3f0e-6ad5-4b4e-8a7e-0a4c6a7d0f5e, image sha256:0123456789abcdef0123456789abcdef",
             "the token expired; MountVolume.SetUp failed: secret \"db\" not found",
+            "unable to transform key \"/registry/secrets/a/b\": identity transformer tried to read",
+            "open /run/secrets/token: no such file or directory",
             "kubectl uncordon cp-1 --context pitstop-sim",
             "evicting team-a/api-7d9c5b8f6d-x2x4z: maxUnavailable=0",
             "/var/lib/etcd/member/snap/Snapshot-20251120T090000Z-cp-1-etcd.db",
