@@ -59,6 +59,7 @@ async fn probe_once(inner: &ClusterInner, path: &mut &'static str) -> Result<()>
         }
         // Repeat as a regular request to get the usual error for rejected credentials.
         401 => inner.execute(&request).await.map(drop),
+        _ if serves_data(inner).await => Ok(()),
         _ => {
             let failed = failed_checks(&String::from_utf8_lossy(&body));
             let message = if failed.is_empty() {
@@ -71,6 +72,14 @@ async fn probe_once(inner: &ClusterInner, path: &mut &'static str) -> Result<()>
     }
 }
 
+/// One unready server says nothing about the others, and may itself serve most requests. This list needs etcd.
+async fn serves_data(inner: &ClusterInner) -> bool {
+    let request = ApiRequest::get("reach the API server", "", "/api/v1/nodes".into())
+        .query("limit", "1")
+        .with_fixed_timeout(FAILING_INTERVAL);
+    matches!(inner.execute_raw(&request).await, Ok((200 | 403, _)))
+}
+
 /// Returns the names of the failed checks, from the `[-]NAME failed: ...` lines of a `/readyz` response.
 fn failed_checks(text: &str) -> String {
     let names =
@@ -81,6 +90,19 @@ fn failed_checks(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn unready_server_is_a_failure_only_if_no_data_can_be_read() {
+        use crate::kube::testing::{json_response, mock_cluster};
+
+        for (list_code, is_live) in [(200, true), (403, true), (500, false)] {
+            let (cluster, _) = mock_cluster(move |request| async move {
+                let code = if request.uri.starts_with("/readyz") { 500 } else { list_code };
+                json_response(code, &serde_json::json!({}))
+            });
+            assert_eq!(probe_once(&cluster.inner, &mut "/readyz").await.is_ok(), is_live, "{list_code}");
+        }
+    }
 
     #[test]
     fn lists_failed_readyz_checks() {
