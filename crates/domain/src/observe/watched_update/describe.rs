@@ -1,6 +1,5 @@
 //! Formats one-line descriptions of a rolling update, its nodes and its outcome.
 
-use super::observe::FORGET_AFTER;
 use super::phase::NodePhase;
 use super::{
     BlockingBudget, NodeTracker, RoleCount, UpdateEnd, UpdatePace, UpdateStage, UpdateTarget, WatchedUpdate,
@@ -18,11 +17,10 @@ pub fn format_hour_minute(at: Stamp) -> String {
 }
 
 impl WatchedUpdate {
-    /// Returns the header text, such as `rolling 4/12, ETA 14:32`. Without a running update, returns only a
-    /// notice about recent crashes, if any.
+    /// Returns the header text, such as `rolling 4/12, ETA 14:32`, if an update is running.
     pub fn headline(&self, now: Stamp) -> Option<String> {
         if !self.is_rolling() || !self.is_recognized() {
-            return self.describe_crashes();
+            return None;
         }
         if self.is_tentative() {
             return Some(self.describe_recent_activity());
@@ -43,13 +41,6 @@ impl WatchedUpdate {
             return format!(", will block at {node}");
         }
         prefixed(", ETA ", self.estimate(now).ok().map(|estimate| format_hour_minute(estimate.ends)))
-    }
-
-    /// Describes recent crashes if more than one node was affected.
-    fn describe_crashes(&self) -> Option<String> {
-        let now = self.seen.unwrap_or_default();
-        let number = self.tracks.crashes().iter().filter(|at| now.since(**at) < FORGET_AFTER).count();
-        (number > 1).then(|| format!("{} recently rebooted unexpectedly", pluralize(number, "node")))
     }
 
     /// Describes the recent updates, such as `2 nodes were recently rebooted`.
@@ -148,8 +139,7 @@ impl WatchedUpdate {
         match versions.as_slice() {
             [] => "no nodes found yet".to_owned(),
             [(version, _)] => {
-                let crashes = self.describe_crashes().map(|text| format!("; {text}")).unwrap_or_default();
-                format!("no rolling update: {nodes}, all at {version}{crashes}{activity}")
+                format!("no rolling update: {nodes}, all at {version}{activity}")
             }
             mixed => {
                 let mixed = mixed.iter().map(|(version, number)| format!("{number} at {version}"));

@@ -4,7 +4,6 @@ use super::NodeTracker;
 use super::totals::{Basis, Totals};
 use crate::base::ids::NodeName;
 use crate::base::text::natural_cmp;
-use crate::base::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
@@ -19,8 +18,6 @@ pub(super) struct Trackers {
     by_name: ByName,
     #[serde(skip)]
     unfinished: OnceLock<Vec<NodeName>>,
-    #[serde(skip)]
-    crashes: OnceLock<Vec<Stamp>>,
     /// The positions in `by_name`, sorted by role and name.
     #[serde(skip)]
     order: OnceLock<Vec<usize>>,
@@ -36,15 +33,6 @@ impl Trackers {
             unfinished.map(|(name, _)| name.clone()).collect()
         });
         names.iter().filter_map(|name| self.by_name.get(name))
-    }
-
-    /// Returns when each node that was seen to crash came back.
-    pub(super) fn crashes(&self) -> &[Stamp] {
-        self.crashes.get_or_init(|| {
-            let has_crashed =
-                |track: &&NodeTracker| track.updates > 0 && track.has_crashed() && !track.is_unwitnessed;
-            self.by_name.values().filter(has_crashed).filter_map(|track| track.done_at).collect()
-        })
     }
 
     /// Returns the result of `count`, which is cached for the `basis` of the first call.
@@ -82,7 +70,6 @@ impl Deref for Trackers {
 impl DerefMut for Trackers {
     fn deref_mut(&mut self) -> &mut ByName {
         self.unfinished.take();
-        self.crashes.take();
         self.order.take();
         self.totals.take();
         &mut self.by_name

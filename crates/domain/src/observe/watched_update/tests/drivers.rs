@@ -332,7 +332,7 @@ fn reports_unready_critical_pod_as_delay() {
 }
 
 #[test]
-fn uncordoned_reboots_are_reported_as_crashes() {
+fn uncordoned_reboots_are_no_update() {
     let mut sim = Simulation::new(3, 3);
     for name in ["worker-1", "worker-2"] {
         sim.set_unreachable(name);
@@ -342,12 +342,7 @@ fn uncordoned_reboots_are_reported_as_crashes() {
         sim.advance(5);
     }
 
-    let message = "2 nodes recently rebooted unexpectedly";
-    assert_eq!(sim.rolling_update.headline(sim.now).as_deref(), Some(message));
-    assert_eq!(
-        sim.rolling_update.describe_idle(),
-        format!("no rolling update: 6 nodes, all at v1.34.2; {message}")
-    );
+    assert_eq!(sim.rolling_update.headline(sim.now), None);
     assert!(!sim.rolling_update.is_recognized() && sim.rolling_update.timeline.iter().len() == 0);
 
     // The crashed nodes do not count toward a later update.
