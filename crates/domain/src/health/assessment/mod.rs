@@ -8,7 +8,7 @@ mod sources;
 mod tests;
 
 use super::finding::Finding;
-use super::gate::GateId;
+use super::gate::{GateId, STARTUP_GRACE};
 use super::startup::StartupChain;
 use crate::base::ids::NodeName;
 use crate::base::offender::{Offender, OffenderKind};
@@ -26,9 +26,7 @@ pub use sources::{is_isolated, quorum_loss};
 
 /// An assessment is made for every frame, so it lists no more findings than this.
 const MAX_FINDINGS: usize = 50;
-/// How long a pod that has just been created or moved may take to become Ready.
-const POD_GRACE: Duration = Duration::from_secs(30);
-/// The same for an application's pod, which may also wait for a node.
+/// How long an application's new pod may take to become Ready. It may also wait for a node.
 const APPLICATION_GRACE: Duration = Duration::from_mins(2);
 const MAINTENANCE_ONLY_CHECKS: [GateId; 6] = [
     GateId::ControlPlanesAlike,
@@ -210,7 +208,7 @@ fn explains(problem: &Problem, finding: &Finding, node: Option<&NodeName>) -> bo
 
 fn problem_of(seen: &Observations<'_>, finding: &Finding, node: Option<NodeName>) -> Problem {
     let offender = &finding.offender;
-    let grace = if finding.gates.contains(&GateId::Applications) { APPLICATION_GRACE } else { POD_GRACE };
+    let grace = if finding.gates.contains(&GateId::Applications) { APPLICATION_GRACE } else { STARTUP_GRACE };
     let is_new = offender.since.is_some_and(|since| seen.now.since(since) < grace);
     let is_endpoint = offender.kind == OffenderKind::ApiEndpoint;
 

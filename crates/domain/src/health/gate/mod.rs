@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long after a problem appears it may still be due to normal startup.
-const STARTUP_GRACE: Duration = Duration::from_secs(30);
+pub const STARTUP_GRACE: Duration = Duration::from_secs(30);
 
 /// The result of a check. Only `Passed`, `NotApplicable` and `Accepted` let a run continue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -127,6 +127,8 @@ pub struct GateInput {
     pub run_nodes: BTreeSet<NodeName>,
     /// Whether the run reboots the target, which may be meant to repair it.
     pub reboots_target: bool,
+    /// Whether no further reading follows, as in `pitstop check`. A run or the console sees a new pod start.
+    pub is_single_reading: bool,
     pub settings: Settings,
     /// Nodes, heartbeats, the lock and at least the system pods.
     ///
@@ -195,6 +197,7 @@ impl GateInput {
             sibling_nodes: BTreeSet::new(),
             run_nodes: BTreeSet::new(),
             reboots_target: false,
+            is_single_reading: false,
             settings: settings.clone(),
             cluster,
             endpoints: Err(not_watched()),
@@ -322,7 +325,8 @@ impl GateInput {
     /// Fetches the input for the cluster-wide checks. The pods and PDBs of a `watched` state are not listed
     /// again.
     pub async fn fetch_for_check(backends: &Backends, watched: Option<ClusterState>) -> Self {
-        Self::gather(backends, None, false, CheckPurpose::Check, watched).boxed().await
+        let input = Self::gather(backends, None, false, CheckPurpose::Check, watched).boxed().await;
+        Self { is_single_reading: true, ..input }
     }
 
     async fn gather(

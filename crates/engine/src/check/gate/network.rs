@@ -59,7 +59,7 @@ pub(super) fn check_network(input: &GateInput) -> RuleResult {
     let mut offenders = Vec::new();
     for row in nodes.values().filter(|row| must_have_network(input, row)) {
         for daemon in &networks {
-            offenders.extend(cni_offender(daemon, row, pods));
+            offenders.extend(cni_offender(input, daemon, row, pods));
         }
     }
 
@@ -79,7 +79,7 @@ fn must_have_network(input: &GateInput, row: &NodeRow) -> bool {
     !was_down && !input.is_concurrent(&row.name)
 }
 
-fn cni_offender(daemon: &DaemonRow, row: &NodeRow, pods: &Pods) -> Option<Offender> {
+fn cni_offender(input: &GateInput, daemon: &DaemonRow, row: &NodeRow, pods: &Pods) -> Option<Offender> {
     let is_current = |pod: &&Shared<PodRow>| daemon.owns(pod) && pod.deleting.is_none();
     let Some(pod) = pods.on_node(&row.name).iter().find(is_current) else {
         return daemon.placement.includes(row).then(|| {
@@ -89,7 +89,7 @@ fn cni_offender(daemon: &DaemonRow, row: &NodeRow, pods: &Pods) -> Option<Offend
                 .hint(cmd!("kubectl -n {} describe daemonset {}", daemon.namespace, daemon.name))
         });
     };
-    (!pod.ready).then(|| pods::unhealthy_pod_offender(pod))
+    (!pod.ready && !pods::is_starting(input, pod)).then(|| pods::unhealthy_pod_offender(pod))
 }
 
 /// Checks that cluster DNS has a ready endpoint, and that any node-local DNS cache on the target node is

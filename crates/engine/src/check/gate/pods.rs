@@ -4,6 +4,7 @@ use super::{CheckPurpose, GateInput, RuleResult, not_applicable, pass_if_empty};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::cluster::apps::Application;
 use pitstop_domain::cluster::node::platform::Platform;
+use pitstop_domain::health::gate::STARTUP_GRACE;
 use pitstop_domain::{Baseline, GateId, NodeRow, Offender, OffenderKind, PodRow, Pods, cmd};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +28,14 @@ pub(super) fn is_unready(pod: &PodRow) -> bool {
 /// Returns whether the pod should be running but has not been scheduled.
 pub(super) fn is_unscheduled(pod: &PodRow) -> bool {
     pod.node.is_none() && pod.deleting.is_none() && !pod.is_finished() && !pod.is_runner()
+}
+
+/// Returns whether a single check overlooks an unready pod, because it is new and nothing has gone wrong yet.
+pub(super) fn is_starting(input: &GateInput, pod: &PodRow) -> bool {
+    input.is_single_reading
+        && pod.restarts == 0
+        && !super::apps::is_stuck(pod, input.clock)
+        && pod.created.is_some_and(|created| input.clock.since(created) < STARTUP_GRACE)
 }
 
 /// Returns the pod's workload in the format stored in journals, such as `shop/Deployment frontend`.
@@ -69,6 +78,11 @@ fn pod_offender(pod: &PodRow, problem: String) -> Offender {
 fn pod_hint(pod: &PodRow) -> String {
     let namespace = &pod.key.namespace;
     let name = &pod.key.name;
+    // There is no earlier log, and the Events show what it waits for.
+    if pod.restarts == 0 {
+        return cmd!("kubectl -n {} describe pod {}", namespace, name);
+    }
+
     let logs_command = cmd!("kubectl -n {} logs {} --previous", namespace, name);
     if pod.mirror || pod.owner.is_none() {
         return logs_command;
@@ -227,6 +241,8 @@ pub(super) fn check_critical_pods(input: &GateInput) -> RuleResult {
         }
     }
 
+    let starting = failing.extract_if(.., |pod| is_starting(input, pod)).count();
+
     let mut offenders = Vec::new();
     for pod in super::baseline::new_failures(baseline, &failing, pods) {
         offenders.push(unhealthy_pod_offender(pod));
@@ -242,6 +258,9 @@ pub(super) fn check_critical_pods(input: &GateInput) -> RuleResult {
     }
 
     let mut evidence = pluralize(critical.len(), "critical pod");
+    if starting > 0 {
+        evidence.push_str(&format!(", {starting} still starting"));
+    }
     let unscheduled = critical.iter().filter(|pod| is_unscheduled(pod)).count();
     if !include_unscheduled && unscheduled > 0 {
         evidence.push_str(&format!(", {unscheduled} unscheduled"));
@@ -280,8 +299,7 @@ fn describe_other_unready_system_pods(pods: &Pods) -> Vec<String> {
 /// Builds the offender for a pod that is unscheduled or not Ready.
 pub(super) fn unhealthy_pod_offender(pod: &PodRow) -> Offender {
     if is_unscheduled(pod) {
-        let hint = cmd!("kubectl -n {} describe pod {}", pod.key.namespace, pod.key.name);
-        return pod_offender(pod, format!("is not scheduled{}", status_suffix(pod))).hint(hint);
+        return pod_offender(pod, format!("is not scheduled{}", status_suffix(pod)));
     }
     pod_offender(pod, format!("is not Ready{}", status_suffix(pod)))
 }

@@ -201,3 +201,23 @@ fn deserializes_legacy_baseline_format() {
     let text = serde_json::to_string(&new).unwrap();
     assert_eq!(serde_json::from_str::<Baseline>(&text).unwrap(), new);
 }
+
+#[test]
+fn only_a_single_check_overlooks_a_new_pod_that_is_starting() {
+    let new = PodRow {
+        created: Some(Stamp(NOW.0 - 10_000)),
+        restarts: 0,
+        ready_changed: None,
+        ..dns_pod("dns-a", false)
+    };
+    for (pod, is_single_reading, offenders) in [
+        (new.clone(), true, 0),
+        (new.clone(), false, 1),
+        (PodRow { restarts: 1, ..new.clone() }, true, 1),
+        (PodRow { waiting: Some("ErrImagePull".into()), ..new.clone() }, true, 1),
+        (PodRow { created: Some(Stamp(NOW.0 - 40_000)), ..new }, true, 1),
+    ] {
+        let input = GateInput { is_single_reading, ..return_input(Vec::new(), vec![pod.clone()]) };
+        assert_eq!(offender_titles(&input).len(), offenders, "{pod:?}");
+    }
+}
