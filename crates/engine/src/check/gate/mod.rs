@@ -52,6 +52,7 @@ pub use polled::PolledChecks;
 pub use table::{GatePhase, evaluate_checks, gate_names, is_misconfigured, preexisting_problems};
 pub use watched::current_findings;
 
+use pitstop_domain::base::text::prefixed;
 use pitstop_domain::health::gate::Persistence;
 use pitstop_domain::{Failure, Gate, Offender, Verdict};
 
@@ -60,9 +61,13 @@ pub fn failed_gates(gates: &[Gate]) -> Vec<&Gate> {
     gates.iter().filter(|gate| !gate.verdict.allows_progress()).collect()
 }
 
-/// Formats each check as `name: evidence`.
+/// Formats each check as `name: evidence`, with the first Event about its offenders.
 pub(crate) fn describe_gates<'a>(gates: impl IntoIterator<Item = &'a Gate>) -> Vec<String> {
-    gates.into_iter().map(|gate| format!("{}: {}", gate.name, gate.evidence)).collect()
+    let describe = |gate: &Gate| {
+        let event = gate.offenders.iter().find_map(|offender| offender.event.as_ref());
+        format!("{}: {}{}", gate.name, gate.evidence, prefixed("; last Event: ", event))
+    };
+    gates.into_iter().map(describe).collect()
 }
 
 /// Returns whether a check failed in a way that waiting cannot fix.
