@@ -170,6 +170,7 @@ pub fn assess(seen: &Observations<'_>) -> Vec<Problem> {
             None => problems.push(problem_of(seen, finding, node)),
         }
     }
+    add_differences(seen, &mut problems);
     if omitted > 0 {
         let text = format!("{omitted} more findings; to list them, run {}", crate::cmd!("pitstop check"));
         problems.push(Problem::new(ProblemKind::MissingData, Urgency::Pending, text));
@@ -179,6 +180,24 @@ pub fn assess(seen: &Observations<'_>) -> Vec<Problem> {
         (problem.urgency.max(Urgency::Warning), problem.kind, problem.urgency, !is_of_etcd_pod(problem))
     });
     problems
+}
+
+/// Shows with a broken API server how its flags differ from those of its siblings. Alone, that is no fault.
+fn add_differences(seen: &Observations<'_>, problems: &mut [Problem]) {
+    let drift = seen.findings.iter().filter(|finding| finding.gates.contains(&GateId::ControlPlanesAlike));
+    for difference in drift.map(|finding| &finding.offender) {
+        let is_broken = |node: &NodeName| {
+            let log = seen.chains.get(node).and_then(|chain| chain.broken()?.log.as_ref());
+            log.is_some_and(|log| log.name() == difference.name)
+        };
+        for problem in problems.iter_mut() {
+            let is_its_pod =
+                problem.offender.as_ref().is_some_and(|it| it.name.starts_with(&difference.name));
+            if is_its_pod || (problem.is_of_nodes() && problem.nodes.iter().any(is_broken)) {
+                problem.details.insert(0, difference.describe());
+            }
+        }
+    }
 }
 
 /// Without etcd's certificates, a member's static pod is the only evidence that quorum is at risk.
