@@ -3,7 +3,7 @@
 use crate::domain::cluster::etcd::history::EtcdHistory;
 use crate::domain::health::assessment::{Observations, Problem, ProblemKind, assess, group_findings};
 use crate::domain::health::finding::Finding;
-use crate::domain::health::startup::{HostLogLines, NodeReports, StartupChain, Symptom};
+use crate::domain::health::startup::{HostLogLines, NodeReports, StartupChain};
 use crate::domain::{Failure, Liveness, NodeName, OffenderKind, Source};
 use crate::engine::{Backends, GateInput};
 use std::collections::BTreeMap;
@@ -40,6 +40,7 @@ pub(super) async fn assess_with_hosts(
     for problem in problems.iter_mut().filter(|problem| problem.is_of_nodes()) {
         let Some(chain) = problem.nodes.iter().find_map(|node| chains.get(node)) else { continue };
         problem.details.splice(0..0, evidence(chain));
+        problem.host_findings = chain.describe_host();
         for offender in findings.iter_mut().map(|finding| &mut finding.offender) {
             let is_own = matches!(offender.kind, OffenderKind::Node | OffenderKind::EtcdMember)
                 && problem.nodes.iter().any(|node| node.as_str() == offender.name);
@@ -74,16 +75,10 @@ async fn trace(
 
 fn evidence(chain: &StartupChain) -> Vec<String> {
     let mut lines = HostLogLines::reveal_labeled(&chain.errors);
-    // A certain fault explains more than the log of a component that still runs. The text shows only one
-    // line.
-    let is_running = chain.broken().is_some_and(|link| link.symptom == Some(Symptom::Unhealthy));
-    let is_certain = chain.faults.first().is_some_and(|fault| fault.is_fatal);
-    let position = if is_running && is_certain { 0 } else { lines.len() };
-    lines.splice(position..position, chain.describe_host());
-
     if chain.is_unexplained() {
-        lines.push("no recent line of its log explains this".to_owned());
+        lines.insert(0, "no error was recognized in its log".to_owned());
     }
+    lines.extend(chain.describe_host());
     lines.extend(chain.unreadable.as_ref().map(Failure::to_line));
     lines
 }
@@ -103,6 +98,8 @@ pub(super) fn describe(problems: &[Problem]) -> Vec<String> {
             cause.text,
             crate::domain::base::text::prefixed("; ", cause.details.first())
         ));
+        let findings = cause.host_findings.iter().filter(|line| cause.details.first() != Some(line));
+        lines.extend(findings.map(|line| format!("  {line}")));
         lines.extend(cause.next_steps.first().map(|step| format!("  next: {step}")));
     }
     lines

@@ -210,10 +210,15 @@ pub fn explanation(chain: &StartupChain) -> Vec<(Tone, String)> {
 }
 
 pub fn evidence(chain: &StartupChain) -> Vec<(Tone, String)> {
+    let log = HostLogLines::reveal(&chain.errors).iter().cloned();
     let mut lines: Vec<_> = chain.describe_host().into_iter().map(|line| (Tone::Warn, line)).collect();
-    lines.extend(HostLogLines::reveal(&chain.errors).iter().map(|line| (Tone::Strong, line.clone())));
     if chain.is_unexplained() {
-        lines.push((Tone::Muted, "No recent line of its log explains this".to_owned()));
+        let tail = if chain.errors.is_empty() { "" } else { ", which ends with:" };
+        lines.push((Tone::Muted, format!("No error was recognized in its log{tail}")));
+        lines.extend(log.map(|line| (Tone::Muted, line)));
+    } else {
+        let after_cause = usize::from(chain.cause().is_some());
+        lines.splice(after_cause..after_cause, log.map(|line| (Tone::Strong, line)));
     }
     lines.extend(chain.unreadable.iter().map(|failure| (Tone::Warn, failure.to_line())));
     lines

@@ -111,6 +111,9 @@ pub struct Problem {
     pub nodes: Vec<NodeName>,
     /// The errors and the symptoms that belong to the problem.
     pub details: Vec<String>,
+    /// Those of `details` that were found on the host, for a front end that shows only the first.
+    #[serde(skip)]
+    pub host_findings: Vec<String>,
     pub next_steps: Vec<String>,
     /// How the state of the node or member is known.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -128,6 +131,7 @@ impl Problem {
             text,
             nodes: Vec::new(),
             details: Vec::new(),
+            host_findings: Vec::new(),
             next_steps: Vec::new(),
             sighting: None,
             offender: None,

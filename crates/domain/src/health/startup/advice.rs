@@ -8,36 +8,41 @@ use crate::cluster::next_boot::{Difference, NextBoot, Topic};
 const MAX_FAULTS: usize = 3;
 
 impl StartupChain {
-    /// Keeps the differences from the next boot that can also explain a failure in this one.
+    /// Adds what was found on the host. A finding counts as the cause only if the quoted error names it.
     pub fn set_faults(&mut self, next_boot: &NextBoot) {
-        let Some(link) = self.broken() else { return };
-        let has_exited = link.symptom == Some(Symptom::Exits);
-        let is_pod = !matches!(link.log, Some(HostLog::Unit(_))) || link.symptom == Some(Symptom::NotStarted);
-        let is_relevant = |difference: &&Difference| match difference.topic {
-            _ if matches!(link.symptom, Some(Symptom::Stopped | Symptom::Disabled | Symptom::Masked)) => {
-                false
-            }
-            Topic::File | Topic::Certificate => difference.is_fatal,
-            Topic::Space => true,
-            Topic::Manifest | Topic::Image => is_pod,
-            Topic::Server | Topic::HostName => !is_pod && !has_exited,
-            Topic::Swap => !is_pod && has_exited,
-            Topic::Unit => difference.subject == link.name,
-            Topic::Change | Topic::Mount | Topic::Kernel => false,
+        if self.broken().is_none() {
+            return;
+        }
+
+        let is_named = |fault: &Difference| {
+            // A component's own name is in most of its errors.
+            !matches!(fault.topic, Topic::Unit | Topic::Change)
+                && fault.subject.rsplit(' ').next().is_some_and(|name| self.errors.mentions(name))
         };
-        self.faults = next_boot.differences.iter().filter(is_relevant).take(MAX_FAULTS).cloned().collect();
+        let mut faults = next_boot.differences.clone();
+        faults.sort_by_key(|fault| !is_named(fault));
+        faults.truncate(MAX_FAULTS);
+        self.is_first_fault_named = !self.is_log_tail && faults.first().is_some_and(is_named);
+        self.faults = faults;
+    }
+
+    /// Returns the finding that the quoted error names.
+    pub fn cause(&self) -> Option<&Difference> {
+        self.faults.first().filter(|_| self.is_first_fault_named)
     }
 
     /// Describes the host's faults, and what its boot has changed. Unlike log lines, these may be stored.
     pub fn describe_host(&self) -> Vec<String> {
-        let mut lines: Vec<String> = self.faults.iter().map(ToString::to_string).collect();
+        let mut lines = Vec::from_iter(self.cause().map(ToString::to_string));
+        let others = self.faults.iter().skip(lines.len());
+        lines.extend(others.map(|fault| format!("also found: {}", fault.with_hint())));
         if !self.changes.is_empty() {
             lines.push(format!("changed by this boot: {}", self.changes.join("; ")));
         }
         lines
     }
 
-    /// Returns whether the log was read, and neither it nor the host's state explains the broken link.
+    /// Returns whether the log was read, and none of its lines is known to explain the broken link.
     pub fn is_unexplained(&self) -> bool {
         let needs_reason = |link: &Link| {
             matches!(
@@ -45,10 +50,11 @@ impl StartupChain {
                 Some(Symptom::Exits | Symptom::Hangs | Symptom::NotStarted | Symptom::Unhealthy)
             )
         };
-        self.broken().is_some_and(needs_reason)
-            && self.errors.is_empty()
-            && self.faults.is_empty()
-            && self.unreadable.is_none()
+        self.broken().is_some_and(needs_reason) && !self.has_quoted_error() && self.unreadable.is_none()
+    }
+
+    fn has_quoted_error(&self) -> bool {
+        !self.errors.is_empty() && !self.is_log_tail
     }
 
     /// Returns the next step, or `None` if the chain shows nothing to act on.
@@ -66,7 +72,6 @@ impl StartupChain {
             Symptom::StaleStatus => {
                 format!("wait 2 minutes; if it is still not Ready, run sudo systemctl restart {unit}")
             }
-            _ if !self.faults.is_empty() => for_fault(&self.faults[0]),
             Symptom::Unresponsive => {
                 format!("read sudo journalctl -u {unit} -n 50, then run sudo systemctl restart {unit}")
             }
@@ -78,12 +83,19 @@ impl StartupChain {
                 "check the connection to the other members: port 2380, firewall and peer certificates"
                     .to_owned()
             }
-            Symptom::Hangs if self.errors.is_empty() => {
+            Symptom::Hangs if !self.has_quoted_error() => {
                 format!("see what it waits for with systemctl list-jobs and systemctl status {unit}")
             }
-            Symptom::NotStarted => "check its manifest and its image".to_owned(),
-            Symptom::Exits | Symptom::Hangs | Symptom::Unhealthy => {
-                let goal = if self.errors.is_empty() { "read" } else { "fix the error in" };
+            // A pod that was not started has no log of its own.
+            Symptom::NotStarted if matches!(link.log, Some(HostLog::Container { .. })) => {
+                "read the kubelet's log: sudo journalctl -u kubelet -n 50".to_owned()
+            }
+            Symptom::NotStarted | Symptom::Exits | Symptom::Hangs | Symptom::Unhealthy => {
+                let goal = if self.has_quoted_error() && self.cause().is_none() {
+                    "fix the error in"
+                } else {
+                    "read"
+                };
                 match link.log.as_ref() {
                     Some(HostLog::Unit(unit)) => format!("{goal} the log: sudo journalctl -u {unit} -n 50"),
                     Some(HostLog::Container { container, .. }) => {
@@ -93,7 +105,8 @@ impl StartupChain {
                 }
             }
         };
-        Some(format!("on {node}, {step}"))
+        let repair = self.cause().map(|fault| format!("{}; then ", for_fault(fault))).unwrap_or_default();
+        Some(format!("on {node}, {repair}{step}"))
     }
 }
 

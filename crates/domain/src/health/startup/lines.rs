@@ -36,6 +36,13 @@ impl HostLogLines {
         self.lines.is_empty()
     }
 
+    /// Returns whether a line has `name` as a word, as a path, or as the directory of a path.
+    pub(super) fn mentions(&self, name: &str) -> bool {
+        let words = self.lines.iter().flat_map(|line| line.split([' ', '"', '\'', '\\', '=', ',', '(', ')']));
+        let mut ends = words.filter_map(|word| word.strip_prefix(name));
+        ends.any(|end| matches!(end, "" | ":" | ".") || end.starts_with('/'))
+    }
+
     /// Returns the lines for the operator's screen.
     pub fn reveal(log: &Self) -> &[String] {
         &log.lines

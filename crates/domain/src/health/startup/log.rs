@@ -92,6 +92,14 @@ impl TimedLog {
         )
     }
 
+    /// Quotes the last lines, whatever they are.
+    pub(super) fn tail(&self) -> HostLogLines {
+        let last = &self.entries[self.entries.len().saturating_sub(MAX_QUOTES)..];
+        let quote =
+            |it: &Entry| Quote { weight: Weight::Symptom, text: it.text.clone(), age: it.age, count: 1 };
+        self.format(&last.iter().map(quote).collect::<Vec<_>>())
+    }
+
     /// Returns whether etcd has ended while it was reading its database, its snapshot or its write-ahead log.
     pub(super) fn shows_damaged_data(&self) -> bool {
         const SIGNS: [&str; 6] = [

@@ -247,11 +247,16 @@ pub struct StartupChain {
     /// The lines that explain the broken link, each with its age.
     #[serde(skip)]
     pub errors: HostLogLines,
+    /// Whether `errors` are just the last lines of the log, because none was recognized.
+    #[serde(skip)]
+    pub is_log_tail: bool,
     /// Why the host or the log could not be read.
     pub unreadable: Option<Failure>,
-    /// What is wrong with the host's files and settings, and may explain the broken link.
+    /// What is wrong with the host's files and settings.
     #[serde(default)]
     pub faults: Vec<Difference>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_first_fault_named: bool,
     /// How the host differs from what it was before its last reboot.
     #[serde(default)]
     pub changes: Vec<String>,
@@ -282,7 +287,9 @@ impl StartupChain {
             links,
             errors: HostLogLines::default(),
             unreadable: None,
+            is_log_tail: false,
             faults: Vec::new(),
+            is_first_fault_named: false,
             changes: Vec::new(),
         }
     }
@@ -310,7 +317,7 @@ impl StartupChain {
             if !errors.is_empty() || link.symptom == Some(Symptom::NotStarted) {
                 *link = Link { log: Some(source), ..link.clone().not_started() };
                 self.errors = errors;
-                return;
+                return self.quote_tail_if_unexplained(kubelet);
             }
         }
 
@@ -329,6 +336,16 @@ impl StartupChain {
             ) => log.current_errors(),
             _ => HostLogLines::default(),
         };
+        if let Some(log) = own {
+            self.quote_tail_if_unexplained(log);
+        }
+    }
+
+    fn quote_tail_if_unexplained(&mut self, log: &TimedLog) {
+        if self.is_unexplained() {
+            self.errors = log.tail();
+            self.is_log_tail = true;
+        }
     }
 
     /// Withdraws the check mark of the Ready condition, for a node that has since been seen down.

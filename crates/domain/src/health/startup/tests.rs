@@ -213,3 +213,43 @@ fn kubelet_that_renews_its_lease_is_not_called_silent() {
         assert_eq!(chain.broken().and_then(|link| link.symptom), Some(symptom));
     }
 }
+
+/// Returns the chain of a node whose etcd has exited after it logged `line`.
+fn after_exit_of_etcd(line: &str) -> StartupChain {
+    let reading = StartupReading { etcd: Some(pod("etcd", false, 3)), ..booted(900) };
+    let reports = NodeReports::of_row(&NodeRow::placeholder("cp-1".into()));
+    let mut chain = StartupChain::new(&reading, &reports, Stamp(0));
+    chain.quote(Some(&TimedLog::from_container("etcd", line, Stamp(0))), None);
+    chain
+}
+
+#[test]
+fn fault_of_the_host_leads_only_if_the_error_names_it() {
+    use crate::cluster::next_boot::{NextBoot, Topic};
+
+    let full = Difference::new(Topic::Space, "the file system /boot", "is full", "free some space");
+    let next_boot =
+        NextBoot { differences: vec![Difference { is_fatal: true, ..full }], ..NextBoot::default() };
+    for (line, leads) in [
+        ("flag provided but not defined: -old", false),
+        ("panic: open /etc/bootstrap.conf: permission denied", false),
+        ("panic: write /boot/etcd/db: no space left on device", true),
+    ] {
+        let mut chain = after_exit_of_etcd(line);
+        chain.set_faults(&next_boot);
+
+        let step = chain.next_step(&"cp-1".into()).expect("advice");
+        assert_eq!(
+            (step.contains("free some space"), step.contains("/var/log/pods")),
+            (leads, true),
+            "{step}"
+        );
+        assert_eq!(chain.faults.len(), 1);
+    }
+}
+
+#[test]
+fn log_without_a_recognized_error_is_quoted_from_its_end() {
+    let chain = after_exit_of_etcd("starting\nthe moon is in the wrong phase");
+    assert!(chain.is_unexplained() && !chain.errors.is_empty());
+}
