@@ -60,23 +60,45 @@ pub(super) async fn fetch_bundled_images(
     Ok(images)
 }
 
-/// Reports the extra flags that the target's etcd rejects. kubeadm writes the manifest anew, with these
-/// flags.
-async fn removed_etcd_flags(backends: &Backends, target: Version) -> Result<Vec<Offender>, Error> {
-    let config = backends.cluster.fetch_config_map("kube-system", "kubeadm-config").await?;
-    let config = config.and_then(|mut map| map.remove("ClusterConfiguration")).unwrap_or_default();
-    let flags: Vec<String> = match yaml_field(&config, "/etcd/local/extraArgs") {
+/// Returns the names of a component's extra flags. kubeadm puts them into each manifest that it writes.
+fn extra_flags(config: &str, component: &str) -> Vec<String> {
+    match yaml_field(config, &format!("/{component}/extraArgs")) {
         Some(Value::Object(map)) => map.keys().map(|name| sanitize(name)).collect(),
         Some(Value::Array(list)) => {
             list.iter().filter_map(|flag| flag["name"].as_str()).map(sanitize).collect()
         }
         _ => Vec::new(),
-    };
-    let pinned = yaml_field(&config, "/etcd/local/imageTag")
+    }
+}
+
+/// Names the extra flags of the control plane. Nothing here knows whether a new minor version still has them.
+fn unchecked_flags(config: &str, target: Version) -> Vec<String> {
+    let current =
+        yaml_field(config, "/kubernetesVersion").and_then(|it| Version::parse_lenient(it.as_str()?));
+    if current.is_some_and(|current| current.minor == target.minor) {
+        return Vec::new();
+    }
+
+    let mut warnings = Vec::new();
+    for component in ["apiServer", "controllerManager", "scheduler"] {
+        let flags = extra_flags(config, component).join(", --");
+        if !flags.is_empty() {
+            warnings.push(format!(
+                "not checked: whether {target} accepts --{flags} ({component}.extraArgs in kubeadm-config); \
+                 look for removed flags in its release notes"
+            ));
+        }
+    }
+    warnings
+}
+
+/// Reports the extra flags that the target's etcd rejects.
+fn removed_etcd_flags(config: &str, target: Version) -> Vec<Offender> {
+    let pinned = yaml_field(config, "/etcd/local/imageTag")
         .and_then(|tag| parse_version(tag.as_str()?.trim_start_matches('v')));
 
     let mut offenders = Vec::new();
-    for flag in flags {
+    for flag in extra_flags(config, "etcd/local") {
         let Some(etcd) = etcd_that_rejects(&flag, target) else { continue };
         if pinned.is_none() || pinned >= parse_version(&format!("{etcd}.0")) {
             let problem = format!("passes --{flag} to etcd, which prevents etcd {etcd} from starting");
@@ -87,7 +109,7 @@ async fn removed_etcd_flags(backends: &Backends, target: Version) -> Result<Vec<
             );
         }
     }
-    Ok(offenders)
+    offenders
 }
 
 /// Returns the value at a JSON pointer in a YAML document.
@@ -109,8 +131,12 @@ pub async fn plan_upgrade(
         Err(warning) => warnings.push(warning),
     }
 
+    let config = backends.cluster.fetch_config_map("kube-system", "kubeadm-config").await?;
+    let config = config.and_then(|mut map| map.remove("ClusterConfiguration")).unwrap_or_default();
+    warnings.extend(unchecked_flags(&config, target));
+
     let mut gates = evaluate_rules(&versions, nodes, target, now());
-    let mut removed = removed_etcd_flags(backends, target).await?;
+    let mut removed = removed_etcd_flags(&config, target);
     if let Some(gate) = gates.iter_mut().find(|gate| gate.name == GateId::EtcdUpgrade && !removed.is_empty())
     {
         removed.append(&mut gate.offenders);
@@ -285,6 +311,15 @@ async fn host_offenders(hosts: Hosts, row: NodeRow, target: Version, allows_v1: 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn extra_flags_are_named_without_their_values_before_a_new_minor_version() {
+        let config =
+            "kubernetesVersion: v1.32.3\napiServer: {extraArgs: [{name: cloud-provider, value: PLANTED}]}";
+        let warnings = unchecked_flags(config, Version { minor: 33, patch: 4 }).concat();
+        assert!(warnings.contains("--cloud-provider") && !warnings.contains("PLANTED"), "{warnings}");
+        assert!(unchecked_flags(config, Version { minor: 32, patch: 9 }).is_empty());
+    }
 
     #[test]
     fn cgroup_v1_setting_is_parsed_as_yaml() {
