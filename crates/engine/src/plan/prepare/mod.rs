@@ -177,6 +177,7 @@ pub async fn prepare(
 
     if !matches!(caller, Caller::Unattended) && !is_query {
         checks::evaluate(backends, &mut prepared, caller).boxed().await?;
+        note_unsteady_quorum(&mut prepared);
     }
     if health_options::disrupts_nodes(&prepared.plan) {
         let cluster =
@@ -195,4 +196,23 @@ pub async fn prepare(
         prepared.estimate = Some(estimate_plan(backends, &prepared.plan, roll).boxed().await?);
     }
     Ok(prepared)
+}
+
+/// The policy and the checks read etcd at different times. If they differ, a plan must not state both as facts.
+fn note_unsteady_quorum(prepared: &mut Prepared) {
+    let etcd = prepared.facts.cluster.etcd.as_ref();
+    let Some(quorum) = etcd.and_then(|etcd| etcd.quorum()) else { return };
+    let Some(member) = etcd.zip(prepared.plan.nodes.first()).and_then(|(etcd, node)| etcd.member_on(node))
+    else {
+        return;
+    };
+
+    let has_passed =
+        |gate: &&mut Gate| gate.name == GateId::EtcdQuorum && gate.verdict == pitstop_domain::Verdict::Passed;
+    if let Some(gate) = prepared.checks.iter_mut().find(has_passed).filter(|_| !quorum.can_lose(member)) {
+        gate.evidence = format!(
+            "two readings differ, so the members may be overloaded; first {} of {} were healthy, and now {}",
+            quorum.healthy, quorum.voters, gate.evidence
+        );
+    }
 }
