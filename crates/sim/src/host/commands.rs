@@ -224,6 +224,7 @@ impl Host {
             }
             ["-c", _, storage::RECEIVER, rest @ ..] => self.storage_command(storage::RECEIVER, rest, caller),
             ["-c", _, "pitstop-next-boot", queries @ ..] => self.answer_boot_queries(queries, caller),
+            ["-c", _, "pitstop-connect", addresses @ ..] => self.connect(addresses),
             ["-c", _, "pitstop-status", directory, offset] => self.patch_status(directory, offset),
             ["-ec", _, "pitstop-preview", .., version] => kubeadm::preview_images(self, version),
             ["-c", line, ..] if line.contains("madison kubeadm") => packages::list_available_versions(line),

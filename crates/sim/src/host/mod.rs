@@ -12,6 +12,7 @@ mod next_boot;
 mod packages;
 mod patch;
 mod pending_reboot;
+mod pod_network;
 mod server;
 mod shell;
 pub(crate) mod startup;
@@ -38,6 +39,7 @@ pub(crate) use commands::Output;
 pub use files::Files;
 use packages::Software;
 pub use patch::PatchRun;
+pub use pod_network::Forwarding;
 
 /// The uptime of a machine when the simulation starts.
 const INITIAL_UPTIME: Duration = Duration::from_hours(41 * 24 + 7);
@@ -90,6 +92,7 @@ pub struct HostFaults {
     pub no_logins_while_stopping: bool,
     /// `sshd` rejects port forwarding.
     pub forwarding_prohibited: bool,
+    pub forwarding: Forwarding,
     /// A kexec kernel is loaded, so a reboot would use kexec.
     pub kexec_loaded: bool,
     /// `/run/nextroot` exists, so a reboot would be a soft reboot.
@@ -216,6 +219,9 @@ impl Host {
             let mut faults = faults.lock();
             if let Some(fault) = faults.breaks_at_boot.take() {
                 fault.begin(node.clone(), breakage.clone(), etcd.clone(), pace);
+            }
+            if faults.forwarding == Forwarding::DropsAfterBoot {
+                faults.forwarding = Forwarding::Drops;
             }
             // `/run` is a tmpfs.
             faults.reboot_required = false;
