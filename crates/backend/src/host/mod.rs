@@ -28,6 +28,7 @@ mod privilege;
 mod prompts;
 mod proxy_command;
 mod quote;
+mod reach;
 mod readiness;
 mod reboot;
 mod reboot_required;

@@ -54,6 +54,7 @@ mod node_status;
 mod observe;
 mod other_tools;
 mod owners;
+mod pod_addresses;
 mod pods;
 mod port_forward;
 mod probe;

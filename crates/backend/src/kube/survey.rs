@@ -15,7 +15,8 @@ use std::time::Duration;
 const LEADER_ELECTED_COMPONENTS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
 const SYSTEM_NAMESPACE: &str = "kube-system";
 const DNS_SERVICE: &str = "kube-dns";
-const DNS_SELECTORS: [&str; 2] = ["k8s-app=kube-dns", "dns.operator.openshift.io/owning-dns=default"];
+pub(super) const DNS_SELECTORS: [&str; 2] =
+    ["k8s-app=kube-dns", "dns.operator.openshift.io/owning-dns=default"];
 
 /// A ready endpoint of a Service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -19,6 +19,7 @@ pub mod next_boot;
 pub mod node;
 pub mod operators;
 pub mod pod;
+pub mod pod_network;
 pub mod power;
 pub mod scheduling;
 pub mod sighting;

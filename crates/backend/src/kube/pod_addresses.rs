@@ -1,0 +1,71 @@
+//! Finds addresses in the pod network. Rows omit them, because every pod has another.
+
+use super::Cluster;
+use super::request::ApiRequest;
+use crate::Result;
+use pitstop_domain::NodeName;
+use pitstop_domain::cluster::pod_network::PodAddress;
+use serde_json::Value;
+use std::net::{IpAddr, SocketAddr};
+
+/// For a pod that declares no port. Its refusal shows that the packets arrive.
+const UNUSED_PORT: u16 = 65_530;
+const DNS_PORT: u16 = 53;
+
+impl Cluster {
+    /// Lists one Ready pod of each workload on `node`, starting with the DaemonSets.
+    pub async fn list_pod_addresses(&self, node: &NodeName) -> Result<Vec<PodAddress>> {
+        let request = ApiRequest::list("list pods", "/api/v1/pods".into())
+            .query("fieldSelector", &format!("spec.nodeName={node}"));
+        let objects: Vec<Value> = self.fetch_items(&request).await?;
+
+        let mut pods: Vec<PodAddress> = objects.iter().filter_map(pod_address).collect();
+        pods.sort_by_cached_key(|pod| (!pod.is_daemon, pod.workload.clone()));
+        pods.dedup_by(|first, second| first.workload == second.workload);
+        Ok(pods)
+    }
+
+    /// Returns the address of the cluster DNS Service, if there is one.
+    pub async fn fetch_dns_address(&self) -> Result<Option<SocketAddr>> {
+        for labels in super::survey::DNS_SELECTORS {
+            let request = ApiRequest::get("find the cluster DNS Service", "", "/api/v1/services".into());
+            let services: Vec<Value> = self.fetch_items(&request.query("labelSelector", labels)).await?;
+
+            let serves_dns =
+                |service: &&Value| tcp_ports(&service["spec"], "port").any(|port| port == DNS_PORT);
+            if let Some(ip) =
+                services.iter().filter(serves_dns).find_map(|it| parse_ip(&it["spec"]["clusterIP"]))
+            {
+                return Ok(Some(SocketAddr::new(ip, DNS_PORT)));
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn pod_address(object: &Value) -> Option<PodAddress> {
+    let row = super::pod_row(object)?;
+    let stays = row.is_active() && !row.runs_to_completion() && !row.is_pitstop();
+    if !row.ready || !stays || object["spec"]["hostNetwork"] == true {
+        return None;
+    }
+
+    let containers = object["spec"]["containers"].as_array()?;
+    let port = containers.iter().find_map(|container| tcp_ports(container, "containerPort").next());
+    Some(PodAddress {
+        node: row.node.clone()?,
+        workload: format!("{}/{}", row.key.namespace, row.application()),
+        is_daemon: row.is_daemon(),
+        address: SocketAddr::new(parse_ip(&object["status"]["podIP"])?, port.unwrap_or(UNUSED_PORT)),
+    })
+}
+
+fn parse_ip(value: &Value) -> Option<IpAddr> {
+    value.as_str()?.parse().ok()
+}
+
+fn tcp_ports<'a>(holder: &'a Value, field: &'a str) -> impl Iterator<Item = u16> + 'a {
+    let ports = holder["ports"].as_array().into_iter().flatten();
+    let over_tcp = ports.filter(|port| port["protocol"].as_str().is_none_or(|protocol| protocol == "TCP"));
+    over_tcp.filter_map(move |port| port[field].as_u64()?.try_into().ok())
+}

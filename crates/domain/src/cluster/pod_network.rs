@@ -1,0 +1,76 @@
+//! The paths through the pod network that are tested before and after a node's maintenance.
+
+use crate::base::ids::NodeName;
+use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
+
+/// A Ready pod with an address in the pod network.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PodAddress {
+    pub node: NodeName,
+    /// As `namespace/name`.
+    pub workload: String,
+    pub is_daemon: bool,
+    pub address: SocketAddr,
+}
+
+/// A path from a host to a workload. It names no pod, because a reboot changes names and addresses.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PodPath {
+    pub from: NodeName,
+    /// The node of the pod, or `None` for the Service of cluster DNS.
+    pub to: Option<NodeName>,
+    pub workload: String,
+}
+
+impl PodPath {
+    pub fn to_pod(from: &NodeName, pod: &PodAddress) -> Self {
+        Self { from: from.clone(), to: Some(pod.node.clone()), workload: pod.workload.clone() }
+    }
+
+    pub fn to_dns(from: &NodeName) -> Self {
+        Self { from: from.clone(), to: None, workload: "cluster DNS".to_owned() }
+    }
+
+    pub fn direction(&self, node: &NodeName) -> Direction {
+        match &self.to {
+            None => Direction::Dns,
+            Some(to) if to == node => Direction::Inbound,
+            Some(_) => Direction::Outbound,
+        }
+    }
+}
+
+/// Where a path leads, as seen from the node under maintenance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Direction {
+    Inbound,
+    Outbound,
+    Dns,
+}
+
+impl Direction {
+    pub const ALL: [Self; 3] = [Self::Inbound, Self::Outbound, Self::Dns];
+
+    pub fn destination(self) -> &'static str {
+        match self {
+            Self::Inbound => "its pods",
+            Self::Outbound => "other pods",
+            Self::Dns => "DNS",
+        }
+    }
+}
+
+/// The pod network of a node before its drain.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetworkBaseline {
+    pub working: Vec<PodPath>,
+    /// Whether the node had no pod to connect to.
+    pub was_empty: bool,
+}
+
+impl NetworkBaseline {
+    pub fn paths(&self, node: &NodeName, direction: Direction) -> Vec<PodPath> {
+        self.working.iter().filter(|path| path.direction(node) == direction).cloned().collect()
+    }
+}
