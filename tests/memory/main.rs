@@ -27,6 +27,7 @@ mod node_return;
 mod node_state;
 mod overdue_lock;
 mod owners;
+mod pod_network;
 mod prepare;
 mod probes;
 mod rbac;

@@ -118,7 +118,7 @@ async fn the_leader_is_patched_backed_up_and_rebooted_under_the_shipped_roles() 
     let text = outcomes(&view);
     assert!(text.contains("is now the leader") && text.contains("/etc/kubernetes"), "{text}");
     assert!(!text.contains("Warned"), "{text}");
-    assert_eq!(pod_nodes(&env), ["cp-1"]);
+    assert_eq!(pod_nodes(&env), ["cp-1"; 2], "the second pod tests the network after the boot");
     let patches = env.sim.host("cp-1").expect("a host").patch_runs();
     assert!(matches!(&patches[..], [patch] if patch.in_unit && patch.status == Some(0)), "{patches:?}");
 }
@@ -344,7 +344,7 @@ async fn a_deleted_pod_is_replaced_and_other_pods_are_never_deleted() {
     let pod = env.host_pods().remove(0);
     env.sim.store().remove(&PODS, "kube-system", pod["metadata"]["name"].as_str().expect("a name"));
     assert_done(&env, &run.finish().await.0);
-    assert_eq!(pod_nodes(&env), ["worker-1", "worker-1"]);
+    assert_eq!(pod_nodes(&env), ["worker-1"; 3], "the third pod tests the network after the boot");
 
     let claimed = TemporaryChange::HostPod {
         node: "cp-1".into(),

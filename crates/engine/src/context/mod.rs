@@ -150,6 +150,7 @@ impl RunContext {
     pub fn roll_context(&self, siblings: Arc<RollState>) -> RollContext {
         let nodes = self.plan.roll.iter().flat_map(|roll| &roll.nodes);
         siblings.workers.get_or_init(|| nodes.filter(|node| node.group != RollGroup::ControlPlane).count());
+        siblings.nodes.get_or_init(|| self.plan.nodes.iter().cloned().collect());
         let hand_over = self.hand_over.clone();
         let copier = self.copier.get().cloned();
         let doubts = Arc::clone(&self.doubts);

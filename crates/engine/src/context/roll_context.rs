@@ -7,12 +7,16 @@ use crate::store::copier::Copier;
 use crate::store::lock::LeaseRenewer;
 use parking_lot::Mutex;
 use pitstop_domain::cluster::apps::{AppBefore, Application};
+use pitstop_domain::cluster::pod_network::PodPath;
 use pitstop_domain::run::policy::WrapUp;
 use pitstop_domain::{Baseline, NodeName, RunId, Stamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio_util::sync::CancellationToken;
+
+/// Each of these nodes costs every later one a list of pods. A fault that spreads is on all of them.
+const MAX_UNTESTED_NETWORKS: usize = 3;
 
 /// The state of a roll that its node runs can access.
 #[derive(Default)]
@@ -29,6 +33,10 @@ pub struct RollState {
     accepted: Mutex<BTreeMap<String, String>>,
     /// The number of workers in the roll, to which a percentage of `--max-unavailable` refers.
     pub(crate) workers: std::sync::OnceLock<usize>,
+    pub(crate) nodes: std::sync::OnceLock<BTreeSet<NodeName>>,
+    /// See [`Checkpoint::untested_networks`].
+    untested_networks: Mutex<BTreeMap<NodeName, Vec<PodPath>>>,
+    pub(crate) has_unsaved_networks: AtomicBool,
     /// Whether every node has been started.
     pub(crate) is_queue_empty: AtomicBool,
     /// The first pass of the roll's final check, made while the last node was verified.
@@ -113,6 +121,25 @@ impl RollState {
         self.apps.lock().endpoints = checkpoint.endpoints;
         *self.accepted.lock() = checkpoint.accepted_on_resume;
         *self.took_over.lock() = checkpoint.took_over;
+        *self.untested_networks.lock() = checkpoint.untested_networks;
+    }
+
+    pub(crate) fn untested_networks(&self) -> BTreeMap<NodeName, Vec<PodPath>> {
+        self.untested_networks.lock().clone()
+    }
+
+    pub(crate) fn defer_network_test(&self, node: &NodeName, paths: Vec<PodPath>) {
+        let mut untested = self.untested_networks.lock();
+        if untested.len() >= MAX_UNTESTED_NETWORKS {
+            untested.pop_first();
+        }
+        untested.insert(node.clone(), paths);
+        self.has_unsaved_networks.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn close_network_test(&self, node: &NodeName) {
+        self.untested_networks.lock().remove(node);
+        self.has_unsaved_networks.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn set_initial_boots(&self, boots: BTreeMap<NodeName, String>) {

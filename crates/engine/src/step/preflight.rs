@@ -56,6 +56,9 @@ pub(crate) async fn run_preflight(ctx: &StepContext) -> StepResult {
         Box::pin(crate::step::own_node::plan_departure(ctx)).await?;
         report_existing_problems(ctx, &input).await;
     }
+    Box::pin(super::pod_network::record(ctx, &input)).await?;
+    // The drain would move more pods to a node that is cut off.
+    Box::pin(super::pod_network::test_earlier_nodes(ctx)).await?;
     save_baseline(ctx, &input)?;
     ensure_not_patched_elsewhere(ctx, &input)?;
 

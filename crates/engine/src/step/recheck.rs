@@ -26,6 +26,7 @@ const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
 /// Reruns the checks, verifies the node's cordon, the snapshot's age and etcd leadership, and records when
 /// the checks ran.
 pub(crate) async fn run_recheck(ctx: &StepContext) -> StepResult {
+    Box::pin(super::pod_network::test_earlier_nodes(ctx)).await?;
     Box::pin(super::backup::refresh_snapshot(ctx)).await?;
     ctx.set_status("rerunning checks");
 

@@ -12,6 +12,7 @@ use crate::check::gate::{
 use crate::context::run_state::StabilitySnapshot;
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Timing;
+use pitstop_domain::base::text::prefixed;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::health::startup::NodeReports;
 use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Stamp, Step, StepKind, cmd};
@@ -45,6 +46,7 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
     let mut timer = ReadyTimer::new(ctx.checkpoint().returned, ctx.shared.seen_ready.lock().take());
     let mut evidence: Option<ReturnEvidence> = None;
     let mut trace = super::boot_trace::BootTrace::new(ctx);
+    let mut network = super::pod_network::NetworkCheck::new(ctx);
     let started = Instant::now();
 
     // No sample from before the node's return may count.
@@ -57,7 +59,7 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
         let purpose =
             CheckPurpose::Return { checkpoint, steady: steady.clone(), concurrent: concurrent_nodes(ctx) };
         let began = Instant::now();
-        let (input, gates) = evaluate_checks(ctx, purpose, &mut details).await?;
+        let (input, mut gates) = evaluate_checks(ctx, purpose, &mut details).await?;
         ensure_node_exists(ctx, &input)?;
         timer.observe(input.target());
 
@@ -76,11 +78,17 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
             }
         }
 
+        // Until the other checks pass, a pod may still have the address of the previous boot.
+        let evaluated = Instant::now();
+        if failed_gates(&gates).is_empty() {
+            gates.extend(Box::pin(network.verify(&input)).await);
+        }
+
         let failing = failed_gates(&gates);
         if failing.is_empty() {
             let unproven =
                 remaining_stability_wait(ctx, &input, began.saturating_duration_since(timer.since));
-            let first = *passed_since.get_or_insert_with(Instant::now);
+            let first = *passed_since.get_or_insert(evaluated);
             if steady.is_some() && began >= first + interval && unproven.is_none() {
                 if let Some((evidence, row)) = evidence.as_mut().zip(input.target())
                     && depends_on_heartbeats(ctx, &input, row)
@@ -98,7 +106,9 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
                 }
 
                 let qualifier = format!(" twice, {} apart", format_duration(first.elapsed()));
-                return conclude(ctx, &input, summarize_passed(&gates, &qualifier), last_warning).await;
+                let tested = prefixed("; ", Box::pin(network.finish()).await);
+                return conclude(ctx, &input, summarize_passed(&gates, &qualifier) + &tested, last_warning)
+                    .await;
             }
 
             steady.get_or_insert_with(|| Box::new(StabilitySnapshot::capture(&input)));

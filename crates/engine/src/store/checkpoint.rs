@@ -3,6 +3,7 @@
 use super::journal::LARGE_RUN;
 use pitstop_domain::cluster::apps::AppBefore;
 use pitstop_domain::cluster::node::baseline::NodeBaseline;
+use pitstop_domain::cluster::pod_network::{NetworkBaseline, PodPath};
 use pitstop_domain::observe::block_log::BlockLog;
 use pitstop_domain::observe::impact::Impact;
 use pitstop_domain::run::change::RecordedChanges;
@@ -117,6 +118,11 @@ pub struct Checkpoint {
     /// The subjects of the differences from the next boot that have been reported.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub boot_differences: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_network: Option<NetworkBaseline>,
+    /// A roll's finished nodes that had no pod to connect to, with the paths to them that had worked.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub untested_networks: BTreeMap<NodeName, Vec<PodPath>>,
     /// Findings accepted with `runs resume --accept`, as name and reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub accepted_on_resume: BTreeMap<String, String>,

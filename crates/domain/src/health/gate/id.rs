@@ -100,6 +100,7 @@ gate_ids! {
     StaticPods = "static-pods", Check, StopsYes, Always, Transient: "all control-plane static pods are Ready, match their manifests and are not restarting";
     CriticalPods = "critical-pods", Check, StopsYes, Always, Transient: "all system-critical pods are Ready, ignoring pre-existing failures";
     Network = "network", Check, Stops, Never(Unacceptable::Node), Transient: "pod network agents are running on all required nodes";
+    PodNetwork = "pod-network", Check, StopsYes, Always, Transient: "connections through the pod network work as they did before the maintenance";
     Dns = "dns", Check, StopsYes, Always, Transient: "cluster DNS has a ready endpoint";
     Budgets = "budgets", Check, Word, Never(Unacceptable::Unlisted), Transient: "no PodDisruptionBudget blocks all evictions, is broken or overlaps another";
     Claims = "claims", Check, Word, Never(Unacceptable::Unlisted), Transient: "no running pod uses a claim that is being deleted or has lost its volume";

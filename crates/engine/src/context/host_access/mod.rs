@@ -12,7 +12,9 @@ mod steps;
 
 pub(crate) use commands::adapt_commands;
 pub use pods::with_host;
-pub(crate) use pods::{hold, list_all, release, release_all, release_inherited};
+pub(crate) use pods::{
+    hold, hold_within, is_held, list_all, release, release_all, release_briefly, release_inherited,
+};
 pub(crate) use steps::{hold_if_ready, prepare_step, reach_etcd};
 
 use pitstop_domain::{Failure, NodeName, Plan, StepKind};

@@ -65,12 +65,14 @@ pub async fn with_host<T>(
         bail!(Denied, "cannot run a command on {}: {}", row.name, platform.limit());
     }
 
-    let Some(pods) = ctx.backends().host_pods() else { return Ok(work.await) };
+    if ctx.backends().host_pods().is_none() {
+        return Ok(work.await);
+    }
     if !row.is_ready() {
         bail!(Unreachable, "cannot start a host pod on {} because it is not Ready", row.name);
     }
 
-    let was_held = pods.find(&pod_name(&ctx.shared.run, &row.name)).is_some();
+    let was_held = is_held(ctx, &row.name);
     hold(ctx, &row.name).await?;
     let result = work.await;
     if !was_held {
@@ -82,6 +84,20 @@ pub async fn with_host<T>(
 /// Makes sure that the run has a working pod on `node`, which stays until it is released. Does nothing over
 /// SSH.
 pub(crate) fn hold<'a>(ctx: &'a StepContext, node: &'a NodeName) -> BoxFuture<'a, Result<(), Failure>> {
+    hold_within(ctx, node, START_TIMEOUT)
+}
+
+/// Returns whether this process has started a pod on `node` for the run.
+pub(crate) fn is_held(ctx: &StepContext, node: &NodeName) -> bool {
+    ctx.backends().host_pods().is_some_and(|pods| pods.find(&pod_name(&ctx.shared.run, node)).is_some())
+}
+
+/// Like [`hold`], for work that is not worth more than `limit`.
+pub(crate) fn hold_within<'a>(
+    ctx: &'a StepContext,
+    node: &'a NodeName,
+    limit: Duration,
+) -> BoxFuture<'a, Result<(), Failure>> {
     async move {
         let Some(pods) = ctx.backends().host_pods() else { return Ok(()) };
         let name = pod_name(&ctx.shared.run, node);
@@ -93,7 +109,7 @@ pub(crate) fn hold<'a>(ctx: &'a StepContext, node: &'a NodeName) -> BoxFuture<'a
         }
 
         pods.detach(&name);
-        let started = start(ctx, pods, node, &name).await;
+        let started = start(ctx, pods, node, &name, limit).await;
         if started.is_err() {
             release_briefly(ctx, node).await;
         }
@@ -111,7 +127,13 @@ async fn is_usable(ctx: &StepContext, pods: &HostPods, name: &str) -> bool {
     }
 }
 
-async fn start(ctx: &StepContext, pods: &HostPods, node: &NodeName, name: &str) -> Result<(), Failure> {
+async fn start(
+    ctx: &StepContext,
+    pods: &HostPods,
+    node: &NodeName,
+    name: &str,
+    limit: Duration,
+) -> Result<(), Failure> {
     let service = &ctx.settings().service;
     let lifetime = LIFETIME + service.patch.as_ref().map_or(Duration::ZERO, |patch| patch.timeout);
     let change = Change::Borrow(pod_change(ctx, node));
@@ -125,7 +147,7 @@ async fn start(ctx: &StepContext, pods: &HostPods, node: &NodeName, name: &str) 
 
     let created = ctx.retry("creating the host pod", || ctx.apply_change(&change, create())).await?;
     let key = created.key.clone();
-    wait_until_running(ctx, node, created).await?;
+    wait_until_running(ctx, node, created, limit).await?;
     pods.attach(node, key.clone()).await.map_err(|error| error.hint(IMAGE_HINT))?;
     ctx.note(format!("started host pod {key} on {node}")).await;
     Ok(())
@@ -135,6 +157,7 @@ async fn wait_until_running(
     ctx: &StepContext,
     node: &NodeName,
     mut status: HostPodStatus,
+    limit: Duration,
 ) -> Result<(), Failure> {
     let key = status.key.clone();
     let started = Instant::now();
@@ -161,8 +184,8 @@ async fn wait_until_running(
             );
         }
 
-        if started.elapsed() >= START_TIMEOUT {
-            let waited = format!("timed out after {}", format_duration(START_TIMEOUT));
+        if started.elapsed() >= limit {
+            let waited = format!("timed out after {}", format_duration(limit));
             let hint = format!("a host pod needs a working kubelet and container runtime; {}", describe());
             return Err(failure(FailureKind::Timeout).with_cause(waited).with_hint(hint));
         }
@@ -197,7 +220,7 @@ pub(crate) async fn release(ctx: &StepContext, change: &TemporaryChange) -> Resu
     ctx.mark_reverted(change).await
 }
 
-async fn release_briefly(ctx: &StepContext, node: &NodeName) {
+pub(crate) async fn release_briefly(ctx: &StepContext, node: &NodeName) {
     let _ = timeout(RELEASE_TIMEOUT, release(ctx, &pod_change(ctx, node)).boxed()).await;
 }
 

@@ -2,7 +2,7 @@
 
 use super::{PlanInput, control_plane_only, if_locking};
 use crate::step;
-use pitstop_domain::{NodeName, NodeRow, Request, Step, StepKind};
+use pitstop_domain::{GateId, NodeName, NodeRow, Request, Step, StepKind};
 
 /// Builds all steps of a reboot. Those that do not apply to the node are included and marked as such.
 pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Vec<Step> {
@@ -37,13 +37,16 @@ pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Ve
         group.map(|group| format!("whether the provider replaces {node} (in {group}) during the reboot")),
     );
 
+    let mut verify = step::verify::plan(node, is_control_plane, timing);
+    verify.gates.push(GateId::PodNetwork);
+
     steps.extend(step::patch::plan(node, &input.settings));
     steps.extend([
         step::recheck::plan(node, is_control_plane, timing),
         step::reboot::plan(node, input),
         step::reboot::plan_shutdown(node, &input.settings),
         step::node_return::plan(node, timing),
-        step::verify::plan(node, is_control_plane, timing),
+        verify,
         step::cordon::plan_revert(node),
         step::settle::plan(node, is_control_plane, timing),
         step::workload_recovery::plan(node),

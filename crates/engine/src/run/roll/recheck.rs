@@ -62,8 +62,16 @@ fn has_unfinished_drain(view: &RunView) -> bool {
 }
 
 impl Roll<'_> {
-    /// Writes the baseline of the applications to the roll's checkpoint if a node has added to it.
+    /// Writes the baselines of the pod network and the applications to the roll's checkpoint, if they changed.
     pub(super) async fn save_baseline(&self, step: usize) {
+        let state = &self.runs.siblings;
+        if state.has_unsaved_networks.swap(false, std::sync::atomic::Ordering::Relaxed)
+            && let Err(failure) =
+                self.shared.save(|saved| saved.untested_networks = state.untested_networks())
+        {
+            self.shared.events.warn(step, failure.to_line()).await;
+        }
+
         let Some((apps, endpoints)) = self.runs.siblings.take_unsaved().filter(|(apps, _)| !apps.is_empty())
         else {
             return;

@@ -1,0 +1,78 @@
+//! A reboot that breaks the pod network stops the run, and nothing else about that network does.
+
+use pitstop::domain::{Kind, Request, RollOptions, RunState, StepKind, Verdict};
+use pitstop::sim::host::Forwarding;
+use pitstop_testkit::User;
+use pitstop_testkit::env::TestEnv;
+
+const CHECK: &str = "pod-network";
+/// It stays on a drained node.
+const AGENT: &str = "kind = 'DaemonSet'";
+/// It returns to a rebooted node when the next one is drained.
+const APPLICATION: &str = "kind = 'Deployment', replicas = 4";
+
+fn cluster(workload: &str, forwarding: &str) -> TestEnv {
+    TestEnv::new(&format!(
+        "size = {{ control_planes = 1, workers = 2 }}\n\
+         node = [{{ name = 'worker-1', host = {{ forwarding = '{forwarding}' }} }}]\n\
+         workload = [{{ namespace = 'shop', name = 'web', port = 80, {workload} }}]"
+    ))
+}
+
+fn roll() -> Request {
+    let options = RollOptions { canary: false, ..RollOptions::default() };
+    let nodes = vec!["worker-1".into(), "worker-2".into()];
+    Request { roll: Some(Box::new(options)), ..Request::new(Kind::Roll, nodes) }
+}
+
+/// Returns whether the roll has succeeded, and how often each worker has booted.
+async fn play(env: &TestEnv, request: &Request) -> (bool, [u32; 2]) {
+    let mut driver = User::new(&env.backends).begin(request).await;
+    driver.abandon();
+    let (view, _) = driver.finish().await;
+    assert!(env.host_pods().is_empty());
+    (view.state == RunState::Done, ["worker-1", "worker-2"].map(|node| env.reboots(node)))
+}
+
+#[tokio::test(start_paused = true)]
+async fn regression_stops_a_roll_before_the_next_reboot() {
+    for workload in [AGENT, APPLICATION] {
+        let env = cluster(workload, "drops-after-boot");
+        assert_eq!(play(&env, &roll()).await, (false, [1, 0]), "{workload}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn regression_is_found_through_host_pods() {
+    for workload in [AGENT, APPLICATION] {
+        let env = cluster(workload, "drops-after-boot").via_pod();
+        assert_eq!(play(&env, &roll()).await, (false, [1, 0]), "{workload}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn regression_can_be_accepted() {
+    let request = Request { accept: [(CHECK.to_owned(), "known".to_owned())].into(), ..roll() };
+    assert_eq!(play(&cluster(AGENT, "drops-after-boot"), &request).await, (true, [1, 1]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn path_that_never_worked_fails_nothing() {
+    for workload in [AGENT, APPLICATION] {
+        assert_eq!(play(&cluster(workload, "drops"), &roll()).await, (true, [1, 1]), "{workload}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn fault_of_another_node_does_not_keep_the_rebooted_one_out() {
+    let env = cluster(AGENT, "works");
+    let mut driver =
+        User::new(&env.backends).begin(&Request::new(Kind::Reboot, vec!["worker-1".into()])).await;
+    driver.abandon();
+    driver.wait_for_step(StepKind::Back).await;
+    env.sim.host("worker-2").expect("a host").update_faults(|faults| faults.forwarding = Forwarding::Drops);
+
+    let (view, _) = driver.finish().await;
+    let gate = view.steps.iter().flat_map(|step| &step.gates).find(|gate| gate.name.as_str() == CHECK);
+    assert_eq!((view.state, gate.map(|gate| &gate.verdict)), (RunState::Done, Some(&Verdict::Passed)));
+}
