@@ -174,7 +174,7 @@ async fn detects_held_package_manager_lock() {
     assert_eq!(findings, [(true, expected)]);
 }
 
-/// The rules have their own tests, on the answers of a real node.
+/// The rules have their own tests, in `tests/hosts`.
 #[tokio::test]
 async fn next_boot_script_runs_in_a_real_shell() {
     require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");

@@ -1,6 +1,6 @@
 //! Reads which of a node's components run on its host. Only their logs need root.
 
-use super::next_boot::RUNTIME_UNITS;
+use super::next_boot::{ETCD_UNITS, RUNTIME_UNITS};
 use super::{HostTarget, Hosts};
 use crate::clock::now;
 use crate::{Error, Result};
@@ -25,6 +25,7 @@ pub(super) const KUBELET_UNITS: [&str; 10] = [
     "snap.kubelet.daemon",
 ];
 const ETCD: &str = "etcd";
+const DOCKER: &str = "docker";
 const API_SERVER: &str = "kube-apiserver";
 const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,UnitFileState,Job,NRestarts,ActiveEnterTimestampMonotonic,\
     StateChangeTimestampMonotonic";
@@ -115,8 +116,13 @@ impl Hosts {
             .next()
             .and_then(|seconds| Duration::try_from_secs_f64(seconds.parse().ok()?).ok())
             .unwrap_or_default();
-        let show = [&["systemctl", "show", PROPERTIES, ETCD, API_SERVER][..], &RUNTIME_UNITS, &KUBELET_UNITS]
-            .concat();
+        let show = [
+            &["systemctl", "show", PROPERTIES, API_SERVER, DOCKER][..],
+            &ETCD_UNITS,
+            &RUNTIME_UNITS,
+            &KUBELET_UNITS,
+        ]
+        .concat();
         let listing = self.read_stdout(&target, &show).await?;
         let units: Vec<UnitReading> =
             listing.split("\n\n").filter_map(|block| parse_unit(block, uptime)).collect();
@@ -131,7 +137,10 @@ impl Hosts {
         let kubelet = reading.kubelet.as_ref().map_or("", |unit| &unit.name);
         // Other distributions run these components inside their own unit.
         if kubelet == "kubelet" {
-            reading.runtime = in_use(&units, &RUNTIME_UNITS);
+            // Docker's own containerd keeps running if the adapter fails.
+            let adapter = in_use(&units, &["cri-docker", "cri-dockerd"]).filter(|unit| unit.is_enabled);
+            let has_docker = in_use(&units, &[DOCKER]).is_some_and(|unit| unit.active_for.is_some());
+            reading.runtime = adapter.filter(|_| has_docker).or_else(|| in_use(&units, &RUNTIME_UNITS));
         }
 
         if matches!(kubelet, "kubelet" | "rke2-server") {
@@ -166,8 +175,8 @@ impl Hosts {
         units: &[UnitReading],
         uptime: Duration,
     ) -> Result<ServerReading> {
-        if let Some(unit) = in_use(units, &[name]).filter(|unit| unit.is_enabled || unit.active_for.is_some())
-        {
+        let names = if name == ETCD { &ETCD_UNITS[..] } else { &[name] };
+        if let Some(unit) = in_use(units, names).filter(|unit| unit.is_enabled || unit.active_for.is_some()) {
             return Ok(ServerReading::Unit(unit));
         }
 

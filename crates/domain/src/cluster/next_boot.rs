@@ -1,13 +1,17 @@
 //! How a running host differs from what its next boot will produce, and what a boot has changed.
 
-use crate::base::text::{abbreviate, sanitize};
+use crate::base::text::{abbreviate, and_more, join, sanitize};
+use crate::base::version::Version;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// How many changes a line names. The journal keeps no more, because its in-cluster copy is small.
+const MAX_NAMED_CHANGES: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Topic {
-    /// Something has been edited, and nothing is known against it.
+    /// A service will start that does not run now.
     Change,
     File,
     Certificate,
@@ -31,7 +35,7 @@ pub struct Difference {
     /// The rest of a sentence that starts with the subject.
     pub text: String,
     pub hint: String,
-    /// Whether it will certainly keep the node, or one of its components, down.
+    /// Whether it is predicted to keep the node, or one of its components, down.
     pub is_fatal: bool,
 }
 
@@ -46,11 +50,6 @@ impl Difference {
         }
     }
 
-    #[must_use]
-    pub fn fatal_if(self, is_fatal: bool) -> Self {
-        Self { is_fatal, ..self }
-    }
-
     pub fn with_hint(&self) -> String {
         format!("{self} ({})", self.hint)
     }
@@ -63,12 +62,24 @@ impl_display!(Difference, |difference| "{} {}", difference.subject, difference.t
 pub struct BootFacts {
     pub boot_id: String,
     pub values: BTreeMap<String, String>,
-    /// What had been edited, and had yet to take effect.
+    /// The first of what has changed since this boot.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending: Vec<String>,
+    #[serde(default)]
+    pub more_pending: usize,
 }
 
 impl BootFacts {
+    pub fn set_pending(&mut self, changed: &[String]) {
+        self.pending = changed.iter().take(MAX_NAMED_CHANGES).cloned().collect();
+        self.more_pending = changed.len() - self.pending.len();
+    }
+
+    /// Lists in one line what has changed since this boot, if anything has.
+    pub fn list_pending(&self) -> Option<String> {
+        (!self.pending.is_empty()).then(|| join(&self.pending, ", ") + &and_more(self.more_pending))
+    }
+
     /// Describes each change since an earlier boot.
     pub fn changes_since(&self, before: &Self) -> Vec<String> {
         if self.boot_id == before.boot_id {
@@ -86,7 +97,6 @@ impl BootFacts {
                 _ => {}
             }
         }
-        changes.extend(before.pending.iter().map(|subject| format!("a change to {subject} took effect")));
         changes.iter().map(|change| sanitize(change)).collect()
     }
 }
@@ -95,9 +105,17 @@ impl BootFacts {
 pub struct NextBoot {
     /// The fatal ones come first.
     pub differences: Vec<Difference>,
-    /// What could not be read.
+    #[serde(default)]
+    pub checked: Vec<String>,
+    /// What was not recognized, or could not be read.
     pub unchecked: BTreeSet<String>,
     pub lacks_root: bool,
+    /// What has changed since the boot, starting with what a boot depends on.
+    #[serde(default)]
+    pub changed: Vec<String>,
+    /// The installed kubelet, if it is not the one that runs.
+    #[serde(default)]
+    pub next_kubelet: Option<Version>,
     pub facts: BootFacts,
 }
 
@@ -106,14 +124,27 @@ impl NextBoot {
         self.differences.iter().filter(|difference| difference.is_fatal)
     }
 
-    /// Describes each difference that stops no run and, in one line, what was not checked.
+    /// Describes each difference that stops no run.
     pub fn warnings(&self) -> Vec<String> {
         let possible = self.differences.iter().filter(|difference| !difference.is_fatal);
-        let mut lines: Vec<String> = possible.map(Difference::with_hint).collect();
-        if !self.unchecked.is_empty() {
-            let reason = if self.lacks_root { " without full sudo" } else { "" };
-            lines.push(format!("not checked{reason}: {}", abbreviate(&self.unchecked, 1)));
+        possible.map(Difference::with_hint).collect()
+    }
+
+    /// States what was checked, and up to `limit` things that were not.
+    pub fn scope(&self, limit: usize) -> String {
+        let mut parts = Vec::new();
+        if !self.checked.is_empty() {
+            let other = if self.differences.is_empty() { "" } else { " other" };
+            parts.push(format!("no{other} fault found in {}", join(&self.checked, ", ")));
         }
-        lines
+
+        // A component says more than one of its files.
+        let mut unchecked: Vec<&String> = self.unchecked.iter().collect();
+        unchecked.sort_by_key(|what| what.starts_with('/'));
+        if !unchecked.is_empty() {
+            let reason = if self.lacks_root { " without full sudo" } else { "" };
+            parts.push(format!("not checked{reason}: {}", abbreviate(unchecked, limit)));
+        }
+        parts.join("; ")
     }
 }

@@ -6,18 +6,20 @@ use super::commands::{Caller, Output, join_lines};
 const UNITS: [&str; 3] = ["kubelet", "containerd", "ssh"];
 const UNIT_DIRECTORY: &str = "/usr/lib/systemd/system/";
 const KUBELET_COMMAND: &str = "/usr/bin/kubelet --kubeconfig=/etc/kubernetes/kubelet.conf --pod-manifest-path=/etc/kubernetes/manifests";
+const CONTAINERD_DUMP: &str = r#"version = 2
+[plugins."io.containerd.grpc.v1.cri".containerd]
+default_runtime_name = "runc"
+[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
+runtime_type = "io.containerd.runc.v2"
+status 0"#;
 const NOT_FOUND: &str = "No such file or directory";
 
 impl Host {
     pub(super) fn answer_boot_queries(&self, queries: &[&str], caller: &Caller) -> Output {
         let mut output = String::new();
-        let mut pending: Vec<String> = queries.iter().map(|query| (*query).to_owned()).collect();
-        while let Some(query) = pending.pop() {
+        for query in queries {
             let (verb, argument) = query.split_once(':').unwrap_or_default();
             let answer = self.answer(verb, argument, caller);
-            if verb == "list" {
-                pending.extend(answer.lines().map(|name| format!("read:{argument}/{name}")));
-            }
             output += &format!("\n@{query}\n{}", join_lines(answer.lines().map(|line| format!(" {line}"))));
         }
         Output::text(output + "\n@end:\n")
@@ -36,8 +38,36 @@ impl Host {
                     self.kernel()
                 )
             }
-            ("text", path) => self.system_file(path).unwrap_or_default(),
-            ("stat" | "read", path) => self.describe_file(path, verb == "read", caller),
+            ("match", query) if query.ends_with(" /etc/hostname") => {
+                format!("/etc/hostname:{}", self.machine().name())
+            }
+            ("fstab", _) => {
+                let fstab = self.system_file("/etc/fstab").unwrap_or_default();
+                join_lines(fstab.lines().filter(|line| !line.starts_with('#')).chain(["# complete"]))
+            }
+            ("changes", since) => {
+                let is_new = since.parse().is_ok_and(|since: i64| since < self.edit_time());
+                let path = self.faults().edited_file.filter(|path| is_new && path.starts_with("/etc/"));
+                path.map(|path| format!("f {} {path}", self.edit_time())).unwrap_or_default()
+            }
+            ("stat", path) => self.describe_file(path, false, caller),
+            ("certificates" | "yaml" | "kubelet-config" | "kubeconfig" | "manifest", path) => {
+                self.describe_file(path, true, caller)
+            }
+            ("service", unit) => {
+                let command = match unit {
+                    "kubelet.service" => KUBELET_COMMAND.to_owned(),
+                    _ => format!("/usr/bin/{}", unit.trim_end_matches(".service")),
+                };
+                let arguments = join_lines(command.split(' ').map(|word| format!("argument {word}")));
+                format!("file {UNIT_DIRECTORY}{unit}\n{arguments}")
+            }
+            ("process", "kubelet") => {
+                format!("\n0::/system.slice/kubelet.service \n{}", KUBELET_COMMAND.replace(' ', "\n"))
+            }
+            ("units", "") => "FinishTimestampMonotonic=5474180".to_owned(),
+            ("containerd", _) => CONTAINERD_DUMP.to_owned(),
+            ("images", _) => self.static_pod_images(caller) + "status 0",
             ("list", directory) => {
                 join_lines(self.inner.files.walk(directory).filter_map(|(path, _)| path.rsplit('/').next()))
             }
@@ -49,9 +79,22 @@ impl Host {
                 UNITS.map(|unit| self.describe_unit(unit)).join("\n")
             }
             ("program", name) => format!("/usr/bin/{name}"),
-            ("url" | "containerd" | "kubelet" | "sshd", _) => "status 0".to_owned(),
+            ("url" | "kubelet" | "sshd", _) => "status 0".to_owned(),
             _ => String::new(),
         }
+    }
+
+    fn edit_time(&self) -> i64 {
+        self.inner.created - 3600
+    }
+
+    fn static_pod_images(&self, caller: &Caller) -> String {
+        let manifests = self.inner.files.walk("/etc/kubernetes/manifests");
+        let texts: Vec<u8> =
+            manifests.filter_map(|(path, _)| self.read_file(path, caller).ok()).flatten().collect();
+        join_lines(
+            String::from_utf8_lossy(&texts).lines().filter_map(|line| line.trim().strip_prefix("image: ")),
+        )
     }
 
     fn describe_unit(&self, name: &str) -> String {
@@ -63,26 +106,28 @@ impl Host {
 
     fn describe_file(&self, path: &str, with_content: bool, caller: &Caller) -> String {
         let faults = self.faults();
-        let unit = path.strip_prefix(UNIT_DIRECTORY).and_then(|name| name.strip_suffix(".service"));
-        let content = match unit {
-            _ if faults.deleted_file.as_deref() == Some(path) => Err(NOT_FOUND),
-            Some("kubelet") => Ok(format!("ExecStart={KUBELET_COMMAND}").into_bytes()),
-            Some(name) => Ok(format!("ExecStart=/usr/bin/{name}").into_bytes()),
-            None if path.starts_with("/usr/bin/") => Ok(Vec::new()),
-            None => self.read_file(path, caller),
+        let is_swap = |line: &str| line.starts_with(&format!("{path} ")) && line.contains(" swap ");
+        let is_installed =
+            [UNIT_DIRECTORY, "/usr/bin/", "/var/lib/etcd"].iter().any(|it| path.starts_with(it));
+        let content = if faults.deleted_file.as_deref() == Some(path) {
+            Err(NOT_FOUND)
+        } else if is_installed || faults.fstab.lines().any(is_swap) {
+            Ok(Vec::new())
+        } else {
+            self.read_file(path, caller)
         };
         if content == Err(NOT_FOUND) {
             return format!("stat: cannot statx '{path}': {NOT_FOUND}");
         }
 
-        let modified =
-            if faults.edited_file.as_deref() == Some(path) { self.inner.created - 3600 } else { 0 };
+        let modified = if faults.edited_file.as_deref() == Some(path) { self.edit_time() } else { 0 };
         let mut answer = format!("81ed 100 {modified} {modified}\n{path}\n");
         if let (true, Ok(content)) = (with_content, content) {
             answer += "readable\n";
             answer += &join_lines(
                 String::from_utf8_lossy(&content).lines().filter(|line| !line.contains("client-key-data")),
             );
+            answer += "\nstatus 0\n";
         }
         answer
     }

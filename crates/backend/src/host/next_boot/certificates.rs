@@ -1,4 +1,4 @@
-//! Whether a host's certificates will work at the next start, and whether a change was only a renewal.
+//! Whether a host's certificates will work at the next start.
 //!
 //! A kubeadm node whose kubelet, API server or etcd certificate has expired does not come back from a reboot.
 //! k3s, RKE2 and k0s renew theirs at startup, so a reboot fixes them.
@@ -6,13 +6,13 @@
 //! Sources: kubeadm's "Certificate Management", docs.k3s.io "Advanced Options", docs.rke2.io "Certificate
 //! Management", k0s `pkg/certificate/manager.go`, MicroK8s `refresh-certs`.
 
-use super::comparison::Comparison;
+use super::comparison::{Comparison, Outlook};
 use super::component::Component;
-use super::reading::{File, Lookup};
+use super::reading::{File, Format, Lookup};
 use crate::certificate::Certificate;
 use Renewal::{AtStart, ByKubelet, Manual, Never};
 use pitstop_domain::base::time::format_rounded;
-use pitstop_domain::cluster::next_boot::{Difference, Topic};
+use pitstop_domain::cluster::next_boot::Topic;
 use std::time::Duration;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,9 +73,9 @@ pub(super) fn restore_hint(path: &str) -> &'static str {
 }
 
 pub(super) fn compare_well_known(out: &mut Comparison<'_>) {
-    let distribution = super::units::distribution_of(out.node).unwrap_or_default();
+    let distribution = super::units::distribution_of(out.node).map_or("", |it| it.suffix);
     for (_, path, renewal) in WELL_KNOWN.iter().filter(|(suffix, ..)| *suffix == distribution) {
-        match out.host.read(path) {
+        match out.host.read(Format::Certificates, path) {
             Lookup::Missing => {}
             lookup => match lookup
                 .text()
@@ -111,19 +111,13 @@ fn compare_expiry(out: &mut Comparison<'_>, path: &str, certificate: &Certificat
     let is_short_lived = certificate.expires.since(certificate.begins) < Duration::from_hours(31 * 24);
     let is_listed = WELL_KNOWN.iter().any(|(_, known, _)| *known == path);
     if remaining.is_zero() || is_listed || !is_short_lived {
-        out.report(Difference::new(Topic::Certificate, path, &text, hint).fatal_if(margin.is_some()));
+        out.predict(Outlook::fails_unless(margin.is_none()), Topic::Certificate, path, &text, hint);
     }
 }
 
 fn authorities(out: &Comparison<'_>) -> Vec<Certificate> {
-    let texts = AUTHORITIES.iter().filter_map(|path| out.host.read(path).text());
+    let texts = AUTHORITIES.iter().filter_map(|path| out.host.read(Format::Certificates, path).text());
     texts.flat_map(|text| Certificate::parse_all(text.as_bytes())).collect()
-}
-
-/// Returns whether the base64 `data` of a kubeconfig includes one of the host's CAs, if it has any.
-pub(super) fn is_known_authority(out: &Comparison<'_>, data: &str) -> bool {
-    let known = authorities(out);
-    known.is_empty() || Certificate::parse_base64(data).iter().any(|certificate| known.contains(certificate))
 }
 
 /// Returns whether a CA that the component or the host has is the issuer of a leaf.
@@ -132,36 +126,30 @@ fn is_issued_here(out: &Comparison<'_>, component: &Component, leaf: &Certificat
     for (_, value) in
         component.flags().filter(|(flag, _)| flag.ends_with("ca-file") || flag.ends_with("cafile"))
     {
-        let text = component.host_path(value).and_then(|path| out.host.read(&path).text());
+        let text =
+            component.host_path(value).and_then(|path| out.host.read(Format::Certificates, &path).text());
         known.extend(Certificate::parse_all(text.unwrap_or_default().as_bytes()));
     }
     known.iter().any(|authority| authority != leaf && authority.has_issued(leaf))
 }
 
-/// Compares a certificate inside a kubeconfig. Returns `true` if it is one of this cluster.
-pub(super) fn compare_embedded(
-    out: &mut Comparison<'_>,
-    component: &Component,
-    path: &str,
-    data: &str,
-) -> bool {
-    let Some(leaf) = Certificate::parse_base64(data).into_iter().next() else { return false };
+/// Compares a certificate inside a kubeconfig.
+pub(super) fn compare_embedded(out: &mut Comparison<'_>, component: &Component, path: &str, data: &str) {
+    let Some(leaf) = Certificate::parse_base64(data).into_iter().next() else { return out.skip(path) };
     compare_expiry(out, path, &leaf, if component.name == "kubelet" { ByKubelet } else { KUBEADM });
-    is_issued_here(out, component, &leaf)
 }
 
-/// Compares a certificate and its key. Returns `true` if they are a pair of this cluster, as after a renewal.
+/// Compares a certificate and its key.
 pub(super) fn compare_file(
     out: &mut Comparison<'_>,
     component: &Component,
     path: &str,
     file: File<'_>,
     key: Option<&str>,
-) -> bool {
+) {
     let name = &component.name;
     let Some(text) = file.text else {
-        out.skip(path);
-        return true;
+        return out.skip(path);
     };
 
     let all = Certificate::parse_all(text.as_bytes());
@@ -176,7 +164,7 @@ pub(super) fn compare_file(
                 restore_hint(path),
             );
         }
-        return false;
+        return;
     };
 
     let renewal = match (key, name.as_str()) {
@@ -187,10 +175,9 @@ pub(super) fn compare_file(
     };
     compare_expiry(out, path, certificate, renewal);
 
-    let Some(key) = key else { return false };
-    let is_issued_here = is_issued_here(out, component, certificate);
+    let Some(key) = key else { return };
     let Some(key_file) = out.host.stat(key).found().filter(|file| file.size > 0) else {
-        return is_issued_here;
+        return;
     };
 
     if out.host.is_root && !(component.has_accepted(file) && component.has_accepted(key_file)) {
@@ -205,7 +192,8 @@ pub(super) fn compare_file(
         }
     }
 
-    if !is_issued_here && component.predates(file) && !certificate.has_issued(certificate) {
+    let is_new = component.predates(file) && component.started < Some(certificate.begins.0 / 1000);
+    if is_new && !certificate.has_issued(certificate) && !is_issued_here(out, component, certificate) {
         out.warn(
             Topic::Certificate,
             path,
@@ -213,5 +201,4 @@ pub(super) fn compare_file(
             restore_hint(path),
         );
     }
-    is_issued_here
 }

@@ -1,16 +1,31 @@
 //! What the rows of the table share: the host's answers, and the result so far.
 
 use super::kubelet::Kubelet;
+use super::last_boot::LastBoot;
 use super::reading::Reading;
 use super::units::Units;
 use pitstop_domain::base::text::sanitize;
 use pitstop_domain::cluster::next_boot::{Difference, NextBoot, Topic};
-use pitstop_domain::{NodeRow, Stamp};
-use std::collections::{BTreeMap, BTreeSet};
+use pitstop_domain::{NodeRow, Stamp, Version};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// The journal's in-cluster copy is small.
-const MAX_PENDING: usize = 8;
+/// What is known about something at the next boot. This alone decides whether a run stops.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Outlook {
+    /// It has worked unaided under the same conditions, so it is not reported.
+    Proven,
+    /// It depends on something unknown, such as a registry or a script, so it is a warning.
+    Uncertain,
+    /// It is predicted to keep the node or one of its components down, so it stops the run.
+    Fails,
+}
+
+impl Outlook {
+    pub(super) fn fails_unless(depends_on_unknown: bool) -> Self {
+        if depends_on_unknown { Self::Uncertain } else { Self::Fails }
+    }
+}
 
 /// What a component keeps on a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,9 +45,11 @@ pub(super) struct Comparison<'a> {
     pub now: Stamp,
     pub units: Rc<Units<'a>>,
     /// `None` if a distribution runs the kubelet inside its own unit.
-    pub kubelet: Option<Rc<Kubelet>>,
+    pub kubelet: Option<Rc<Kubelet<'a>>>,
     /// The directories that the components have named, for the rows about mounts and space.
     pub data: BTreeMap<String, Data>,
+    /// The files that the components read at their start, and when each has last changed.
+    pub inputs: BTreeMap<String, i64>,
     result: NextBoot,
 }
 
@@ -46,13 +63,31 @@ impl<'a> Comparison<'a> {
             ("/var/lib/rancher", Data::Identity),
         ];
         let data = data.map(|(path, data)| (path.to_owned(), data)).into();
-        Self { host, node, is_over_ssh, now, units, kubelet, data, result: NextBoot::default() }
+        Self {
+            host,
+            node,
+            is_over_ssh,
+            now,
+            units,
+            kubelet,
+            data,
+            inputs: BTreeMap::new(),
+            result: NextBoot::default(),
+        }
     }
 
-    /// Returns whether the host's own files are all that configures it. Providers and distributions have
-    /// agents.
-    pub(super) fn is_hand_made(&self) -> bool {
-        self.kubelet.is_some() && self.node.managed_group().is_none()
+    pub(super) fn last_boot(&self) -> LastBoot<'a> {
+        LastBoot(self.host)
+    }
+
+    /// Returns whether the kubelet has run since the boot, so that nobody had to start it.
+    pub(super) fn has_booted_unaided(&self) -> bool {
+        self.units.of_kubelet(self.node).is_some_and(|unit| self.last_boot().has_started(unit))
+    }
+
+    /// Returns whether an agent may configure the host again at each boot.
+    pub(super) fn may_have_agent(&self) -> bool {
+        self.node.managed_group().is_some() || self.last_boot().starters_of("kubelet").next().is_some()
     }
 
     /// Records a current value, for the comparison after the boot.
@@ -62,41 +97,63 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Reports a difference. Several components can share a file, so each subject is reported once.
-    pub(super) fn report(&mut self, difference: Difference) {
+    /// Reports a prediction. `text` follows `subject` in a sentence.
+    pub(super) fn predict(&mut self, outlook: Outlook, topic: Topic, subject: &str, text: &str, hint: &str) {
+        let is_fatal = match outlook {
+            Outlook::Proven => return,
+            Outlook::Uncertain => false,
+            Outlook::Fails => true,
+        };
+        let difference = Difference { is_fatal, ..Difference::new(topic, subject, text, hint) };
+
+        // Several components can share a file.
         let differences = &mut self.result.differences;
         match differences.iter_mut().find(|known| known.subject == difference.subject) {
-            Some(known) if difference.is_fatal && !known.is_fatal => *known = difference,
+            Some(known) if is_fatal && !known.is_fatal => *known = difference,
             Some(_) => {}
             None => differences.push(difference),
         }
     }
 
-    /// Reports something that will certainly keep the node down. `text` follows `subject` in a sentence.
     pub(super) fn stop(&mut self, topic: Topic, subject: &str, text: &str, hint: &str) {
-        self.report(Difference::new(topic, subject, text, hint).fatal_if(true));
+        self.predict(Outlook::Fails, topic, subject, text, hint);
     }
 
-    /// Reports a difference that may be harmless.
     pub(super) fn warn(&mut self, topic: Topic, subject: &str, text: &str, hint: &str) {
-        self.report(Difference::new(topic, subject, text, hint));
+        self.predict(Outlook::Uncertain, topic, subject, text, hint);
+    }
+
+    /// Adds to the scope of a pass.
+    pub(super) fn cover(&mut self, what: &str) {
+        let what = sanitize(what);
+        if !self.result.checked.contains(&what) {
+            self.result.checked.push(what);
+        }
     }
 
     pub(super) fn skip(&mut self, what: &str) {
         self.result.unchecked.insert(sanitize(what));
     }
 
-    pub(super) fn finish(mut self, unanswered: &BTreeSet<String>) -> NextBoot {
-        for (verb, argument) in unanswered.iter().filter_map(|query| query.split_once(':')) {
-            // Other arguments are command lines.
-            self.skip(if matches!(verb, "read" | "stat" | "list") { argument } else { verb });
+    pub(super) fn note_input(&mut self, path: &str) {
+        if let Some(file) = self.host.stat(path).found() {
+            self.inputs.insert(path.to_owned(), file.touched);
         }
+    }
 
+    pub(super) fn note_changed(&mut self, what: &str) {
+        self.result.changed.push(sanitize(what));
+    }
+
+    pub(super) fn note_next_kubelet(&mut self, version: Version) {
+        self.note_changed(&format!("the kubelet ({version} is installed)"));
+        self.result.next_kubelet = Some(version);
+    }
+
+    pub(super) fn finish(mut self) -> NextBoot {
         self.record("the kernel", self.host.kernel());
         self.result.facts.boot_id = sanitize(self.host.boot_id());
-        let edited =
-            self.result.differences.iter().filter(|it| matches!(it.topic, Topic::Change | Topic::File));
-        self.result.facts.pending = edited.take(MAX_PENDING).map(|it| it.subject.clone()).collect();
+        self.result.facts.set_pending(&self.result.changed);
         self.result.lacks_root = !self.host.is_root;
         self.result.differences.sort_by_key(|difference| !difference.is_fatal);
         self.result

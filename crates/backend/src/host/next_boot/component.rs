@@ -12,13 +12,15 @@ pub(super) struct Component {
     pub name: String,
     /// By the host's clock, or `None` if it is not known to run.
     pub started: Option<i64>,
+    /// The host replaces the values that no rule uses.
     pub argv: Vec<String>,
+    pub cgroups: String,
     /// For a container, the path of each mount inside it and on the host.
     pub volumes: Option<Vec<(String, String)>>,
 }
 
 impl Component {
-    /// Describes the oldest process of the program `name`.
+    /// Describes the oldest process of the program `name`, or the one with that ID.
     pub(super) fn running(host: &Reading, name: &str) -> Self {
         // The kernel keeps 15 bytes of a process's name.
         let mut lines = host.get("process", name.get(..15).unwrap_or(name)).unwrap_or_default().lines();
@@ -27,6 +29,7 @@ impl Component {
         Self {
             name: name.to_owned(),
             started: ticks.map(|ticks| host.booted() + ticks / TICKS_PER_SECOND),
+            cgroups: lines.next().unwrap_or_default().to_owned(),
             argv: lines.map(str::to_owned).collect(),
             volumes: None,
         }

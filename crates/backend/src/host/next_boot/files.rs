@@ -1,25 +1,15 @@
-//! The files that a component read at its start: whether they still exist, parse and are the same.
+//! The files that a component read at its start: whether they still exist and parse.
 
 use super::certificates;
-use super::comparison::Comparison;
+use super::comparison::{Comparison, Outlook};
 use super::component::{Component, below};
-use super::reading::{File, Lookup, items, parse_yaml};
+use super::reading::{File, Format, Lookup, items, parse_yaml};
 use pitstop_domain::base::text::prefixed;
-use pitstop_domain::base::time::format_rounded;
-use pitstop_domain::cluster::next_boot::{Difference, Topic};
+use pitstop_domain::cluster::next_boot::Topic;
 use serde_json::Value;
 
 /// The exit codes of curl for a name that does not resolve, a failed connection and a timeout.
 const NO_CONNECTION: [u32; 3] = [6, 7, 28];
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Format {
-    Certificate,
-    Kubeconfig,
-    Yaml,
-    /// Its content is secret, or has no format that is checked.
-    Opaque,
-}
 
 /// Tells from the name of a flag whether it names an input, and of which format.
 fn format_of(flag: &str) -> Option<Format> {
@@ -34,7 +24,7 @@ fn format_of(flag: &str) -> Option<Format> {
         "-certificate",
         "certificate-authority",
     ]) {
-        Some(Format::Certificate)
+        Some(Format::Certificates)
     } else if ends_with(&["kubeconfig"]) {
         Some(Format::Kubeconfig)
     } else if ends_with(&["cloud-config", "authorization-policy-file"]) {
@@ -59,24 +49,16 @@ fn key_flag(flag: &str) -> Option<String> {
 pub(super) fn compare_inputs(out: &mut Comparison<'_>, component: &Component) {
     for (flag, value) in component.flags() {
         let Some((format, path)) = format_of(flag).zip(component.host_path(value)) else { continue };
-        let lookup = if format == Format::Opaque { out.host.stat(&path) } else { out.host.read(&path) };
-        let Some(file) = require(out, component, &path, lookup) else { continue };
+        let Some(file) = require(out, component, &path, out.host.read(format, &path)) else { continue };
+        out.inputs.insert(path.clone(), file.touched);
 
-        let is_explained = match format {
-            Format::Certificate => {
-                let key = key_flag(flag).and_then(|flag| component.host_path(component.flag(&flag)?));
-                certificates::compare_file(out, component, &path, file, key.as_deref())
-            }
-            Format::Kubeconfig => compare_kubeconfig(out, component, &path, file),
-            Format::Yaml => {
-                parse(out, component, &path, file);
-                false
-            }
-            // A key is judged together with its certificate.
-            Format::Opaque => component.flags().any(|(other, _)| key_flag(other).as_deref() == Some(flag)),
-        };
-        if !is_explained {
-            note_change(out, component, &path, file);
+        if format == Format::Certificates {
+            let key = key_flag(flag).and_then(|flag| component.host_path(component.flag(&flag)?));
+            certificates::compare_file(out, component, &path, file, key.as_deref());
+        } else if format == Format::Kubeconfig {
+            compare_kubeconfig(out, component, &path, file);
+        } else if format == Format::Yaml {
+            parse(out, component, &path, file);
         }
     }
 }
@@ -139,24 +121,10 @@ pub(super) fn require<'a>(
     };
 
     // A provider's agent writes such files at each boot, and so does whatever fills /run.
-    let is_certain = out.node.managed_group().is_none() && below(path, "/run").is_none();
+    let outlook = Outlook::fails_unless(below(path, "/run").is_some() || out.may_have_agent());
     let text = format!("{state}; {name} needs it to start");
-    out.report(
-        Difference::new(Topic::File, path, &text, certificates::restore_hint(path)).fatal_if(is_certain),
-    );
+    out.predict(outlook, Topic::File, path, &text, certificates::restore_hint(path));
     None
-}
-
-/// Reports a file that the next start reads for the first time.
-pub(super) fn note_change(out: &mut Comparison<'_>, component: &Component, path: &str, file: File<'_>) {
-    let Some(started) = component.started.filter(|_| component.predates(file)) else { return };
-    let text = format!(
-        "was written {} ago; {} started {} ago",
-        format_rounded(out.host.age(file.modified)),
-        component.name,
-        format_rounded(out.host.age(started))
-    );
-    out.warn(Topic::Change, path, &text, "if its content has changed, the boot will apply that");
 }
 
 /// Parses a YAML file, and reports a syntax error that the component has yet to meet.
@@ -197,77 +165,72 @@ fn current<'v>(config: &'v Value, list: &str, field: &str) -> &'v Value {
     entry.map_or(&Value::Null, |entry| &entry[field])
 }
 
-/// Returns `true` if the file is known to work, so that a change to it is only a renewal.
-fn compare_kubeconfig(out: &mut Comparison<'_>, component: &Component, path: &str, file: File<'_>) -> bool {
-    let Some(config) = parse(out, component, path, file) else { return false };
+fn compare_kubeconfig(out: &mut Comparison<'_>, component: &Component, path: &str, file: File<'_>) {
+    let Some(config) = parse(out, component, path, file) else { return };
     let user = current(&config, "users", "user");
-    let cluster = current(&config, "clusters", "cluster");
 
-    let mut has_credentials = false;
     if let Some(data) = user["client-certificate-data"].as_str() {
-        has_credentials = certificates::compare_embedded(out, component, path, data);
+        certificates::compare_embedded(out, component, path, data);
     } else if let Some(named) = user["client-certificate"].as_str().and_then(|it| component.host_path(it)) {
         // With these credentials, the kubelet requests a new certificate.
         let can_bootstrap =
             component.flag("bootstrap-kubeconfig").is_some_and(|it| out.host.stat(it).found().is_some());
-        let lookup = out.host.read(&named);
+        let lookup = out.host.read(Format::Certificates, &named);
         if !(can_bootstrap && lookup.is_missing())
             && let Some(certificate) = require(out, component, &named, lookup)
         {
             let key = user["client-key"].as_str().and_then(|it| component.host_path(it));
-            has_credentials = certificates::compare_file(out, component, &named, certificate, key.as_deref());
+            certificates::compare_file(out, component, &named, certificate, key.as_deref());
         }
     }
 
-    let trusts_cluster = cluster["certificate-authority-data"]
-        .as_str()
-        .is_none_or(|it| certificates::is_known_authority(out, it));
-    let reaches_server =
-        cluster["server"].as_str().is_some_and(|server| compare_server(out, component, path, file, server));
-    has_credentials && trusts_cluster && reaches_server
+    let server = current(&config, "clusters", "cluster")["server"].as_str().unwrap_or_default();
+    if compare_server(out, component, path, file, server).is_none() {
+        out.skip(&format!("the server in {path}"));
+    }
 }
 
-/// Returns whether a new connection from the host reaches the server. The component's own may be older than a
-/// fault.
+/// Opens a new connection to the server, because the component's own may be older than a fault. Returns `None`
+/// if that cannot be tested.
 fn compare_server(
     out: &mut Comparison<'_>,
     component: &Component,
     path: &str,
     file: File<'_>,
     server: &str,
-) -> bool {
-    let Some(url) = server.parse::<http::Uri>().ok().filter(|url| url.scheme_str() == Some("https")) else {
-        return false;
-    };
-    let host = url.host().unwrap_or_default();
+) -> Option<()> {
+    let url = server.parse::<http::Uri>().ok().filter(|url| url.scheme_str() == Some("https"))?;
+    let host = url.host()?;
     let is_own = out.node.is_control_plane()
         && (out.node.matches_host(host) || matches!(host, "127.0.0.1" | "localhost" | "[::1]"));
-    let is_changed = component.predates(file);
-    let has_proxy = out.kubelet.as_ref().is_some_and(|kubelet| kubelet.unit.has_proxy());
-    // The node's own server may only be down until the reboot.
-    let is_own_server = is_own && url.port_u16() == Some(6443);
-    if !is_changed && (is_own_server || has_proxy || (!is_own && component.volumes.is_some())) {
-        return true;
+    // The node's own server may only be down until the reboot, and has its own checks.
+    if is_own && url.port_u16() == Some(6443) {
+        return Some(());
     }
 
     let address = format!("{host}:{}", url.port_u16().unwrap_or(443));
-    let Some(status) = out.host.status("url", &format!("https://{address}")) else { return false };
+    let status = out.host.status("url", &format!("https://{address}"))?;
     if !NO_CONNECTION.contains(&status) {
-        return true;
+        return Some(());
+    }
+    // A pod can have host aliases of its own.
+    let is_changed = component.predates(file);
+    let has_proxy = out.kubelet.as_ref().is_some_and(|kubelet| kubelet.unit.sets("HTTPS_PROXY"));
+    if has_proxy || (!is_changed && !is_own && component.volumes.is_some()) {
+        return None;
     }
 
-    let problem = if status == NO_CONNECTION[0] { "resolve" } else { "reach" };
-    let text = format!("points {} to {address}, which the host cannot {problem}", component.name);
-    let path_there =
-        if status == NO_CONNECTION[0] { "DNS settings and /etc/hosts" } else { "firewall and routes" };
-    let hint = if is_changed || is_own {
-        format!("check that {address} is the right address, and the host's {path_there}")
+    let is_unresolved = status == NO_CONNECTION[0];
+    let (problem, settings) = if is_unresolved {
+        ("resolve", "DNS settings and /etc/hosts")
     } else {
-        format!("check the host's {path_there}, and that {address} is up")
+        ("reach", "firewall and routes")
     };
-    out.report(
-        Difference::new(Topic::Server, path, &text, &hint)
-            .fatal_if(is_changed && !has_proxy && !is_own_server),
-    );
-    false
+    let text = format!("points {} to {address}, which the host cannot {problem}", component.name);
+    let hint = format!("check the host's {settings}, and that {address} is the right address");
+
+    // A route or a rule may end with this boot, and a node that is down may need the reboot for that.
+    let is_lasting = is_changed || (is_unresolved && out.node.is_ready());
+    out.predict(Outlook::fails_unless(!is_lasting), Topic::Server, path, &text, &hint);
+    Some(())
 }

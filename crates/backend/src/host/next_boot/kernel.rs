@@ -1,9 +1,9 @@
-//! SELinux, modules and sysctls. Agents and boot scripts also set these, so no difference is fatal.
+//! SELinux, modules and sysctls. Agents and boot scripts also set these, so a difference is only a warning.
 //!
 //! Sources: selinux_config(5), modules-load.d(5), modprobe.d(5), sysctl.d(5).
 
 use super::comparison::Comparison;
-use super::reading::{Reading, settings};
+use super::reading::{Match, Reading};
 use pitstop_domain::cluster::next_boot::Topic;
 
 const BRIDGE_MODULE: &str = "br_netfilter";
@@ -13,40 +13,32 @@ const NETWORK_SYSCTLS: [&str; 3] =
 /// With `protectKernelDefaults`, the kubelet requires their values instead of setting them.
 const KUBELET_SYSCTLS: [&str; 3] = ["vm.overcommit_memory", "kernel.panic", "kernel.panic_on_oops"];
 
-/// Returns the lines of the drop-ins of `name` and of `legacy`, each with its file, in the order of
-/// application.
-fn configured<'a>(host: &'a Reading, name: &str, legacy: &str) -> Vec<(String, &'a str)> {
+/// Searches the drop-ins of `name`, and `legacy`, in the order of their application.
+fn configured<'a>(host: &'a Reading, name: &str, legacy: &str, pattern: &str) -> Vec<Match<'a>> {
     let mut paths = host.drop_ins(&[&format!("/usr/lib/{name}"), &format!("/etc/{name}")]);
     // A link among the drop-ins gives the older file its place.
-    let is_linked =
-        paths.iter().any(|path| host.read(path).found().is_some_and(|file| file.real_path == legacy));
-    if !is_linked {
+    let link = format!("/etc/{name}/99-sysctl.conf");
+    if !paths.contains(&link) {
         paths.push(legacy.to_owned());
     }
-
-    let mut lines = Vec::new();
-    for path in paths {
-        lines.extend(settings(host.read(&path).text().unwrap_or_default()).map(|line| (path.clone(), line)));
-    }
-    lines
+    host.matches(&format!("^[[:blank:]]*{pattern}"), &paths.join(" "))
 }
 
 pub(super) fn compare_selinux(out: &mut Comparison<'_>) {
     let host = out.host;
-    let current = match host.text("/sys/fs/selinux/enforce") {
+    let current = match host.value("/sys/fs/selinux/enforce") {
         "1" => "enforcing",
         "0" => "permissive",
         _ => "disabled",
     };
     out.record("SELinux", current);
 
-    let is_overridden =
-        host.text("/proc/cmdline").split(' ').any(|word| matches!(word, "selinux=0" | "enforcing=0"));
-    let Some(config) = host.read("/etc/selinux/config").found() else { return };
-    let will_enforce = settings(config.text.unwrap_or_default()).any(|line| line == "SELINUX=enforcing");
+    let is_overridden = !host.matches("(selinux|enforcing)=0", "/proc/cmdline").is_empty();
+    let Some(config) = host.stat("/etc/selinux/config").found() else { return };
+    let will_enforce = !host.matches("^SELINUX=enforcing", "/etc/selinux/config").is_empty();
     // If it is disabled although the last boot had the same file, the kernel does not support it.
     let can_change = current == "permissive" || (current == "disabled" && config.modified > host.booted());
-    if will_enforce && can_change && !is_overridden {
+    if will_enforce && can_change && !is_overridden && out.last_boot().scripts_with("setenforce").is_empty() {
         out.warn(
             Topic::Kernel,
             "SELinux",
@@ -58,52 +50,61 @@ pub(super) fn compare_selinux(out: &mut Comparison<'_>) {
 
 pub(super) fn compare_modules(out: &mut Comparison<'_>) {
     let host = out.host;
-    let at_boot = configured(host, "modules-load.d", "/etc/modules");
-    let rules = configured(host, "modprobe.d", "/etc/modprobe.conf");
+    let at_boot = configured(host, "modules-load.d", "/etc/modules", "br.netfilter");
+    let ban = "install[[:blank:]]+(br_netfilter|overlay)[[:blank:]]+[a-z/]*(true|false)";
+    let bans = configured(host, "modprobe.d", "/etc/modprobe.conf", ban);
 
     for module in [BRIDGE_MODULE, "overlay"] {
         // A module that is built into the kernel has no such file.
-        if host.text(&format!("/sys/module/{module}/initstate")).is_empty() {
+        if host.value(&format!("/sys/module/{module}/initstate")).is_empty() {
             continue;
         }
         out.record(module, "loaded");
 
-        let is_listed = at_boot.iter().any(|(_, line)| line.replace('-', "_") == module);
-        let ban = rules.iter().find(|(_, line)| {
-            line.split_whitespace().take(2).eq(["install", module]) && !line.contains("modprobe")
-        });
-        if let Some((path, _)) = ban {
+        let is_listed = at_boot.iter().any(|line| line.text.replace('-', "_") == module);
+        if let Some(Match { path, .. }) = bans.iter().find(|line| line.text.contains(module)) {
             out.warn(
                 Topic::Kernel,
                 module,
                 &format!("is loaded, but {path} forbids loading it again"),
                 "remove that rule",
             );
-        } else if module == BRIDGE_MODULE && !is_listed && is_left_to_files(out) {
+        } else if module == BRIDGE_MODULE && !is_listed && is_set_by_hand(out, module) {
             out.warn(Topic::Kernel, module, "is loaded, but not at boot", "add it to /etc/modules-load.d");
         }
     }
 }
 
-/// Returns whether nothing is known to set up the kernel's networking at boot, as Docker does.
-fn is_left_to_files(out: &Comparison<'_>) -> bool {
-    out.is_hand_made() && out.units.find("docker").is_none_or(|docker| !docker.is_active())
+/// Returns whether the node has joined since the boot, and nothing is known to apply `setting` at the next.
+fn is_set_by_hand(out: &Comparison<'_>, setting: &str) -> bool {
+    let has_joined_since = out.node.created.is_some_and(|created| created.0 / 1000 > out.host.booted());
+    // Docker sets up the kernel's networking.
+    has_joined_since
+        && out.kubelet.is_some()
+        && !out.has_booted_unaided()
+        && out.units.find("docker").is_none_or(|docker| !docker.is_active())
+        && !out.may_have_agent()
+        && out.last_boot().scripts_with(setting).is_empty()
 }
 
 pub(super) fn compare_sysctls(out: &mut Comparison<'_>) {
-    let lines = configured(out.host, "sysctl.d", "/etc/sysctl.conf");
+    // The dots in the names also match the slashes of the other notation.
+    let names =
+        [&NETWORK_SYSCTLS[..], &KUBELET_SYSCTLS, &["net.ipv4.conf.all.forwarding"]].concat().join("|");
+    let pattern = format!("-?({names})[[:blank:]]*=[[:blank:]]*[0-9-]+");
+    let lines = configured(out.host, "sysctl.d", "/etc/sysctl.conf", &pattern);
     let is_protected =
         out.kubelet.as_ref().is_some_and(|it| it.next.flag("protect-kernel-defaults") == Some("true"));
 
     for name in NETWORK_SYSCTLS.into_iter().chain(KUBELET_SYSCTLS.into_iter().filter(|_| is_protected)) {
-        let current = out.host.text(&format!("/proc/sys/{}", name.replace('.', "/")));
+        let current = out.host.value(&format!("/proc/sys/{}", name.replace('.', "/")));
         out.record(name, current);
         if matches!(current, "" | "0") {
             continue;
         }
 
-        let next = lines.iter().rev().find_map(|(path, line)| {
-            let (key, value) = line.split_once('=')?;
+        let next = lines.iter().rev().find_map(|Match { path, text }| {
+            let (key, value) = text.split_once('=')?;
             let key = key
                 .trim()
                 .trim_start_matches('-')
@@ -115,6 +116,12 @@ pub(super) fn compare_sysctls(out: &mut Comparison<'_>) {
         let hint = format!("set it to {current} in /etc/sysctl.d");
         match next {
             Some((path, value)) if value != current => {
+                // Something has set it since. If the file is as it was, that may be a part of each boot.
+                let boot = out.last_boot();
+                if boot.has_tested(path) || !boot.scripts_with(name).is_empty() {
+                    out.skip(&format!("what sets {name} to {current} ({path} sets it to {value})"));
+                    continue;
+                }
                 out.warn(
                     Topic::Kernel,
                     name,
@@ -122,7 +129,7 @@ pub(super) fn compare_sysctls(out: &mut Comparison<'_>) {
                     &hint,
                 );
             }
-            None if (name == FORWARDING || KUBELET_SYSCTLS.contains(&name)) && is_left_to_files(out) => {
+            None if (name == FORWARDING || KUBELET_SYSCTLS.contains(&name)) && is_set_by_hand(out, name) => {
                 out.warn(Topic::Kernel, name, &format!("is {current}, but no file sets it at boot"), &hint);
             }
             _ => {}

@@ -1,15 +1,14 @@
 //! The standalone kubelet at its next start: its flags, its configuration, the node's name, and swap.
 
-use super::comparison::{Comparison, Data};
-use super::component::Component;
-use super::files::{compare_inputs, note_change, parse, require};
+use super::comparison::{Comparison, Data, Outlook};
+use super::component::{Component, below};
+use super::files::{compare_inputs, parse, require};
 use super::mounts::fstab;
-use super::reading::{Reading, file_name, parse_yaml, settings};
+use super::reading::{Format, Reading, file_name, parse_yaml};
 use super::unit_file::UnitFile;
-use super::units::{Units, distribution_of};
-use pitstop_domain::base::shell;
+use super::units::{Unit, Units, distribution_of};
 use pitstop_domain::base::text::{abbreviate, join};
-use pitstop_domain::cluster::next_boot::{Difference, Topic};
+use pitstop_domain::cluster::next_boot::Topic;
 use pitstop_domain::{NodeRow, Version};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -29,8 +28,8 @@ const FIELDS: [(&str, &str); 11] = [
     ("/protectKernelDefaults", "protect-kernel-defaults"),
 ];
 
-pub(super) struct Kubelet {
-    pub unit: UnitFile,
+pub(super) struct Kubelet<'a> {
+    pub unit: UnitFile<'a>,
     running: Component,
     /// The next command line, or the current one if the unit hides it.
     command: Component,
@@ -38,25 +37,34 @@ pub(super) struct Kubelet {
     pub next: Component,
     /// Whether every source of its settings could be read.
     pub is_known: bool,
+    /// Whether it has yet to start with its present program, flags and configuration.
+    pub is_edited: bool,
 }
 
-impl Kubelet {
-    pub(super) fn read(host: &Reading, units: &Units<'_>, node: &NodeRow) -> Option<Self> {
-        let is_in_snap = units
-            .all
-            .iter()
-            .any(|unit| unit.is_active() && unit.id().starts_with("snap.") && unit.id().contains("kubel"));
-        let service = units.find("kubelet").filter(|_| distribution_of(node).is_none() && !is_in_snap)?;
+impl<'a> Kubelet<'a> {
+    pub(super) fn read(host: &'a Reading, units: &Units<'a>, node: &NodeRow) -> Option<Self> {
+        let service = units.of_kubelet(node).filter(|_| distribution_of(node).is_none())?;
         let unit = UnitFile::read(host, service);
-        let running = Component { argv: Component::running(host, "kubelet").argv, ..service.component(host) };
-        let argv =
-            unit.command().filter(|argv| argv.first().is_some_and(|program| file_name(program) == "kubelet"));
-        let command = Component { argv: argv.unwrap_or_else(|| running.argv.clone()), ..running.clone() };
+        let next_argv = unit.command_of("kubelet");
+        if next_argv.is_none() && service.name() != "kubelet" {
+            return None;
+        }
 
+        let running = Component {
+            name: "kubelet".to_owned(),
+            argv: running_argv(host, service),
+            ..service.component(host)
+        };
+        let command =
+            Component { argv: next_argv.unwrap_or_else(|| running.argv.clone()), ..running.clone() };
+
+        let mut is_edited = unit.has_changed_since_start() || running.flags().ne(command.flags());
         let mut is_known = !command.argv.is_empty();
         let mut argv = Vec::new();
         for path in config_files(host, &command) {
-            let config = host.read(&path).text().and_then(|text| parse_yaml(text).ok()).unwrap_or_default();
+            let lookup = host.read(Format::KubeletConfig, &path);
+            is_edited |= lookup.found().is_some_and(|file| !running.has_accepted(file));
+            let config = lookup.text().and_then(|text| parse_yaml(text).ok()).unwrap_or_default();
             is_known &= config.is_object();
             for (pointer, flag) in
                 FIELDS.iter().filter(|(_, flag)| command.flags().all(|(set, _)| set != *flag))
@@ -71,8 +79,27 @@ impl Kubelet {
         }
 
         argv.extend(command.argv.iter().skip(1).cloned());
-        Some(Self { unit, next: Component { argv, ..running.clone() }, running, command, is_known })
+        Some(Self {
+            unit,
+            next: Component { argv, ..running.clone() },
+            running,
+            command,
+            is_known,
+            is_edited,
+        })
     }
+}
+
+/// Ignores a kubelet outside the service, because its paths are those of a container.
+fn running_argv(host: &Reading, service: Unit<'_>) -> Vec<String> {
+    let oldest = Component::running(host, "kubelet");
+    if oldest.cgroups.contains(&format!("/{} ", service.id())) {
+        return oldest.argv;
+    }
+
+    // It can move itself to another cgroup.
+    let main = Component::running(host, service.get("MainPID")).argv;
+    if main.first().is_some_and(|program| file_name(program) == "kubelet") { main } else { Vec::new() }
 }
 
 fn config_files(host: &Reading, kubelet: &Component) -> Vec<String> {
@@ -85,6 +112,13 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
     let Some(kubelet) = out.kubelet.clone() else { return };
     let next = &kubelet.next;
     out.data.extend(next.flag("root-dir").map(|path| (path.to_owned(), Data::Identity)));
+    if kubelet.is_known {
+        out.cover("the kubelet");
+    } else {
+        out.cover(&format!("the unit {}", kubelet.unit.unit.name()));
+        out.skip("the kubelet's configuration");
+    }
+
     compare_command(out, &kubelet);
     compare_feature_gates(out, &kubelet);
     compare_checkpoints(out, &kubelet);
@@ -92,7 +126,9 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
     compare_inputs(out, next);
 
     for path in config_files(out.host, next) {
-        let Some(file) = out.host.read(&path).found().filter(|file| !next.has_accepted(*file)) else {
+        out.note_input(&path);
+        let lookup = out.host.read(Format::KubeletConfig, &path);
+        let Some(file) = lookup.found().filter(|file| !next.has_accepted(*file)) else {
             continue;
         };
         if let Some((field, expected)) = parse(out, next, &path, file).as_ref().and_then(mistyped_field) {
@@ -103,22 +139,22 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
                 "correct the file",
             );
         }
-        note_change(out, next, &path, file);
     }
 
     if let Some(path) = next.flag("resolv-conf").filter(|path| out.host.stat(path).is_missing()) {
-        let is_certain =
-            out.units.find("systemd-resolved").is_none_or(|unit| !out.units.starts_at_boot(unit));
-        let missing = Difference::new(
+        let may_be_created = below(path, "/run").is_some()
+            && out.units.find("systemd-resolved").is_some_and(|unit| out.units.starts_at_boot(unit));
+        let text = "is missing; kubelet starts no pod without it";
+        out.predict(
+            Outlook::fails_unless(may_be_created),
             Topic::File,
             path,
-            "is missing; kubelet starts no pod without it",
+            text,
             "restore it, or correct resolvConf",
         );
-        out.report(missing.fatal_if(is_certain));
     }
 
-    let is_runtime_up = out.units.in_use(&super::RUNTIME_UNITS).is_some_and(super::units::Unit::is_active);
+    let is_runtime_up = super::runtime::unit(out).is_some_and(Unit::is_active);
     if let Some(socket) = next.flag("container-runtime-endpoint").and_then(|it| it.strip_prefix("unix://"))
         && is_runtime_up
         && out.host.stat(socket).is_missing()
@@ -137,17 +173,17 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
 }
 
 /// The kubelet refuses to start if a resource manager has stored its state under another policy.
-fn compare_checkpoints(out: &mut Comparison<'_>, kubelet: &Kubelet) {
+fn compare_checkpoints(out: &mut Comparison<'_>, kubelet: &Kubelet<'_>) {
     let root = kubelet.next.flag("root-dir").unwrap_or("/var/lib/kubelet");
     for manager in ["cpu", "memory"] {
         let path = format!("{root}/{manager}_manager_state");
-        let state: Value = serde_json::from_str(out.host.text(&path)).unwrap_or_default();
+        let found = out.host.matches(r#""policyName":"[A-Za-z]+"#, &path);
+        let stored = found.first().and_then(|it| it.text.rsplit('"').next());
         let next = kubelet.next.flag(&format!("{manager}-manager-policy")).unwrap_or("none");
-        let is_removed_first = kubelet.unit.all("ExecStartPre").any(|line| line.contains("_manager_state"));
 
         if kubelet.is_known
-            && !is_removed_first
-            && state["policyName"].as_str().is_some_and(|it| !it.eq_ignore_ascii_case(next))
+            && stored.is_some_and(|it| !it.eq_ignore_ascii_case(next))
+            && !kubelet.unit.prepares_with("_manager_state")
         {
             let text = format!(
                 "has another {manager} manager policy than the configuration; kubelet will not start"
@@ -190,104 +226,69 @@ fn mistyped_field(config: &Value) -> Option<(String, &'static str)> {
 }
 
 /// Compares the program and its flags. With `--version`, the kubelet parses its flags, and then exits.
-fn compare_command(out: &mut Comparison<'_>, kubelet: &Kubelet) {
+fn compare_command(out: &mut Comparison<'_>, kubelet: &Kubelet<'_>) {
     let Kubelet { running, command, .. } = kubelet;
-    let Some((program, arguments)) = command.argv.split_first() else {
-        return out.skip("the kubelet's flags");
+    let Some(program) = command.argv.first().filter(|_| kubelet.unit.command_of("kubelet").is_some()) else {
+        return out.skip("the kubelet's next flags");
     };
-
-    let before: BTreeSet<_> = running.flags().collect();
-    let after: BTreeSet<_> = command.flags().collect();
-    let changed: BTreeSet<String> =
-        before.symmetric_difference(&after).map(|(flag, _)| format!("--{flag}")).collect();
-
     if running.flag("kubeconfig").is_some() && command.flag("kubeconfig").is_none() {
+        let text = "will start without --kubeconfig, and not join the cluster";
         out.stop(
             Topic::Unit,
             "kubelet",
-            "will start without --kubeconfig, and not join the cluster",
-            "restore the drop-in of its unit",
+            text,
+            "restore its flags; systemctl cat kubelet shows their sources",
         );
     }
-
-    if !running.argv.is_empty() && !changed.is_empty() {
-        out.warn(
-            Topic::Change,
-            "kubelet",
-            &format!("will start with changed flags: {}", abbreviate(&changed, 4)),
-            "review them with systemctl cat kubelet",
-        );
-    }
-
-    // Any user can start a process with this name, so only the unit's own command may be run.
-    let is_from_unit = kubelet.unit.command().as_ref() == Some(&command.argv);
-    let is_replaced = out.host.stat(program).found().is_some_and(|file| !running.has_accepted(file));
-    if !is_from_unit || command.flag("version").is_some() || (changed.is_empty() && !is_replaced) {
+    // A later `--version=false` would let it start.
+    if !kubelet.is_edited || command.flag("version").is_some() {
         return;
     }
 
-    let line = format!("{} --version {}", shell::quote(program), shell::join(arguments));
-    let answer = out.host.get("kubelet", &line).unwrap_or_default();
-    if let Some(error) =
-        answer.lines().find(|line| line.contains("kubelet flag") || line.contains("unknown command"))
-    {
-        // The message can quote a value.
-        let flag = after
-            .iter()
-            .map(|(flag, _)| format!("--{flag}"))
-            .filter(|flag| error.contains(flag))
-            .max_by_key(String::len);
-        let text = format!(
-            "rejects {}, and will not start",
-            flag.map_or("its arguments".to_owned(), |flag| format!("its flag {flag}"))
-        );
+    let id = kubelet.unit.unit.id();
+    let answer = out.host.get("kubelet", id).unwrap_or_default();
+    let installed = answer.lines().find_map(|line| Version::parse_lenient(line.strip_prefix("Kubernetes ")?));
+    if let Some(flag) = answer.lines().find_map(|line| line.strip_prefix("rejected")) {
+        let what = if flag.is_empty() { "its arguments".to_owned() } else { format!("its flag{flag}") };
+        let text = format!("rejects {what}, and will not start");
         out.stop(Topic::Unit, "kubelet", &text, "correct the flag; systemctl cat kubelet shows its sources");
-    } else if out.host.is_root && out.host.status("kubelet", &line).is_some_and(|status| status >= 126) {
+    } else if out.host.is_root && out.host.status("kubelet", id).is_some_and(|status| status >= 126) {
         out.stop(Topic::File, program, "does not run", "reinstall its package");
+    } else if installed.is_none() {
+        out.skip("the kubelet's next flags");
     }
 
-    let installed = answer.lines().find_map(|line| Version::parse_lenient(line.strip_prefix("Kubernetes ")?));
-    if let Some((installed, current)) =
-        installed.zip(Version::parse_lenient(&out.node.version)).filter(|(a, b)| a != b)
-    {
-        out.warn(
-            Topic::Change,
-            program,
-            &format!("is {installed}, but the node runs {current}"),
-            "a kubelet must not be newer than the API server's minor version",
-        );
+    let is_replaced = out.host.stat(program).found().is_some_and(|file| !running.has_accepted(file));
+    let current = Version::parse_lenient(&out.node.version);
+    if let Some(installed) = installed.filter(|installed| is_replaced && Some(*installed) != current) {
+        out.note_next_kubelet(installed);
     }
 }
 
 /// The kubelet checks its gates after `--version`, but before it loads its configuration. A configuration
 /// that cannot exist therefore makes it judge them and exit.
-fn compare_feature_gates(out: &mut Comparison<'_>, kubelet: &Kubelet) {
-    let Kubelet { running, command, .. } = kubelet;
-    if kubelet.unit.command().as_ref() != Some(&command.argv) {
-        return;
-    }
-    let Some(program) = command.argv.first() else { return };
-    let is_new = |path: &str| out.host.stat(path).found().is_some_and(|file| !running.has_accepted(file));
+fn compare_feature_gates(out: &mut Comparison<'_>, kubelet: &Kubelet<'_>) {
+    // Any user can start a process with this name, so only the unit's own program may be run.
+    let argv = kubelet.unit.command_of("kubelet").unwrap_or_default();
+    let Some(program) = argv.first().filter(|_| kubelet.is_edited) else { return };
 
-    let mut is_changed = is_new(program) || running.flag("feature-gates") != command.flag("feature-gates");
+    let command = &kubelet.command;
     let mut gates = Vec::new();
     for path in config_files(out.host, command) {
-        let Some(file) = out.host.read(&path).found() else { continue };
-        is_changed |= !running.has_accepted(file);
-        let config = file.text.and_then(|text| parse_yaml(text).ok()).unwrap_or_default();
+        let text = out.host.read(Format::KubeletConfig, &path).text();
+        let config = text.and_then(|text| parse_yaml(text).ok()).unwrap_or_default();
         let set = config["featureGates"].as_object().into_iter().flatten();
         gates.extend(set.filter_map(|(name, value)| Some(format!("{name}={}", value.as_bool()?))));
     }
     gates.extend(
         command.flag("feature-gates").into_iter().flat_map(|list| list.split(',')).map(str::to_owned),
     );
-    if gates.is_empty() || !is_changed {
+    if gates.is_empty() {
         return;
     }
 
-    let flag = format!("--feature-gates={}", gates.join(","));
-    let line = shell::join([program.as_str(), "--config=/dev/null/none", &flag]);
-    let answer = out.host.get("kubelet", &line).unwrap_or_default();
+    let query = format!("{} {program}", gates.join(",").replace(' ', ""));
+    let answer = out.host.get("gates", &query).unwrap_or_default();
     let is_named = |name: &&str| answer.split(|it: char| !it.is_alphanumeric()).any(|word| word == *name);
     let rejected: BTreeSet<&str> =
         gates.iter().filter_map(|gate| Some(gate.split_once('=')?.0)).filter(is_named).collect();
@@ -302,7 +303,6 @@ pub(super) fn compare_host_name(out: &mut Comparison<'_>) {
     out.record("the host name", host.host_name());
     compare_addresses(out);
 
-    let lookup = host.read("/etc/hostname");
     let flag =
         |name: &str| out.kubelet.as_ref().and_then(|kubelet| kubelet.next.flag(name).map(str::to_lowercase));
     let node = out.node.name.as_str();
@@ -325,10 +325,12 @@ pub(super) fn compare_host_name(out: &mut Comparison<'_>) {
         return;
     }
 
-    let Some(name) = lookup.text().and_then(|text| settings(text).next()).map(str::to_lowercase) else {
+    let name = host.value("/etc/hostname").to_lowercase();
+    // systemd treats this name as unset.
+    if name.is_empty() || name.starts_with("localhost") {
         return;
-    };
-    let is_edited = lookup.found().is_some_and(|file| file.modified > host.booted());
+    }
+    let is_edited = !out.last_boot().has_tested("/etc/hostname");
     let is_in_effect = name.eq_ignore_ascii_case(host.host_name());
     let current = host.host_name();
     if name == node && !is_in_effect && out.kubelet.as_ref().is_some_and(|kubelet| kubelet.is_known) {
@@ -341,16 +343,27 @@ pub(super) fn compare_host_name(out: &mut Comparison<'_>) {
         );
     }
 
-    // If the file was the same at the last boot, DHCP or cloud-init has completed or replaced the name.
-    let is_overridden =
-        !is_edited && !is_in_effect && (name.starts_with("localhost") || node.starts_with(&name));
-    let is_named_otherwise = out.kubelet.is_none() && (is_in_effect || !is_edited);
-    if name != node && !is_overridden && !is_named_otherwise && out.node.managed_group().is_none() {
-        let is_certain = (is_edited || is_in_effect)
-            && out.kubelet.as_ref().is_some_and(|kubelet| !kubelet.command.argv.is_empty());
-        let text = format!("names the host {name}, but the kubelet must register as {node}");
-        out.report(Difference::new(Topic::HostName, "/etc/hostname", &text, &hint).fatal_if(is_certain));
+    if name == node {
+        return;
     }
+
+    // DHCP or cloud-init can complete or replace the name, and flags that were not read can override it.
+    let may_be_completed = !is_in_effect && node.starts_with(&format!("{name}."));
+    let knows_flags = out.kubelet.as_ref().is_some_and(|kubelet| !kubelet.command.argv.is_empty());
+    if may_be_completed
+        || out.node.managed_group().is_some()
+        || (!knows_flags && (is_in_effect || !is_edited))
+    {
+        return out.skip("the host name");
+    }
+
+    let outlook = if !is_edited && out.has_booted_unaided() {
+        Outlook::Proven
+    } else {
+        Outlook::fails_unless(!knows_flags || !(is_edited || is_in_effect))
+    };
+    let text = format!("names the host {name}, but the kubelet must register as {node}");
+    out.predict(outlook, Topic::HostName, "/etc/hostname", &text, &hint);
 }
 
 fn compare_addresses(out: &mut Comparison<'_>) {
@@ -382,13 +395,15 @@ fn compare_addresses(out: &mut Comparison<'_>) {
 pub(super) fn compare_swap(out: &mut Comparison<'_>) {
     let host = out.host;
     let units = out.units.clone();
-    let is_on = host.text("/proc/swaps").lines().count() > 1;
+    let is_on = !host.matches("^/", "/proc/swaps").is_empty();
     out.record("swap", if is_on { "on" } else { "off" });
     let Some(kubelet) = out.kubelet.clone() else { return };
 
     let swap_units = || units.all.iter().filter(|unit| unit.id().rsplit('.').next() == Some("swap"));
-    let mut sources: BTreeSet<String> =
-        fstab(host).filter(|entry| entry.is_swap()).map(|it| format!("/etc/fstab ({})", it.source)).collect();
+    let mut sources: BTreeSet<String> = fstab(host)
+        .filter(|entry| entry.is_swap() && !entry.lacks_device(host))
+        .map(|it| format!("/etc/fstab ({})", it.source))
+        .collect();
     for unit in swap_units().filter(|unit| unit.get("SourcePath") != "/etc/fstab" && !unit.is_masked()) {
         if unit.dependents().next().is_some() {
             sources.insert(unit.id().to_owned());
@@ -397,17 +412,20 @@ pub(super) fn compare_swap(out: &mut Comparison<'_>) {
 
     let is_tolerated = kubelet.next.flag("fail-swap-on") == Some("false")
         || (is_on && !kubelet.is_known)
-        || kubelet.unit.all("ExecStartPre").any(|line| line.contains("swapoff"))
-        || units.find("swap.target").is_some_and(super::units::Unit::is_masked);
-    if sources.is_empty() || is_tolerated {
+        || units.find("swap.target").is_some_and(Unit::is_masked);
+    if sources.is_empty() || is_tolerated || kubelet.unit.prepares_with("swapoff") {
         return;
     }
-    let may_be_undone = swap_units().any(|unit| unit.is_masked())
-        || host.get("swapoff", "").is_some_and(|files| !files.is_empty());
+
+    let boot = out.last_boot();
+    let may_be_undone = swap_units().any(|unit| unit.is_masked()) || !boot.scripts_with("swapoff").is_empty();
+    let is_as_before = !kubelet.is_edited && boot.has_tested("/etc/fstab") && boot.had_same_links();
+    let outlook = if !is_on && out.has_booted_unaided() && (may_be_undone || is_as_before) {
+        Outlook::Proven
+    } else {
+        Outlook::fails_unless(may_be_undone || !kubelet.is_known)
+    };
     let text =
         format!("is turned on at boot by {}, and kubelet does not start with it", join(&sources, " and "));
-    out.report(
-        Difference::new(Topic::Swap, "swap", &text, "remove that entry, or set failSwapOn: false")
-            .fatal_if(!may_be_undone),
-    );
+    out.predict(outlook, Topic::Swap, "swap", &text, "remove that entry, or set failSwapOn: false");
 }

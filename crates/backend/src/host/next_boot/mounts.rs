@@ -3,11 +3,11 @@
 //! Sources: fstab(5), proc_pid_mountinfo(5), and systemd.special(7), by which a failed local mount leads to
 //! `emergency.target`.
 
-use super::comparison::{Comparison, Data};
+use super::comparison::{Comparison, Data, Outlook};
 use super::component::below;
-use super::reading::{Reading, settings};
+use super::reading::Reading;
 use super::units::Unit;
-use pitstop_domain::cluster::next_boot::{Difference, Topic};
+use pitstop_domain::cluster::next_boot::Topic;
 
 /// Mount options that keep a failed mount from blocking the boot.
 const NON_BLOCKING_OPTIONS: [&str; 4] = ["noauto", "nofail", "_netdev", "x-systemd.automount"];
@@ -21,7 +21,7 @@ pub(super) struct FstabEntry<'a> {
 }
 
 pub(super) fn fstab(host: &Reading) -> impl Iterator<Item = FstabEntry<'_>> {
-    settings(host.text("/etc/fstab")).filter_map(|line| {
+    host.get("fstab", "").unwrap_or_default().lines().filter_map(|line| {
         let mut fields = line.split_whitespace();
         Some(FstabEntry {
             source: fields.next()?,
@@ -45,12 +45,19 @@ impl FstabEntry<'_> {
         self.kind == "swap" && self.is_automatic()
     }
 
+    pub(super) fn lacks_device(self, host: &Reading) -> bool {
+        // fstab and udev escape special characters in different ways.
+        let is_plain =
+            !self.source.contains('\\') && (self.source.starts_with('/') || !self.source.contains('/'));
+        is_plain && self.device().is_some_and(|device| host.stat(&device).is_missing())
+    }
+
     fn device(self) -> Option<String> {
         match self.source.split_once('=') {
             Some((tag @ ("UUID" | "LABEL" | "PARTUUID" | "PARTLABEL"), id)) => {
                 Some(format!("/dev/disk/by-{}/{}", tag.to_lowercase(), id.trim_matches('"')))
             }
-            _ => (self.source.starts_with("/dev/") || self.has_any_option(&["loop"]))
+            _ => (self.source.starts_with("/dev/") || self.kind == "swap" || self.has_any_option(&["loop"]))
                 .then(|| self.source.to_owned()),
         }
     }
@@ -108,18 +115,26 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
     let host = out.host;
     let mounts = mounts(host);
     let is_mounted = |point: &str| host.get("mounts", "").unwrap_or_default().contains(&format!(" {point} "));
-    let pending: Vec<_> = fstab(host)
-        .filter(|it| it.point.starts_with('/') && it.kind != "swap" && !is_mounted(it.point))
-        .collect();
+    let entries = || fstab(host).filter(|it| it.point.starts_with('/') && it.kind != "swap");
+    let pending: Vec<_> = entries().filter(|it| !is_mounted(it.point)).collect();
 
-    for entry in pending.iter().filter(|entry| !entry.has_any_option(&NON_BLOCKING_OPTIONS)) {
-        if entry.device().is_some_and(|device| host.stat(&device).is_missing()) {
+    let has_fstab = host.get("fstab", "").is_some_and(|it| it.ends_with("# complete\n"));
+    if !mounts.is_empty() && (has_fstab || host.stat("/etc/fstab").is_missing()) {
+        out.cover("mounts");
+    } else {
+        out.skip("mounts");
+    }
+
+    // The boot waits for the device that an entry names, whatever is mounted there now.
+    for entry in entries().filter(|entry| !entry.has_any_option(&NON_BLOCKING_OPTIONS)) {
+        if entry.lacks_device(host) && !is_mounted_without_udev(out, entry) {
             let text = format!(
                 "is in /etc/fstab with the missing device {}, which will block the boot",
                 entry.source
             );
-            out.stop(Topic::Mount, entry.point, &text, "remove that entry, or add nofail");
-        } else if host.stat(entry.point).found().is_none_or(|it| !is_mounted(it.real_path))
+            out.stop(Topic::Mount, entry.point, &text, "correct or remove that entry, or add nofail");
+        } else if !is_mounted(entry.point)
+            && host.stat(entry.point).found().is_none_or(|it| !is_mounted(it.real_path))
             && below(entry.point, "/run").is_none()
         {
             out.warn(
@@ -138,41 +153,35 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
             &path,
             &format!("on {} at {}", mount.kind, if mount.point.is_empty() { "/" } else { mount.point }),
         );
-        let is_fatal = data != Data::Cache && out.node.managed_group().is_none();
+        // Whether the node misses any other data depends on what the mount covers.
+        let outlook = Outlook::fails_unless(data != Data::Etcd);
 
         if let Some(entry) = pending.iter().find(|it| {
             it.is_automatic() && it.point.len() > mount.point.len() && below(real_path, it.point).is_some()
         }) {
             let text =
                 format!("is mounted at boot, but not now; that will hide the present content of {path}");
-            out.report(
-                Difference::new(
-                    Topic::Mount,
-                    entry.point,
-                    &text,
-                    "move the data there first, or correct /etc/fstab",
-                )
-                .fatal_if(is_fatal && data == Data::Etcd),
+            out.predict(
+                outlook,
+                Topic::Mount,
+                entry.point,
+                &text,
+                "move the data there first, or correct /etc/fstab",
             );
         } else if mount.kind == "tmpfs" && (data == Data::Etcd || !is_made_at_boot(host, &mounts, mount)) {
-            out.report(
-                Difference::new(
-                    Topic::Mount,
-                    &path,
-                    "is in memory (tmpfs), and its content is lost at a reboot",
-                    "move it to a disk",
-                )
-                .fatal_if(is_fatal),
+            out.predict(
+                Outlook::fails_unless(data == Data::Cache || out.may_have_agent()),
+                Topic::Mount,
+                &path,
+                "is in memory (tmpfs), and its content is lost at a reboot",
+                "move it to a disk",
             );
         } else if !is_made_at_boot(host, &mounts, mount) {
             let text = format!(
                 "is mounted, but not at boot{}",
                 if mount.point == path { String::new() } else { format!("; it holds {path}") }
             );
-            out.report(
-                Difference::new(Topic::Mount, mount.point, &text, "add it to /etc/fstab")
-                    .fatal_if(is_fatal && data == Data::Etcd),
-            );
+            out.predict(outlook, Topic::Mount, mount.point, &text, "add it to /etc/fstab");
         } else if mount.is_read_only && path.starts_with("/var/") {
             out.warn(
                 Topic::Space,
@@ -182,6 +191,12 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
             );
         }
     }
+}
+
+/// In a container, the mounts exist before systemd starts, and their devices have no links.
+fn is_mounted_without_udev(out: &Comparison<'_>, entry: FstabEntry<'_>) -> bool {
+    out.host.stat("/dev/disk").is_missing()
+        && Unit::query(out.host, entry.point).is_some_and(|unit| out.last_boot().has_started(unit))
 }
 
 fn is_made_at_boot(host: &Reading, all: &[Mount<'_>], mount: Mount<'_>) -> bool {

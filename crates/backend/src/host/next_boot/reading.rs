@@ -5,7 +5,6 @@ use serde_saphyr::DuplicateKeyPolicy;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use zeroize::Zeroizing;
 
 /// How much of a file the script prints.
 const MAX_CONTENT_BYTES: u64 = 128 * 1024;
@@ -13,7 +12,7 @@ const NOT_FOUND: &str = "No such file or directory";
 
 pub(super) struct Reading {
     pub is_root: bool,
-    answers: BTreeMap<String, Zeroizing<String>>,
+    answers: BTreeMap<String, String>,
     unanswered: RefCell<BTreeSet<String>>,
 }
 
@@ -35,7 +34,30 @@ pub(super) struct File<'a> {
     pub touched: i64,
     /// The path without symbolic links.
     pub real_path: &'a str,
+    pub is_readable: bool,
+    /// What the host has selected from its content.
     pub text: Option<&'a str>,
+}
+
+/// What the host selects from a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    /// Nothing.
+    Opaque,
+    Certificates,
+    /// Only its structure. The formats below add the fields that `probe/yaml.awk` lists.
+    Yaml,
+    KubeletConfig,
+    Kubeconfig,
+    Manifest,
+    Network,
+}
+
+/// The part of a line that matches a pattern.
+#[derive(Clone, Copy)]
+pub(super) struct Match<'a> {
+    pub path: &'a str,
+    pub text: &'a str,
 }
 
 impl<'a> Lookup<'a> {
@@ -58,15 +80,18 @@ impl<'a> File<'a> {
         let mut fields = lines.next()?.split(' ');
         let mode = u32::from_str_radix(fields.next()?, 16).ok()?;
         let size = fields.next()?.parse().ok()?;
+        let real_path = lines.next()?;
+        let content = lines.next().and_then(|rest| rest.strip_prefix("readable\n"));
+
         Some(Self {
             mode,
             size,
             modified: fields.next()?.parse().ok()?,
             touched: fields.next()?.parse().ok()?,
-            real_path: lines.next()?,
-            text: lines
-                .next()
-                .and_then(|rest| rest.strip_prefix("readable\n"))
+            real_path,
+            is_readable: content.is_some(),
+            text: content
+                .and_then(|it| it.strip_suffix("\nstatus 0\n"))
                 .filter(|_| size <= MAX_CONTENT_BYTES),
         })
     }
@@ -85,15 +110,24 @@ impl Reading {
         Self { is_root, answers: BTreeMap::new(), unanswered: RefCell::default() }
     }
 
-    /// Adds the output of one round trip. Returns `false` if it was cut off.
-    pub(super) fn add(&mut self, output: &str) -> bool {
+    /// Adds the answers to `queries`. If the output was cut off, the error names what was being read.
+    pub(super) fn add(&mut self, queries: &BTreeSet<String>, output: &str) -> Result<(), String> {
+        let mut last = "";
         for section in output.split("\n@").skip(1) {
             let mut lines = section.lines();
-            let query = lines.next().unwrap_or_default().to_owned();
+            last = lines.next().unwrap_or_default();
             let answer = lines.filter_map(|line| line.strip_prefix(' ')).flat_map(|line| [line, "\n"]);
-            self.answers.insert(query, Zeroizing::new(answer.collect()));
+            self.answers.insert(last.to_owned(), answer.collect());
         }
-        self.answers.remove("end:").is_some()
+
+        let missing = queries.iter().find(|query| !self.answers.contains_key(*query));
+        let unfinished = match (last, missing) {
+            ("end:", None) => return Ok(()),
+            ("end:" | "", Some(query)) => query,
+            _ => last,
+        };
+        let (verb, argument) = unfinished.split_once(':').unwrap_or_default();
+        Err(if argument.starts_with('/') { argument.to_owned() } else { format!("its {verb}") })
     }
 
     pub(super) fn take_unanswered(&self) -> BTreeSet<String> {
@@ -107,32 +141,55 @@ impl Reading {
         if answer.is_none() && !argument.contains(char::is_control) {
             self.unanswered.borrow_mut().insert(query);
         }
-        answer.map(|answer| answer.as_str())
+        answer.map(String::as_str)
     }
 
     /// Returns the exit status of a query that runs a program, unless that is missing or has timed out.
     pub(super) fn status(&self, verb: &str, argument: &str) -> Option<u32> {
-        let status = self.get(verb, argument)?.lines().next_back()?.strip_prefix("status ")?.parse().ok()?;
-        (!matches!(status, 124 | 125 | 127)).then_some(status)
+        let is_own = |status: &u32| !matches!(status, 125 | 127) && !self.has_timed_out(verb, argument);
+        self.raw_status(verb, argument).filter(is_own)
     }
 
-    /// Returns a file's trimmed content. It is empty if the file is missing or unknown.
-    pub(super) fn text(&self, path: &str) -> &str {
-        self.get("text", path).unwrap_or_default().trim()
+    pub(super) fn has_timed_out(&self, verb: &str, argument: &str) -> bool {
+        matches!(self.raw_status(verb, argument), Some(124 | 137))
     }
 
-    /// Looks up a file with its content.
-    pub(super) fn read(&self, path: &str) -> Lookup<'_> {
-        self.find_file("read", path)
+    fn raw_status(&self, verb: &str, argument: &str) -> Option<u32> {
+        self.get(verb, argument)?.lines().next_back()?.strip_prefix("status ")?.parse().ok()
     }
 
-    /// Looks up a file whose content is not needed.
+    /// Searches files for an extended regular expression without blanks. Blanks separate the `paths`.
+    pub(super) fn matches(&self, pattern: &str, paths: &str) -> Vec<Match<'_>> {
+        if paths.is_empty() {
+            return Vec::new();
+        }
+        let lines = self.get("match", &format!("{pattern} {paths}")).unwrap_or_default().lines();
+        lines
+            .filter_map(|line| line.split_once(':'))
+            .map(|(path, text)| Match { path, text: text.trim() })
+            .collect()
+    }
+
+    /// Returns the first word of a file that holds a single value. It is empty if the file is missing or
+    /// unknown.
+    pub(super) fn value(&self, path: &str) -> &str {
+        self.matches("^[[:alnum:]._-]+", path).first().map_or("", |found| found.text)
+    }
+
     pub(super) fn stat(&self, path: &str) -> Lookup<'_> {
-        let was_read = self.answers.contains_key(&format!("read:{path}"));
-        self.find_file(if was_read { "read" } else { "stat" }, path)
+        self.read(Format::Opaque, path)
     }
 
-    fn find_file(&self, verb: &str, path: &str) -> Lookup<'_> {
+    pub(super) fn read(&self, format: Format, path: &str) -> Lookup<'_> {
+        let verb = match format {
+            Format::Opaque => "stat",
+            Format::Certificates => "certificates",
+            Format::Yaml => "yaml",
+            Format::KubeletConfig => "kubelet-config",
+            Format::Kubeconfig => "kubeconfig",
+            Format::Manifest => "manifest",
+            Format::Network => "network",
+        };
         let Some(answer) = self.get(verb, path) else { return Lookup::Unknown };
         match File::parse(answer) {
             Some(file) => Lookup::Found(file),
@@ -187,8 +244,9 @@ impl Reading {
         self.host_field(4)
     }
 
-    pub(super) fn age(&self, time: i64) -> Duration {
-        Duration::from_secs(self.clock().saturating_sub(time).try_into().unwrap_or(0))
+    /// Converts a time since the boot to the host's clock.
+    pub(super) fn time_of(&self, uptime: Duration) -> i64 {
+        self.booted().saturating_add_unsigned(uptime.as_secs())
     }
 }
 
@@ -208,9 +266,4 @@ pub(super) fn parse_yaml(text: &str) -> Result<Value, Option<u64>> {
 /// Iterates over the elements of a list. Anything else has none.
 pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
-}
-
-/// Iterates over the trimmed lines that are neither empty nor comments.
-pub(super) fn settings(text: &str) -> impl DoubleEndedIterator<Item = &str> {
-    text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with(['#', ';']))
 }

@@ -1,201 +1,211 @@
 //! The container runtime at its next start, and what it needs to start a pod.
 
 use super::RUNTIME_UNITS;
-use super::comparison::{Comparison, Data};
+use super::comparison::{Comparison, Data, Outlook};
 use super::component::Component;
-use super::files::note_change;
-use super::reading::{file_name, items};
+use super::kubelet::Kubelet;
+use super::reading::{Format, file_name, items};
+use super::services::require_at_boot;
 use super::unit_file::UnitFile;
-use pitstop_domain::base::shell;
-use pitstop_domain::cluster::next_boot::{Difference, Topic};
+use super::units::Unit;
+use pitstop_domain::Version;
+use pitstop_domain::cluster::next_boot::Topic;
 use serde_json::Value;
 
-const CNI_CONFIG: &str = "/etc/cni/net.d";
+/// From this minor version on, the kubelet adopts the cgroup driver of containerd 2.
+const DRIVER_FROM_RUNTIME: u32 = 31;
+
+/// Returns the unit that serves the kubelet. Docker has a containerd of its own, and a host can have both.
+pub(super) fn unit<'a>(out: &Comparison<'a>) -> Option<Unit<'a>> {
+    let endpoint = out.kubelet.as_ref()?.next.flag("container-runtime-endpoint").unwrap_or_default();
+    let named: Vec<&str> =
+        RUNTIME_UNITS.into_iter().filter(|name| file_name(endpoint).contains(name)).collect();
+    let find = |names: &[&str]| out.units.in_use(names).or_else(|| out.units.running(names));
+    find(&named).or_else(|| find(&RUNTIME_UNITS))
+}
 
 pub(super) fn compare(out: &mut Comparison<'_>) {
-    let Some(unit) = out.units.in_use(&RUNTIME_UNITS).filter(|_| out.kubelet.is_some()) else { return };
+    let Some(kubelet) = out.kubelet.clone() else { return };
+    let Some(unit) = unit(out) else { return out.skip("the container runtime (no unit found)") };
     let file = UnitFile::read(out.host, unit);
-    let runtime = Component { argv: file.command().unwrap_or_default(), ..unit.component(out.host) };
+    let runtime =
+        Component { argv: file.command_of("containerd").unwrap_or_default(), ..unit.component(out.host) };
+    require_at_boot(out, unit, Outlook::Fails);
     file.compare(out, &runtime);
 
-    let (configs, data) = match unit.name() {
-        "containerd" => (
-            vec![runtime.flag("config").unwrap_or("/etc/containerd/config.toml").to_owned()],
-            "/var/lib/containerd",
-        ),
-        "crio" => (
-            [vec!["/etc/crio/crio.conf".to_owned()], out.host.drop_ins(&["/etc/crio/crio.conf.d"])].concat(),
-            "/var/lib/containers",
-        ),
-        _ => (vec!["/etc/docker/daemon.json".to_owned()], "/var/lib/docker"),
+    let data = match unit.name() {
+        "crio" => "/var/lib/containers",
+        "cri-docker" | "cri-dockerd" => {
+            if let Some(docker) = out.units.running(&["dockerd"]).or_else(|| out.units.find("docker")) {
+                require_at_boot(out, docker, Outlook::Fails);
+            }
+            "/var/lib/docker"
+        }
+        _ => "/var/lib/containerd",
     };
     out.data.insert(data.to_owned(), Data::Cache);
 
-    if runtime.argv.first().is_some_and(|program| file_name(program) == "containerd") {
-        compare_containerd(out, &runtime, &configs[0], file.variables.contains_key("PATH"));
-    }
-    for path in &configs {
-        if let Some(config) = out.host.stat(path).found() {
-            note_change(out, &runtime, path, config);
-        }
+    if compare_containerd(out, file, &runtime, &kubelet).is_some() {
+        out.cover(unit.name());
+    } else {
+        out.cover(&format!("the unit {}", unit.name()));
+        out.skip(&format!("{}'s configuration", unit.name()));
     }
 }
 
-/// Lets containerd itself read its configuration, and compares the few settings that the script lets through.
-fn compare_containerd(out: &mut Comparison<'_>, runtime: &Component, path: &str, has_own_path: bool) {
-    let host = out.host;
-    if !host.is_root {
-        return out.skip(path);
-    }
-    let line = shell::join([runtime.argv[0].as_str(), "--config", path]);
-    let dump = host.get("containerd", &line).unwrap_or_default();
-    let values = |key: &'static str| {
-        let all = dump.lines().filter_map(move |line| line.trim().strip_prefix(key)?.strip_prefix(" = "));
-        all.map(|value| value.trim_matches(['"', '\''])).filter(|value| !value.is_empty())
-    };
-    let is_accepted = host.stat(path).found().is_some_and(|file| runtime.has_accepted(file));
+/// The few lines of `containerd config dump` that the script lets through, with the headers of their tables.
+#[derive(Clone, Copy)]
+struct Dump<'a>(&'a str);
 
-    match host.status("containerd", &line) {
-        Some(0) => {}
-        Some(1) => {
-            let rejected = Difference::new(
-                Topic::File,
-                path,
-                "is rejected by containerd, which will not start",
-                "see why with containerd config dump",
-            );
-            return out.report(rejected.fatal_if(!is_accepted));
+impl<'a> Dump<'a> {
+    /// Returns the value, or the elements of the list, in the tables whose names end with `table`.
+    fn values(self, table: &str, key: &str) -> Vec<&'a str> {
+        let mut header = String::new();
+        let mut values = Vec::new();
+        for line in self.0.lines().map(str::trim) {
+            if line.starts_with('[') {
+                header = line.replace(['"', '\'', ']'], "");
+            } else if let Some((name, value)) = line.split_once(" = ")
+                && name == key
+                && header.ends_with(table)
+                && header.is_empty() == table.is_empty()
+            {
+                values.extend(value.split(',').map(|it| it.trim_matches(['[', ']', ' ', '"', '\''])));
+            }
         }
-        _ => return out.skip(path),
+        values.retain(|value| !value.is_empty());
+        values
     }
 
-    // With Docker, containerd runs without serving the kubelet.
-    let Some(kubelet) = out
-        .kubelet
-        .clone()
-        .filter(|it| it.next.flag("container-runtime-endpoint").is_none_or(|it| it.contains("containerd")))
-    else {
-        return;
-    };
+    /// Other runtimes are often configured without being installed.
+    fn of_default_runtime(self, table: &str, key: &str) -> Option<&'a str> {
+        let name = self.values(".containerd", "default_runtime_name").pop()?;
+        self.values(&format!(".runtimes.{name}{table}"), key).pop()
+    }
+}
 
-    if !is_accepted && values("disabled_plugins").any(|list| list.contains("cri\"") || list.contains("cri'"))
-    {
-        out.stop(
-            Topic::File,
-            path,
-            "disables the CRI plugin, which the kubelet needs",
-            "remove cri from disabled_plugins",
-        );
+/// Lets containerd itself read its configuration. Returns `None` if that was not possible.
+fn compare_containerd(
+    out: &mut Comparison<'_>,
+    file: UnitFile<'_>,
+    runtime: &Component,
+    kubelet: &Kubelet<'_>,
+) -> Option<()> {
+    let host = out.host;
+    // A flag without its value would take the subcommand for one, and start the daemon.
+    runtime.argv.last().filter(|last| host.is_root && (!last.starts_with('-') || last.contains('=')))?;
+    let short_flag = runtime.argv.iter().skip_while(|word| *word != "-c").nth(1).map(String::as_str);
+    let path = runtime.flag("config").or(short_flag).unwrap_or("/etc/containerd/config.toml");
+    out.note_input(path);
+
+    let status = host.status("containerd", file.unit.id())?;
+    if status != 0 {
+        let text = "is rejected by containerd, which will not start";
+        out.stop(Topic::File, path, text, "see why with containerd config dump");
+        return Some(());
     }
 
-    let driver = if values("SystemdCgroup").any(|value| value == "true") { "systemd" } else { "cgroupfs" };
-    let is_kubelet_edited = kubelet
-        .next
-        .flag("config")
-        .and_then(|it| host.stat(it).found())
-        .is_some_and(|it| kubelet.next.predates(it));
-
-    if let Some(other) = kubelet
-        .next
-        .flag("cgroup-driver")
-        .filter(|other| *other != driver && (!is_accepted || is_kubelet_edited))
-    {
-        let text = format!("will be {driver} in containerd, but {other} in the kubelet, so pods may not run");
-        out.warn(Topic::File, "the cgroup driver", &text, "make SystemdCgroup and cgroupDriver agree");
+    let dump = Dump(host.get("containerd", file.unit.id())?);
+    let is_accepted = host.stat(path).found().is_some_and(|file| runtime.has_accepted(file));
+    if !is_accepted && dump.values("", "disabled_plugins").iter().any(|name| name.ends_with("cri")) {
+        let text = "disables the CRI plugin, which the kubelet needs";
+        out.stop(Topic::File, path, text, "remove cri from disabled_plugins");
     }
 
-    for image in values("sandbox_image").chain(values("sandbox")) {
+    for image in [dump.values(".cri", "sandbox_image"), dump.values(".pinned_images", "sandbox")].concat() {
         compare_image(out, image, "any pod");
     }
+    compare_network_plugins(out, dump);
 
-    if out.is_hand_made()
-        && !has_own_path
-        && values("BinaryName").next().is_none()
-        && host.get("program", "runc") == Some("")
-    {
-        out.stop(
-            Topic::File,
-            "runc",
-            "is missing; containerd starts no container without it",
-            "reinstall its package",
-        );
-    }
+    if dump.of_default_runtime("", "runtime_type")? == "io.containerd.runc.v2" {
+        compare_cgroup_driver(out, dump, kubelet, is_accepted);
 
-    compare_runtime_programs(out, dump, values("default_runtime_name").next_back().unwrap_or("runc"));
-    if values("conf_dir").any(|directory| directory == CNI_CONFIG)
-        && let Some(directory) = values("bin_dir").next()
-    {
-        compare_network_plugins(out, directory);
-    }
-}
-
-/// Reports a missing program of the default runtime. Other runtimes are often configured without being
-/// installed.
-fn compare_runtime_programs(out: &mut Comparison<'_>, dump: &str, default: &str) {
-    let mut runtime = "";
-    for line in dump.lines().map(str::trim) {
-        if let Some((_, rest)) = line.split_once(".runtimes.") {
-            runtime = rest.split(['.', ']']).next().unwrap_or_default().trim_matches(['"', '\'']);
-        } else if let Some(program) = line.strip_prefix("missing ")
-            && runtime == default
-        {
+        let program = dump.of_default_runtime(".options", "BinaryName").unwrap_or("runc");
+        if (program.starts_with('/') || !file.sets("PATH")) && host.get("program", program) == Some("") {
             let text = "is missing; containerd's default runtime starts no container without it";
-            out.stop(Topic::File, program, text, "install it, or correct default_runtime_name");
+            out.stop(Topic::File, program, text, "install it, or correct containerd's configuration");
         }
     }
+    Some(())
 }
 
-/// Reports an image that must be pulled before `user` can start.
-pub(super) fn compare_image(out: &mut Comparison<'_>, image: &str, user: &str) {
-    if !out.host.is_root || out.units.in_use(&RUNTIME_UNITS).is_none_or(|unit| unit.name() != "containerd") {
+fn compare_cgroup_driver(out: &mut Comparison<'_>, dump: Dump<'_>, kubelet: &Kubelet<'_>, is_accepted: bool) {
+    let uses_systemd = dump.of_default_runtime(".options", "SystemdCgroup") == Some("true");
+    let own = if uses_systemd { "systemd" } else { "cgroupfs" };
+    let other = kubelet.next.flag("cgroup-driver").unwrap_or("cgroupfs");
+    let is_adopted = dump.values("", "version").pop().is_some_and(|version| version >= "3")
+        && Version::parse_lenient(&out.node.version).is_some_and(|it| it.minor >= DRIVER_FROM_RUNTIME);
+    if own == other || is_adopted || !kubelet.is_known {
         return;
     }
 
-    let present = out.host.get("images", "").unwrap_or_default();
+    // A pod's cgroup shows both drivers. With cgroupfs, containerd takes a name for systemd as a plain path.
+    let cgroups = Component::running(out.host, "pause").cgroups;
+    let outlook = if cgroups.is_empty() && is_accepted && !kubelet.is_edited {
+        Outlook::Proven
+    } else if uses_systemd {
+        Outlook::Fails
+    } else if cgroups.contains(".slice:") {
+        Outlook::Proven
+    } else {
+        // With cgroup v1, pods usually survive that.
+        Outlook::fails_unless(cgroups.contains("name=systemd"))
+    };
+
+    let verb = if outlook == Outlook::Fails { "will" } else { "may" };
+    let text =
+        format!("is set to {own} for containerd and to {other} for the kubelet, so pods {verb} not run");
+    out.predict(
+        outlook,
+        Topic::File,
+        "the cgroup driver",
+        &text,
+        "make SystemdCgroup and cgroupDriver agree",
+    );
+}
+
+/// Reports an image that must be pulled before `user` can start. Whether the registry has it is unknown.
+pub(super) fn compare_image(out: &mut Comparison<'_>, image: &str, user: &str) {
+    if !out.host.is_root || unit(out).is_none_or(|unit| unit.name() != "containerd") {
+        return out.skip("images");
+    }
+    if out.host.has_timed_out("images", "") {
+        let text = "did not list its images in time";
+        out.warn(Topic::Image, "containerd", text, "test it with sudo ctr -n k8s.io images ls");
+    }
+    if out.host.status("images", "") != Some(0) {
+        return out.skip("images");
+    }
+
     // The runtime adds a default registry and tag, and lists a digest without the tag.
     let wanted = image.rsplit('@').next().unwrap_or(image);
-    if !present.is_empty()
-        && !present.lines().any(|name| name.ends_with(wanted) || name.ends_with(&format!("{wanted}:latest")))
-    {
-        out.warn(
-            Topic::Image,
-            image,
-            &format!("is not on the host, and must be pulled before {user} can start"),
-            "check the image's name, and pull it by hand",
-        );
+    let mut present = out.host.get("images", "").unwrap_or_default().lines();
+    if !present.any(|name| name.ends_with(wanted) || name.ends_with(&format!("{wanted}:latest"))) {
+        let text = format!("is not on the host, and must be pulled before {user} can start");
+        out.warn(Topic::Image, image, &text, "check the image's name, and pull it manually");
     }
 }
 
-/// A network's agent usually installs its plugins again when it starts, so a missing one is not fatal.
-fn compare_network_plugins(out: &mut Comparison<'_>, directory: &str) {
-    let paths = out.host.list(CNI_CONFIG).unwrap_or_default();
-    let Some(path) =
-        paths.iter().find(|path| matches!(path.rsplit('.').next(), Some("conf" | "conflist" | "json")))
-    else {
-        return;
-    };
-    let Some(text) = out.host.read(path).text() else { return };
+/// A network's agent may install its plugins again when it starts.
+fn compare_network_plugins(out: &mut Comparison<'_>, dump: Dump<'_>) {
+    let host = out.host;
+    let paths = dump.values(".cni", "conf_dir").pop().and_then(|it| host.list(it)).unwrap_or_default();
+    let is_config = |path: &&String| matches!(path.rsplit('.').next(), Some("conf" | "conflist" | "json"));
+    let Some(path) = paths.iter().find(is_config) else { return };
+    let Some(text) = host.read(Format::Network, path).text() else { return out.skip(path) };
     let Ok(config) = serde_json::from_str::<Value>(text) else {
-        return out.warn(
-            Topic::File,
-            path,
-            "is not valid JSON, so pods get no network",
-            "correct or remove the file",
-        );
+        return out.warn(Topic::File, path, "is not valid JSON, so pods get no network", "correct the file");
     };
 
-    let plugins = items(&config["plugins"])
-        .chain([&config])
-        .flat_map(|plugin| [&plugin["type"], &plugin["ipam"]["type"]]);
-    for name in plugins.filter_map(Value::as_str) {
-        let program = format!("{directory}/{name}");
-        if out.host.stat(&program).is_missing() {
-            out.warn(
-                Topic::File,
-                &program,
-                &format!("is missing, and {} needs it to start pods", file_name(path)),
-                "install the plugin, or remove a leftover configuration",
-            );
+    let directories = [dump.values(".cni", "bin_dir"), dump.values(".cni", "bin_dirs")].concat();
+    let plugins = items(&config["plugins"]).chain([&config]);
+    for name in plugins.flat_map(|it| [&it["type"], &it["ipam"]["type"]]).filter_map(Value::as_str) {
+        let programs: Vec<String> = directories.iter().map(|it| format!("{it}/{name}")).collect();
+        if let Some(program) =
+            programs.last().filter(|_| programs.iter().all(|it| host.stat(it).is_missing()))
+        {
+            let text = format!("is missing, and {} needs it to start pods", file_name(path));
+            out.warn(Topic::File, program, &text, "install the plugin");
         }
     }
 }

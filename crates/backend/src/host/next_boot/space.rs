@@ -14,8 +14,8 @@ const MIN_FREE_BYTES: u64 = 4 * MIB;
 const IMAGE_BASED_IDS: [&str; 4] = ["flatcar", "coreos", "cos", "bottlerocket"];
 
 pub(super) fn compare(out: &mut Comparison<'_>) {
-    let lines = out.host.text("/etc/os-release").lines();
-    let ids = lines.filter_map(|line| line.strip_prefix("ID=").or(line.strip_prefix("ID_LIKE=")));
+    let lines = out.host.matches("^ID(_LIKE)?=.*", "/etc/os-release");
+    let ids = lines.iter().filter_map(|line| Some(line.text.split_once('=')?.1));
     let mut ids = ids.flat_map(|value| value.trim_matches(['"', '\'']).split(' '));
     let is_image_based =
         out.host.stat("/run/ostree-booted").found().is_some() || ids.any(|id| IMAGE_BASED_IDS.contains(&id));
@@ -41,6 +41,7 @@ fn compare_path(out: &mut Comparison<'_>, path: &str, low: u64, consequence: &st
         return;
     };
 
+    out.cover("free space");
     let subject = format!("the file system {point}");
     if free < MIN_FREE_BYTES {
         out.stop(

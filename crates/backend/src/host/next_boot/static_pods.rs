@@ -1,21 +1,18 @@
 //! The control plane at its next start, whether it runs in static pods or in units.
 
-use super::comparison::{Comparison, Data};
+use super::comparison::{Comparison, Data, Outlook};
 use super::component::Component;
 use super::files::{compare_inputs, compare_mounts, parse, require};
-use super::reading::{File, file_name, items, parse_yaml};
+use super::reading::{Format, file_name, items, parse_yaml};
 use super::runtime::compare_image;
+use super::services::require_at_boot;
 use super::unit_file::UnitFile;
-use pitstop_domain::base::time::format_rounded;
+use pitstop_domain::base::text::pluralize;
 use pitstop_domain::cluster::next_boot::Topic;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-pub(super) const CONTROL_PLANE: [&str; 4] =
-    ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"];
-/// For this long, an edit of its manifest is the likely reason that a pod does not run.
-const RECENT_EDIT: Duration = Duration::from_mins(15);
+const CONTROL_PLANE: [&str; 4] = ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 const KUBEADM_MANIFESTS: &str = "/etc/kubernetes/manifests";
 
 pub(super) fn compare(out: &mut Comparison<'_>) {
@@ -43,15 +40,21 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
     paths.sort_by_key(String::len);
 
     let mut defined: BTreeMap<String, &str> = BTreeMap::new();
+    let mut compared = 0;
     for path in &paths {
-        let Some(file) = host.read(path).found().filter(|file| file.is_regular()) else { continue };
+        let Some(file) = host.read(Format::Manifest, path).found().filter(|file| file.is_regular()) else {
+            continue;
+        };
         is_readable &= file.text.is_some();
         if let Some(name) = CONTROL_PLANE.iter().find(|name| file_name(path) == format!("{name}.yaml")) {
             parse(out, &Component::running(host, name), path, file);
         }
 
-        let Some(pod) = file.text.and_then(|text| parse_yaml(text).ok()) else { continue };
-        let Some(name) = pod["metadata"]["name"].as_str() else { continue };
+        let pod = file.text.and_then(|text| parse_yaml(text).ok()).unwrap_or_default();
+        let Some(name) = pod["metadata"]["name"].as_str() else {
+            out.skip(path);
+            continue;
+        };
         let key = format!("{}/{name}", pod["metadata"]["namespace"]);
         if let Some(original) = defined.get(&key) {
             let text =
@@ -59,11 +62,13 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
             out.warn(Topic::Manifest, path, &text, "move the copy out of that directory");
         } else {
             defined.insert(key, path);
-            compare_pod(out, name, &pod, path);
-            note_recent_edit(out, name, path, file);
+            compared += usize::from(compare_pod(out, name, &pod, path));
         }
     }
 
+    if compared > 0 {
+        out.cover(&pluralize(compared, "static pod"));
+    }
     if is_readable {
         compare_completeness(out, directory, &paths);
     } else {
@@ -109,31 +114,11 @@ fn compare_completeness(out: &mut Comparison<'_>, directory: &str, paths: &[Stri
     }
 }
 
-fn note_recent_edit(out: &mut Comparison<'_>, name: &str, path: &str, file: File<'_>) {
-    let age = out.host.age(file.modified);
-    let is_in_this_boot = file.modified > out.host.booted();
-    if CONTROL_PLANE.contains(&name)
-        && is_in_this_boot
-        && age < RECENT_EDIT
-        && Component::running(out.host, name).started.is_none()
-    {
-        let text = format!("was written {} ago, and {name} does not run", format_rounded(age));
-        out.warn(
-            Topic::Manifest,
-            path,
-            &text,
-            "fix the error in its log, if any; otherwise allow the kubelet a minute, then review the edit",
-        );
-    }
-}
-
-fn compare_pod(out: &mut Comparison<'_>, name: &str, pod: &Value, manifest: &str) {
+/// Returns whether the files that the pod reads are known.
+fn compare_pod(out: &mut Comparison<'_>, name: &str, pod: &Value, manifest: &str) -> bool {
     let spec = &pod["spec"];
     for image in items(&spec["containers"]).filter_map(|container| container["image"].as_str()) {
         compare_image(out, image, name);
-    }
-    if !CONTROL_PLANE.contains(&name) {
-        return;
     }
 
     let container = &spec["containers"][0];
@@ -158,37 +143,52 @@ fn compare_pod(out: &mut Comparison<'_>, name: &str, pod: &Value, manifest: &str
             require(out, &server, path, out.host.stat(path));
         }
     }
-    let is_proven = out.host.read(manifest).found().is_some_and(|file| server.has_accepted(file));
+
+    // An init container can create the files, and a shell can hide the flags.
+    if !CONTROL_PLANE.contains(&name) || !spec["initContainers"].is_null() || server.flags().next().is_none()
+    {
+        out.skip(&format!("the files of static pod {name}"));
+        return false;
+    }
+
+    let is_proven =
+        out.host.read(Format::Manifest, manifest).found().is_some_and(|file| server.has_accepted(file));
     if !is_proven && items(&container["volumeMounts"]).next().is_some() {
         compare_mounts(out, &server, manifest);
     }
-    // An init container can create the files.
-    if spec["initContainers"].is_null() {
-        compare_server(out, &server);
-    }
+    compare_server(out, &server);
+    true
 }
 
 pub(super) fn compare_units(out: &mut Comparison<'_>) {
+    let units = out.units.clone();
+    let bundle = units.of_kubelet(out.node).map(super::units::Unit::id);
     for name in CONTROL_PLANE {
-        let Some(unit) = out.units.find(name).filter(|unit| unit.is_active()) else { continue };
+        let names = if name == "etcd" { &super::ETCD_UNITS[..] } else { &[name] };
+        let unit = units.running(&[name]).or_else(|| units.in_use(names));
+        let is_used = |unit: &super::units::Unit<'_>| {
+            unit.is_active() || (out.node.hosts_control_plane_or_etcd() && units.is_wanted_by_boot(*unit))
+        };
+        let Some(unit) = unit.filter(|unit| is_used(unit) && Some(unit.id()) != bundle) else { continue };
+
         let file = UnitFile::read(out.host, unit);
         let mut server = unit.component(out.host);
+        require_at_boot(out, unit, Outlook::Fails);
         file.compare(out, &server);
 
         // A wrapper may run it in a container, where its paths mean something else.
-        let Some(argv) = file.command().filter(|argv| argv.first().is_some_and(|it| file_name(it) == name))
-        else {
+        let Some(argv) = file.command_of(name) else {
+            out.cover(&format!("the unit {}", unit.name()));
+            out.skip(&format!("the files of {name}"));
             continue;
         };
-        for (variable, value) in &file.variables {
-            server.argv.extend(
-                variable
-                    .strip_prefix("ETCD_")
-                    .map(|flag| format!("--{}={value}", flag.to_lowercase().replace('_', "-"))),
-            );
-        }
-        server.argv.extend(argv);
+        server.argv = file.all("setting").map(str::to_owned).chain(argv).collect();
         compare_server(out, &server);
+        out.cover(name);
+    }
+
+    if out.node.hosts_control_plane_or_etcd() && !out.data.values().any(|data| *data == Data::Etcd) {
+        out.skip("etcd's data");
     }
 }
 
@@ -198,12 +198,14 @@ fn compare_server(out: &mut Comparison<'_>, server: &Component) {
 
     // A running member keeps deleted files open, and loses them when it stops.
     let needed = if server.flag("wal-dir").is_some() { &["snap/db"][..] } else { &["snap/db", "wal"] };
-    let missing =
-        needed.iter().filter(|path| out.host.stat(&format!("{directory}/member/{path}")).is_missing());
-    if missing.count() > 0 {
+    let lookups: Vec<_> =
+        needed.iter().map(|path| out.host.stat(&format!("{directory}/member/{path}"))).collect();
+    if lookups.iter().any(|lookup| lookup.is_missing()) {
         let guide = crate::cmd!("pitstop explain etcd-member");
         let hint = &format!("put the data back, or rebuild the member as {guide} describes");
         out.stop(Topic::File, &directory, "no longer holds etcd's data, so the member cannot start", hint);
+    } else if lookups.iter().any(|lookup| lookup.found().is_none()) {
+        out.skip("etcd's data");
     }
     out.data.insert(directory, Data::Etcd);
 }

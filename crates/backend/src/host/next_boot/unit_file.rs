@@ -1,176 +1,109 @@
-//! A service as its files on disk define it. systemd reports what it has loaded, which may be older.
-//!
-//! Sources: systemd.unit(5), systemd.service(5), systemd.exec(5).
+//! A service as the next boot will load it. systemd parses its files, and the host expands its variables.
 
 use super::comparison::Comparison;
 use super::component::Component;
-use super::files::{note_change, require};
-use super::reading::{Reading, settings};
+use super::files::require;
+use super::reading::{Reading, file_name};
 use super::units::Unit;
-use pitstop_domain::base::shell;
 use pitstop_domain::cluster::next_boot::Topic;
-use std::collections::BTreeMap;
 
-#[derive(Default)]
-pub(super) struct UnitFile {
-    /// The unit's own file, followed by its drop-ins.
-    paths: Vec<String>,
-    /// The values of each key, since the last empty one.
-    values: BTreeMap<String, Vec<String>>,
-    pub variables: BTreeMap<String, String>,
-    /// Whether every file could be read, and none is generated at boot.
-    is_complete: bool,
+#[derive(Clone, Copy)]
+pub(super) struct UnitFile<'a> {
+    pub unit: Unit<'a>,
+    host: &'a Reading,
+    /// The output of `probe/service.awk`.
+    answer: &'a str,
 }
 
-impl UnitFile {
-    pub(super) fn read(host: &Reading, unit: Unit<'_>) -> Self {
-        let local = format!("/etc/systemd/system/{}", unit.id());
-        let vendor = format!("/usr/lib/systemd/system/{}", unit.id());
-        let main = [&local, &vendor].into_iter().find(|path| host.read(path).found().is_some());
-        let loaded = unit.get("FragmentPath");
-        let is_elsewhere = loaded.starts_with("/usr/local/") && main != Some(&local);
-        let mut paths = vec![main.filter(|_| !is_elsewhere).map_or(loaded, String::as_str).to_owned()];
-
-        // Drop-ins can also come from other directories, such as that for all services.
-        let usual = [format!("{vendor}.d"), format!("{local}.d")];
-        let loaded_from =
-            unit.get("DropInPaths").split(' ').filter_map(|path| Some(path.rsplit_once('/')?.0));
-        let directories: Vec<&str> = loaded_from.chain(usual.iter().map(String::as_str)).collect();
-        paths.extend(host.drop_ins(&directories));
-        paths.retain(|path| !path.is_empty());
-
-        let mut file =
-            Self { is_complete: directories.iter().all(|it| host.list(it).is_some()), ..Self::default() };
-        for path in &paths {
-            let text = host.read(path).text();
-            file.is_complete &= text.is_some();
-            file.add_settings(text.unwrap_or_default());
-        }
-        file.paths = paths;
-        file.read_variables(host);
-        file
+impl<'a> UnitFile<'a> {
+    pub(super) fn read(host: &'a Reading, unit: Unit<'a>) -> Self {
+        Self { unit, host, answer: host.get("service", unit.id()).unwrap_or_default() }
     }
 
-    fn add_settings(&mut self, text: &str) {
-        for (key, value) in assignments(text) {
-            let values = self.values.entry(key).or_default();
-            if value.is_empty() { values.clear() } else { values.push(value) }
-        }
+    pub(super) fn all(self, kind: &'static str) -> impl Iterator<Item = &'a str> {
+        self.answer.lines().filter_map(move |line| line.strip_prefix(kind)?.strip_prefix(' '))
     }
 
-    fn read_variables(&mut self, host: &Reading) {
-        let mut variables = BTreeMap::new();
-        for word in self.all("Environment").flat_map(|line| shell::split(line).unwrap_or_default()) {
-            variables.extend(word.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())));
-        }
-
-        let mut is_complete = true;
-        for path in self.all("EnvironmentFile") {
-            let lookup = host.read(path.trim_start_matches('-'));
-            is_complete &= is_literal(path) && (lookup.is_missing() || lookup.text().is_some());
-            for (name, value) in assignments(lookup.text().unwrap_or_default()) {
-                let unquoted =
-                    ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote));
-                variables.insert(name, unquoted.map_or_else(|| value.clone(), |it| it.replace("\\\"", "\"")));
-            }
-        }
-        self.variables = variables;
-        self.is_complete &= is_complete;
+    /// Returns whether the service has its own `PATH` or `HTTPS_PROXY`.
+    pub(super) fn sets(self, variable: &str) -> bool {
+        self.all("sets").any(|name| name == variable)
     }
 
-    pub(super) fn all(&self, key: &str) -> impl Iterator<Item = &str> {
-        self.values.get(key).into_iter().flatten().map(String::as_str)
+    fn variable_files(self) -> impl Iterator<Item = &'a str> {
+        self.all("variables").map(|path| path.trim_start_matches('-'))
     }
 
-    pub(super) fn has_proxy(&self) -> bool {
-        self.variables.keys().any(|name| name.eq_ignore_ascii_case("https_proxy"))
+    /// Returns the files that determine its command, and the program.
+    fn sources(self) -> impl Iterator<Item = &'a str> {
+        let program = self.all("argument").take(1).filter(|path| path.starts_with('/'));
+        self.all("file").chain(self.variable_files()).chain(program)
     }
 
-    /// Returns the command line of the next start, if it is certain.
-    pub(super) fn command(&self) -> Option<Vec<String>> {
-        let line = self.all("ExecStart").last().filter(|line| self.is_complete && is_literal(line))?;
-        let mut argv = Vec::new();
-        for mut word in shell::split(line).ok()? {
-            if let Some(name) = word.strip_prefix('$').filter(|name| !name.starts_with('{')) {
-                argv.extend(shell::split(self.variables.get(name).map_or("", String::as_str)).ok()?);
-                continue;
-            }
-            for (name, value) in &self.variables {
-                word = word.replace(&format!("${{{name}}}"), value);
-            }
-            argv.push(word);
+    /// Returns the next command line, if it runs `program` directly and all of its variables could be read.
+    pub(super) fn command_of(self, program: &str) -> Option<Vec<String>> {
+        let is_known = |path: &&str| {
+            let lookup = self.host.stat(path);
+            !path.contains('*') && (lookup.is_missing() || lookup.found().is_some_and(|it| it.is_readable))
+        };
+        let unknown_files = self.variable_files().filter(|path| !is_known(path)).count();
+
+        let is_direct = self.all("argument").next().is_some_and(|path| file_name(path) == program);
+        (is_direct && unknown_files == 0).then(|| self.all("argument").map(str::to_owned).collect())
+    }
+
+    pub(super) fn has_changed_since_start(self) -> bool {
+        let running = self.unit.component(self.host);
+        self.sources().filter_map(|path| self.host.stat(path).found()).any(|file| !running.has_accepted(file))
+    }
+
+    /// Returns whether one of the unit's files, or a script that it runs first, contains `word`.
+    pub(super) fn prepares_with(self, word: &str) -> bool {
+        let scripts = super::last_boot::LastBoot(self.host).scripts_with(word);
+        scripts.iter().any(|it| *it == self.unit.id() || self.all("file").any(|path| path == *it))
+    }
+
+    /// Looks for the programs, files and units that the service requires.
+    pub(super) fn compare(self, out: &mut Comparison<'_>, component: &Component) {
+        let host = self.host;
+        let name = self.unit.name();
+        if self.all("rejected").next().is_some() {
+            let hint = format!("see why with systemd-analyze verify {}", self.unit.id());
+            return out.stop(Topic::Unit, name, "has a unit file that systemd refuses", &hint);
+        }
+        if self.all("argument").next().is_none() {
+            out.skip(&format!("the unit file of {name}"));
         }
 
-        let has_specifier = self.all("Environment").any(|line| !is_literal(line));
-        (!has_specifier && argv.iter().all(|word| !word.contains('$'))).then_some(argv)
-    }
-
-    /// Compares the unit's own files, and looks for the programs, files and units that it requires.
-    pub(super) fn compare(&self, out: &mut Comparison<'_>, component: &Component) {
-        let host = out.host;
-        let name = &component.name;
-        if let Some(main) = self.paths.first() {
-            require(out, component, main, host.read(main));
-        }
-        for path in self.all("EnvironmentFile").chain(self.all("ConditionPathExists")) {
-            if path.starts_with('/') && is_literal(path) && host.stat(path).is_missing() {
+        let files: Vec<&str> = self.all("file").collect();
+        let conditions = host.matches("^ConditionPathExists=/[^%]*$", &files.join(" "));
+        let mut needed = vec![files.first().copied().unwrap_or(self.unit.get("FragmentPath"))];
+        needed.extend(self.all("variables"));
+        needed.extend(conditions.iter().filter_map(|found| Some(found.text.split_once('=')?.1)));
+        for path in needed.into_iter().filter(|path| path.starts_with('/') && !path.contains('*')) {
+            if host.stat(path).is_missing() {
                 require(out, component, path, host.stat(path));
             }
         }
 
-        let programs =
-            self.all("ExecStartPre").chain(self.all("ExecStart")).filter_map(|line| line.split(' ').next());
-        for path in programs.filter(|path| path.starts_with('/') && is_literal(path)) {
+        for path in self.all("program").chain(self.all("argument").take(1)).filter(|it| it.starts_with('/')) {
             if require(out, component, path, host.stat(path)).is_some_and(|file| !file.is_executable()) {
-                out.stop(
-                    Topic::File,
-                    path,
-                    &format!("is not executable; {name} needs it to start"),
-                    "restore its mode with chmod +x",
-                );
+                let text = format!("is not executable; {name} needs it to start");
+                out.stop(Topic::File, path, &text, "restore its mode with chmod +x");
             }
         }
 
-        if self.is_complete && self.all("ExecStart").count() > 1 && self.all("Type").last() != Some("oneshot")
+        // A mount or a slice exists without a unit file.
+        for required in
+            self.all("requires").filter(|it| !matches!(it.rsplit('.').next(), Some("mount" | "slice")))
         {
-            out.stop(
-                Topic::Unit,
-                name,
-                "has two ExecStart lines, so systemd will refuse it",
-                "put an empty ExecStart= before the new one",
-            );
-        }
-
-        for required in self.all("Requires").flat_map(str::split_whitespace).filter(|it| is_literal(it)) {
-            if Unit::query(host, required)
-                .is_some_and(|unit| matches!(unit.get("LoadState"), "not-found" | "masked"))
-            {
-                out.stop(
-                    Topic::Unit,
-                    required,
-                    &format!("is missing or masked; {name} requires it"),
-                    "restore it, or remove the requirement",
-                );
+            if Unit::query(host, required).is_some_and(|unit| unit.is_masked() || unit.has_no_file()) {
+                let text = format!("is missing or masked; {name} requires it");
+                out.stop(Topic::Unit, required, &text, "restore it, or remove the requirement");
             }
         }
 
-        let variable_files = self.all("EnvironmentFile").map(|path| path.trim_start_matches('-'));
-        for path in self.paths.iter().map(String::as_str).chain(variable_files) {
-            if let Some(file) = host.read(path).found() {
-                note_change(out, component, path, file);
-            }
+        for path in self.sources() {
+            out.note_input(path);
         }
     }
-}
-
-/// Returns whether systemd uses the text as it is.
-fn is_literal(text: &str) -> bool {
-    !text.contains(['%', '*'])
-}
-
-/// Returns the `NAME=VALUE` lines of a file, with their continuation lines.
-fn assignments(text: &str) -> Vec<(String, String)> {
-    let joined = settings(text).collect::<Vec<_>>().join("\n").replace("\\\n", " ");
-    let pairs = joined.lines().filter_map(|line| line.split_once('='));
-    pairs.map(|(name, value)| (name.trim().to_owned(), value.trim().to_owned())).collect()
 }

@@ -1,54 +1,38 @@
-//! The units that run now, against those that the next boot starts.
+//! The units of a host as systemd reports them, and which of them run the node's components.
 
-use super::comparison::Comparison;
 use super::component::Component;
-use super::files::note_change;
 use super::reading::Reading;
+use crate::host::startup::KUBELET_UNITS;
 use pitstop_domain::NodeRow;
-use pitstop_domain::cluster::next_boot::{Difference, Topic};
+use std::time::Duration;
 
-pub(in crate::host) const RUNTIME_UNITS: [&str; 3] = ["containerd", "crio", "cri-docker"];
+/// containerd is last, because it also runs beneath Docker.
+pub(in crate::host) const RUNTIME_UNITS: [&str; 4] = ["cri-docker", "cri-dockerd", "crio", "containerd"];
+pub(in crate::host) const ETCD_UNITS: [&str; 2] = ["etcd", "etcd-member"];
+/// The processes that are, or contain, a kubelet.
+const KUBELET_PROCESSES: [&str; 4] = ["kubelet", "kubelite", "k3s-server", "k3s-agent"];
 
-/// The units of distributions that bundle the kubelet, by the suffix of its version, and their configuration.
-const DISTRIBUTIONS: [(&str, [&str; 2], &str); 3] = [
-    ("+k3s", ["k3s", "k3s-agent"], "/etc/rancher/k3s/config.yaml"),
-    ("+rke2", ["rke2-server", "rke2-agent"], "/etc/rancher/rke2/config.yaml"),
-    ("+k0s", ["k0scontroller", "k0sworker"], "/etc/k0s/k0s.yaml"),
-];
-const SSH_UNITS: [&str; 2] = ["ssh", "sshd"];
-/// Each with the rules that it loads.
-const FIREWALLS: [(&str, &str); 5] = [
-    ("firewalld", "/etc/firewalld/firewalld.conf"),
-    ("ufw", "/etc/default/ufw"),
-    ("nftables", "/etc/nftables.conf"),
-    ("iptables", "/etc/sysconfig/iptables"),
-    ("netfilter-persistent", "/etc/iptables/rules.v4"),
-];
-/// Services that a node often depends on.
-const SUPPORTING_UNITS: [&str; 12] = [
-    "haproxy",
-    "keepalived",
-    "nginx",
-    "docker",
-    "chrony",
-    "chronyd",
-    "systemd-resolved",
-    "systemd-networkd",
-    "NetworkManager",
-    "networking",
-    "iscsid",
-    "multipathd",
+/// A distribution that bundles the kubelet.
+pub(super) struct Distribution {
+    /// The suffix of its versions.
+    pub suffix: &'static str,
+    pub config: &'static str,
+}
+
+const DISTRIBUTIONS: [Distribution; 3] = [
+    Distribution { suffix: "+k3s", config: "/etc/rancher/k3s/config.yaml" },
+    Distribution { suffix: "+rke2", config: "/etc/rancher/rke2/config.yaml" },
+    Distribution { suffix: "+k0s", config: "/etc/k0s/k0s.yaml" },
 ];
 /// The patterns match only loaded units, and a unit that is disabled and stopped is not loaded.
 const QUERY: &str = "*.service *.socket *.swap swap.target kubelet.service containerd.service crio.service";
 const BOOT_TARGET: &str = "multi-user.target";
 
-/// Returns the suffix of the version of a distribution that bundles the kubelet.
-pub(super) fn distribution_of(node: &NodeRow) -> Option<&'static str> {
-    DISTRIBUTIONS.iter().map(|(suffix, ..)| *suffix).find(|suffix| node.version.contains(suffix))
+pub(super) fn distribution_of(node: &NodeRow) -> Option<&'static Distribution> {
+    DISTRIBUTIONS.iter().find(|distribution| node.version.contains(distribution.suffix))
 }
 
-/// The properties that `systemctl show` prints for one unit.
+/// The properties that `systemctl show` prints for one unit, without those that are empty or 0.
 #[derive(Clone, Copy)]
 pub(super) struct Unit<'a>(&'a str);
 
@@ -78,10 +62,13 @@ impl<'a> Unit<'a> {
         self.get("UnitFileState") == "masked"
     }
 
-    /// Returns the seconds from the boot to an event, or `None` if it has not happened.
-    pub(super) fn time(self, event: &str) -> Option<i64> {
-        let microseconds: i64 = self.get(&format!("{event}TimestampMonotonic")).parse().ok()?;
-        (microseconds > 0).then_some(microseconds / 1_000_000)
+    pub(super) fn has_no_file(self) -> bool {
+        self.get("LoadState") == "not-found"
+    }
+
+    /// Returns the time from the boot to an event, or `None` if it has not happened.
+    pub(super) fn time(self, event: &str) -> Option<Duration> {
+        self.get(&format!("{event}TimestampMonotonic")).parse().ok().map(Duration::from_micros)
     }
 
     pub(super) fn dependents(self) -> impl Iterator<Item = &'a str> {
@@ -94,13 +81,14 @@ impl<'a> Unit<'a> {
         let started = self.time("ExecMainStart").filter(|_| self.is_active());
         Component {
             name: self.name().to_owned(),
-            started: started.map(|it| host.booted() + it),
+            started: started.map(|it| host.time_of(it)),
             ..Component::default()
         }
     }
 }
 
 pub(super) struct Units<'a> {
+    host: &'a Reading,
     pub all: Vec<Unit<'a>>,
     /// The units that are linked to the boot target on disk.
     linked: &'a str,
@@ -108,15 +96,24 @@ pub(super) struct Units<'a> {
 
 impl<'a> Units<'a> {
     pub(super) fn read(host: &'a Reading) -> Self {
-        let blocks = host.get("units", QUERY).unwrap_or_default().split("\n\n").map(Unit);
-        let is_installed = |unit: &Unit<'_>| {
-            !unit.id().is_empty() && (unit.get("LoadState") != "not-found" || unit.is_active())
-        };
-        Self { all: blocks.filter(is_installed).collect(), linked: host.get("links", "").unwrap_or_default() }
+        let show = |names: &str| host.get("units", names).unwrap_or_default().split("\n\n").map(Unit);
+        let mut all: Vec<Unit<'a>> = show(QUERY).collect();
+
+        // systemd has not loaded a service that was linked since its last reload.
+        let linked = host.get("links", "").unwrap_or_default();
+        let is_unloaded =
+            |id: &&str| id.rsplit('.').next() == Some("service") && all.iter().all(|it| it.id() != *id);
+        let unloaded: Vec<&str> = linked.lines().filter(is_unloaded).collect();
+        if !unloaded.is_empty() {
+            all.extend(show(&unloaded.join(" ")));
+        }
+
+        all.retain(|unit| !unit.id().is_empty() && (!unit.has_no_file() || unit.is_active()));
+        Self { host, all, linked }
     }
 
     pub(super) fn find(&self, name: &str) -> Option<Unit<'a>> {
-        self.all.iter().copied().find(|unit| unit.name() == name)
+        self.all.iter().copied().find(|unit| unit.name() == name || unit.id() == name)
     }
 
     /// Returns the one of `names` that the node most likely uses.
@@ -125,8 +122,32 @@ impl<'a> Units<'a> {
         installed.min_by_key(|unit| (!unit.is_active(), !self.starts_at_boot(*unit)))
     }
 
+    /// Returns the service in whose cgroup a process with one of these names runs.
+    pub(super) fn running(&self, processes: &[&str]) -> Option<Unit<'a>> {
+        if processes.is_empty() {
+            return None;
+        }
+        // The kernel keeps 15 bytes of a process's name.
+        let names: Vec<&str> = processes.iter().map(|name| name.get(..15).unwrap_or(name)).collect();
+        self.host.get("owners", &names.join("|"))?.lines().find_map(|id| self.find(id))
+    }
+
+    /// The usual names find a kubelet that is stopped, or that runs in the cgroup of a container.
+    pub(super) fn of_kubelet(&self, node: &NodeRow) -> Option<Unit<'a>> {
+        let is_bundled = distribution_of(node).is_some();
+        let names: Vec<&str> =
+            KUBELET_UNITS.into_iter().filter(|it| !is_bundled || *it != "kubelet").collect();
+        self.running(&KUBELET_PROCESSES).or_else(|| self.in_use(&names))
+    }
+
+    /// A unit can also be enabled for a target that a boot does not reach, such as the shutdown.
+    pub(super) fn is_wanted_by_boot(&self, unit: Unit<'_>) -> bool {
+        let targets = [BOOT_TARGET, "basic.target", "sysinit.target", "graphical.target"];
+        self.linked.lines().any(|line| line == unit.id()) || unit.dependents().any(|it| targets.contains(&it))
+    }
+
     pub(super) fn starts_at_boot(&self, unit: Unit<'_>) -> bool {
-        if unit.is_masked() || unit.get("LoadState") == "not-found" {
+        if unit.is_masked() || unit.has_no_file() {
             return false;
         }
         let mut triggers = unit.get("TriggeredBy").split_whitespace();
@@ -145,149 +166,5 @@ impl<'a> Units<'a> {
         let is_pulled_in = unit.dependents().next().is_some();
         !has_lost_link
             && (is_pulled_in || !matches!(unit.get("UnitFileState"), "disabled" | "enabled-runtime"))
-    }
-}
-
-pub(super) fn compare(out: &mut Comparison<'_>) {
-    let units = out.units.clone();
-    if units.all.is_empty() {
-        out.skip("systemd units");
-    }
-    if let Some(target @ ("rescue.target" | "emergency.target" | "poweroff.target" | "reboot.target")) =
-        out.host.get("target", "").map(str::trim)
-    {
-        out.stop(
-            Topic::Unit,
-            target,
-            "is the default target, so no service will start",
-            "run systemctl set-default multi-user.target",
-        );
-    }
-
-    // On a managed node, the provider's agent may start the units.
-    let is_certain = out.node.managed_group().is_none();
-    for unit in required_units(out) {
-        require_at_boot(out, unit, is_certain);
-    }
-    for unit in SUPPORTING_UNITS.iter().filter_map(|name| units.find(name)).filter(|unit| unit.is_active()) {
-        out.record(unit.name(), "active");
-        require_at_boot(out, unit, false);
-    }
-
-    for (name, rules) in FIREWALLS {
-        let Some(unit) = units.find(name) else { continue };
-        if unit.is_active() {
-            out.record(name, "active");
-            if let Some(file) = out.host.stat(rules).found() {
-                note_change(out, &unit.component(out.host), rules, file);
-            }
-        } else if unit.get("UnitFileState") == "enabled" {
-            out.warn(
-                Topic::Unit,
-                name,
-                "is stopped but enabled, so this firewall starts at boot",
-                "check that it allows the cluster's ports, or disable it",
-            );
-        }
-    }
-
-    // Neither time is set if systemd has never tried to start the unit.
-    let is_new = |unit: &&Unit<'_>| {
-        unit.get("UnitFileState") == "enabled"
-            && unit.get("ActiveState") == "inactive"
-            && unit.dependents().any(|dependent| dependent == BOOT_TARGET)
-            && unit.time("InactiveExit").or(unit.time("Condition")).is_none()
-    };
-    if Unit::query(out.host, "").is_some_and(|systemd| systemd.time("Finish").is_some()) {
-        for unit in units.all.iter().filter(is_new) {
-            let hint = format!("review it with systemctl cat {}", unit.name());
-            out.warn(Topic::Change, unit.name(), "is enabled, but has not run since the last boot", &hint);
-        }
-    }
-}
-
-/// Returns the units without which the node does not return, and compares a distribution's configuration.
-fn required_units<'a>(out: &mut Comparison<'a>) -> Vec<Unit<'a>> {
-    let units = out.units.clone();
-    let mut required = Vec::new();
-    if let Some((_, names, config)) =
-        DISTRIBUTIONS.iter().find(|(suffix, ..)| out.node.version.contains(suffix))
-    {
-        required.extend(units.in_use(names));
-        if let Some(unit) = units.in_use(names) {
-            let component = unit.component(out.host);
-            super::unit_file::UnitFile::read(out.host, unit).compare(out, &component);
-            if let Some(file) = out.host.stat(config).found() {
-                note_change(out, &component, config, file);
-            }
-        }
-    } else if out.kubelet.is_some() {
-        required.extend(units.find("kubelet").into_iter().chain(units.in_use(&RUNTIME_UNITS)));
-    }
-
-    let servers = super::static_pods::CONTROL_PLANE.iter().filter_map(|name| units.find(name));
-    required.extend(servers.filter(|unit| unit.is_active()));
-    required
-}
-
-fn require_at_boot(out: &mut Comparison<'_>, unit: Unit<'_>, is_fatal: bool) {
-    if out.units.starts_at_boot(unit) {
-        return;
-    }
-    let name = unit.name();
-    let (state, hint) = match unit.get("LoadState") {
-        _ if unit.is_masked() => ("is masked", format!("run systemctl unmask {name}")),
-        "not-found" => ("has lost its unit file", "reinstall its package".to_owned()),
-        _ => ("is not enabled", format!("run systemctl enable {name}")),
-    };
-    let text = format!("{state}, so it will not start at boot");
-    out.report(Difference::new(Topic::Unit, unit.id(), &text, &hint).fatal_if(is_fatal));
-}
-
-/// Without sshd, a run over SSH cannot verify the boot, and leaves the node cordoned.
-pub(super) fn compare_sshd(out: &mut Comparison<'_>) {
-    let Some(unit) = out.units.in_use(&SSH_UNITS).filter(|unit| unit.is_active()) else { return };
-    let is_fatal = out.is_over_ssh && out.node.managed_group().is_none();
-    let socket = out.units.find(&format!("{}.socket", unit.name()));
-    if socket.is_some_and(|socket| socket.get("UnitFileState") == "enabled") {
-        return;
-    }
-    require_at_boot(out, unit, is_fatal);
-    if !out.host.is_root {
-        return;
-    }
-
-    let listeners = out.host.get("ports", "").unwrap_or_default();
-    let answer = out.host.get("sshd", "").unwrap_or_default();
-    let ports: Vec<&str> = answer.lines().filter_map(|line| line.strip_prefix("port ")).collect();
-    let files =
-        [out.host.drop_ins(&["/etc/ssh/sshd_config.d"]), vec!["/etc/ssh/sshd_config".to_owned()]].concat();
-    let sshd = unit.component(out.host);
-    // Its unit may pass options that this test lacks, so only an edit makes the result count.
-    let Some(path) =
-        files.iter().find(|path| out.host.stat(path).found().is_some_and(|file| !sshd.has_accepted(file)))
-    else {
-        return;
-    };
-
-    if out.host.status("sshd", "").is_some_and(|status| status != 0) {
-        out.report(
-            Difference::new(
-                Topic::File,
-                path,
-                "changed, and sshd rejects its configuration",
-                "see why with sudo sshd -t",
-            )
-            .fatal_if(is_fatal),
-        );
-    } else if !listeners.is_empty()
-        && !ports.is_empty()
-        && !ports.iter().any(|port| listeners.contains(&format!(":{port} ")))
-    {
-        let text = format!("moves sshd to port {}", ports.join(" and "));
-        out.report(
-            Difference::new(Topic::File, path, &text, "keep the current port until the run has ended")
-                .fatal_if(is_fatal),
-        );
     }
 }

@@ -106,7 +106,7 @@ gate_ids! {
     Claims = "claims", Check, Word, Never(Unacceptable::Unlisted), Transient: "no running pod uses a claim that is being deleted or has lost its volume";
     HostIdentity = "host-identity", Check, Stops, Never(Unacceptable::Identity), Lasting: "the host reached over SSH is this node";
     HostReady = "host-ready", Check, Stops, Never(Unacceptable::Host), Lasting: "the SSH user can reboot the host and nothing blocks the reboot";
-    NextBoot = "next-boot", Check, StopsYes, Always, Lasting: "nothing on the host will keep the node down after its next boot";
+    NextBoot = "next-boot", Check, StopsYes, Always, Lasting: "no failure is predicted for the next boot of the host";
     EtcdMember = "etcd-member", Check, Stops, Never(Unacceptable::Quorum), Transient: "the node's etcd member or its replacement is healthy and caught up";
     EtcdQuorum = "etcd-quorum", Check, Stops, Never(Unacceptable::Quorum), Transient: "etcd can lose a member";
     EtcdHealthy = "etcd-healthy", Check, Stops, Never(Unacceptable::Quorum), Transient: "etcd is healthy (no errors, stable leader, no lagging members)";

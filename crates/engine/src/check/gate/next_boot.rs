@@ -6,7 +6,10 @@ use pitstop_domain::cluster::next_boot::NextBoot;
 use pitstop_domain::{Failure, Gate, GateId, NodeName, Offender, Stamp, Verdict};
 use std::collections::BTreeMap;
 
-const NO_DIFFERENCE: &str = "the running host and its next boot do not differ";
+/// How many of the things that were not checked a line names.
+const MAX_UNCHECKED: usize = 4;
+/// How many lines of each kind describe a fleet.
+const MAX_GROUPS: usize = 5;
 
 impl GateInput {
     /// Returns the comparison of the target's host, if it was made.
@@ -34,13 +37,18 @@ pub(super) fn check(input: &GateInput) -> RuleResult {
     };
     let next_boot = readiness.next_boot.as_ref().map_err(Clone::clone)?;
 
-    let warnings = next_boot.warnings();
-    let evidence = if warnings.is_empty() { NO_DIFFERENCE.to_owned() } else { warnings.join("; ") };
+    let evidence = [next_boot.warnings(), notes(next_boot)].concat().join("; ");
     pass_if_empty(offenders(node, next_boot), evidence)
 }
 
+/// States the scope of a comparison, and what has changed on the host.
+pub(crate) fn notes(next_boot: &NextBoot) -> Vec<String> {
+    let changed = next_boot.facts.list_pending().map(|list| format!("changed since its boot: {list}"));
+    std::iter::once(next_boot.scope(MAX_UNCHECKED)).chain(changed).collect()
+}
+
 /// The comparisons of several hosts.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct NextBoots(pub BTreeMap<NodeName, Result<NextBoot, Failure>>);
 
 impl NextBoots {
@@ -64,23 +72,57 @@ impl NextBoots {
             return Some(GateId::NextBoot.gate(Verdict::Unknown, failure.to_line(), at));
         }
 
-        let warnings = self.warnings();
-        let evidence = if warnings.is_empty() { NO_DIFFERENCE.to_owned() } else { warnings.join("; ") };
+        let evidence = [self.warnings(), self.notes()].concat().join("; ");
         Some(GateId::NextBoot.result(offenders, evidence, at))
     }
 
     /// Describes each difference that stops no run, once for all the hosts that have it.
     pub fn warnings(&self) -> Vec<String> {
+        let groups = self.group(NextBoot::warnings);
+        groups.iter().map(|(text, nodes)| format!("next boot of {}: {text}", abbreviate(nodes, 3))).collect()
+    }
+
+    /// Like [`notes`], once for all the hosts that are alike.
+    pub fn notes(&self) -> Vec<String> {
+        if self.0.len() == 1 {
+            return self.read().flat_map(|(_, next_boot)| notes(next_boot)).collect();
+        }
+
+        let mut lines = Vec::new();
+        for position in 0..2 {
+            let groups = self.group(|next_boot| notes(next_boot).into_iter().nth(position));
+            let named = groups.iter().take(MAX_GROUPS);
+            lines.extend(named.map(|(text, nodes)| format!("{}: {text}", abbreviate(nodes, 3))));
+
+            let others: Vec<_> = groups.values().skip(MAX_GROUPS).flatten().collect();
+            lines.extend((!others.is_empty()).then(|| format!("not shown: {}", abbreviate(others, 3))));
+        }
+        lines
+    }
+
+    /// Lists all that was not checked and all that has changed, with an indented line for each.
+    pub fn details(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (node, next_boot) in self.read() {
+            lines.extend(next_boot.changed.first().map(|_| format!("changed on {node} since its boot:")));
+            lines.extend(next_boot.changed.iter().map(|what| format!("  {what}")));
+            lines.extend(next_boot.unchecked.first().map(|_| format!("not checked on {node}:")));
+            lines.extend(next_boot.unchecked.iter().map(|what| format!("  {what}")));
+        }
+        lines
+    }
+
+    fn group<T: IntoIterator<Item = String>>(
+        &self,
+        texts: impl Fn(&NextBoot) -> T,
+    ) -> BTreeMap<String, Vec<&NodeName>> {
         let mut nodes_by_text: BTreeMap<String, Vec<&NodeName>> = BTreeMap::new();
         for (node, next_boot) in self.read() {
-            for text in next_boot.warnings() {
+            for text in texts(next_boot) {
                 nodes_by_text.entry(text).or_default().push(node);
             }
         }
         nodes_by_text
-            .iter()
-            .map(|(text, nodes)| format!("next boot of {}: {text}", abbreviate(nodes, 3)))
-            .collect()
     }
 }
 
