@@ -49,6 +49,7 @@ impl Summary {
         }
 
         summary.add("Checks", count_checks(prepared));
+        summary.add("Next boot", prepared.next_boots.notes());
         summary.add("Safeguards", safeguards::describe(backends, plan));
         for gate in &prepared.checks {
             if let Verdict::Accepted(reason) = &gate.verdict {

@@ -1,6 +1,6 @@
 //! Runs the engine's preflight for the confirmation dialog.
 
-use crate::console::dialogs::confirm::preflight::PreflightResult;
+use crate::console::dialogs::confirm::preflight::{HostNotes, PreflightResult};
 use crate::domain::{ClusterState, GateId, Policy, Request, Verdict};
 use crate::engine::gate::failed_gates;
 use crate::engine::{Backends, Caller, prepare};
@@ -30,6 +30,7 @@ pub(super) async fn run(
         && failing.iter().all(|gate| is_acceptable(&gate.name));
     let block =
         failing.iter().find(|gate| gate.name == GateId::DrainBlocked).map(|gate| gate.evidence.clone());
+    let hosts = HostNotes { lines: prepared.next_boots.notes(), details: prepared.next_boots.details() };
 
     match prepared.refusals.into_iter().next() {
         Some(report) if !may_override => PreflightResult::Blocked(report),
@@ -46,6 +47,7 @@ pub(super) async fn run(
                     })
                     .collect(),
                 warnings: [vec![STOPS_BEFORE_CHANGE.to_owned()], prepared.warnings].concat(),
+                hosts,
             }
         }
         Some(report) => PreflightResult::Refused(report),
@@ -60,6 +62,7 @@ pub(super) async fn run(
                 .chain(prepared.load_balancers)
                 .collect(),
             block,
+            hosts,
         },
     }
 }

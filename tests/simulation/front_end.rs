@@ -77,7 +77,14 @@ pub async fn execute(process: &Arc<Process>, command: &str, id: Option<RunId>, s
                 Ok(Exit::Stopped)
             }
             (_, "unlock") => Box::pin(run::unlock(backends, &policy(), &options())).await,
-            (_, "check") => Box::pin(pitstop::commands::check::check(&backends, false, Format::Text)).await,
+            (_, "check") => {
+                Box::pin(pitstop::commands::check::check(
+                    &backends,
+                    pitstop::commands::check::HostDetail::None,
+                    Format::Text,
+                ))
+                .await
+            }
             (_, "snapshot") => {
                 Box::pin(run::run(backends, &policy(), Request::new(Kind::Snapshot, Vec::new()), &options()))
                     .await

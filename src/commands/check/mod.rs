@@ -62,9 +62,23 @@ struct UnknownCheckJson<'a> {
     why: &'a str,
 }
 
+/// How much `pitstop check` reports about the hosts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HostDetail {
+    /// They are not read.
+    None,
+    Brief,
+    Full,
+}
+
 /// Implements `pitstop check`.
 pub(super) async fn execute(global: &GlobalFlags, hosts: bool, output: Output) -> Result<Exit, Failure> {
     let environment = Environment::new(global)?;
+    let hosts = match (hosts, global.verbose) {
+        (false, _) => HostDetail::None,
+        (true, false) => HostDetail::Brief,
+        (true, true) => HostDetail::Full,
+    };
     check(&connect(&environment).await?, hosts, output.into()).await
 }
 
@@ -94,9 +108,9 @@ pub async fn evaluate(
         let rows = input.cluster.nodes.values().filter(|row| row.is_ready());
         let patch = backends.settings.service.patch.as_ref().map_or(&[][..], |patch| &patch.argv);
         let hosts = host_access(backends, &input, rows.cloned().collect(), patch, Duration::MAX).await;
-        input.boot_warnings = hosts.next_boots.warnings();
         gates.extend(hosts.next_boots.gate(input.at));
         gates.push(hosts.access);
+        input.next_boots = hosts.next_boots;
     }
 
     // If no run could start a pod, etcd stays unknown.
@@ -108,7 +122,8 @@ pub async fn evaluate(
 }
 
 /// Checks the whole cluster and prints the result.
-pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Result<Exit, Failure> {
+pub async fn check(backends: &Backends, hosts: HostDetail, format: Format) -> Result<Exit, Failure> {
+    let with_hosts = hosts != HostDetail::None;
     let (input, mut gates) = evaluate(backends, with_hosts, None).await?;
     let stopped = Box::pin(crate::engine::leftovers::list(backends, |text| print_notice(&text))).await;
     gates.extend(check_edits(&stopped, input.at));
@@ -129,10 +144,14 @@ pub async fn check(backends: &Backends, with_hosts: bool, format: Format) -> Res
     let exit = exit_status(&gates);
     let problems = Box::pin(causes::assess_with_hosts(backends, &input, &mut all_findings)).await;
     let context = backends.settings.context.as_str();
-    let warnings = &[&backends.settings.service.warnings[..], &input.boot_warnings].concat();
+    let warnings = &[&backends.settings.service.warnings[..], &input.next_boots.warnings()].concat();
     if format == Format::Text {
         for warning in warnings {
             print_notice(&format!("warning: {warning}"));
+        }
+        let details = if hosts == HostDetail::Full { input.next_boots.details() } else { Vec::new() };
+        for line in input.next_boots.notes().iter().chain(&details) {
+            print_notice(line);
         }
     }
 

@@ -271,6 +271,9 @@ fn details(backends: &Backends, prepared: &Prepared, is_verbose: bool) -> Vec<St
         .iter()
         .filter(|gate| gate.name == GateId::HostAccess && gate.verdict == Verdict::Passed);
     lines.extend(hosts.flat_map(|gate| wrap_labeled("  later nodes    ", &gate.evidence, width())));
+    if is_verbose {
+        lines.extend(prepared.next_boots.details());
+    }
     lines
 }
 

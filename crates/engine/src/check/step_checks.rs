@@ -112,24 +112,24 @@ impl StepChecks<'_> {
         reach_etcd(ctx).await
     }
 
-    /// Checks the hosts of a roll's later nodes, if it needs them. Also returns the warnings about the next
-    /// boot of those hosts and of the target's.
+    /// Checks the hosts of a roll's later nodes, if it needs them. Also returns the next
+    /// boots of those hosts and of the target's.
     pub async fn later_hosts(
         &self,
         input: &GateInput,
         run: Option<&StepContext>,
-    ) -> Result<(Vec<Gate>, Vec<String>), Failure> {
+    ) -> Result<(Vec<Gate>, NextBoots), Failure> {
         let mut next_boots =
             if self.only_drains() { NextBoots::default() } else { NextBoots::of_target(input) };
         let Some(roll) = self.plan.roll.as_ref().filter(|_| self.is_roll_preflight()) else {
-            return Ok((Vec::new(), next_boots.warnings()));
+            return Ok((Vec::new(), next_boots));
         };
         let pending = pending_nodes(self.backends, self.plan).await?;
         let later = pending.iter().filter(|node| input.node.as_ref() != Some(*node));
         let rows: Vec<_> = later.filter_map(|node| input.cluster.nodes.get(node)).cloned().collect();
         let is_waived = self.accepted.contains(&GateId::UpgradeHosts, self.step.kind);
         if rows.is_empty() || self.only_drains() || self.backends.hosts.is_none() || is_waived {
-            return Ok((Vec::new(), next_boots.warnings()));
+            return Ok((Vec::new(), next_boots));
         }
 
         let hosts =
@@ -147,7 +147,7 @@ impl StepChecks<'_> {
             }
             gates.push(self.accepted.apply(gate, self.step.kind));
         }
-        Ok((gates, next_boots.warnings()))
+        Ok((gates, next_boots))
     }
 
     /// Returns the node to check: the step's own, or for a roll the first one that is not skipped.

@@ -38,10 +38,15 @@ pub(crate) async fn run_preflight(ctx: &StepContext) -> StepResult {
 
     // a resumed roll may have a node that is down for its reboot
     if ctx.checkpoint().node_uid.is_none() {
-        let (later, warnings) = checks(ctx).later_hosts(&input, Some(ctx)).await?;
+        let (later, next_boots) = checks(ctx).later_hosts(&input, Some(ctx)).await?;
         // Each node's own run logs its host's warnings.
-        for warning in warnings.into_iter().filter(|_| ctx.shared.plan.kind != Kind::Roll) {
-            ctx.warn(warning).await;
+        if ctx.shared.plan.kind != Kind::Roll {
+            for warning in next_boots.warnings() {
+                ctx.warn(warning).await;
+            }
+            for note in next_boots.notes() {
+                ctx.note(format!("{}: {note}", ctx.node()?)).await;
+            }
         }
         for gate in later {
             ctx.emit_gate(gate.clone()).await;
@@ -185,6 +190,7 @@ fn save_baseline(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
         checkpoint.other_members = extra_members;
         checkpoint.baseline = baseline;
         checkpoint.manifests = manifests;
+        checkpoint.host_before = input.next_boot().map(|it| it.facts.clone());
         checkpoint.boot_differences =
             input.next_boot().iter().flat_map(|it| &it.differences).map(|it| it.subject.clone()).collect();
     })

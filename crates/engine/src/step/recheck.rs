@@ -68,6 +68,11 @@ pub(crate) async fn run_recheck(ctx: &StepContext) -> StepResult {
 /// Logs the differences from the next boot that have appeared since the preflight, as after a patch.
 async fn report_new_differences(ctx: &StepContext, input: &GateInput) {
     let Some((node, next_boot)) = input.node.as_ref().zip(input.next_boot()) else { return };
+    let shown = ctx.checkpoint().host_before.and_then(|facts| facts.list_pending());
+    if let Some(list) = next_boot.facts.list_pending().filter(|list| shown.as_ref() != Some(list)) {
+        ctx.note(format!("{node}: changed since its boot: {list}")).await;
+    }
+
     let known = ctx.checkpoint().boot_differences;
     for difference in &next_boot.differences {
         if !known.contains(&difference.subject) {

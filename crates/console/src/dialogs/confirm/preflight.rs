@@ -4,7 +4,7 @@ use super::ConfirmDialog;
 use crate::dialogs::Dialog;
 use crate::model::Model;
 use crate::update::msg::Effect;
-use crate::widgets::fact::{Fact, FactTone, HINT, VERDICT};
+use crate::widgets::fact::{Fact, FactTone, HINT, VERDICT, labeled_list};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::{Failure, Request, Stamp};
 use serde::{Deserialize, Serialize};
@@ -27,15 +27,39 @@ pub enum PreflightResult {
         /// Why a drain will not finish, which the dialog's own forecast usually shows too.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         block: Option<String>,
+        #[serde(default)]
+        hosts: HostNotes,
     },
     /// The run would stop at a check that the user can override.
     Refused(Failure),
     /// The run would stop because of `faults` that wait for the next boot. The user can override that.
-    WillNotReturn { verdict: String, faults: Vec<String>, warnings: Vec<String> },
+    WillNotReturn {
+        verdict: String,
+        faults: Vec<String>,
+        warnings: Vec<String>,
+        #[serde(default)]
+        hosts: HostNotes,
+    },
     /// The run would be refused, whatever the user accepts.
     Blocked(Failure),
     /// The cluster could not be read.
     Unknown(Failure),
+}
+
+/// What was checked on the hosts, and what has changed on them since their boot.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostNotes {
+    pub lines: Vec<String>,
+    /// The full lists, which Tab shows.
+    pub details: Vec<String>,
+}
+
+impl HostNotes {
+    fn facts(&self) -> Vec<Fact> {
+        let mut facts = labeled_list(FactTone::Plain, "next boot", self.lines.clone());
+        facts.extend(labeled_list(FactTone::Dim, "", self.details.clone()));
+        facts
+    }
 }
 
 /// The preflight of the request in the open confirmation dialog.
@@ -112,18 +136,19 @@ pub fn annotate(model: &Model, confirm: &ConfirmDialog, suspected: Option<String
 
     let preflight = model.preflight.as_ref().filter(|preflight| preflight.request == confirm.request);
     let (tone, text, hint) = match (preflight.and_then(|preflight| preflight.result.as_ref()), suspected) {
-        (Some(PreflightResult::Passed { checks, warnings, block }), _) => {
+        (Some(PreflightResult::Passed { checks, warnings, block, hosts }), _) => {
             let shows_block = facts.iter().any(|fact| fact.label == VERDICT && fact.tone == FactTone::Bad);
             let warnings = block.iter().filter(|_| !shows_block).chain(warnings);
             facts.extend(warnings.map(|warning| Fact::with_tone(FactTone::Attention, VERDICT, warning)));
             let passed = format!("{} passed", pluralize(*checks, "check"));
             facts.extend((*checks > 0).then(|| Fact::with_tone(FactTone::Good, "preflight", passed)));
+            facts.extend(hosts.facts());
             return;
         }
         (Some(PreflightResult::Refused(failure) | PreflightResult::Blocked(failure)), _) => {
             (FactTone::Bad, format!("Preflight failed: {}", failure.message), failure.hint.clone())
         }
-        (Some(PreflightResult::WillNotReturn { verdict, faults, warnings }), _) => {
+        (Some(PreflightResult::WillNotReturn { verdict, faults, warnings, hosts }), _) => {
             facts.retain(|fact| fact.label != VERDICT || fact.tone == FactTone::Bad);
             let mut lines =
                 vec![Fact::with_tone(FactTone::Bad, VERDICT, format!("Preflight failed: {verdict}"))];
@@ -132,6 +157,7 @@ pub fn annotate(model: &Model, confirm: &ConfirmDialog, suspected: Option<String
                 warnings.iter().map(|warning| Fact::with_tone(FactTone::Attention, VERDICT, warning)),
             );
             facts.splice(0..0, lines);
+            facts.extend(hosts.facts());
             return;
         }
         (Some(PreflightResult::Unknown(failure)), _) => {

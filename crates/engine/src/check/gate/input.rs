@@ -171,8 +171,8 @@ pub struct GateInput {
     pub host: Option<Result<HostFacts, Failure>>,
     /// Whether the host can be rebooted, or `None` without SSH or if not fetched.
     pub readiness: Option<Result<HostReadiness, Failure>>,
-    /// The warnings about the next boot of all hosts, if a check of the cluster has read them.
-    pub boot_warnings: Vec<String>,
+    /// The next boots of all hosts, if a check of the cluster has read them.
+    pub next_boots: super::NextBoots,
     /// The evidence that the node is lost, or `None` if not gathered.
     pub loss: Option<LossEvidence>,
     /// The results of the RBAC checks. Empty if not fetched.
@@ -219,7 +219,7 @@ impl GateInput {
             hash: None,
             host: None,
             readiness: None,
-            boot_warnings: Vec::new(),
+            next_boots: super::NextBoots::default(),
             loss: None,
             permissions: Vec::new(),
         }

@@ -49,6 +49,7 @@ pub(super) async fn admit(
         pod_refusal: None,
         stops: Vec::new(),
         warnings: Vec::new(),
+        next_boots: crate::check::gate::NextBoots::default(),
         load_balancers: None,
         checks: Vec::new(),
         forecast: None,

@@ -102,9 +102,10 @@ async fn run_checks(
                 record_checks(prepared, gates, unreached);
                 prepared.warnings.extend(input.readiness.iter().flatten().filter_map(patch_access::warning));
 
-                let (later, warnings) = checks.later_hosts(&input, None).await?;
+                let (later, next_boots) = checks.later_hosts(&input, None).await?;
                 record_checks(prepared, later, unreached);
-                prepared.warnings.extend(warnings);
+                prepared.warnings.extend(next_boots.warnings());
+                prepared.next_boots = next_boots;
 
                 let address = |node: &NodeName| input.cluster.nodes.get(node)?.address.clone();
                 match command::run_guard(backends, plan, address).await {

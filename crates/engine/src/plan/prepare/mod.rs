@@ -103,6 +103,7 @@ pub struct Prepared {
     pub stops: Vec<Failure>,
     /// Risks that the operator should read before confirming.
     pub warnings: Vec<String>,
+    pub next_boots: crate::check::gate::NextBoots,
     /// What the run does about external load balancers, if anything.
     pub load_balancers: Option<String>,
     /// Every check that was evaluated, with accepted failures marked as such.
