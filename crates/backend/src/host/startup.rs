@@ -36,9 +36,13 @@ impl Hosts {
     /// Finds the first component that keeps a node from being healthy, and the errors in its log.
     pub async fn trace_startup(&self, reports: &NodeReports) -> StartupChain {
         let node = &reports.node;
+        let before = self.facts_before_boot(&node.name);
         let reading = match Box::pin(self.read_startup(reports)).await {
             Ok(reading) => reading,
-            Err(error) => return StartupChain::unreachable(error.into(), now()),
+            Err(error) => {
+                let edits = Vec::from_iter(before.and_then(|facts| facts.describe_before_reboot()));
+                return StartupChain { edits, ..StartupChain::unreachable(error.into(), now()) };
+            }
         };
         let mut chain = StartupChain::new(&reading, reports, now());
         chain.unreadable = Box::pin(self.quote_logs(node, &reading, &mut chain)).await.err().map(Into::into);
@@ -47,11 +51,11 @@ impl Hosts {
         if (chain.broken().is_some() || reports.is_overdue)
             && let Some(comparison) = self.recent_comparison(node).await
         {
+            if let Some(before) = before.filter(|before| before.boot_id != reading.boot_id) {
+                chain.changes = comparison.facts.changes_since(&before);
+                chain.edits.extend(before.describe_before_reboot());
+            }
             chain.set_faults(&comparison);
-            chain.changes = self
-                .facts_before_boot(&node.name)
-                .map(|before| comparison.facts.changes_since(&before))
-                .unwrap_or_default();
         }
         chain
     }

@@ -80,6 +80,10 @@ impl BootFacts {
         (!self.pending.is_empty()).then(|| join(&self.pending, ", ") + &and_more(self.more_pending))
     }
 
+    pub fn describe_before_reboot(&self) -> Option<String> {
+        self.list_pending().map(|list| format!("changed before the reboot: {list}"))
+    }
+
     /// Describes each change since an earlier boot.
     pub fn changes_since(&self, before: &Self) -> Vec<String> {
         if self.boot_id == before.boot_id {

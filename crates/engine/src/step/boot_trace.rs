@@ -17,14 +17,18 @@ pub(super) struct BootTrace {
     logged: BTreeSet<String>,
 }
 
+/// Lets every reading of the host, including the console's own, show what the reboot has changed.
+pub(super) fn remember_boot(ctx: &StepContext) {
+    if let (Some(hosts), Some(node), Some(facts)) =
+        (&ctx.backends().hosts, &ctx.step.node, ctx.checkpoint().host_before)
+    {
+        hosts.remember_boot(node, facts);
+    }
+}
+
 impl BootTrace {
     pub(super) fn new(ctx: &StepContext) -> Self {
-        // The console's own readings share this memory.
-        if let (Some(hosts), Some(node), Some(facts)) =
-            (&ctx.backends().hosts, &ctx.step.node, ctx.checkpoint().host_before)
-        {
-            hosts.remember_boot(node, facts);
-        }
+        remember_boot(ctx);
         Self { chain: None, last_read: now(), logged: BTreeSet::new() }
     }
 

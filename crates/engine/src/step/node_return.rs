@@ -47,6 +47,7 @@ pub(crate) async fn wait_for_return(ctx: &StepContext) -> StepResult {
 
     let row = last_known_node(ctx).await?;
     let started = now();
+    super::boot_trace::remember_boot(ctx);
     let boot = wait_for_new_boot(ctx, &row, &before, started).await?;
     let node = &row.name;
     let elapsed = format_timer(now().since(started));
@@ -140,7 +141,12 @@ async fn add_diagnostics(ctx: &StepContext, row: &NodeRow, failure: Failure) -> 
     );
 
     let repair = row.auto_repair().map(|repair| repair.description.to_owned());
-    failure.with_cause(current).with_cause(power).with_causes(repair).with_hint(hint)
+    failure
+        .with_causes(ctx.checkpoint().describe_pending())
+        .with_cause(current)
+        .with_cause(power)
+        .with_causes(repair)
+        .with_hint(hint)
 }
 
 /// Returns what the cluster reports about a node that has not returned.
@@ -217,7 +223,9 @@ async fn wait_for_ready(
                 failure!(Timeout, "{node} did not become Ready within {timeout} of its host responding");
             let unreadable = chain.iter().flat_map(|chain| &chain.unreadable).map(Failure::to_line);
             let hint = format!("{}; then retry or resume; the node stays cordoned", next_step(row, chain));
-            let host = chain.map(StartupChain::describe_host).unwrap_or_default();
+            let mut host = chain.map(StartupChain::describe_host).unwrap_or_default();
+            let pending = checkpoint.describe_pending().filter(|line| !host.contains(line));
+            host.extend(pending);
             return Err(failure.with_cause(text).with_causes(host).with_causes(unreadable).with_hint(hint));
         }
         let is_early = now().since(started) < EARLY_PERIOD;

@@ -188,6 +188,11 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
+    /// Names what had changed on the host before its reboot, for a node that does not return.
+    pub(crate) fn describe_pending(&self) -> Option<String> {
+        self.host_before.as_ref()?.describe_before_reboot()
+    }
+
     /// Returns whether `row` shows a boot that has followed the host's boot `before`.
     pub(crate) fn shows_boot_after(&self, row: &NodeRow, before: &str) -> bool {
         !row.boot_id.is_empty() && row.boot_id != before && self.stale_boot.as_ref() != Some(&row.boot_id)

@@ -24,6 +24,8 @@ impl StartupChain {
         faults.truncate(MAX_FAULTS);
         self.is_first_fault_named = !self.is_log_tail && faults.first().is_some_and(is_named);
         self.faults = faults;
+        self.edits
+            .extend(next_boot.facts.list_pending().map(|list| format!("changed since its boot: {list}")));
     }
 
     /// Returns the finding that the quoted error names.
@@ -39,6 +41,7 @@ impl StartupChain {
         if !self.changes.is_empty() {
             lines.push(format!("changed by this boot: {}", self.changes.join("; ")));
         }
+        lines.extend(self.edits.clone());
         lines
     }
 

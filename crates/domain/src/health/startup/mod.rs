@@ -260,6 +260,9 @@ pub struct StartupChain {
     /// How the host differs from what it was before its last reboot.
     #[serde(default)]
     pub changes: Vec<String>,
+    /// The lines about the files that have changed before that reboot, and since.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub edits: Vec<String>,
 }
 
 impl StartupChain {
@@ -291,6 +294,7 @@ impl StartupChain {
             faults: Vec::new(),
             is_first_fault_named: false,
             changes: Vec::new(),
+            edits: Vec::new(),
         }
     }
 

@@ -182,7 +182,7 @@ impl Driver {
             failure = failure.with_cause(last.text).with_causes(items.into_iter().take(MAX_LISTED_ITEMS));
             failure = failure.with_causes((more > 0).then(|| format!("and {more} more")));
         }
-        failure
+        failure.with_causes(ctx.checkpoint().describe_pending().filter(|_| is_gate))
     }
 }
 
@@ -193,8 +193,11 @@ fn acceptance_hint(gates: &[Gate]) -> Option<String> {
     };
     let flags: Vec<String> =
         crate::check::gate::failed_gates(gates).into_iter().map(flag).collect::<Option<_>>()?;
+    let mut offenders = crate::check::gate::failed_gates(gates).into_iter().flat_map(|gate| &gate.offenders);
+    let evidence =
+        offenders.find_map(|it| it.hint.as_ref()).map(|hint| format!("{hint}; then ")).unwrap_or_default();
     (!flags.is_empty())
-        .then(|| format!("fix the cause and resume; to continue anyway, add {}", flags.join(" ")))
+        .then(|| format!("{evidence}fix the cause and resume; to continue anyway, add {}", flags.join(" ")))
 }
 
 /// Cancels a step and waits up to `SHUTDOWN_GRACE` for it to finish before abandoning it.
