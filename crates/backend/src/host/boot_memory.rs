@@ -25,6 +25,13 @@ impl Hosts {
         }
     }
 
+    /// Drops those values, because a boot that has worked explains no later fault.
+    pub fn forget_boot(&self, node: &NodeName) {
+        if let Some(ssh) = self.ssh() {
+            ssh.inner.boots.before.lock().remove(node);
+        }
+    }
+
     pub(super) fn facts_before_boot(&self, node: &NodeName) -> Option<BootFacts> {
         self.ssh()?.inner.boots.before.lock().get(node).cloned()
     }

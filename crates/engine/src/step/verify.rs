@@ -173,6 +173,9 @@ async fn conclude(
     // The node counts as stable from here on, so earlier transitions no longer matter.
     let since = input.target().and_then(|row| row.ready_since);
     ctx.save(|checkpoint| checkpoint.returned = since)?;
+    if let Some(hosts) = &ctx.backends().hosts {
+        hosts.forget_boot(ctx.node()?);
+    }
     ctx.shared.is_verified.store(true, Ordering::Relaxed);
     Ok(super::node_check::outcome_after_reboot(ctx, message, external_change).await)
 }
