@@ -52,6 +52,23 @@ pub fn evaluate_rules(versions: &Versions, nodes: &[NodeName], to: Version, at: 
     ]
 }
 
+/// Describes how a kubelet of `version` on `node` violates the version skew policy, if it does.
+pub fn kubelet_skew(components: &[Component], node: &NodeName, version: Version) -> Option<String> {
+    let mut servers: Vec<&Component> = components.iter().filter(|it| it.name == "kube-apiserver").collect();
+    // An upgrade takes a control-plane node's kubelet along with its own API server.
+    if let Some(own) = servers.iter().find(|server| server.node.as_ref() == Some(node)) {
+        servers = vec![own];
+    }
+
+    servers.iter().filter_map(|server| server.kubernetes_version()).find_map(|server| {
+        if version.minor > server.minor {
+            return Some(format!("newer than the API server ({server})"));
+        }
+        (version.minor + max_skew(version) < server.minor)
+            .then(|| format!("too old for the API server ({server})"))
+    })
+}
+
 /// Checks that the current component versions comply with the version skew policy.
 pub fn evaluate_version_skew(components: &[Component], at: Stamp) -> Gate {
     const NAME: GateId = GateId::VersionSkew;

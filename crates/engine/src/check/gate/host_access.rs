@@ -5,8 +5,8 @@ use crate::context::StepContext;
 use crate::context::host_access::{preview, with_host};
 use crate::setup::settings::Backends;
 use futures::StreamExt;
-use pitstop_backend::Hosts;
 use pitstop_backend::clock::now;
+use pitstop_backend::{Cluster, Hosts};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::cluster::host::HostReadiness;
 use pitstop_domain::cluster::node::platform::Platform;
@@ -102,7 +102,7 @@ pub(crate) async fn check_hosts(
     };
 
     let total = nodes.len();
-    let results = probe_all(hosts, nodes, patch, budget, run).await;
+    let results = probe_all(&backends.cluster, hosts, nodes, patch, budget, run).await;
     let checked = results.len();
 
     let mut offenders = Vec::new();
@@ -141,6 +141,7 @@ pub(crate) async fn check_hosts(
 
 /// Probes the hosts concurrently. No probe starts after `budget`, but those in progress finish.
 async fn probe_all(
+    cluster: &Cluster,
     hosts: &Hosts,
     nodes: Vec<NodeRow>,
     patch: &[String],
@@ -148,25 +149,33 @@ async fn probe_all(
     run: Option<&StepContext>,
 ) -> Vec<Probe> {
     let started = Instant::now();
-    let probes: Vec<_> =
-        nodes.into_iter().map(|row| probe_in(run.cloned(), hosts.clone(), row, patch.to_vec())).collect();
+    let probes: Vec<_> = nodes
+        .into_iter()
+        .map(|row| probe_in(run.cloned(), cluster.clone(), hosts.clone(), row, patch.to_vec()))
+        .collect();
     let in_time = probes.into_iter().take_while(move |_| started.elapsed() < budget);
     futures::stream::iter(in_time).buffer_unordered(CONCURRENCY).collect().await
 }
 
-async fn probe_in(run: Option<StepContext>, hosts: Hosts, row: NodeRow, patch: Vec<String>) -> Probe {
-    let probe = Box::pin(probe(hosts, row.clone(), patch));
+async fn probe_in(
+    run: Option<StepContext>,
+    cluster: Cluster,
+    hosts: Hosts,
+    row: NodeRow,
+    patch: Vec<String>,
+) -> Probe {
+    let probe = Box::pin(probe(cluster, hosts, row.clone(), patch));
     let Some(ctx) = run else { return probe.await };
     let result = with_host(&ctx, &row, probe).await;
     result.unwrap_or_else(|failure| (row, Err(failure), None))
 }
 
-async fn probe(hosts: Hosts, row: NodeRow, patch: Vec<String>) -> Probe {
+async fn probe(cluster: Cluster, hosts: Hosts, row: NodeRow, patch: Vec<String>) -> Probe {
     let facts = hosts.fetch_facts(&row).await.map_err(Failure::from);
     if facts.is_err() {
         return (row, facts, None);
     }
-    let mut readiness = hosts.check_readiness(&row).await.map_err(Failure::from);
+    let mut readiness = super::next_boot::read_readiness(&cluster, &hosts, &row).await;
     if let Ok(readiness) = &mut readiness {
         ignore_transient(readiness);
         patch_access::check(&hosts, &row, &patch, readiness).await;

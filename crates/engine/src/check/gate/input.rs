@@ -508,9 +508,9 @@ async fn fetch_host_readiness(
 ) -> Option<Result<HostReadiness, Failure>> {
     let hosts = backends.hosts_of(target?)?;
     let row = target?;
-    let mut readiness = match hosts.check_readiness(row).boxed().await {
+    let mut readiness = match super::next_boot::read_readiness(&backends.cluster, hosts, row).boxed().await {
         Ok(readiness) => readiness,
-        Err(error) => return Some(Err(error.into())),
+        Err(failure) => return Some(Err(failure)),
     };
     if row.is_control_plane() {
         let server = backends.cluster.server();

@@ -1,9 +1,12 @@
 //! The `next-boot` check, for one host or for many, and the warnings that accompany it.
 
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
+use pitstop_backend::{Cluster, Hosts};
 use pitstop_domain::base::text::abbreviate;
-use pitstop_domain::cluster::next_boot::NextBoot;
-use pitstop_domain::{Failure, Gate, GateId, NodeName, Offender, Stamp, Verdict};
+use pitstop_domain::cluster::host::HostReadiness;
+use pitstop_domain::cluster::next_boot::{Difference, NextBoot, Topic};
+use pitstop_domain::health::upgrade::kubelet_skew;
+use pitstop_domain::{Failure, Gate, GateId, NodeName, NodeRow, Offender, Stamp, Verdict, Version};
 use std::collections::BTreeMap;
 
 /// How many of the things that were not checked a line names.
@@ -16,6 +19,33 @@ impl GateInput {
     pub(crate) fn next_boot(&self) -> Option<&NextBoot> {
         self.readiness.as_ref()?.as_ref().ok()?.next_boot.as_ref().ok()
     }
+}
+
+/// Reads whether the host can be rebooted. Only the cluster shows whether its next kubelet is supported.
+pub(super) async fn read_readiness(
+    cluster: &Cluster,
+    hosts: &Hosts,
+    row: &NodeRow,
+) -> Result<HostReadiness, Failure> {
+    let mut readiness = Box::pin(hosts.check_readiness(row)).await?;
+    let Ok(next_boot) = &mut readiness.next_boot else { return Ok(readiness) };
+    let current = Version::parse_lenient(&row.version).map(|version| version.minor);
+    let Some(next) = next_boot.next_kubelet.filter(|next| Some(next.minor) != current) else {
+        return Ok(readiness);
+    };
+
+    match Box::pin(cluster.list_components(&[])).await {
+        Ok(components) => {
+            if let Some(violation) = kubelet_skew(&components, &row.name, next) {
+                let text = format!("will start as {next}, which is {violation}");
+                let hint = format!("install kubelet {} again, and hold the package", row.version);
+                let fault = Difference::new(Topic::Unit, "the kubelet", &text, &hint);
+                next_boot.differences.insert(0, Difference { is_fatal: true, ..fault });
+            }
+        }
+        Err(error) => readiness.next_boot = Err(error.into()),
+    }
+    Ok(readiness)
 }
 
 fn offenders(node: &NodeName, next_boot: &NextBoot) -> Vec<Offender> {
