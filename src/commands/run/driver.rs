@@ -206,8 +206,13 @@ impl RunFollower {
             (None, _) => "y confirm, a run all".to_owned(),
         };
 
+        let is_irreversible = action.as_ref().is_some_and(|action| action.is_irreversible);
+        let target = self.view().filter(|_| is_irreversible).map(|view| view.decision_target());
+        let risks = target.and_then(|(run, index)| Some(run.known_risks(index?))).unwrap_or_default();
+        let risks: String = risks.iter().flat_map(|risk| ["warning: ", risk, "\n"]).collect();
+
         let question = format!(
-            "{}\n{}{note} {keys}, {}{}x abort, q quit:",
+            "{}\n{risks}{}{note} {keys}, {}{}x abort, q quit:",
             self.describe_step(index),
             action.as_ref().map(ActionPrompt::question).unwrap_or_default(),
             self.skip_hint(index),

@@ -206,11 +206,15 @@ fn action_facts(
     }
     facts.extend(warnings.into_iter().map(|text| Fact::with_tone(FactTone::Attention, "warning", text)));
 
+    let risks = if is_irreversible { target.known_risks(index) } else { Vec::new() };
+    let tone = if risks.is_empty() { FactTone::Good } else { FactTone::Plain };
+    facts.extend(risks.into_iter().map(|risk| Fact::with_tone(FactTone::Attention, VERDICT, risk)));
+
     let previous = target.steps[..index].iter().rfind(|view| view.attempts > 0);
     if let Some(StepView { step, state: StepState::Ended(Outcome::Done(text), _), .. }) = previous
         && matches!(step.kind, StepKind::Preflight | StepKind::Recheck | StepKind::Verify)
     {
-        facts.push(Fact::with_tone(FactTone::Good, "checks", text.as_str()));
+        facts.push(Fact::with_tone(tone, "checks", text.as_str()));
     }
 
     facts.extend(step_facts(Some(view)).into_iter().filter(|fact| !is_irreversible || fact.label != UNDO));

@@ -52,6 +52,9 @@ pub struct Gate {
     /// The objects that fail the check. Empty unless it failed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub offenders: Vec<Offender>,
+    /// Risks that depend on something unknown. They stop nothing, and the last confirmation repeats them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 impl Gate {
@@ -65,7 +68,16 @@ impl Gate {
         let name = name.into();
         let condition = condition.to_owned();
         let evidence = evidence.into();
-        Self { name, condition, verdict, evidence, at, deadline: None, offenders: Vec::new() }
+        Self {
+            name,
+            condition,
+            verdict,
+            evidence,
+            at,
+            deadline: None,
+            offenders: Vec::new(),
+            warnings: Vec::new(),
+        }
     }
 
     /// Creates a failed check whose evidence lists the offenders.

@@ -2,6 +2,7 @@
 
 use super::{Outcome, RunView, StepState, StepView};
 use crate::base::text::capitalize;
+use crate::health::gate::Verdict;
 use crate::run::plan::StepKind;
 use crate::run::roll::RollAction;
 
@@ -67,6 +68,21 @@ impl ActionPrompt {
 }
 
 impl RunView {
+    /// Returns the warnings and the accepted failures of the last checks before step `index`.
+    pub fn known_risks(&self, index: usize) -> Vec<String> {
+        let is_check = |view: &&StepView| matches!(view.step.kind, StepKind::Preflight | StepKind::Recheck);
+        let checks = self.steps.iter().take(index).rfind(is_check);
+
+        let mut risks = Vec::new();
+        for gate in checks.iter().flat_map(|view| &view.gates) {
+            if matches!(gate.verdict, Verdict::Accepted(_)) && !gate.offenders.is_empty() {
+                risks.push(format!("accepted: {}", gate.evidence));
+            }
+            risks.extend(gate.warnings.clone());
+        }
+        risks
+    }
+
     /// Returns the warnings of the steps that ran since the last action before step `index`, including that
     /// action's.
     pub fn recent_warnings(&self, index: usize) -> impl Iterator<Item = (StepKind, &str)> {

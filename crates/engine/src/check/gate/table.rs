@@ -158,6 +158,12 @@ pub fn evaluate_checks(input: &GateInput) -> Vec<Gate> {
     if matches!(input.purpose, CheckPurpose::Return { .. }) {
         super::elsewhere::leave_to_final_check(&mut gates, input);
     }
+    for gate in &mut gates {
+        if gate.name == GateId::NextBoot {
+            gate.warnings = super::NextBoots::of_target(input).warnings();
+        }
+    }
+
     let offenders = gates.iter_mut().flat_map(|gate| &mut gate.offenders);
     for hint in offenders.filter_map(|offender| offender.hint.as_mut()) {
         *hint = expand_etcdctl(hint, input.etcdctl.as_deref());
