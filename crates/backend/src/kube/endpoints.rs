@@ -409,6 +409,11 @@ impl Cluster {
         self.inner.routes.state.read().all[0].address.clone()
     }
 
+    /// Returns how the kubeconfig's server is reached, unless the client was supplied.
+    pub(super) fn configured_route(&self) -> Option<Config> {
+        self.inner.routes.state.read().all[0].config.clone()
+    }
+
     /// Registers addresses from an earlier process for failover, until the cluster lists its own.
     pub fn seed_endpoints(&self, addresses: &[String]) {
         self.inner.routes.set_alternates(addresses);

@@ -21,6 +21,7 @@ mod address;
 mod admission;
 mod api_error;
 mod backups;
+mod balancer;
 mod body;
 mod brakes;
 mod cache;

@@ -41,7 +41,7 @@ pub(crate) async fn run_preflight(ctx: &StepContext) -> StepResult {
         let (later, next_boots) = checks(ctx).later_hosts(&input, Some(ctx)).await?;
         // Each node's own run logs its host's warnings.
         if ctx.shared.plan.kind != Kind::Roll {
-            for warning in next_boots.warnings() {
+            for warning in gates.iter().flat_map(|gate| &gate.warnings) {
                 ctx.warn(warning).await;
             }
             for note in next_boots.notes() {

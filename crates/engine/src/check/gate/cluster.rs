@@ -61,6 +61,23 @@ pub(super) fn check_api_servers(input: &GateInput) -> RuleResult {
     pass_if_empty(offenders, evidence)
 }
 
+impl GateInput {
+    /// Warns if the run takes down the only server behind the endpoint. A virtual IP looks the same, and moves.
+    pub(crate) fn endpoint_warning(&self) -> Option<String> {
+        let (endpoint, node) =
+            self.sole_backend.as_ref().filter(|(_, node)| self.run_nodes.contains(node))?;
+        if node_by_address(self, endpoint).is_some() {
+            return Some(format!(
+                "the API endpoint {endpoint} is {node} itself, so it goes down with that node"
+            ));
+        }
+        Some(format!(
+            "only {node} responds through the API endpoint {endpoint}; unless that fails over, it goes down \
+             with the node (check the load balancer's backends)"
+        ))
+    }
+}
+
 /// Reports the kubeconfig's server if only the failover keeps pitstop connected.
 fn dead_endpoint_offender(input: &GateInput) -> Option<Offender> {
     let (address, failure) = input.dead_endpoint.as_ref()?;

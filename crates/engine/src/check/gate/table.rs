@@ -161,6 +161,8 @@ pub fn evaluate_checks(input: &GateInput) -> Vec<Gate> {
     for gate in &mut gates {
         if gate.name == GateId::NextBoot {
             gate.warnings = super::NextBoots::of_target(input).warnings();
+        } else if gate.name == GateId::Api {
+            gate.warnings.extend(input.endpoint_warning());
         }
     }
 

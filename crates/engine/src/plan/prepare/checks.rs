@@ -106,6 +106,9 @@ async fn run_checks(
                 record_checks(prepared, later, unreached);
                 prepared.warnings.extend(next_boots.warnings());
                 prepared.next_boots = next_boots;
+                if plan.roll_action() != Some(&RollAction::DrainOnly) {
+                    prepared.warnings.extend(input.endpoint_warning());
+                }
 
                 let address = |node: &NodeName| input.cluster.nodes.get(node)?.address.clone();
                 match command::run_guard(backends, plan, address).await {
