@@ -8,7 +8,7 @@ use crate::step::{
     patch, pod_wait, power, predict, preflight, reboot, recheck, replace, residual, restore, settle,
     stale_marks, taint, upgrade, verify, workload_recovery,
 };
-use crate::step::{health, needed, resolve};
+use crate::step::{endpoint_outage, health, needed, resolve};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pitstop_domain::{GateId, Kind, StepKind};
@@ -29,7 +29,14 @@ pub fn execute(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
     async move {
         crate::context::host_access::prepare_step(ctx).boxed().await?;
         stale_marks::remove_if_due(ctx).boxed().await;
-        dispatch_while_sampling(ctx).await
+        let Some(node) = endpoint_outage::node_at_risk(ctx) else {
+            return dispatch_while_sampling(ctx).await;
+        };
+        tokio::select! {
+            biased;
+            result = dispatch_while_sampling(ctx) => result,
+            never = endpoint_outage::watch(ctx, node).boxed() => match never {},
+        }
     }
     .boxed()
 }

@@ -15,6 +15,7 @@ pub(crate) mod cordon;
 pub(crate) mod defragment;
 pub(crate) mod drain;
 pub(crate) mod earlier_reboot;
+pub(crate) mod endpoint_outage;
 pub mod eviction;
 pub(crate) mod gates;
 pub mod health;
