@@ -30,7 +30,7 @@ fn open(served: &ServedCluster, columns: u16, args: &str) -> Terminal {
     let variable =
         |name: &str, file: &str| (name.to_owned(), served.sim_dir().join(file).display().to_string());
     let environment = [variable("KUBECONFIG", "kubeconfig"), variable("PITSTOP_CONFIG", "config.toml")];
-    Terminal::start_with(served.home(), columns, 24, &args.split(' ').collect::<Vec<_>>(), &environment)
+    Terminal::start_with(served.home(), columns, 30, &args.split(' ').collect::<Vec<_>>(), &environment)
 }
 
 /// Returns the labels of the completed actions.
@@ -75,6 +75,7 @@ fn terminal_shows_the_summary_then_replaces_prompts_and_progress() {
     terminal.wait_until("only the summary and the results remain", |screen| {
         screen.starts_with("Reboot cp-2")
             && screen.contains("Run ID")
+            && screen.matches("Next boot").count() == 1
             && completed(screen) == REBOOT_ACTIONS
             && !has_spinner(screen)
             && !screen.contains("q quit")

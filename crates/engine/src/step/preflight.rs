@@ -14,6 +14,7 @@ use crate::store::checkpoint::{LostNode, MemberBefore};
 use pitstop_domain::cluster::node::baseline::NodeBaseline;
 use pitstop_domain::health::checklist::summary;
 use pitstop_domain::health::finding::collect_findings;
+use pitstop_domain::run::progress::note::NoteTopic;
 use pitstop_domain::{
     EtcdView, Failure, Gate, GateId, Kind, NodeName, Outcome, RunChange, Step, StepKind, StepView, cmd,
 };
@@ -45,7 +46,7 @@ pub(crate) async fn run_preflight(ctx: &StepContext) -> StepResult {
                 ctx.warn(warning).await;
             }
             for note in next_boots.notes() {
-                ctx.note(format!("{}: {note}", ctx.node()?)).await;
+                ctx.shared.events.note_about(ctx.index, NoteTopic::Host, note).await;
             }
         }
         for gate in later {

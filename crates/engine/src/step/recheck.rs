@@ -7,6 +7,7 @@ use crate::setup::settings::Timing;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::boot::ContainerStarts;
+use pitstop_domain::run::progress::note::NoteTopic;
 use pitstop_domain::{Failure, Kind, NodeName, Outcome, Stamp, Step, StepKind};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -70,7 +71,10 @@ async fn report_new_differences(ctx: &StepContext, input: &GateInput) {
     let Some((node, next_boot)) = input.node.as_ref().zip(input.next_boot()) else { return };
     let shown = ctx.checkpoint().host_before.and_then(|facts| facts.list_pending());
     if let Some(list) = next_boot.facts.list_pending().filter(|list| shown.as_ref() != Some(list)) {
-        ctx.note(format!("{node}: changed since its boot: {list}")).await;
+        ctx.shared
+            .events
+            .note_about(ctx.index, NoteTopic::Host, format!("changed since its boot: {list}"))
+            .await;
     }
 
     let known = ctx.checkpoint().boot_differences;

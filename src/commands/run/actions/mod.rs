@@ -152,6 +152,9 @@ impl ActionFormatter {
             self.node_runs.remove(&event.run);
             return Vec::new();
         }
+        if let RunChange::Noted { text, topic: Some(NoteTopic::Host), .. } = &event.change {
+            return vec![Line::new(Mark::Info, &step_label(run, step), format!("Next boot: {text}"))];
+        }
         let Some(child) = node_run(run, step) else { return Vec::new() };
         let formatter = self.node_runs.entry(event.run.clone()).or_default();
         attribute_to_node(run, step, formatter.format_event(child, event)).collect()
@@ -168,6 +171,10 @@ impl ActionFormatter {
     }
 
     fn note(&mut self, run: &RunView, index: usize, text: &str, topic: Option<&NoteTopic>) -> Vec<Line> {
+        if topic == Some(&NoteTopic::Host) {
+            // Without --yes, the summary has just shown it.
+            return Vec::from_iter(run.automatic.then(|| Line::new(Mark::Info, "Next boot", text)));
+        }
         if topic == Some(&NoteTopic::Instruction) || is_step(run, index, StepKind::Inspect) {
             return vec![Line::new(Mark::Info, &step_label(run, index), text)];
         }

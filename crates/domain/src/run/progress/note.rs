@@ -12,4 +12,6 @@ pub enum NoteTopic {
     SavedManifest(PodKey),
     /// The user has to run a command.
     Instruction,
+    /// What was checked on a host, or what has changed on it since its boot.
+    Host,
 }

@@ -134,7 +134,7 @@ impl NextBoots {
     pub fn details(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for (node, next_boot) in self.read() {
-            lines.extend(next_boot.changed.first().map(|_| format!("changed on {node} since its boot:")));
+            lines.extend(next_boot.changed.first().map(|_| format!("changed since the boot of {node}:")));
             lines.extend(next_boot.changed.iter().map(|what| format!("  {what}")));
             lines.extend(next_boot.unchecked.first().map(|_| format!("not checked on {node}:")));
             lines.extend(next_boot.unchecked.iter().map(|what| format!("  {what}")));
