@@ -188,7 +188,7 @@ async fn reports_changes_made_by_command() {
         Outcome::Done(message) => message.clone(),
         other => panic!("{other:?}"),
     };
-    assert!(message("worker-1").ends_with("→ v1.36.0"), "{}", message("worker-1"));
+    assert!(message("worker-1").contains("→ v1.36.0;"), "{}", message("worker-1"));
     assert!(message("worker-2").contains("no change detected"), "{}", message("worker-2"));
     assert!(node_run_records(&env).iter().all(|node_run| matches!(outcome(node_run, StepKind::Verify),
         Some(Outcome::Done(message)) if message.contains("passed twice"))));

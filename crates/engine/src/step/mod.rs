@@ -29,7 +29,7 @@ pub(crate) mod node_check;
 pub(crate) mod node_return;
 pub(crate) mod own_node;
 pub(crate) mod patch;
-mod pod_network;
+pub(crate) mod pod_network;
 pub(crate) mod pod_wait;
 pub(crate) mod power;
 mod power_check;

@@ -4,10 +4,11 @@ use super::Roll;
 use super::state::Disposition;
 use crate::run::driver::{Run, take_over_node_run};
 use crate::store::journal::{self, Record};
+use pitstop_domain::base::text::prefixed;
 use pitstop_domain::run::policy::Abandoned;
 use pitstop_domain::run::resume::is_upgrading;
 use pitstop_domain::{
-    Change, Failure, NodeName, NodeRunView, Outcome, RunState, RunView, StepKind, StepView,
+    Change, Failure, GateId, NodeName, NodeRunView, Outcome, RunState, RunView, StepKind, StepView,
 };
 
 /// How the step for a node starts, given the journal of any earlier run.
@@ -137,6 +138,11 @@ pub(super) fn final_check_warning(view: &RunView) -> Option<String> {
 /// Returns the step outcome for a completed node run. It is a warning if the reboot, command or upgrade step,
 /// any later step or a final check warned.
 pub(super) fn node_run_outcome(view: &RunView, message: String) -> Outcome {
+    // A roll shows no step of a node, and must still state what was not tested.
+    let verification = view.steps.iter().filter(|step| step.step.kind == StepKind::Verify);
+    let network = verification.flat_map(|step| &step.gates).find(|gate| gate.name == GateId::PodNetwork);
+    let message = message + &prefixed("; ", network.map(crate::step::pod_network::describe));
+
     let is_service = |step: &StepView| {
         matches!(step.step.kind, StepKind::Reboot | StepKind::Command | StepKind::Kubeadm) && !step.is_undo
     };

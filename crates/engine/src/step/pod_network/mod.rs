@@ -91,20 +91,22 @@ impl<'a> NetworkCheck<'a> {
         let node = ctx.step.node.as_ref()?;
         let latest = self.latest.as_ref()?;
         let gate = latest.gate();
-        if gate.verdict == Verdict::Failed {
-            return Some(gate.evidence);
-        }
 
         let baseline = ctx.checkpoint().pod_network.unwrap_or_default();
         let inbound = baseline.paths(node, Direction::Inbound);
         if let Some(roll) = &ctx.shared.siblings
+            && gate.verdict != Verdict::Failed
             && !latest.works(Direction::Inbound)
             && (baseline.was_empty || !inbound.is_empty())
         {
             roll.defer_network_test(node, inbound);
         }
-        Some(format!("pod network {}", gate.evidence))
+        Some(describe(&gate))
     }
+}
+
+pub(crate) fn describe(gate: &Gate) -> String {
+    if gate.offenders.is_empty() { format!("pod network {}", gate.evidence) } else { gate.evidence.clone() }
 }
 
 /// Tests the pods that have arrived on the roll's earlier nodes, which had none when they were verified.

@@ -2,7 +2,7 @@
 
 use super::prober::{Probe, Prober};
 use pitstop_backend::clock::now;
-use pitstop_domain::base::text::prefixed;
+use pitstop_domain::base::text::{join, prefixed};
 use pitstop_domain::cluster::pod_network::{Direction, PodPath};
 use pitstop_domain::{Gate, GateId, NodeName, Offender, Verdict};
 use std::collections::BTreeMap;
@@ -79,9 +79,10 @@ impl Retest {
 
         let mut parts =
             Vec::from_iter((!reached.is_empty()).then(|| format!("works to {}", reached.join(", "))));
-        parts.extend(untested.iter().map(|(why, what)| format!("not tested to {} ({why})", what.join(", "))));
+        let gaps = untested.iter().map(|(why, what)| format!("to {} ({why})", what.join(", ")));
+        parts.extend((!untested.is_empty()).then(|| format!("was not tested {}", join(gaps, " or "))));
         let verdict = if reached.is_empty() { Verdict::NotApplicable } else { Verdict::Passed };
-        GateId::PodNetwork.gate(verdict, parts.join("; "), now())
+        GateId::PodNetwork.gate(verdict, parts.join(", but "), now())
     }
 }
 
