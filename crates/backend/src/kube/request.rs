@@ -90,6 +90,12 @@ impl ApiRequest {
         Self::new(op, "", Method::GET, path, LIST_TIMEOUT)
     }
 
+    /// Requests the columns that kubectl shows, together with the whole object.
+    pub(super) fn with_table(self) -> Self {
+        let accept = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
+        Self { accept, ..self }.query("includeObject", "Object")
+    }
+
     /// Creates a POST request, which is not hedged by default.
     pub(super) fn post(op: &'static str, target: impl Display, path: String, body: &Value) -> Self {
         Self::new(op, target, Method::POST, path, WRITE_TIMEOUT).json("application/json", body)

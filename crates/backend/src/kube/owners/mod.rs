@@ -1,6 +1,8 @@
 //! Determines which workloads own a PDB's pods, how they scale and which tools manage them. Objects are
 //! fetched individually, and only to diagnose a blocked eviction.
 
+mod status;
+
 use super::Cluster;
 use super::request::{ApiRequest, core_path, path};
 use super::rows::{BudgetWire, HeartbeatWire, PodWire, Wire as _, sanitize_owned};
