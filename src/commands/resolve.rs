@@ -166,6 +166,8 @@ struct ResolveJson<'a> {
     at: crate::domain::base::time::Stamp,
     blocked: bool,
     summary: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    owner: Option<&'a crate::domain::cluster::owner_status::OwnerStatus>,
     findings: Vec<FindingJson<'a>>,
     targets: &'a [PodToMove],
     recommended: Option<Recommendation>,
@@ -265,6 +267,7 @@ async fn explain(
             at: analysis.at,
             blocked: analysis.is_blocked,
             summary: &analysis.summary,
+            owner: analysis.owner.as_ref(),
             findings: analysis
                 .findings
                 .iter()
@@ -333,6 +336,9 @@ fn format_analysis(
 ) -> Vec<String> {
     let mut lines = Vec::new();
     let mut add = |label: &str, text: &str| lines.extend(wrap_labeled(label, text, width()));
+    if let Some(owner) = &analysis.owner {
+        add("", &owner.to_string());
+    }
     add("", &format!("{} in context {}: {}", analysis.budget, policy.context, analysis.summary));
 
     for finding in &analysis.findings {

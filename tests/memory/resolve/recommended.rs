@@ -25,7 +25,7 @@ async fn recommends_the_narrowest_remedy() {
         ("kind = 'StatefulSet', claim = true, crash = true", 1, Remedy::AllowUnhealthy),
         ("kind = 'StatefulSet', crash = true, replicas = 3", 2, Remedy::Capacity),
         ("kind = 'Job', backoff_limit = 0", 1, Remedy::Wait),
-        ("kind = 'Pod', owned_by = 'example.net/v1 Cache app'", 1, Remedy::Relax),
+        ("kind = 'Pod', owned_by = 'example.net/v1 Cache app'", 1, Remedy::HandOver),
         ("kind = 'StatefulSet', labels = { 'longhorn.io/component' = 'instance-manager' }", 1, Remedy::Wait),
         ("kind = 'StatefulSet', replicas = 3, labels = { 'strimzi.io/cluster' = 'a' }", 3, Remedy::HandOver),
     ] {

@@ -178,6 +178,17 @@ impl PodRow {
         self.owner_kind() == "Job" || self.may_exit && !is_service()
     }
 
+    /// Returns whether the pod has an identity, a volume or a node of its own, unlike a mere copy.
+    pub fn may_hold_data(&self) -> bool {
+        let is_copy = matches!(self.owner_kind(), "ReplicaSet" | "ReplicationController")
+            && self.claims.is_empty()
+            && !self.node_selector.contains_key("kubernetes.io/hostname")
+            && self.operator().is_none();
+        // An operator may replace its members instead of having them restarted.
+        let is_batch = self.owner_kind() == "Job" || (self.runs_to_completion() && self.claims.is_empty());
+        !is_copy && !is_batch
+    }
+
     /// Returns when the pod's current start began, which excludes the time that it waited for a node.
     pub fn starting_since(&self) -> Option<Stamp> {
         // The kubelet sets the Ready condition when it first sees the pod.

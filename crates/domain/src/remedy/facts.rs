@@ -15,6 +15,7 @@ use crate::cluster::budget::{Amount, BudgetConstraint, BudgetRow};
 use crate::cluster::feed::TableKind;
 use crate::cluster::node::{NodeRow, Readiness};
 use crate::cluster::operators::Operator;
+use crate::cluster::owner_status::OwnerStatus;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::cluster::temporary_change::{BudgetSpec, ObjectKey};
@@ -181,6 +182,10 @@ pub struct BudgetFacts {
     /// The other PDBs in the namespace.
     pub other_budgets: Vec<BudgetRow>,
     pub workloads: Fetched<Vec<Workload>>,
+    /// The custom resource that the pods to move belong to. It is read only for a full diagnosis.
+    pub owner: Option<OwnerStatus>,
+    /// The UIDs of its StatefulSets.
+    pub owned_sets: Vec<Text>,
     pub nodes: Fetched<Table<NodeRow>>,
     /// The time since the kube-controller-manager, which computes every PDB's status, last renewed its lease.
     pub controller_lease_age: Fetched<Duration>,
@@ -222,6 +227,8 @@ impl BudgetFacts {
             finished_pods: ended.into_iter().cloned().collect(),
             other_budgets: others.cloned().collect(),
             workloads: Err(unread()),
+            owner: None,
+            owned_sets: Vec::new(),
             nodes: match cluster.failure(TableKind::Nodes) {
                 Some(failure) if !cluster.was_listed(TableKind::Nodes) => Err(failure.to_line()),
                 _ => Ok(cluster.nodes.clone()),

@@ -91,6 +91,8 @@ pub fn facts(demand: BudgetConstraint, replicas: i32) -> BudgetFacts {
         finished_pods: Vec::new(),
         other_budgets: Vec::new(),
         workloads: Ok(vec![deployment(replicas)]),
+        owner: None,
+        owned_sets: Vec::new(),
         nodes: Ok(nodes),
         controller_lease_age: Ok(Duration::from_secs(2)),
         is_namespace_terminating: Ok(false),

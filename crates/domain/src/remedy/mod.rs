@@ -36,6 +36,7 @@ use crate::base::ids::{BudgetKey, NodeName, PodKey};
 use crate::base::text::natural_cmp;
 use crate::base::time::Stamp;
 use crate::cluster::node::Readiness;
+use crate::cluster::owner_status::OwnerStatus;
 use crate::cluster::state::ClusterState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -226,6 +227,8 @@ pub struct Analysis {
     pub is_blocked: bool,
     pub healthy: i32,
     pub summary: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<OwnerStatus>,
     pub findings: Vec<BlockFinding>,
     pub targets: Vec<PodToMove>,
     #[serde(default, skip_serializing_if = "NodeChoice::is_certain")]
@@ -388,6 +391,7 @@ pub fn analyze(facts: &BudgetFacts) -> Analysis {
         is_blocked: is_blocking(facts),
         healthy: facts.healthy(),
         summary: summary(facts, &findings),
+        owner: facts.owner.clone(),
         findings,
         targets: facts.targets().filter_map(to_move).collect(),
         node_choice: facts.node_choice.clone(),

@@ -1,6 +1,7 @@
 //! Selects the one remedy that every front end recommends.
 
 use super::{Analysis, Offer, Remedy};
+use crate::cluster::owner_status::{OwnerHealth, OwnerStatus};
 use crate::cmd;
 use crate::health::gate::GateId;
 use serde::Serialize;
@@ -59,13 +60,47 @@ impl Analysis {
     /// Returns what to do first. This is never a remedy that exposes other pods, leaves the pod to a reboot,
     /// or needs a finding to be accepted.
     pub fn recommendation(&self) -> Option<Recommendation> {
-        let (offer, reason) = self.advised().or_else(|| self.least_harmful()).or_else(|| self.fallback())?;
+        let chosen = self.advised().or_else(|| self.least_harmful());
+        if let Some(held) = self.held_by_owner().filter(|_| chosen.is_none()) {
+            return Some(held);
+        }
+
+        let (offer, reason) = chosen.or_else(|| self.fallback())?;
         let action = if offer.remedy.is_automated() { offer.remedy.to_string() } else { offer.title.clone() };
         Some(Recommendation { remedy: offer.remedy, action, reason, commands: self.commands_for(offer) })
     }
 
     fn available(&self) -> impl Iterator<Item = &Offer> {
-        self.offers.iter().filter(|offer| offer.first_unmet().is_none())
+        self.offers.iter().filter(|offer| offer.first_unmet().is_none() && self.objection_to(offer).is_none())
+    }
+
+    /// Returns the owner's status if `offer` takes a member away from a system that is not known to be healthy.
+    fn objection_to(&self, offer: &Offer) -> Option<&OwnerStatus> {
+        let removes_first =
+            offer.remedy.moves_pods() && !matches!(offer.remedy, Remedy::Surge | Remedy::Restart);
+        self.owner.as_ref().filter(|owner| removes_first && !owner.is_healthy())
+    }
+
+    /// Leads to the owner's status, if only that keeps a remedy from being recommended.
+    fn held_by_owner(&self) -> Option<Recommendation> {
+        let rated = self.offers.iter().filter(|offer| offer.harm().is_some());
+        let best = rated.min_by_key(|offer| (offer.is_forbidden, offer.harm(), offer.remedy))?;
+        let owner = self.objection_to(best)?;
+
+        let name = format!("{} {}", owner.key.kind, owner.key.name);
+        let (action, reason) = if owner.health == OwnerHealth::Unhealthy {
+            (
+                format!("postpone the drain until {name} has recovered"),
+                "it may not survive the loss of a member".to_owned(),
+            )
+        } else {
+            (
+                format!("check the health of {name}"),
+                format!("if it is healthy, {} moves the pod", best.remedy),
+            )
+        };
+        let remedy = self.offer(Remedy::HandOver)?.remedy;
+        Some(Recommendation { remedy, action, reason, commands: vec![owner.command()] })
     }
 
     fn advised(&self) -> Option<(&Offer, String)> {
@@ -74,7 +109,8 @@ impl Analysis {
     }
 
     fn least_harmful(&self) -> Option<(&Offer, String)> {
-        let rated = || self.offers.iter().filter_map(|offer| Some((offer, offer.harm()?)));
+        let allowed = || self.offers.iter().filter(|offer| self.objection_to(offer).is_none());
+        let rated = || allowed().filter_map(|offer| Some((offer, offer.harm()?)));
         let (best, harm) = rated().min_by_key(|(offer, harm)| {
             (offer.is_forbidden, *harm, offer.reverted_by.is_some(), offer.remedy)
         })?;

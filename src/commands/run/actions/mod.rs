@@ -175,7 +175,9 @@ impl ActionFormatter {
             // Without --yes, the summary has just shown it.
             return Vec::from_iter(run.automatic.then(|| Line::new(Mark::Info, "Next boot", text)));
         }
-        if topic == Some(&NoteTopic::Instruction) || is_step(run, index, StepKind::Inspect) {
+        if matches!(topic, Some(NoteTopic::Instruction | NoteTopic::Owner))
+            || is_step(run, index, StepKind::Inspect)
+        {
             return vec![Line::new(Mark::Info, &step_label(run, index), text)];
         }
         if let Some(NoteTopic::SavedManifest(pod)) = topic {

@@ -13,6 +13,7 @@ use crate::widgets::sheet::{Sheet, content_width};
 use crate::widgets::style::FrameStyle;
 use crate::widgets::text::{truncate, width};
 use pitstop_domain::base::time::format_age;
+use pitstop_domain::cluster::owner_status::OwnerHealth;
 use pitstop_domain::remedy::{BlockClass, NodeChoice, Offer};
 use pitstop_domain::{Analysis, FailureKind, Waiting};
 use ratatui::buffer::Buffer;
@@ -127,6 +128,14 @@ fn wrapped_lines<'a>(style: &FrameStyle, tone: Tone, text: &str, max_width: usiz
 
 fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize) -> Vec<Line<'a>> {
     let mut lines = Vec::new();
+    if let Some(owner) = &analysis.owner {
+        let tone = match owner.health {
+            OwnerHealth::Healthy => Tone::Good,
+            OwnerHealth::Unhealthy => Tone::Bad,
+            OwnerHealth::Unknown | OwnerHealth::Gone => Tone::Warn,
+        };
+        lines.extend(wrapped_lines(style, tone, &owner.to_string(), max_width));
+    }
     if analysis.findings.is_empty() {
         lines.extend(wrapped_lines(style, Tone::Good, &analysis.summary, max_width));
     }

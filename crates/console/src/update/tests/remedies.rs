@@ -48,6 +48,7 @@ fn send_diagnosis(model: &mut Model, budget: &BudgetKey, remedy: Remedy) {
         is_blocked: true,
         healthy: 3,
         summary: "D1".to_owned(),
+        owner: None,
         findings: Vec::new(),
         node_choice: pitstop_domain::remedy::NodeChoice::Certain,
         stranded: Vec::new(),

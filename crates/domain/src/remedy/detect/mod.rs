@@ -374,6 +374,10 @@ fn detect_operator(facts: &BudgetFacts) -> Option<BlockFinding> {
         evidence.push(format!("its pods are owned by {} {}", owner.kind, owner.name));
     }
 
+    if let Some(owner) = facts.owner.as_ref().filter(|_| evidence.is_empty()) {
+        evidence.push(format!("its pods belong to {} {}", owner.key.kind, owner.key.name));
+    }
+
     // A role label alone does not prove that an operator is involved.
     if !evidence.is_empty()
         && let Some(role) = primary_role(&facts.budget.selector.labels)

@@ -6,7 +6,8 @@ use crate::base::selector::{Requirement, SelectorOperator};
 use crate::base::text::abbreviate;
 use crate::base::time::format_duration;
 use crate::cluster::operators::{AllowsEviction, Operator, Release};
-use crate::cluster::pod::{Owner, PodRow};
+use crate::cluster::owner_status::OwnerStatus;
+use crate::cluster::pod::PodRow;
 use crate::cmd;
 use crate::remedy::Remedy;
 use crate::remedy::class::BlockClass;
@@ -26,18 +27,20 @@ const CONTROLLER_LABELS: [&str; 5] = [
 ];
 
 /// Offers the harmless manual remedies: an operator handover and narrowing the PDB.
-pub(super) fn safe_offers(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Vec<Offer> {
+pub(super) fn safe_offers(diagnosis: &Diagnosis<'_>) -> Vec<Offer> {
     let is_wide = diagnosis.has_any(&[BlockClass::Overlap, BlockClass::WideSelector]);
     let mut offers = Vec::new();
-    offers.extend(diagnosis.has(BlockClass::OperatorOwned).then(|| offer_handover(diagnosis, narrow)));
+    offers.extend(diagnosis.has(BlockClass::OperatorOwned).then(|| offer_handover(diagnosis)));
     offers.extend((is_wide || has_unscalable_pods(diagnosis)).then(|| offer_narrow(diagnosis)));
     offers
 }
 
-/// Offers the operator's own procedure, with its release condition and commands.
-fn offer_handover(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Offer {
+/// Leads to the custom resource. A known operator adds its procedure, with its release condition and commands.
+fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
     let Some((operator, pod)) = known_operator(diagnosis.facts) else {
-        return offer_unknown_operator(diagnosis, narrow);
+        return Offer::new(Remedy::HandOver, "Depends on the operator")
+            .with_warning("check the operator's documentation for a maintenance mode")
+            .with_commands(diagnosis.facts.owner.as_ref().map(OwnerStatus::command));
     };
 
     let effect = match operator.release {
@@ -75,33 +78,6 @@ fn offer_handover(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Offer {
         })
         .with_warning(operator.describe())
         .with_warning("if several nodes are cordoned first, there may be no node to move to")
-}
-
-/// Leads to the custom resource. That comes before a bypass of the operator's own PDB, because the operator
-/// can know of a reason, such as a rebalancing, that no Ready condition shows.
-fn offer_unknown_operator(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Offer {
-    let facts = diagnosis.facts;
-    let of_workloads = facts.workloads.iter().flatten().filter_map(|workload| workload.ownership.operator());
-    let of_pods = facts.pods.iter().filter_map(|pod| pod.row.owner.as_deref());
-    let mut owners = facts.ownership.operator().into_iter().chain(of_workloads).chain(of_pods);
-    let command = owners.find(|owner| !owner.is_builtin()).map(|owner| {
-        cmd!("kubectl -n {} describe {} {}", facts.budget.key.namespace, resource_args(owner), owner.name)
-    });
-
-    let safest = narrow.iter().find(|offer| offer.harm().is_some());
-    let comes_first = safest.is_some_and(|offer| offer.remedy.bypasses_budget());
-    let advice = facts.ownership.operator().filter(|_| comes_first).map(|Owner { kind, name, .. }| {
-        format!("{kind} {name} sets this PDB, so change it there; if its status is healthy, delete-healthy works too")
-    });
-    Offer { advice, ..Offer::new(Remedy::HandOver, "Depends on the operator") }
-        .with_warning("check the operator's documentation for a maintenance mode")
-        .with_commands(command)
-}
-
-/// Formats the owner's resource type for kubectl, such as `cluster.postgresql.cnpg.io`.
-fn resource_args(owner: &Owner) -> String {
-    let group = owner.api_version.split_once('/').map_or("", |(group, _)| group);
-    format!("{}.{group}", owner.kind.to_lowercase()).trim_end_matches('.').to_owned()
 }
 
 /// Returns whether the PDB is not computed because it selects pods whose owner has no replica count.

@@ -262,7 +262,7 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
     let mut offers = narrow_offers(&diagnosis, &mut notes);
     offers.extend(repair::offer_capacity(&diagnosis, &offers));
     offers.push(wait::offer_wait(&diagnosis));
-    offers.extend(manual::safe_offers(&diagnosis, &offers));
+    offers.extend(manual::safe_offers(&diagnosis));
     offers.extend(skip::skip_offers(&diagnosis));
     offers.extend(pods::offer_disable_eviction(&diagnosis));
     offers.extend(pods::offer_out_of_service(&diagnosis));

@@ -6,6 +6,7 @@ use crate::cluster::budget::Amount::Pods;
 use crate::cluster::budget::BudgetConstraint::{MaxUnavailable, MinAvailable};
 use crate::cluster::inspection::{Hazard, Quota};
 use crate::cluster::node::{CordonNote, NodeRow, Readiness};
+use crate::cluster::owner_status::{OwnerHealth, OwnerStatus};
 use crate::cluster::pod::{PodPhase, PodRow, sample_of};
 use crate::cluster::state::ClusterState;
 use crate::remedy::facts::{BudgetFacts, Strategy};
@@ -101,7 +102,7 @@ fn switchover_names_the_standby_or_has_it_repaired() {
 }
 
 #[test]
-fn unknown_operator_comes_before_a_bypass_of_its_pdb() {
+fn bypass_is_recommended_only_if_the_owner_is_healthy() {
     let mut facts = facts(MaxUnavailable(Pods(0)), 3);
     facts.workloads.as_mut().unwrap()[0].key.kind = "StatefulSet".into();
     for pod in &mut facts.pods {
@@ -109,7 +110,16 @@ fn unknown_operator_comes_before_a_bypass_of_its_pdb() {
     }
     facts.ownership.controller = Some(key("example.net/v1", "Database", "orders").as_owner());
     assert!(analyze(&facts).offer(Remedy::DeleteHealthy).unwrap().harm().is_some());
-    assert_recommends(&facts, Remedy::HandOver, "describe database.example.net orders");
+
+    let status = |health| {
+        Some(OwnerStatus { key: key("example.net/v1", "Database", "orders"), health, text: String::new() })
+    };
+    for health in [OwnerHealth::Unknown, OwnerHealth::Unhealthy, OwnerHealth::Gone] {
+        facts.owner = status(health);
+        assert_recommends(&facts, Remedy::HandOver, "describe database.example.net orders");
+    }
+    facts.owner = status(OwnerHealth::Healthy);
+    assert_recommends(&facts, Remedy::DeleteHealthy, "delete-healthy");
 }
 
 #[test]
@@ -235,6 +245,8 @@ fn pdb_that_an_operator_keeps_per_member_depends_on_the_other_members() {
     for labels in [vec![], vec![("rook_cluster", "shop")]] {
         let mut facts = facts(MaxUnavailable(Pods(0)), 1);
         facts.ownership.controller = Some(key("example.net/v1", "Storage", "main").as_owner());
+        let owner = key("example.net/v1", "Storage", "main");
+        facts.owner = Some(OwnerStatus::new(owner, &[]));
         facts.workloads.as_mut().unwrap()[0].strategy = Strategy::Recreate;
         facts.pods[0].row.labels.extend(labels);
         let mut other = facts.pods[0].row.clone();

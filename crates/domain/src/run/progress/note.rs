@@ -14,4 +14,6 @@ pub enum NoteTopic {
     Instruction,
     /// What was checked on a host, or what has changed on it since its boot.
     Host,
+    /// What an operator's custom resource reports.
+    Owner,
 }

@@ -39,6 +39,7 @@ use futures::future::BoxFuture;
 use pitstop_backend::Cluster;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::remedy::{BudgetFacts, Targets, is_blocking};
+use pitstop_domain::run::progress::note::NoteTopic;
 use pitstop_domain::{Analysis, BudgetKey, Failure, FailureKind, Outcome, Progress, Remedy, Resolution, cmd};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -101,6 +102,15 @@ pub(crate) async fn diagnose(ctx: &StepContext) -> StepResult {
     ctx.progress(Progress { text: analysis.summary.clone(), items, ..Progress::default() });
     if !analysis.is_blocked {
         return Ok(Outcome::Done(analysis.summary));
+    }
+
+    // A remedy that was named explicitly is not refused for this.
+    match &analysis.owner {
+        Some(owner) if owner.is_healthy() => {
+            ctx.shared.events.note_about(ctx.index, NoteTopic::Owner, owner.to_string()).await;
+        }
+        Some(owner) => ctx.warn(format!("{owner}; for details, run {}", owner.command())).await,
+        None => {}
     }
 
     let outcome = check_preconditions(&analysis, remedy)?;

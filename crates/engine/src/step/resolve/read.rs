@@ -86,8 +86,30 @@ pub async fn list_blocks(cluster: &Cluster, node: Option<&NodeName>) -> Result<V
     Ok(find_blocks(&state, node, now()))
 }
 
-/// Reads what the forecast of a remedy needs to know about the replacements of the PDB's pods.
+/// Reads the status of the custom resource behind the pods to move. Of several, the least healthy counts.
+async fn inspect_owner(cluster: &Cluster, facts: &mut BudgetFacts) -> Result<(), Error> {
+    let has_targets = facts.targets().next().is_some();
+    let pods = facts.pods.iter().filter(|pod| (pod.is_target || !has_targets) && pod.row.may_hold_data());
+    let mut owners: Vec<_> = pods.filter_map(|pod| pod.row.owner.as_deref().cloned()).collect();
+    owners.extend(facts.ownership.operator().cloned());
+    owners.sort();
+    owners.dedup();
+
+    let mut statuses = Vec::new();
+    for owner in &owners {
+        statuses.extend(cluster.find_owner_status(&facts.budget.key.namespace, owner).await?);
+    }
+    facts.owner = statuses.into_iter().max_by_key(|status| status.health);
+    if let Some(owner) = &facts.owner {
+        facts.owned_sets = cluster.list_owned_sets(&owner.key).await?;
+    }
+    Ok(())
+}
+
+/// Reads what the offers need to know about the owner and the replacements of the PDB's pods.
 pub(super) async fn inspect_replacements(cluster: &Cluster, facts: &mut BudgetFacts) -> Result<(), Error> {
+    Box::pin(inspect_owner(cluster, facts)).await?;
+
     let pods: Vec<PodRow> = facts.pods.iter().map(|pod| PodRow::clone(&pod.row)).collect();
     if let Ok(state) = &mut facts.cluster {
         state.inspection = cluster.inspect_for_forecast(&pods, state.pods()).await?.into();
