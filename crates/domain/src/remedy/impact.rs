@@ -77,6 +77,7 @@ pub(super) fn members(facts: &BudgetFacts) -> Vec<&PodRow> {
     let is_relative = |other: &PodRow| {
         facts.workloads.iter().flatten().any(|workload| workload.owns(other))
             || operated.is_some_and(|(operator, pod)| operator.are_peers(&pod.row, other))
+            || other.owner.as_ref().is_some_and(|owner| facts.owned_sets.contains(&owner.uid))
             || is_sibling(facts, other)
     };
 

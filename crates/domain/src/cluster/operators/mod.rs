@@ -22,8 +22,6 @@ pub enum Release {
     OnRequest,
     /// Like `OnRequest` if pods with this `app` label are running. Otherwise only the PDB applies.
     OnRequestTo(&'static str),
-    /// The PDB allows the next eviction once the previous pod is Ready again.
-    OneByOne,
     /// The eviction is accepted immediately, but the pod stops only when the operator allows it, which can
     /// take hours.
     WhileStopping,
@@ -38,7 +36,7 @@ impl Release {
 
     /// Returns `true` if the operator itself acts to unblock the eviction.
     pub fn is_automatic(self) -> bool {
-        !matches!(self, Self::OneByOne | Self::WhileStopping | Self::Manual)
+        !matches!(self, Self::WhileStopping | Self::Manual)
     }
 }
 
@@ -123,7 +121,7 @@ impl Operator {
 
     /// Returns `true` if the operator has a safer way to move a pod than a plain eviction.
     pub fn has_procedure(&self) -> bool {
-        !matches!(self.release, Release::OneByOne | Release::WhileStopping)
+        self.release != Release::WhileStopping
     }
 
     /// Returns `true` if `other`, a pod of the same namespace, is another member of the cluster of `pod`.

@@ -1,10 +1,8 @@
-//! The table of known operators.
+//! The operators that have their own way to move a pod. Any other is known by its status alone.
 //!
 //! The first match wins, so add a new entry before any whose labels its pods also carry.
 
 use super::{Operator, Release};
-
-const MEMBER_LOSS: &str = "one member is unavailable until it restarts and catches up";
 
 /// The known operators, in matching order.
 pub(super) const OPERATORS: &[Operator] = &[
@@ -65,51 +63,6 @@ pub(super) const OPERATORS: &[Operator] = &[
         ],
     },
     Operator {
-        name: "Percona's PostgreSQL operator",
-        labels: &[
-            ("postgres-operator.crunchydata.com/cluster", ""),
-            ("app.kubernetes.io/managed-by", "percona-postgresql-operator"),
-        ],
-        cluster_label: "postgres-operator.crunchydata.com/cluster",
-        release: Release::OneByOne,
-        when: "when the other members are Ready",
-        loss: MEMBER_LOSS,
-        is_node_bound: false,
-        commands: &["kubectl get pg {cluster} -n {namespace}"],
-    },
-    Operator {
-        name: "Crunchy's Postgres operator",
-        labels: &[("postgres-operator.crunchydata.com/cluster", "")],
-        cluster_label: "postgres-operator.crunchydata.com/cluster",
-        release: Release::OneByOne,
-        when: "when the other members are Ready",
-        loss: MEMBER_LOSS,
-        is_node_bound: false,
-        commands: &[
-            "kubectl get pods -n {namespace} -l postgres-operator.crunchydata.com/cluster={cluster} -L postgres-operator.crunchydata.com/role -o wide",
-        ],
-    },
-    Operator {
-        name: "Percona's XtraDB operator",
-        labels: &[("app.kubernetes.io/managed-by", "percona-xtradb-cluster-operator")],
-        cluster_label: "app.kubernetes.io/instance",
-        release: Release::OneByOne,
-        when: "when the other members are synced",
-        loss: "one member is unavailable and may need a full state transfer",
-        is_node_bound: false,
-        commands: &["kubectl get pxc -n {namespace}"],
-    },
-    Operator {
-        name: "Percona's MongoDB operator",
-        labels: &[("app.kubernetes.io/managed-by", "percona-server-mongodb-operator")],
-        cluster_label: "app.kubernetes.io/instance",
-        release: Release::OneByOne,
-        when: "when the other members are Ready",
-        loss: MEMBER_LOSS,
-        is_node_bound: false,
-        commands: &["kubectl get psmdb -n {namespace}"],
-    },
-    Operator {
         name: "ECK",
         labels: &[("elasticsearch.k8s.elastic.co/cluster-name", "")],
         cluster_label: "elasticsearch.k8s.elastic.co/cluster-name",
@@ -118,16 +71,6 @@ pub(super) const OPERATORS: &[Operator] = &[
         loss: "indices without replicas are unavailable until the pod is back",
         is_node_bound: false,
         commands: &["kubectl get elasticsearch {cluster} -n {namespace}"],
-    },
-    Operator {
-        name: "the OpenSearch operator",
-        labels: &[("opensearch.org/opensearch-cluster", "")],
-        cluster_label: "opensearch.org/opensearch-cluster",
-        release: Release::OneByOne,
-        when: "when the other nodes are Ready",
-        loss: "shards without replicas are unavailable, or lost if on emptyDir volumes",
-        is_node_bound: false,
-        commands: &["kubectl get opensearchclusters -n {namespace}"],
     },
     Operator {
         name: "Rook",
@@ -156,16 +99,6 @@ pub(super) const OPERATORS: &[Operator] = &[
         ],
     },
     Operator {
-        name: "Portworx",
-        labels: &[("operator.libopenstorage.org/name", ""), ("storage", "true")],
-        cluster_label: "operator.libopenstorage.org/name",
-        release: Release::OneByOne,
-        when: "when all other storage nodes are up",
-        loss: "volumes become unavailable if their other replicas are also down",
-        is_node_bound: true,
-        commands: &["kubectl get storagenodes -n {namespace}"],
-    },
-    Operator {
         name: "the Vitess operator",
         labels: &[("planetscale.com/component", "")],
         cluster_label: "planetscale.com/cluster",
@@ -174,46 +107,6 @@ pub(super) const OPERATORS: &[Operator] = &[
         loss: "an unplanned failover of the shard",
         is_node_bound: false,
         commands: &["kubectl annotate pod {pod} -n {namespace} drain.planetscale.com/started=maintenance"],
-    },
-    Operator {
-        name: "the CockroachDB operator",
-        labels: &[("app.kubernetes.io/name", "cockroachdb")],
-        cluster_label: "app.kubernetes.io/instance",
-        release: Release::OneByOne,
-        when: "when all other members are Ready",
-        loss: "ranges become unavailable if two members are down",
-        is_node_bound: false,
-        commands: &["kubectl exec -n {namespace} {pod} -- cockroach node status"],
-    },
-    Operator {
-        name: "cass-operator",
-        labels: &[("cassandra.datastax.com/datacenter", "")],
-        cluster_label: "cassandra.datastax.com/datacenter",
-        release: Release::OneByOne,
-        when: "when all other members of the datacenter are Ready",
-        loss: "quorum reads and writes may fail",
-        is_node_bound: false,
-        commands: &["kubectl exec -n {namespace} {pod} -c cassandra -- nodetool status"],
-    },
-    Operator {
-        name: "the ScyllaDB operator",
-        labels: &[("scylla/cluster", "")],
-        cluster_label: "scylla/cluster",
-        release: Release::OneByOne,
-        when: "when all other members of the datacenter are Ready",
-        loss: "quorum reads and writes may fail",
-        is_node_bound: false,
-        commands: &["kubectl exec -n {namespace} {pod} -c scylla -- nodetool status"],
-    },
-    Operator {
-        name: "the Redis operator",
-        labels: &[("redis_setup_type", "")],
-        cluster_label: "app",
-        release: Release::OneByOne,
-        when: "when the other members are Ready",
-        loss: "a failover; a master without a replica loses data not yet written to a volume",
-        is_node_bound: false,
-        commands: &["kubectl get redisclusters,redisreplications -n {namespace}"],
     },
     Operator {
         name: "the RabbitMQ operator",

@@ -448,7 +448,7 @@ fn detect_non_pdb_block(facts: &BudgetFacts) -> Option<BlockFinding> {
 
 fn detect_wide_selector(facts: &BudgetFacts) -> Option<BlockFinding> {
     // An operator may give each member a workload of its own, and covers them together by design.
-    if known_operator(facts).is_some() {
+    if known_operator(facts).is_some() || facts.ownership.operator().is_some() {
         return None;
     }
 
