@@ -133,6 +133,11 @@ impl Operator {
             && cluster == pod.labels.get(self.cluster_label)
     }
 
+    /// The cluster's label is also on its connection poolers and its Jobs, which cannot take over.
+    pub fn is_standby(&self, pod: &PodRow, other: &PodRow) -> bool {
+        other.owner == pod.owner && self.are_peers(pod, other)
+    }
+
     /// Describes the operator's condition, such as `Longhorn allows the eviction when …`.
     pub fn describe(&self) -> String {
         format!("{} allows the eviction {}", self.name, self.when)
@@ -177,7 +182,7 @@ pub fn find_budget_manager<'a>(
 ) -> Option<BudgetManager> {
     if let Some(operator) = Operator::from_labels(&pod.labels) {
         let others: Vec<&PodRow> =
-            neighbors.into_iter().filter(|other| operator.are_peers(pod, other)).collect();
+            neighbors.into_iter().filter(|other| operator.is_standby(pod, other)).collect();
         // A switchover requires all other instances to be Ready and on other nodes.
         let can_switch_over = others.iter().all(|other| other.ready && other.node != pod.node);
         let allows = match operator.release {
@@ -266,6 +271,14 @@ mod tests {
             manager.allows == AllowsEviction::Conditionally && manager.description.contains("Broker b"),
             "{manager:?}"
         );
+    }
+
+    #[test]
+    fn pooler_is_no_standby() {
+        let primary = labelled(&[("cnpg.io/cluster", "orders")]);
+        let mut pooler = PodRow { owner: None, node: Some("another".into()), ..primary.clone() };
+        pooler.key.name = "pooler".into();
+        assert_eq!(find_budget_manager(&primary, [&pooler]).map(|it| it.allows), Some(AllowsEviction::Never));
     }
 
     #[test]

@@ -356,10 +356,12 @@ impl<'a> Diagnosis<'a> {
         if !operator.release.is_switchover() {
             return Vec::new();
         }
-        // The cluster's label is also on its connection poolers and its Jobs.
-        let is_instance =
-            |other: &&PodRow| other.owner == pod.row.owner && operator.are_peers(&pod.row, other);
-        self.facts.peers.iter().map(|other| &**other).filter(is_instance).collect()
+        self.facts
+            .peers
+            .iter()
+            .map(|other| &**other)
+            .filter(|other| operator.is_standby(&pod.row, other))
+            .collect()
     }
 
     fn has_only_broken_standbys(&self) -> bool {
