@@ -112,6 +112,8 @@ pub struct Rollout {
     /// The message of the `ReplicaFailure` condition, which is set if pods cannot be created, for example
     /// because of a quota.
     pub failure: Option<String>,
+    /// The revision of a Deployment, and of each ReplicaSet that has one of the pods, by UID.
+    pub revisions: std::collections::BTreeMap<Text, u64>,
 }
 
 /// A `HorizontalPodAutoscaler` that targets a workload.

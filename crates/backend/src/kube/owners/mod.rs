@@ -71,6 +71,7 @@ impl Cluster {
     /// ReplicaSet. For a custom kind that cannot be scaled, only the reference is returned.
     pub async fn fetch_workload(&self, namespace: &str, owner: &Owner) -> Result<Workload> {
         let mut uids = Vec::new();
+        let mut revisions = BTreeMap::new();
         let mut owner = owner.clone();
         // The longest built-in chain is a ReplicaSet owned by a Deployment.
         for _ in 0..3 {
@@ -81,6 +82,9 @@ impl Cluster {
             };
 
             let object: Value = self.get("read pod owner", &key, url).await?;
+            let revision = object["metadata"]["annotations"]["deployment.kubernetes.io/revision"].as_str();
+            revisions.extend(revision.and_then(|it| Some((owner.uid.clone(), it.parse::<u64>().ok()?))));
+
             let management = parse_management(&object);
             match &management.controller {
                 Some(parent) if parent.is_builtin() => owner = parent.clone(),
@@ -91,7 +95,8 @@ impl Cluster {
                         .operator()
                         .filter(|_| key.kind == "ReplicaSet")
                         .map(|it| owner_key(namespace, it));
-                    let workload = parse_workload(key, &object, management, autoscaler, uids);
+                    let mut workload = parse_workload(key, &object, management, autoscaler, uids);
+                    workload.rollout.revisions = revisions;
                     return match parent {
                         Some(parent) => Box::pin(self.with_custom_scale(parent, workload)).await,
                         None => Ok(workload),
@@ -269,6 +274,7 @@ fn parse_rollout(object: &Value) -> Rollout {
     let condition = |kind: &str| conditions.into_iter().flatten().find(|item| item["type"] == kind);
     let count = |field: &str| as_i32(&status[field]).unwrap_or(0);
     Rollout {
+        revisions: BTreeMap::new(),
         generation: metadata["generation"].as_i64().unwrap_or(0),
         observed: status["observedGeneration"].as_i64().unwrap_or(0),
         replicas: count("replicas"),

@@ -397,16 +397,22 @@ fn uncomputed_pdb_counts_pods_and_reports_cause() {
 
 #[test]
 fn recommends_an_undo_only_if_the_failing_pod_has_a_new_revision() {
-    for (revision, is_undone) in [("new", true), ("old", false)] {
+    for (revision, old_number, is_undone) in [("new", 1, true), ("old", 1, false), ("new", 3, false)] {
         let mut facts = facts(MaxUnavailable(Pods(1)), 3);
         crash_pod(&mut facts, 2);
         for (pod, hash) in facts.pods.iter_mut().zip(["old", "old", revision]) {
             pod.row.labels.insert("pod-template-hash".into(), hash.into());
+            pod.row.owner.as_mut().unwrap().uid = hash.into();
         }
-        facts.workloads.as_mut().unwrap()[0].rollout.updated = 1;
+        let workload = &mut facts.workloads.as_mut().unwrap()[0];
+        workload.uids.extend(["old".into(), "new".into()]);
+        workload.rollout.updated = 1;
+        workload.rollout.revisions = [("old".into(), old_number), ("new".into(), 2)].into();
+
         let recommended = analyze(&facts).recommendation().unwrap();
         assert_eq!(recommended.remedy, Remedy::Capacity);
-        assert_eq!(recommended.commands == ["kubectl -n shop rollout undo deployment/web"], is_undone);
+        assert_eq!(recommended.commands[0].contains("undo"), is_undone);
+        assert_eq!(recommended.commands[0].ends_with("deployment/web --to-revision 1"), is_undone);
     }
 }
 

@@ -226,7 +226,10 @@ async fn fetch_workloads(
         };
 
         match workloads.iter_mut().find(|existing| existing.key == workload.key) {
-            Some(existing) => existing.uids.extend(workload.uids),
+            Some(existing) => {
+                existing.uids.extend(workload.uids);
+                existing.rollout.revisions.extend(workload.rollout.revisions);
+            }
             None => workloads.push(workload),
         }
     }

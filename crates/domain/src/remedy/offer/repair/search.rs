@@ -54,13 +54,17 @@ impl Search<'_> {
         };
         let ready = || pods().filter(|pod| pod.row.ready).map(|pod| &*pod.row);
         let is_set = workload.key.kind == "StatefulSet";
+        let numbers = &workload.rollout.revisions;
+        let number_of = |pod: &PodRow| numbers.get(&pod.owner.as_ref()?.uid);
         let revision = if is_set {
             // Its broken pod outlasts an undo, so only the template shows whether one is still due.
             let new =
                 ready().find_map(|pod| self.cluster.inspection.new_pods.get(&pod.key)?.revision.as_ref())?;
             new.name.as_str()
         } else if workload.key.kind == "Deployment" && workload.rollout.updated < workload.rollout.replicas {
-            pods().max_by_key(|pod| (pod.row.created, !pod.row.ready))?.row.template_hash()?
+            // After an undo, the youngest pods are those of the abandoned revision.
+            let current = numbers.values().max()?;
+            pods().find(|pod| number_of(&pod.row) == Some(current))?.row.template_hash()?
         } else {
             return None;
         };
@@ -83,7 +87,14 @@ impl Search<'_> {
         }
 
         let namespace = &workload.key.namespace;
-        let mut commands = vec![cmd!("kubectl -n {} rollout undo {}", namespace, workload.kubectl_name())];
+        // Without a revision, a repeated undo would restore the broken one.
+        let name = workload.kubectl_name();
+        let mut commands = vec![match ready().filter_map(number_of).max() {
+            Some(working) => {
+                cmd!("kubectl -n {} rollout undo {} --to-revision {}", namespace, name, working.to_string())
+            }
+            None => cmd!("kubectl -n {} rollout undo {}", namespace, name),
+        }];
         if is_set {
             commands.extend(updated.iter().map(|pod| {
                 cmd!("kubectl -n {} delete pod {} --ignore-not-found", namespace, pod.row.key.name)
