@@ -25,6 +25,7 @@ mod hosts;
 mod late_arrival;
 mod node_return;
 mod node_state;
+mod operator_status;
 mod overdue_lock;
 mod owners;
 mod pod_network;

@@ -2,7 +2,7 @@
 
 use super::doubts::Doubts;
 use super::run_state::FirstPass;
-use crate::store::checkpoint::Checkpoint;
+use crate::store::checkpoint::{AwaitedOwner, Checkpoint};
 use crate::store::copier::Copier;
 use crate::store::lock::LeaseRenewer;
 use parking_lot::Mutex;
@@ -36,7 +36,9 @@ pub struct RollState {
     pub(crate) nodes: std::sync::OnceLock<BTreeSet<NodeName>>,
     /// See [`Checkpoint::untested_networks`].
     untested_networks: Mutex<BTreeMap<NodeName, Vec<PodPath>>>,
-    pub(crate) has_unsaved_networks: AtomicBool,
+    awaited_owners: Mutex<Vec<AwaitedOwner>>,
+    /// Whether one of the two fields above has changed since the roll saved them.
+    pub(crate) has_unsaved_checks: AtomicBool,
     /// Whether every node has been started.
     pub(crate) is_queue_empty: AtomicBool,
     /// The first pass of the roll's final check, made while the last node was verified.
@@ -122,6 +124,34 @@ impl RollState {
         *self.accepted.lock() = checkpoint.accepted_on_resume;
         *self.took_over.lock() = checkpoint.took_over;
         *self.untested_networks.lock() = checkpoint.untested_networks;
+        *self.awaited_owners.lock() = checkpoint.awaited_owners;
+    }
+
+    pub(crate) fn awaited_owners(&self) -> Vec<AwaitedOwner> {
+        self.awaited_owners.lock().clone()
+    }
+
+    /// Records that `node` will disturb all of `owners`, or returns one that another node has disturbed.
+    pub(crate) fn claim_owners(
+        &self,
+        node: &NodeName,
+        owners: &[AwaitedOwner],
+    ) -> Result<(), Box<AwaitedOwner>> {
+        let mut awaited = self.awaited_owners.lock();
+        let is_wanted = |other: &AwaitedOwner| owners.iter().any(|owner| owner.key == other.key);
+        if let Some(earlier) = awaited.iter().find(|other| other.node != *node && is_wanted(other)) {
+            return Err(Box::new(earlier.clone()));
+        }
+
+        awaited.retain(|other| !is_wanted(other));
+        awaited.extend_from_slice(owners);
+        self.has_unsaved_checks.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub(crate) fn release_owners(&self, owners: &[AwaitedOwner]) {
+        self.awaited_owners.lock().retain(|other| !owners.contains(other));
+        self.has_unsaved_checks.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn untested_networks(&self) -> BTreeMap<NodeName, Vec<PodPath>> {
@@ -134,12 +164,12 @@ impl RollState {
             untested.pop_first();
         }
         untested.insert(node.clone(), paths);
-        self.has_unsaved_networks.store(true, Ordering::Relaxed);
+        self.has_unsaved_checks.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn close_network_test(&self, node: &NodeName) {
         self.untested_networks.lock().remove(node);
-        self.has_unsaved_networks.store(true, Ordering::Relaxed);
+        self.has_unsaved_checks.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn set_initial_boots(&self, boots: BTreeMap<NodeName, String>) {

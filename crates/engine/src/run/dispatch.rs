@@ -8,7 +8,7 @@ use crate::step::{
     patch, pod_wait, power, predict, preflight, reboot, recheck, replace, residual, restore, settle,
     stale_marks, taint, upgrade, verify, workload_recovery,
 };
-use crate::step::{endpoint_outage, health, needed, resolve};
+use crate::step::{endpoint_outage, health, needed, operator_wait, resolve};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pitstop_domain::{GateId, Kind, StepKind};
@@ -74,7 +74,10 @@ fn dispatch(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
         StepKind::Predict if ctx.shared.plan.kind == Kind::Roll => {
             crate::plan::roll_forecast::predict(ctx).boxed()
         }
-        StepKind::Predict => predict::predict(ctx).boxed(),
+        StepKind::Predict => Box::pin(async move {
+            operator_wait::before_drain(ctx).boxed().await?;
+            predict::predict(ctx).boxed().await
+        }),
         StepKind::Cordon => cordon::cordon(ctx).boxed(),
         StepKind::WaitForPods => pod_wait::wait_for_pods(ctx).boxed(),
         StepKind::MoveLeader => leader::move_leader(ctx).boxed(),
@@ -96,7 +99,10 @@ fn dispatch(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
         StepKind::WorkloadRecovery if ctx.shared.plan.kind == Kind::Resolve => {
             resolve::await_recovery(ctx).boxed()
         }
-        StepKind::WorkloadRecovery => workload_recovery::wait_for_recovery(ctx).boxed(),
+        StepKind::WorkloadRecovery => Box::pin(async move {
+            let outcome = workload_recovery::wait_for_recovery(ctx).boxed().await?;
+            operator_wait::after_recovery(ctx, outcome).boxed().await
+        }),
         StepKind::Restore => restore::revert_changes(ctx).boxed(),
         StepKind::Clear => lock::clear(ctx).boxed(),
         StepKind::Taint => taint::taint_pending(ctx).boxed(),

@@ -27,6 +27,7 @@ pub(crate) mod migration;
 pub mod needed;
 pub(crate) mod node_check;
 pub(crate) mod node_return;
+pub(crate) mod operator_wait;
 pub(crate) mod own_node;
 pub(crate) mod patch;
 pub(crate) mod pod_network;

@@ -41,6 +41,15 @@ pub struct LostNode {
     pub is_made: bool,
 }
 
+/// A custom resource that was healthy before a node's drain moved one of its members.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AwaitedOwner {
+    pub key: pitstop_domain::cluster::temporary_change::ObjectKey,
+    pub node: NodeName,
+    /// The UIDs of the controllers of those members.
+    pub controllers: Vec<pitstop_domain::Text>,
+}
+
 /// Where a Job has put a backup, because the disk of its pod is ephemeral. `file` is the name of the main
 /// snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,6 +132,9 @@ pub struct Checkpoint {
     /// A roll's finished nodes that had no pod to connect to, with the paths to them that had worked.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub untested_networks: BTreeMap<NodeName, Vec<PodPath>>,
+    /// Those of the run's node or, in a roll, all that have yet to be seen healthy again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub awaited_owners: Vec<AwaitedOwner>,
     /// Findings accepted with `runs resume --accept`, as name and reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub accepted_on_resume: BTreeMap<String, String>,

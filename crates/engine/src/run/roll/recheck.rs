@@ -62,12 +62,14 @@ fn has_unfinished_drain(view: &RunView) -> bool {
 }
 
 impl Roll<'_> {
-    /// Writes the baselines of the pod network and the applications to the roll's checkpoint, if they changed.
+    /// Writes the pending checks and the baseline of the applications to the roll's checkpoint, if they changed.
     pub(super) async fn save_baseline(&self, step: usize) {
         let state = &self.runs.siblings;
-        if state.has_unsaved_networks.swap(false, std::sync::atomic::Ordering::Relaxed)
-            && let Err(failure) =
-                self.shared.save(|saved| saved.untested_networks = state.untested_networks())
+        if state.has_unsaved_checks.swap(false, std::sync::atomic::Ordering::Relaxed)
+            && let Err(failure) = self.shared.save(|saved| {
+                saved.untested_networks = state.untested_networks();
+                saved.awaited_owners = state.awaited_owners();
+            })
         {
             self.shared.events.warn(step, failure.to_line()).await;
         }
