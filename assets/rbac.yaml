@@ -6,6 +6,8 @@
 #   pitstop-oncall       adds cordon, uncordon, drain, reboot and upgrade over SSH, the maintenance lock, control of a detached run
 #                        and every remedy for a blocking PDB except restart. It cannot change a pod template or create a pod.
 #   pitstop-operator     instead of pitstop-oncall: also allows replace and the remedy restart. Equivalent to root on every node.
+#   pitstop-operator-status
+#                        optional, read-only: the health of databases and storage, for remedies and rolls.
 #   pitstop-inspector    optional: checks that a replacement pod would be admitted, and that its Secrets and ConfigMaps exist.
 #                        Equivalent to root on every node.
 #   pitstop-host-access  optional: enables --via pod. Equivalent to root on every node.
@@ -210,6 +212,67 @@ rules:
   - apiGroups: ["autoscaling"]
     resources: ["horizontalpodautoscalers"]
     verbs: ["patch"]
+---
+# Optional. pitstop uses only the status of these resources, but RBAC also reveals their spec. Add your own operators.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: pitstop-operator-status
+rules:
+  - apiGroups: ["ceph.rook.io"]
+    resources: ["cephclusters"]
+    verbs: ["get"]
+  - apiGroups: ["postgresql.cnpg.io"]
+    resources: ["clusters"]
+    verbs: ["get"]
+  - apiGroups: ["acid.zalan.do"]
+    resources: ["postgresqls"]
+    verbs: ["get"]
+  - apiGroups: ["postgres-operator.crunchydata.com"]
+    resources: ["postgresclusters"]
+    verbs: ["get"]
+  - apiGroups: ["pgv2.percona.com"]
+    resources: ["perconapgclusters"]
+    verbs: ["get"]
+  - apiGroups: ["pxc.percona.com"]
+    resources: ["perconaxtradbclusters"]
+    verbs: ["get"]
+  - apiGroups: ["psmdb.percona.com"]
+    resources: ["perconaservermongodbs"]
+    verbs: ["get"]
+  - apiGroups: ["mongodbcommunity.mongodb.com"]
+    resources: ["mongodbcommunity"]
+    verbs: ["get"]
+  - apiGroups: ["k8s.mariadb.com"]
+    resources: ["mariadbs"]
+    verbs: ["get"]
+  - apiGroups: ["elasticsearch.k8s.elastic.co"]
+    resources: ["elasticsearches"]
+    verbs: ["get"]
+  - apiGroups: ["opensearch.org", "opensearch.opster.io"]
+    resources: ["opensearchclusters"]
+    verbs: ["get"]
+  - apiGroups: ["kafka.strimzi.io"]
+    resources: ["kafkas", "kafkanodepools"]
+    verbs: ["get"]
+  - apiGroups: ["core.strimzi.io"]
+    resources: ["strimzipodsets"]
+    verbs: ["get"]
+  - apiGroups: ["rabbitmq.com"]
+    resources: ["rabbitmqclusters"]
+    verbs: ["get"]
+  - apiGroups: ["cassandra.datastax.com"]
+    resources: ["cassandradatacenters"]
+    verbs: ["get"]
+  - apiGroups: ["scylla.scylladb.com"]
+    resources: ["scyllaclusters", "scylladbdatacenters"]
+    verbs: ["get"]
+  - apiGroups: ["redis.redis.opstreelabs.in"]
+    resources: ["redisclusters", "redisreplications"]
+    verbs: ["get"]
+  - apiGroups: ["monitoring.coreos.com"]
+    resources: ["prometheuses", "alertmanagers"]
+    verbs: ["get"]
 ---
 # Optional. pitstop requests only the metadata of Secrets and ConfigMaps and creates these pods only as dry runs, but RBAC cannot
 # enforce either. This role allows reading every Secret and running any pod, which is equivalent to root on every node. Bind it
