@@ -185,7 +185,10 @@ async fn wait_for_ready(
     loop {
         // A suspension during any of the reads moves the deadline.
         let deadline = || started.plus(timing.ready_timeout + ctx.extra_time());
-        let mut text = match ctx.cluster().fetch_node(&row.name).await {
+        let reading = ctx.cluster().fetch_node(&row.name).await;
+        // Without the API, nothing shows that the kubelet fails to report.
+        let is_ready = reading.is_ok().then_some(false);
+        let mut text = match reading {
             Ok(current) => {
                 super::node_check::ensure_same_node(ctx, &current)?;
                 let Some(reason) = pending_reason(&current, boot, checkpoint) else { return Ok(current) };
@@ -200,7 +203,7 @@ async fn wait_for_ready(
 
         let is_overdue = now() >= deadline();
         if is_overdue || trace.is_due() {
-            let reports = NodeReports { is_overdue, ..fetch_reports(ctx, &latest).await };
+            let reports = NodeReports { is_ready, is_overdue, ..fetch_reports(ctx, &latest).await };
             Box::pin(trace.read(ctx, &reports)).await;
         }
         let chain = trace.chain.as_ref();
