@@ -30,7 +30,11 @@ pub(super) async fn run(
         && failing.iter().all(|gate| is_acceptable(&gate.name));
     let block =
         failing.iter().find(|gate| gate.name == GateId::DrainBlocked).map(|gate| gate.evidence.clone());
-    let hosts = HostNotes { lines: prepared.next_boots.notes(), details: prepared.next_boots.details() };
+    let (notes, details) = (prepared.next_boots.notes(), prepared.next_boots.details());
+    let hosts = match prepared.next_boots.summary() {
+        Some(summary) => HostNotes { lines: vec![summary], details: [notes, details].concat() },
+        None => HostNotes { lines: notes, details },
+    };
 
     match prepared.refusals.into_iter().next() {
         Some(report) if !may_override => PreflightResult::Blocked(report),

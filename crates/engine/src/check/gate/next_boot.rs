@@ -130,6 +130,24 @@ impl NextBoots {
         lines
     }
 
+    /// Condenses [`Self::notes`] into one line, if they cover several hosts.
+    pub fn summary(&self) -> Option<String> {
+        if self.0.len() < 2 {
+            return None;
+        }
+        let partial = self.read().filter(|(_, next_boot)| !next_boot.unchecked.is_empty()).count();
+        let changed = self.read().filter(|(_, next_boot)| !next_boot.changed.is_empty()).count();
+
+        let mut text = format!("{} of {} hosts checked", self.read().count(), self.0.len());
+        if partial > 0 {
+            text.push_str(&format!(", {partial} only in part"));
+        }
+        if changed > 0 {
+            text.push_str(&format!("; {changed} changed since the last boot"));
+        }
+        Some(text)
+    }
+
     /// Lists all that was not checked and all that has changed, with an indented line for each.
     pub fn details(&self) -> Vec<String> {
         let mut lines = Vec::new();
