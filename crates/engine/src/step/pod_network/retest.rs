@@ -61,6 +61,8 @@ impl Retest {
         let mut untested: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for (direction, finding) in &self.0 {
             let list = match finding {
+                // A Service needs the path to its pods, so that path is the cause.
+                Finding::Lost(_) if *direction == Direction::Dns && !offenders.is_empty() => continue,
                 Finding::Lost(offender) => {
                     offenders.push(Offender::clone(offender));
                     continue;
@@ -136,10 +138,18 @@ async fn judge(prober: &mut Prober<'_>, node: &NodeName, mut probes: Vec<Probe>)
         path.workload,
         prefixed(" on ", path.to.as_ref())
     );
-    let hint = format!(
-        "compare the routes, forwarding and firewall of {node} with another node: ip route; \
-         sysctl net.ipv4.ip_forward; iptables -S; nft list ruleset"
-    );
+    let hint = if path.direction(node) == Direction::Dns {
+        format!(
+            "this is a Service address, so read the log of kube-proxy or its replacement on {node}; to find \
+             the pod, run {}",
+            pitstop_domain::cmd!("kubectl get pods -A --field-selector spec.nodeName={}", node)
+        )
+    } else {
+        format!(
+            "read the log of the network agent on {node}, and compare with another node: ip route; \
+             sysctl net.ipv4.ip_forward; iptables-save; nft list ruleset"
+        )
+    };
     Finding::Lost(Box::new(
         Offender::new("PodNetwork", path.from.as_str(), what).hint(hint).on_node(Some(node)),
     ))
