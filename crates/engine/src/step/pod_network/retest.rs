@@ -79,8 +79,9 @@ impl Retest {
             return GateId::PodNetwork.failed(offenders, now());
         }
 
-        let mut parts =
-            Vec::from_iter((!reached.is_empty()).then(|| format!("works to {}", reached.join(", "))));
+        let mut parts = Vec::from_iter(
+            (!reached.is_empty()).then(|| format!("works from hosts to {}", reached.join(", "))),
+        );
         let gaps = untested.iter().map(|(why, what)| format!("to {} ({why})", what.join(", ")));
         parts.extend((!untested.is_empty()).then(|| format!("was not tested {}", join(gaps, " or "))));
         let verdict = if reached.is_empty() { Verdict::NotApplicable } else { Verdict::Passed };
