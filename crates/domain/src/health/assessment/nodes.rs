@@ -9,7 +9,7 @@ use crate::cluster::feed::{Source, TableKind};
 use crate::cluster::node::Readiness;
 use crate::cluster::sighting::{Presence, Sighting};
 use crate::health::finding::Finding;
-use crate::health::startup::StartupChain;
+use crate::health::startup::{CHECK_PEERS, HostLog, LinkState, StartupChain};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -124,19 +124,28 @@ fn advise_from_host(seen: &Observations<'_>, node: &NodeName, chain: &StartupCha
     match rejection.and_then(|failure| failure.hint.clone()).or(while_full).or_else(|| chain.next_step(node))
     {
         Some(step) => *steps = vec![step],
-        None if has_responded => {
-            let is_starting =
-                chain.focus().is_some_and(|link| link.state == crate::health::startup::LinkState::Waiting);
-            *steps = vec![if is_starting {
-                format!("wait a moment: {node} responds, and none of its components has failed")
-            } else {
-                format!(
-                    "{node} responds, and shows no failed component; check its connection to the control plane"
-                )
-            }];
-        }
+        None if has_responded => *steps = vec![advise_without_cause(seen, node, chain)],
         None => {}
     }
+}
+
+/// Leads to the evidence while no component has been down for long enough to count as broken.
+fn advise_without_cause(seen: &Observations<'_>, node: &NodeName, chain: &StartupChain) -> String {
+    let Some(waiting) = chain.focus().filter(|link| link.state == LinkState::Waiting) else {
+        return format!(
+            "{node} responds, and shows no failed component; check its connection to the control plane"
+        );
+    };
+    let is_cut_off = seen.current_etcd().is_some_and(|etcd| {
+        etcd.all_members().any(|member| member.node.as_ref() == Some(node) && etcd.is_cut_off(member))
+    });
+
+    let step = if is_cut_off {
+        CHECK_PEERS.to_owned()
+    } else {
+        format!("read the log of {} on {node}", waiting.log.as_ref().map_or("the kubelet", HostLog::name))
+    };
+    format!("if this lasts for another minute, {step}")
 }
 
 fn outage(seen: &Observations<'_>, node: &NodeName, kind: ProblemKind) -> Option<Problem> {

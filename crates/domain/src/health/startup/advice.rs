@@ -7,6 +7,9 @@ use crate::cluster::next_boot::{Difference, NextBoot, Topic};
 
 const MAX_FAULTS: usize = 3;
 
+pub(crate) const CHECK_PEERS: &str =
+    "check the connection to the other members: port 2380, firewall and peer certificates";
+
 impl StartupChain {
     /// Adds what was found on the host. A finding counts as the cause only if the quoted error names it.
     pub fn set_faults(&mut self, next_boot: &NextBoot) {
@@ -82,10 +85,7 @@ impl StartupChain {
                 "check the disk and keep a copy of the data; if the other members have quorum, rebuild this one as {} describes",
                 crate::cmd!("pitstop explain etcd-member")
             ),
-            Symptom::CutOff => {
-                "check the connection to the other members: port 2380, firewall and peer certificates"
-                    .to_owned()
-            }
+            Symptom::CutOff => CHECK_PEERS.to_owned(),
             Symptom::Hangs if !self.has_quoted_error() => {
                 format!("see what it waits for with systemctl list-jobs and systemctl status {unit}")
             }

@@ -129,7 +129,10 @@ impl StartupReading {
             _ if link.state != LinkState::Up => link,
             Some(true) => link,
             None => link.with(LinkState::Unknown, "runs, but its health is unknown"),
-            Some(false) if age < HEALTH_GRACE => link.with(LinkState::Waiting, "is starting"),
+            // Only the kubelet may have restarted, so this does not claim that the component is starting.
+            Some(false) if age < HEALTH_GRACE => {
+                link.with(LinkState::Waiting, "runs, but is not healthy yet")
+            }
             Some(false) => link.fails(Symptom::Unhealthy, "is running but unhealthy"),
         }
     }

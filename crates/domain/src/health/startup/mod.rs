@@ -17,6 +17,7 @@ use crate::cluster::state::ClusterState;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
+pub(crate) use advice::CHECK_PEERS;
 pub use lines::HostLogLines;
 pub use log::TimedLog;
 

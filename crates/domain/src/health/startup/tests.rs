@@ -174,6 +174,20 @@ fn unknown_health_gets_no_check_mark_and_a_member_without_a_leader_is_broken() {
 }
 
 #[test]
+fn restart_of_the_kubelet_does_not_make_an_unhealthy_member_a_starting_one() {
+    let reports = NodeReports {
+        is_member_healthy: Some(false),
+        ..NodeReports::of_row(&NodeRow::placeholder("cp-1".into()))
+    };
+    let mut reading = booted(900);
+    reading.kubelet.as_mut().expect("a kubelet").active_for = Some(Duration::from_secs(35));
+
+    let chain = StartupChain::new(&reading, &reports, Stamp(0));
+    let link = chain.focus().expect("etcd");
+    assert_eq!((link.state, link.text.as_str()), (LinkState::Waiting, "etcd runs, but is not healthy yet"));
+}
+
+#[test]
 fn member_that_crashes_on_its_database_is_to_be_rebuilt() {
     let reading = StartupReading { etcd: Some(pod("etcd", false, 3)), ..booted(900) };
     let node = NodeRow::placeholder("cp-1".into());
