@@ -1,9 +1,13 @@
 //! A reboot that breaks the pod network stops the run, and nothing else about that network does.
 
+use crossterm::event::{KeyCode, KeyModifiers};
 use pitstop::domain::{Kind, Request, RollOptions, RunState, StepKind, Verdict};
 use pitstop::sim::host::Forwarding;
 use pitstop_testkit::User;
+use pitstop_testkit::console::with_console_sized;
 use pitstop_testkit::env::TestEnv;
+use std::time::Duration;
+use tokio::time::sleep;
 
 const CHECK: &str = "pod-network";
 /// It stays on a drained node.
@@ -12,11 +16,15 @@ const AGENT: &str = "kind = 'DaemonSet'";
 const APPLICATION: &str = "kind = 'Deployment', replicas = 4";
 
 fn cluster(workload: &str, forwarding: &str) -> TestEnv {
-    TestEnv::new(&format!(
+    TestEnv::new(&scenario(workload, forwarding))
+}
+
+fn scenario(workload: &str, forwarding: &str) -> String {
+    format!(
         "size = {{ control_planes = 1, workers = 2 }}\n\
          node = [{{ name = 'worker-1', host = {{ forwarding = '{forwarding}' }} }}]\n\
          workload = [{{ namespace = 'shop', name = 'web', port = 80, {workload} }}]"
-    ))
+    )
 }
 
 fn roll() -> Request {
@@ -75,4 +83,30 @@ async fn fault_of_another_node_does_not_keep_the_rebooted_one_out() {
     let (view, _) = driver.finish().await;
     let gate = view.steps.iter().flat_map(|step| &step.gates).find(|gate| gate.name.as_str() == CHECK);
     assert_eq!((view.state, gate.map(|gate| &gate.verdict)), (RunState::Done, Some(&Verdict::Passed)));
+}
+
+#[test]
+fn console_lists_the_regression_as_a_problem() {
+    with_console_sized((80, 24), &scenario(AGENT, "drops-after-boot"), async |console, _| {
+        let dialogue = [
+            ("worker-1", "/worker-1\nR"),
+            ("checks passed", "worker-1\n"),
+            ("y cordon", "y"),
+            ("y drain", "y"),
+            ("R reboot now", "R"),
+            ("! details", "!"),
+        ];
+        for (text, keys) in dialogue {
+            console.wait_for(text).await;
+            sleep(Duration::from_secs(1)).await;
+            for key in keys.chars() {
+                let code = if key == '\n' { KeyCode::Enter } else { KeyCode::Char(key) };
+                console.press(code, KeyModifiers::NONE).await;
+            }
+        }
+
+        let screen = console.wait_for("Next:").await;
+        assert!(screen.contains("can no longer connect") && screen.contains("ip route"), "{screen}");
+        console.hang_up();
+    });
 }

@@ -31,7 +31,10 @@ pub fn with_observations<T>(model: &Model, read: impl FnOnce(&Observations<'_>) 
 }
 
 pub fn problems(model: &Model) -> Vec<Problem> {
-    with_observations(model, assess)
+    let mut problems = with_observations(model, assess);
+    problems.extend(super::run_checks::problems(model));
+    problems.sort_by_key(|problem| !problem.is_alarm());
+    problems
 }
 
 /// Names what an all-clear does not cover.

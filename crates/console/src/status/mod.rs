@@ -9,4 +9,5 @@ pub mod handover;
 pub mod needs;
 pub mod outcome;
 pub mod phase;
+pub mod run_checks;
 pub mod service;

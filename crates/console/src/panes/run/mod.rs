@@ -19,6 +19,7 @@ use crate::widgets::text::{line_width, saturating_u16, width, wrap};
 use action::Action;
 use pitstop_domain::base::text::capitalize;
 use pitstop_domain::base::time::{format_duration, format_timer};
+use pitstop_domain::health::assessment::Problem;
 use pitstop_domain::run::progress::{PhaseState, PhaseView, RunPhase};
 use pitstop_domain::run::remote::Contact;
 use pitstop_domain::{RunState, RunView, StepKind, WindowState};
@@ -201,7 +202,8 @@ fn time_left<'a>(style: &FrameStyle, model: &Model, run: &RunView) -> Option<Spa
     if run.state.is_terminal() || run.keeps_surge() || is_stopped {
         return None;
     }
-    if crate::model::history::has_outrun_estimate(model, run) {
+    let has_fault = crate::status::run_checks::problems_of(model, run).iter().any(Problem::is_alarm);
+    if has_fault || crate::model::history::has_outrun_estimate(model, run) {
         return Some(style.span(Tone::Warn, "time left unknown"));
     }
 

@@ -124,7 +124,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    fn new(kind: ProblemKind, urgency: Urgency, text: String) -> Self {
+    pub fn new(kind: ProblemKind, urgency: Urgency, text: String) -> Self {
         Self {
             kind,
             urgency,
