@@ -56,7 +56,7 @@ pub fn blocking_lines<'a>(
             style,
             tone,
             &format!("{glyph} "),
-            &(gate.condition.clone() + &note),
+            &format!("{}{}{note}", if is_waiting { "waiting until " } else { "" }, gate.condition),
             max_width,
         ));
 
