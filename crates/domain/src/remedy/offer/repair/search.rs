@@ -73,7 +73,15 @@ impl Search<'_> {
             pods().filter(|pod| pod.row.template_hash() == Some(revision)).collect();
         let is_broken = |pod: &&CoveredPod| {
             if pod.row.unschedulable_reason().is_some() {
-                return !self.fits_without_cordons(&pod.row);
+                // An undo helps only if a pod of the earlier revision would fit in its place.
+                let in_its_place = |old: &PodRow| PodRow {
+                    key: pod.row.key.clone(),
+                    node: None,
+                    claims: pod.row.claims.clone(),
+                    ..old.clone()
+                };
+                return !self.fits_without_cordons(&pod.row)
+                    && ready().next().is_some_and(|old| self.fits_without_cordons(&in_its_place(old)));
             }
             pod.is_failing() || self.diagnosis.facts.is_overdue(pod)
         };
