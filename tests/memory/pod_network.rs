@@ -85,6 +85,23 @@ async fn fault_of_another_node_does_not_keep_the_rebooted_one_out() {
     assert_eq!((view.state, gate.map(|gate| &gate.verdict)), (RunState::Done, Some(&Verdict::Passed)));
 }
 
+#[tokio::test(start_paused = true)]
+async fn node_whose_kubelet_is_cut_off_stops_a_roll() {
+    let env = cluster(AGENT, "works");
+    let mut driver = User::new(&env.backends).begin(&roll()).await;
+    driver.abandon();
+    let close_port = async {
+        while env.reboots("worker-1") == 0 {
+            sleep(Duration::from_secs(1)).await;
+        }
+        env.sim.host("worker-1").expect("a host").update_faults(|faults| faults.firewalled = true);
+    };
+
+    let ((view, _), ()) = tokio::join!(driver.finish(), close_port);
+    assert_ne!(view.state, RunState::Done);
+    assert_eq!(env.reboots("worker-2"), 0);
+}
+
 #[test]
 fn console_lists_the_regression_as_a_problem() {
     with_console_sized((80, 24), &scenario(AGENT, "drops-after-boot"), async |console, _| {

@@ -21,20 +21,38 @@ pub struct PodPath {
     /// The node of the pod, or `None` for the Service of cluster DNS.
     pub to: Option<NodeName>,
     pub workload: String,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_kubelet: bool,
 }
 
 impl PodPath {
     pub fn to_pod(from: &NodeName, pod: &PodAddress) -> Self {
-        Self { from: from.clone(), to: Some(pod.node.clone()), workload: pod.workload.clone() }
+        Self {
+            from: from.clone(),
+            to: Some(pod.node.clone()),
+            workload: pod.workload.clone(),
+            is_kubelet: false,
+        }
     }
 
     pub fn to_dns(from: &NodeName) -> Self {
-        Self { from: from.clone(), to: None, workload: "cluster DNS".to_owned() }
+        Self { from: from.clone(), to: None, workload: "cluster DNS".to_owned(), is_kubelet: false }
+    }
+
+    /// A node stays Ready if this path closes, but logs, exec and metrics stop working.
+    pub fn to_kubelet(from: &NodeName, node: &NodeName) -> Self {
+        Self {
+            from: from.clone(),
+            to: Some(node.clone()),
+            workload: "the kubelet".to_owned(),
+            is_kubelet: true,
+        }
     }
 
     pub fn direction(&self, node: &NodeName) -> Direction {
         match &self.to {
             None => Direction::Dns,
+            Some(_) if self.is_kubelet => Direction::Kubelet,
             Some(to) if to == node => Direction::Inbound,
             Some(_) => Direction::Outbound,
         }
@@ -47,16 +65,18 @@ pub enum Direction {
     Inbound,
     Outbound,
     Dns,
+    Kubelet,
 }
 
 impl Direction {
-    pub const ALL: [Self; 3] = [Self::Inbound, Self::Outbound, Self::Dns];
+    pub const ALL: [Self; 4] = [Self::Inbound, Self::Outbound, Self::Dns, Self::Kubelet];
 
     pub fn destination(self) -> &'static str {
         match self {
             Self::Inbound => "its pods",
             Self::Outbound => "other pods",
             Self::Dns => "DNS",
+            Self::Kubelet => "its kubelet",
         }
     }
 }

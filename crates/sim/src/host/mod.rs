@@ -93,6 +93,8 @@ pub struct HostFaults {
     /// `sshd` rejects port forwarding.
     pub forwarding_prohibited: bool,
     pub forwarding: Forwarding,
+    /// Other nodes cannot connect to the host's own address.
+    pub firewalled: bool,
     /// A kexec kernel is loaded, so a reboot would use kexec.
     pub kexec_loaded: bool,
     /// `/run/nextroot` exists, so a reboot would be a soft reboot.

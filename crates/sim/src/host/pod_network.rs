@@ -32,6 +32,12 @@ impl Host {
 
         let node = pod["spec"]["nodeName"].as_str().unwrap_or_default();
         let is_up = infra.machine(node).is_some_and(crate::Machine::is_on);
-        is_up && infra.faults.host_faults(node).lock().forwarding != Forwarding::Drops
+        let faults = infra.faults.host_faults(node);
+        let is_dropped = if pod["status"]["hostIP"] == ip {
+            faults.lock().firewalled
+        } else {
+            faults.lock().forwarding == Forwarding::Drops
+        };
+        is_up && !is_dropped
     }
 }

@@ -12,7 +12,7 @@ use crate::context::StepContext;
 use pitstop_domain::cluster::pod_network::{Direction, NetworkBaseline, PodPath};
 use pitstop_domain::{Failure, Gate, Kind, NodeName, Table, Verdict};
 use prober::{Probe, Prober};
-use retest::{Finding, Retest};
+use retest::Retest;
 
 /// How many of a node's DaemonSets are tested, and how many of its other workloads. Each result is journaled.
 const MAX_WORKLOADS: usize = 3;
@@ -41,6 +41,10 @@ pub(super) async fn record(ctx: &StepContext, input: &GateInput) -> Result<(), F
         for peer in prober.peers(node) {
             probes.extend(pods.iter().take(MAX_WORKLOADS).map(|pod| Probe::of_pod(&peer, pod)));
         }
+    }
+    if let Some(address) = prober.kubelet_address(node) {
+        let peers = prober.peers(node);
+        probes.extend(peers.iter().map(|peer| Probe::new(PodPath::to_kubelet(peer, node), address)));
     }
 
     probes.retain(|probe| prober.is_steady(&probe.path.from));
@@ -77,8 +81,8 @@ impl<'a> NetworkCheck<'a> {
     async fn evaluate(&mut self, node: &NodeName, paths: &[PodPath], has_dns: bool) -> Gate {
         let retest = Box::pin(Retest::run(&mut self.prober, node, paths, has_dns)).await;
         // A test that could not run does not end a failure.
-        let earlier = self.latest.take().filter(|it| it.gate().verdict == Verdict::Failed);
-        let retest = earlier.filter(|_| retest.has(&Finding::Unknown)).unwrap_or(retest);
+        let retest =
+            self.latest.take().filter(|earlier| retest.has_missed_loss_of(earlier)).unwrap_or(retest);
 
         let ctx = self.prober.ctx;
         ctx.shared.accepted.apply(self.latest.insert(retest).gate(), ctx.step.kind)
@@ -106,7 +110,7 @@ impl<'a> NetworkCheck<'a> {
 }
 
 pub(crate) fn describe(gate: &Gate) -> String {
-    if gate.offenders.is_empty() { format!("pod network {}", gate.evidence) } else { gate.evidence.clone() }
+    if gate.offenders.is_empty() { format!("network {}", gate.evidence) } else { gate.evidence.clone() }
 }
 
 /// Tests the pods that have arrived on the roll's earlier nodes, which had none when they were verified.

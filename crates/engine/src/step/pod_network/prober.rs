@@ -16,6 +16,8 @@ const MAX_NEIGHBORS: usize = 3;
 const HOST_TIMEOUT: Duration = Duration::from_secs(8);
 const HOST_POD_TIMEOUT: Duration = Duration::from_secs(20);
 
+const KUBELET_PORT: u16 = 10250;
+
 /// One connection along a path.
 #[derive(Clone)]
 pub(super) struct Probe {
@@ -70,6 +72,11 @@ impl<'a> Prober<'a> {
         // The run is known to reach its own hosts and, for etcd, usually those of the control plane.
         peers.sort_by_key(|row| (untested.contains_key(&row.name), !is_of_run(row), !row.is_control_plane()));
         peers.iter().take(if needs_pod { 1 } else { 2 }).map(|row| row.name.clone()).collect()
+    }
+
+    pub(super) fn kubelet_address(&self, node: &NodeName) -> Option<SocketAddr> {
+        let address = self.nodes.get(node)?.address.as_ref()?;
+        Some(SocketAddr::new(address.parse().ok()?, KUBELET_PORT))
     }
 
     /// Lists the pods of each node, or fails if one list does.

@@ -51,8 +51,10 @@ impl Retest {
         self.0.contains(&(direction, Finding::Works))
     }
 
-    pub(super) fn has(&self, finding: &Finding) -> bool {
-        self.0.iter().any(|(_, own)| own == finding)
+    /// Returns whether a direction that `earlier` found lost could not be tested this time.
+    pub(super) fn has_missed_loss_of(&self, earlier: &Self) -> bool {
+        let mut lost = earlier.0.iter().filter(|(_, finding)| matches!(finding, Finding::Lost(_)));
+        lost.any(|(direction, _)| self.0.contains(&(*direction, Finding::Unknown)))
     }
 
     pub(super) fn gate(&self) -> Gate {
@@ -69,7 +71,7 @@ impl Retest {
                 }
                 Finding::Works => &mut reached,
                 Finding::NoBaseline => untested.entry("no earlier result").or_default(),
-                Finding::NoPod => untested.entry("no suitable pod").or_default(),
+                Finding::NoPod => untested.entry("no suitable pod or peer").or_default(),
                 Finding::FailsElsewhere => untested.entry("it also fails between other nodes").or_default(),
                 Finding::Unknown => untested.entry("the test could not run").or_default(),
             };
@@ -101,6 +103,7 @@ async fn resolve(prober: &Prober<'_>, paths: &[PodPath], has_dns: bool) -> Optio
     let mut probes = Vec::new();
     for path in paths {
         let address = match &path.to {
+            Some(to) if path.is_kubelet => prober.kubelet_address(to),
             Some(to) => {
                 pods.iter().find(|it| it.node == *to && it.workload == path.workload).map(|it| it.address)
             }
@@ -144,6 +147,10 @@ async fn judge(prober: &mut Prober<'_>, node: &NodeName, mut probes: Vec<Probe>)
             "this is a Service address, so read the log of kube-proxy or its replacement on {node}; to find \
              the pod, run {}",
             pitstop_domain::cmd!("kubectl get pods -A --field-selector spec.nodeName={}", node)
+        )
+    } else if path.is_kubelet {
+        format!(
+            "logs, exec and metrics need this port; check the firewall of {node}: iptables-save; nft list ruleset"
         )
     } else {
         format!(
