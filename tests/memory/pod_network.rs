@@ -72,6 +72,21 @@ async fn path_that_never_worked_fails_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn path_that_never_worked_is_named() {
+    for (forwarding, is_named) in [("drops", true), ("works", false)] {
+        let env = cluster(AGENT, forwarding);
+        let mut driver =
+            User::new(&env.backends).begin(&Request::new(Kind::Reboot, vec!["worker-1".into()])).await;
+        driver.abandon();
+
+        let (view, _) = driver.finish().await;
+        let gate = view.steps.iter().flat_map(|step| &step.gates).find(|gate| gate.name.as_str() == CHECK);
+        let evidence = &gate.expect("the check").evidence;
+        assert_eq!(evidence.contains("its pods (already unreachable"), is_named, "{evidence}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn fault_of_another_node_does_not_keep_the_rebooted_one_out() {
     let env = cluster(AGENT, "works");
     let mut driver =

@@ -48,7 +48,7 @@ pub fn not_covered(model: &Model) -> String {
     if model.known.cluster.etcd.is_none() {
         parts.push("etcd".to_owned());
     }
-    parts.push("next boots, health checks".to_owned());
+    parts.push("next boots, health checks, pod network".to_owned());
     format!("not checked: {}", parts.join(", "))
 }
 

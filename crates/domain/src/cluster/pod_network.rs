@@ -2,6 +2,7 @@
 
 use crate::base::ids::NodeName;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 /// A Ready pod with an address in the pod network.
@@ -60,7 +61,8 @@ impl PodPath {
 }
 
 /// Where a path leads, as seen from the node under maintenance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Direction {
     Inbound,
     Outbound,
@@ -85,6 +87,9 @@ impl Direction {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkBaseline {
     pub working: Vec<PodPath>,
+    /// The directions in which a connection has failed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub failing: BTreeSet<Direction>,
     /// Whether the node had no pod to connect to.
     pub was_empty: bool,
 }

@@ -50,8 +50,11 @@ pub(super) async fn record(ctx: &StepContext, input: &GateInput) -> Result<(), F
     probes.retain(|probe| prober.is_steady(&probe.path.from));
     prober.run(&mut probes).await;
     prober.release().await;
+
+    let failed = probes.iter().filter(|it| it.is_reached == Some(false));
+    let failing = failed.map(|it| it.path.direction(node)).collect();
     let working = probes.into_iter().filter(|it| it.is_reached == Some(true)).map(|it| it.path).collect();
-    ctx.save(|checkpoint| checkpoint.pod_network = Some(NetworkBaseline { working, was_empty }))
+    ctx.save(|checkpoint| checkpoint.pod_network = Some(NetworkBaseline { working, failing, was_empty }))
 }
 
 /// The `pod-network` check of one node, over the readings of a step.
@@ -72,14 +75,14 @@ impl<'a> NetworkCheck<'a> {
         self.prober.nodes = input.cluster.nodes.clone();
         let has_dns = matches!(input.dns, Ok(Some((1.., _))));
 
-        let paths = ctx.checkpoint().pod_network.unwrap_or_default().working;
-        let gate = self.evaluate(node, &paths, has_dns).await.with_deadline(ctx.deadline);
+        let baseline = ctx.checkpoint().pod_network.unwrap_or_default();
+        let gate = self.evaluate(node, &baseline, has_dns).await.with_deadline(ctx.deadline);
         ctx.emit_gates(std::slice::from_ref(&gate)).await;
         Some(gate)
     }
 
-    async fn evaluate(&mut self, node: &NodeName, paths: &[PodPath], has_dns: bool) -> Gate {
-        let retest = Box::pin(Retest::run(&mut self.prober, node, paths, has_dns)).await;
+    async fn evaluate(&mut self, node: &NodeName, baseline: &NetworkBaseline, has_dns: bool) -> Gate {
+        let retest = Box::pin(Retest::run(&mut self.prober, node, baseline, has_dns)).await;
         // A test that could not run does not end a failure.
         let retest =
             self.latest.take().filter(|earlier| retest.has_missed_loss_of(earlier)).unwrap_or(retest);
@@ -127,7 +130,8 @@ pub(super) async fn test_earlier_nodes(ctx: &StepContext) -> Result<(), Failure>
         paths.extend(moved.into_iter().map(|path| PodPath { to: Some(node.clone()), ..path }));
 
         let mut check = NetworkCheck::new(ctx);
-        let result = wait_for_earlier_node(&mut check, &node, &paths).await;
+        let baseline = NetworkBaseline { working: paths, ..NetworkBaseline::default() };
+        let result = wait_for_earlier_node(&mut check, &node, &baseline).await;
         check.prober.release().await;
 
         let verdict = result?;
@@ -145,7 +149,7 @@ pub(super) async fn test_earlier_nodes(ctx: &StepContext) -> Result<(), Failure>
 async fn wait_for_earlier_node(
     check: &mut NetworkCheck<'_>,
     node: &NodeName,
-    paths: &[PodPath],
+    baseline: &NetworkBaseline,
 ) -> Result<Verdict, Failure> {
     let ctx = check.prober.ctx;
     let mut patience = Patience::new(ctx, POST_CHANGE_GRACE);
@@ -153,7 +157,7 @@ async fn wait_for_earlier_node(
     loop {
         let nodes = ctx.retry("listing nodes", || ctx.cluster().list_node_objects()).await?;
         check.prober.nodes = nodes.into_iter().collect();
-        let gates = [check.evaluate(node, paths, false).await];
+        let gates = [check.evaluate(node, baseline, false).await];
 
         // The step's checks are otherwise about its own node.
         is_published |= !gates[0].offenders.is_empty();

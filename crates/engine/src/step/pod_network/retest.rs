@@ -3,7 +3,7 @@
 use super::prober::{Probe, Prober};
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::{join, prefixed};
-use pitstop_domain::cluster::pod_network::{Direction, PodPath};
+use pitstop_domain::cluster::pod_network::{Direction, NetworkBaseline, PodPath};
 use pitstop_domain::{Gate, GateId, NodeName, Offender, Verdict};
 use std::collections::BTreeMap;
 
@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 pub(super) enum Finding {
     Works,
     Lost(Box<Offender>),
+    /// A NetworkPolicy and an older fault look alike.
+    FailedBefore,
     NoBaseline,
     NoPod,
     /// The workload is not reached between other nodes either, as with a new NetworkPolicy.
@@ -26,10 +28,10 @@ impl Retest {
     pub(super) async fn run(
         prober: &mut Prober<'_>,
         node: &NodeName,
-        paths: &[PodPath],
+        baseline: &NetworkBaseline,
         has_dns: bool,
     ) -> Self {
-        let Some(mut probes) = resolve(prober, paths, has_dns).await else {
+        let Some(mut probes) = resolve(prober, &baseline.working, has_dns).await else {
             return Self(Direction::ALL.map(|direction| (direction, Finding::Unknown)).into());
         };
         prober.run(&mut probes).await;
@@ -38,11 +40,16 @@ impl Retest {
         for direction in Direction::ALL {
             let own: Vec<Probe> =
                 probes.iter().filter(|it| it.path.direction(node) == direction).cloned().collect();
-            let has_baseline = paths.iter().any(|path| path.direction(node) == direction);
-            findings.push((
-                direction,
-                if has_baseline { judge(prober, node, own).await } else { Finding::NoBaseline },
-            ));
+            let finding = if !baseline.paths(node, direction).is_empty() {
+                judge(prober, node, own).await
+            } else if baseline.failing.contains(&direction) {
+                Finding::FailedBefore
+            } else if direction == Direction::Inbound && baseline.was_empty {
+                Finding::NoPod
+            } else {
+                Finding::NoBaseline
+            };
+            findings.push((direction, finding));
         }
         Self(findings)
     }
@@ -70,6 +77,9 @@ impl Retest {
                     continue;
                 }
                 Finding::Works => &mut reached,
+                Finding::FailedBefore => {
+                    untested.entry("already unreachable before: a policy or a fault").or_default()
+                }
                 Finding::NoBaseline => untested.entry("no earlier result").or_default(),
                 Finding::NoPod => untested.entry("no suitable pod or peer").or_default(),
                 Finding::FailsElsewhere => untested.entry("it also fails between other nodes").or_default(),
