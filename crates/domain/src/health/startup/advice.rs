@@ -40,6 +40,11 @@ impl StartupChain {
     pub fn describe_host(&self) -> Vec<String> {
         let mut lines = Vec::from_iter(self.cause().map(ToString::to_string));
         let others = self.faults.iter().skip(lines.len());
+        let kubelet =
+            self.links.iter().find(|link| link.name == super::READY_LINK).and_then(|it| it.log.as_ref());
+        if let Some(unit) = kubelet.map(HostLog::name).filter(|_| self.is_attempt_old) {
+            lines.push(format!("not retried since; once this is fixed, run sudo systemctl restart {unit}"));
+        }
         lines.extend(others.map(|fault| format!("also found: {}", fault.with_hint())));
         if !self.changes.is_empty() {
             lines.push(format!("changed by this boot: {}", self.changes.join("; ")));

@@ -21,6 +21,9 @@ pub(crate) use advice::CHECK_PEERS;
 pub use lines::HostLogLines;
 pub use log::TimedLog;
 
+/// An error of this age may have been repaired since. The kubelet waits for up to 5m between attempts.
+const OLD_ATTEMPT: Duration = Duration::from_mins(1);
+
 const CONTROLLERS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
 
 /// A log on a host.
@@ -251,6 +254,9 @@ pub struct StartupChain {
     /// Whether `errors` are just the last lines of the log, because none was recognized.
     #[serde(skip)]
     pub is_log_tail: bool,
+    /// Whether the kubelet has made no recent attempt to start the broken pod.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_attempt_old: bool,
     /// Why the host or the log could not be read.
     pub unreadable: Option<Failure>,
     /// What is wrong with the host's files and settings.
@@ -292,6 +298,7 @@ impl StartupChain {
             errors: HostLogLines::default(),
             unreadable: None,
             is_log_tail: false,
+            is_attempt_old: false,
             faults: Vec::new(),
             is_first_fault_named: false,
             changes: Vec::new(),
@@ -333,6 +340,9 @@ impl StartupChain {
             *link = link.clone().fails(Symptom::DamagedData, "fails while it reads its data");
         }
 
+        self.is_attempt_old = link.symptom == Some(Symptom::Exits)
+            && matches!(link.log, Some(HostLog::Container { .. }))
+            && own.and_then(TimedLog::silence).is_some_and(|silence| silence >= OLD_ATTEMPT);
         self.errors = match (own, link.symptom) {
             (Some(log), Some(Symptom::Exits | Symptom::DamagedData)) => log.exit_errors(),
             (

@@ -188,6 +188,20 @@ fn restart_of_the_kubelet_does_not_make_an_unhealthy_member_a_starting_one() {
 }
 
 #[test]
+fn old_error_of_a_static_pod_is_not_taken_for_its_present_state() {
+    let reading = StartupReading { etcd: Some(pod("etcd", false, 3)), ..booted(900) };
+    let reports = NodeReports::of_row(&NodeRow::placeholder("cp-1".into()));
+    for (seconds, is_old) in [(10, false), (240, true)] {
+        let line = "1970-01-01T00:00:01Z stderr F flag provided but not defined: -typo";
+        let log = TimedLog::from_container("etcd", line, Stamp(seconds * 1000));
+        let mut chain = StartupChain::new(&reading, &reports, Stamp(0));
+        chain.quote(Some(&log), None);
+
+        assert_eq!(chain.is_attempt_old, is_old);
+    }
+}
+
+#[test]
 fn member_that_crashes_on_its_database_is_to_be_rebuilt() {
     let reading = StartupReading { etcd: Some(pod("etcd", false, 3)), ..booted(900) };
     let node = NodeRow::placeholder("cp-1".into());
