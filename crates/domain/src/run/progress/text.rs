@@ -336,7 +336,9 @@ fn comparison_entry(differences: &[StateDiff]) -> LogEntry {
             LogEntry::warn("unexpected changes since the run started").with_lines(describe(unexpected))
         }
         (true, true) => LogEntry::info("nodes and lock are unchanged"),
-        (false, true) => LogEntry::info("no unexpected changes").with_lines(describe(expected)),
+        (false, true) => {
+            LogEntry::info("nodes and lock have no unexpected changes").with_lines(describe(expected))
+        }
     }
 }
 
