@@ -26,7 +26,8 @@ impl RunOutput {
             Format::Json => Self::Json(TimelineFormatter::default()),
             Format::Text if options.is_verbose => Self::Verbose(TimelineFormatter::default()),
             Format::Text => Self::Actions(ActionOutput {
-                formatter: ActionFormatter::new(options.painter.is_live),
+                formatter: ActionFormatter::new(options.painter.is_live)
+                    .following_plan(!options.is_confirmed),
                 painter: options.painter,
                 printed_at: now(),
                 frame: 0,

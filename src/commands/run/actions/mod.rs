@@ -44,6 +44,8 @@ struct Warning {
 pub(super) struct ActionFormatter {
     /// Whether running actions are visible elsewhere, so that their start needs no line.
     has_live_progress: bool,
+    /// Whether the user has just confirmed a plan that describes the host.
+    follows_plan: bool,
     has_printed_id: bool,
     /// The informational messages of the current step.
     notes: Vec<String>,
@@ -64,6 +66,10 @@ pub(super) struct ActionFormatter {
 impl ActionFormatter {
     pub(super) fn new(has_live_progress: bool) -> Self {
         Self { has_live_progress, ..Self::default() }
+    }
+
+    pub(super) fn following_plan(self, follows_plan: bool) -> Self {
+        Self { follows_plan, ..self }
     }
 
     /// Returns the lines for `event`, which has already been applied to `run`.
@@ -172,8 +178,7 @@ impl ActionFormatter {
 
     fn note(&mut self, run: &RunView, index: usize, text: &str, topic: Option<&NoteTopic>) -> Vec<Line> {
         if topic == Some(&NoteTopic::Host) {
-            // Without --yes, the summary has just shown it.
-            return Vec::from_iter(run.automatic.then(|| Line::new(Mark::Info, "Next boot", text)));
+            return Vec::from_iter((!self.follows_plan).then(|| Line::new(Mark::Info, "Next boot", text)));
         }
         if matches!(topic, Some(NoteTopic::Instruction | NoteTopic::Owner))
             || is_step(run, index, StepKind::Inspect)
