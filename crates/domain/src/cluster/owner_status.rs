@@ -13,8 +13,9 @@ const GOOD_IF_TRUE: [&str; 6] =
 const BAD_IF_TRUE: [&str; 6] = ["Degraded", "NotReady", "Failed", "Failure", "Error", "Stalled"];
 /// The columns and fields whose value is a state in words.
 const STATES: [&str; 4] = ["health", "status", "state", "phase"];
-const GOOD_WORDS: [&str; 8] = ["green", "ok", "healthy", "ready", "running", "available", "online", "normal"];
-const BAD_WORDS: [&str; 7] = ["red", "yellow", "err", "not", "waiting", "unavailable", "offline"];
+const HEALTHY_STATES: [&str; 8] =
+    ["green", "ok", "healthy", "ready", "running", "available", "online", "normal"];
+const UNHEALTHY_STATES: [&str; 7] = ["red", "yellow", "err", "not", "waiting", "unavailable", "offline"];
 /// These also occur within a word, as in `SyncFailed`.
 const BAD_PARTS: [&str; 6] = ["warn", "error", "fail", "degraded", "unhealthy", "notready"];
 const MAX_QUOTES: usize = 3;
@@ -65,10 +66,10 @@ impl Signal {
             // A count of Ready pods proves nothing about their data.
             _ if value.is_empty() || !STATES.contains(&name.as_str()) => return None,
             "succeeded" | "completed" => OwnerHealth::Gone,
-            _ if has_any(&BAD_WORDS) || BAD_PARTS.iter().any(|part| lowercase.contains(part)) => {
+            _ if has_any(&UNHEALTHY_STATES) || BAD_PARTS.iter().any(|part| lowercase.contains(part)) => {
                 OwnerHealth::Unhealthy
             }
-            _ if has_any(&GOOD_WORDS) => OwnerHealth::Healthy,
+            _ if has_any(&HEALTHY_STATES) => OwnerHealth::Healthy,
             _ => OwnerHealth::Unknown,
         };
         Some(Self { health, text: format!("{name}: {value}") })
@@ -113,7 +114,7 @@ mod tests {
     use super::Signal;
 
     #[test]
-    fn state_is_healthy_only_if_it_says_so() {
+    fn health_requires_a_known_healthy_state() {
         for (name, value, health) in [
             ("health", "green", Some(Healthy)),
             ("health", "yellow", Some(Unhealthy)),

@@ -80,7 +80,7 @@ impl<'a> Comparison<'a> {
         LastBoot(self.host)
     }
 
-    /// Returns whether the kubelet has run since the boot, so that nobody had to start it.
+    /// Returns whether the kubelet has run since the boot, without a manual start.
     pub(super) fn has_booted_unaided(&self) -> bool {
         self.units.of_kubelet(self.node).is_some_and(|unit| self.last_boot().has_started(unit))
     }
