@@ -18,6 +18,7 @@ pub mod mark;
 pub mod next_boot;
 pub mod node;
 pub mod operators;
+pub mod outlook;
 pub mod owner_status;
 pub mod pod;
 pub mod pod_network;

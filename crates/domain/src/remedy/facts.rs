@@ -10,11 +10,12 @@ use crate::base::ids::{PodKey, Text};
 use crate::base::shared::Shared;
 use crate::base::table::Table;
 use crate::base::time::Stamp;
-use crate::cluster::apps::{AppPods, recovery_timeout};
+use crate::cluster::apps::AppPods;
 use crate::cluster::budget::{Amount, BudgetConstraint, BudgetRow};
 use crate::cluster::feed::TableKind;
 use crate::cluster::node::{NodeRow, Readiness};
 use crate::cluster::operators::Operator;
+use crate::cluster::outlook::{PodOutlook, Surroundings};
 use crate::cluster::owner_status::OwnerStatus;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
@@ -24,8 +25,6 @@ use std::time::Duration;
 /// The lease age above which the kube-controller-manager is considered to have no leader. The leader renews
 /// its lease every 2s and loses it after 15s.
 const LEASE_STALE_AFTER: Duration = Duration::from_secs(30);
-/// The age after which an unready pod is considered unhealthy rather than starting.
-pub(super) const STARTUP_GRACE: Duration = Duration::from_mins(10);
 /// How long after its grace period a pod may take to disappear.
 const TERMINATION_SLACK: Duration = Duration::from_secs(30);
 
@@ -49,27 +48,6 @@ impl CoveredPod {
     pub fn new(row: Shared<PodRow>, nodes: &Table<NodeRow>) -> Self {
         let is_target = row.node.as_ref().and_then(|node| nodes.get(node)).is_some_and(|node| node.cordoned);
         Self { row, is_target, pins: Vec::new(), resource_version: String::new() }
-    }
-
-    /// Returns whether the pod is unready, is not terminating, and has restarted repeatedly or has a
-    /// container error.
-    pub fn is_failing(&self) -> bool {
-        !self.row.ready
-            && self.row.deleting.is_none()
-            && (self.row.restarts > 1 || self.container_error().is_some())
-    }
-
-    /// Returns the container's waiting reason if it indicates an error, such as `CrashLoopBackOff`.
-    pub fn container_error(&self) -> Option<&str> {
-        self.row.container_error()
-    }
-
-    /// Returns whether the pod is unready but neither failing, terminating nor unschedulable.
-    pub fn is_starting(&self) -> bool {
-        !self.row.ready
-            && self.row.deleting.is_none()
-            && !self.is_failing()
-            && self.row.unschedulable_reason().is_none()
     }
 }
 
@@ -253,25 +231,32 @@ impl BudgetFacts {
         self.controller_lease_age.as_ref().is_ok_and(|age| *age > LEASE_STALE_AFTER)
     }
 
-    /// Returns whether the pod has been starting for too long, by our limit or by that of its rollout.
-    pub(super) fn is_overdue(&self, pod: &CoveredPod) -> bool {
-        let mut owners = self.workloads.iter().flatten().filter(|workload| workload.owns(&pod.row));
-        let is_past_deadline = owners.any(|owner| matches!(owner.rollout.progressing, Some((false, _))));
-        let grace = if is_past_deadline { Duration::from_mins(1) } else { self.startup_grace(pod) };
-        pod.is_starting() && pod.row.starting_since().is_some_and(|at| self.now.since(at) >= grace)
+    pub(super) fn outlook<'a>(&'a self, pod: &'a PodRow) -> PodOutlook<'a> {
+        PodOutlook::of(pod, self.surroundings(pod), self.now)
     }
 
-    /// Returns how long a pod may take to become Ready. If it is running, its Ready siblings are the measure.
-    fn startup_grace(&self, pod: &CoveredPod) -> Duration {
-        let siblings = self.pods.iter().filter(|other| other.row.ready && other.row.owner == pod.row.owner);
-        let usual =
-            AppPods { ready: siblings.map(|other| -> &PodRow { &other.row }).collect(), unready: Vec::new() }
-                .startup_time();
-        if usual.is_zero() || pod.row.started.is_none() {
-            STARTUP_GRACE
-        } else {
-            recovery_timeout(usual).min(STARTUP_GRACE)
+    pub(super) fn surroundings(&self, pod: &PodRow) -> Surroundings<'_> {
+        Surroundings {
+            node: self.node_of(pod),
+            usual_startup: self.usual_startup(pod),
+            fits_drained_node: false,
         }
+    }
+
+    /// A running pod is measured by its Ready siblings. Before that, it may be pulling an image that they had.
+    fn usual_startup(&self, pod: &PodRow) -> Option<Duration> {
+        let mut owners = self.workloads.iter().flatten().filter(|workload| workload.owns(pod));
+        // The rollout has used up its own deadline.
+        if owners.any(|owner| matches!(owner.rollout.progressing, Some((false, _)))) {
+            return Some(Duration::ZERO);
+        }
+        if pod.ready || pod.started.is_none() {
+            return None;
+        }
+
+        let rows = self.pods.iter().map(|other| &*other.row);
+        let ready = rows.filter(|other| other.ready && other.owner == pod.owner).collect();
+        Some(AppPods { ready, unready: Vec::new() }.startup_time()).filter(|usual| !usual.is_zero())
     }
 
     pub(super) fn is_past_termination(&self, pod: &PodRow) -> bool {

@@ -3,13 +3,8 @@
 use crate::base::text::pluralize;
 use crate::base::time::{Stamp, format_duration};
 use crate::cluster::node::{NodeRow, Readiness};
-use crate::cluster::pod::{CONTAINER_ERRORS, PodRow};
-use std::time::Duration;
-
-/// The restart count at which an unready pod is considered stuck.
-const STUCK_RESTARTS: u32 = 3;
-/// The age after which an unready pod is no longer assumed to be starting.
-const STARTUP_LIMIT: Duration = Duration::from_mins(10);
+use crate::cluster::outlook::{PodOutlook, Surroundings};
+use crate::cluster::pod::PodRow;
 
 /// The expected readiness of a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,38 +17,18 @@ pub enum Health {
     Uncertain(String),
 }
 
-/// Predicts whether `pod` will become Ready, from its node, waiting reason, restarts and age.
+/// Returns what a forecast assumes about a pod, given its outlook.
 pub fn predict_health(pod: &PodRow, node: Option<&NodeRow>, now: Stamp) -> Health {
-    if pod.ready {
-        return Health::Ready;
-    }
-    if pod.is_finished() {
-        return Health::Stuck("terminated".to_owned());
-    }
-    if let Some(node) = node.filter(|node| !node.is_ready()) {
-        return Health::Stuck(format!("not Ready (node {} is not Ready)", node.name));
-    }
-
-    if let Some(reason) = &pod.waiting {
-        let code = reason.split([':', ' ']).next().unwrap_or(reason);
-        if code == "Unschedulable" {
-            return Health::Stuck("Pending (unschedulable)".to_owned());
+    match PodOutlook::of(pod, Surroundings { node, ..Surroundings::default() }, now) {
+        PodOutlook::Failing(fault) => Health::Stuck(fault.to_string()),
+        PodOutlook::Displaced => Health::Stuck("waiting for the drained node".to_owned()),
+        PodOutlook::Starting { .. } | PodOutlook::Unexplained if pod.restarts > 0 => {
+            Health::Uncertain(format!("not Ready after {}", pluralize(pod.restarts as usize, "restart")))
         }
-        if CONTAINER_ERRORS.contains(&code) || code == "SchedulingGated" {
-            return Health::Stuck(format!("not Ready ({code})"));
-        }
-    }
-
-    if pod.restarts >= STUCK_RESTARTS {
-        return Health::Stuck(format!("not Ready after {} restarts", pod.restarts));
-    }
-
-    let age = pod.starting_since().map_or(Duration::ZERO, |start| now.since(start));
-    match (pod.restarts, age > STARTUP_LIMIT) {
-        (0, false) => Health::Ready,
-        (0, true) => Health::Uncertain(format!("not Ready, started {} ago", format_duration(age))),
-        (restarts, _) => {
-            Health::Uncertain(format!("not Ready after {}", pluralize(restarts as usize, "restart")))
+        PodOutlook::Ready | PodOutlook::Starting { .. } => Health::Ready,
+        PodOutlook::Unexplained => {
+            let age = now.since(pod.starting_since().unwrap_or(now));
+            Health::Uncertain(format!("not Ready, started {} ago", format_duration(age)))
         }
     }
 }

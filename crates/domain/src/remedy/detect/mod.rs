@@ -8,8 +8,9 @@ use crate::base::time::format_duration;
 use crate::cluster::budget::{Amount, BudgetConstraint, UnhealthyPolicy};
 use crate::cluster::node::NodeRow;
 use crate::cluster::operators::{AllowsEviction, Operator, Release, find_budget_manager};
-use crate::cluster::pod::PodRow;
-use crate::forecast::drain::{Health, is_stranded, predict_health, running_job};
+use crate::cluster::outlook::{Fault, PodOutlook};
+use crate::cluster::pod::{PodPhase, PodRow};
+use crate::forecast::drain::{is_stranded, running_job};
 use crate::forecast::eviction;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -135,11 +136,12 @@ fn relevant_pods(facts: &BudgetFacts) -> impl Iterator<Item = &CoveredPod> {
 }
 
 fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
+    let mut starting: Vec<&PodRow> = facts.reachable_pods().map(|pod| &*pod.row).collect();
+    starting.retain(|pod| pod.is_active() && facts.outlook(pod).is_starting());
     let mut evidence = Vec::new();
-    for pod in facts.reachable_pods().filter(|pod| pod.is_starting()) {
-        let age = pod.row.starting_since().map(|start| facts.now.since(start));
-        if let Some(age) = age.filter(|_| !facts.is_overdue(pod)).map(format_duration) {
-            evidence.push(format!("{} started {age} ago and is not Ready yet", pod.row.key.name));
+    for pod in &starting {
+        if let Some(age) = pod.starting_since().map(|start| format_duration(facts.now.since(start))) {
+            evidence.push(format!("{} started {age} ago and is not Ready yet", pod.key.name));
         }
     }
 
@@ -149,10 +151,7 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
         let is_progressing = rollout.progressing.as_ref().is_some_and(|(is_moving, _)| *is_moving);
         // Every new pod renews that condition, even one that fails.
         let is_stuck = |pod: &CoveredPod| {
-            workload.owns(&pod.row)
-                && pod.row.is_active()
-                && !pod.row.ready
-                && (!pod.is_starting() || facts.is_overdue(pod))
+            workload.owns(&pod.row) && pod.row.is_active() && facts.outlook(&pod.row).is_broken()
         };
 
         if is_progressing
@@ -167,23 +166,16 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
         }
     }
 
-    let starting = facts.reachable_pods().filter(|pod| pod.is_starting()).count();
-    let brief = if starting > 0 {
-        format!("{} not Ready yet", pluralize(starting, "pod"))
-    } else {
-        "rolling out".into()
+    let brief = match starting.len() {
+        0 => "rolling out".to_owned(),
+        count => format!("{} not Ready yet", pluralize(count, "pod")),
     };
 
-    let is_certain = |pod: &CoveredPod| {
-        // A container that has run for this long may be waiting for a person, as a sealed Vault does.
-        let is_slow = pod.row.started.is_some_and(|at| facts.now.since(at) > Duration::from_mins(1));
-        !is_slow && predict_health(&pod.row, facts.node_of(&pod.row), facts.now) == Health::Ready
+    // A container that has run for this long may be waiting for a person, so nothing is promised.
+    let is_in_doubt = |pod: &&PodRow| {
+        pod.restarts > 0 || pod.started.is_some_and(|at| facts.now.since(at) > Duration::from_mins(1))
     };
-    let waiting = if facts.reachable_pods().filter(|pod| pod.is_starting()).all(is_certain) {
-        Waiting::Helps
-    } else {
-        Waiting::MayHelp
-    };
+    let waiting = if starting.iter().any(is_in_doubt) { Waiting::MayHelp } else { Waiting::Helps };
     finding(BlockClass::Recovering, waiting, &brief, evidence)
 }
 
@@ -238,18 +230,27 @@ fn detect_unhealthy(facts: &BudgetFacts) -> Option<BlockFinding> {
     let mut evidence = Vec::new();
     let mut hanging = Vec::new();
     let mut first_error = None;
-    for pod in facts.reachable_pods() {
-        let name = &pod.row.key.name;
-        if pod.is_failing() {
-            first_error = first_error.or(pod.container_error());
-            let reason = pod.container_error().unwrap_or("not Ready");
-            evidence.push(format!("{name}: {reason}, {}", pluralize(pod.row.restarts as usize, "restart")));
-        }
-        if pod.row.node.is_some() && facts.is_overdue(pod) {
-            hanging.push(match &pod.row.waiting {
+    for pod in facts.reachable_pods().map(|pod| &*pod.row).filter(|pod| pod.is_active()) {
+        let name = &pod.key.name;
+        match facts.outlook(pod) {
+            PodOutlook::Ready
+            | PodOutlook::Starting { .. }
+            | PodOutlook::Displaced
+            | PodOutlook::Failing(Fault::Unschedulable) => {}
+            PodOutlook::Failing(Fault::Waiting(_) | Fault::Restarts(_)) => {
+                first_error = first_error.or(pod.container_error());
+                let reason = pod.waiting.as_deref().unwrap_or("not Ready");
+                evidence.push(format!("{name}: {reason}, {}", pluralize(pod.restarts as usize, "restart")));
+            }
+            PodOutlook::Failing(fault) => hanging.push(format!("{name} is {fault}")),
+            PodOutlook::Unexplained => hanging.push(match &pod.waiting {
                 Some(reason) => format!("{name} is stuck in {reason}"),
+                None if pod.phase == PodPhase::Pending => format!("{name} is still Pending"),
+                None if pod.restarts > 0 => {
+                    format!("{name} is not Ready after {}", pluralize(pod.restarts as usize, "restart"))
+                }
                 None => format!("{name} is running but not Ready"),
-            });
+            }),
         }
     }
 

@@ -13,15 +13,18 @@ mod wait;
 use super::class::{BlockClass, BlockFinding};
 use super::detect::{is_blocking, known_operator};
 use super::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
-use super::impact::{causes_downtime, is_sibling, members};
+use super::impact::{causes_downtime, members};
 use super::managers::{DeployTool, Ownership};
 use super::{Consent, Remedy, size};
+use crate::base::ids::{NodeName, PodKey};
 use crate::base::text::{abbreviate, join, prefixed};
 use crate::cluster::budget::BudgetConstraint;
 use crate::cluster::operators::Operator;
+use crate::cluster::outlook::{PodOutlook, Surroundings};
 use crate::cluster::pod::PodRow;
-use crate::forecast::drain::{Health, Replacement, predict_health};
+use crate::forecast::drain::Replacement;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The stored value of `Offer::restores` for a remedy that reverts nothing.
 const NO_UNDO: &str = "nothing";
@@ -258,7 +261,8 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
         return (Vec::new(), notes);
     }
 
-    let diagnosis = Diagnosis { facts, findings };
+    let displaced = repair::fitting_drained_node(facts);
+    let diagnosis = Diagnosis { facts, findings, displaced: &displaced };
     let mut offers = narrow_offers(&diagnosis, &mut notes);
     offers.extend(repair::offer_capacity(&diagnosis, &offers));
     offers.push(wait::offer_wait(&diagnosis));
@@ -318,6 +322,7 @@ fn withhold_broad_remedies(offers: &mut [Offer]) {
 struct Diagnosis<'a> {
     facts: &'a BudgetFacts,
     findings: &'a [BlockFinding],
+    displaced: &'a BTreeSet<PodKey>,
 }
 
 impl<'a> Diagnosis<'a> {
@@ -329,25 +334,47 @@ impl<'a> Diagnosis<'a> {
         classes.iter().any(|class| self.has(*class))
     }
 
-    /// Returns whether a pod is down and will not recover without help.
+    fn outlook(&self, pod: &'a PodRow) -> PodOutlook<'a> {
+        let fits_drained_node = self.displaced.contains(&pod.key);
+        PodOutlook::of(
+            pod,
+            Surroundings { fits_drained_node, ..self.facts.surroundings(pod) },
+            self.facts.now,
+        )
+    }
+
+    /// Returns the node that is being drained, if `pod` is displaced from it.
+    fn node_awaited_by(&self, pod: &PodRow) -> Option<&'a NodeName> {
+        self.facts.targets().next()?.row.node.as_ref().filter(|_| self.displaced.contains(&pod.key))
+    }
+
+    /// Returns whether the drain needs a pod that is down and will not recover by itself.
     fn is_degraded(&self) -> bool {
-        self.has_any(&[BlockClass::NoCapacity, BlockClass::AppUnhealthy, BlockClass::Stranded])
-            || self.has_only_broken_standbys()
-            || self.has_broken_sibling()
-    }
+        let facts = self.facts;
+        // Such an operator expects the pods of a node to stay down together.
+        let is_displacement_planned =
+            known_operator(facts).is_some_and(|(it, _)| it.may_release_whole_node());
+        let is_missed = |pod: &&'a PodRow| match self.outlook(pod) {
+            PodOutlook::Ready | PodOutlook::Starting { .. } => false,
+            PodOutlook::Displaced => !is_displacement_planned,
+            PodOutlook::Failing(_) | PodOutlook::Unexplained => pod.is_active(),
+        };
+        let cannot_create =
+            facts.workloads.iter().flatten().any(|workload| workload.rollout.failure.is_some());
+        if cannot_create
+            || self.has_any(&[BlockClass::AppUnhealthy, BlockClass::Stranded])
+            || facts.pods.iter().any(|pod| !pod.is_target && is_missed(&&*pod.row))
+        {
+            return true;
+        }
 
-    /// A sibling without a node may only be waiting for this drain to end. A switchover needs just one
-    /// standby.
-    fn has_broken_sibling(&self) -> bool {
-        let is_elsewhere =
-            |pod: &PodRow| pod.node.is_some() && self.targets().all(|target| target.row.node != pod.node);
-        let is_missed = |pod: &PodRow| pod.is_active() && is_elsewhere(pod) && is_sibling(self.facts, pod);
-        self.standbys().is_empty()
-            && members(self.facts).into_iter().any(|pod| is_missed(pod) && self.is_broken(pod))
-    }
-
-    fn is_broken(&self, pod: &PodRow) -> bool {
-        predict_health(pod, self.facts.node_of(pod), self.facts.now) != Health::Ready
+        // A switchover needs just one standby.
+        let standbys = self.standbys();
+        if !standbys.is_empty() {
+            return standbys.iter().all(is_missed);
+        }
+        let is_elsewhere = |pod: &&PodRow| self.targets().all(|target| target.row.node != pod.node);
+        members(facts).iter().any(|pod| is_elsewhere(pod) && is_missed(pod))
     }
 
     /// Returns the other members of a database whose operator switches over. The primary's PDB omits them.
@@ -362,11 +389,6 @@ impl<'a> Diagnosis<'a> {
             .map(|other| &**other)
             .filter(|other| operator.is_standby(&pod.row, other))
             .collect()
-    }
-
-    fn has_only_broken_standbys(&self) -> bool {
-        let standbys = self.standbys();
-        !standbys.is_empty() && standbys.iter().all(|pod| self.is_broken(pod))
     }
 
     /// Returns the operator whose own procedure comes first. None can proceed while the application is

@@ -1,14 +1,14 @@
 //! Remedies that bypass the PDB by deleting an unready pod, a healthy pod or all remaining pods of a node.
 
 use super::{Condition, Diagnosis, Met, Offer};
-use crate::base::text::pluralize;
 use crate::base::time::format_duration;
 use crate::cluster::budget::BudgetRow;
 use crate::cluster::node::OUT_OF_SERVICE;
 use crate::cluster::operators::Operator;
+use crate::cluster::outlook::PodOutlook;
 use crate::cluster::pod::PodRow;
 use crate::remedy::class::BlockClass;
-use crate::remedy::facts::{BudgetFacts, CoveredPod, STARTUP_GRACE};
+use crate::remedy::facts::{BudgetFacts, CoveredPod};
 use crate::remedy::impact::{add_risks, causes_downtime};
 use crate::remedy::{Harm, Remedy, kubectl};
 
@@ -16,21 +16,15 @@ use crate::remedy::{Harm, Remedy, kubectl};
 /// discards its progress.
 fn check_wont_recover(diagnosis: &Diagnosis<'_>, pod: &CoveredPod) -> Condition {
     let description = "the pod will not become Ready";
-    let age = pod.row.starting_since().map(|start| diagnosis.facts.now.since(start));
-    match (pod.container_error(), age) {
-        (Some(reason), _) => Condition::check(description, true, reason),
-        (None, _) if pod.is_failing() => {
-            Condition::check(description, true, pluralize(pod.row.restarts as usize, "restart"))
-        }
-        (None, Some(age)) if age >= STARTUP_GRACE => {
-            Condition::check(description, true, format!("not Ready, age {}", format_duration(age)))
-        }
-        (None, Some(age)) => {
-            let age = format_duration(age);
+    let now = diagnosis.facts.now;
+    let age = format_duration(now.since(pod.row.starting_since().unwrap_or(now)));
+    match diagnosis.outlook(&pod.row) {
+        PodOutlook::Failing(fault) => Condition::check(description, true, fault.to_string()),
+        PodOutlook::Unexplained => Condition::check(description, true, format!("not Ready, age {age}")),
+        PodOutlook::Ready | PodOutlook::Starting { .. } | PodOutlook::Displaced => {
             let reason = format!("only {age} old; it may still be starting (replaying a log, copying data)");
             Condition::new(description, Met::Unknown, reason)
         }
-        (None, None) => Condition::new(description, Met::Unknown, "its age is unknown"),
     }
 }
 

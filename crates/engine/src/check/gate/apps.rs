@@ -3,14 +3,10 @@
 use super::pods::is_critical;
 use super::{GateInput, RuleResult, pass_if_empty};
 use pitstop_domain::base::text::pluralize;
-use pitstop_domain::cluster::apps::{AppPods, Application, group_by_app, under_replicated, unready_since};
+use pitstop_domain::cluster::apps::{AppPods, Application, group_by_app, under_replicated};
+use pitstop_domain::cluster::outlook::{PodOutlook, Surroundings, is_newly_unready};
 use pitstop_domain::{Offender, PodRow, Stamp};
 use std::collections::BTreeMap;
-use std::time::Duration;
-
-/// A pod that has been unready for less than this is assumed to be starting, unless it reports a waiting
-/// reason.
-pub(super) const STARTUP_GRACE: Duration = Duration::from_mins(2);
 
 /// Checks that every application has its desired number of Ready pods. System pods have their own check.
 pub(super) fn check_applications(input: &GateInput) -> RuleResult {
@@ -29,11 +25,10 @@ pub(super) fn check_applications(input: &GateInput) -> RuleResult {
     pass_if_empty(offenders, pluralize(total, "application"))
 }
 
-/// Returns whether a pod that is not Ready is past starting.
+/// Returns whether an unready pod is a finding. A long start is one too, because the application is short.
 pub(super) fn is_stuck(pod: &PodRow, clock: Stamp) -> bool {
-    let is_starting = pod.awaits_readiness_gate()
-        || matches!(pod.waiting.as_deref(), None | Some("ContainerCreating" | "PodInitializing"));
-    !is_starting || unready_since(pod).is_some_and(|since| clock.since(since) > STARTUP_GRACE)
+    matches!(PodOutlook::of(pod, Surroundings::default(), clock), PodOutlook::Failing(_))
+        || !is_newly_unready(pod, clock)
 }
 
 fn app_offender(input: &GateInput, app: &Application, pods: &AppPods<'_>) -> Option<Offender> {

@@ -2,6 +2,8 @@
 
 mod search;
 
+pub(super) use search::fitting_drained_node;
+
 use super::{Diagnosis, Offer};
 use crate::cluster::pod::PodRow;
 use crate::cmd;
@@ -40,7 +42,7 @@ pub(super) fn offer_capacity(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Opt
     if harm != Some(Harm::Brief) && !has_other_way {
         let repair = search::find(diagnosis, narrow)
             .or_else(|| replace_stranded(facts))
-            .or_else(|| return_node(facts));
+            .or_else(|| return_node(diagnosis));
         if let Some(repair) = repair.or_else(|| add_capacity(diagnosis, narrow)) {
             return Some(repair.into());
         }
@@ -104,10 +106,11 @@ fn replace_stranded(facts: &BudgetFacts) -> Option<Repair> {
 }
 
 /// No new node helps a member that is pinned to the one being drained.
-fn return_node(facts: &BudgetFacts) -> Option<Repair> {
+fn return_node(diagnosis: &Diagnosis<'_>) -> Option<Repair> {
+    let facts = diagnosis.facts;
     let cluster = facts.cluster.as_ref().ok()?;
     facts.pods.iter().find_map(|pod| {
-        let node = search::node_awaited_by(facts, &pod.row)?;
+        let node = diagnosis.node_awaited_by(&pod.row)?;
         let placed = PodRow { node: Some(node.clone()), ..PodRow::clone(&pod.row) };
         let is_pinned = placed.node_selector.contains_key("kubernetes.io/hostname")
             || !pinning_volumes(&placed, cluster).is_empty();
@@ -164,7 +167,7 @@ fn investigate(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Offer {
             .extend(workloads.map(|it| cmd!("kubectl -n {} describe {}", namespace, it.kubectl_name())));
     }
 
-    if let Some(node) = down.iter().find_map(|pod| search::node_awaited_by(facts, pod)) {
+    if let Some(node) = down.iter().find_map(|pod| diagnosis.node_awaited_by(pod)) {
         offer.effect = format!("To postpone, stop the drain and uncordon {node}; a pending pod fits there");
     }
     let has_risk = |finding| narrow.iter().any(|offer| offer.needs.risk(finding).is_some());

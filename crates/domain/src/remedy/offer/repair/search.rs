@@ -2,7 +2,7 @@
 //! there is evidence that it helps.
 
 use super::{Repair, least_harm};
-use crate::base::ids::NodeName;
+use crate::base::ids::PodKey;
 use crate::cluster::node::NodeRow;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
@@ -13,7 +13,7 @@ use crate::remedy::Harm;
 use crate::remedy::facts::{BudgetFacts, CoveredPod, Workload};
 use crate::remedy::offer::{Diagnosis, Offer, narrow_offers};
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Each cordoned node that is tried repeats the forecasts of all remedies.
@@ -42,8 +42,7 @@ impl Search<'_> {
     /// Returns whether the best remedy would do less harm in the `repaired` cluster.
     fn is_better(&self, repaired: ClusterState) -> bool {
         let facts = BudgetFacts { cluster: Ok(repaired.into()), ..self.diagnosis.facts.clone() };
-        let offers =
-            narrow_offers(&Diagnosis { facts: &facts, findings: self.diagnosis.findings }, &mut Vec::new());
+        let offers = narrow_offers(&Diagnosis { facts: &facts, ..*self.diagnosis }, &mut Vec::new());
         least_harm(&offers).is_some_and(|after| self.harm.is_none_or(|before| after < before))
     }
 
@@ -83,7 +82,7 @@ impl Search<'_> {
                 return !self.fits_without_cordons(&pod.row)
                     && ready().next().is_some_and(|old| self.fits_without_cordons(&in_its_place(old)));
             }
-            pod.is_failing() || self.diagnosis.facts.is_overdue(pod)
+            self.diagnosis.outlook(&pod.row).is_broken()
         };
 
         if updated.is_empty()
@@ -190,11 +189,21 @@ impl Search<'_> {
     }
 }
 
-/// Returns the node that is being drained, if the unschedulable `pod` would run there.
-pub(super) fn node_awaited_by<'a>(facts: &'a BudgetFacts, pod: &PodRow) -> Option<&'a NodeName> {
-    pod.unschedulable_reason()?;
-    let node = facts.node_of(&facts.targets().next()?.row).filter(|node| node.cordoned)?;
-    fits(&uncordoned(facts.cluster.as_ref().ok()?, [node]), pod).then_some(&node.name)
+/// Returns the unschedulable pods of the namespace that would run on the node that is being drained.
+pub(in crate::remedy::offer) fn fitting_drained_node(facts: &BudgetFacts) -> BTreeSet<PodKey> {
+    let node = facts.targets().next().and_then(|pod| facts.node_of(&pod.row)).filter(|node| node.cordoned);
+    let (Some(node), Ok(cluster)) = (node, &facts.cluster) else { return BTreeSet::new() };
+    let neighbors = cluster.pods().in_namespace(&facts.budget.key.namespace).map(|pod| &**pod);
+    let mut pending: Vec<&PodRow> = neighbors.filter(|pod| pod.unschedulable_reason().is_some()).collect();
+    if pending.is_empty() {
+        return BTreeSet::new();
+    }
+
+    let returned = uncordoned(cluster, [node]);
+    let mut model = SchedulingModel::for_pods(&returned, pending.iter().copied());
+    let Some(index) = model.node_index(&node.name) else { return BTreeSet::new() };
+    pending.retain(|pod| model.feasible_nodes(pod).0.contains(&index));
+    pending.into_iter().map(|pod| pod.key.clone()).collect()
 }
 
 fn uncordoned<'n>(cluster: &ClusterState, nodes: impl IntoIterator<Item = &'n NodeRow>) -> ClusterState {
