@@ -15,6 +15,7 @@ pub mod inspection;
 pub mod job;
 pub mod lock;
 pub mod mark;
+pub mod member;
 pub mod next_boot;
 pub mod node;
 pub mod operators;

@@ -13,6 +13,7 @@ use crate::base::time::Stamp;
 use crate::cluster::apps::AppPods;
 use crate::cluster::budget::{Amount, BudgetConstraint, BudgetRow};
 use crate::cluster::feed::TableKind;
+use crate::cluster::member::Membership;
 use crate::cluster::node::{NodeRow, Readiness};
 use crate::cluster::operators::Operator;
 use crate::cluster::outlook::{PodOutlook, Surroundings};
@@ -164,8 +165,7 @@ pub struct BudgetFacts {
     pub workloads: Fetched<Vec<Workload>>,
     /// The custom resource that the pods to move belong to. It is read only for a full diagnosis.
     pub owner: Option<OwnerStatus>,
-    /// The UIDs of its StatefulSets.
-    pub owned_sets: Vec<Text>,
+    pub membership: Membership,
     pub nodes: Fetched<Table<NodeRow>>,
     /// The time since the kube-controller-manager, which computes every PDB's status, last renewed its lease.
     pub controller_lease_age: Fetched<Duration>,
@@ -208,7 +208,7 @@ impl BudgetFacts {
             other_budgets: others.cloned().collect(),
             workloads: Err(unread()),
             owner: None,
-            owned_sets: Vec::new(),
+            membership: Membership::default(),
             nodes: match cluster.failure(TableKind::Nodes) {
                 Some(failure) if !cluster.was_listed(TableKind::Nodes) => Err(failure.to_line()),
                 _ => Ok(cluster.nodes.clone()),

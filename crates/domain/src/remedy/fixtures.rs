@@ -92,7 +92,7 @@ pub fn facts(demand: BudgetConstraint, replicas: i32) -> BudgetFacts {
         other_budgets: Vec::new(),
         workloads: Ok(vec![deployment(replicas)]),
         owner: None,
-        owned_sets: Vec::new(),
+        membership: crate::cluster::member::Membership::default(),
         nodes: Ok(nodes),
         controller_lease_age: Ok(Duration::from_secs(2)),
         is_namespace_terminating: Ok(false),

@@ -1,7 +1,7 @@
 //! What taking a pod past its PodDisruptionBudget (PDB) puts at risk, judged by the members that remain
 //! Ready.
 
-use super::detect::known_operator;
+use super::detect::relevant_pods;
 use super::facts::Workload;
 use super::{BudgetFacts, Consent};
 use crate::base::text::{abbreviate, pluralize};
@@ -40,6 +40,7 @@ pub(super) fn add_risks(needs: &mut Consent, facts: &BudgetFacts, removed: &[&Po
         // A member that is not Ready may still vote, or have the latest data. A mere copy has nothing to
         // lose.
         if (pod.ready || !is_interchangeable(pod))
+            && !pod.runs_to_completion()
             && let Some(evidence) = other_members_down(facts, pod)
         {
             needs.add(GateId::MembersDown, evidence);
@@ -55,47 +56,30 @@ pub(super) fn add_risks(needs: &mut Consent, facts: &BudgetFacts, removed: &[&Po
     }
 }
 
-/// An operator can give each member a workload and a PDB of its own. Only their labels then relate them.
-pub(super) fn is_sibling(facts: &BudgetFacts, other: &PodRow) -> bool {
-    const NAMES: [&str; 2] = ["app", "app.kubernetes.io/name"];
-    let Some(pod) = facts.targets().next().filter(|_| facts.ownership.operator().is_some()) else {
-        return false;
-    };
-    let labels = &pod.row.labels;
-    if Operator::from_labels(labels).is_some_and(|operator| !operator.are_peers(&pod.row, other)) {
-        return false;
-    }
-    NAMES.iter().any(|name| labels.contains_key(name))
-        && NAMES.iter().all(|name| labels.get(name) == other.labels.get(name))
+/// Returns the pods to move and the other members of their systems. The PDB may cover only some of them.
+pub(super) fn members(facts: &BudgetFacts) -> Vec<&PodRow> {
+    members_with(facts, &relevant_pods(facts).map(|pod| &*pod.row).collect::<Vec<_>>())
 }
 
-/// Returns the PDB's pods. It may cover only a primary, so the other pods of their owners and of their
-/// operator's cluster are included.
-pub(super) fn members(facts: &BudgetFacts) -> Vec<&PodRow> {
-    let mut members: Vec<&PodRow> = facts.pods.iter().map(|covered| &*covered.row).collect();
-    let operated = known_operator(facts);
-    let is_relative = |other: &PodRow| {
-        facts.workloads.iter().flatten().any(|workload| workload.owns(other))
-            || operated.is_some_and(|(operator, pod)| operator.are_peers(&pod.row, other))
-            || other.owner.as_ref().is_some_and(|owner| facts.owned_sets.contains(&owner.uid))
-            || is_sibling(facts, other)
+fn members_with<'a>(facts: &'a BudgetFacts, pods: &[&PodRow]) -> Vec<&'a PodRow> {
+    let is_member = |other: &PodRow| {
+        pods.iter().any(|pod| {
+            pod.key == other.key || facts.membership.relates(pod, other, facts.budget.covers(other))
+        })
     };
 
-    let mut seen: BTreeSet<_> = members.iter().map(|pod| &pod.key).collect();
     let namespace = &facts.budget.key.namespace;
     let neighbors = facts.cluster.iter().flat_map(|cluster| cluster.pods().in_namespace(namespace));
-    for other in neighbors.chain(&facts.peers) {
-        if !other.is_finished() && is_relative(other) && seen.insert(&other.key) {
-            members.push(other);
-        }
-    }
-    members
+    let known = facts.pods.iter().map(|pod| &pod.row).chain(neighbors).chain(&facts.peers);
+    let mut seen = BTreeSet::new();
+    known.map(|pod| &**pod).filter(|pod| is_member(pod) && seen.insert(&pod.key)).collect()
 }
 
 /// Describes the members other than `pod` that are not Ready or do not exist.
 pub(super) fn other_members_down(facts: &BudgetFacts, pod: &PodRow) -> Option<String> {
-    let workloads = facts.workloads.as_deref().unwrap_or_default();
-    let members = members(facts);
+    let members = members_with(facts, &[pod]);
+    let has_members = |workload: &&Workload| members.iter().any(|member| workload.owns(member));
+    let workloads: Vec<&Workload> = facts.workloads.iter().flatten().filter(has_members).collect();
 
     let is_up =
         |other: &PodRow| other.key == pod.key || (is_healthy(other) && facts.dead_node_of(other).is_none());
@@ -105,8 +89,7 @@ pub(super) fn other_members_down(facts: &BudgetFacts, pod: &PodRow) -> Option<St
     };
     // The extra pod of a rollout, or one that has been replaced, is not missed.
     let is_spare = |other: &PodRow| {
-        other.owner_kind() == "Job"
-            || workloads.iter().any(|workload| workload.owns(other) && shortfall(workload) == Some(0))
+        workloads.iter().any(|workload| workload.owns(other) && shortfall(workload) == Some(0))
     };
     let down = members.iter().filter(|other| !is_up(other) && !is_spare(other));
     let down: BTreeSet<String> = down.map(|other| other.key.to_string()).collect();
@@ -116,12 +99,19 @@ pub(super) fn other_members_down(facts: &BudgetFacts, pod: &PodRow) -> Option<St
     }
 
     // Without the replica counts, only the PDB shows how many members there should be.
-    let counted = workloads.iter().map(shortfall).sum::<Option<usize>>().filter(|_| !workloads.is_empty());
-    let expected = facts
-        .budget
-        .expected
-        .saturating_sub(i32::try_from(facts.finished_pods.len()).unwrap_or(0))
-        .max(facts.budget.desired);
-    let missing = counted.unwrap_or(usize::try_from(expected).unwrap_or(0).saturating_sub(facts.pods.len()));
-    (missing > 0).then(|| format!("{} already lacks {}", facts.budget.key, pluralize(missing, "pod")))
+    let counted =
+        workloads.iter().copied().map(shortfall).sum::<Option<usize>>().filter(|_| !workloads.is_empty());
+    let key = &facts.budget.key;
+    let count = |pods: i32| usize::try_from(pods).unwrap_or(0);
+    let existing = facts.pods.len();
+    let missing =
+        counted.unwrap_or(count(facts.budget.expected).saturating_sub(facts.finished_pods.len() + existing));
+    if missing > 0 {
+        return Some(format!("{key} already lacks {}", pluralize(missing, "pod")));
+    }
+
+    // This may also be a number that was chosen never to be reached.
+    let required = count(facts.budget.desired);
+    (counted.is_none() && required > existing)
+        .then(|| format!("{key} requires {required} pods and covers {existing}"))
 }

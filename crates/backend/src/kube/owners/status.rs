@@ -6,11 +6,13 @@ use crate::kube::request::{ApiRequest, path};
 use crate::{Cluster, Result};
 use pitstop_domain::base::secret::redact;
 use pitstop_domain::base::text::sanitize;
+use pitstop_domain::cluster::apps::Application;
 use pitstop_domain::cluster::owner_status::{OwnerHealth, OwnerStatus, Signal};
 use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::cluster::temporary_change::ObjectKey;
 use pitstop_domain::{FailureKind, Text};
 use serde_json::Value;
+use std::collections::BTreeMap;
 
 /// References can form a cycle.
 const MAX_DEPTH: usize = 6;
@@ -50,18 +52,22 @@ impl Cluster {
         Ok(self.read_owner(key.clone()).await?.0)
     }
 
-    /// Returns the UIDs of the StatefulSets of a custom resource, such as one for each rack.
-    pub async fn list_owned_sets(&self, key: &ObjectKey) -> Result<Vec<Text>> {
-        let url = path(&["apis", "apps", "v1", "namespaces", &key.namespace, "statefulsets"]);
-        let sets =
-            ignore_permanent(self.fetch_items::<Value>(&ApiRequest::list("list StatefulSets", url)).await)?;
-        let is_owned = |set: &&Value| parent_of(set).is_some_and(|parent| parent.uid.as_str() == key.uid);
-        Ok(sets
-            .iter()
-            .flatten()
-            .filter(is_owned)
-            .map(|set| string_or_empty(&set["metadata"]["uid"]).into())
-            .collect())
+    /// Returns the UID of the owner of each StatefulSet and Deployment that has one, if they can be listed.
+    pub async fn list_workload_parents(&self, namespace: &str) -> Result<BTreeMap<Application, Text>> {
+        let mut parents = BTreeMap::new();
+        for (kind, plural) in [("StatefulSet", "statefulsets"), ("Deployment", "deployments")] {
+            let request = ApiRequest::list(
+                "list workloads",
+                path(&["apis", "apps", "v1", "namespaces", namespace, plural]),
+            );
+            for object in ignore_permanent(self.fetch_items::<Value>(&request).await)?.unwrap_or_default() {
+                let Some(parent) = parent_of(&object) else { continue };
+                let name = string_or_empty(&object["metadata"]["name"]).into();
+                parents
+                    .insert(Application { namespace: namespace.into(), kind: kind.into(), name }, parent.uid);
+            }
+        }
+        Ok(parents)
     }
 
     async fn read_owner(&self, key: ObjectKey) -> Result<(OwnerStatus, Option<Resource>)> {

@@ -5,6 +5,7 @@
 
 mod table;
 
+use super::member::Membership;
 use super::pod::PodRow;
 use crate::base::command::{self, Argument};
 use crate::base::labels::Labels;
@@ -124,20 +125,6 @@ impl Operator {
         self.release != Release::WhileStopping
     }
 
-    /// Returns `true` if `other`, a pod of the same namespace, is another member of the cluster of `pod`.
-    pub fn are_peers(&self, pod: &PodRow, other: &PodRow) -> bool {
-        let cluster = other.labels.get(self.cluster_label);
-        other.key != pod.key
-            && !other.is_finished()
-            && cluster.is_some()
-            && cluster == pod.labels.get(self.cluster_label)
-    }
-
-    /// The cluster's label is also on its connection poolers and its Jobs, which cannot take over.
-    pub fn is_standby(&self, pod: &PodRow, other: &PodRow) -> bool {
-        other.owner == pod.owner && self.are_peers(pod, other)
-    }
-
     /// Describes the operator's condition, such as `Longhorn allows the eviction when …`.
     pub fn describe(&self) -> String {
         format!("{} allows the eviction {}", self.name, self.when)
@@ -182,7 +169,7 @@ pub fn find_budget_manager<'a>(
 ) -> Option<BudgetManager> {
     if let Some(operator) = Operator::from_labels(&pod.labels) {
         let others: Vec<&PodRow> =
-            neighbors.into_iter().filter(|other| operator.is_standby(pod, other)).collect();
+            neighbors.into_iter().filter(|other| Membership::default().relates(pod, other, false)).collect();
         // A switchover requires all other instances to be Ready and on other nodes.
         let can_switch_over = others.iter().all(|other| other.ready && other.node != pod.node);
         let allows = match operator.release {
@@ -289,8 +276,9 @@ mod tests {
                 other.key.name = format!("{cluster}-{ready}").into();
                 other.ready = *ready;
                 other.node = Some("another".into());
-                let cluster_label = other.labels.keys().last().expect("its cluster").to_owned();
-                other.labels.insert(cluster_label, (*cluster).to_owned());
+                if *cluster != "orders" {
+                    other.owner.as_mut().unwrap().name = (*cluster).into();
+                }
                 other
             });
             let neighbors: Vec<PodRow> = neighbors.collect();

@@ -130,7 +130,7 @@ fn finding(class: BlockClass, waiting: Waiting, brief: &str, evidence: Vec<Strin
 }
 
 /// Returns the target pods, or all covered pods if there are no targets.
-fn relevant_pods(facts: &BudgetFacts) -> impl Iterator<Item = &CoveredPod> {
+pub(super) fn relevant_pods(facts: &BudgetFacts) -> impl Iterator<Item = &CoveredPod> {
     let has_targets = facts.targets().next().is_some();
     facts.pods.iter().filter(move |pod| pod.is_target || !has_targets)
 }

@@ -383,12 +383,7 @@ impl<'a> Diagnosis<'a> {
         if !operator.release.is_switchover() {
             return Vec::new();
         }
-        self.facts
-            .peers
-            .iter()
-            .map(|other| &**other)
-            .filter(|other| operator.is_standby(&pod.row, other))
-            .collect()
+        members(self.facts).into_iter().filter(|other| other.key != pod.row.key).collect()
     }
 
     /// Returns the operator whose own procedure comes first. None can proceed while the application is

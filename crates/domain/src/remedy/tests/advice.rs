@@ -249,6 +249,8 @@ fn pdb_that_an_operator_keeps_per_member_depends_on_the_other_members() {
         facts.owner = Some(OwnerStatus::new(owner, &[]));
         facts.workloads.as_mut().unwrap()[0].strategy = Strategy::Recreate;
         facts.pods[0].row.labels.extend(labels);
+        facts.pods[0].row.claims.push("disk".into());
+        facts.membership.owners.insert("uid-main".into());
         let mut other = facts.pods[0].row.clone();
         other.key.name = "web-2".into();
         other.node = Some("worker-2".into());

@@ -101,7 +101,11 @@ async fn inspect_owner(cluster: &Cluster, facts: &mut BudgetFacts) -> Result<(),
     }
     facts.owner = statuses.into_iter().max_by_key(|status| status.health);
     if let Some(owner) = &facts.owner {
-        facts.owned_sets = cluster.list_owned_sets(&owner.key).await?;
+        // The resource that reports the health may be above the one that owns the workloads.
+        let workloads = facts.workloads.iter().flatten().map(|workload| &workload.ownership);
+        let direct = workloads.chain([&facts.ownership]).filter_map(|it| Some(it.operator()?.uid.clone()));
+        facts.membership.owners = direct.chain([owner.key.uid.as_str().into()]).collect();
+        facts.membership.parents = cluster.list_workload_parents(&owner.key.namespace).await?;
     }
     Ok(())
 }
