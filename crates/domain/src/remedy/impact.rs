@@ -7,6 +7,7 @@ use super::{BudgetFacts, Consent};
 use crate::base::text::{abbreviate, pluralize};
 use crate::cluster::operators::Operator;
 use crate::cluster::pod::PodRow;
+use crate::forecast::drain::persistent_claims;
 use crate::health::gate::GateId;
 use std::collections::BTreeSet;
 
@@ -16,6 +17,38 @@ const MAX_LISTED: usize = 3;
 pub(super) fn is_interchangeable(pod: &PodRow) -> bool {
     matches!(pod.owner_kind(), "ReplicaSet" | "ReplicationController" | "Job")
         && Operator::from_labels(&pod.labels).is_none()
+}
+
+/// The replicas of a Deployment without persistent storage or an operator, which form no quorum.
+pub(super) struct Copies {
+    pub ready: usize,
+    pub desired: usize,
+}
+
+impl Copies {
+    /// Returns `None` if the pod is, or may be, more than a copy.
+    pub(super) fn of(facts: &BudgetFacts, pod: &PodRow) -> Option<Self> {
+        let workload = facts.workloads.iter().flatten().find(|workload| workload.owns(pod))?;
+        let is_operated = facts.ownership.operator().or(workload.ownership.operator()).is_some();
+        if !is_stateless(pod) || is_operated {
+            return None;
+        }
+
+        let ready =
+            facts.reachable_pods().filter(|other| workload.owns(&other.row) && is_healthy(&other.row));
+        Some(Self { ready: ready.count(), desired: usize::try_from(workload.replicas?).ok()? })
+    }
+
+    /// Returns whether at least half stay Ready without `count` more.
+    pub(super) fn can_spare(&self, count: usize) -> bool {
+        self.ready.saturating_sub(count) * 2 >= self.desired
+    }
+}
+
+pub(super) fn is_stateless(pod: &PodRow) -> bool {
+    is_interchangeable(pod)
+        && persistent_claims(pod).is_empty()
+        && pod.rules.as_ref().is_none_or(|rules| rules.host_paths.is_empty())
 }
 
 fn is_healthy(pod: &PodRow) -> bool {
@@ -41,6 +74,7 @@ pub(super) fn add_risks(needs: &mut Consent, facts: &BudgetFacts, removed: &[&Po
         // lose.
         if (pod.ready || !is_interchangeable(pod))
             && !pod.runs_to_completion()
+            && !Copies::of(facts, pod).is_some_and(|copies| copies.can_spare(removed.len()))
             && let Some(evidence) = other_members_down(facts, pod)
         {
             needs.add(GateId::MembersDown, evidence);

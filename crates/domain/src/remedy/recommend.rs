@@ -48,7 +48,7 @@ impl Offer {
             Harm::LongDowntime
         } else if self.downtime {
             Harm::Downtime
-        } else if self.leaves_shortfall() || preempts {
+        } else if self.leaves_shortfall() || self.deepens_shortfall || preempts {
             Harm::Shortfall
         } else {
             Harm::Brief
@@ -124,6 +124,9 @@ impl Analysis {
                     "the pod is already down"
                 }
                 Harm::Brief => "the other members are Ready, and only one pod stops",
+                Harm::Shortfall if best.deepens_shortfall => {
+                    "it keeps no data, and at least half of its copies stay Ready"
+                }
                 Harm::Shortfall => "the application stays up, although a pod may have to wait for a node",
                 Harm::Downtime | Harm::LongDowntime => "no available remedy avoids the DOWNTIME",
                 Harm::Loss => "the pod cannot move, so it is DELETED and you must recreate it",

@@ -126,6 +126,9 @@ pub struct Offer {
     /// replaced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_single_use: bool,
+    /// Whether it removes a Ready copy of an application that already lacks one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deepens_shortfall: bool,
     /// Whether the remedy would be available to a user with more RBAC permissions. A precondition names the
     /// missing one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -284,6 +287,13 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
 
     if findings.len() == 1 && diagnosis.has(BlockClass::StructuralZero) {
         notes.push("to unblock later drains too, let the PDB allow one disruption".to_owned());
+    }
+    let counts_cordoned =
+        |pod: &CoveredPod| pod.row.rules.iter().flat_map(|rules| &rules.spread).any(|it| !it.honors_taints);
+    if offers.iter().any(Offer::leaves_shortfall) && diagnosis.targets().any(counts_cordoned) {
+        notes.push(
+            "its topology spread counts cordoned nodes, unless it sets nodeTaintsPolicy: Honor".to_owned(),
+        );
     }
     notes
         .extend(facts.workloads.as_ref().err().map(|reason| format!("could not load pod owners ({reason})")));

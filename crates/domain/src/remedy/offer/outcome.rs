@@ -9,7 +9,7 @@ use crate::forecast::drain::{ForecastInput, RemedyForecast, RemedyStep, Replacem
 use crate::health::gate::GateId;
 use crate::remedy::Remedy;
 use crate::remedy::facts::Fetched;
-use crate::remedy::impact::{add_risks, is_interchangeable, members};
+use crate::remedy::impact::{Copies, add_risks, is_interchangeable, members};
 use crate::remedy::managers::primary_role;
 use std::collections::BTreeSet;
 
@@ -87,10 +87,10 @@ impl Offer {
 
         if let Some(until) = &until {
             let healthy = diagnosis.facts.healthy();
-            self.effect =
-                format!("One fewer pod {until}: {} of {} healthy", healthy - 1, diagnosis.full_size());
+            self.effect = format!("{} of {} healthy {until}", healthy - 1, diagnosis.full_size());
         }
 
+        self.deepens_shortfall = Copies::of(diagnosis.facts, pod).is_some_and(|it| it.ready < it.desired);
         let is_down = diagnosis.is_down_without(|other| other.key == pod.key);
         self.downtime_if(is_down, until.as_deref().unwrap_or("until the replacement is Ready"))
             .with_replacements(diagnosis, forecast, &[pod])

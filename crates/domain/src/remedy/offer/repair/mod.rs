@@ -42,7 +42,7 @@ pub(super) fn offer_capacity(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Opt
     if harm != Some(Harm::Brief) && !has_other_way {
         let repair = search::find(diagnosis, narrow)
             .or_else(|| replace_stranded(facts))
-            .or_else(|| return_node(diagnosis));
+            .or_else(|| return_node(diagnosis).filter(|_| harm.is_none()));
         if let Some(repair) = repair.or_else(|| add_capacity(diagnosis, narrow)) {
             return Some(repair.into());
         }
