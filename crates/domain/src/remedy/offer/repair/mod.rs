@@ -1,5 +1,6 @@
 //! The `capacity` remedy, which repairs the cause of a block.
 
+mod dead_end;
 mod search;
 
 pub(super) use search::fitting_drained_node;
@@ -43,7 +44,9 @@ pub(super) fn offer_capacity(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Opt
         let repair = search::find(diagnosis, narrow)
             .or_else(|| replace_stranded(facts))
             .or_else(|| return_node(diagnosis).filter(|_| harm.is_none()));
-        if let Some(repair) = repair.or_else(|| add_capacity(diagnosis, narrow)) {
+        let best = narrow.iter().find(|offer| harm.is_some() && offer.harm() == harm);
+        let precaution = || add_capacity(diagnosis, best?).or_else(|| dead_end::find(diagnosis, best?));
+        if let Some(repair) = repair.or_else(precaution) {
             return Some(repair.into());
         }
     }
@@ -125,22 +128,14 @@ fn return_node(diagnosis: &Diagnosis<'_>) -> Option<Repair> {
     })
 }
 
-/// Advises more capacity if, without it, the application would be down or the node's next pod blocked.
-fn add_capacity(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Option<Repair> {
-    let best = narrow.iter().filter(|offer| offer.harm().is_some()).min_by_key(|offer| offer.harm())?;
+/// Advises more capacity if, without it, the application would be down.
+fn add_capacity(diagnosis: &Diagnosis<'_>, best: &Offer) -> Option<Repair> {
     let Replacement::Nowhere { why, tied_to: None, .. } = &best.forecast.as_ref()?.replacement else {
         return None;
     };
-    let has_more = diagnosis.targets().filter(|pod| pod.row.ready).count() > 1;
-    if !best.leaves_shortfall() || !(best.downtime || has_more) || diagnosis.has(BlockClass::PinnedPod) {
-        return None;
-    }
-
-    let otherwise =
-        if best.downtime { "causes DOWNTIME until the node is back" } else { "moves only one pod" };
-    Some(Repair {
+    (best.leaves_shortfall() && best.downtime && !diagnosis.has(BlockClass::PinnedPod)).then(|| Repair {
         title: ADD_CAPACITY,
-        advice: format!("{why}; otherwise {} {otherwise}", best.remedy),
+        advice: format!("{why}; otherwise {} causes DOWNTIME until the node is back", best.remedy),
         commands: vec![cmd!("kubectl describe nodes")],
     })
 }
