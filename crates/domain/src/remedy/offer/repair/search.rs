@@ -9,16 +9,18 @@ use crate::cluster::state::ClusterState;
 use crate::cmd;
 use crate::forecast::drain::quota_shortage;
 use crate::forecast::placement::SchedulingModel;
-use crate::remedy::Harm;
 use crate::remedy::facts::{BudgetFacts, CoveredPod, Workload};
 use crate::remedy::offer::{Diagnosis, Offer, narrow_offers};
+use crate::remedy::{Harm, budgets_blocking};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Each cordoned node that is tried repeats the forecasts of all remedies.
 const MAX_TRIED_NODES: usize = 3;
-/// A run that has cordoned a node more recently is probably still working on it.
+/// A drain of several nodes cordons them all at its start.
+const SAME_COMMAND: Duration = Duration::from_secs(1);
+/// A drain that has cordoned a node more recently is probably still working on it.
 const MAINTENANCE_TIME: Duration = Duration::from_hours(2);
 
 /// Returns a repair that would make the `narrow` remedies less harmful, or unnecessary.
@@ -165,9 +167,16 @@ impl Search<'_> {
     /// Advises to uncordon another node if a pending pod or a replacement would run there.
     fn uncordon(&self) -> Option<Repair> {
         let facts = self.diagnosis.facts;
+        let cordoned_at = |node: &NodeRow| node.cordon.as_ref()?.since;
+        let drain_start = facts.targets().find_map(|pod| cordoned_at(facts.node_of(&pod.row)?));
         let is_in_use = |node: &NodeRow| {
-            let since = node.cordon.as_ref().filter(|note| note.run.is_some()).and_then(|note| note.since);
-            since.is_some_and(|since| facts.now.since(since) < MAINTENANCE_TIME)
+            let is_recent = cordoned_at(node).is_some_and(|since| facts.now.since(since) < MAINTENANCE_TIME);
+            let has_run = node.cordon.as_ref().is_some_and(|note| note.run.is_some());
+            let gap =
+                cordoned_at(node).zip(drain_start).map(|(own, other)| own.since(other).max(other.since(own)));
+
+            (is_recent && (has_run || !budgets_blocking(self.cluster, &node.name).is_empty()))
+                || gap.is_some_and(|gap| gap <= SAME_COMMAND)
                 || node.foreign_locks.iter().any(|mark| mark.meaning.is_in_use())
                 || facts.targets().any(|pod| pod.row.node.as_ref() == Some(&node.name))
         };
@@ -200,7 +209,7 @@ pub(in crate::remedy::offer) fn fitting_drained_node(facts: &BudgetFacts) -> BTr
     }
 
     let returned = uncordoned(cluster, [node]);
-    let mut model = SchedulingModel::for_pods(&returned, pending.iter().copied());
+    let model = SchedulingModel::for_pods(&returned, pending.iter().copied());
     let Some(index) = model.node_index(&node.name) else { return BTreeSet::new() };
     pending.retain(|pod| model.feasible_nodes(pod).0.contains(&index));
     pending.into_iter().map(|pod| pod.key.clone()).collect()
