@@ -158,6 +158,7 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
             && !facts.pods.iter().any(is_stuck)
             && rollout.updated < desired
             && !rollout.is_paused
+            && rollout.failure.is_none()
         {
             evidence.insert(
                 0,
@@ -203,6 +204,10 @@ fn detect_stranded(facts: &BudgetFacts) -> Option<BlockFinding> {
 
 fn detect_structural_zero(facts: &BudgetFacts) -> Option<BlockFinding> {
     let row = &facts.budget;
+    // With an absolute `minAvailable`, the status does not count a pod that was never created.
+    let replicas =
+        facts.single_workload().filter(|it| it.rollout.failure.is_some()).and_then(|it| it.replicas);
+    let size = facts.expected().max(replicas.unwrap_or(0));
     let reason = match row.demand {
         _ if !row.has_valid_status() => return None,
         BudgetConstraint::Nothing => "sets neither minAvailable nor maxUnavailable".to_owned(),
@@ -210,10 +215,10 @@ fn detect_structural_zero(facts: &BudgetFacts) -> Option<BlockFinding> {
             format!("{} allows no evictions", row.demand)
         }
         BudgetConstraint::MinAvailable(Amount::Percent(100..)) => format!("{} requires all pods", row.demand),
-        _ if row.expected > 0 && row.desired >= facts.expected() => {
+        _ if row.expected > 0 && row.desired >= size => {
             let rounds_up = matches!(row.demand, BudgetConstraint::MinAvailable(Amount::Percent(_)));
             let suffix = if rounds_up { " (percentages round up)" } else { "" };
-            format!("{} requires {} of {}{suffix}", row.demand, row.desired, facts.expected())
+            format!("{} requires {} of {size}{suffix}", row.demand, row.desired)
         }
         _ => return None,
     };
