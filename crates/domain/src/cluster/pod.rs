@@ -189,6 +189,13 @@ impl PodRow {
         !is_copy && !is_batch
     }
 
+    /// Returns whether the pod's owner has no replica count, which some PDBs need.
+    pub fn has_unscalable_owner(&self) -> bool {
+        self.owner
+            .as_ref()
+            .is_some_and(|it| it.is_builtin() && matches!(it.kind.as_str(), "Job" | "DaemonSet" | "Node"))
+    }
+
     /// Returns when the pod's current start began, which excludes the time that it waited for a node.
     pub fn starting_since(&self) -> Option<Stamp> {
         // The kubelet sets the Ready condition when it first sees the pod.

@@ -285,10 +285,7 @@ impl BudgetFacts {
     /// controller from computing a PDB that depends on replica counts.
     pub fn unscalable_pods(&self) -> impl Iterator<Item = &PodRow> {
         let all = self.pods.iter().map(|pod| &pod.row).chain(&self.finished_pods).map(|row| &**row);
-        all.filter(|row| {
-            let kind = row.owner.as_ref().filter(|owner| owner.is_builtin()).map(|owner| owner.kind.as_str());
-            matches!(kind, Some("Job" | "DaemonSet" | "Node"))
-        })
+        all.filter(|row| row.has_unscalable_owner())
     }
 
     /// Returns the pods that need to be evicted.

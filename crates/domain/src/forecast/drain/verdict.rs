@@ -246,7 +246,7 @@ fn merge_expectations(input: &ForecastInput<'_>, scenarios: &[SimulatedPod<'_>])
 
     if let Some((block, awaited)) = refusals.first() {
         let budget = block.budget().cloned();
-        if let Some(expectation) = operator_expectation(input.cluster, scenarios[0].row, block) {
+        if let Some(expectation) = release_expectation(input.cluster, scenarios[0].row, block) {
             return expectation;
         }
 
@@ -307,16 +307,28 @@ pub fn permanent_block(cluster: &ClusterState, pod: &PodRow) -> Option<(BudgetKe
     let is_permanent = match block {
         BlockReason::MultipleBudgets(_) => true,
         BlockReason::Never(..) => {
-            matches!(operator_expectation(cluster, pod, &block), None | Some(Expectation::Blocked { .. }))
+            matches!(release_expectation(cluster, pod, &block), None | Some(Expectation::Blocked { .. }))
         }
         BlockReason::Stale(_) | BlockReason::Exhausted(..) | BlockReason::Operator(..) => false,
     };
     Some((block.budget().filter(|_| is_permanent)?.clone(), describe_block(&block, &[])))
 }
 
-/// Returns what the pod's operator makes of a PDB that never allows an eviction, if it intervenes.
-fn operator_expectation(cluster: &ClusterState, pod: &PodRow, block: &BlockReason) -> Option<Expectation> {
+/// Returns whether some of the `covered` pods keep their PDB from being computed, and all leave with `pod`.
+pub(crate) fn drain_removes_unscalable<'a>(covered: impl Iterator<Item = &'a PodRow>, pod: &PodRow) -> bool {
+    let mut unscalable = covered.filter(|other| other.has_unscalable_owner()).peekable();
+    unscalable.peek().is_some() && unscalable.all(|other| other.is_finished() && other.node == pod.node)
+}
+
+/// Returns what becomes of a PDB that never allows an eviction, if the drain or an operator changes that.
+fn release_expectation(cluster: &ClusterState, pod: &PodRow, block: &BlockReason) -> Option<Expectation> {
     let BlockReason::Never(key, _) = block else { return None };
+    let covered = cluster.pods().covered_by(key).iter().map(|pod| &**pod);
+    if cluster.budgets().get(key)?.sync_failed.is_some() && drain_removes_unscalable(covered, pod) {
+        let why = "the PDB has no status until the drain has removed the finished pod of a Job".to_owned();
+        return Some(Expectation::Unclear { budget: Some(key.clone()), why });
+    }
+
     let neighbors = cluster.pods().in_namespace(&pod.key.namespace).map(|pod| &**pod);
     let BudgetManager { allows, description: why, .. } = find_budget_manager(pod, neighbors)?;
     match allows {

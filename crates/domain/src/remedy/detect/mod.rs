@@ -10,6 +10,7 @@ use crate::cluster::node::NodeRow;
 use crate::cluster::operators::{AllowsEviction, Operator, Release, find_budget_manager};
 use crate::cluster::outlook::{Fault, PodOutlook};
 use crate::cluster::pod::{PodPhase, PodRow};
+use crate::forecast::drain::verdict::drain_removes_unscalable;
 use crate::forecast::drain::{is_stranded, running_job};
 use crate::forecast::eviction;
 use std::collections::BTreeSet;
@@ -318,6 +319,9 @@ fn detect_uncomputed(facts: &BudgetFacts) -> Option<BlockFinding> {
     let mut waiting = Waiting::Never;
     if let Some(error) = &row.sync_failed {
         evidence.push(format!("SyncFailed: {error}"));
+        if facts.targets().any(|pod| drain_removes_unscalable(facts.unscalable_pods(), &pod.row)) {
+            waiting = Waiting::MayHelp;
+        }
     } else if !row.is_current() {
         evidence.push(format!("status is at generation {}, spec is at {}", row.observed, row.generation));
         waiting = Waiting::MayHelp;
