@@ -2,6 +2,7 @@
 
 mod advice;
 mod safety;
+mod whole_drain;
 
 use super::facts::Strategy;
 use super::fixtures::{analyze, autoscaler, crash_pod, facts, key, recompute_allowed};
