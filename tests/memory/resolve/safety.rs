@@ -107,7 +107,7 @@ async fn remedy_fails_if_no_replacement_appears() {
         let view = bench.run_remedy("a/x", remedy).await;
         let Outcome::Failed(report) = outcome(&view, StepKind::WorkloadRecovery) else { panic!("{view:#?}") };
         assert_eq!((view.state, report.kind), (RunState::Failed, FailureKind::Denied), "{report}");
-        assert!(view.temporary_changes.is_empty() && began.elapsed() < Duration::from_mins(3), "{remedy}");
+        assert!(view.temporary_changes.is_empty() && began.elapsed() < Duration::from_mins(6), "{remedy}");
     }
 }
 

@@ -204,6 +204,12 @@ impl Resolution {
         Err(Failure::new(FailureKind::Refused, message).with_hint(self.review_hint()))
     }
 
+    /// Returns how many more pods may be missing until the node is uncordoned.
+    pub fn announced_shortfall(&self) -> usize {
+        let Some(after) = self.ready_while_cordoned else { return 0 };
+        usize::try_from(self.healthy.unwrap_or(0) - after).unwrap_or(0).max(1)
+    }
+
     /// Returns the hint for a remedy that did not go as planned.
     pub fn review_hint(&self) -> String {
         let command = match self.targets.first() {

@@ -25,11 +25,15 @@ pub(crate) fn plan(node: &NodeName) -> Step {
     let what = format!("wait for the applications that ran on {node} to regain their Ready pod count");
     let command = cmd!("kubectl get deployments,statefulsets,daemonsets -A; kubectl get endpointslices -A");
     Step {
-        // Leave enough time for the step's internal timeout to expire first.
-        timeout: recovery_timeout(MAX_STARTUP_TIME) + MAX_STARTUP_TIME,
+        timeout: step_timeout(),
         may_skip: true,
         ..Step::for_node(StepKind::WorkloadRecovery, node, what, command)
     }
+}
+
+/// Leaves enough time for the step's internal timeout to expire first.
+pub(crate) fn step_timeout() -> Duration {
+    recovery_timeout(MAX_STARTUP_TIME) + MAX_STARTUP_TIME
 }
 
 /// Plans a single workload recovery step for several nodes.
@@ -164,6 +168,15 @@ async fn handle_timeout(ctx: &StepContext, gate: Gate) -> StepResult {
     Ok(if is_accepted { Outcome::Done(lines.join("; ")) } else { Outcome::Warned(lines.join("; ")) })
 }
 
+/// Returns how many pods of an application may be left waiting for a cordoned node.
+fn tolerated_displacement(ctx: &StepContext) -> usize {
+    match &ctx.shared.plan.resolve {
+        Some(remedy) => remedy.announced_shortfall(),
+        None if is_last_and_stays_cordoned(ctx) => usize::MAX,
+        None => 0,
+    }
+}
+
 /// Returns whether this is the run's last node and it stays cordoned, after a drain or because it was already
 /// cordoned.
 ///
@@ -186,7 +199,7 @@ async fn find_shortfalls(
     before: &[AppBefore],
 ) -> Result<(Vec<Offender>, Vec<String>), Failure> {
     let cluster = ctx.cluster();
-    let is_last = is_last_and_stays_cordoned(ctx);
+    let may_be_displaced = tolerated_displacement(ctx);
     let mut unschedulable = Vec::new();
     let namespaces: BTreeSet<&Text> = before.iter().map(|entry| &entry.app.namespace).collect();
 
@@ -221,7 +234,7 @@ async fn find_shortfalls(
 
             let ready = pods.ready.len();
             let unplaced = pods.unready.iter().filter(|pod| pod.unschedulable_reason().is_some()).count();
-            if ready < needed && is_last && ready + unplaced >= needed {
+            if ready < needed && ready + unplaced.min(may_be_displaced) >= needed {
                 unschedulable.push(format!("{} ({ready}/{needed} pods Ready)", entry.app));
             } else if ready < needed {
                 let failure = size.and_then(|size| size.failure.as_deref());

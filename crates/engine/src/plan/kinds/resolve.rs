@@ -1,5 +1,6 @@
 //! Plans the steps for resolving a blocking PodDisruptionBudget.
 
+use crate::step::workload_recovery::step_timeout;
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{DrainOptions, Remedy, Resolution, Step, StepKind, cmd};
 use std::time::Duration;
@@ -59,6 +60,6 @@ pub(super) fn steps(resolution: &Resolution, options: &DrainOptions) -> Vec<Step
     vec![
         diagnose,
         apply,
-        Step { may_skip: true, ..step(StepKind::WorkloadRecovery, what, command, WAIT_TIMEOUT) },
+        Step { may_skip: true, ..step(StepKind::WorkloadRecovery, what, command, step_timeout()) },
     ]
 }

@@ -100,6 +100,7 @@ pub(crate) async fn diagnose(ctx: &StepContext) -> StepResult {
     let items: Vec<String> =
         analysis.findings.iter().map(pitstop_domain::remedy::BlockFinding::summary).collect();
     ctx.progress(Progress { text: analysis.summary.clone(), items, ..Progress::default() });
+    recovery::record_baseline(ctx, &facts)?;
     if !analysis.is_blocked {
         return Ok(Outcome::Done(analysis.summary));
     }
