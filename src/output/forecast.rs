@@ -172,7 +172,7 @@ impl PodJson {
         let (expected, budget, reason) = match &pod.expectation {
             Expectation::Moves => ("moves", None, None),
             Expectation::Stays => ("stays", None, None),
-            Expectation::Waits { budget, why: reason } => ("waits", Some(budget), Some(reason)),
+            Expectation::Waits { budget, why: reason } => ("waits", budget.as_ref(), Some(reason)),
             Expectation::Blocked { budget, why: reason, .. } => ("blocked", budget.as_ref(), Some(reason)),
             Expectation::Unclear { budget, why: reason } => ("unclear", budget.as_ref(), Some(reason)),
         };

@@ -210,7 +210,7 @@ fn count_evictions(forecast: &DrainForecast) -> String {
     let evicted = pluralize(count(|expected| *expected != Expectation::Stays).saturating_sub(awaited), "pod");
     let delays = join_counts([
         (count(|expected| matches!(expected, Expectation::Blocked { .. })), "blocked"),
-        (count(|expected| matches!(expected, Expectation::Waits { .. })), "delayed by a PDB"),
+        (count(|expected| matches!(expected, Expectation::Waits { .. })), "delayed"),
         (count(|expected| matches!(expected, Expectation::Unclear { .. })), "unknown"),
     ]);
     delays.map_or_else(

@@ -3,7 +3,7 @@
 
 use super::Cluster;
 use super::request::{core_path, path};
-use super::shapes::{ConfigurationWire, Items, KubeObject};
+use super::shapes::{ConfigurationWire, Items, KubeObject, WebhookRule, WebhookWire};
 use crate::{Error, Result};
 use futures::future::try_join_all;
 use pitstop_domain::WebhookBackends;
@@ -23,11 +23,15 @@ impl Cluster {
         }
 
         let started = Instant::now();
-        let (mut services, mutating) = futures::try_join!(
-            self.list_webhook_services("list validating webhooks", "validatingwebhookconfigurations"),
-            self.list_webhook_services("list mutating webhooks", "mutatingwebhookconfigurations"),
+        let (mut webhooks, mutating) = futures::try_join!(
+            self.list_webhooks("list validating webhooks", "validatingwebhookconfigurations"),
+            self.list_webhooks("list mutating webhooks", "mutatingwebhookconfigurations"),
         )?;
-        services.extend(mutating);
+        webhooks.extend(mutating);
+        let covers_evictions = webhooks.iter().flat_map(|webhook| &webhook.rules).any(matches_evictions);
+        let services = webhooks.into_iter().filter_map(|webhook| webhook.client_config.service);
+        let services: BTreeSet<WebhookService> =
+            services.map(|service| (service.namespace, service.name)).collect();
 
         let selectors = services.iter().map(|(namespace, name)| async move {
             let target = format!("{namespace}/{name}");
@@ -39,23 +43,26 @@ impl Cluster {
             )
         });
 
-        let admission = WebhookBackends::new(try_join_all(selectors).await?.into_iter().flatten());
+        let mut admission = WebhookBackends::new(try_join_all(selectors).await?.into_iter().flatten());
+        admission.covers_evictions = covers_evictions;
         self.inner.cache.admission.set(started, Some(admission.clone()));
         Ok(admission)
     }
 
-    async fn list_webhook_services(
-        &self,
-        op: &'static str,
-        plural: &str,
-    ) -> Result<BTreeSet<WebhookService>> {
+    async fn list_webhooks(&self, op: &'static str, plural: &str) -> Result<Vec<WebhookWire>> {
         let url = path(&["apis", "admissionregistration.k8s.io", "v1", plural]);
         let list = self.get_opt::<Items<ConfigurationWire>>(op, "", url).await?;
         // If the API is not served, there are no webhooks.
-        let webhooks = list.into_iter().flat_map(|list| list.items).flat_map(|item| item.webhooks);
-        let services = webhooks.filter_map(|webhook| webhook.client_config.service);
-        Ok(services.map(|service| (service.namespace, service.name)).collect())
+        Ok(list.into_iter().flat_map(|list| list.items).flat_map(|item| item.webhooks).collect())
     }
+}
+
+fn matches_evictions(rule: &WebhookRule) -> bool {
+    // A bare `*` excludes subresources.
+    let is_eviction =
+        |resource: &String| matches!(resource.split_once('/'), Some(("pods" | "*", "eviction" | "*")));
+    rule.api_groups.iter().any(|group| matches!(group.as_str(), "" | "*"))
+        && rule.resources.iter().any(is_eviction)
 }
 
 #[derive(Default, Deserialize)]

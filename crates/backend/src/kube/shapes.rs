@@ -193,4 +193,8 @@ pub(super) struct ServiceName {
 pub(super) struct WebhookRule {
     #[serde(deserialize_with = "nullable")]
     pub api_versions: Vec<String>,
+    #[serde(deserialize_with = "nullable")]
+    pub api_groups: Vec<String>,
+    #[serde(deserialize_with = "nullable")]
+    pub resources: Vec<String>,
 }

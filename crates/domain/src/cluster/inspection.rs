@@ -21,6 +21,49 @@ pub enum Hazard {
     Inconclusive(String),
 }
 
+/// The response of admission control to the dry run of an eviction, in its own words.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum EvictionAnswer {
+    Admitted,
+    /// An operator refuses the eviction, and moves the pod in response to it.
+    Moving(String),
+    Refused(String),
+}
+
+impl EvictionAnswer {
+    /// No status code distinguishes the two kinds of refusal.
+    pub fn of_refusal(source: &str, message: &str) -> Self {
+        const MOVING: [&str; 3] = ["triggered evacuation", "evacuation in progress", "will be rolled"];
+        let lowercase = message.to_lowercase();
+        if MOVING.iter().any(|phrase| lowercase.contains(phrase)) {
+            Self::Moving(format!("{source} moves it instead (dry run: {message})"))
+        } else {
+            Self::Refused(format!("{source} refuses it: {message}"))
+        }
+    }
+
+    pub fn refusal(&self) -> Option<&str> {
+        match self {
+            Self::Admitted => None,
+            Self::Moving(text) | Self::Refused(text) => Some(text),
+        }
+    }
+}
+
+/// The result of the dry runs, which are made only if a webhook covers evictions.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct EvictionAnswers {
+    pub pods: BTreeMap<PodKey, EvictionAnswer>,
+    /// A sentence on why some pods have no answer.
+    pub note: Option<String>,
+}
+
+impl EvictionAnswers {
+    pub fn admit(&self, pod: &PodKey) -> bool {
+        self.pods.get(pod) == Some(&EvictionAnswer::Admitted)
+    }
+}
+
 /// The pod that an owner would create now in place of a running one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewPod {
@@ -47,6 +90,7 @@ pub struct Inspection {
     pub hazards: BTreeMap<PodKey, Hazard>,
     /// The UIDs of the StatefulSets with `podManagementPolicy: Parallel`.
     pub parallel_sets: BTreeSet<Text>,
+    pub evictions: EvictionAnswers,
     pub new_pods: BTreeMap<PodKey, NewPod>,
     /// Whether each claim that was read, by namespace and name, can be used on only one node at a time.
     pub single_node_claims: BTreeMap<(Text, Text), bool>,

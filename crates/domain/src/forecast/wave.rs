@@ -11,12 +11,17 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WebhookBackends {
     services: Vec<(String, BTreeMap<String, String>)>,
+    /// Whether a webhook is called for evictions.
+    pub covers_evictions: bool,
 }
 
 impl WebhookBackends {
     /// Creates the set from each Service's namespace and selector. Services without a selector are ignored.
     pub fn new(services: impl IntoIterator<Item = (String, BTreeMap<String, String>)>) -> Self {
-        Self { services: services.into_iter().filter(|(_, labels)| !labels.is_empty()).collect() }
+        Self {
+            services: services.into_iter().filter(|(_, labels)| !labels.is_empty()).collect(),
+            covers_evictions: false,
+        }
     }
 
     fn contains(&self, pod: &PodRow) -> bool {

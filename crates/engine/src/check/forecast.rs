@@ -151,7 +151,12 @@ pub(crate) async fn forecast_inspecting(
         _ => inspect(cluster, &pods, inspected, options).await?,
     };
     cluster.inspect_namespaces(&mut inspection, &pods).boxed().await?;
-    notes.extend_from_slice(&inspection.notes);
+    if admission.covers_evictions && !options.disable_eviction {
+        let rows = pods_to_inspect(&pods, inspected, options);
+        let evicted: Vec<_> = rows.into_iter().filter(PodRow::is_active).map(|pod| pod.key).collect();
+        inspection.evictions = cluster.try_evictions(&evicted).boxed().await?;
+    }
+    notes.extend(inspection.notes.iter().chain(&inspection.evictions.note).cloned());
 
     let mut state = ClusterState::from_nodes(nodes);
     state.set_pods(pods);
@@ -334,7 +339,9 @@ pub fn describe_pod(pod: &Forecast) -> String {
     match (&pod.class, &pod.expectation) {
         (PodClass::Skip(reason), _) => format!("stays: {}", reason.join("; ")),
         (PodClass::Refuse(reason), _) => format!("refused: {}", reason.join("; ")),
-        (_, Expectation::Waits { budget, why: reason }) => format!("waits for PDB {budget}: {reason}"),
+        (_, Expectation::Waits { budget, why: reason }) => {
+            format!("waits{}{reason}", budget_clause(budget, " for"))
+        }
         (_, Expectation::Blocked { budget, why: reason, helps }) => {
             let wait = match helps {
                 None => "waiting will not help".to_owned(),

@@ -109,7 +109,7 @@ pub(crate) fn pod_delays(roll: &Roll, forecast: &DrainForecast) -> BTreeMap<Node
 
             let mut evicted_after = Duration::ZERO;
             // A PDB allows the next eviction when the previous replacement is Ready.
-            if let Expectation::Waits { budget, .. } = &pod.expectation {
+            if let Expectation::Waits { budget: Some(budget), .. } = &pod.expectation {
                 let queue = queues.entry(budget).or_default();
                 *queue += start;
                 evicted_after = *queue;

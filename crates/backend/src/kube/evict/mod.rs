@@ -1,5 +1,7 @@
 //! Evicts and deletes pods with a UID precondition, preserving the details of the server's response.
 
+mod dry_run;
+
 use super::request::{ApiRequest, WRITE_HEDGE_DELAY, core_path};
 use super::shapes::KubeObject;
 use super::{Cluster, Eviction, RefusalClass};

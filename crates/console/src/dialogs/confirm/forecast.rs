@@ -36,6 +36,8 @@ pub struct DrainSummary {
     pub skipped: usize,
     /// The number of pods that must wait for each PDB, with the reason.
     pub waiting: BTreeMap<BudgetKey, (usize, String)>,
+    /// Pods that an operator moves instead, with its webhook's response.
+    pub handed_over: Vec<(PodKey, String)>,
     /// The number of pods that each PDB blocks, with the reason and whether waiting helps.
     pub blocked: BTreeMap<BudgetKey, (usize, String)>,
     /// Whether some blocked pod stays blocked however long the drain waits.
@@ -81,7 +83,7 @@ impl DrainSummary {
         }
 
         let waits: usize = self.waiting.values().map(|(pods, _)| pods).sum();
-        let moves = self.evictable + waits + self.unclear.len();
+        let moves = self.evictable + waits + self.handed_over.len() + self.unclear.len();
         let mut text = format!("evicts {}, skips {}", pluralize(moves, "pod"), self.skipped);
         let blocked: usize = self.blocked.values().map(|(pods, _)| pods).sum::<usize>() + self.refused.len();
         if blocked > 0 {
@@ -155,6 +157,7 @@ impl DrainSummary {
         }
         facts.extend(truncated_facts(FactTone::Attention, "uncertain", &format_pods(&self.unclear)));
 
+        facts.extend(truncated_facts(FactTone::Attention, "delayed", &format_pods(&self.handed_over)));
         for (budget, (pods, reason)) in &self.waiting {
             let text = format!("{} will wait for PDB {budget}: {reason}", pluralize(*pods, "pod"));
             facts.push(Fact::with_tone(FactTone::Attention, "delayed", text));
@@ -220,7 +223,8 @@ impl DrainSummary {
         match expected.expectation {
             Expectation::Moves => self.evictable += usize::from(expected.class != PodClass::Awaited),
             Expectation::Stays => self.skipped += 1,
-            Expectation::Waits { budget, why: reason } => {
+            Expectation::Waits { budget: None, why } => self.handed_over.push((expected.pod.clone(), why)),
+            Expectation::Waits { budget: Some(budget), why: reason } => {
                 let (pods, last_reason) = self.waiting.entry(budget).or_default();
                 *pods += 1;
                 *last_reason = reason;

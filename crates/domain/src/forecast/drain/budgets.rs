@@ -95,8 +95,14 @@ impl<'a> BudgetModel<'a> {
         self.covering(pod).next().is_some()
     }
 
-    /// Simulates an eviction request, and updates the PDB's counts if it is allowed.
-    pub(super) fn try_evict(&mut self, pod: &PodRow, is_ready: bool) -> Result<(), BlockReason> {
+    /// Simulates an eviction request, and updates the PDB's counts if it is allowed. `is_admitted` means
+    /// that a dry run has passed the webhooks.
+    pub(super) fn try_evict(
+        &mut self,
+        pod: &PodRow,
+        is_ready: bool,
+        is_admitted: bool,
+    ) -> Result<(), BlockReason> {
         // A pod that became Ready during the simulation is no longer Pending.
         let has_started = is_ready && !pod.ready && pod.is_active();
         if !is_subject_to_budgets(pod) && !has_started {
@@ -104,8 +110,8 @@ impl<'a> BudgetModel<'a> {
         }
 
         let all = self.cluster.pods().rows().values();
-        if let Some(operator) =
-            Operator::from_labels(&pod.labels).filter(|operator| operator.intercepts_evictions(all))
+        if let Some(operator) = Operator::from_labels(&pod.labels)
+            .filter(|operator| !is_admitted && operator.intercepts_evictions(all))
         {
             self.is_uncertain = true;
             let budget = self.covering(pod).next().map(|state| state.row.key.clone());

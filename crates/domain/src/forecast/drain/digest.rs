@@ -79,7 +79,13 @@ pub fn digest(
     }
 
     if let DrainVerdict::Waits { on } = &verdict {
-        add("Waits for", vec![format!("PDB {}", abbreviate(on, 2))]);
+        let mut awaited = Vec::from_iter((!on.is_empty()).then(|| format!("PDB {}", abbreviate(on, 2))));
+        for pod in &pods {
+            if let super::Expectation::Waits { budget: None, why } = &pod.expectation {
+                awaited.push(format!("{}: {why}", pod.pod));
+            }
+        }
+        add("Waits for", awaited);
     }
 
     let mut minor = Vec::new();

@@ -104,8 +104,8 @@ impl<'a> ForecastInput<'a> {
 pub enum Expectation {
     /// The pod can be evicted immediately, because its PDB allows it or none applies.
     Moves,
-    /// The pod can be evicted once its PDB allows another disruption.
-    Waits { budget: BudgetKey, why: String },
+    /// The pod can be evicted once its PDB allows another disruption, or its operator moves it.
+    Waits { budget: Option<BudgetKey>, why: String },
     /// The pod cannot be evicted unless something changes.
     Blocked {
         /// The blocking PDB, or `None` if the cause is something else.

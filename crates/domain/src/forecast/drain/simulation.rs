@@ -234,7 +234,11 @@ impl<'a> DrainSimulation<'a> {
         let is_ready = self.is_ready(target.id);
         match target.class {
             PodClass::Evict if !self.options.disable_eviction => {
-                return self.budgets.try_evict(target.row, is_ready);
+                return self.budgets.try_evict(
+                    target.row,
+                    is_ready,
+                    self.input.inspection.evictions.admit(&target.row.key),
+                );
             }
             PodClass::Evict if is_ready => self.budgets.record_lost(target.row),
             _ => {}

@@ -6,6 +6,7 @@ use super::{Expectation, Forecast, ForecastInput, Replacement};
 use crate::base::ids::{BudgetKey, NodeName, PodKey};
 use crate::base::text::{abbreviate, join, pluralize};
 use crate::base::time::format_duration;
+use crate::cluster::inspection::EvictionAnswer;
 use crate::cluster::node::{OUT_OF_SERVICE, Readiness};
 use crate::cluster::operators::{AllowsEviction, BudgetManager, Operator, Release, find_budget_manager};
 use crate::cluster::pod::PodRow;
@@ -66,7 +67,7 @@ pub enum DrainVerdict {
     /// Every pod can be evicted immediately.
     #[default]
     Finishes,
-    /// The drain finishes, but some evictions wait for these PDBs.
+    /// The drain finishes, but some evictions wait for these PDBs or, without any, for an operator.
     Waits { on: Vec<BudgetKey> },
     /// The drain cannot finish unless something changes.
     Blocked { by: Vec<DrainBlock> },
@@ -79,6 +80,7 @@ impl DrainVerdict {
     pub fn describe(&self) -> String {
         match self {
             Self::Finishes => "will finish".to_owned(),
+            Self::Waits { on } if on.is_empty() => "will finish after waiting for an operator".to_owned(),
             Self::Waits { on } => format!("will finish after waiting for {}", join(on, ", ")),
             Self::Blocked { by } => format!("will not finish: {}", summarize_blocks(by)),
             Self::Unclear { why } => format!("unknown: {}", why.join("; ")),
@@ -92,13 +94,13 @@ impl DrainVerdict {
     /// Combines the verdicts of several drains into the most severe one, merging the details of that
     /// severity.
     pub fn combine<'v>(verdicts: impl IntoIterator<Item = &'v DrainVerdict>) -> DrainVerdict {
-        let mut on = BTreeSet::new();
+        let mut on: Option<BTreeSet<BudgetKey>> = None;
         let mut by = Vec::new();
         let mut why = Vec::new();
         for verdict in verdicts {
             match verdict {
                 Self::Finishes => {}
-                Self::Waits { on: items } => on.extend(items.iter().cloned()),
+                Self::Waits { on: items } => on.get_or_insert_default().extend(items.iter().cloned()),
                 Self::Blocked { by: items } => by.extend(items.iter().cloned()),
                 Self::Unclear { why: items } => why.extend(items.iter().cloned()),
             }
@@ -107,12 +109,12 @@ impl DrainVerdict {
     }
 
     /// Returns the most severe verdict that has any details.
-    fn most_severe(on: BTreeSet<BudgetKey>, by: Vec<DrainBlock>, why: Vec<String>) -> Self {
+    fn most_severe(on: Option<BTreeSet<BudgetKey>>, by: Vec<DrainBlock>, why: Vec<String>) -> Self {
         if !by.is_empty() {
             Self::Blocked { by }
         } else if !why.is_empty() {
             Self::Unclear { why }
-        } else if !on.is_empty() {
+        } else if let Some(on) = on {
             Self::Waits { on: on.into_iter().collect() }
         } else {
             Self::Finishes
@@ -197,8 +199,10 @@ pub(super) fn merge<'a>(
             let merged = merge_replacements(&all);
             let stranded = stranded.get(&pod.row.key).filter(|_| merged == Replacement::Elsewhere);
             let replacement = stranded.cloned().unwrap_or(merged);
-            let expectation = termination_expectation(input, options, pod.row, &pod.class)
-                .unwrap_or_else(|| merge_expectations(input, &all));
+            let termination = termination_expectation(input, options, pod.row, &pod.class);
+            let answer = input.inspection.evictions.pods.get(&pod.row.key);
+            let answer = answer.filter(|_| termination.is_none() && pod.class == PodClass::Evict);
+            let expectation = termination.unwrap_or_else(|| merge_expectations(input, &all));
             let replacement = match (replacement, &expectation) {
                 // It is unknown whether the pod is evicted at all.
                 (Replacement::Nowhere { why, .. }, Expectation::Unclear { .. }) => {
@@ -206,10 +210,24 @@ pub(super) fn merge<'a>(
                 }
                 (other, _) => other,
             };
+            let expectation = with_answer(expectation, answer);
             let victims = all.into_iter().flat_map(|scenario| scenario.victims).collect();
             MergedPod { row: pod.row, class: pod.class.clone(), expectation, replacement, victims }
         })
         .collect()
+}
+
+/// Corrects what the PDBs predict by the dry run, because a webhook sees the eviction first.
+fn with_answer(expectation: Expectation, answer: Option<&EvictionAnswer>) -> Expectation {
+    match (answer, expectation) {
+        (None | Some(EvictionAnswer::Admitted), expectation) => expectation,
+        (Some(EvictionAnswer::Moving(why)), _) => Expectation::Waits { budget: None, why: why.clone() },
+        (Some(EvictionAnswer::Refused(refusal)), Expectation::Blocked { budget, why, helps }) => {
+            Expectation::Blocked { budget, why: format!("{why}; also, {refusal}"), helps }
+        }
+        // The refusal may be temporary, so the drain still tries.
+        (Some(EvictionAnswer::Refused(why)), _) => Expectation::Unclear { budget: None, why: why.clone() },
+    }
 }
 
 /// Says what an exhausted PDB is waiting for if its status counts fewer healthy pods than there are. The
@@ -276,7 +294,7 @@ fn merge_expectations(input: &ForecastInput<'_>, scenarios: &[SimulatedPod<'_>])
                     }
                     other => describe_block(other, &[]),
                 };
-                Expectation::Waits { budget, why }
+                Expectation::Waits { budget: Some(budget), why }
             })
         }
         Some(_) => Expectation::Moves,
@@ -302,8 +320,9 @@ fn data_safety_expectation(scenarios: &[SimulatedPod<'_>], is_evicted: bool) -> 
 /// simulation, so it is cheap enough for every pod of a cluster.
 pub fn permanent_block(cluster: &ClusterState, pod: &PodRow) -> Option<(BudgetKey, String)> {
     let assumption = super::simulation::Assumption { recovers: true, preference: super::PREFERENCES[0] };
-    let block =
-        super::budgets::BudgetModel::new(cluster, [pod], assumption).try_evict(pod, pod.ready).err()?;
+    let block = super::budgets::BudgetModel::new(cluster, [pod], assumption)
+        .try_evict(pod, pod.ready, false)
+        .err()?;
     let is_permanent = match block {
         BlockReason::MultipleBudgets(_) => true,
         BlockReason::Never(..) => {
@@ -332,7 +351,7 @@ fn release_expectation(cluster: &ClusterState, pod: &PodRow, block: &BlockReason
     let neighbors = cluster.pods().in_namespace(&pod.key.namespace).map(|pod| &**pod);
     let BudgetManager { allows, description: why, .. } = find_budget_manager(pod, neighbors)?;
     match allows {
-        AllowsEviction::Automatically => Some(Expectation::Waits { budget: key.clone(), why }),
+        AllowsEviction::Automatically => Some(Expectation::Waits { budget: Some(key.clone()), why }),
         AllowsEviction::Conditionally => Some(Expectation::Unclear { budget: Some(key.clone()), why }),
         AllowsEviction::Never => Some(Expectation::Blocked { budget: Some(key.clone()), why, helps: None }),
         AllowsEviction::PerBudget => None,
@@ -439,13 +458,13 @@ pub(super) fn node_verdict(
         return DrainVerdict::Unclear { why: vec![format!("node {node} not found")] };
     }
 
-    let mut on = BTreeSet::new();
+    let mut on: Option<BTreeSet<BudgetKey>> = None;
     let mut by = Vec::new();
     let mut uncertainties = Vec::new();
     for pod in pods {
         match &pod.expectation {
             Expectation::Moves | Expectation::Stays => {}
-            Expectation::Waits { budget, .. } => drop(on.insert(budget.clone())),
+            Expectation::Waits { budget, .. } => on.get_or_insert_default().extend(budget.clone()),
             Expectation::Blocked { budget, why, helps } => by.push(DrainBlock {
                 pod: pod.pod.clone(),
                 budget: budget.clone(),

@@ -5,6 +5,7 @@ use super::{ForecastInput, has_daemonset};
 use crate::base::ids::{NodeName, Text};
 use crate::base::time::format_duration;
 use crate::cluster::inspection::Hazard;
+use crate::cluster::operators::Release;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::forecast::options::DrainOptions;
@@ -105,6 +106,12 @@ pub(super) fn for_pod(
     warnings.extend(pod.replacement.warning().map(|text| WarningKind::Replacement.with(text)));
     if let Some(Hazard::Inconclusive(why)) = input.inspection.hazards.get(&row.key) {
         warnings.push(WarningKind::Doubt.with(format!("its replacement may not start: {why}")));
+    }
+
+    // This operator protects a pod only by refusing its eviction.
+    let interceptor = row.operator().filter(|operator| operator.release == Release::OnRequest);
+    if let Some(operator) = interceptor.filter(|_| input.inspection.evictions.admit(&row.key)) {
+        warnings.push(WarningKind::Outage.with(operator.loss));
     }
 
     let revision = input.inspection.new_pods.get(&row.key).and_then(|new| new.revision.as_ref());
