@@ -10,6 +10,7 @@ mod protections;
 mod recheck;
 mod recommended;
 mod safety;
+mod webhooks;
 
 use fixture::{Fixture, assert_done, outcome, run_to_end};
 use pitstop::domain::base::ids::NodeName;

@@ -33,6 +33,8 @@ enum_table! {
         Stranded => ("D12", "a pod is stranded on a dead node"),
         /// The pod runs to completion, and an eviction would discard its work.
         RunningJob => ("D13", "the pod runs until its work is done"),
+        /// A dry run of the eviction did not get past admission control.
+        Webhook => ("D14", "the eviction is intercepted"),
     }
 
     /// Returns the columns of the table: code, description.

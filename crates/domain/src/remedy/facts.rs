@@ -13,6 +13,7 @@ use crate::base::time::Stamp;
 use crate::cluster::apps::AppPods;
 use crate::cluster::budget::{Amount, BudgetConstraint, BudgetRow};
 use crate::cluster::feed::TableKind;
+use crate::cluster::inspection::{EvictionAnswer, EvictionAnswers};
 use crate::cluster::member::Membership;
 use crate::cluster::node::{NodeRow, Readiness};
 use crate::cluster::operators::Operator;
@@ -166,6 +167,7 @@ pub struct BudgetFacts {
     /// The custom resource that the pods to move belong to. It is read only for a full diagnosis.
     pub owner: Option<OwnerStatus>,
     pub membership: Membership,
+    pub evictions: EvictionAnswers,
     pub nodes: Fetched<Table<NodeRow>>,
     /// The time since the kube-controller-manager, which computes every PDB's status, last renewed its lease.
     pub controller_lease_age: Fetched<Duration>,
@@ -209,6 +211,7 @@ impl BudgetFacts {
             workloads: Err(unread()),
             owner: None,
             membership: Membership::default(),
+            evictions: EvictionAnswers::default(),
             nodes: match cluster.failure(TableKind::Nodes) {
                 Some(failure) if !cluster.was_listed(TableKind::Nodes) => Err(failure.to_line()),
                 _ => Ok(cluster.nodes.clone()),
@@ -291,6 +294,12 @@ impl BudgetFacts {
     /// Returns the pods that need to be evicted.
     pub fn targets(&self) -> impl Iterator<Item = &CoveredPod> {
         self.pods.iter().filter(|pod| pod.is_target)
+    }
+
+    /// Returns the response for a target whose eviction a webhook refuses. One that will not move comes first.
+    pub(super) fn interception(&self) -> Option<&EvictionAnswer> {
+        let answers = self.targets().filter_map(|pod| self.evictions.pods.get(&pod.row.key));
+        answers.filter(|it| it.refusal().is_some()).max_by_key(|it| matches!(it, EvictionAnswer::Refused(_)))
     }
 
     /// Returns the workload that owns the covered pods, or `None` unless exactly one is known.

@@ -93,6 +93,7 @@ pub fn facts(demand: BudgetConstraint, replicas: i32) -> BudgetFacts {
         workloads: Ok(vec![deployment(replicas)]),
         owner: None,
         membership: crate::cluster::member::Membership::default(),
+        evictions: crate::cluster::inspection::EvictionAnswers::default(),
         nodes: Ok(nodes),
         controller_lease_age: Ok(Duration::from_secs(2)),
         is_namespace_terminating: Ok(false),

@@ -1,6 +1,6 @@
 //! Selects the one remedy that every front end recommends.
 
-use super::{Analysis, Offer, Remedy};
+use super::{Analysis, BlockClass, Offer, Remedy};
 use crate::cluster::owner_status::{OwnerHealth, OwnerStatus};
 use crate::cmd;
 use crate::health::gate::GateId;
@@ -109,6 +109,10 @@ impl Analysis {
     }
 
     fn least_harmful(&self) -> Option<(&Offer, String)> {
+        if self.findings.iter().any(|finding| finding.class == BlockClass::Webhook) {
+            return None;
+        }
+
         let allowed = || self.offers.iter().filter(|offer| self.objection_to(offer).is_none());
         let rated = || allowed().filter_map(|offer| Some((offer, offer.harm()?)));
         let (best, harm) = rated().min_by_key(|(offer, harm)| {

@@ -11,7 +11,7 @@ pub(super) const OPERATORS: &[Operator] = &[
         labels: &[("kubevirt.io", "virt-launcher")],
         cluster_label: "vm.kubevirt.io/name",
         release: Release::OnRequest,
-        when: "after the virtual machine has migrated; the rejected eviction triggers the live migration",
+        when: "after the virtual machine has migrated; the rejected eviction triggers the live migration, if one is possible",
         loss: "the virtual machine is shut down instead of migrated",
         is_node_bound: false,
         commands: &[

@@ -6,6 +6,7 @@ use super::managers::primary_role;
 use crate::base::text::{abbreviate, join, pluralize};
 use crate::base::time::format_duration;
 use crate::cluster::budget::{Amount, BudgetConstraint, UnhealthyPolicy};
+use crate::cluster::inspection::EvictionAnswer;
 use crate::cluster::node::NodeRow;
 use crate::cluster::operators::{AllowsEviction, Operator, Release, find_budget_manager};
 use crate::cluster::outlook::{Fault, PodOutlook};
@@ -31,6 +32,7 @@ pub fn is_blocking(facts: &BudgetFacts) -> bool {
 fn is_refused(facts: &BudgetFacts, pod: &PodRow) -> bool {
     let covering: Vec<_> = std::iter::once(&facts.budget).chain(facts.overlapping(pod)).collect();
     eviction::check(pod, &covering).is_err()
+        || facts.evictions.pods.get(&pod.key).is_some_and(|it| it.refusal().is_some())
 }
 
 /// Returns whether the pod's eviction would be refused, or would not remove it.
@@ -50,6 +52,7 @@ pub fn detect(facts: &BudgetFacts) -> Vec<BlockFinding> {
         |rule: fn(&BudgetFacts) -> Option<BlockFinding>| is_exhausted.then(|| rule(facts)).flatten();
     let findings = [
         detect_non_pdb_block(facts),
+        detect_webhook(facts),
         detect_running_job(facts),
         detect_overlap(facts),
         if_exhausted(detect_uncomputed),
@@ -81,6 +84,7 @@ fn adjust_for_operator(findings: &mut [BlockFinding]) {
     let has_numeric_block =
         findings.iter().any(|one| matches!(one.class, BlockClass::StructuralZero | BlockClass::Uncomputed));
     findings.sort_by_key(|finding| match finding.class {
+        BlockClass::Webhook => 0,
         BlockClass::OperatorOwned if releases_automatically && has_numeric_block => 0,
         BlockClass::OperatorOwned | BlockClass::PinnedPod => 2,
         _ => 1,
@@ -105,9 +109,11 @@ pub(super) fn overdue_switchover(facts: &BudgetFacts) -> Option<Duration> {
 
 /// Whether waiting unblocks the PDB: the worst verdict among the causes of the block.
 fn verdict(facts: &BudgetFacts, findings: &[BlockFinding]) -> Waiting {
-    // A pod that has finished is not subject to any PDB.
-    if let Some(job) = findings.iter().find(|finding| finding.class == BlockClass::RunningJob) {
-        return job.waiting;
+    // A pod that has finished is not subject to any PDB, and neither is one that its operator moves.
+    if let Some(first) =
+        findings.iter().find(|it| matches!(it.class, BlockClass::RunningJob | BlockClass::Webhook))
+    {
+        return first.waiting;
     }
 
     let release = release(facts);
@@ -179,6 +185,12 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
     };
     let waiting = if starting.iter().any(is_in_doubt) { Waiting::MayHelp } else { Waiting::Helps };
     finding(BlockClass::Recovering, waiting, &brief, evidence)
+}
+
+fn detect_webhook(facts: &BudgetFacts) -> Option<BlockFinding> {
+    let answer = facts.interception()?;
+    let waiting = if matches!(answer, EvictionAnswer::Moving(_)) { Waiting::Helps } else { Waiting::MayHelp };
+    finding(BlockClass::Webhook, waiting, "refused by a webhook", vec![answer.refusal()?.to_owned()])
 }
 
 fn detect_running_job(facts: &BudgetFacts) -> Option<BlockFinding> {
@@ -364,7 +376,8 @@ pub(super) fn known_operator(facts: &BudgetFacts) -> Option<(&'static Operator, 
 
 fn detect_operator(facts: &BudgetFacts) -> Option<BlockFinding> {
     let known = known_operator(facts).map(|(operator, _)| operator);
-    let mut evidence: Vec<String> = known.map(Operator::describe).into_iter().collect();
+    let mut evidence: Vec<String> =
+        known.filter(|_| facts.interception().is_none()).map(Operator::describe).into_iter().collect();
     if release(facts) == Some(AllowsEviction::Never) {
         evidence.insert(0, "a single instance cannot switch over".to_owned());
     }

@@ -5,6 +5,7 @@ use super::{Condition, Diagnosis, Offer};
 use crate::base::selector::{Requirement, SelectorOperator};
 use crate::base::text::abbreviate;
 use crate::base::time::format_duration;
+use crate::cluster::inspection::EvictionAnswer;
 use crate::cluster::operators::{AllowsEviction, Operator, Release};
 use crate::cluster::owner_status::OwnerStatus;
 use crate::cluster::pod::PodRow;
@@ -30,9 +31,24 @@ const CONTROLLER_LABELS: [&str; 5] = [
 pub(super) fn safe_offers(diagnosis: &Diagnosis<'_>) -> Vec<Offer> {
     let is_wide = diagnosis.has_any(&[BlockClass::Overlap, BlockClass::WideSelector]);
     let mut offers = Vec::new();
-    offers.extend(diagnosis.has(BlockClass::OperatorOwned).then(|| offer_handover(diagnosis)));
+    if let Some(EvictionAnswer::Refused(_)) = diagnosis.facts.interception() {
+        offers.push(offer_webhook_review(diagnosis));
+    } else if diagnosis.has(BlockClass::OperatorOwned) {
+        offers.push(offer_handover(diagnosis));
+    }
     offers.extend((is_wide || has_unscalable_pods(diagnosis)).then(|| offer_narrow(diagnosis)));
     offers
+}
+
+fn offer_webhook_review(diagnosis: &Diagnosis<'_>) -> Offer {
+    let offer = Offer {
+        title: "resolve the reason for the refusal".to_owned(),
+        advice: Some("no change to a PDB gets an eviction past it".to_owned()),
+        ..Offer::new(Remedy::HandOver, "The drain retries the eviction until its timeout")
+    };
+    offer
+        .with_commands(diagnosis.facts.owner.as_ref().map(OwnerStatus::command))
+        .with_command(cmd!("kubectl get validatingwebhookconfigurations,mutatingwebhookconfigurations"))
 }
 
 /// Leads to the custom resource. A known operator adds its procedure, with its release condition and commands.

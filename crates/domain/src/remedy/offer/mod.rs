@@ -275,7 +275,18 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
     offers.extend(pods::offer_out_of_service(&diagnosis));
     offers.extend(manual::offer_last_resort(&diagnosis));
 
-    if facts.is_unprotected() || facts.targets().any(|pod| facts.dead_node_of(&pod.row).is_some()) {
+    if let Some(refusal) = facts.interception().and_then(|answer| answer.refusal()) {
+        for offer in offers.iter_mut().filter(|offer| offer.remedy.moves_pods()) {
+            offer.traps.insert(0, refusal.to_owned());
+        }
+    }
+    notes.extend(facts.evictions.note.clone());
+
+    if facts.is_unprotected() && diagnosis.has(BlockClass::Webhook) {
+        offers.retain(|offer| {
+            matches!(offer.remedy, Remedy::Wait | Remedy::HandOver | Remedy::SkipPod | Remedy::SkipNode)
+        });
+    } else if facts.is_unprotected() || facts.targets().any(|pod| facts.dead_node_of(&pod.row).is_some()) {
         // Neither eviction nor deletion terminates a pod on a dead node.
         offers.retain(|offer| {
             [Remedy::SkipPod, Remedy::SkipNode, Remedy::OutOfService, Remedy::ForceDelete]

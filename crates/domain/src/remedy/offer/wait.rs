@@ -25,6 +25,8 @@ pub(super) fn offer_wait(diagnosis: &Diagnosis<'_>) -> Offer {
         || diagnosis.has(BlockClass::RunningJob)
         || (diagnosis.has(BlockClass::Recovering) && !diagnosis.is_degraded());
     let advice = match operator {
+        _ if diagnosis.has(BlockClass::Webhook) => (met == Met::Yes && !diagnosis.is_degraded())
+            .then(|| "its operator moves the pod once a drain requests the eviction".to_owned()),
         Some(_) if overdue_switchover(diagnosis.facts).is_some() => None,
         // Only its own resources show whether the data is safe.
         Some(operator) if operator.release == Release::WhenDataIsSafe => {

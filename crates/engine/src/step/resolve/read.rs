@@ -61,6 +61,7 @@ pub async fn fetch_budget_facts(
     }
 
     facts.select(targets);
+    Box::pin(try_evictions(cluster, &mut facts, targets)).await?;
     for pod in &mut facts.pods {
         pod.pins = pinning_volumes(&pod.row, &state);
     }
@@ -70,6 +71,20 @@ pub async fn fetch_budget_facts(
     facts.cluster = has_full_state.map(|()| state.into());
     fetch_resource_versions(cluster, &mut facts).await?;
     Ok(facts)
+}
+
+/// Adds what webhooks respond to the evictions, which can make another node the blocked one.
+async fn try_evictions(cluster: &Cluster, facts: &mut BudgetFacts, targets: &Targets) -> Result<(), Error> {
+    let is_candidate = |pod: &&CoveredPod| {
+        let is_cordoned = facts.node_of(&pod.row).is_some_and(|node| node.cordoned);
+        let may_leave = pod.is_target || (is_cordoned && *targets == Targets::Inferred);
+        may_leave && pod.row.is_active() && facts.dead_node_of(&pod.row).is_none()
+    };
+    let pods: Vec<_> = facts.pods.iter().filter(is_candidate).map(|pod| pod.row.key.clone()).collect();
+
+    facts.evictions = cluster.try_evictions(&pods).await?;
+    facts.select(targets);
+    Ok(())
 }
 
 /// Lists the PDBs that block `node`, or else any cordoned or dead node.

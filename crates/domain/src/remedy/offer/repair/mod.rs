@@ -39,7 +39,8 @@ pub(super) fn offer_capacity(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Opt
     }
 
     let harm = least_harm(narrow);
-    let has_other_way = diagnosis.operator_in_charge().is_some() || diagnosis.has(BlockClass::RunningJob);
+    let has_other_way = diagnosis.operator_in_charge().is_some()
+        || diagnosis.has_any(&[BlockClass::RunningJob, BlockClass::Webhook]);
     if harm != Some(Harm::Brief) && !has_other_way {
         let repair = search::find(diagnosis, narrow)
             .or_else(|| replace_stranded(facts))

@@ -1,0 +1,57 @@
+//! A forecast and a diagnosis quote the webhook that would refuse an eviction, and evict nothing.
+
+use super::fixture::{APP, Fixture};
+use pitstop::domain::{DrainOptions, DrainVerdict, Remedy};
+use pitstop::engine::check::forecast::forecast;
+use pitstop_testkit::env::TestEnv;
+
+const MOVING: &str = "Eviction triggered evacuation of VMI shop/app";
+const REFUSED: &str = "the machine is not live-migratable";
+
+fn intercepted(fields: &str, message: &str, app: &str) -> (Fixture, String) {
+    let env = TestEnv::new(&format!(
+        "size = {{ control_planes = 1, workers = 3 }}\n\
+         workload = [{{ kind = 'StatefulSet', namespace = 'shop', name = 'app', replicas = 2, {fields} }}]\n\
+         webhook = [{{ name = 'example.net', message = '{message}', labels = {{ app = '{app}' }} }}]"
+    ));
+    let fixture = Fixture { env };
+    let node = fixture.cordon_node_of("shop", "app");
+    (fixture, node)
+}
+
+#[tokio::test(start_paused = true)]
+async fn forecast_follows_the_dry_run_unless_it_is_read_only() {
+    for (message, app) in [(MOVING, "app"), (REFUSED, "app"), (REFUSED, "another")] {
+        let (fixture, node) = intercepted("port = 80", message, app);
+        let pods = fixture.pods("shop", "app");
+        let cluster = &fixture.env.backends.cluster;
+        let nodes = [node.as_str().into()];
+
+        let asked = forecast(cluster, &nodes, &DrainOptions::default()).await.expect("a forecast");
+        match (asked.verdict(), message, app) {
+            (DrainVerdict::Waits { .. }, MOVING, _) | (DrainVerdict::Finishes, _, "another") => {}
+            (DrainVerdict::Unclear { why }, REFUSED, "app") => assert!(why[0].contains(REFUSED), "{why:?}"),
+            other => panic!("{other:?}"),
+        }
+        assert_eq!(asked.first_blocker(), None);
+        assert_eq!(fixture.pods("shop", "app"), pods);
+
+        let unasked =
+            forecast(&cluster.read_only(), &nodes, &DrainOptions::default()).await.expect("a forecast");
+        assert_eq!(unasked.verdict(), DrainVerdict::Finishes);
+        assert_eq!(unasked.notes.len(), asked.notes.len() + 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_is_recommended_only_if_the_operator_moves_the_pod() {
+    let machine = "budget = { min_available = 2 }, labels = { 'kubevirt.io' = 'virt-launcher' }";
+    for fields in ["port = 80", "budget = { min_available = 2 }", machine] {
+        for (message, remedy) in [(MOVING, Remedy::Wait), (REFUSED, Remedy::HandOver)] {
+            let (fixture, _) = intercepted(fields, message, "app");
+            let analysis = fixture.diagnose(APP).await;
+            assert_eq!(analysis.recommendation().map(|it| it.remedy), Some(remedy), "{fields}");
+            assert!(analysis.summary.contains(message), "{}", analysis.summary);
+        }
+    }
+}
