@@ -195,6 +195,12 @@ pub fn find_budget_manager<'a>(
     Some(BudgetManager { description, allows: AllowsEviction::Conditionally, is_known: false })
 }
 
+/// Returns the labels that select each row of the table.
+#[cfg(test)]
+pub(crate) fn sample_labels() -> impl Iterator<Item = &'static [(&'static str, &'static str)]> {
+    table::OPERATORS.iter().map(|operator| operator.labels)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

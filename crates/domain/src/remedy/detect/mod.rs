@@ -10,6 +10,7 @@ use crate::cluster::inspection::EvictionAnswer;
 use crate::cluster::node::NodeRow;
 use crate::cluster::operators::{AllowsEviction, Operator, Release, find_budget_manager};
 use crate::cluster::outlook::{Fault, PodOutlook};
+use crate::cluster::owner_status::OwnerHealth;
 use crate::cluster::pod::{PodPhase, PodRow};
 use crate::forecast::drain::verdict::drain_removes_unscalable;
 use crate::forecast::drain::{is_stranded, running_job};
@@ -127,7 +128,8 @@ fn verdict(facts: &BudgetFacts, findings: &[BlockFinding]) -> Waiting {
     });
 
     let waits_for_data = known_operator(facts).is_some_and(|(one, _)| one.release == Release::WhenDataIsSafe);
-    let best = if waits_for_data { Waiting::MayHelp } else { Waiting::Helps };
+    let is_unhealthy = facts.owner.as_ref().is_some_and(|owner| owner.health == OwnerHealth::Unhealthy);
+    let best = if waits_for_data || is_unhealthy { Waiting::MayHelp } else { Waiting::Helps };
     causes.max().unwrap_or(Waiting::MayHelp).max(best)
 }
 

@@ -7,7 +7,7 @@ use crate::base::text::abbreviate;
 use crate::base::time::format_duration;
 use crate::cluster::inspection::EvictionAnswer;
 use crate::cluster::operators::{AllowsEviction, Operator, Release};
-use crate::cluster::owner_status::OwnerStatus;
+use crate::cluster::owner_status::{OwnerHealth, OwnerStatus};
 use crate::cluster::pod::PodRow;
 use crate::cmd;
 use crate::remedy::Remedy;
@@ -66,6 +66,15 @@ fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
     };
 
     let is_alone = release(diagnosis.facts) == Some(AllowsEviction::Never);
+    // A procedure stops a member too.
+    if let Some(owner) = diagnosis.facts.owner.as_ref().filter(|it| it.health == OwnerHealth::Unhealthy) {
+        let title = format!("postpone the drain until {} {} has recovered", owner.key.kind, owner.key.name);
+        let advice = (!diagnosis.is_degraded()).then(|| "it may not survive the loss of a member".to_owned());
+        return Offer { title, advice, ..Offer::new(Remedy::HandOver, "Changes nothing") }
+            .with_command(owner.command())
+            .with_warning(operator.describe());
+    }
+
     let advice = diagnosis.operator_in_charge().map(|Operator { name, .. }| {
         if is_alone {
             format!("{name} cannot move its only instance without DOWNTIME; to avoid that, add a second one")
@@ -87,6 +96,7 @@ fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
         if is_alone { "use the operator's maintenance mode" } else { "use the operator's own procedure" };
     Offer { advice, title: title.to_owned(), ..Offer::new(Remedy::HandOver, effect) }
         .downtime_if(is_alone, "until the only instance is back")
+        .with_commands(diagnosis.facts.owner.iter().filter(|it| !it.is_healthy()).map(OwnerStatus::command))
         .with_commands(if is_alone {
             operator.downtime_commands(&pod.row)
         } else {

@@ -3,6 +3,7 @@
 use super::{Condition, Diagnosis, Met, Offer};
 use crate::base::text::prefixed;
 use crate::cluster::operators::Release;
+use crate::cluster::owner_status::OwnerHealth;
 use crate::remedy::class::{BlockClass, Waiting};
 use crate::remedy::detect::overdue_switchover;
 use crate::remedy::{Remedy, kubectl};
@@ -32,6 +33,10 @@ pub(super) fn offer_wait(diagnosis: &Diagnosis<'_>) -> Offer {
         Some(operator) if operator.release == Release::WhenDataIsSafe => {
             let command = diagnosis.targets().flat_map(|pod| operator.commands(&pod.row, None)).next();
             Some(operator.describe() + &prefixed("; to see what it waits for, run ", command))
+        }
+        // In an unhealthy system, the operator may have no member to move to.
+        Some(_) if diagnosis.facts.owner.as_ref().is_some_and(|it| it.health == OwnerHealth::Unhealthy) => {
+            None
         }
         Some(operator) => Some(operator.describe()),
         None => first_summary.filter(|_| is_passing).map(|finding| finding.class.description().to_owned()),

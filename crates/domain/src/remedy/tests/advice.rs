@@ -20,6 +20,28 @@ fn assert_recommends(facts: &BudgetFacts, remedy: Remedy, command: &str) {
     let recommended = analyze(facts).recommendation().unwrap();
     assert_eq!(recommended.remedy, remedy, "{recommended:?}");
     assert!(recommended.commands.iter().any(|it| it.contains(command)), "{recommended:?}");
+    assert_no_bypass_without_health(facts);
+}
+
+/// Repeats a case under an owner that is not known to be healthy, with each row of the operator table and none.
+#[track_caller]
+fn assert_no_bypass_without_health(case: &BudgetFacts) {
+    for labels in crate::cluster::operators::sample_labels().chain([&[][..]]) {
+        for health in [OwnerHealth::Unknown, OwnerHealth::Unhealthy] {
+            let owner =
+                OwnerStatus { key: key("example.net/v1", "Database", "orders"), health, text: String::new() };
+            let mut facts = BudgetFacts { owner: Some(owner), ..case.clone() };
+            for pod in facts.pods.iter_mut().map(|pod| &mut pod.row).chain(&mut facts.peers) {
+                *pod.labels = labels.iter().copied().chain([("app", "web")]).collect();
+            }
+
+            let advice = analyze(&facts).recommendation().unwrap();
+            assert!(!advice.remedy.moves_pods() || advice.remedy == Remedy::Surge, "{labels:?}: {advice:?}");
+            if (health, advice.remedy) == (OwnerHealth::Unhealthy, Remedy::HandOver) {
+                assert!(advice.commands.iter().all(|it| it.contains(" describe ")), "{labels:?}: {advice:?}");
+            }
+        }
+    }
 }
 
 fn without_other_nodes(mut facts: BudgetFacts) -> BudgetFacts {
