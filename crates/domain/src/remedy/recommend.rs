@@ -70,6 +70,11 @@ impl Analysis {
         Some(Recommendation { remedy: offer.remedy, action, reason, commands: self.commands_for(offer) })
     }
 
+    /// Returns whether `offer` puts data or a quorum at risk, beyond the effect that it states.
+    pub fn advises_against(&self, offer: &Offer) -> bool {
+        self.objection_to(offer).is_some() || offer.needs.risks.iter().any(|risk| !risk.applies_to_drain())
+    }
+
     fn available(&self) -> impl Iterator<Item = &Offer> {
         self.offers.iter().filter(|offer| offer.first_unmet().is_none() && self.objection_to(offer).is_none())
     }

@@ -20,6 +20,8 @@ use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::Line;
 
+/// The columns before the text of a menu entry.
+const MENU_INDENT: usize = 23;
 const MAX_EVIDENCE_LINES: usize = 5;
 
 /// Draws the remedy page, or a placeholder until the diagnosis arrives.
@@ -56,7 +58,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
             }
             selected_line = body.len() + page.at;
 
-            let lines = remedy_lines(style, &analysis.offers, page.at, max_width);
+            let lines = remedy_lines(style, analysis, page.at, max_width);
             count = lines.len();
             body.extend(lines);
             body.extend(remedy_details(style, analysis.offers.get(page.at), max_width));
@@ -140,8 +142,14 @@ fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize
         lines.extend(wrapped_lines(style, Tone::Good, &analysis.summary, max_width));
     }
 
-    let mut evidence_left = MAX_EVIDENCE_LINES;
+    let mut evidence_left = MAX_EVIDENCE_LINES.saturating_sub(lines.len()).max(1);
+    let reason = analysis.recommendation().map(|it| it.reason).unwrap_or_default();
     for (index, finding) in analysis.findings.iter().enumerate() {
+        // The owner's status has already introduced the operator.
+        if index > 0 && finding.class == BlockClass::OperatorOwned && analysis.owner.is_some() {
+            continue;
+        }
+
         let tone = if finding.waiting == Waiting::Never { Tone::Bad } else { Tone::Warn };
         let cause = match finding.class {
             BlockClass::StructuralZero => "The PDB requires all its pods".to_owned(),
@@ -156,7 +164,7 @@ fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize
         let head = if index == 0 { format!("{cause}. {waiting}") } else { cause };
         lines.push(style.line(tone, truncate(&head, max_width, style.glyphs.ellipsis).into_owned()));
 
-        for text in finding.evidence.iter().take(2) {
+        for text in finding.evidence.iter().take(2).filter(|text| !reason.contains(*text)) {
             // The cause is often at the end of a long message, such as the scheduler's.
             let parts = style.wrap_sentence(text, max_width.saturating_sub(3).max(1));
             if evidence_left == 0 {
@@ -181,16 +189,17 @@ fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize
 /// Renders the remedies. The unavailable ones at the end share a line until the selection reaches them.
 fn remedy_lines<'a>(
     style: &FrameStyle,
-    offers: &[Offer],
+    analysis: &Analysis,
     selected: usize,
     max_width: usize,
 ) -> Vec<Line<'a>> {
+    let offers = &analysis.offers;
     let available = offers.iter().rposition(|offer| offer.first_unmet().is_none()).map_or(0, |last| last + 1);
     let (listed, folded) = offers.split_at(if selected < available { available } else { offers.len() });
     let mut lines: Vec<_> = listed
         .iter()
         .enumerate()
-        .map(|(index, offer)| remedy_line(style, offer, index == selected, max_width))
+        .map(|(index, offer)| remedy_line(style, analysis, offer, index == selected, max_width))
         .collect();
     if !folded.is_empty() {
         let names = pitstop_domain::base::text::join(folded.iter().map(|offer| offer.remedy), ", ");
@@ -200,12 +209,22 @@ fn remedy_lines<'a>(
 }
 
 /// Renders one remedy with its key and effect. A remedy that cannot run is dimmed and shows why.
-fn remedy_line<'a>(style: &FrameStyle, offer: &Offer, is_selected: bool, max_width: usize) -> Line<'a> {
+fn remedy_line<'a>(
+    style: &FrameStyle,
+    analysis: &Analysis,
+    offer: &Offer,
+    is_selected: bool,
+    max_width: usize,
+) -> Line<'a> {
     let key = shortcut_key(offer.remedy).unwrap_or(' ');
     let size = offer.surge.map(|delta| format!(" +{delta}")).unwrap_or_default();
     let (risk, text) = match (offer.remedy.is_automated(), offer.first_unmet()) {
         (_, Some(missing)) => (None, format!("unavailable: {}", missing.unmet_reason())),
         (false, None) => (None, format!("manual: {}", offer.title)),
+        // A color would make these the most prominent rows.
+        (true, None) if analysis.advises_against(offer) && !is_selected => {
+            (None, format!("not advised: {}", offer.effect))
+        }
         (true, None) => (Some(risk(offer)), offer.effect.clone()),
     };
     menu_line(style, (key, &format!("{}{size}", offer.remedy)), risk, &text, is_selected, max_width)
@@ -242,12 +261,10 @@ pub(crate) fn menu_line<'a>(
 fn remedy_details<'a>(style: &FrameStyle, offer: Option<&Offer>, max_width: usize) -> Vec<Line<'a>> {
     let Some(offer) = offer else { return Vec::new() };
     let mut lines = vec![Line::default()];
-    lines.extend(wrapped_lines(
-        style,
-        if offer.downtime { Tone::Bad } else { Tone::Text },
-        &offer.effect,
-        max_width,
-    ));
+    if !offer.is_runnable() || MENU_INDENT + width(&offer.effect) > max_width {
+        let tone = if offer.downtime { Tone::Bad } else { Tone::Text };
+        lines.extend(wrapped_lines(style, tone, &offer.effect, max_width));
+    }
 
     if let Some(missing) = offer.first_unmet() {
         lines.extend(wrapped_lines(
