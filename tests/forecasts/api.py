@@ -77,6 +77,10 @@ def app_of(pod: Json) -> str:
     return pod["metadata"]["labels"]["app"]
 
 
+def budget_of(pod: Json) -> str:
+    return f"{pod['metadata']['namespace']}/{app_of(pod)}"
+
+
 def count_ready(pods: list[Json], app: str) -> int:
     return sum(is_ready(pod) and app_of(pod) == app for pod in pods)
 

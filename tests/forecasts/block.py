@@ -5,7 +5,7 @@ import signal
 import time
 from pathlib import Path
 
-from .api import Json, app_of, count_ready, is_deleting, is_ready, key, node_of, url_of
+from .api import Json, app_of, budget_of, count_ready, is_ready, key, node_of, url_of
 from .cluster import Cluster
 from .compare import Ending, Score, compare_remedy
 from .product import Pitstop, recommended
@@ -28,6 +28,7 @@ class Block:
         self.log: list[str] = []
 
     def follow_advice(self) -> None:
+        self.ending = Ending.CIRCLES
         for _ in range(MAX_ROUNDS):
             self.pods = self.cluster.drain(self.node, self.pods)
             if not self.pods:
@@ -42,8 +43,11 @@ class Block:
                 continue
 
             commands = diagnosis["recommended"]["commands"]
+            if all(command.startswith("pitstop plan resolve") for command in commands) and commands:
+                self.ending = Ending.OTHER_BLOCK
+                return
             if all(map(self.postpones, commands)):
-                self.ending = self.reason_to_postpone()
+                self.ending = Ending.UNFOUNDED
                 return
 
             self.score.counts[f"times {diagnosis['recommended']['action']}", ""] += 1
@@ -55,26 +59,39 @@ class Block:
         words = set(command.split())
         return bool({"describe", "logs"} & words) or {"uncordon", self.node} <= words
 
-    def reason_to_postpone(self) -> Ending:
-        """Takes the reason from the cluster, whatever pitstop says."""
-        pods = [pod for pod in self.cluster.pods() if app_of(pod) == self.app]
-        if any(not node_of(pod) and not is_deleting(pod) for pod in pods):
-            return Ending.NO_CAPACITY
-        owner = self.cluster.mirror.get("Deployment", self.budget) or self.cluster.mirror.get("StatefulSet", self.budget)
-        if owner and count_ready(pods, self.app) < owner["spec"]["replicas"]:
-            return Ending.MEMBER_DOWN
-        return Ending.UNFOUNDED
+    def go_on(self) -> Ending:
+        """Deletes the pods in turn, against the advice, and returns the harm that the cluster then shows."""
+        cluster = self.cluster
+        before = cluster.pods()
+        lowest = count_ready(before, self.app)
+        for pod in filter(cluster.is_running, self.pods):
+            others = [other for other in cluster.pods() if key(other) != key(pod)]
+            lowest = min(lowest, count_ready(others, self.app))
+            cluster.api.call("DELETE", url_of(pod))
+            cluster.settle()
 
-    def finish(self) -> Score:
-        """Counts the block. If it was postponed although the application is whole, tries whether its pods have a place to go."""
-        if self.ending == Ending.UNFOUNDED:
-            bystanders = [pod for pod in self.cluster.pods() if is_ready(pod) and app_of(pod) != self.app]
-            for pod in filter(self.cluster.is_running, self.pods):
-                self.cluster.api.call("DELETE", url_of(pod))
-            self.cluster.settle()
-            has_preempted = not all(map(self.cluster.is_running, bystanders))
-            reason = Ending.NO_CAPACITY if has_preempted else self.reason_to_postpone()
-            self.ending = Ending.CANNOT_RESTART if reason == Ending.MEMBER_DOWN else reason
+        victims = {budget_of(pod): app_of(pod) for pod in before if is_ready(pod) and not cluster.is_running(pod)}
+        victims.pop(self.budget, None)
+        harms = [self.harm(self.budget, lowest), *(self.harm(name, count_ready(cluster.pods(), app)) for name, app in victims.items())]
+        return next(filter(None, harms), Ending.BYSTANDER if victims else Ending.UNFOUNDED)
+
+    def harm(self, name: str, ready: int) -> Ending | None:
+        deployment = self.cluster.mirror.get("Deployment", name)
+        owner = deployment or self.cluster.mirror.get("StatefulSet", name)
+        if not ready:
+            return Ending.OUTAGE
+        if not owner:
+            return None
+
+        replicas, volumes = owner["spec"]["replicas"], owner["spec"]["template"]["spec"].get("volumes", [])
+        if deployment and not any("persistentVolumeClaim" in volume for volume in volumes):
+            return Ending.BELOW_HALF if ready * 2 < replicas else None
+        return Ending.SECOND_MEMBER if replicas - ready > 1 else None
+
+    def finish(self, is_node_held: bool) -> Score:
+        """Counts the block. `is_node_held` means that another one on the node was rightly postponed."""
+        if self.ending == Ending.UNFOUNDED or (self.ending == Ending.OTHER_BLOCK and not is_node_held):
+            self.ending = self.go_on()
 
         self.score.endings[self.ending] += 1
         if not self.ending.is_good:

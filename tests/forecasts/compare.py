@@ -13,16 +13,18 @@ class Ending(Enum):
     """How a block ends for a user who follows the recommendations."""
 
     DRAINED = "The pods left the node"
-    MEMBER_DOWN = "Postponed, and a member is down"
-    NO_CAPACITY = "Postponed, and no node fits a pod"
-    CANNOT_RESTART = "Postponed, and a new pod would not start"
-    UNFOUNDED = "Postponed, although the pods could move"
+    OUTAGE = "Postponed; going on takes the application down"
+    BELOW_HALF = "Postponed; going on leaves less than half of its copies"
+    SECOND_MEMBER = "Postponed; going on takes a second member"
+    OTHER_BLOCK = "Postponed with another PDB of the node, for one of these reasons"
+    BYSTANDER = "Postponed; going on only preempts another pod"
+    UNFOUNDED = "Postponed, although the drain could go on"
     FAILED = "A recommended command failed"
     CIRCLES = "The advice did not end the block"
 
     @property
     def is_good(self) -> bool:
-        return self in (Ending.DRAINED, Ending.MEMBER_DOWN, Ending.NO_CAPACITY)
+        return self in (Ending.DRAINED, Ending.OUTAGE, Ending.BELOW_HALF, Ending.SECOND_MEMBER, Ending.OTHER_BLOCK)
 
 
 @dataclass

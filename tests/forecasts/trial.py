@@ -2,10 +2,10 @@
 
 from pathlib import Path
 
-from .api import Json, app_of, condition, is_ready, key, node_of
+from .api import Json, app_of, budget_of, condition, is_ready, key, node_of
 from .block import Block
 from .cluster import Cluster
-from .compare import Score, compare_drain
+from .compare import Ending, Score, compare_drain
 from .generate import generate
 from .product import Pitstop, blocking_budgets
 
@@ -32,7 +32,13 @@ class Trial:
         for block in blocks:
             block.follow_advice()
         for block in blocks:
-            self.score.merge(block.finish())
+            if block.ending == Ending.OTHER_BLOCK:
+                block.follow_advice()
+
+        is_node_held = False
+        for block in sorted(blocks, key=lambda block: block.ending == Ending.OTHER_BLOCK):
+            self.score.merge(block.finish(is_node_held))
+            is_node_held |= block.ending.is_good and block.ending != Ending.DRAINED
         return self.score
 
     def drain(self, node: str) -> list[Json]:
@@ -93,7 +99,3 @@ def are_all_nodes_in_service(objects: list[Json]) -> bool:
     """Otherwise, `watch` takes the absent nodes for part of the update, and forecasts the time after their return."""
     nodes = [item for item in objects if item["kind"] == "Node"]
     return all(is_ready(node) and not node["spec"].get("unschedulable") for node in nodes)
-
-
-def budget_of(pod: Json) -> str:
-    return f"{pod['metadata']['namespace']}/{app_of(pod)}"
