@@ -36,8 +36,12 @@ pub(crate) fn print(
     }
 
     let mut lines = Vec::new();
-    for Block { budget, node, summary } in blocks {
-        lines.push(format!("{budget} blocks {node}"));
+    for Block { budget, node, summary, is_node_down } in blocks {
+        lines.push(if *is_node_down {
+            format!("{budget} has pods on {node}, which is down")
+        } else {
+            format!("{budget} blocks {node}")
+        });
         lines.extend(wrap_labeled("  ", summary, width()));
         lines.extend(wrap_command("  $ ", &cmd!("pitstop resolve {} --node {}", budget, node), width()));
     }

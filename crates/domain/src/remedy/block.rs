@@ -6,6 +6,7 @@ use super::{budgets_on_dead_nodes, summary};
 use crate::base::ids::{BudgetKey, NodeName, PodKey};
 use crate::base::text::natural_cmp;
 use crate::base::time::Stamp;
+use crate::cluster::node::Readiness;
 use crate::cluster::state::ClusterState;
 use crate::forecast::eviction;
 use serde::{Deserialize, Serialize};
@@ -62,6 +63,8 @@ pub struct Block {
     pub budget: BudgetKey,
     pub node: NodeName,
     pub summary: String,
+    /// Whether its pods stay because the node is dead, whatever the PDB allows.
+    pub is_node_down: bool,
 }
 
 /// Returns the blocks of `node`, or else those of every cordoned or dead node.
@@ -79,6 +82,7 @@ pub fn find_blocks(cluster: &ClusterState, node: Option<&NodeName>, now: Stamp) 
             blocks.push(Block {
                 budget: budget.key.clone(),
                 node: row.name.clone(),
+                is_node_down: row.readiness == Readiness::Unknown,
                 summary: summary(&facts, &detect(&facts)),
             });
         }
