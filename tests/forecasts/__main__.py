@@ -12,9 +12,11 @@ from pathlib import Path
 from .cluster import Cluster
 from .compare import Ending, Score
 from .control_plane import control_plane
+from .operators import check_advice
 from .product import Pitstop
 from .replay import replay
 from .trial import Trial
+from .webhook import check_dry_runs
 
 RESULTS = ["right", "optimistic", "pessimistic", "unclear"]
 TITLES = {
@@ -116,6 +118,17 @@ def run_saved(options: argparse.Namespace) -> bool:
     return has_passed
 
 
+def run_operators(options: argparse.Namespace) -> bool:
+    has_passed = True
+    with tempfile.TemporaryDirectory() as name, control_plane(Path(name)) as api:
+        cluster = Cluster(api)
+        for check in [check_advice, check_dry_runs]:
+            for seen, is_expected in check(cluster, Pitstop(options.pitstop, Path(name))):
+                print(f"{'ok' if is_expected else 'FAILED'}: {seen}", flush=True)
+                has_passed &= is_expected
+    return has_passed
+
+
 def main() -> int:
     parser = argparse.ArgumentParser("tests/differential", description=__doc__)
     parser.add_argument("--pitstop", type=lambda path: Path(path).resolve(), required=True, help=argparse.SUPPRESS)
@@ -124,10 +137,13 @@ def main() -> int:
     parser.add_argument("--jobs", type=int, default=3, metavar="N", help="the number of control planes (default: 3)")
     parser.add_argument("--keep", type=Path, default=Path("target/differential"), metavar="DIR", help="where to save disagreements")
     parser.add_argument("--saved", type=Path, nargs="*", metavar="FILE", help="check saved cases instead (default: all)")
+    parser.add_argument("--operators", action="store_true", help="check imitated operators and an eviction webhook instead")
     options = parser.parse_args()
     options.seeds = options.seeds or (12 if options.seed is None else 1)
     options.seed = 1 if options.seed is None else options.seed
     signal.signal(signal.SIGTERM, signal.default_int_handler)
+    if options.operators:
+        return 0 if run_operators(options) else 1
     has_passed = run_seeds(options) if options.saved is None else run_saved(options)
     return 0 if has_passed else 1
 
