@@ -134,8 +134,9 @@ fn signals(table: &Value, object: &Value) -> Vec<Signal> {
     // Beside the columns that its authors have chosen, a field can only add a fault.
     let has_columns = !signals.is_empty();
     for (name, value) in status.as_object().into_iter().flatten() {
-        let adds =
-            |it: &Signal| !has_columns || (it.health == OwnerHealth::Unhealthy && !signals.contains(it));
+        let is_column = items(&table["rows"][0]["cells"]).any(|cell| cell == value);
+        let is_quoted = is_column && signals.iter().any(|it| it.health == OwnerHealth::Unhealthy);
+        let adds = |it: &Signal| !has_columns || (it.health == OwnerHealth::Unhealthy && !is_quoted);
         let signal = Signal::of_column(name, &scalar(value)).filter(adds);
         signals.extend(signal);
     }
