@@ -121,7 +121,9 @@ impl Analysis {
         let allowed = || self.offers.iter().filter(|offer| self.objection_to(offer).is_none());
         let rated = || allowed().filter_map(|offer| Some((offer, offer.harm()?)));
         let (best, harm) = rated().min_by_key(|(offer, harm)| {
-            (offer.is_forbidden, *harm, offer.reverted_by.is_some(), offer.remedy)
+            let may_stall =
+                offer.forecast.as_ref().is_some_and(|it| it.doubt.is_some() && !it.preempts.is_empty());
+            (offer.is_forbidden, *harm, may_stall, offer.reverted_by.is_some(), offer.remedy)
         })?;
 
         let mut reason = vec![

@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 
 const COMPLETES: &str = "the new pods can start";
 const REPLICATION_WARNING: &str = "Ready does not prove that the other members have replicated its data";
+const VICTIM_RETURNS: &str = "the pod that it preempts may be rescheduled first";
 const MAX_LISTED: usize = 3;
 
 impl Diagnosis<'_> {
@@ -41,7 +42,13 @@ impl Offer {
         steps: &[RemedyStep<'_>],
         moved: &[&PodRow],
     ) -> Self {
-        let forecast = diagnosis.play(steps);
+        let mut forecast = diagnosis.play(steps);
+        if let Ok(forecast) = &mut forecast
+            && moved.iter().any(|pod| diagnosis.can_lose_its_place(pod, forecast))
+        {
+            forecast.doubt.get_or_insert_with(|| VICTIM_RETURNS.to_owned());
+        }
+
         let has_claims = moved.iter().any(|pod| !pod.claims.is_empty());
         self.conditions.push(match &forecast {
             Err(why) if has_claims => {
@@ -70,8 +77,7 @@ impl Offer {
             && diagnosis.can_lose_its_place(pod, forecast)
         {
             forecast.ready_after = forecast.lowest_ready;
-            forecast.replacement =
-                Replacement::Unclear { why: "the pod that it preempts may be rescheduled first".to_owned() };
+            forecast.replacement = Replacement::Unclear { why: VICTIM_RETURNS.to_owned() };
         }
 
         let node = pod.node.as_ref().map_or("its node", |node| node.as_str());
