@@ -30,6 +30,7 @@ use crate::domain::base::time::format_duration;
 use crate::domain::cluster::workload_rollout::WorkloadRollouts;
 use crate::domain::health::checklist::ComponentSpec;
 use crate::domain::health::probe::suggest_longer_interval;
+use crate::domain::observe::timing::{POD_MOVE, WATCH_LAG};
 use crate::domain::observe::watched_update::{
     ExpectedBlock, TimelineEntry, TimelineEvent, WatchArgs, WatchStatus, format_hour_minute,
 };
@@ -53,10 +54,6 @@ use tokio_util::sync::CancellationToken;
 
 const TICK: Duration = Duration::from_secs(1);
 const ACTOR_POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// Shorter gaps in observation are not reported, because watches drop while control-plane nodes are replaced.
-const MIN_REPORTED_GAP: Duration = Duration::from_secs(5);
-/// How long the last node's pods may take to start before they count as missing.
-const POD_START_GRACE: Duration = Duration::from_mins(1);
 /// The minimum interval between saves of the watch state for a later process.
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -361,7 +358,7 @@ impl Watcher {
         let earlier = self.incomplete_before.as_deref().unwrap_or_default();
         let incomplete =
             IncompleteComponents::find(&self.components, &self.cluster, &self.rolling_update, earlier);
-        if incomplete.is_caused && at.since(ended) < POD_START_GRACE {
+        if incomplete.is_caused && at.since(ended) < POD_MOVE {
             return Ok(None);
         }
 
@@ -442,7 +439,7 @@ impl Watcher {
         }
 
         let status = self.rolling_update.status(at);
-        if matches!(status.pace, UpdatePace::Blind(since) if at.since(since) < MIN_REPORTED_GAP) {
+        if matches!(status.pace, UpdatePace::Blind(since) if at.since(since) < WATCH_LAG) {
             return Ok(());
         }
 

@@ -4,4 +4,5 @@ pub mod block_log;
 pub mod chart;
 pub mod comparison;
 pub mod impact;
+pub mod timing;
 pub mod watched_update;

@@ -5,6 +5,7 @@ use crate::base::shared::Unstored;
 use crate::base::text::{abbreviate, pluralize, prefixed};
 use crate::base::time::{Stamp, format_duration};
 use crate::cluster::apps::Application;
+use crate::observe::timing::{BLIP, POD_MOVE};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,10 +13,6 @@ use std::time::Duration;
 
 /// Beyond this many periods in a list, the shortest finished one is dropped.
 const CAPACITY: usize = 1_000;
-/// A drain moves replicas, so fewer Ready pods are normal for this long.
-const USUAL_MOVE: Duration = Duration::from_mins(1);
-/// The same if a replacement is failing. The scheduler or an image pull often succeeds on the second attempt.
-const USUAL_FAILURE: Duration = Duration::from_secs(10);
 const MAX_LISTED: usize = 5;
 
 /// Whether an application is likely to recover without help, from best to worst.
@@ -160,7 +157,7 @@ impl AppRecord {
 
     /// Returns the periods that a summary has to mention, worst first.
     pub fn notable(&self) -> Vec<&AppOutage> {
-        let was_brief = |it: &AppOutage| it.is_over && !it.is_down() && it.duration() < USUAL_MOVE;
+        let was_brief = |it: &AppOutage| it.is_over && !it.is_down() && it.duration() < POD_MOVE;
         worst_first(self.caused().filter(|outage| outage.is_notable() && !was_brief(outage)))
     }
 
@@ -196,7 +193,7 @@ impl AppRecord {
     pub fn extend(&mut self, now: Stamp) {
         for outage in self.lists_mut().into_iter().flatten().filter(|outage| !outage.is_over) {
             outage.until = now.max(outage.from);
-            let usual = if outage.prospect == Prospect::Starting { USUAL_MOVE } else { USUAL_FAILURE };
+            let usual = if outage.prospect == Prospect::Starting { POD_MOVE } else { BLIP };
             outage.is_overdue |= outage.duration() >= usual;
         }
     }

@@ -7,18 +7,13 @@ use crate::base::table::Table;
 use crate::base::time::Stamp;
 use crate::cluster::apps::{AppPods, Application, required_ready};
 use crate::cluster::pod::{PodPhase, PodRow, TEMPLATE_HASH_LABELS};
+use crate::observe::timing::{BLIP, NODE_UPDATE, WATCH_LAG};
 use std::time::Duration;
 
 /// A successor that fails again this soon has not recovered. Without a probe, a crashing pod is briefly
 /// Ready.
 pub(super) const PROBATION: Duration = Duration::from_secs(45);
 pub(super) const UNSTABLE_RELAPSES: u32 = 2;
-/// How long a loss waits for the desired size, which may show that it was a scale-down.
-const SIZE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a loss is remembered if nothing shows that the replica is wanted.
-const FORGET_AFTER: Duration = Duration::from_mins(10);
-/// A rollout creates the new pod at most this long before it deletes the old one.
-const SUCCESSOR_LEAD: Duration = Duration::from_secs(5);
 const READ_INTERVAL: Duration = Duration::from_secs(15);
 /// The interval while a replica has no pod, because a scale-down then changes none.
 const VACANT_READ_INTERVAL: Duration = Duration::from_secs(2);
@@ -270,9 +265,7 @@ impl Shortfall {
                 Some(original) if original.is_daemon() => pod.node == original.node,
                 Some(original) if self.has_identities() => pod.key.name == original.key.name,
                 Some(_) if sample.is_new(pod) => true,
-                Some(_) => {
-                    !pod.ready && pod.created.is_some_and(|at| replica.since.since(at) <= SUCCESSOR_LEAD)
-                }
+                Some(_) => !pod.ready && pod.created.is_some_and(|at| replica.since.since(at) <= WATCH_LAG),
             };
 
             let free = pods.iter().filter(|pod| pod.is_active() && self.replica_of(&pod.key).is_none());
@@ -299,7 +292,7 @@ impl Shortfall {
         let existing = pods.iter().filter(|pod| pod.is_active()).count();
         let max_vacant = self.desired().unwrap_or(usize::MAX).saturating_sub(existing);
 
-        self.lost.retain(|replica| replica.is_wanted || now.since(replica.since) < FORGET_AFTER);
+        self.lost.retain(|replica| replica.is_wanted || now.since(replica.since) < NODE_UPDATE);
         while self.lost.len() > max_lost
             || self.lost.iter().filter(|it| it.pod.is_none()).count() > max_vacant
         {
@@ -341,8 +334,7 @@ impl Shortfall {
     /// pods.
     fn confirm(&mut self, ready: usize, now: Stamp) {
         let is_size_known = self.desired().is_some();
-        let is_size_unavailable =
-            self.current_reading().is_some() || now.since(self.vacated_at) >= SIZE_TIMEOUT;
+        let is_size_unavailable = self.current_reading().is_some() || now.since(self.vacated_at) >= BLIP;
         // An operator may have started the successor first, as in a live migration.
         let is_always_replaced = self.api_version.is_none() || ready == 0;
 

@@ -8,6 +8,7 @@ use crate::base::table::Table;
 use crate::base::time::Stamp;
 use crate::cluster::apps::{Application, recovery_timeout, unready_since};
 use crate::cluster::pod::PodRow;
+use crate::observe::timing::BLIP;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -20,8 +21,6 @@ const INTERVAL: Duration = Duration::from_millis(900);
 const MAX_SAMPLING_ERROR: Duration = Duration::from_secs(2);
 /// How long a watch can hang unnoticed. An older timestamp comes from a wrong clock.
 const MAX_WATCH_DELAY: Duration = Duration::from_mins(5);
-/// How long a new pod must stay Ready before the work counts as harmless.
-const SETTLING_TIME: Duration = Duration::from_secs(10);
 /// A pod that shows no error may be pulling a large image, or waiting six minutes for its volume to detach.
 const MIN_START_TIMEOUT: Duration = Duration::from_mins(7);
 
@@ -63,7 +62,7 @@ impl Sample<'_> {
         let pod = replica.original.as_ref().filter(|_| !self.is_closed)?;
         if replica.loss == Loss::Preempted {
             let (priority, node) = self.preemptor.clone()?;
-            return (priority > pod.priority && self.now.since(replica.seen) < SETTLING_TIME).then_some(node);
+            return (priority > pod.priority && self.now.since(replica.seen) < BLIP).then_some(node);
         }
 
         // The cluster's clocks may differ from ours.
@@ -283,7 +282,7 @@ impl ImpactTracker {
             let timeout = match shortfall.prospect {
                 Prospect::Starting => usual.max(MIN_START_TIMEOUT),
                 Prospect::Failing => recovery_timeout(Duration::ZERO),
-                Prospect::Stranded => SETTLING_TIME,
+                Prospect::Stranded => BLIP,
             };
             let is_awaited = shortfall.lost.iter().any(|replica| {
                 replica.node().is_some()
@@ -291,7 +290,7 @@ impl ImpactTracker {
             });
 
             let is_unproven = shortfall.recoveries.iter().any(|recovery| {
-                let is_recent = recovery.has_restarted || now.since(recovery.at) < SETTLING_TIME;
+                let is_recent = recovery.has_restarted || now.since(recovery.at) < BLIP;
                 let is_hopeless = recovery.relapses > UNSTABLE_RELAPSES
                     && now.since(ended) >= recovery_timeout(Duration::ZERO);
                 (is_recent || recovery.relapses > 0)

@@ -9,18 +9,11 @@ use crate::base::time::{Stamp, format_rounded};
 use crate::cluster::apps::Application;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::observe::timing::{BLIP, QUIET};
 use crate::remedy::PendingNodes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-const INTERVAL: Duration = Duration::from_secs(1);
-/// The interval for a large cluster, in which a forecast reads many pods.
-const BATCHED_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a new block must last while a node is being updated. A PDB's counts are briefly off when a pod is
-/// recreated.
-const CONFIRM_AFTER: Duration = Duration::from_secs(10);
-const INSPECTION_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_INSPECTED_NODES: usize = 8;
 const MAX_LISTED_NODES: usize = 3;
 
@@ -54,7 +47,7 @@ impl ExpectedBlock {
     }
 
     fn describe_wait(&self, now: Stamp) -> String {
-        let wait = self.at.map(|at| at.since(now)).filter(|wait| *wait >= CONFIRM_AFTER);
+        let wait = self.at.map(|at| at.since(now)).filter(|wait| *wait >= BLIP);
         prefixed(" in about ", wait.map(format_rounded))
     }
 }
@@ -110,7 +103,7 @@ impl Outlook {
             // While pods move, they take up capacity on two nodes.
             let is_confirmed = loss.is_lasting
                 || is_settled
-                || now.since(since) >= CONFIRM_AFTER
+                || now.since(since) >= BLIP
                 || expected.iter().any(|it| it.app == loss.app);
             if !is_first || !is_confirmed {
                 continue;
@@ -169,7 +162,7 @@ impl WatchedUpdate {
             return;
         }
 
-        let interval = if self.is_batched(cluster) { BATCHED_INTERVAL } else { INTERVAL };
+        let interval = self.scan_interval(cluster);
         let is_due = self.outlook.computed.is_none_or(|at| now.since(at) >= interval);
         if !is_due || !cluster.has_pods_and_budgets() {
             return;
@@ -202,7 +195,7 @@ impl WatchedUpdate {
             let since = suspect.map_or(now, |(_, since)| *since);
             if was_expected(&block.budget) {
                 outlook.blocks.push(block);
-            } else if is_settled || now.since(since) >= CONFIRM_AFTER {
+            } else if is_settled || now.since(since) >= BLIP {
                 let text = format!("{} ({})", block.describe(now), block.why);
                 self.timeline.push(TimelineEntry::new(now, TimelineEvent::WillBlock, text));
                 outlook.blocks.push(block);
@@ -256,7 +249,7 @@ impl WatchedUpdate {
     /// Returns the protected pods of the next nodes if it is time to inspect them. The result belongs in
     /// [`ClusterState::inspection`].
     pub fn take_due_inspection(&mut self, now: Stamp, cluster: &ClusterState) -> Option<Vec<PodRow>> {
-        let is_recent = self.outlook.inspected.is_some_and(|at| now.since(at) < INSPECTION_INTERVAL);
+        let is_recent = self.outlook.inspected.is_some_and(|at| now.since(at) < QUIET);
         if self.outlook.computed.is_none() || is_recent {
             return None;
         }

@@ -1,6 +1,6 @@
 //! Keeps the record of what a rolling update does to the applications, and reports it in the timeline.
 
-use super::blame::{NODE_POD_GRACE, UpdateWork};
+use super::blame::UpdateWork;
 use super::{TimelineEntry, TimelineEvent, UpdateStage, WatchedUpdate};
 use crate::base::ids::Text;
 use crate::base::shared::Unstored;
@@ -15,16 +15,13 @@ use crate::cluster::state::ClusterState;
 use crate::observe::impact::{
     AppOutage, AppQuery, AppReading, AppRecord, ImpactTracker, Prospect, whole_seconds,
 };
+use crate::observe::timing::{BLIP, NODE_UPDATE, POD_MOVE};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The first evictions can be seen before their cordon, so an update starts from pods that are this old.
 const LOOKBACK: Duration = Duration::from_secs(2);
-const SURGE_LEAD: Duration = Duration::from_mins(10);
-/// How long another failure must last to be mentioned.
-const MIN_UNRELATED: Duration = Duration::from_secs(15);
-const MIN_REASON_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What the timeline has last said about an application.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +38,7 @@ struct Announced {
 impl Announced {
     /// A new reason is announced less and less often, because those of a failing pod alternate.
     fn is_current(&self, outage: &AppOutage, now: Stamp) -> bool {
-        let is_recent = now.since(self.at) < MIN_REASON_INTERVAL.max(outage.duration() / 2);
+        let is_recent = now.since(self.at) < BLIP.max(outage.duration() / 2);
         self.event == event_of(outage)
             && self.prospect >= outage.prospect
             && (self.why == outage.why || is_recent)
@@ -108,12 +105,12 @@ impl Applications {
         let oldest = work.cluster.nodes.values().filter_map(|row| row.created).min();
         let is_surge = |row: &NodeRow| {
             row.created > oldest.map(|at| at.plus(LOOKBACK))
-                && row.created.map(|at| at.plus(SURGE_LEAD)) > work.update.began()
+                && row.created.map(|at| at.plus(NODE_UPDATE)) > work.update.began()
         };
 
         for pod in work.cluster.pods().unready().filter(|pod| pod.is_daemon()) {
             let node = pod.node.as_ref().and_then(|node| work.cluster.nodes.get(node));
-            let is_old = unready_since(pod).map(|at| at.plus(NODE_POD_GRACE)) < work.update.began();
+            let is_old = unready_since(pod).map(|at| at.plus(POD_MOVE)) < work.update.began();
             let is_broken = is_old || pod.container_error().is_some();
             if is_broken
                 && node.is_some_and(|row| {
@@ -138,7 +135,7 @@ impl Applications {
         for pod in work.cluster.pods().unready() {
             let Some(returned) = self.daemon_failure(work, pod) else { continue };
             // Agents often crash once or twice while the node's network comes up.
-            let grace = if pod.container_error().is_some() { NODE_POD_GRACE / 2 } else { NODE_POD_GRACE };
+            let grace = if pod.container_error().is_some() { POD_MOVE / 2 } else { POD_MOVE };
             if now.since(returned) >= grace {
                 self.working.tracker.add_failed_daemon(pod, returned);
             } else {
@@ -150,9 +147,8 @@ impl Applications {
     /// Returns an entry for each application whose state differs from what was last announced.
     fn announce(&mut self, now: Stamp) -> Vec<TimelineEntry> {
         let mut current = self.record.current();
-        let is_news = |outage: &&AppOutage| {
-            outage.is_down() && !outage.is_earlier && outage.duration() >= MIN_UNRELATED
-        };
+        let is_news =
+            |outage: &&AppOutage| outage.is_down() && !outage.is_earlier && outage.duration() >= BLIP;
         current.extend(self.record.current_unrelated().into_iter().filter(is_news));
 
         let mut earlier = std::mem::take(&mut self.announced);

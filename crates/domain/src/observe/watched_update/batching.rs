@@ -6,6 +6,8 @@
 use super::{NodeIdentity, WatchedUpdate};
 use crate::cluster::feed::{Delta, Observation};
 use crate::cluster::state::ClusterState;
+use crate::observe::timing::BLIP;
+use std::time::Duration;
 
 /// Up to this many nodes, every change is observed immediately.
 const MAX_UNBATCHED_NODES: usize = 200;
@@ -14,6 +16,11 @@ impl WatchedUpdate {
     /// Returns whether the cluster is large enough for its changes to be observed in batches.
     pub fn is_batched(&self, cluster: &ClusterState) -> bool {
         cluster.nodes.len() > MAX_UNBATCHED_NODES && self.seen.is_some()
+    }
+
+    /// Returns how often work that reads all pods is repeated. In a large cluster, it takes longer than a frame.
+    pub(super) fn scan_interval(&self, cluster: &ClusterState) -> Duration {
+        if self.is_batched(cluster) { BLIP } else { Duration::from_secs(1) }
     }
 
     /// Returns whether `observation` can wait for the next batch.

@@ -8,14 +8,8 @@ use crate::cluster::node::Readiness;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::observe::impact::{Loss, Maintenance, pinned_host};
+use crate::observe::timing::{POD_MOVE, QUIET, WATCH_LAG};
 use std::time::Duration;
-
-/// How far the watches of nodes and of pods can be apart.
-const WATCH_LAG: Duration = Duration::from_secs(5);
-/// How long after a node's return its kubelet can still report pods that the reboot has stopped.
-const REPORT_LAG: Duration = Duration::from_secs(30);
-/// How long after its return a node's own pods may take to start.
-pub(super) const NODE_POD_GRACE: Duration = Duration::from_mins(1);
 
 pub(super) struct UpdateWork<'a> {
     pub update: &'a WatchedUpdate,
@@ -63,7 +57,7 @@ impl UpdateWork<'_> {
     /// Returns when the node of an unready DaemonSet pod or static pod returned, if the pod failed to follow.
     pub fn failed_to_return(&self, pod: &PodRow) -> Option<Stamp> {
         let returned = self.returned_at(pod.node.as_ref()?)?;
-        (unready_since(pod)? <= returned.plus(NODE_POD_GRACE)).then_some(returned)
+        (unready_since(pod)? <= returned.plus(POD_MOVE)).then_some(returned)
     }
 }
 
@@ -90,7 +84,7 @@ impl Maintenance for UpdateWork<'_> {
                 was_down
                     && !is_draining(&track.phase)
                     && entered.plus(drain) <= at.plus(WATCH_LAG * 3)
-                    && is_before_end(REPORT_LAG)
+                    && is_before_end(QUIET)
             }
             Loss::Superseded | Loss::Preempted => false,
         }

@@ -1,11 +1,10 @@
 //! Records the periods without cluster data, so that they do not count toward timeouts.
 
 use crate::base::time::Stamp;
+use crate::observe::timing::BLIP;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// How long cached tables are distrusted after the API server recovers, to allow for a relist.
-const RELIST_DELAY: Duration = Duration::from_secs(10);
 const MAX_GAPS: usize = 64;
 
 /// The periods in which the cluster could not be observed.
@@ -19,13 +18,13 @@ pub(crate) struct ObservationGaps {
 
 impl ObservationGaps {
     /// Records whether the API server is reachable and returns whether the data can be trusted. After an
-    /// outage, that takes `RELIST_DELAY`.
+    /// outage, that takes `BLIP`.
     pub(super) fn update_liveness(&mut self, is_reachable: bool, was_live: bool, now: Stamp) -> bool {
         if !is_reachable || was_live {
             self.regained = None;
             return is_reachable;
         }
-        now.since(*self.regained.get_or_insert(now)) >= RELIST_DELAY
+        now.since(*self.regained.get_or_insert(now)) >= BLIP
     }
 
     /// Records a gap, merging it with the previous one if they overlap. Only the latest `MAX_GAPS` are kept.
@@ -40,7 +39,7 @@ impl ObservationGaps {
 
     /// Returns whether what is seen now may have happened during a gap.
     pub(super) fn has_just_ended(&self, now: Stamp) -> bool {
-        self.blind.last().is_some_and(|(_, end)| now.since(*end) <= RELIST_DELAY)
+        self.blind.last().is_some_and(|(_, end)| now.since(*end) <= BLIP)
     }
 
     /// Returns the time between `from` and `to`, excluding gaps.

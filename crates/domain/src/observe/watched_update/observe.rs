@@ -11,27 +11,16 @@ use crate::base::time::{Stamp, format_duration};
 use crate::cluster::node::Readiness;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::observe::timing::{NODE_PHASE, NODE_UPDATE, TOOL_PERIOD, WATCH_LAG};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a node may be down before it counts as failed, if there are no samples. Matches the default
-/// validation timeout of kops.
-const DEFAULT_DOWN_TIMEOUT: Duration = Duration::from_mins(15);
-/// How long the first observation waits for the pod list, which is needed to follow a drain.
-const POD_LIST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The minimum interval between pod counts.
-const POD_COUNT_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval for a large cluster, in which a count takes longer than a frame.
-const BATCHED_POD_COUNT_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of unready critical pods to list.
 const MAX_UNREADY_PODS: usize = 3;
 /// A longer gap between observations counts as missing data.
 const MAX_OBSERVATION_GAP: Duration = Duration::from_mins(2);
 /// An update with pending nodes counts as stopped after this many typical intervals without activity.
 const IDLE_INTERVALS: u32 = 6;
-const MIN_IDLE_TIMEOUT: Duration = Duration::from_mins(5);
-const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_mins(15);
-const KURED_IDLE_TIMEOUT: Duration = Duration::from_mins(90);
 /// How long activity that never became a rolling update is remembered.
 pub(super) const FORGET_AFTER: Duration = Duration::from_mins(30);
 
@@ -45,7 +34,7 @@ impl WatchedUpdate {
         let is_first = self.seen.is_none();
         if is_first
             && !cluster.has_pods_and_budgets()
-            && now.since(*self.awaits_pods.get_or_insert(now)) < POD_LIST_TIMEOUT
+            && now.since(*self.awaits_pods.get_or_insert(now)) < WATCH_LAG
         {
             return;
         }
@@ -177,7 +166,7 @@ impl WatchedUpdate {
     pub(super) fn down_timeout(&self) -> Duration {
         match self.phase_duration(NodePhase::Down) {
             Some((_, p90)) => (p90 * 5).max(Duration::from_mins(1)),
-            None => DEFAULT_DOWN_TIMEOUT,
+            None => NODE_UPDATE,
         }
     }
 
@@ -444,10 +433,10 @@ impl WatchedUpdate {
     fn idle_timeout(&self, has_failed: bool) -> Duration {
         let measured = self.interval(None).filter(|_| self.intervals.len() > 1);
         match measured.map(|(_, p90)| p90 * IDLE_INTERVALS) {
-            Some(timeout) => timeout.max(MIN_IDLE_TIMEOUT),
-            None if has_failed => MIN_IDLE_TIMEOUT,
-            None if self.is_driven_by("kured") => KURED_IDLE_TIMEOUT,
-            None => DEFAULT_IDLE_TIMEOUT,
+            Some(timeout) => timeout.max(NODE_PHASE),
+            None if has_failed => NODE_PHASE,
+            None if self.is_driven_by("kured") => TOOL_PERIOD,
+            None => NODE_UPDATE,
         }
     }
 
@@ -464,7 +453,7 @@ impl WatchedUpdate {
     }
 
     fn count_pods(&mut self, now: Stamp, cluster: &ClusterState) {
-        let interval = if self.is_batched(cluster) { BATCHED_POD_COUNT_INTERVAL } else { POD_COUNT_INTERVAL };
+        let interval = self.scan_interval(cluster);
         let is_due = self.tallied.is_none_or(|at| now.since(at) >= interval);
         if cluster.has_pods_and_budgets() && is_due {
             self.tallied = Some(now);

@@ -10,22 +10,11 @@ use crate::base::text::{abbreviate, pluralize, prefixed};
 use crate::base::time::{Stamp, format_duration};
 use crate::observe::block_log::PdbBlock;
 use crate::observe::impact::Prospect;
+use crate::observe::timing::{BLIP, NODE_PHASE, POD_MOVE, QUIET};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// How long a PDB that may recover can block before the update counts as stuck. A permanent block counts
-/// immediately.
-const BLOCK_STALL_AFTER: Duration = Duration::from_mins(1);
-/// How long a block lasts before it appears in the timeline. Shorter blocks are normal during a drain.
-const BLOCK_REPORT_AFTER: Duration = Duration::from_secs(10);
-const TERMINATION_STALL_AFTER: Duration = Duration::from_mins(1);
-/// How long the pod of an update tool may fail. An image pull often succeeds on the second attempt.
-const TOOL_POD_STALL_AFTER: Duration = Duration::from_secs(30);
-/// How long a new node may take to join or to become Ready, until that has been measured.
-const JOIN_TIMEOUT: Duration = Duration::from_mins(4);
-const QUIET_AFTER: Duration = Duration::from_secs(30);
 const STALL_FACTOR: u32 = 3;
-const MIN_STALL_TIMEOUT: Duration = Duration::from_mins(1);
 /// The number of readiness losses after which a returned node counts as unstable. Each flap would otherwise
 /// look like progress.
 const FLAP_THRESHOLD: u32 = 3;
@@ -89,9 +78,7 @@ impl WatchedUpdate {
         let busy = self.active_nodes();
         let moved = self.totals().moved.unwrap_or_default();
         let quiet = now.since(moved);
-        if quiet < QUIET_AFTER
-            || busy.is_empty() && self.totals().pending() == 0 && self.awaits_applications(now)
-        {
+        if quiet < QUIET || busy.is_empty() && self.totals().pending() == 0 && self.awaits_applications(now) {
             return UpdatePace::Moving;
         }
 
@@ -171,7 +158,7 @@ impl WatchedUpdate {
 
         let may_drain = matches!(track.phase, NodePhase::Cordoned | NodePhase::Draining);
         if let Some(block) = track.load.blocking().filter(|_| may_drain)
-            && (block.never.is_some() || now.since(block.since) > BLOCK_STALL_AFTER)
+            && (block.never.is_some() || now.since(block.since) > POD_MOVE)
         {
             return Some(Stall {
                 budget: Some(block.budget.clone()),
@@ -183,14 +170,14 @@ impl WatchedUpdate {
         // While a node reboots, its pods fail for that reason alone.
         if let Some(pod) = track.tool_pod.as_ref().filter(|_| may_drain) {
             let since = pod.since.map_or(track.since, |since| since.max(track.since));
-            if now.since(since) > TOOL_POD_STALL_AFTER {
+            if now.since(since) > QUIET {
                 return Some(stall(since, format!("{name} is {}, and {}", track.phase, pod.describe())));
             }
         }
 
         if let Some((pod, deadline)) = &track.load.lingering
             && may_drain
-            && now.since(*deadline) > TERMINATION_STALL_AFTER
+            && now.since(*deadline) > POD_MOVE
         {
             let overdue = format_duration(now.since(*deadline));
             let reason =
@@ -209,7 +196,7 @@ impl WatchedUpdate {
         if let Some(holdout) = holdout
             && holdout.marker.is_some()
             && track.is_disrupted
-            && now.since(track.moved) > QUIET_AFTER
+            && now.since(track.moved) > QUIET
         {
             return Some(stall(
                 track.moved,
@@ -250,8 +237,8 @@ impl WatchedUpdate {
         let timeout = match (missing.len() > 1, is_harmful) {
             (false, false) => return None,
             _ if self.phase_duration(NodePhase::Down).is_some() => self.stall_timeout(NodePhase::Down),
-            (true, true) => Duration::from_secs(90),
-            _ => JOIN_TIMEOUT,
+            (true, true) => POD_MOVE + QUIET,
+            _ => NODE_PHASE,
         };
         if self.sight.observed_time(first.since, now) <= timeout {
             return None;
@@ -271,7 +258,7 @@ impl WatchedUpdate {
         }
         let track = self
             .surge_nodes()
-            .find(|it| it.was_ill && self.sight.observed_time(it.since, now) > JOIN_TIMEOUT)?;
+            .find(|it| it.was_ill && self.sight.observed_time(it.since, now) > NODE_PHASE)?;
         let why = format!("the new node {} has not become Ready", track.name);
         Some(Stall { since: track.since, node: Some(track.name.clone()), budget: None, why, never: None })
     }
@@ -280,10 +267,10 @@ impl WatchedUpdate {
     /// samples.
     fn stall_timeout(&self, phase: NodePhase) -> Duration {
         let default = match phase {
-            NodePhase::Down | NodePhase::Ready => Duration::from_mins(10),
-            _ => Duration::from_mins(5),
+            NodePhase::Down | NodePhase::Ready => NODE_PHASE * 2,
+            _ => NODE_PHASE,
         };
-        self.phase_duration(phase).map_or(default, |(_, p90)| (p90 * STALL_FACTOR).max(MIN_STALL_TIMEOUT))
+        self.phase_duration(phase).map_or(default, |(_, p90)| (p90 * STALL_FACTOR).max(POD_MOVE))
     }
 
     /// Returns a stall if nodes are pending but none has been updated for too long.
@@ -304,8 +291,7 @@ impl WatchedUpdate {
         };
 
         // A tool that validates the cluster between nodes is probably waiting for the unready pods.
-        let validation_limit =
-            self.interval(None).map_or(MIN_TIMEOUT, |(_, p90)| (p90 * 2).max(MIN_STALL_TIMEOUT));
+        let validation_limit = self.interval(None).map_or(MIN_TIMEOUT, |(_, p90)| (p90 * 2).max(POD_MOVE));
         let timeout = if self.unwell.is_empty() { timeout } else { timeout.min(validation_limit) };
         if self.sight.observed_time(since, now) <= timeout {
             return None;
@@ -330,7 +316,7 @@ impl WatchedUpdate {
                 self.blocks.record(PdbBlock { budget, node, since: block.since, until: now });
             }
 
-            let should_report = block.never.is_some() || now.since(block.since) >= BLOCK_REPORT_AFTER;
+            let should_report = block.never.is_some() || now.since(block.since) >= BLIP;
             if !(track.phase.is_active() || track.marks.failed.is_some())
                 || track.is_block_reported
                 || !should_report

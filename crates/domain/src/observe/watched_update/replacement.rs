@@ -13,13 +13,12 @@ use crate::base::time::Stamp;
 use crate::cluster::node::pool::AKS_POOL_LABEL;
 use crate::cluster::node::{NodeRow, Readiness};
 use crate::cluster::state::ClusterState;
+use crate::observe::timing::POD_MOVE;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long a removed node waits for a better replacement before a doubtful one is accepted.
 const DOUBTFUL_MATCH_DELAY: Duration = Duration::from_mins(2);
-/// How long a node that an autoscaler removed waits for a replacement before it counts as scaled down.
-const SCALE_DOWN_DELAY: Duration = Duration::from_mins(1);
 
 /// A role and a node pool.
 type Group<'a> = (Role, Option<&'a str>);
@@ -297,9 +296,8 @@ impl WatchedUpdate {
     /// Stops waiting for the replacement of nodes that an autoscaler removed. In a rolling update, such a
     /// node is done once no more pods are pending than before.
     fn retire_scaled_down_nodes(&mut self, now: Stamp, entries: &mut Entries) {
-        let is_due = |track: &&NodeTracker| {
-            track.may_be_scaled_down() && track.has_been_gone_for(SCALE_DOWN_DELAY, now)
-        };
+        let is_due =
+            |track: &&NodeTracker| track.may_be_scaled_down() && track.has_been_gone_for(POD_MOVE, now);
         let due: Vec<NodeName> =
             self.awaiting_replacement().filter(is_due).map(|track| track.name.clone()).collect();
         if due.is_empty() {

@@ -7,12 +7,9 @@ use super::{NodePhase, NodeTracker, Role, UpdateStage, UpdateTarget, WatchedUpda
 use crate::base::text::{abbreviate, pluralize};
 use crate::base::time::Stamp;
 use crate::cluster::node::NodeRow;
+use crate::observe::timing::{NODE_PHASE, POD_MOVE};
 use std::collections::BTreeSet;
 use std::time::Duration;
-
-/// The bounds of the wait for the next pool or the removal of surge nodes, which lasts two typical intervals.
-const MIN_FINAL_WAIT: Duration = Duration::from_mins(1);
-const MAX_FINAL_WAIT: Duration = Duration::from_mins(5);
 
 impl NodeTracker {
     /// Returns whether someone is working on the node, as opposed to it being unexpectedly down.
@@ -125,7 +122,6 @@ impl WatchedUpdate {
         let wait = self.interval(None).map_or(Duration::ZERO, |(_, p90)| p90 * 2);
         let finished = self.touched_nodes().map(|track| track.moved.max(track.since)).max();
         self.describe_final_wait().is_some()
-            && self.sight.observed_time(finished.unwrap_or_default(), now)
-                < wait.clamp(MIN_FINAL_WAIT, MAX_FINAL_WAIT)
+            && self.sight.observed_time(finished.unwrap_or_default(), now) < wait.clamp(POD_MOVE, NODE_PHASE)
     }
 }

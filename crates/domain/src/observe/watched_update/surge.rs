@@ -8,13 +8,12 @@ use super::{IdentityChange, NodeTracker, Role, UpdateStage, UpdateTarget, Watche
 use crate::base::ids::{NodeName, Text};
 use crate::base::time::Stamp;
 use crate::cluster::state::ClusterState;
+use crate::observe::timing::NODE_UPDATE;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long before a cordon, or before the first observation, a surge node may have been created.
-const SURGE_LEAD: Duration = Duration::from_mins(15);
 /// Nodes that are created this close together belong to one surge.
 const SURGE_SPREAD: Duration = Duration::from_mins(2);
 
@@ -73,7 +72,7 @@ impl WatchedUpdate {
             let idle = tracks.iter().filter(|track| !track.midway && track.marks.to_come.is_none());
             let mut recent: Vec<(&NodeName, Stamp)> =
                 idle.filter_map(|track| Some((&track.name, track.created?))).collect();
-            recent.retain(|(_, at)| started.since(*at) < SURGE_LEAD && at.since(oldest) > SURGE_LEAD);
+            recent.retain(|(_, at)| started.since(*at) < NODE_UPDATE && at.since(oldest) > NODE_UPDATE);
             recent.sort_by_key(|(_, at)| Reverse(*at));
 
             let newest = recent.first().map_or(now, |(_, at)| *at);
