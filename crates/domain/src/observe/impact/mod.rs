@@ -3,9 +3,13 @@
 //! An application is affected when it loses a Ready pod that it still wants. [`ImpactTracker`] follows each
 //! such replica until its pod or a successor is Ready, and a [`Maintenance`] says whether it caused the loss.
 
+mod inquiry;
 mod outage;
+mod period;
 mod reason;
+mod replica;
 mod run;
+mod sample;
 mod shortfall;
 #[cfg(test)]
 mod tests;

@@ -1,14 +1,15 @@
 //! Finds the pods that were lost between two versions of the pod table. Only their applications are followed,
 //! so the cost does not depend on the size of the cluster.
 
-use super::shortfall::{Blame, LostReplica, PROBATION, Recovery, Shortfall, UNSTABLE_RELAPSES, is_serving};
-use super::{AppOutage, AppQuery, AppReading, AppRecord, Loss, Maintenance, Prospect};
-use crate::base::ids::{NodeName, PodKey};
+use super::replica::{Blame, LostReplica, PROBATION, Recovery};
+use super::sample::{Sample, is_serving};
+use super::shortfall::Shortfall;
+use super::{AppQuery, AppReading, AppRecord, Loss, Maintenance};
+use crate::base::ids::PodKey;
 use crate::base::table::Table;
 use crate::base::time::Stamp;
-use crate::cluster::apps::{Application, recovery_timeout, unready_since};
+use crate::cluster::apps::{Application, unready_since};
 use crate::cluster::pod::PodRow;
-use crate::observe::timing::BLIP;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -17,61 +18,6 @@ const MAX_UNRELATED: usize = 200;
 const MAX_QUERIES: usize = 8;
 /// How often applications are evaluated although their pods have not changed.
 const INTERVAL: Duration = Duration::from_millis(900);
-/// A pod's timestamps have whole seconds, so they are used only for a change that is seen later than this.
-const MAX_SAMPLING_ERROR: Duration = Duration::from_secs(2);
-/// How long a watch can hang unnoticed. An older timestamp comes from a wrong clock.
-const MAX_WATCH_DELAY: Duration = Duration::from_mins(5);
-/// A pod that shows no error may be pulling a large image, or waiting six minutes for its volume to detach.
-const MIN_START_TIMEOUT: Duration = Duration::from_mins(7);
-
-/// One observation of the pods.
-pub(super) struct Sample<'a> {
-    pub pods: &'a Table<PodRow>,
-    earlier: &'a Table<PodRow>,
-    last: Stamp,
-    pub now: Stamp,
-    pub maintenance: &'a dyn Maintenance,
-    /// The highest priority among the displaced pods, and the node that such a pod came from.
-    preemptor: Option<(i32, NodeName)>,
-    is_closed: bool,
-}
-
-impl Sample<'_> {
-    pub fn has_become_ready(&self, pod: &PodRow) -> bool {
-        is_serving(pod) && !self.earlier.get(&pod.key).is_some_and(is_serving)
-    }
-
-    pub fn is_new(&self, pod: &PodRow) -> bool {
-        !self.earlier.contains_key(&pod.key)
-    }
-
-    /// Returns the time of a change since the previous observation, for which the pod states `own`.
-    pub fn date(&self, own: Option<Stamp>) -> Stamp {
-        match own {
-            Some(own)
-                if self.now.since(own) > MAX_SAMPLING_ERROR && self.last.since(own) < MAX_WATCH_DELAY =>
-            {
-                own
-            }
-            _ => self.now,
-        }
-    }
-
-    /// Returns the node whose maintenance has caused the loss.
-    pub fn cause_of(&self, replica: &LostReplica) -> Option<NodeName> {
-        let pod = replica.original.as_ref().filter(|_| !self.is_closed)?;
-        if replica.loss == Loss::Preempted {
-            let (priority, node) = self.preemptor.clone()?;
-            return (priority > pod.priority && self.now.since(replica.seen) < BLIP).then_some(node);
-        }
-
-        // The cluster's clocks may differ from ours.
-        let times = [replica.since, replica.seen];
-        pod.node
-            .clone()
-            .filter(|node| times.iter().any(|at| self.maintenance.explains(node, replica.loss, *at)))
-    }
-}
 
 /// Returns the application or the Job that would replace `pod`.
 pub fn workload_of(pod: &PodRow) -> Option<Application> {
@@ -85,6 +31,15 @@ pub fn workload_of(pod: &PodRow) -> Option<Application> {
         }),
         _ => Application::from_pod(pod),
     }
+}
+
+/// What a pod had been through when it was lost, which decides who is to blame.
+enum History<'a> {
+    /// It had only just recovered, so the earlier loss continues.
+    Relapsed(&'a Recovery),
+    /// It was Ready only between two crashes.
+    Flapping,
+    Steady,
 }
 
 /// Keeps an [`AppRecord`] up to date.
@@ -115,27 +70,19 @@ impl ImpactTracker {
             self.start(&sample, record);
         }
 
-        let mut changed = BTreeSet::new();
-        for (old, new) in pods.changes_since(earlier) {
-            let was_serving =
-                old.filter(|old| old.is_active() && old.ready && (!self.is_closed || self.is_unstable(old)));
-            if let Some(old) = was_serving.filter(|_| !new.is_some_and(is_serving)) {
-                self.lose(old, new, &sample, record);
-            }
-            changed.extend(old.or(new).and_then(workload_of));
-        }
-
+        let changed = self.find_losses(&sample, record);
         let displaced = self.apps.values().flat_map(|shortfall| &shortfall.lost);
         sample.preemptor =
             displaced.filter_map(|it| Some((it.original.as_ref()?.priority, it.node()?.clone()))).max();
+
         let is_due = previous.is_none() || now.since(self.evaluated_at) >= INTERVAL;
         if is_due {
             self.evaluated_at = now;
         }
         for (app, shortfall) in &mut self.apps {
-            if shortfall.end_probations(&sample)
-                || !shortfall.lost.is_empty() && (is_due || changed.contains(app))
-            {
+            let has_stabilized = shortfall.end_probations(&sample);
+            let may_have_changed = !shortfall.lost.is_empty() && (is_due || changed.contains(app));
+            if has_stabilized || may_have_changed {
                 shortfall.update(&sample, record);
             }
         }
@@ -146,39 +93,34 @@ impl ImpactTracker {
     }
 
     /// Takes over what an earlier process has recorded, and notes the pods that are already unhealthy.
-    fn start(&mut self, sample: &Sample<'_>, record: &mut AppRecord) {
-        let open = record.caused().chain(&record.unrelated).filter(|outage| !outage.is_over);
-        for outage in open {
-            let mut shortfall = resume(outage, sample);
-            shortfall.find_successors_in(sample);
-            self.apps.insert(outage.app.clone(), shortfall);
+    fn start(&mut self, sample: &Sample<'_>, record: &AppRecord) {
+        for outage in record.caused().chain(&record.unrelated).filter(|outage| !outage.is_over) {
+            self.apps.insert(outage.app.clone(), Shortfall::resume(outage, sample));
         }
         if self.is_closed {
             return;
         }
 
-        for pod in
-            sample.pods.values().filter(|pod| !pod.is_finished() && !is_serving(pod) && !pod.is_daemon())
-        {
-            if self.replica_of(pod).is_some() {
-                continue;
+        for pod in sample.pods.values().filter(|pod| !pod.is_finished() && !is_serving(pod)) {
+            if let (None, Some(replica)) = (self.replica_of(pod), already_lost(pod, sample)) {
+                self.add(pod, replica, sample);
             }
-            if pod.deleting.is_some() {
-                // A StatefulSet creates the successor only after this pod is gone.
-                if pod.owner_kind() == "StatefulSet" && pod.container_error().is_none() {
-                    let since = deletion_time(pod).map_or(sample.now, |at| at.min(sample.now));
-                    self.add(pod, LostReplica::new(pod, Loss::Removed, since, Blame::Unexplained), sample);
-                }
-                continue;
-            }
-
-            let since = unready_since(pod).map_or(sample.now, |at| at.min(sample.now));
-            let mut replica = LostReplica::new(pod, Loss::Failed, since, Blame::Earlier);
-            if let Some(node) = sample.cause_of(&replica).or_else(|| sample.maintenance.origin_of(pod)) {
-                replica.blame = Blame::Node(node);
-            }
-            self.add(pod, replica, sample);
         }
+    }
+
+    /// Records each pod that has stopped being Ready, and returns the applications whose pods have changed.
+    fn find_losses(&mut self, sample: &Sample<'_>, record: &mut AppRecord) -> BTreeSet<Application> {
+        let mut changed = BTreeSet::new();
+        for (old, new) in sample.pods.changes_since(sample.earlier) {
+            changed.extend(old.or(new).and_then(workload_of));
+
+            let Some(old) = old else { continue };
+            let is_lost = old.is_active() && old.ready && !new.is_some_and(is_serving);
+            if is_lost && (!self.is_closed || self.is_unstable(old)) {
+                self.lose(old, new, sample, record);
+            }
+        }
+        changed
     }
 
     fn lose(&mut self, old: &PodRow, new: Option<&PodRow>, sample: &Sample<'_>, record: &mut AppRecord) {
@@ -199,27 +141,35 @@ impl ImpactTracker {
             return;
         }
 
-        let recovery = self.recovery_of(old);
-        let node = sample
-            .maintenance
-            .cluster()
-            .zip(old.node.as_ref())
-            .map(|(cluster, node)| cluster.nodes.get(node));
-
-        let is_node_up = node.is_none_or(|row| row.is_some_and(|row| row.is_ready()));
-        let is_flapping =
-            old.restarts > 2 && old.ready_changed.is_some_and(|at| sample.now.since(at) < PROBATION);
-        replica.blame = match recovery {
-            Some(recovery) if is_flapping || loss == Loss::Failed && is_node_up => {
+        replica.blame = match self.history_of(old, loss, sample) {
+            History::Relapsed(recovery) => {
                 replica.relapses = recovery.relapses + u32::from(loss == Loss::Failed);
                 recovery.blame.clone()
             }
             // The pod of a DaemonSet is expected to go down with its node.
-            _ if old.is_daemon() => return,
-            _ if is_flapping => Blame::Earlier,
-            _ => sample.cause_of(&replica).map_or(Blame::Unexplained, Blame::Node),
+            History::Flapping | History::Steady if old.is_daemon() => return,
+            History::Flapping => Blame::Earlier,
+            History::Steady => sample.cause_of(&replica).map_or(Blame::Unexplained, Blame::Node),
         };
         self.add(old, replica, sample);
+    }
+
+    fn history_of(&self, pod: &PodRow, loss: Loss, sample: &Sample<'_>) -> History<'_> {
+        let is_node_up = match (sample.maintenance.cluster(), &pod.node) {
+            (Some(cluster), Some(node)) => cluster.nodes.get(node).is_some_and(|row| row.is_ready()),
+            _ => true,
+        };
+        let fails_by_itself = loss == Loss::Failed && is_node_up;
+        let is_flapping =
+            pod.restarts > 2 && pod.ready_changed.is_some_and(|at| sample.now.since(at) < PROBATION);
+
+        if let Some(recovery) = self.recovery_of(pod).filter(|_| fails_by_itself || is_flapping) {
+            History::Relapsed(recovery)
+        } else if is_flapping {
+            History::Flapping
+        } else {
+            History::Steady
+        }
     }
 
     fn add(&mut self, pod: &PodRow, replica: LostReplica, sample: &Sample<'_>) {
@@ -271,34 +221,13 @@ impl ImpactTracker {
     /// Returns one entry per replica that the maintenance has displaced, with its unready pod if it has one.
     pub fn displaced(&self) -> impl Iterator<Item = Option<&PodKey>> {
         let lost = self.apps.values().flat_map(|shortfall| &shortfall.lost);
-        lost.filter(|replica| replica.node().is_some()).map(|replica| replica.pod.as_ref())
+        lost.filter(|replica| replica.node().is_some()).map(|replica| replica.pod())
     }
 
     /// Returns whether it is too early to judge work that ended at `ended`: a moved pod may still recover, or
     /// has only just become Ready.
     pub fn is_settling(&self, ended: Stamp, now: Stamp) -> bool {
-        self.apps.values().any(|shortfall| {
-            let usual = recovery_timeout(shortfall.startup_time);
-            let timeout = match shortfall.prospect {
-                Prospect::Starting => usual.max(MIN_START_TIMEOUT),
-                Prospect::Failing => recovery_timeout(Duration::ZERO),
-                Prospect::Stranded => BLIP,
-            };
-            let is_awaited = shortfall.lost.iter().any(|replica| {
-                replica.node().is_some()
-                    && now.since(ended) < if replica.is_wanted { timeout } else { PROBATION }
-            });
-
-            let is_unproven = shortfall.recoveries.iter().any(|recovery| {
-                let is_recent = recovery.has_restarted || now.since(recovery.at) < BLIP;
-                let is_hopeless = recovery.relapses > UNSTABLE_RELAPSES
-                    && now.since(ended) >= recovery_timeout(Duration::ZERO);
-                (is_recent || recovery.relapses > 0)
-                    && !is_hopeless
-                    && matches!(recovery.blame, Blame::Node(_))
-            });
-            is_awaited || is_unproven && now.since(ended) < usual.max(MIN_START_TIMEOUT) + PROBATION
-        })
+        self.apps.values().any(|shortfall| shortfall.is_settling(now.since(ended), now))
     }
 
     /// Returns what should be read now, at a limited rate. Pass each answer to [`Self::apply_reading`].
@@ -318,43 +247,32 @@ impl ImpactTracker {
 
     pub fn apply_reading(&mut self, reading: &AppReading) {
         if let Some(shortfall) = self.apps.get_mut(&reading.query.app)
-            && shortfall.reading.as_ref().is_none_or(|known| known.query.at <= reading.query.at)
+            && shortfall.inquiry.apply(reading)
         {
-            shortfall.reading = Some(reading.clone());
             self.evaluated_at = Stamp::default();
         }
     }
 }
 
-/// Rebuilds the shortfall of a period that an earlier process has left open.
-fn resume(outage: &AppOutage, sample: &Sample<'_>) -> Shortfall {
-    let (blame, count) = match &outage.node {
-        Some(node) => (Blame::Node(node.clone()), outage.displaced),
-        None if outage.is_earlier => (Blame::Earlier, outage.desired.saturating_sub(outage.ready)),
-        None => (Blame::Unexplained, outage.desired.saturating_sub(outage.ready)),
-    };
-    // The count comes from a file, so it is bounded.
-    let count = count.clamp(1, MAX_UNRELATED);
-
-    let replica = LostReplica {
-        original: None,
-        loss: Loss::Removed,
-        since: outage.until,
-        seen: outage.until,
-        blame,
-        pod: None,
-        has_had_successor: true,
-        is_wanted: true,
-        relapses: 0,
-    };
-
-    let mut shortfall =
-        Shortfall::new(outage.app.clone(), outage.pod.as_ref().and_then(|key| sample.pods.get(key)));
-    for _ in 0..count {
-        shortfall.add(replica.clone(), sample.now);
+/// Returns the replica of a pod that is not serving at the first observation.
+fn already_lost(pod: &PodRow, sample: &Sample<'_>) -> Option<LostReplica> {
+    let until_now = |at: Option<Stamp>| at.map_or(sample.now, |at| at.min(sample.now));
+    if pod.deleting.is_some() {
+        // Only a StatefulSet waits until this pod is gone. Any other owner has created the successor.
+        let is_awaited = pod.owner_kind() == "StatefulSet" && pod.container_error().is_none();
+        return is_awaited.then(|| {
+            LostReplica::new(pod, Loss::Removed, until_now(deletion_time(pod)), Blame::Unexplained)
+        });
     }
-    shortfall.before = Some(outage.ready.saturating_add(count));
-    shortfall
+    if pod.is_daemon() {
+        return None;
+    }
+
+    let mut replica = LostReplica::new(pod, Loss::Failed, until_now(unready_since(pod)), Blame::Earlier);
+    if let Some(node) = sample.cause_of(&replica).or_else(|| sample.maintenance.origin_of(pod)) {
+        replica.blame = Blame::Node(node);
+    }
+    Some(replica)
 }
 
 /// Returns when the deletion of a terminating pod was requested.

@@ -1,0 +1,125 @@
+//! Describes the lost replicas of an application as one period of the record.
+
+use super::replica::{Blame, LostReplica};
+use super::sample::Sample;
+use super::shortfall::Shortfall;
+use super::{AppOutage, Loss, Prospect, reason};
+use crate::base::text::prefixed;
+use crate::base::time::Stamp;
+use crate::cluster::pod::PodRow;
+
+/// An application at one moment.
+pub(super) struct Moment<'a> {
+    pub shortfall: &'a Shortfall,
+    pub pods: &'a [&'a PodRow],
+    pub ready: usize,
+    pub sample: &'a Sample<'a>,
+}
+
+impl Moment<'_> {
+    /// Returns the current period, or `None` if the application lacks nothing that it wants.
+    pub fn period(&self) -> Option<AppOutage> {
+        let wanted: Vec<&LostReplica> = self.shortfall.lost.iter().filter(|it| it.is_wanted).collect();
+        let displaced: Vec<&LostReplica> = wanted.iter().copied().filter(|it| it.node().is_some()).collect();
+        if displaced.is_empty() {
+            let is_earlier = wanted.iter().all(|it| it.blame == Blame::Earlier);
+            return self.unstable().or_else(|| Some(AppOutage { is_earlier, ..self.lacking(&wanted, &[])? }));
+        }
+
+        // Of several pods that a drain evicts together, the last may not be confirmed yet.
+        let unconfirmed: Vec<&LostReplica> =
+            self.shortfall.lost.iter().filter(|it| !it.is_wanted && it.node().is_some()).collect();
+        Some(AppOutage { displaced: displaced.len(), ..self.lacking(&displaced, &unconfirmed)? })
+    }
+
+    fn lacking(&self, replicas: &[&LostReplica], unconfirmed: &[&LostReplica]) -> Option<AppOutage> {
+        // An application is degraded by its first loss, and down by its last.
+        let decisive = if self.ready == 0 {
+            replicas.iter().chain(unconfirmed).max_by_key(|it| it.since)?
+        } else {
+            replicas.iter().min_by_key(|it| it.since)?
+        };
+
+        let reasons = replicas.iter().rev().map(|it| (self.explain(it), it.pod()));
+        let ((prospect, why), pod) = reasons.max_by_key(|((prospect, _), pod)| (*prospect, pod.is_some()))?;
+        let lost = self.shortfall.lost.iter().filter(|it| it.is_wanted).count() + unconfirmed.len();
+        Some(AppOutage {
+            desired: self.shortfall.inquiry.desired().unwrap_or(self.ready + lost),
+            node: decisive.node().cloned(),
+            prospect,
+            why: Some(why),
+            pod: pod.or(self.terminating(decisive).map(|pod| &pod.key)).cloned(),
+            ..self.since(decisive.since)
+        })
+    }
+
+    /// Keeps an application degraded while a moved pod that keeps failing happens to be Ready.
+    fn unstable(&self) -> Option<AppOutage> {
+        let Shortfall { recoveries, inquiry, lost, .. } = self.shortfall;
+        let (recovery, node) = recoveries.iter().find_map(|it| Some((it, it.unstable_after()?)))?;
+        let event =
+            inquiry.reading.as_ref().and_then(|it| it.event.as_ref()).map(|event| format!(" ({event})"));
+        Some(AppOutage {
+            desired: self.ready + lost.len(),
+            displaced: 1,
+            node: Some(node.clone()),
+            is_overdue: true,
+            prospect: Prospect::Failing,
+            why: Some(format!("a moved pod keeps failing{}", event.unwrap_or_default())),
+            pod: Some(recovery.pod.clone()),
+            ..self.since(recovery.at)
+        })
+    }
+
+    fn since(&self, from: Stamp) -> AppOutage {
+        AppOutage {
+            app: self.shortfall.app.clone(),
+            from,
+            until: self.sample.now,
+            is_over: false,
+            ready: self.ready,
+            desired: self.ready,
+            displaced: 0,
+            node: None,
+            is_earlier: false,
+            is_overdue: false,
+            prospect: Prospect::Starting,
+            why: None,
+            pod: None,
+        }
+    }
+
+    fn terminating(&self, replica: &LostReplica) -> Option<&PodRow> {
+        self.sample.pods.get(&replica.original.as_ref()?.key)
+    }
+
+    fn explain(&self, replica: &LostReplica) -> (Prospect, String) {
+        let Some(pod) = replica.pod().and_then(|key| self.sample.pods.get(key)) else {
+            return self.explain_vacancy(replica);
+        };
+
+        let reading =
+            self.shortfall.inquiry.reading.as_ref().filter(|it| it.query.pod.as_ref() == replica.pod());
+        let event = reading.and_then(|it| it.event.as_deref());
+        let (prospect, why) = reason::explain(pod, self.sample.maintenance.cluster(), event);
+        if replica.loss == Loss::Preempted {
+            return (prospect, format!("preempted by a pod with a higher priority; {why}"));
+        }
+        (prospect, why)
+    }
+
+    fn explain_vacancy(&self, replica: &LostReplica) -> (Prospect, String) {
+        if let Some(failure) = self.shortfall.inquiry.current_reading().and_then(|it| it.failure.clone()) {
+            return (Prospect::Failing, failure);
+        }
+        if let Some(pod) = self.terminating(replica) {
+            let finalizer = prefixed(", with the finalizer ", pod.custom_finalizers().first());
+            return (Prospect::Starting, format!("{} is still terminating{finalizer}", pod.key.name));
+        }
+
+        // A StatefulSet creates its pods in order.
+        let unready = self.pods.iter().find(|pod| !pod.ready && self.shortfall.app.kind == "StatefulSet");
+        let obstacle = prefixed(", and ", unready.map(|pod| format!("{} is not Ready", pod.key.name)));
+        (Prospect::Starting, format!("no replacement has been created{obstacle}"))
+    }
+}
