@@ -101,7 +101,7 @@ impl Moment<'_> {
         let reading =
             self.shortfall.inquiry.reading.as_ref().filter(|it| it.query.pod.as_ref() == replica.pod());
         let event = reading.and_then(|it| it.event.as_deref());
-        let (prospect, why) = reason::explain(pod, self.sample.maintenance.cluster(), event);
+        let (prospect, why) = reason::explain(pod, self.sample.maintenance.cluster(), event, self.sample.now);
         if replica.loss == Loss::Preempted {
             return (prospect, format!("preempted by a pod with a higher priority; {why}"));
         }

@@ -1,6 +1,8 @@
 //! Explains why the pod of a lost replica is not Ready.
 
 use super::Prospect;
+use crate::base::time::Stamp;
+use crate::cluster::outlook::{PodOutlook, Surroundings};
 use crate::cluster::pod::{PodPhase, PodRow};
 use crate::cluster::scheduling::NodeTerm;
 use crate::cluster::state::ClusterState;
@@ -12,6 +14,7 @@ pub(super) fn explain(
     pod: &PodRow,
     cluster: Option<&ClusterState>,
     event: Option<&str>,
+    now: Stamp,
 ) -> (Prospect, String) {
     if let Some(message) = pod.unschedulable_reason() {
         let known =
@@ -26,11 +29,13 @@ pub(super) fn explain(
         return (Prospect::Failing, format!("its node {node} is not Ready"));
     }
 
-    let (prospect, state) = match pod.container_error() {
-        Some(error) => (Prospect::Failing, error),
-        None if pod.phase == PodPhase::Pending => (Prospect::Starting, "starting"),
-        None => (Prospect::Starting, pod.waiting.as_deref().unwrap_or("not Ready")),
+    let prospect = match PodOutlook::of(pod, Surroundings::default(), now) {
+        PodOutlook::Failing(_) | PodOutlook::Displaced => Prospect::Failing,
+        // Without a visible fault, the pod gets the whole recovery wait.
+        PodOutlook::Ready | PodOutlook::Starting { .. } | PodOutlook::Unexplained => Prospect::Starting,
     };
+    let is_starting = prospect == Prospect::Starting && pod.phase == PodPhase::Pending;
+    let state = if is_starting { "starting" } else { pod.waiting.as_deref().unwrap_or("not Ready") };
     let event = event.map(|event| format!(" ({event})")).unwrap_or_default();
     (prospect, format!("{state} on {node}{event}"))
 }
