@@ -113,7 +113,7 @@ impl Shortfall {
         matches!(self.app.kind.as_str(), "StatefulSet" | "DaemonSet")
     }
 
-    fn pods<'p>(&self, all: &'p Table<PodRow>) -> Vec<&'p PodRow> {
+    pub fn pods<'p>(&self, all: &'p Table<PodRow>) -> Vec<&'p PodRow> {
         let first =
             PodKey { namespace: self.app.namespace.clone(), name: self.prefix.clone(), uid: Text::default() };
         all.starting_at(&first)

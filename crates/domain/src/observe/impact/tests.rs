@@ -133,11 +133,16 @@ fn application_that_is_as_broken_as_before_has_recovered() {
 }
 
 #[test]
-fn successor_that_fails_is_blamed_on_the_move_only_at_first() {
-    for (healthy_for, caused) in [(0, 1), (60, 0)] {
+fn successor_that_fails_is_blamed_on_the_move_unless_its_template_has_changed() {
+    for (healthy_for, is_released, caused) in [(0, false, 1), (600, false, 1), (600, true, 0)] {
         let mut case = Case::new(&[pod("web-1", "worker-1")]);
         case.replace("web-1", pod("web-2", "worker-2"));
         case.wait(healthy_for);
+        if is_released {
+            let mut next = PodRow { created: Some(case.now()), ..unready("web-3") };
+            next.labels.insert("pod-template-hash".into(), "new".into());
+            case.set(next);
+        }
         case.set(unready("web-2"));
 
         assert_eq!(case.impact.apps.current().len(), caused);

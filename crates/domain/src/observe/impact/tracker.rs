@@ -5,7 +5,7 @@ use super::replica::{Blame, LostReplica, PROBATION, Recovery};
 use super::sample::{Sample, is_serving};
 use super::shortfall::Shortfall;
 use super::{AppQuery, AppReading, AppRecord, Loss, Maintenance};
-use crate::base::ids::PodKey;
+use crate::base::ids::{NodeName, PodKey, Text};
 use crate::base::table::Table;
 use crate::base::time::Stamp;
 use crate::cluster::apps::{Application, unready_since};
@@ -37,6 +37,8 @@ pub fn workload_of(pod: &PodRow) -> Option<Application> {
 enum History<'a> {
     /// It had only just recovered, so the earlier loss continues.
     Relapsed(&'a Recovery),
+    /// It came from this node, however long ago, and has failed with the same template.
+    Moved(&'a NodeName),
     /// It was Ready only between two crashes.
     Flapping,
     Steady,
@@ -48,6 +50,8 @@ pub struct ImpactTracker {
     /// The previous observation, which shares its rows with the caller's table.
     earlier: Option<(Stamp, Table<PodRow>)>,
     apps: BTreeMap<Application, Shortfall>,
+    /// The node whose maintenance has moved or restarted each pod, by UID, for as long as the pod exists.
+    moved: BTreeMap<Text, NodeName>,
     evaluated_at: Stamp,
     queried_at: Stamp,
     is_closed: bool,
@@ -84,6 +88,11 @@ impl ImpactTracker {
             let may_have_changed = !shortfall.lost.is_empty() && (is_due || changed.contains(app));
             if has_stabilized || may_have_changed {
                 shortfall.update(&sample, record);
+                for recovery in shortfall.recoveries.iter().filter(|it| it.at == now) {
+                    if let Blame::Node(node) = &recovery.blame {
+                        self.moved.insert(recovery.pod.uid.clone(), node.clone());
+                    }
+                }
             }
         }
 
@@ -119,6 +128,9 @@ impl ImpactTracker {
             if is_lost && (!self.is_closed || self.is_unstable(old)) {
                 self.lose(old, new, sample, record);
             }
+            if new.is_none() {
+                self.moved.remove(&old.key.uid);
+            }
         }
         changed
     }
@@ -146,6 +158,7 @@ impl ImpactTracker {
                 replica.relapses = recovery.relapses + u32::from(loss == Loss::Failed);
                 recovery.blame.clone()
             }
+            History::Moved(node) => Blame::Node(sample.cause_of(&replica).unwrap_or_else(|| node.clone())),
             // The pod of a DaemonSet is expected to go down with its node.
             History::Flapping | History::Steady if old.is_daemon() => return,
             History::Flapping => Blame::Earlier,
@@ -165,6 +178,11 @@ impl ImpactTracker {
 
         if let Some(recovery) = self.recovery_of(pod).filter(|_| fails_by_itself || is_flapping) {
             History::Relapsed(recovery)
+        } else if let Some(node) = self.moved.get(&pod.key.uid)
+            && fails_by_itself
+            && !has_newer_revision(pod, sample)
+        {
+            History::Moved(node)
         } else if is_flapping {
             History::Flapping
         } else {
@@ -273,6 +291,12 @@ fn already_lost(pod: &PodRow, sample: &Sample<'_>) -> Option<LostReplica> {
         replica.blame = Blame::Node(node);
     }
     Some(replica)
+}
+
+fn has_newer_revision(pod: &PodRow, sample: &Sample<'_>) -> bool {
+    let Some(app) = workload_of(pod) else { return false };
+    let pods = Shortfall::new(app, Some(pod)).pods(sample.pods);
+    pods.iter().any(|other| other.created > pod.created && other.template_hash() != pod.template_hash())
 }
 
 /// Returns when the deletion of a terminating pod was requested.

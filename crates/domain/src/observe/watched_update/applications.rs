@@ -222,7 +222,7 @@ fn event_of(outage: &AppOutage) -> TimelineEvent {
 fn describe_state(outage: &AppOutage) -> String {
     let cause = match &outage.node {
         Some(node) => format!("maintenance of {node}"),
-        None => "the update did not move it".to_owned(),
+        None => "not attributed to the update".to_owned(),
     };
     let why = prefixed(": ", outage.why.as_ref());
     format!(
