@@ -80,6 +80,8 @@ struct JobWireStatus {
     failed: u32,
     #[serde(deserialize_with = "nullable")]
     uncounted_terminated_pods: UncountedPods,
+    #[serde(deserialize_with = "nullable")]
+    conditions: Vec<WireCondition>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -127,7 +129,12 @@ impl Wire for JobWire {
         let uncounted = u32::try_from(self.status.uncounted_terminated_pods.failed.len()).unwrap_or(u32::MAX);
         let rules = self.spec.pod_failure_policy.rules;
         let template = self.spec.template.spec;
+        let is_failure = |it: &&WireCondition| {
+            matches!(it.kind.as_str(), "Failed" | "FailureTarget") && it.status == "True"
+        };
+        let failure = self.status.conditions.iter().find(is_failure);
         Some(JobRow {
+            failure: failure.map(|it| sanitize_owned(it.reason.to_string())),
             uid: sanitize_owned(self.metadata.uid),
             // These match the API server's defaults.
             limit: self.spec.backoff_limit.unwrap_or(if per_index.is_some() { u32::MAX } else { 6 }),

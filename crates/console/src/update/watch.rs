@@ -98,6 +98,7 @@ fn log_timeline(model: &mut Model) {
             | TimelineEvent::AppDown
             | TimelineEvent::AppDegraded
             | TimelineEvent::PodLost
+            | TimelineEvent::JobFailed
             | TimelineEvent::Stuck
             | TimelineEvent::Failed
             | TimelineEvent::Unwatched => Level::Warn,

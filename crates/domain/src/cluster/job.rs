@@ -65,6 +65,9 @@ pub struct JobRow {
     pub limit_per_index: Option<u32>,
     /// `status.failed`, plus the failed pods that the controller has yet to add to it.
     pub failed: u32,
+    /// The reason why the Job has failed permanently, such as `BackoffLimitExceeded`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Text>,
     /// The rules of `spec.podFailurePolicy`, in order.
     #[serde(skip_serializing_if = "Vec::is_empty", alias = "on_eviction", deserialize_with = "stored_rules")]
     pub rules: Vec<FailureRule>,

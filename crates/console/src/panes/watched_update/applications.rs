@@ -47,6 +47,10 @@ pub(super) fn lines<'a>(style: &FrameStyle, model: &Model, limit: usize, max_wid
         lines.push(line(Tone::Muted, &format!("  and {} more", current.len() - limit)));
     }
 
+    if let [job, others @ ..] = &update.applications().failed_jobs[..] {
+        let more = pitstop_domain::base::text::and_more(others.len());
+        lines.push(line(Tone::Bad, &format!("{} {job}{more}", glyphs.bad)));
+    }
     let lost = &update.applications().unmanaged;
     if !lost.is_empty() {
         lines.push(line(

@@ -305,6 +305,7 @@ fn timeline_line<'a>(style: &FrameStyle, line: &TimelineEntry) -> Line<'a> {
         TimelineEvent::Blocked
         | TimelineEvent::WillBlock
         | TimelineEvent::WillStrand
+        | TimelineEvent::JobFailed
         | TimelineEvent::AppDegraded
         | TimelineEvent::PodLost
         | TimelineEvent::Stuck

@@ -4,6 +4,7 @@
 //! such replica until its pod or a successor is Ready, and a [`Maintenance`] says whether it caused the loss.
 
 mod inquiry;
+mod jobs;
 mod outage;
 mod period;
 mod reason;
@@ -15,6 +16,7 @@ mod shortfall;
 mod tests;
 mod tracker;
 
+pub use jobs::FailedJob;
 pub use outage::{AppOutage, AppRecord, Prospect, whole_seconds};
 pub(crate) use reason::pinned_host;
 pub use run::RunImpactTracker;

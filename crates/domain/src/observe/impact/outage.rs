@@ -130,6 +130,8 @@ pub struct AppRecord {
     /// The pods without a controller that the maintenance has removed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unmanaged: Vec<PodKey>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failed_jobs: Vec<super::FailedJob>,
     /// The removed pods whose application turned out not to need a replacement.
     #[serde(skip)]
     pub surplus: Unstored<BTreeSet<PodKey>>,
@@ -164,6 +166,7 @@ impl AppRecord {
     /// Returns one statement per notable period, worst first. Many short ones of an application become one.
     pub fn statements(&self) -> Vec<String> {
         let mut statements = condense(&self.notable());
+        statements.extend(self.failed_jobs.iter().map(ToString::to_string));
         if !self.unmanaged.is_empty() {
             let pods = abbreviate(&self.unmanaged, MAX_LISTED);
             statements.push(format!("removed without a controller to recreate it: {pods}"));

@@ -1,6 +1,7 @@
 //! Finds the pods that were lost between two versions of the pod table. Only their applications are followed,
 //! so the cost does not depend on the size of the cluster.
 
+use super::jobs::StoppedJobs;
 use super::replica::{Blame, LostReplica, PROBATION, Recovery};
 use super::sample::{Sample, is_serving};
 use super::shortfall::Shortfall;
@@ -52,6 +53,7 @@ pub struct ImpactTracker {
     apps: BTreeMap<Application, Shortfall>,
     /// The node whose maintenance has moved or restarted each pod, by UID, for as long as the pod exists.
     moved: BTreeMap<Text, NodeName>,
+    jobs: StoppedJobs,
     evaluated_at: Stamp,
     queried_at: Stamp,
     is_closed: bool,
@@ -120,10 +122,14 @@ impl ImpactTracker {
     /// Records each pod that has stopped being Ready, and returns the applications whose pods have changed.
     fn find_losses(&mut self, sample: &Sample<'_>, record: &mut AppRecord) -> BTreeSet<Application> {
         let mut changed = BTreeSet::new();
+        let mut created = Vec::new();
         for (old, new) in sample.pods.changes_since(sample.earlier) {
             changed.extend(old.or(new).and_then(workload_of));
 
-            let Some(old) = old else { continue };
+            let Some(old) = old else {
+                created.extend(new);
+                continue;
+            };
             let is_lost = old.is_active() && old.ready && !new.is_some_and(is_serving);
             if is_lost && (!self.is_closed || self.is_unstable(old)) {
                 self.lose(old, new, sample, record);
@@ -131,6 +137,13 @@ impl ImpactTracker {
             if new.is_none() {
                 self.moved.remove(&old.key.uid);
             }
+        }
+
+        if let Some(cluster) = sample.maintenance.cluster() {
+            for pod in created {
+                self.jobs.note_new_pod(pod);
+            }
+            self.jobs.record_failures(cluster, record);
         }
         changed
     }
@@ -151,6 +164,16 @@ impl ImpactTracker {
                 record.unmanaged.push(old.key.clone());
             }
             return;
+        }
+
+        // A pod that ends without a deletion has failed by itself, unless its node was going down.
+        if old.owner_kind() == "Job" {
+            let is_deleted = new.is_none_or(|pod| pod.deleting.is_some());
+            let stopped =
+                LostReplica { loss: if is_deleted { loss } else { Loss::Failed }, ..replica.clone() };
+            if let Some(node) = sample.cause_of(&stopped) {
+                self.jobs.add(old, node);
+            }
         }
 
         replica.blame = match self.history_of(old, loss, sample) {

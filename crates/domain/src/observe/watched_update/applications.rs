@@ -272,6 +272,7 @@ impl WatchedUpdate {
 
         let mut apps = std::mem::take(&mut self.apps);
         let known_unmanaged = apps.record.unmanaged.len();
+        let known_jobs = apps.record.failed_jobs.len();
         apps.observe(&UpdateWork { update: self, cluster }, now);
 
         for entry in apps.announce(now) {
@@ -280,6 +281,10 @@ impl WatchedUpdate {
         for pod in &apps.record.unmanaged[known_unmanaged..] {
             let text = format!("{pod} was removed, and has no controller to recreate it");
             self.timeline.push(TimelineEntry::new(now, TimelineEvent::PodLost, text));
+        }
+        for job in &apps.record.failed_jobs[known_jobs..] {
+            let entry = TimelineEntry::new(now, TimelineEvent::JobFailed, job.to_string());
+            self.timeline.push(TimelineEntry { node: Some(job.node.clone()), ..entry });
         }
         self.apps = apps;
     }
@@ -313,9 +318,12 @@ impl WatchedUpdate {
 
     /// Lists the applications that have not recovered, such as `data/ledger down, shop/web degraded`.
     pub fn describe_harm(&self) -> Option<String> {
-        self.worst_outage()?;
-        let current = self.apps.record.current();
-        Some(abbreviate(current.iter().map(|outage| format!("{} {}", outage.app.path(), outage.state())), 3))
+        let record = &self.apps.record;
+        let current = if self.worst_outage().is_some() { record.current() } else { Vec::new() };
+        let mut harms: Vec<String> =
+            current.iter().map(|it| format!("{} {}", it.app.path(), it.state())).collect();
+        harms.extend(record.failed_jobs.iter().map(|job| format!("{} failed", job.app)));
+        (!harms.is_empty()).then(|| abbreviate(harms, 3))
     }
 
     /// Returns whether the update is why a pod of a system component is not Ready.

@@ -46,6 +46,7 @@ pub enum TimelineEvent {
     AppUnrelated,
     /// A pod without a controller was removed.
     PodLost,
+    JobFailed,
     Stuck,
     Moving,
     /// No cluster data was available for a while.
@@ -59,7 +60,12 @@ impl TimelineEvent {
     pub fn is_impact(self) -> bool {
         matches!(
             self,
-            Self::AppDown | Self::AppDegraded | Self::AppRecovered | Self::AppUnrelated | Self::PodLost
+            Self::AppDown
+                | Self::AppDegraded
+                | Self::AppRecovered
+                | Self::AppUnrelated
+                | Self::PodLost
+                | Self::JobFailed
         )
     }
 }
