@@ -58,7 +58,15 @@ pub(super) fn lines<'a>(style: &FrameStyle, model: &Model, limit: usize, max_wid
             &format!("{} removed without a controller: {}", glyphs.warn, abbreviate(lost, 2)),
         ));
     }
-    let unrelated = update.applications().current_unrelated();
+    let (suspected, unrelated): (Vec<_>, Vec<_>) =
+        update.applications().current_unrelated().into_iter().partition(|it| it.is_suspected);
+    if !suspected.is_empty() {
+        let names = suspected.iter().map(|outage| format!("{} {}", outage.app.path(), outage.state()));
+        lines.push(line(
+            Tone::Warn,
+            &format!("{} {}; the update may be the cause", glyphs.warn, abbreviate(names, 2)),
+        ));
+    }
     if !unrelated.is_empty() {
         let names = unrelated.iter().map(|outage| format!("{} {}", outage.app.path(), outage.state()));
         lines.push(line(

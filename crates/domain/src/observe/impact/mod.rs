@@ -56,6 +56,11 @@ pub trait Maintenance {
         None
     }
 
+    /// Returns whether the work may have moved the pod before it was observed.
+    fn may_have_moved(&self, _pod: &PodRow) -> bool {
+        false
+    }
+
     /// Returns the nodes and volumes, if they are known.
     fn cluster(&self) -> Option<&ClusterState> {
         None

@@ -48,6 +48,9 @@ pub struct AppOutage {
     /// Whether the pods were not Ready when the observation began.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_earlier: bool,
+    /// Whether the maintenance may have caused it before the observation began.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_suspected: bool,
     /// Whether it has lasted longer than moving a pod normally takes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_overdue: bool,
@@ -94,6 +97,8 @@ impl AppOutage {
         let mut text = format!("{} was {state} for {}", self.app, whole_seconds(self.duration()));
         if let Some(node) = &self.node {
             text += &format!(" (maintenance of {node})");
+        } else if self.is_suspected {
+            text += " (cause unknown: the start of the update was missed)";
         }
         if self.is_over {
             return text;
@@ -157,10 +162,17 @@ impl AppRecord {
         worst_first(self.unrelated.iter().filter(|outage| !outage.is_over && outage.is_notable()))
     }
 
+    /// Returns what is broken without a known cause, and was not broken before the maintenance, worst first.
+    pub fn current_unexplained(&self) -> Vec<&AppOutage> {
+        let is_news = |it: &&AppOutage| it.is_suspected || (!it.is_earlier && it.is_notable());
+        worst_first(self.unrelated.iter().filter(|it| !it.is_over).filter(is_news))
+    }
+
     /// Returns the periods that a summary has to mention, worst first.
     pub fn notable(&self) -> Vec<&AppOutage> {
         let was_brief = |it: &AppOutage| it.is_over && !it.is_down() && it.duration() < POD_MOVE;
-        worst_first(self.caused().filter(|outage| outage.is_notable() && !was_brief(outage)))
+        let suspected = self.unrelated.iter().filter(|outage| outage.is_suspected);
+        worst_first(self.caused().chain(suspected).filter(|outage| outage.is_notable() && !was_brief(outage)))
     }
 
     /// Returns one statement per notable period, worst first. Many short ones of an application become one.
@@ -176,7 +188,8 @@ impl AppRecord {
 
     /// Describes what the maintenance did not cause.
     pub fn unrelated_statements(&self) -> Vec<String> {
-        let notable = worst_first(self.unrelated.iter().filter(|outage| outage.is_notable()));
+        let notable =
+            worst_first(self.unrelated.iter().filter(|outage| outage.is_notable() && !outage.is_suspected));
         let (earlier, later): (Vec<_>, Vec<_>) = notable.into_iter().partition(|outage| outage.is_earlier);
         let earlier: BTreeSet<String> = earlier.iter().map(|outage| outage.app.path()).collect();
 

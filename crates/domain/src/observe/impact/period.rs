@@ -23,7 +23,10 @@ impl Moment<'_> {
         let displaced: Vec<&LostReplica> = wanted.iter().copied().filter(|it| it.node().is_some()).collect();
         if displaced.is_empty() {
             let is_earlier = wanted.iter().all(|it| it.blame == Blame::Earlier);
-            return self.unstable().or_else(|| Some(AppOutage { is_earlier, ..self.lacking(&wanted, &[])? }));
+            let is_suspected = wanted.iter().any(|it| it.blame == Blame::Suspected);
+            return self
+                .unstable()
+                .or_else(|| Some(AppOutage { is_earlier, is_suspected, ..self.lacking(&wanted, &[])? }));
         }
 
         // Of several pods that a drain evicts together, the last may not be confirmed yet.
@@ -82,6 +85,7 @@ impl Moment<'_> {
             displaced: 0,
             node: None,
             is_earlier: false,
+            is_suspected: false,
             is_overdue: false,
             prospect: Prospect::Starting,
             why: None,

@@ -27,6 +27,8 @@ pub(super) enum Blame {
     Unexplained,
     /// It was unhealthy when it was first seen.
     Earlier,
+    /// The maintenance may have moved it unobserved.
+    Suspected,
     Node(NodeName),
 }
 
@@ -96,8 +98,13 @@ impl LostReplica {
     pub fn node(&self) -> Option<&NodeName> {
         match &self.blame {
             Blame::Node(node) => Some(node),
-            Blame::Unexplained | Blame::Earlier => None,
+            Blame::Unexplained | Blame::Earlier | Blame::Suspected => None,
         }
+    }
+
+    /// Returns whether the result of the maintenance depends on the replica.
+    pub fn is_at_stake(&self) -> bool {
+        matches!(self.blame, Blame::Node(_) | Blame::Suspected)
     }
 
     /// Returns whether `pod`, which no other replica awaits, was created in place of the lost one.

@@ -65,6 +65,7 @@ impl Shortfall {
         let missing = outage.desired.saturating_sub(outage.ready);
         let (blame, count) = match &outage.node {
             Some(node) => (Blame::Node(node.clone()), outage.displaced),
+            None if outage.is_suspected => (Blame::Suspected, missing),
             None if outage.is_earlier => (Blame::Earlier, missing),
             None => (Blame::Unexplained, missing),
         };
@@ -180,11 +181,14 @@ impl Shortfall {
         }
     }
 
-    /// The watch of the nodes can deliver the cause after that of the pods has delivered the loss.
+    /// The watch of the nodes or volumes can deliver the cause after that of the pods has delivered the loss.
     fn find_causes(&mut self, sample: &Sample<'_>) {
         for replica in &mut self.lost {
             let cause = match replica.blame {
                 Blame::Unexplained => sample.cause_of(replica),
+                Blame::Suspected => {
+                    replica.original.as_ref().and_then(|pod| sample.maintenance.origin_of(pod))
+                }
                 Blame::Earlier | Blame::Node(_) => None,
             };
             if let Some(node) = cause {
@@ -312,7 +316,7 @@ impl Shortfall {
             Prospect::Failing => failure_timeout,
             Prospect::Stranded => BLIP,
         };
-        if self.lost.iter().any(|it| it.node().is_some() && elapsed < timeout_of(it)) {
+        if self.lost.iter().any(|it| it.is_at_stake() && elapsed < timeout_of(it)) {
             return true;
         }
 
@@ -331,7 +335,7 @@ impl Shortfall {
             Need::PossibleScaleDown
         } else if self.lost.iter().any(|it| !it.is_wanted || it.pod().is_none()) {
             Need::Vacancy
-        } else if self.lost.iter().any(|it| it.node().is_some()) {
+        } else if self.lost.iter().any(LostReplica::is_at_stake) {
             Need::SlowMove
         } else {
             return None;

@@ -40,6 +40,8 @@ enum History<'a> {
     Relapsed(&'a Recovery),
     /// It came from this node, however long ago, and has failed with the same template.
     Moved(&'a NodeName),
+    /// It has failed, and dates from a time in which the maintenance was not observed.
+    Unobserved,
     /// It was Ready only between two crashes.
     Flapping,
     Steady,
@@ -183,7 +185,8 @@ impl ImpactTracker {
             }
             History::Moved(node) => Blame::Node(sample.cause_of(&replica).unwrap_or_else(|| node.clone())),
             // The pod of a DaemonSet is expected to go down with its node.
-            History::Flapping | History::Steady if old.is_daemon() => return,
+            History::Unobserved | History::Flapping | History::Steady if old.is_daemon() => return,
+            History::Unobserved => sample.cause_of(&replica).map_or(Blame::Suspected, Blame::Node),
             History::Flapping => Blame::Earlier,
             History::Steady => sample.cause_of(&replica).map_or(Blame::Unexplained, Blame::Node),
         };
@@ -206,6 +209,8 @@ impl ImpactTracker {
             && !has_newer_revision(pod, sample)
         {
             History::Moved(node)
+        } else if fails_by_itself && sample.maintenance.may_have_moved(pod) {
+            History::Unobserved
         } else if is_flapping {
             History::Flapping
         } else {
@@ -305,11 +310,13 @@ fn already_lost(pod: &PodRow, sample: &Sample<'_>) -> Option<LostReplica> {
             LostReplica::new(pod, Loss::Removed, until_now(deletion_time(pod)), Blame::Unexplained)
         });
     }
-    if pod.is_daemon() {
+
+    let blame = if sample.maintenance.may_have_moved(pod) { Blame::Suspected } else { Blame::Earlier };
+    if pod.is_daemon() && blame == Blame::Earlier {
         return None;
     }
 
-    let mut replica = LostReplica::new(pod, Loss::Failed, until_now(unready_since(pod)), Blame::Earlier);
+    let mut replica = LostReplica::new(pod, Loss::Failed, until_now(unready_since(pod)), blame);
     if let Some(node) = sample.cause_of(&replica).or_else(|| sample.maintenance.origin_of(pod)) {
         replica.blame = Blame::Node(node);
     }

@@ -147,8 +147,9 @@ impl Applications {
     /// Returns an entry for each application whose state differs from what was last announced.
     fn announce(&mut self, now: Stamp) -> Vec<TimelineEntry> {
         let mut current = self.record.current();
-        let is_news =
-            |outage: &&AppOutage| outage.is_down() && !outage.is_earlier && outage.duration() >= BLIP;
+        let is_news = |outage: &&AppOutage| {
+            outage.is_suspected || (outage.is_down() && !outage.is_earlier && outage.duration() >= BLIP)
+        };
         current.extend(self.record.current_unrelated().into_iter().filter(is_news));
 
         let mut earlier = std::mem::take(&mut self.announced);
@@ -222,6 +223,7 @@ fn event_of(outage: &AppOutage) -> TimelineEvent {
 fn describe_state(outage: &AppOutage) -> String {
     let cause = match &outage.node {
         Some(node) => format!("maintenance of {node}"),
+        None if outage.is_suspected => "the update may have moved it before this watch".to_owned(),
         None => "not attributed to the update".to_owned(),
     };
     let why = prefixed(": ", outage.why.as_ref());

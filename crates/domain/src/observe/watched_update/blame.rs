@@ -35,13 +35,6 @@ impl UpdateWork<'_> {
         (is_removed || track.start.differs_from(&track.now)) && !self.update.totals().has_cordon
     }
 
-    /// Returns whether a node that already has the update's target joined at about that time.
-    fn is_amid_replacement(&self, at: Stamp) -> bool {
-        let is_near = |joined: Stamp| joined.since(at).max(at.since(joined)) < Duration::from_mins(15);
-        let mut done = self.update.tracks.values().filter(|track| track.phase == NodePhase::Done);
-        self.update.was_mixed && done.any(|track| track.created.is_some_and(is_near))
-    }
-
     /// Returns since when the node has been Ready, if the update has serviced or added it.
     pub fn returned_at(&self, node: &NodeName) -> Option<Stamp> {
         let track = self.update.tracks.get(node).filter(|track| track.readiness == Readiness::Ready)?;
@@ -91,11 +84,12 @@ impl Maintenance for UpdateWork<'_> {
     }
 
     fn origin_of(&self, pod: &PodRow) -> Option<NodeName> {
-        let created = pod.created?;
+        let created = pod.created.filter(|_| !pod.is_daemon())?;
         let was_draining =
             |track: &&NodeTracker| track.had_cordon && track.entered.is_some_and(|at| at <= created);
         // A pod that crashes may have done so on its old node too.
-        if pod.container_error().is_none()
+        if !pod.ready
+            && pod.container_error().is_none()
             && let Some(track) =
                 self.update.tracks.unfinished().filter(was_draining).max_by_key(|track| track.entered)
         {
@@ -104,16 +98,17 @@ impl Maintenance for UpdateWork<'_> {
 
         // The node was replaced before the watch began.
         let began = self.update.began()?;
-        if pod.node.is_some()
-            || pod.claims.is_empty()
-            || created < began && !self.is_amid_replacement(created)
-        {
+        if pod.node.is_some() || pod.claims.is_empty() || created < began && !self.may_have_moved(pod) {
             return None;
         }
         let mut volumes = self.cluster.volumes.values().filter(|volume| volume.is_claimed_by(pod));
         let lost =
             volumes.find(|volume| !self.cluster.nodes.values().any(|row| volume.is_accessible_from(row)))?;
         pinned_host(&lost.terms).map(NodeName::from)
+    }
+
+    fn may_have_moved(&self, pod: &PodRow) -> bool {
+        self.update.missed.is_some_and(|missed| missed.may_have_moved(pod, self.cluster))
     }
 
     fn cluster(&self) -> Option<&ClusterState> {

@@ -27,6 +27,7 @@ mod gaps;
 mod homeless;
 mod identity;
 mod markers;
+mod missed;
 mod node_forecasts;
 mod observe;
 mod pace;
@@ -159,6 +160,11 @@ pub struct WatchedUpdate {
     /// Whether the driver marked its nodes, in which case other nodes do not count.
     is_listed: bool,
     was_mixed: bool,
+    /// Whether the next observation is the first after that of an earlier process.
+    #[serde(skip)]
+    is_restored: crate::base::shared::Unstored<bool>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    missed: Option<missed::MissedPeriod>,
     /// Whether a node was cordoned while its pool had a surge node with another version.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_surge_evidence: bool,

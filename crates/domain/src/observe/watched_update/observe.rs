@@ -1,6 +1,7 @@
 //! Advances the state of a rolling update by comparing each observation of the cluster with the previous one.
 
 use super::estimate::UpdateSample;
+use super::missed::MissedPeriod;
 use super::phase::NodePhase;
 use super::timeline::{Entries, TimelineEntry, TimelineEvent};
 use super::tracker::NodeTracker;
@@ -46,6 +47,12 @@ impl WatchedUpdate {
         self.seen = Some(now);
         if is_first {
             self.initialize(now, cluster);
+            self.missed = self.find_missed_start(now, cluster);
+        } else if let (UpdateStage::Rolling { began }, true) =
+            (self.stage, std::mem::take(&mut *self.is_restored))
+        {
+            // Which pods an earlier process saw moving is not stored.
+            self.missed = Some(MissedPeriod { from: self.missed.map_or(began, |it| it.from), until: now });
         }
 
         let is_rolling = self.is_rolling();
@@ -99,6 +106,7 @@ impl WatchedUpdate {
     pub fn restore(&mut self, saved: Self) {
         let args = std::mem::take(&mut self.args);
         *self = saved;
+        *self.is_restored = true;
         if args.is_explicit() {
             self.args = args;
         }
@@ -193,6 +201,8 @@ impl WatchedUpdate {
             return false;
         }
 
+        let is_first_update = self.stage == UpdateStage::Idle;
+        self.missed = self.missed.filter(|it| is_first_update && began.since(it.until) <= TOOL_PERIOD);
         self.was_mixed = self.has_mixed_versions();
         let began = self.args.since.filter(|_| is_first).unwrap_or(began);
         self.stage = UpdateStage::Rolling { began };
