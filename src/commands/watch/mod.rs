@@ -10,11 +10,13 @@
 //! - `waiting`, with `text`: no roll has started yet. The text lists the nodes that are cordoned or being
 //!   drained.
 //! - `unreachable` and `reachable`, with `text`: the API server stopped or resumed responding.
+//! - `already_down`, with `text`: an application has no Ready pod at the start.
 //! - `workload`, with `text`: the progress of a rollout in `kube-system`.
 //! - `suggestion`, with `text`: a longer pause between nodes or a remedy may help.
 //! - `components`, with `text`: some components are incomplete at the end.
 //! - `account`: the last line, with the fields of `WatchReport`. Node durations are in seconds.
 
+mod already_down;
 mod ending;
 mod probes;
 mod selection;
@@ -184,6 +186,7 @@ struct Watcher {
     is_unreachable: bool,
     probes: Option<Probes>,
     has_suggested: bool,
+    has_listed_outages: bool,
     components: Vec<ComponentSpec>,
     /// The components whose pods did not all exist while there was no roll.
     incomplete_before: Option<Vec<ExpectedComponent>>,
@@ -236,6 +239,7 @@ impl Watcher {
             is_unreachable: false,
             probes,
             has_suggested: false,
+            has_listed_outages: false,
             components: backends.settings.components.clone(),
             last_save: (0, Stamp(0)),
             save_failed: false,
@@ -313,9 +317,17 @@ impl Watcher {
                 }));
         }
 
-        if let Some(exit) = self.report_idle(at)? {
-            return Ok(Some(exit));
+        let idle_exit = self.report_idle(at)?;
+        if self.cluster.was_listed(TableKind::Pods) && !std::mem::replace(&mut self.has_listed_outages, true)
+        {
+            for line in already_down::describe(&self.cluster, at) {
+                self.emit_at(at, "already_down", &line)?;
+            }
         }
+        if idle_exit.is_some() {
+            return Ok(idle_exit);
+        }
+
         self.emit_timeline(at)?;
         if self.rolling_update.is_recognized() {
             self.emit_status(at)?;
