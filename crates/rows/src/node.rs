@@ -10,6 +10,7 @@ use pitstop_domain::base::time::Stamp;
 use pitstop_domain::cluster::mark::{self, NodeMark};
 use pitstop_domain::cluster::node::condition::NodeCondition;
 use pitstop_domain::cluster::node::load_balancer::{EXCLUDE_LABEL, EXCLUDED_BY_PITSTOP};
+use pitstop_domain::cluster::node::stated_config::StatedConfig;
 use pitstop_domain::cluster::node::{CordonNote, NodeRow, Readiness, annotation};
 use pitstop_domain::run::roll::brakes;
 use serde::Deserialize;
@@ -122,6 +123,7 @@ impl Wire for NodeWire {
         let addresses = status.addresses.iter().map(|address| address.address.clone());
         let milli_pods = status.allocatable.get("pods").and_then(parse_milli);
 
+        let config = StatedConfig::from_annotations(&metadata.annotations);
         let mut marks = maintenance_markers(&metadata, &spec);
         let is_foreign_cordon = spec.unschedulable && cordon.as_ref().is_none_or(|note| note.run.is_none());
         // Use the time of the kubelet's last report as the current time.
@@ -148,6 +150,7 @@ impl Wire for NodeWire {
             pod_capacity: milli_pods.and_then(|milli_pods| u32::try_from(milli_pods / 1000).ok()),
             allocatable: (!status.allocatable.is_empty()).then(|| parse_amounts(&status.allocatable)),
             foreign_locks: marks,
+            config,
             taints: sanitize_all(spec.taints.into_iter().map(Taint::describe)),
             name: NodeName(sanitize_owned(metadata.name)),
             uid: sanitize_owned(metadata.uid),

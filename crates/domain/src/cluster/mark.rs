@@ -201,6 +201,7 @@ const MARKS: &[KnownMark] = &[
         Failed,
         Value("machineconfiguration.openshift.io/state", &["Degraded", "Unreconcilable"]),
     ),
+    KnownMark("machine-config operator", "needs update", Wanted, Taint("UpdateInProgress")),
     KnownMark("cluster-autoscaler", "to be deleted", Surplus, Taint("ToBeDeletedByClusterAutoscaler")),
     // Set on every node that the autoscaler considers unneeded.
     KnownMark(

@@ -126,7 +126,7 @@ const WEBHOOK_FIELDS: &str = "webhooks(name rules failurePolicy namespaceSelecto
                         admissionReviewVersions clientConfig(service(namespace name port)))";
 
 /// The annotations that scheduling and maintenance use. An entry that ends in `/` is a prefix.
-const ALLOWED_ANNOTATIONS: [&str; 30] = [
+const ALLOWED_ANNOTATIONS: [&str; 32] = [
     "pitstop.dev/",
     "sim.pitstop.dev/start",
     "sim.pitstop.dev/ready",
@@ -153,6 +153,8 @@ const ALLOWED_ANNOTATIONS: [&str; 30] = [
     "kops.k8s.io/needs-update",
     "kubeone.io/upgrade-in-progress",
     "machineconfiguration.openshift.io/state",
+    "machineconfiguration.openshift.io/currentConfig",
+    "machineconfiguration.openshift.io/desiredConfig",
     "machineconfiguration.openshift.io/desiredDrain",
     "machineconfiguration.openshift.io/lastAppliedDrain",
     "nvidia.com/gpu-driver-upgrade-state",

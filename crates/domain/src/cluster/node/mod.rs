@@ -5,6 +5,7 @@ pub mod condition;
 pub mod load_balancer;
 pub mod platform;
 pub mod pool;
+pub mod stated_config;
 pub mod unknown;
 
 use super::mark::NodeMark;
@@ -143,6 +144,8 @@ pub struct NodeRow {
     /// autoscalers.
     #[serde(default)]
     pub foreign_locks: Vec<NodeMark>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub config: Option<Box<stated_config::StatedConfig>>,
     /// Whether the node is schedulable, but still has a label, annotation or condition that came with
     /// pitstop's cordon.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -161,6 +164,13 @@ const MANAGED_GROUP_LABELS: [(&str, &str); 4] = [
 ];
 
 impl NodeRow {
+    /// Describes the failure of another tool's work on the node, with the reason that the node states.
+    pub fn tool_failure(&self) -> Option<String> {
+        let mark = self.foreign_locks.iter().find(|mark| mark.meaning == super::mark::Meaning::Failed)?;
+        let reason = self.config.as_ref().and_then(|config| config.reason.as_ref());
+        Some(reason.map_or_else(|| mark.to_string(), |reason| format!("{mark} ({reason})")))
+    }
+
     /// Describes the cloud provider's node group that the node belongs to, if any.
     pub fn managed_group(&self) -> Option<String> {
         MANAGED_GROUP_LABELS

@@ -1,6 +1,7 @@
 //! Interprets the labels, annotations and taints that update tools put on a node.
 
 use crate::cluster::mark::{Meaning, NodeMark};
+use crate::cluster::node::NodeRow;
 use crate::cluster::temporary_change::SCHEDULED_TAINT;
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +33,10 @@ pub struct UpdateMarkers {
 }
 
 impl UpdateMarkers {
+    pub(super) fn of(row: &NodeRow) -> Self {
+        Self { failed: row.tool_failure(), ..Self::classify(&row.foreign_locks, &row.taints) }
+    }
+
     /// Groups a node's markers by meaning, ignoring those unrelated to updates.
     pub fn classify(marks: &[NodeMark], taints: &[String]) -> Self {
         let first = |meanings: &[Meaning]| marks.iter().find(|mark| meanings.contains(&mark.meaning));

@@ -18,6 +18,7 @@ mod ahead;
 mod applications;
 mod batching;
 mod blame;
+mod configs;
 mod describe;
 mod drain;
 mod driver;
@@ -63,13 +64,14 @@ pub use tool_pod::FailingToolPod;
 pub use tracker::NodeTracker;
 
 use super::block_log::BlockLog;
-use crate::base::ids::{NodeName, RunId};
+use crate::base::ids::{NodeName, RunId, Text};
 use crate::base::selector::Selector;
 use crate::base::table::Table;
 use crate::base::time::Stamp;
 use crate::cluster::node::NodeRow;
 use crate::cluster::state::ClusterState;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The start of the ID of every watched update. No kind of run has this name.
@@ -160,6 +162,9 @@ pub struct WatchedUpdate {
     /// Whether the driver marked its nodes, in which case other nodes do not count.
     is_listed: bool,
     was_mixed: bool,
+    /// The stated configurations that a node was seen to leave.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    outdated_configs: BTreeSet<Text>,
     /// Whether the next observation is the first after that of an earlier process.
     #[serde(skip)]
     is_restored: crate::base::shared::Unstored<bool>,

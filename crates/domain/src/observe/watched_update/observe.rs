@@ -1,5 +1,6 @@
 //! Advances the state of a rolling update by comparing each observation of the cluster with the previous one.
 
+use super::configs::ConfigState;
 use super::estimate::UpdateSample;
 use super::missed::MissedPeriod;
 use super::phase::NodePhase;
@@ -59,6 +60,8 @@ impl WatchedUpdate {
         let down_timeout = self.down_timeout();
         let before: BTreeSet<NodeName> = self.updating_node_names();
         self.sync_nodes(now, cluster, &mut entries);
+
+        self.read_configs(cluster);
 
         let is_live = self.is_live;
         let gaps = &self.sight;
@@ -140,7 +143,7 @@ impl WatchedUpdate {
         }
 
         let is_mixed = self.has_mixed_versions();
-        let is_marked = self.tracks.values().any(|track| track.marks.to_come.is_some());
+        let is_marked = self.tracks.values().any(|track| track.is_marked());
         // Pools can differ in version for a long time, so only a difference within a pool explains its old
         // cordons.
         let pooled = cluster.nodes.values().filter_map(|row| Some((row.pool()?, row.version.as_str())));
@@ -185,7 +188,7 @@ impl WatchedUpdate {
             is_updating && !track.is_extra && !before.contains(&track.name)
         };
         let has_ended = matches!(self.stage, UpdateStage::Ended { .. });
-        let is_marked = !has_ended && self.tracks.values().any(|track| track.marks.to_come.is_some());
+        let is_marked = !has_ended && self.tracks.values().any(|track| track.is_marked());
         let has_pending_nodes = || {
             let target = UpdateTarget::infer(&self.args, self.tracks.values(), false);
             self.tracks.values().any(|track| !target.is_met(track))
@@ -222,6 +225,11 @@ impl WatchedUpdate {
         for track in self.tracks.values_mut() {
             let is_new = track.just_ended || (track.phase.is_unfinished() && !before.contains(&track.name));
             track.was_listed = track.marks.is_listed;
+            track.config = match track.config {
+                _ if self.outdated_configs.is_empty() => None,
+                Some(ConfigState::Applied) => Some(ConfigState::Current),
+                other => other,
+            };
             track.has_evidence = false;
             track.was_stuck = false;
             track.note_evidence();

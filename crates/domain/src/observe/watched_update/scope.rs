@@ -22,7 +22,7 @@ impl NodeTracker {
     /// at any time.
     fn involves_pool(&self) -> bool {
         let is_serviced = self.is_being_serviced() || (self.updates > 0 && self.had_cordon);
-        self.marks.to_come.is_some()
+        self.is_marked()
             || (self.phase == NodePhase::Done && !self.is_retired)
             || (is_serviced && !self.is_disrupted)
     }
@@ -45,7 +45,7 @@ impl WatchedUpdate {
         let is_open_ended = self.is_open_ended();
         for track in self.tracks.values_mut() {
             let is_included =
-                track.phase == NodePhase::Done || track.marks.to_come.is_some() || track.is_being_serviced();
+                track.phase == NodePhase::Done || track.is_marked() || track.is_being_serviced();
             let is_other_pool =
                 track.role == Role::Worker && !pools.is_empty() && !pools.contains(&track.pool);
             let is_passed =
@@ -57,7 +57,7 @@ impl WatchedUpdate {
     /// Returns the first role in which a node is not merely waiting.
     fn first_role(&self) -> Role {
         let is_involved = |track: &&NodeTracker| {
-            track.phase != NodePhase::Waiting || track.updates > 0 || track.marks.to_come.is_some()
+            track.phase != NodePhase::Waiting || track.updates > 0 || track.is_marked()
         };
         let involved = self.tracks.values().filter(|track| !track.is_extra).filter(is_involved);
         involved.map(|track| track.role).min().unwrap_or(Role::ControlPlane)

@@ -1,5 +1,6 @@
 //! Determines the target state of a rolling update, from user input or from the changes observed so far.
 
+use super::configs::ConfigState;
 use super::identity::{IdentityChange, NodeIdentity};
 use super::tracker::NodeTracker;
 use super::{NodePhase, UpdateEnd, UpdateStage, WatchedUpdate};
@@ -134,6 +135,13 @@ impl UpdateTarget {
         let was_serviced = track.updates > 0 && track.had_cordon && !track.changed.is_empty();
         if track.marks.to_come.is_some() && !was_serviced {
             return false;
+        }
+
+        match track.config {
+            Some(ConfigState::Outdated) => return false,
+            // A pool whose turn has not come is current too, which its version can reveal.
+            Some(_) if !matches!(self, Self::Version(_)) => return true,
+            _ => {}
         }
 
         let start = &track.start;

@@ -45,7 +45,7 @@ impl Totals {
         role.total += 1;
         role.done += usize::from(track.phase == NodePhase::Done);
         role.pending += usize::from(track.is_pending());
-        self.has_marked |= track.marks.to_come.is_some();
+        self.has_marked |= track.is_marked();
         self.has_stuck |= track.was_stuck;
         self.moved = self.moved.max(Some(track.moved));
         self.changed = self.changed.max(Some(track.moved.max(track.since)));

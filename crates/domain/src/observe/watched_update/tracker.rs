@@ -62,6 +62,8 @@ pub struct NodeTracker {
     /// When the node last made progress.
     pub moved: Stamp,
     pub marks: UpdateMarkers,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) config: Option<super::configs::ConfigState>,
     /// Who cordoned the node.
     pub holder: Option<String>,
     /// The node that this one replaced.
@@ -164,7 +166,7 @@ impl NodeTracker {
         if !self.now.matches(row) {
             self.now = NodeIdentity::from_row(row);
         }
-        self.marks = UpdateMarkers::classify(&row.foreign_locks, &row.taints);
+        self.marks = UpdateMarkers::of(row);
         self.is_unschedulable = row.cordoned || self.marks.blocks_scheduling;
         self.readiness = row.readiness;
         *self.ready_message = row.ready_message.clone();
@@ -172,7 +174,7 @@ impl NodeTracker {
 
     /// Returns whether the state of `row` has been observed.
     pub(super) fn reflects(&self, row: &NodeRow) -> bool {
-        let marks = UpdateMarkers::classify(&row.foreign_locks, &row.taints);
+        let marks = UpdateMarkers::of(row);
         (row.cordoned || marks.blocks_scheduling, row.readiness) == (self.is_unschedulable, self.readiness)
             && marks == self.marks
             && self.now.matches(row)
@@ -191,7 +193,7 @@ impl NodeTracker {
         let is_recent =
             note.and_then(|note| note.since).is_some_and(|since| now.since(since) < STALE_CORDON_AGE)
                 || is_pitstop_cordon;
-        let is_updating = is_recent || self.marks.at_work.is_some() || is_evident;
+        let is_updating = is_recent || self.marks.at_work.is_some() || is_evident || is_changing(row);
         self.was_cordoned = self.is_unschedulable && !is_updating;
         self.midway = self.is_unschedulable && is_updating;
         self.was_ill = !row.is_ready() && !self.midway;
@@ -322,7 +324,7 @@ impl NodeTracker {
 
         let has_changed = self.baseline.differs_from(&self.now);
         let is_cordoned = self.is_unschedulable && !self.was_cordoned;
-        if self.marks.failed.is_some() && (is_updating || is_cordoned) {
+        if self.marks.failed.is_some() && (is_updating || is_cordoned || is_changing(row)) {
             return P::Failed;
         }
 
@@ -507,6 +509,10 @@ impl NodeTracker {
             NodePhase::Waiting | NodePhase::Done => (TimelineEvent::Done, format!("{name} is done")),
         }
     }
+}
+
+fn is_changing(row: &NodeRow) -> bool {
+    row.config.as_ref().is_some_and(|config| config.is_changing())
 }
 
 fn phase_timestamp(row: Option<&NodeRow>, phase: NodePhase) -> Option<Stamp> {

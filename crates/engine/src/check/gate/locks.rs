@@ -197,6 +197,19 @@ pub(super) fn check_cordons(input: &GateInput) -> RuleResult {
 }
 
 fn cordon_offender(row: &NodeRow) -> Offender {
+    if let Some(failure) = row.tool_failure() {
+        let hint = format!(
+            "resolve that failure, and let the tool finish: {}",
+            cmd!("kubectl describe node {}", row.name)
+        );
+        return Offender::new(
+            OffenderKind::Node,
+            row.name.as_str(),
+            format!("is cordoned after a failure: {failure}"),
+        )
+        .hint(hint);
+    }
+
     let hint = format!("when it is ready for pods, run {}", cmd!("pitstop uncordon {}", row.name));
     let Some(note) = &row.cordon else {
         return Offender::new(
