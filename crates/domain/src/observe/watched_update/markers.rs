@@ -8,6 +8,14 @@ use serde::{Deserialize, Serialize};
 /// The taint with which EKS keeps new pods off the outdated nodes of a node group.
 const EKS_OUTDATED_TAINT: &str = "eks.amazonaws.com/nodegroup=unschedulable:";
 
+/// The taints of a machine that its provider is about to take away.
+const INTERRUPTION_TAINTS: [&str; 4] = [
+    "aws-node-termination-handler/spot-itn",
+    "aws-node-termination-handler/rebalance-recommendation",
+    "aws-node-termination-handler/scheduled-maintenance",
+    "cloud.google.com/impending-node-termination",
+];
+
 /// The update markers on one node, grouped by meaning.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateMarkers {
@@ -21,6 +29,9 @@ pub struct UpdateMarkers {
     pub is_listed: bool,
     /// Whether the node is being removed permanently by a scale-down.
     pub is_surplus: bool,
+    /// Whether the provider is taking the machine away, which is no part of any update.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_interrupted: bool,
     /// Whether Karpenter has tainted the node, which it drains without a cordon.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_disrupted: bool,
@@ -39,6 +50,10 @@ impl UpdateMarkers {
 
     /// Groups a node's markers by meaning, ignoring those unrelated to updates.
     pub fn classify(marks: &[NodeMark], taints: &[String]) -> Self {
+        if taints.iter().any(|taint| INTERRUPTION_TAINTS.iter().any(|key| taint.starts_with(key))) {
+            return Self { is_surplus: true, is_interrupted: true, ..Self::default() };
+        }
+
         let first = |meanings: &[Meaning]| marks.iter().find(|mark| meanings.contains(&mark.meaning));
         let is_listed = taints.iter().any(|taint| taint.starts_with(SCHEDULED_TAINT));
         let own_mark = is_listed.then(NodeMark::scheduled_by_pitstop);
@@ -59,6 +74,7 @@ impl UpdateMarkers {
             at_work: at_work.map(ToString::to_string),
             failed: failed.map(ToString::to_string),
             is_listed,
+            is_interrupted: false,
             is_surplus: marks.iter().any(|mark| mark.meaning == Meaning::Surplus),
         }
     }

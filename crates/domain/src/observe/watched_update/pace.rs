@@ -139,6 +139,10 @@ impl WatchedUpdate {
     }
 
     fn node_stall(&self, track: &NodeTracker, at_rest_since: Option<Stamp>, now: Stamp) -> Option<Stall> {
+        if track.has_left_another_pool() {
+            return None;
+        }
+
         let name = &track.name;
         let stall = |since, why| Stall { since, node: Some(name.clone()), budget: None, why, never: None };
         if track.phase == NodePhase::Failed {
@@ -225,7 +229,8 @@ impl WatchedUpdate {
     /// Returns a stall if the update removes nodes and none joins. It takes less time to be sure of that if
     /// the tool has moved on to other nodes, or if pods have nowhere to run.
     fn missing_nodes_stall(&self, now: Stamp) -> Option<Stall> {
-        let is_missing = |track: &&NodeTracker| track.is_gone && track.phase == NodePhase::Down;
+        let is_missing =
+            |track: &&NodeTracker| track.is_gone && track.phase == NodePhase::Down && !track.is_in_other_pool;
         let missing: Vec<&NodeTracker> = self.unfinished_nodes().filter(is_missing).collect();
         let first = missing.iter().min_by_key(|track| track.since)?;
         if self.totals().last_completion > Some(first.since) || self.surge_nodes().next().is_some() {

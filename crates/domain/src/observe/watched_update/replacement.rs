@@ -13,7 +13,7 @@ use crate::base::time::Stamp;
 use crate::cluster::node::pool::AKS_POOL_LABEL;
 use crate::cluster::node::{NodeRow, Readiness};
 use crate::cluster::state::ClusterState;
-use crate::observe::timing::POD_MOVE;
+use crate::observe::timing::{NODE_PHASE, POD_MOVE};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -196,6 +196,7 @@ impl WatchedUpdate {
                 self.replace(&old, &new, added.remove(&new), now, entries);
             }
             self.retire_scaled_down_nodes(now, entries);
+            self.forget_nodes_of_other_pools(now, entries);
         }
         entries.extend(added.iter().filter_map(|name| Some(self.tracks.get(name)?.joined_entry())));
     }
@@ -293,6 +294,17 @@ impl WatchedUpdate {
         true
     }
 
+    /// Such a node is awaited for a while, because it may be the first of the update's next pool.
+    fn forget_nodes_of_other_pools(&mut self, now: Stamp, entries: &mut Entries) {
+        let is_due =
+            |track: &NodeTracker| track.has_left_another_pool() && track.has_been_gone_for(NODE_PHASE, now);
+        let due: Vec<NodeName> =
+            self.awaiting_replacement().filter(|it| is_due(it)).map(|it| it.name.clone()).collect();
+        for name in due {
+            entries.extend(self.tracks.remove(&name).map(|track| track.removed_entry(now)));
+        }
+    }
+
     /// Stops waiting for the replacement of nodes that an autoscaler removed. In a rolling update, such a
     /// node is done once no more pods are pending than before.
     fn retire_scaled_down_nodes(&mut self, now: Stamp, entries: &mut Entries) {
@@ -346,7 +358,9 @@ impl NodeTracker {
     }
 
     fn removed_entry(&self, at: Stamp) -> TimelineEntry {
-        let tool = if self.marks.is_surplus {
+        let tool = if self.marks.is_interrupted {
+            Some("its provider")
+        } else if self.marks.is_surplus {
             Some("cluster-autoscaler")
         } else if self.is_disrupted {
             Some("Karpenter")

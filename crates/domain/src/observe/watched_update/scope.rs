@@ -18,13 +18,19 @@ impl NodeTracker {
             && (self.had_cordon || self.is_gone || self.baseline.differs_from(&self.now))
     }
 
-    /// Returns whether the node shows that the update includes its pool. Karpenter disrupts nodes of any pool
-    /// at any time.
-    fn involves_pool(&self) -> bool {
-        let is_serviced = self.is_being_serviced() || (self.updates > 0 && self.had_cordon);
-        self.is_marked()
-            || (self.phase == NodePhase::Done && !self.is_retired)
-            || (is_serviced && !self.is_disrupted)
+    /// Returns whether the node shows that the update includes its pool.
+    fn proves_pool(&self) -> bool {
+        self.is_marked() || (self.phase == NodePhase::Done && !self.is_retired)
+    }
+
+    /// A drain can have any reason. Karpenter, for one, disrupts nodes of any pool at any time.
+    fn suggests_pool(&self) -> bool {
+        (self.is_being_serviced() || (self.updates > 0 && self.had_cordon)) && !self.is_disrupted
+    }
+
+    /// Returns whether the node was deleted although nothing shows that the update includes its pool.
+    pub(super) fn has_left_another_pool(&self) -> bool {
+        self.is_gone && self.is_in_other_pool
     }
 }
 
@@ -50,7 +56,9 @@ impl WatchedUpdate {
                 track.role == Role::Worker && !pools.is_empty() && !pools.contains(&track.pool);
             let is_passed =
                 if has_ended { track.is_skipped } else { !is_included && (is_other_pool || is_open_ended) };
-            track.is_skipped = (is_passed || track.role < first_role) && !includes_all;
+            track.is_in_other_pool = is_other_pool && !includes_all && !track.is_disrupted;
+            let is_leaving = track.marks.is_interrupted && track.phase != NodePhase::Done;
+            track.is_skipped = is_leaving || ((is_passed || track.role < first_role) && !includes_all);
         }
     }
 
@@ -67,7 +75,12 @@ impl WatchedUpdate {
     /// label.
     fn pools(&self) -> BTreeSet<Option<String>> {
         let workers = || self.tracks.values().filter(|track| track.role == Role::Worker);
-        let involved = workers().filter(|track| !track.is_extra && track.involves_pool());
+        // Until the update has shown where it works, its first drain is the only clue.
+        let has_proof =
+            workers().any(|track| track.is_marked() || (track.proves_pool() && track.updates > 0));
+        let involved = workers().filter(|track| {
+            !track.is_extra && (track.proves_pool() || (!has_proof && track.suggests_pool()))
+        });
         let mut pools: BTreeSet<&Option<String>> = BTreeSet::new();
         pools.extend(involved.map(|track| &track.pool));
         // A surge node with the target version announces the next pool.

@@ -113,6 +113,9 @@ pub struct NodeTracker {
     /// Whether the update has passed by the node's role or pool.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_skipped: bool,
+    /// Whether the update is evidently at other pools, and nothing shows that it includes this one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_in_other_pool: bool,
     /// Whether the node is cordoned or has a taint that takes the place of a cordon.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_unschedulable: bool,
@@ -240,6 +243,13 @@ impl NodeTracker {
             self.update_drain(now, cluster, entries);
         }
 
+        // Its cordon may have come first, and was taken for the start of an update.
+        if self.marks.is_interrupted && self.phase.is_unfinished() {
+            self.phase = NodePhase::Waiting;
+            self.had_cordon = false;
+            self.has_evidence = false;
+        }
+
         let next = self.next_phase(row, now, ctx);
         // Prefer the object's own timestamp if it is later than the previous observation.
         let stamp =
@@ -312,6 +322,7 @@ impl NodeTracker {
             let timed_out = phase == P::Down
                 && self.phase == P::Down
                 && ctx.is_live
+                && !self.has_left_another_pool()
                 && ctx.gaps.observed_time(self.since, now) > ctx.down_timeout;
             if timed_out || self.phase == P::Failed { P::Failed } else { phase }
         };
