@@ -66,7 +66,9 @@ fn past_update(context: &str, update: &WatchedUpdate) -> Option<PastRun> {
     let began = update.began().filter(|_| !update.counted_nodes().any(|track| track.was_listed))?;
     let (state, ended) = match update.stage {
         UpdateStage::Ended { how: UpdateEnd::Complete, at, .. } => (RunState::Done, Some(at)),
-        UpdateStage::Ended { how: UpdateEnd::Failed, at, .. } => (RunState::Failed, Some(at)),
+        UpdateStage::Ended { how: UpdateEnd::Failed | UpdateEnd::Unknown, at, .. } => {
+            (RunState::Failed, Some(at))
+        }
         UpdateStage::Ended { how: UpdateEnd::Stopped, at, .. } => (RunState::Interrupted, Some(at)),
         UpdateStage::Idle | UpdateStage::Rolling { .. } => (RunState::Running, None),
     };

@@ -99,7 +99,7 @@ pub(super) fn print_report(at: Stamp, report: &WatchReport, format: Format) -> R
 
 fn describe_applications(record: &AppRecord) -> Vec<String> {
     let mut lines = record.statements();
-    if let Some(worst) = record.current().first() {
+    if let Some(worst) = record.current().into_iter().chain(record.current_unexplained()).next() {
         let (kind, name) = match &worst.pod {
             Some(pod) => ("pod".to_owned(), &pod.name),
             None => (worst.app.kind.as_str().to_lowercase(), &worst.app.name),

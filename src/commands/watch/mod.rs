@@ -38,7 +38,7 @@ use crate::domain::observe::watched_update::{
 };
 use crate::domain::{
     Actor, ClusterState, Exit, ExpectedComponent, Failure, Generation, Liveness, Observation, Stamp,
-    TableKind, UpdatePace, UpdateStage, WatchedUpdate,
+    TableKind, UpdateEnd, UpdatePace, UpdateStage, WatchedUpdate,
 };
 use crate::engine::{Backends, watched_updates};
 use crate::output::text::format_time;
@@ -335,8 +335,8 @@ impl Watcher {
         }
         self.save(false);
         match self.rolling_update.stage {
-            UpdateStage::Ended { at: ended, .. } if self.rolling_update.is_recognized() => {
-                self.finish(ended, at)
+            UpdateStage::Ended { at: ended, how, .. } if self.rolling_update.is_recognized() => {
+                self.finish(how, ended, at)
             }
             _ => Ok(None),
         }
@@ -366,7 +366,7 @@ impl Watcher {
     }
 
     /// Prints the final report and returns the exit status, unless system components may still be starting.
-    fn finish(&self, ended: Stamp, at: Stamp) -> Result<Option<Exit>, Failure> {
+    fn finish(&self, how: UpdateEnd, ended: Stamp, at: Stamp) -> Result<Option<Exit>, Failure> {
         let earlier = self.incomplete_before.as_deref().unwrap_or_default();
         let incomplete =
             IncompleteComponents::find(&self.components, &self.cluster, &self.rolling_update, earlier);
@@ -396,8 +396,11 @@ impl Watcher {
             print_line(&format!("  report: {}", crate::cmd!("pitstop runs report {}", id)))?;
         }
 
-        let is_complete = self.rolling_update.has_succeeded() && !incomplete.is_caused;
-        Ok(Some(if is_complete { Exit::Done } else { Exit::Findings }))
+        Ok(Some(match how {
+            UpdateEnd::Complete if !incomplete.is_caused => Exit::Done,
+            UpdateEnd::Unknown if !incomplete.is_caused => Exit::Error,
+            _ => Exit::Findings,
+        }))
     }
 
     /// Prints the idle status while there is no roll. Returns `Exit::Done` if every node already matches the

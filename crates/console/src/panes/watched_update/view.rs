@@ -114,6 +114,9 @@ fn title<'a>(style: &FrameStyle, model: &Model) -> Title<'a> {
         UpdateStage::Ended { how: UpdateEnd::Failed, .. } => {
             after.push(style.span(Tone::Bad, "ended with failures"));
         }
+        UpdateStage::Ended { how: UpdateEnd::Unknown, .. } => {
+            after.push(style.span(Tone::Warn, "result unknown"))
+        }
         UpdateStage::Ended { how: UpdateEnd::Stopped, .. } => after.push(style.span(Tone::Warn, "stopped")),
     }
 

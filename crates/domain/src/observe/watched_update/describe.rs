@@ -1,9 +1,7 @@
 //! Formats one-line descriptions of a rolling update, its nodes and its outcome.
 
 use super::phase::NodePhase;
-use super::{
-    BlockingBudget, NodeTracker, RoleCount, UpdateEnd, UpdatePace, UpdateStage, UpdateTarget, WatchedUpdate,
-};
+use super::{BlockingBudget, NodeTracker, RoleCount, UpdatePace, UpdateStage, UpdateTarget, WatchedUpdate};
 use crate::base::ids::NodeName;
 use crate::base::text::{abbreviate, join, pluralize, prefixed};
 use crate::base::time::{Stamp, format_duration};
@@ -86,37 +84,6 @@ impl WatchedUpdate {
                 format!("about {ends}{condition}{slow} ({})", estimate.basis)
             }
             Err(reason) => reason,
-        }
-    }
-
-    /// Describes how the update ended, such as `complete: 12 of 12 nodes in 42m`.
-    pub fn describe_outcome(&self) -> String {
-        let UpdateStage::Ended { began, at, how } = self.stage else { return "not finished".to_owned() };
-        let (done, total) = self.progress();
-        let span = format_duration(at.since(began));
-        let names = self.in_phase(NodePhase::Failed).into_iter().map(|track| {
-            let since = track.entered.map(|at| format!(" (since {}Z)", at.time_of_day()));
-            format!("{}{}", track.name, since.unwrap_or_default())
-        });
-        let failed = match names.len() {
-            0 => String::new(),
-            number => format!("; {} failed: {}", pluralize(number, "node"), abbreviate(names, 3)),
-        };
-
-        let skipped = prefixed("; skipped ", self.describe_skipped());
-        let harm = self.describe_harm().map(|harm| format!("{harm}; ")).unwrap_or_default();
-        let unknown =
-            if self.are_applications_unknown() { "; applications unknown: cannot read pods" } else { "" };
-        let progress = format!("{harm}{done} of {} in {span}{skipped}{unknown}", pluralize(total, "node"));
-
-        match how {
-            UpdateEnd::Complete => format!("complete: {progress}"),
-            UpdateEnd::Failed => format!("finished with failures: {progress}{failed}"),
-            UpdateEnd::Stopped => {
-                let remaining = self.in_phase(NodePhase::Waiting).len();
-                let were = if self.knows_pending_nodes() { "remaining" } else { "not done" };
-                format!("stopped: {progress}; {} {were}{failed}", pluralize(remaining, "node"))
-            }
         }
     }
 
@@ -204,6 +171,9 @@ impl WatchedUpdate {
             },
             NodePhase::Done => {
                 let mut text = track.start.describe_changes(&track.now);
+                if track.change() == Some(super::NodeChange::Drained) {
+                    text += "drained, not rebooted";
+                }
                 if track.flaps > 0 {
                     text = format!("flapped {}; {text}", format_times(track.flaps));
                 }

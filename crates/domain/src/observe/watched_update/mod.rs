@@ -22,6 +22,7 @@ mod configs;
 mod describe;
 mod drain;
 mod driver;
+mod ending;
 mod estimate;
 mod evidence;
 mod gaps;
@@ -49,6 +50,7 @@ mod trackers;
 pub use ahead::ExpectedBlock;
 pub use describe::format_hour_minute;
 pub use drain::{BlockingBudget, DrainProgress};
+pub use ending::NodeChange;
 pub use estimate::{Estimate, UpdateSample};
 pub use homeless::ExpectedLoss;
 pub use identity::{IdentityChange, NodeIdentity};
@@ -86,6 +88,8 @@ pub enum UpdateEnd {
     Failed,
     /// There was no activity for a long time, although nodes are or may be pending.
     Stopped,
+    /// Every node is done, but the update may have broken an application before it was observed.
+    Unknown,
 }
 
 /// The lifecycle stage of a rolling update.

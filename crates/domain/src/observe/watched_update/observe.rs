@@ -13,7 +13,7 @@ use crate::base::time::{Stamp, format_duration};
 use crate::cluster::node::Readiness;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
-use crate::observe::timing::{NODE_PHASE, NODE_UPDATE, TOOL_PERIOD, WATCH_LAG};
+use crate::observe::timing::{NODE_UPDATE, TOOL_PERIOD, WATCH_LAG};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -21,17 +21,11 @@ use std::time::Duration;
 const MAX_UNREADY_PODS: usize = 3;
 /// A longer gap between observations counts as missing data.
 const MAX_OBSERVATION_GAP: Duration = Duration::from_mins(2);
-/// An update with pending nodes counts as stopped after this many typical intervals without activity.
-const IDLE_INTERVALS: u32 = 6;
 /// How long activity that never became a rolling update is remembered.
 pub(super) const FORGET_AFTER: Duration = Duration::from_mins(30);
 
 impl WatchedUpdate {
     /// Updates the state from the current cluster state. Call this only after the nodes have been listed.
-    ///
-    /// The update ends when no node is in progress or pending. With pending nodes, it ends after a period of
-    /// inactivity: six times the 90th percentile of the intervals, but at least 5 minutes. Without measured
-    /// intervals the period is 15 minutes, 90 minutes if kured is the driver, or 5 minutes after a failure.
     pub fn observe(&mut self, now: Stamp, cluster: &ClusterState) {
         let is_first = self.seen.is_none();
         if is_first
@@ -348,6 +342,9 @@ impl WatchedUpdate {
                 let took = track.took.map(format_duration).unwrap_or_default();
                 let name = &track.name;
                 let text = match (is_met, changes.is_empty()) {
+                    (true, true) if !track.midway && !track.now.boot_id.is_empty() => {
+                        format!("{name} done in {took}: drained, not rebooted")
+                    }
                     (true, true) => format!("{name} done in {took}"),
                     (true, false) => format!("{name} done in {took}: {changes}"),
                     (false, true) => format!("{name} is schedulable again, unchanged"),
@@ -377,43 +374,6 @@ impl WatchedUpdate {
         }
     }
 
-    fn end_if_finished(&mut self, now: Stamp) {
-        let members = || self.counted_nodes();
-        let count_of = |phase: NodePhase| members().filter(|track| track.phase == phase).count();
-        let is_busy = !self.active_nodes().is_empty();
-        let failed = count_of(NodePhase::Failed);
-        let waiting = members().filter(|track| track.phase == NodePhase::Waiting && !track.was_ill).count();
-
-        if let UpdateStage::Ended { began, at, how: outcome } = self.stage {
-            // A failed node or application has recovered.
-            if outcome == UpdateEnd::Failed && failed == 0 && !is_busy && !self.has_harmed_applications() {
-                self.stage = UpdateStage::Ended { began, at, how: UpdateEnd::Complete };
-            }
-            return;
-        }
-
-        let UpdateStage::Rolling { began } = self.stage else { return };
-        if is_busy || self.is_led || !self.is_live || !self.is_recognized() || self.awaits_applications(now) {
-            return;
-        }
-
-        let idle = self.idle_time(began, now);
-        let has_updates = members().any(|track| track.updates > 0 || track.was_updated) || failed > 0;
-        let outcome = match (waiting, failed) {
-            _ if self.is_rolled_back() => UpdateEnd::Stopped,
-            (0, 0) if self.is_in_final_wait(now) => return,
-            (0, 0) if has_updates && !self.has_harmed_applications() => UpdateEnd::Complete,
-            (0, _) if has_updates => UpdateEnd::Failed,
-            _ if has_updates && idle > self.idle_timeout(failed > 0) => UpdateEnd::Stopped,
-            _ => return,
-        };
-
-        let at = members().filter_map(|track| track.done_at).max().filter(|at| *at >= began).unwrap_or(now);
-        self.stage = UpdateStage::Ended { began, at, how: outcome };
-        let text = self.describe_outcome();
-        self.timeline.push(TimelineEntry::new(now, TimelineEvent::Ended, text));
-    }
-
     /// Discards activity that never became a rolling update. The remaining cordons then predate the next
     /// update, which does not wait for them to be lifted.
     fn forget_if_idle(&mut self, now: Stamp, cluster: &ClusterState) {
@@ -438,23 +398,6 @@ impl WatchedUpdate {
                 track.was_cordoned = track.is_unschedulable;
                 track.midway = false;
             }
-        }
-    }
-
-    /// Returns how long nothing has happened to the nodes of the update.
-    fn idle_time(&self, began: Stamp, now: Stamp) -> Duration {
-        let included = self.tracks.values().filter(|track| !track.is_skipped);
-        let last_change = included.map(|track| track.moved.max(track.since)).max().unwrap_or_default();
-        self.sight.observed_time(last_change.max(began), now)
-    }
-
-    fn idle_timeout(&self, has_failed: bool) -> Duration {
-        let measured = self.interval(None).filter(|_| self.intervals.len() > 1);
-        match measured.map(|(_, p90)| p90 * IDLE_INTERVALS) {
-            Some(timeout) => timeout.max(NODE_PHASE),
-            None if has_failed => NODE_PHASE,
-            None if self.is_driven_by("kured") => TOOL_PERIOD,
-            None => NODE_UPDATE,
         }
     }
 

@@ -36,6 +36,8 @@ pub struct NodeReport {
     pub block: Option<BlockingBudget>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replaces: Option<NodeName>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub change: Option<super::NodeChange>,
     /// The duration of the node's current or last update, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub took: Option<Secs>,
@@ -135,6 +137,7 @@ impl WatchedUpdate {
             waits_for: self.status_detail(track, now),
             block: track.load.block.clone().filter(|_| is_draining),
             replaces: track.replaces.clone(),
+            change: track.change(),
             took: track.update_duration(now).map(Secs),
             phases,
             blocked: track.blocked_duration(now),

@@ -1,9 +1,9 @@
 //! Determines the target state of a rolling update, from user input or from the changes observed so far.
 
+use super::WatchedUpdate;
 use super::configs::ConfigState;
 use super::identity::{IdentityChange, NodeIdentity};
 use super::tracker::NodeTracker;
-use super::{NodePhase, UpdateEnd, UpdateStage, WatchedUpdate};
 use crate::base::text::natural_cmp;
 use crate::base::time::Stamp;
 use serde::{Deserialize, Serialize};
@@ -162,22 +162,6 @@ impl UpdateTarget {
 }
 
 impl WatchedUpdate {
-    /// Whether the update has ended with no failed node, and with no node left that a target, a list or a
-    /// mark names.
-    pub fn has_succeeded(&self) -> bool {
-        match self.stage {
-            UpdateStage::Ended { how: UpdateEnd::Complete, .. } => true,
-            UpdateStage::Ended { how: UpdateEnd::Stopped, .. } => {
-                self.in_phase(NodePhase::Failed).is_empty()
-                    && !self.knows_pending_nodes()
-                    && !self.has_harmed_applications()
-            }
-            UpdateStage::Ended { how: UpdateEnd::Failed, .. }
-            | UpdateStage::Idle
-            | UpdateStage::Rolling { .. } => false,
-        }
-    }
-
     /// Returns whether the pending nodes are known, either from the target or because the driving tool marked
     /// them.
     pub fn knows_pending_nodes(&self) -> bool {
