@@ -32,7 +32,7 @@ use crate::domain::base::time::format_duration;
 use crate::domain::cluster::workload_rollout::WorkloadRollouts;
 use crate::domain::health::checklist::ComponentSpec;
 use crate::domain::health::probe::suggest_longer_interval;
-use crate::domain::observe::timing::{POD_MOVE, WATCH_LAG};
+use crate::domain::observe::timing::{NODE_PHASE, POD_MOVE, WATCH_LAG};
 use crate::domain::observe::watched_update::{
     ExpectedBlock, TimelineEntry, TimelineEvent, WatchArgs, WatchStatus, format_hour_minute,
 };
@@ -458,7 +458,9 @@ impl Watcher {
             return Ok(());
         }
 
-        let key = status_key(&status, self.format, at);
+        // A silence is reported when it begins, and then at intervals.
+        let silence = self.rolling_update.idle_for(at).map(|idle| idle.as_secs() / NODE_PHASE.as_secs());
+        let key = format!("{} {silence:?}", status_key(&status, self.format, at));
         if key == self.last_status {
             return Ok(());
         }
@@ -484,7 +486,11 @@ impl Watcher {
                 );
             }
             UpdatePace::Blind(since) => format!("status unknown for {}; ", format_duration(at.since(since))),
-            UpdatePace::Quiet(message) if !self.rolling_update.unwell.is_empty() => format!("{message}; "),
+            UpdatePace::Quiet(message)
+                if !self.rolling_update.unwell.is_empty() || self.rolling_update.idle_for(at).is_some() =>
+            {
+                format!("{message}; ")
+            }
             _ => String::new(),
         };
 

@@ -115,7 +115,7 @@ fn title<'a>(style: &FrameStyle, model: &Model) -> Title<'a> {
             after.push(style.span(Tone::Bad, "ended with failures"));
         }
         UpdateStage::Ended { how: UpdateEnd::Unknown, .. } => {
-            after.push(style.span(Tone::Warn, "result unknown"))
+            after.push(style.span(Tone::Warn, "result unknown"));
         }
         UpdateStage::Ended { how: UpdateEnd::Stopped, .. } => after.push(style.span(Tone::Warn, "stopped")),
     }
@@ -184,7 +184,7 @@ fn summary<'a>(
 
     match rolling_update.pace(now) {
         UpdatePace::Stuck(stall) => push_line("stuck", Tone::Bad, stall_summary(model, &stall)),
-        UpdatePace::Quiet(words) => push_line("stuck", Tone::Unknown, format!("unknown: {words}")),
+        UpdatePace::Quiet(text) => push_line("pace", Tone::Unknown, text),
         UpdatePace::Moving if rolling_update.expected_blocks().is_empty() => {
             push_line("stuck", Tone::Muted, "no".to_owned());
         }

@@ -6,6 +6,7 @@ use crate::base::ids::NodeName;
 use crate::base::text::{abbreviate, join, pluralize, prefixed};
 use crate::base::time::{Stamp, format_duration};
 use crate::cluster::node::Readiness;
+use crate::observe::timing::QUIET;
 use std::collections::BTreeMap;
 
 /// Formats the time of day in UTC, such as `14:32`.
@@ -275,7 +276,9 @@ fn describe_drain(track: &NodeTracker, now: Stamp) -> String {
             Some(end) if end > now => format!(", grace period ends in {}", format_duration(end.since(now))),
             _ => ", grace period expired".to_owned(),
         };
-        return format!("{} terminating{grace}", pods(load.leaving));
+        let is_slow = now.since(track.moved) >= QUIET;
+        let slowest = prefixed(" for ", load.slowest.as_ref().filter(|_| is_slow));
+        return format!("{} terminating{grace}{slowest}", pods(load.leaving));
     }
 
     match (track.phase, load.left) {

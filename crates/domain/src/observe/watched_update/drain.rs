@@ -48,14 +48,14 @@ impl BlockingBudget {
     }
 }
 
-/// A pod that could be evicted, and has not been.
+/// A pod that autoscalers must not evict.
 #[derive(Debug, Clone)]
 pub struct Holdout {
     pub pod: PodKey,
-    pub marker: Option<DisruptionMarker>,
+    pub marker: DisruptionMarker,
 }
 
-impl_display!(Holdout, |it| "{}{}", it.pod, crate::base::text::prefixed(", which is marked ", it.marker));
+impl_display!(Holdout, |it| "{}, which is marked {}", it.pod, it.marker);
 
 /// The pods that a drain must evict from one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +79,9 @@ pub struct DrainProgress {
     #[serde(skip)]
     pub finalizer: Unstored<Option<Box<str>>>,
     pub block: Option<BlockingBudget>,
-    /// One of the `free` pods, preferably one that autoscalers must not evict.
+    /// The pod whose grace period ends last.
+    #[serde(skip)]
+    pub slowest: Unstored<Option<Box<PodKey>>>,
     #[serde(skip)]
     pub holdout: Unstored<Option<Box<Holdout>>>,
     /// Whether `block` stops the drain even if other pods can still be evicted.
@@ -130,7 +132,10 @@ impl DrainProgress {
             progress.left += 1;
             if let Some(deadline) = pod.deleting {
                 progress.leaving += 1;
-                progress.grace_ends = progress.grace_ends.max(Some(deadline));
+                if Some(deadline) > progress.grace_ends {
+                    progress.grace_ends = Some(deadline);
+                    *progress.slowest = Some(Box::new(pod.key.clone()));
+                }
                 if deadline < progress.lingering.as_ref().map_or(now, |(_, earliest)| *earliest) {
                     progress.lingering = Some((pod.key.clone(), deadline));
                     *progress.finalizer = pod.custom_finalizers().first().map(|name| (*name).into());
@@ -144,9 +149,8 @@ impl DrainProgress {
             }
 
             progress.free += 1;
-            if progress.holdout.is_none() || pod.do_not_disrupt.is_some() {
-                *progress.holdout =
-                    Some(Box::new(Holdout { pod: pod.key.clone(), marker: pod.do_not_disrupt }));
+            if let Some(marker) = pod.do_not_disrupt {
+                *progress.holdout = Some(Box::new(Holdout { pod: pod.key.clone(), marker }));
             }
         }
 

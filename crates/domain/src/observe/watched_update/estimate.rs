@@ -132,6 +132,12 @@ impl WatchedUpdate {
             return Err(reason);
         }
 
+        if let (Some(idle), Some((_, usual))) = (self.idle_for(now), self.interval(None))
+            && idle > usual * 2
+        {
+            return Err("no estimate until the next node starts".to_owned());
+        }
+
         // If all nodes were cordoned at once, the samples include the time spent waiting for earlier nodes.
         let earlier = self.samples.iter().rev().nth(1).map(|sample| sample.entered.plus(sample.took));
         let has_queue = busy.iter().any(|track| track.is_only_cordoned() && track.entered < earlier);

@@ -1,7 +1,6 @@
 //! Determines whether a rolling update is progressing, quiet or stuck, and why.
 
 use super::describe::describe_flapping;
-use super::estimate::MIN_SAMPLES;
 use super::phase::NodePhase;
 use super::timeline::{TimelineEntry, TimelineEvent};
 use super::{NodeTracker, WatchedUpdate};
@@ -75,6 +74,16 @@ impl WatchedUpdate {
             return UpdatePace::Stuck(stall);
         }
 
+        if let Some(idle) = self.idle_for(now) {
+            let pending = pluralize(self.totals().pending(), "node");
+            let state = if self.knows_pending_nodes() { "pending" } else { "not updated" };
+            return UpdatePace::Quiet(format!(
+                "idle for {}: {pending} {state}{}",
+                format_duration(idle),
+                self.delay_suffix()
+            ));
+        }
+
         let busy = self.active_nodes();
         let moved = self.totals().moved.unwrap_or_default();
         let quiet = now.since(moved);
@@ -87,17 +96,16 @@ impl WatchedUpdate {
         };
         let activity = match busy.first() {
             None => format!("between nodes{}{}", typically(self.interval(None)), self.delay_suffix()),
+            Some(track) if track.load.leaving > 0 => {
+                format!("{} has {}", track.name, self.status_detail(track, now))
+            }
             Some(track) if track.phase == NodePhase::Back => {
                 format!("{} is {}", track.name, self.status_detail(track, now))
             }
             Some(track) => {
                 let span = format_duration(track.time_in_phase(now));
                 let typical = typically(self.phase_duration(track.phase));
-                let left = prefixed(
-                    "; not evicted: ",
-                    track.load.holdout.as_ref().filter(|_| track.phase == NodePhase::Draining),
-                );
-                format!("{} has been {} for {span}{typical}{left}", track.name, track.phase)
+                format!("{} has been {} for {span}{typical}", track.name, track.phase)
             }
         };
         let observed = if busy.is_empty() && !self.unwell.is_empty() { "" } else { " observed" };
@@ -133,7 +141,7 @@ impl WatchedUpdate {
             all.push(stall);
         }
 
-        all.extend(self.surge_stall(now).or_else(|| self.idle_stall(now)));
+        all.extend(self.surge_stall(now));
         all.sort_by_key(|stall| (stall.never.is_none(), stall.budget.is_none(), stall.since));
         all
     }
@@ -198,13 +206,12 @@ impl WatchedUpdate {
             .as_ref()
             .filter(|_| may_drain && track.load.leaving == 0 && !track.is_only_cordoned());
         if let Some(holdout) = holdout
-            && holdout.marker.is_some()
             && track.is_disrupted
             && now.since(track.moved) > QUIET
         {
             return Some(stall(
                 track.moved,
-                format!("{name} waits for {holdout}; let it finish, or remove that annotation"),
+                format!("{name} still runs {holdout}; let it finish, or remove that annotation"),
             ));
         }
 
@@ -221,7 +228,7 @@ impl WatchedUpdate {
             return None;
         }
 
-        let activity = self.status_detail(track, now) + &prefixed(", such as ", holdout);
+        let activity = self.status_detail(track, now);
         let note = if track.phase == NodePhase::Draining { " without progress" } else { "" };
         Some(stall(since, format!("{name} is {}{note}: {activity}", track.phase)))
     }
@@ -278,33 +285,13 @@ impl WatchedUpdate {
         self.phase_duration(phase).map_or(default, |(_, p90)| (p90 * STALL_FACTOR).max(POD_MOVE))
     }
 
-    /// Returns a stall if nodes are pending but none has been updated for too long.
-    fn idle_stall(&self, now: Stamp) -> Option<Stall> {
-        const DEFAULT_TIMEOUT: Duration = Duration::from_mins(30);
-        const MIN_TIMEOUT: Duration = Duration::from_mins(2);
-
+    /// Returns for how long nodes have been pending with none in progress, if that is more than a short pause.
+    pub fn idle_for(&self, now: Stamp) -> Option<Duration> {
         let totals = self.totals();
-        let pending = totals.pending();
-        if pending == 0 || self.unfinished_nodes().next().is_some() || !self.is_recognized() {
-            return None;
-        }
-
-        let since = totals.changed?;
-        let timeout = match self.interval(None) {
-            Some((_, p90)) if self.samples.len() > MIN_SAMPLES => (p90 * (STALL_FACTOR + 1)).max(MIN_TIMEOUT),
-            _ => DEFAULT_TIMEOUT,
-        };
-
-        // A tool that validates the cluster between nodes is probably waiting for the unready pods.
-        let validation_limit = self.interval(None).map_or(MIN_TIMEOUT, |(_, p90)| (p90 * 2).max(POD_MOVE));
-        let timeout = if self.unwell.is_empty() { timeout } else { timeout.min(validation_limit) };
-        if self.sight.observed_time(since, now) <= timeout {
-            return None;
-        }
-
-        let pending = pluralize(pending, "node");
-        let reason = format!("no node is being updated; {pending} pending{}", self.delay_suffix());
-        Some(Stall { since, node: None, budget: None, why: reason, never: None })
+        let is_between_nodes = totals.pending() > 0 && self.unfinished_nodes().next().is_none();
+        let idle = self.sight.observed_time(totals.changed?, now);
+        (self.is_rolling() && is_between_nodes && self.is_recognized() && idle >= POD_MOVE * 2)
+            .then_some(idle)
     }
 
     /// Adds timeline entries for new blocks and for stalls that started or cleared.

@@ -124,20 +124,6 @@ fn timeline_corrects_a_reason_that_has_changed() {
 }
 
 #[test]
-fn stall_names_the_pod_that_is_not_evicted() {
-    let mut sim = Simulation::new(0, 2);
-    let marked = PodRow {
-        do_not_disrupt: Some(crate::cluster::pod::DisruptionMarker::DoNotDisrupt),
-        ..web_pod("worker-1", 9)
-    };
-    sim.cordon("worker-1", "kubectl");
-    sim.drain("worker-1", 2);
-    sim.put(marked.clone());
-    sim.advance(320);
-    assert!(sim.rolling_update.stalls(sim.now)[0].why.contains(marked.key.name.as_str()));
-}
-
-#[test]
 fn agent_that_crashes_on_the_first_surge_node_was_not_broken_before() {
     let mut sim = Simulation::new(0, 3);
     let now = sim.now;

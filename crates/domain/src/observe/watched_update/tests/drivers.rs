@@ -326,9 +326,9 @@ fn reports_unready_critical_pod_as_delay() {
     );
     assert!(message.starts_with("no progress for"), "{message}");
 
-    sim.advance(20);
+    sim.advance(120);
     let pace = sim.rolling_update.pace(sim.now);
-    assert!(matches!(&pace, UpdatePace::Stuck(stall) if stall.why.contains("dns-controller-1")), "{pace:?}");
+    assert!(matches!(&pace, UpdatePace::Quiet(text) if text.contains("dns-controller-1")), "{pace:?}");
 }
 
 #[test]

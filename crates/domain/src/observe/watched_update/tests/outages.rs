@@ -98,7 +98,9 @@ fn stopped_update_reports_marked_nodes_as_remaining() {
         sim.update_node(name, |row| row.foreign_locks.clear());
     }
 
-    sim.advance(1_000);
+    sim.advance(3_600);
+    assert_eq!(sim.outcome(), None);
+    sim.advance(2_000);
     assert_eq!(sim.outcome(), Some(UpdateEnd::Stopped), "{:?}", sim.rolling_update.stage);
     assert_eq!(sim.rolling_update.aim, UpdateTarget::Rebooted);
     assert!(sim.rolling_update.knows_pending_nodes());

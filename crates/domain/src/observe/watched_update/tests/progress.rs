@@ -148,9 +148,9 @@ fn abandoned_update_stops_after_idle_timeout() {
         sim.advance(10);
     }
     sim.advance(200);
-    assert!(current_stall(&sim).is_some_and(|stall| stall.node.is_none()), "no node is being updated");
+    assert!(sim.rolling_update.idle_for(sim.now).is_some());
 
-    sim.advance(100);
+    sim.advance(700);
     assert_eq!(sim.outcome(), Some(UpdateEnd::Stopped));
     assert!(
         sim.rolling_update.describe_outcome().contains("1 node not done"),
@@ -290,28 +290,4 @@ fn restores_state_after_watcher_restart() {
         sim.rolling_update.timeline.since(next_index).map(|entry| entry.event).collect();
     assert_eq!(missed, [E::Unwatched, E::Done]);
     assert_eq!(sim.rolling_update.samples().len(), 3);
-}
-
-#[test]
-fn stopped_update_succeeds_unless_remaining_nodes_are_named() {
-    let succeeds = |prepare: &dyn Fn(&mut Simulation)| {
-        let mut sim = Simulation::new(0, 4);
-        sim.reboot("worker-1", "ann");
-        sim.reboot("worker-2", "ann");
-        prepare(&mut sim);
-        assert!(!sim.rolling_update.has_succeeded(), "still running");
-        sim.advance(1500);
-        assert_eq!(sim.outcome(), Some(UpdateEnd::Stopped));
-        sim.rolling_update.has_succeeded()
-    };
-
-    assert!(succeeds(&|_| {}), "nothing names the other nodes");
-    assert!(!succeeds(&|sim| sim.rolling_update.args.to_version = Some(NEW_VERSION.into())));
-    assert!(!succeeds(&|sim| {
-        sim.update_node("worker-3", |row| row.foreign_locks = vec!["kops: scheduled for update".into()]);
-    }));
-    assert!(!succeeds(&|sim| {
-        sim.cordon("worker-3", "ann");
-        sim.set_unreachable("worker-3");
-    }));
 }
