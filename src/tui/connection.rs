@@ -161,6 +161,16 @@ impl ClusterConnection {
         }));
     }
 
+    /// Reads the nodes of an update that stands still.
+    pub(super) fn describe_nodes(&self, nodes: Vec<NodeName>, tx: &mpsc::Sender<Msg>) {
+        let cluster = self.backends.cluster.clone();
+        let generation = self.generation;
+        let tx = tx.clone();
+        tokio::spawn(self.cancel.child_token().run_until_cancelled_owned(async move {
+            let _ = tx.send(Msg::NodesDescribed(generation, cluster.describe_nodes(nodes).await)).await;
+        }));
+    }
+
     /// Reads the applications that have lost pods.
     pub(super) fn read_apps(
         &self,

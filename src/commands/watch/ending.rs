@@ -72,6 +72,9 @@ pub(super) fn print_report(at: Stamp, report: &WatchReport, format: Format) -> R
     for line in report.applications.iter().flat_map(describe_applications) {
         print_line(&format!("  {line}"))?;
     }
+    for quote in &report.evidence {
+        print_line(&format!("  {}", quote.text))?;
+    }
 
     for node in &report.nodes {
         let took = node.took.map_or_else(|| "-".to_owned(), |span| format_duration(span.0));

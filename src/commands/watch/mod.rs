@@ -94,6 +94,7 @@ pub async fn watch(
     let mut actors = spawn_actor_poller(backends.cluster.clone(), &cancel);
     let mut inspections = tokio::task::JoinSet::new();
     let mut readings = tokio::task::JoinSet::new();
+    let mut descriptions = tokio::task::JoinSet::new();
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
@@ -121,6 +122,10 @@ pub async fn watch(
                 watcher.rolling_update.apply_reading(&reading);
                 false
             }
+            Some(Ok(details)) = descriptions.join_next() => {
+                watcher.rolling_update.apply_node_details(&details, &watcher.cluster);
+                true
+            }
             _ = tick.tick() => true,
         };
 
@@ -137,6 +142,10 @@ pub async fn watch(
             let cluster = backends.cluster.clone();
             let all = watcher.cluster.pods().clone();
             inspections.spawn(async move { cluster.inspect_for_forecast(&pods, &all).await });
+        }
+        if changed && let Some(nodes) = watcher.rolling_update.take_due_nodes(now(), &watcher.cluster) {
+            let cluster = backends.cluster.clone();
+            descriptions.spawn(async move { cluster.describe_nodes(nodes).await });
         }
         if is_stdout_closed() {
             watcher.save(true);

@@ -245,6 +245,10 @@ impl Executor {
                 self.connection.as_ref()?.inspect_ahead(pods, model.known.cluster.pods().clone(), &self.tx);
                 None
             }
+            Effect::DescribeNodes(nodes) => {
+                self.connection.as_ref()?.describe_nodes(nodes, &self.tx);
+                None
+            }
             Effect::ReadApps(queries) => {
                 self.connection.as_ref()?.read_apps(queries, &self.tx);
                 None

@@ -8,8 +8,10 @@ use super::rows::EventWire;
 use crate::{Error, Result};
 use pitstop_domain::base::secret::{REDACTED, is_secret_name, redact};
 use pitstop_domain::base::text::{is_unprintable, sanitize};
-use pitstop_domain::cluster::detail::{Condition, ObjectDetail, ObjectEvent, ObjectRef};
-use pitstop_domain::{FailureKind, Stamp};
+use pitstop_domain::cluster::detail::{
+    ANNOTATIONS, Condition, NodeDetails, ObjectDetail, ObjectEvent, ObjectRef,
+};
+use pitstop_domain::{FailureKind, NodeName, Stamp};
 use serde_json::Value;
 
 const MAX_EVENTS: usize = 50;
@@ -31,7 +33,7 @@ const FIELDS: [(&str, &str); 15] = [
     ("tolerations", "/spec/tolerations"),
     ("selector", "/spec/selector/matchLabels"),
     ("expressions", "/spec/selector/matchExpressions"),
-    ("annotations", "/metadata/annotations"),
+    (ANNOTATIONS, "/metadata/annotations"),
 ];
 
 impl Cluster {
@@ -53,6 +55,16 @@ impl Cluster {
         let fields = fields.collect();
         let events = self.fetch_object_events(object, &inline(&value["metadata"]["uid"])).await;
         Ok(ObjectDetail { conditions, fields, events: events.map_err(|error| error.to_failure().to_line()) })
+    }
+
+    /// Describes several nodes, each with the reason if it cannot be read.
+    pub async fn describe_nodes(&self, nodes: Vec<NodeName>) -> NodeDetails {
+        let mut details = NodeDetails::new();
+        for node in nodes {
+            let detail = self.describe_object(&ObjectRef::Node(node.clone())).await;
+            details.insert(node, detail.map_err(|error| error.to_failure().to_line()));
+        }
+        details
     }
 
     /// Fetches an object as YAML, without `managedFields`. Characters that could control a terminal are

@@ -40,6 +40,7 @@ impl RowChanges {
             | Msg::Etcd(..)
             | Msg::Findings(..)
             | Msg::Unchecked(..)
+            | Msg::NodesDescribed(..)
             | Msg::AppRead(..) => Self::None,
             _ => Self::All,
         }

@@ -98,6 +98,9 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
             model.known.cluster.inspection = inspection;
             Vec::new()
         }),
+        Msg::NodesDescribed(generation, details) => {
+            when_current(model, generation, |model| watch::handle_node_details(model, &details))
+        }
         Msg::AppRead(generation, reading) => {
             when_current(model, generation, |model| watch::handle_app_reading(model, &reading))
         }
@@ -203,6 +206,9 @@ fn tick(model: &mut Model, at: Stamp) -> Vec<Effect> {
     effects.extend(watch::save_if_due(model));
     effects.extend(watch::inspect_if_due(model));
     effects.extend(watch::read_apps_if_due(model));
+    effects.extend(
+        model.watch.update.take_due_nodes(model.now, &model.known.cluster).map(Effect::DescribeNodes),
+    );
     effects.extend(probes::probe_visible(model));
     effects.extend(pods::refresh(model));
     effects.extend(crate::model::startup::refresh(model));

@@ -159,6 +159,7 @@ pub enum Msg {
     #[serde(rename = "theirs")]
     ForeignRun(Generation, Box<RunView>),
     Diagnosed(Generation, BudgetKey, Box<Result<Analysis, Failure>>),
+    NodesDescribed(Generation, pitstop_domain::cluster::detail::NodeDetails),
     AppRead(Generation, Box<pitstop_domain::observe::impact::AppReading>),
     /// What the forecast needs to know about the pods that a rolling update evicts next. Recordings omit it.
     InspectedAhead(
@@ -242,6 +243,7 @@ pub enum Effect {
     LoadUpdate(String),
     Diagnose(BudgetKey),
     InspectAhead(Vec<pitstop_domain::PodRow>),
+    DescribeNodes(Vec<NodeName>),
     ReadApps(Vec<pitstop_domain::observe::impact::AppQuery>),
     /// Run the read-only preflight for the request in the confirmation dialog.
     Prepare(Box<Request>),

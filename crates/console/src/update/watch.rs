@@ -6,6 +6,7 @@ use crate::model::watch::Announcement;
 use crate::model::{Model, Pane};
 use pitstop_domain::base::secret::redact;
 use pitstop_domain::base::text::sanitize;
+use pitstop_domain::cluster::detail::NodeDetails;
 use pitstop_domain::observe::impact::AppReading;
 use pitstop_domain::observe::watched_update::TimelineEvent;
 use pitstop_domain::run::notice::Cause;
@@ -109,6 +110,7 @@ fn log_timeline(model: &mut Model) {
             | TimelineEvent::WillNotBlock
             | TimelineEvent::AppRecovered
             | TimelineEvent::AppUnrelated
+            | TimelineEvent::Evidence
             | TimelineEvent::Moving
             | TimelineEvent::Ended => Level::Info,
             _ => continue,
@@ -184,6 +186,11 @@ pub(super) fn handle_app_reading(model: &mut Model, reading: &AppReading) -> Vec
     for tracker in model.evicted_pods.values_mut().filter_map(|pods| pods.tracker()) {
         tracker.apply_reading(reading);
     }
+    Vec::new()
+}
+
+pub(super) fn handle_node_details(model: &mut Model, details: &NodeDetails) -> Vec<Effect> {
+    model.watch.update.apply_node_details(details, &model.known.cluster);
     Vec::new()
 }
 

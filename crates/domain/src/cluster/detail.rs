@@ -5,6 +5,9 @@ use crate::base::time::Stamp;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// The label of the field that holds the annotations, each as `key=value`.
+pub const ANNOTATIONS: &str = "annotations";
+
 /// Identifies an object that can be described or shown as YAML.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -69,6 +72,9 @@ pub struct ObjectDetail {
     /// Other fields, such as the annotations, each with a label and one or more lines.
     pub fields: Vec<(String, Vec<String>)>,
 }
+
+/// The description of each node, or the reason why it could not be read.
+pub type NodeDetails = std::collections::BTreeMap<NodeName, Result<ObjectDetail, String>>;
 
 /// The status of one container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

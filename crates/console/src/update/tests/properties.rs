@@ -105,6 +105,7 @@ fn assert_effect_allowed(effect: &Effect, key: Key, before: &BeforeKey) {
         | Effect::Diagnose(_)
         | Effect::InspectAhead(_)
         | Effect::ReadApps(_)
+        | Effect::DescribeNodes(_)
         | Effect::Prepare(_)
         | Effect::CopyReport(_)
         | Effect::TakeOver { .. }

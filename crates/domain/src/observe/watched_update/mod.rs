@@ -20,6 +20,7 @@ mod batching;
 mod blame;
 mod configs;
 mod describe;
+mod differences;
 mod drain;
 mod driver;
 mod ending;
@@ -36,6 +37,7 @@ mod pace;
 mod phase;
 mod pod_counts;
 mod queue;
+mod quotes;
 mod replacement;
 mod report;
 mod scope;
@@ -59,6 +61,7 @@ pub use pace::{Stall, UpdatePace};
 pub use phase::{NodePhase, Role};
 pub use pod_counts::PodCounts;
 pub use queue::Turn;
+pub use quotes::Quote;
 pub use report::{NodeReport, RoleCount, WatchReport, WatchStatus};
 pub use target::{UpdateTarget, WatchArgs};
 pub use timeline::{Timeline, TimelineEntry, TimelineEvent};
@@ -166,6 +169,8 @@ pub struct WatchedUpdate {
     /// Whether the driver marked its nodes, in which case other nodes do not count.
     is_listed: bool,
     was_mixed: bool,
+    #[serde(skip)]
+    quotes: crate::base::shared::Unstored<quotes::Quotes>,
     /// The stated configurations that a node was seen to leave.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     outdated_configs: BTreeSet<Text>,

@@ -89,6 +89,7 @@ impl WatchedUpdate {
             entries.drain(..).for_each(|entry| self.timeline.push(entry));
             self.observe_applications(now, cluster);
             self.report_stalls(now, cluster);
+            self.report_quotes(now);
             self.end_if_finished(now);
             self.forget_if_idle(now, cluster);
         }
@@ -213,6 +214,7 @@ impl WatchedUpdate {
         self.intervals = Vec::new();
         self.together = Vec::new();
         self.reported_stall = None;
+        *self.quotes = super::quotes::Quotes::default();
         self.has_surge_evidence = false;
         self.tracks.retain(|_, track| !track.is_retired);
 
@@ -226,6 +228,7 @@ impl WatchedUpdate {
             };
             track.has_evidence = false;
             track.was_stuck = false;
+            track.is_held_back = false;
             track.note_evidence();
 
             if !track.is_extra && !track.just_ended {

@@ -72,6 +72,8 @@ pub struct WatchStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub surge: Vec<NodeName>,
     pub pace: UpdatePace,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub evidence: Vec<super::Quote>,
     /// The PDBs that will block nodes which have not been updated yet.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub will_block: Vec<ExpectedBlock>,
@@ -108,6 +110,9 @@ pub struct WatchReport {
     /// The median and 90th percentile of the interval between node updates, in seconds.
     pub interval: Option<(Secs, Secs)>,
     pub nodes: Vec<NodeReport>,
+    /// What the nodes last reported, if the update did not reach them all.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub evidence: Vec<super::Quote>,
     /// The workers that the update passed by.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<NodeName>,
@@ -165,6 +170,7 @@ impl WatchedUpdate {
             failed: reports(self.in_phase(NodePhase::Failed)),
             surge: self.surge_nodes().map(|track| track.name.clone()).collect(),
             pace: self.pace(now),
+            evidence: self.quotes().to_vec(),
             will_block: self.expected_blocks().to_vec(),
             will_strand: self.expected_losses().to_vec(),
             affected: self.applications().current().into_iter().cloned().collect(),
@@ -185,6 +191,7 @@ impl WatchedUpdate {
             text: self.describe_outcome(),
             began,
             ended: at,
+            evidence: if how == UpdateEnd::Stopped { self.quotes().to_vec() } else { Vec::new() },
             took: at.since(began),
             aim: self.aim.clone(),
             driver: self.driver.clone(),

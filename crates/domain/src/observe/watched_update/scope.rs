@@ -50,8 +50,10 @@ impl WatchedUpdate {
         let pools = self.pools();
         let is_open_ended = self.is_open_ended();
         for track in self.tracks.values_mut() {
-            let is_included =
-                track.phase == NodePhase::Done || track.is_marked() || track.is_being_serviced();
+            let is_included = track.phase == NodePhase::Done
+                || track.is_marked()
+                || track.is_being_serviced()
+                || track.is_held_back;
             let is_other_pool =
                 track.role == Role::Worker && !pools.is_empty() && !pools.contains(&track.pool);
             let is_passed =

@@ -48,6 +48,8 @@ pub enum TimelineEvent {
     PodLost,
     JobFailed,
     Stuck,
+    /// What a node reports while the update stands still.
+    Evidence,
     Moving,
     /// No cluster data was available for a while.
     Unwatched,

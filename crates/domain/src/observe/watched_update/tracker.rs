@@ -116,6 +116,9 @@ pub struct NodeTracker {
     /// Whether the update is evidently at other pools, and nothing shows that it includes this one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_in_other_pool: bool,
+    /// Whether an Event shows that a tool would work on the node if a pod or a PDB allowed it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_held_back: bool,
     /// Whether the node is cordoned or has a taint that takes the place of a cordon.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_unschedulable: bool,
