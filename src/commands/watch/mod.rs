@@ -368,7 +368,7 @@ impl Watcher {
         if is_recognized {
             self.cursor.1 = timeline.next_index();
         }
-        if will_block {
+        if will_block && is_recognized {
             self.suggest_remedies(at)?;
         }
         Ok(())

@@ -107,6 +107,7 @@ fn log_timeline(model: &mut Model) {
             | TimelineEvent::Target
             | TimelineEvent::Driver
             | TimelineEvent::Unblocked
+            | TimelineEvent::WillInterrupt
             | TimelineEvent::WillNotBlock
             | TimelineEvent::AppRecovered
             | TimelineEvent::AppUnrelated

@@ -180,6 +180,7 @@ pub(crate) async fn forecast_inspecting(
         missing_daemonsets: lost_daemonsets,
         admission,
         inspection,
+        is_paced: true,
         now: now(),
     };
 

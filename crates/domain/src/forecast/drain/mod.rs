@@ -59,6 +59,8 @@ pub struct ForecastInput<'a> {
     pub admission: WebhookBackends,
     /// What the API server reported about the pods to be evicted. Empty if it was not queried.
     pub inspection: Inspection,
+    /// Whether the drain keeps the last replicas until a replacement is Ready, as only pitstop does.
+    pub is_paced: bool,
     pub now: Stamp,
 }
 
@@ -70,6 +72,7 @@ impl<'a> ForecastInput<'a> {
             missing_daemonsets: BTreeSet::new(),
             admission: WebhookBackends::default(),
             inspection: Inspection::clone(&cluster.inspection),
+            is_paced: true,
             now,
         }
     }
@@ -274,7 +277,7 @@ pub fn forecast_in_waves(
     };
 
     let mut forecasts: Vec<NodeForecast> = nodes.iter().enumerate().map(forecast_node).collect();
-    replicas::warn_about_last_replicas(input.cluster, waves, options, &mut forecasts);
+    replicas::warn_about_last_replicas(input, waves, options, &mut forecasts);
     forecasts
 }
 

@@ -1,6 +1,6 @@
 //! Finds the applications that have all their Ready replicas on the nodes being drained.
 
-use super::{NodeForecast, PodWarning, Replacement, WarningKind};
+use super::{ForecastInput, NodeForecast, PodWarning, Replacement, WarningKind};
 use crate::base::ids::{NodeName, PodKey, Text};
 use crate::base::text::abbreviate;
 use crate::cluster::apps::{Application, group_by_app};
@@ -25,11 +25,12 @@ pub fn is_protected(cluster: &ClusterState, pod: &PodRow) -> bool {
 ///
 /// A single replica has its own warning.
 pub(super) fn warn_about_last_replicas(
-    cluster: &ClusterState,
+    input: &ForecastInput<'_>,
     waves: &[Vec<NodeName>],
     options: &DrainOptions,
     forecasts: &mut [NodeForecast],
 ) {
+    let cluster = input.cluster;
     let wave_of_node = waves.iter().enumerate().flat_map(|(index, wave)| wave.iter().map(move |_| index));
     let mut evicted: BTreeMap<&PodKey, (usize, bool)> = BTreeMap::new();
     for (node, wave) in forecasts.iter().zip(wave_of_node) {
@@ -63,7 +64,7 @@ pub(super) fn warn_about_last_replicas(
         let warning = if ready == 1 {
             WarningKind::Outage
                 .with(format!("last Ready replica of {app} (1/{total}): unavailable until another is Ready"))
-        } else if fates.iter().any(|(_, can_move)| *can_move) && !options.disable_eviction {
+        } else if fates.iter().any(|(_, can_move)| *can_move) && input.is_paced && !options.disable_eviction {
             WarningKind::Slow.with(format!("{all}: evictions wait for Ready replacements"))
         } else {
             WarningKind::Outage.with(format!("{all}: unavailable until one is Ready again"))

@@ -94,7 +94,7 @@ impl Outlook {
     ) -> Vec<ExpectedLoss> {
         let known_since = std::mem::take(&mut self.losses_since);
         let expected = std::mem::take(&mut self.losses);
-        found.sort_by_key(|loss| !loss.is_lasting);
+        found.sort_by_key(|loss| (!loss.is_lasting, loss.is_brief));
 
         let mut news = Vec::new();
         for loss in found {
@@ -109,11 +109,15 @@ impl Outlook {
                 continue;
             }
 
-            if !self
-                .reported_losses
-                .iter()
-                .any(|it| it.app == loss.app && (!loss.is_lasting || it.is_lasting && it.node == loss.node))
-            {
+            // A worse loss is news, and so is each lasting one.
+            let covers = |known: &ExpectedLoss| {
+                if loss.is_lasting {
+                    known.is_lasting && known.node == loss.node
+                } else {
+                    loss.is_brief || !known.is_brief
+                }
+            };
+            if !self.reported_losses.iter().any(|known| known.app == loss.app && covers(known)) {
                 self.reported_losses.push(loss.clone());
                 news.push(loss.clone());
             }
@@ -129,7 +133,7 @@ impl WatchedUpdate {
         if self.is_rolling() { &self.outlook.blocks } else { &[] }
     }
 
-    /// Returns the applications that will have no node or no volume, lasting losses first.
+    /// Returns the applications that the remaining drains will harm, lasting losses first.
     pub fn expected_losses(&self) -> &[ExpectedLoss] {
         if self.is_rolling() { &self.outlook.losses } else { &[] }
     }
@@ -154,10 +158,10 @@ impl WatchedUpdate {
 
     /// Updates the expected blocks, and adds a timeline entry for each that appears or clears.
     pub(super) fn update_outlook(&mut self, now: Stamp, cluster: &ClusterState) {
-        // An update is tentative again between its first nodes, which must not withdraw a forecast.
-        let is_premature =
-            self.is_tentative() && self.outlook.blocks.is_empty() && self.outlook.losses.is_empty();
-        if !self.is_rolling() || !self.is_recognized() || is_premature {
+        // One drain by hand may be the first of many.
+        let is_drained =
+            |track: &NodeTracker| track.has_evidence && !track.is_single && !track.may_be_scaled_down();
+        if !self.is_rolling() || !(self.is_recognized() || self.touched_nodes().any(is_drained)) {
             self.outlook = Outlook::default();
             return;
         }
@@ -171,7 +175,7 @@ impl WatchedUpdate {
         let before = std::mem::take(&mut self.outlook);
         // A pod that has waited for its node is still Pending just after the uncordon.
         let is_at_rest = self.active_nodes().is_empty() && !self.has_harmed_applications();
-        let is_settled = before.computed.is_none() || is_at_rest;
+        let is_settled = (before.computed.is_none() && self.is_recognized()) || is_at_rest;
         let was_expected = |budget: &BudgetKey| before.blocks.iter().any(|block| block.budget == *budget);
 
         let mut outlook = Outlook {
@@ -184,9 +188,11 @@ impl WatchedUpdate {
             ..Outlook::default()
         };
 
+        let condition = if self.is_recognized() { "" } else { "if the other nodes follow: " };
         let (blocks, losses) = self.look_ahead(now, cluster, &mut outlook.forecasts);
         for loss in outlook.update_losses(losses, is_at_rest, now) {
-            let entry = TimelineEntry::new(now, TimelineEvent::WillStrand, loss.to_string());
+            let event = if loss.is_brief { TimelineEvent::WillInterrupt } else { TimelineEvent::WillStrand };
+            let entry = TimelineEntry::new(now, event, format!("{condition}{loss}"));
             self.timeline.push(TimelineEntry { node: Some(loss.node), ..entry });
         }
 
@@ -196,7 +202,7 @@ impl WatchedUpdate {
             if was_expected(&block.budget) {
                 outlook.blocks.push(block);
             } else if is_settled || now.since(since) >= BLIP {
-                let text = format!("{} ({})", block.describe(now), block.why);
+                let text = format!("{condition}{} ({})", block.describe(now), block.why);
                 self.timeline.push(TimelineEntry::new(now, TimelineEvent::WillBlock, text));
                 outlook.blocks.push(block);
             } else {
@@ -224,7 +230,7 @@ impl WatchedUpdate {
     ) -> (Vec<ExpectedBlock>, Vec<ExpectedLoss>) {
         let queue = self.queue(now);
         let pending: Vec<&NodeName> = queue.iter().map(|turn| &turn.track.name).collect();
-        let mut held = forecasts.update(cluster, &pending, &self.active_nodes(), self.node_fate(), now);
+        let mut held = forecasts.update(cluster, &pending, &self.active_nodes(), self, now);
         let losses = pending.iter().flat_map(|node| forecasts.losses_at(node)).cloned().collect();
 
         let mut blocks: Vec<ExpectedBlock> = Vec::new();

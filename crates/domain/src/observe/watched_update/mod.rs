@@ -26,6 +26,7 @@ mod driver;
 mod ending;
 mod estimate;
 mod evidence;
+mod future_cluster;
 mod gaps;
 mod homeless;
 mod identity;

@@ -1,11 +1,11 @@
 //! Keeps a drain forecast for each pending node. In a large cluster, only a few are renewed at a time.
 
-use super::NodeTracker;
-use super::homeless::{ExpectedLoss, NodeFate, expected_loss, has_local_volume};
+use super::future_cluster::FutureCluster;
+use super::homeless::{ExpectedLoss, expected_loss, has_local_volume};
+use super::{NodeTracker, WatchedUpdate};
 use crate::base::ids::{BudgetKey, NodeName};
 use crate::base::time::Stamp;
 use crate::cluster::budget::BudgetRow;
-use crate::cluster::node::Readiness;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::forecast::drain::{DrainVerdict, ForecastInput, forecast, permanent_block, uncounted_ready_pods};
@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The work of one update, in pods. A node counts as ten.
 const WORK_LIMIT: usize = 10_000;
-/// The next nodes are always forecast. Later ones are only if they have local volumes, or more pods of a PDB
-/// than it lets go at once.
+/// The next nodes are always forecast. Later ones are only if they have local volumes, Jobs, or more pods of a
+/// PDB than it lets go at once.
 const NEXT_NODES: usize = 8;
 
 /// The PDBs that block a node, each with the reason.
@@ -44,16 +44,20 @@ impl NodeForecasts {
         cluster: &ClusterState,
         pending: &[&NodeName],
         active: &[&NodeTracker],
-        fate: NodeFate,
+        update: &WatchedUpdate,
         now: Stamp,
     ) -> BTreeMap<NodeName, Blocks> {
         let Screening { mut blocks, mut suspects } = Screening::of(cluster);
         let size = cluster.pods().rows().len() + 10 * cluster.nodes.len();
         let limit = (WORK_LIMIT / size.max(1)).max(1);
         suspects.extend(pending.iter().take(NEXT_NODES.min(limit - 1)));
-        let has_local_data =
-            |node: &&&NodeName| cluster.pods().on_node(node).iter().any(|pod| has_local_volume(cluster, pod));
-        suspects.extend(pending.iter().take(limit * NEXT_NODES).filter(has_local_data));
+        let has_much_to_lose =
+            |node: &&&NodeName| {
+                cluster.pods().on_node(node).iter().any(|pod| {
+                    has_local_volume(cluster, pod) || (pod.owner_kind() == "Job" && pod.is_active())
+                })
+            };
+        suspects.extend(pending.iter().take(limit * NEXT_NODES).filter(has_much_to_lose));
 
         let mut due: Vec<&NodeName> =
             pending.iter().copied().filter(|node| suspects.contains(node)).collect();
@@ -64,7 +68,7 @@ impl NodeForecasts {
         due.sort_by_key(|node| self.0.get(*node).map(|outlook| outlook.at));
         due.truncate(limit);
         if !due.is_empty() {
-            self.renew(cluster, &due, active, fate, now);
+            self.renew(cluster, &due, active, update, now);
         }
         for (node, outlook) in &self.0 {
             blocks.entry(node.clone()).or_default().extend(outlook.blocks.clone());
@@ -77,27 +81,24 @@ impl NodeForecasts {
         cluster: &ClusterState,
         nodes: &[&NodeName],
         active: &[&NodeTracker],
-        fate: NodeFate,
+        update: &WatchedUpdate,
         now: Stamp,
     ) {
-        let later = with_nodes_back(cluster, active);
-        let input = ForecastInput::from_state(&later, now);
+        let future = FutureCluster::new(update, cluster, active);
         // Update tools evict every pod.
         let options = DrainOptions { force: true, delete_emptydir_data: true, ..DrainOptions::default() };
-        // The capacity of a removed node will come back, but the forecast cannot count it.
-        let lacks_nodes = active.iter().any(|track| track.is_gone);
 
         for node in nodes {
+            let (later, successor) = future.at(node);
+            let input = ForecastInput { is_paced: false, ..ForecastInput::from_state(&later, now) };
+
             let mut losses = Vec::new();
             let before = self.0.remove(*node).unwrap_or_default();
             let mut found = Blocks::new();
             for result in forecast(&input, std::slice::from_ref(node), &options) {
-                for pod in &result.pods {
-                    let is_certain = |loss: &ExpectedLoss| {
-                        !lacks_nodes || loss.is_lasting || before.losses.iter().any(|it| it.app == loss.app)
-                    };
-                    losses.extend(expected_loss(cluster, pod, fate).filter(is_certain));
-                }
+                losses.extend(
+                    result.pods.iter().filter_map(|pod| expected_loss(cluster, pod, successor.as_ref())),
+                );
 
                 let DrainVerdict::Blocked { by } = result.verdict else { continue };
                 for block in by {
@@ -146,19 +147,6 @@ impl<'a> Screening<'a> {
         }
         screening
     }
-}
-
-fn with_nodes_back(cluster: &ClusterState, active: &[&NodeTracker]) -> ClusterState {
-    let mut later = cluster.clone();
-    // A tool that cordons all nodes at once replaces them, so they do not come back.
-    for track in active.iter().filter(|track| !track.marks.blocks_scheduling) {
-        if let Some(row) = later.nodes.get_mut(&track.name) {
-            row.cordoned = false;
-            row.readiness = Readiness::Ready;
-            row.taints.retain(|taint| !taint.starts_with("node.kubernetes.io/"));
-        }
-    }
-    later
 }
 
 /// Returns whether the PDB's counts are about to change: its status lags, or a pod is missing because of an

@@ -80,6 +80,9 @@ pub struct WatchStatus {
     /// The applications that will have no node or no volume there.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub will_strand: Vec<ExpectedLoss>,
+    /// The applications that will be down until a replacement is Ready.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub will_interrupt: Vec<ExpectedLoss>,
     /// The applications that are down or degraded because of the update, worst first.
     pub affected: Vec<AppOutage>,
     /// Unready system-critical pods on nodes that are not being updated. They may delay the next node.
@@ -156,6 +159,8 @@ impl WatchedUpdate {
             tracks.into_iter().map(|track| self.node_report(track, now)).collect::<Vec<_>>()
         };
 
+        let (will_interrupt, will_strand) =
+            self.expected_losses().iter().cloned().partition(|it| it.is_brief);
         let estimate = self.estimate(now);
         let no_estimate = estimate.as_ref().err().cloned();
         WatchStatus {
@@ -172,7 +177,8 @@ impl WatchedUpdate {
             pace: self.pace(now),
             evidence: self.quotes().to_vec(),
             will_block: self.expected_blocks().to_vec(),
-            will_strand: self.expected_losses().to_vec(),
+            will_strand,
+            will_interrupt,
             affected: self.applications().current().into_iter().cloned().collect(),
             unwell: self.unwell.clone(),
             estimate: estimate.ok(),

@@ -39,6 +39,8 @@ pub enum TimelineEvent {
     WillNotBlock,
     /// A pod on a node that the update has not reached will have no node or no volume.
     WillStrand,
+    /// The drain of such a node will evict the last replicas of an application.
+    WillInterrupt,
     AppDown,
     AppDegraded,
     AppRecovered,
@@ -62,7 +64,11 @@ impl TimelineEvent {
     pub fn is_impact(self) -> bool {
         matches!(
             self,
-            Self::AppDown
+            Self::WillBlock
+                | Self::WillNotBlock
+                | Self::WillStrand
+                | Self::WillInterrupt
+                | Self::AppDown
                 | Self::AppDegraded
                 | Self::AppRecovered
                 | Self::AppUnrelated

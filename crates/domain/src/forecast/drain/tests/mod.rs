@@ -48,6 +48,7 @@ pub(crate) fn cluster(nodes: &[NodeRow], pods: &[PodRow], budgets: &[BudgetRow])
 
 pub(crate) fn forecast_input(cluster: &ClusterState) -> ForecastInput<'_> {
     ForecastInput {
+        is_paced: true,
         cluster,
         missing_daemonsets: BTreeSet::new(),
         admission: WebhookBackends::default(),
