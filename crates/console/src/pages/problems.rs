@@ -18,7 +18,7 @@ fn indented(out: &mut Rows, label: &str, tone: Tone, text: &str) {
 
 pub(super) fn list(out: &mut Rows, model: &Model) {
     let glyphs = model.glyphs();
-    let problems = crate::status::alarm::problems(model);
+    let problems = crate::status::alarm::listed(model);
     if problems.is_empty() {
         out.line(Tone::Good, &format!("No problems found; {}", crate::status::alarm::not_covered(model)));
     }
@@ -53,7 +53,8 @@ pub(super) fn list(out: &mut Rows, model: &Model) {
         for step in &problem.next_steps {
             indented(out, "Next: ", Tone::Text, step);
         }
-        for detail in problem.details.iter().take(MAX_DETAILS) {
+        let limit = if problem.kind == ProblemKind::Update { usize::MAX } else { MAX_DETAILS };
+        for detail in problem.details.iter().take(limit) {
             indented(out, "", Tone::Muted, detail);
         }
     }

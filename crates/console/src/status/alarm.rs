@@ -37,6 +37,20 @@ pub fn problems(model: &Model) -> Vec<Problem> {
     problems
 }
 
+/// Returns the list under `!`, which adds the problems that have a banner of their own.
+pub fn listed(model: &Model) -> Vec<Problem> {
+    let object = |problem: &Problem| {
+        problem.offender.as_ref().map(|it| (it.kind.clone(), it.namespace.clone(), it.name.clone()))
+    };
+    let added = super::update_problems::problems(model);
+
+    let mut problems = problems(model);
+    problems.retain(|known| known.offender.is_none() || added.iter().all(|it| object(it) != object(known)));
+    problems.extend(added);
+    problems.sort_by_key(|problem| !problem.is_alarm());
+    problems
+}
+
 /// Names what an all-clear does not cover.
 pub fn not_covered(model: &Model) -> String {
     let mut parts = Vec::new();

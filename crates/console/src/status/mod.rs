@@ -11,3 +11,4 @@ pub mod outcome;
 pub mod phase;
 pub mod run_checks;
 pub mod service;
+pub mod update_problems;

@@ -26,7 +26,7 @@ pub(super) fn store_findings(
 
 /// Lists the problems. If the first is that of a pod, opens the pod on top of the list.
 pub(super) fn open(model: &mut Model) -> Vec<Effect> {
-    let problems = alarm::problems(model);
+    let problems = alarm::listed(model);
     let Some(first) = problems.first() else {
         flash(model, Level::Info, format!("no problems found; {}", alarm::not_covered(model)));
         return Vec::new();
@@ -89,6 +89,10 @@ pub(crate) fn handle_page_key(model: &mut Model, subject: &Subject, key: Key) ->
         }
         Code::Char('x') => Some(hosts::open_shell(model, node)),
         Code::Char('d') => Some(keys::execute(model, Command::Describe, node)),
+        Code::Char('B') => {
+            model.dialogs.clear();
+            Some(keys::execute(model, Command::Block, None))
+        }
         Code::Char('S') => {
             model.dialogs.clear();
             Some(keys::execute(model, Command::Run(Kind::Snapshot), None))

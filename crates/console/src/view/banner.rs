@@ -182,8 +182,9 @@ pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner
             format!(": {}", stall.why)
         };
         let text = format!("{} Roll stuck{detail}", style.glyphs.warn);
-        let resolve = stall.budget.is_some().then_some((Command::Block, "resolve"));
-        let hints: Vec<_> = resolve.into_iter().chain(hints.into_iter().filter(|_| !is_open)).collect();
+        let next =
+            if stall.budget.is_some() { (Command::Block, "resolve") } else { (Command::Problem, "details") };
+        let hints: Vec<_> = std::iter::once(next).chain(hints.into_iter().filter(|_| !is_open)).collect();
         return Some(Banner::new(Tone::Warn, text, key_hints(model, &hints)));
     }
 

@@ -86,6 +86,8 @@ pub enum ProblemKind {
     /// An etcd member cannot be queried, and nothing shows that it is down.
     Unobservable,
     Worker,
+    /// A watched update stands still, has failed or is about to do harm.
+    Update,
     Other,
     MissingData,
 }
@@ -225,6 +227,7 @@ fn explains(problem: &Problem, finding: &Finding, node: Option<&NodeName>) -> bo
         ProblemKind::ApiEndpoint
         | ProblemKind::ApiUnavailable
         | ProblemKind::Other
+        | ProblemKind::Update
         | ProblemKind::MissingData => false,
     }
 }

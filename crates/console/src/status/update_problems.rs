@@ -1,0 +1,88 @@
+//! What the banner of a watched update reports, as problems with their evidence.
+
+use crate::model::Model;
+use pitstop_domain::base::time::format_age;
+use pitstop_domain::health::assessment::{Problem, ProblemKind, Urgency};
+use pitstop_domain::observe::impact::AppOutage;
+use pitstop_domain::{BudgetKey, Offender, UpdatePace, UpdateStage};
+
+const MAX_OF_A_KIND: usize = 5;
+
+pub fn problems(model: &Model) -> Vec<Problem> {
+    let update = &model.watch.update;
+    if update.stage == UpdateStage::Idle || update.has_only_cordons() {
+        return Vec::new();
+    }
+
+    let mut problems = standstill(model);
+    let record = update.applications();
+    let outages =
+        record.current().into_iter().filter(|it| it.is_notable()).chain(record.current_unexplained());
+    problems.extend(outages.take(MAX_OF_A_KIND).map(outage_problem));
+    problems.extend(record.failed_jobs.iter().take(MAX_OF_A_KIND).map(|job| warning(job.to_string())));
+
+    let losses = update.expected_losses().iter().filter(|loss| loss.is_lasting).take(MAX_OF_A_KIND);
+    problems.extend(losses.map(|loss| Problem {
+        next_steps: vec![format!("pause the update before it reaches {}", loss.node)],
+        ..warning(loss.to_string())
+    }));
+    for block in update.expected_blocks().iter().take(MAX_OF_A_KIND) {
+        let problem = Problem { details: vec![block.why.clone()], ..warning(block.headline(model.now)) };
+        problems.push(of_budget(problem, Some(&block.budget)));
+    }
+    problems
+}
+
+/// Returns the stalls, or else the silence or the bad end of the update, each with what the nodes report.
+pub fn standstill(model: &Model) -> Vec<Problem> {
+    let update = &model.watch.update;
+    let mut problems = Vec::new();
+    for stall in update.stalls(model.now).into_iter().take(MAX_OF_A_KIND) {
+        let problem = Problem {
+            nodes: Vec::from_iter(stall.node.clone()),
+            details: Vec::from_iter(stall.never.clone()),
+            ..warning(format!("The update is {}", stall.describe(model.now)))
+        };
+        problems.push(of_budget(problem, stall.budget.as_ref()));
+    }
+
+    if let UpdatePace::Quiet(text) = update.pace(model.now)
+        && (update.idle_for(model.now).is_some() || !update.quotes().is_empty())
+    {
+        problems.push(Problem::new(ProblemKind::Update, Urgency::Pending, format!("Rolling update: {text}")));
+    } else if matches!(update.stage, UpdateStage::Ended { .. }) && !update.has_succeeded() {
+        problems.push(warning(format!("The update has ended: {}", update.describe_outcome())));
+    }
+
+    for problem in &mut problems {
+        problem.details.extend(update.quotes().iter().map(|quote| quote.text.clone()));
+        let read = update.quotes().first().map(|quote| format_age(model.now.since(quote.at)));
+        problem.details.extend(read.map(|age| format!("the nodes were read {age} ago")));
+    }
+    problems
+}
+
+fn warning(text: String) -> Problem {
+    Problem::new(ProblemKind::Update, Urgency::Warning, text)
+}
+
+fn of_budget(mut problem: Problem, budget: Option<&BudgetKey>) -> Problem {
+    if let Some(budget) = budget {
+        problem.next_steps.push(format!("press B to resolve PDB {budget}"));
+        problem.offender = Some(
+            Offender::new("PodDisruptionBudget", budget.name.as_str(), "").in_namespace(&budget.namespace),
+        );
+    }
+    problem
+}
+
+fn outage_problem(outage: &AppOutage) -> Problem {
+    let app = &outage.app;
+    let offender = Offender::new(app.kind.as_str(), app.name.as_str(), "").in_namespace(&app.namespace);
+    let urgency = if outage.is_down() { Urgency::Critical } else { Urgency::Warning };
+    Problem {
+        details: Vec::from_iter(outage.node.as_ref().map(|node| format!("since the maintenance of {node}"))),
+        offender: Some(Offender { pod: outage.pod.as_ref().map(|pod| pod.name.to_string()), ..offender }),
+        ..Problem::new(ProblemKind::Other, urgency, format!("{} {}", app.path(), outage.status()))
+    }
+}
