@@ -4,7 +4,7 @@ use super::*;
 use crate::cluster::pod::{PodPhase, sample_of};
 
 impl Simulation {
-    fn put(&mut self, pod: PodRow) {
+    pub(super) fn put(&mut self, pod: PodRow) {
         self.cluster.observe(Observation::Pods(vec![Delta::Upsert(pod.into())]));
         self.observe();
     }

@@ -8,6 +8,7 @@ mod managed;
 mod outages;
 mod progress;
 mod properties;
+mod result;
 
 use super::*;
 use crate::base::ids::PodKey;
