@@ -27,6 +27,7 @@ mod programs;
 mod remedies;
 mod shrink;
 mod twin;
+mod update_course;
 mod updates;
 mod world;
 

@@ -4,6 +4,7 @@
 use crate::availability::{Availability, Period};
 use crate::dice::Dice;
 use crate::play::in_virtual_time;
+use crate::update_course::{Course, boots};
 use pitstop::backend::clock::now;
 use pitstop::commands::watch::watch;
 use pitstop::domain::observe::watched_update::WatchArgs;
@@ -39,9 +40,12 @@ impl Embedder for Terminal {
 }
 
 /// Returns a cluster whose pool `main` is rolled. No tool touches worker-4, which runs `other`.
-fn scenario(dice: &mut Dice) -> String {
+fn scenario(dice: &mut Dice, course: Course) -> String {
     let mut text = "size = { control_planes = 1, workers = 4 }\n".to_owned();
-    for (number, pool) in [(1, "main"), (2, "main"), (3, "main"), (4, "side")] {
+    for (number, pool) in [(1, "main"), (2, "main"), (3, "main"), (4, "side"), (5, "side")] {
+        if number == 5 && course != Course::LosesSpotNode {
+            break;
+        }
         text += &format!(
             "[[node]]\nname = 'worker-{number}'\nlabels = {{ agentpool = '{pool}', 'cloud.google.com/gke-nodepool' = '{pool}' }}\n"
         );
@@ -67,6 +71,10 @@ fn scenario(dice: &mut Dice) -> String {
     ];
 
     for (kind, name, pool, rest) in workloads {
+        // After a missed start, it would make every result unknown.
+        if name == "broken" && course == Course::JoinedLate {
+            continue;
+        }
         let ready = dice.pick(&[1, 6, 15, 40]);
         text += &format!(
             "[[workload]]\nkind = '{kind}'\nnamespace = 'shop'\nname = '{name}'\nready = '{ready}s'\n\
@@ -74,12 +82,7 @@ fn scenario(dice: &mut Dice) -> String {
         );
     }
 
-    let tool = dice.pick(&["kops", "cluster-api", "hand"]);
-    text += &format!(
-        "[[actor]]\nkind = '{tool}'\nnodes = ['worker-1', 'worker-2', 'worker-3']\nversion = 'v1.34.3'\n\
-         interval = '{}s'\npause = '3s'\nlaunch = '10s'\n",
-        dice.pick(&[1, 15])
-    );
+    text += &course.actors(dice);
 
     let events = [
         "do = 'scale', namespace = 'shop', name = 'web', replicas = 2",
@@ -122,7 +125,7 @@ fn is_same(first: &Period, second: &Period) -> bool {
         && (first.until - second.until).abs() <= TOLERANCE
 }
 
-fn compare(actual: &[Period], account: &Value, exit: Exit) -> Vec<String> {
+fn compare(actual: &[Period], account: &Value) -> Vec<String> {
     let stated = ["outages", "degraded", "unrelated"].map(|list| reported(account, list)).concat();
     let is_long = |period: &&Period| period.until - period.from > TOLERANCE;
     let mut violations = Vec::new();
@@ -153,34 +156,52 @@ fn compare(actual: &[Period], account: &Value, exit: Exit) -> Vec<String> {
             violations.push(format!("watch/invented: {period:?}"));
         }
     }
-
-    // Only a lost volume lasts. Any other pod needs less time than the watch has to allow.
-    let is_stranded =
-        actual.iter().any(|period| period.follows_eviction && !period.is_over && period.app == "db");
-    if (exit == Exit::Findings) != is_stranded {
-        violations.push(format!("watch/exit: {exit:?} after {}", account["text"]));
-    }
     violations
+}
+
+fn is_right_exit(exit: Exit, course: Course, actual: &[Period], has_old_nodes: bool) -> bool {
+    if has_old_nodes {
+        return course == Course::Abandoned && exit == Exit::Findings;
+    }
+
+    // Only a lost volume and a crash last. Any other pod needs less time than the watch has to allow.
+    let lasting = || actual.iter().filter(|period| !period.is_over);
+    let is_harmed = lasting().any(|period| match period.app.as_str() {
+        "db" => period.follows_eviction,
+        "web" => course == Course::CrashesLate,
+        _ => false,
+    });
+    match exit {
+        Exit::Done => !is_harmed,
+        Exit::Findings => is_harmed,
+        _ => course == Course::JoinedLate && lasting().next().is_some() && !is_harmed,
+    }
 }
 
 /// Plays the update of a seed, and describes each violation.
 pub fn play(seed: u64, prints_history: bool) -> Vec<String> {
     let mut dice = Dice::new(seed);
-    let mut scenario = scenario(&mut dice);
+    let course = Course::of(seed);
+    let mut scenario = scenario(&mut dice, course);
+    let mut prefix = "worker-";
     if dice.chance(30) {
-        scenario = scenario
-            .replace("workers = 4", "workers = 0")
-            .replace("worker-", "gke-prod-europe-west4-spot-e2-std-4-0c5e77aa-6hm");
+        prefix = "gke-prod-europe-west4-spot-e2-std-4-0c5e77aa-6hm";
+        scenario = scenario.replace("workers = 4", "workers = 0").replace("worker-", prefix);
     }
 
     let played = in_virtual_time(seed, || async {
         let env = TestEnv::new(&scenario);
         let mut availability = Availability::new(env.sim.store());
         let terminal = Arc::new(Terminal::default());
-        let command = Box::pin(watch(&env.backends, WatchArgs::default(), None, None, Format::Json));
+        let first_boots = boots(&env);
+        let command = Box::pin(async {
+            course.before_watch(&env, prefix).await;
+            watch(&env.backends, WatchArgs::default(), None, None, Format::Json).await
+        });
 
         let exit = tokio::select! {
             exit = embed(terminal.clone(), command) => exit.expect("a result"),
+            () = course.during_watch(&env, prefix) => unreachable!(),
             () = availability.follow() => panic!("the history is incomplete"),
             () = tokio::time::sleep(Duration::from_hours(1)) => {
                 return vec![format!("watch/exit: none after {}", terminal.last_line.lock())];
@@ -192,9 +213,16 @@ pub fn play(seed: u64, prints_history: bool) -> Vec<String> {
         if prints_history {
             println!("{scenario}\n{actual:?}\n{}", account["applications"]);
         }
-        compare(&actual, &account, exit)
+
+        // The history does not follow a pod beyond its first recovery, and knows nothing of a missed start.
+        let is_comparable = !matches!(course, Course::JoinedLate | Course::CrashesLate);
+        let mut violations = if is_comparable { compare(&actual, &account) } else { Vec::new() };
+        if !is_right_exit(exit, course, &actual, !first_boots.is_disjoint(&boots(&env))) {
+            violations.push(format!("watch/exit: {exit:?} after {}", account["text"]));
+        }
+        violations
     });
 
     let violations = played.unwrap_or_else(|_| vec!["panic".to_owned()]);
-    violations.into_iter().map(|violation| format!("seed {seed}: {violation}")).collect()
+    violations.into_iter().map(|violation| format!("seed {seed} ({course:?}): {violation}")).collect()
 }
