@@ -66,8 +66,32 @@ impl Analysis {
         }
 
         let (offer, reason) = chosen.or_else(|| self.fallback())?;
+        if let Some(node) = self.node().filter(|_| offer.remedy == Remedy::Wait && self.awaits_drain()) {
+            let action = if self.is_node_schedulable {
+                "start the drain, and wait"
+            } else {
+                "keep a drain running, and wait"
+            };
+            let commands = vec![cmd!("pitstop drain {}", node)];
+            return Some(Recommendation {
+                remedy: offer.remedy,
+                action: action.to_owned(),
+                reason,
+                commands,
+            });
+        }
+
         let action = if offer.remedy.is_automated() { offer.remedy.to_string() } else { offer.title.clone() };
         Some(Recommendation { remedy: offer.remedy, action, reason, commands: self.commands_for(offer) })
+    }
+
+    /// Returns whether an operator has yet to see the cordon or the eviction that it acts on.
+    fn awaits_drain(&self) -> bool {
+        let has = |class| self.findings.iter().any(|finding| finding.class == class);
+        let is_unhealthy = self.owner.as_ref().is_some_and(|owner| owner.health == OwnerHealth::Unhealthy);
+        let awaits_cordon =
+            self.is_node_schedulable && has(BlockClass::OperatorOwned) && !has(BlockClass::RunningJob);
+        !is_unhealthy && (awaits_cordon || has(BlockClass::Webhook))
     }
 
     /// Returns whether `offer` puts data or a quorum at risk, beyond the effect that it states.

@@ -323,3 +323,13 @@ fn overdrawn_quota_is_raised_although_the_dry_run_has_failed() {
     let commands = crate::remedy::analyze(&facts).recommendation().unwrap().commands;
     assert!(commands[0].contains(r#"{"pods":"4"}"#), "{commands:?}");
 }
+
+#[test]
+fn operator_is_awaited_only_once_the_drain_has_begun() {
+    let mut facts = facts(MinAvailable(Pods(2)), 2);
+    facts.pods[0].row.labels.insert("rook_cluster".into(), "shop".into());
+    assert_recommends(&facts, Remedy::Wait, "--remedy wait");
+
+    facts.nodes.as_mut().unwrap().insert(node("worker-1", false));
+    assert_recommends(&facts, Remedy::Wait, "pitstop drain worker-1");
+}
