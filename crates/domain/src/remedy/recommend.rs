@@ -66,7 +66,10 @@ impl Analysis {
         }
 
         let (offer, reason) = chosen.or_else(|| self.fallback())?;
-        if let Some(node) = self.node().filter(|_| offer.remedy == Remedy::Wait && self.awaits_drain()) {
+        if let Some(node) = self
+            .node()
+            .filter(|_| offer.remedy == Remedy::Wait && offer.advice.is_some() && self.awaits_drain())
+        {
             let action = if self.is_node_schedulable {
                 "start the drain, and wait"
             } else {
@@ -117,7 +120,15 @@ impl Analysis {
         let owner = self.objection_to(best)?;
 
         let name = format!("{} {}", owner.key.kind, owner.key.name);
-        let (action, reason) = if owner.health == OwnerHealth::Unhealthy {
+        let (action, reason) = if owner.health == OwnerHealth::Unhealthy && best.downtime {
+            (
+                format!("find out why {name} is unhealthy"),
+                format!(
+                    "no other Ready pod can take over; add a member, or accept DOWNTIME with {}",
+                    best.remedy
+                ),
+            )
+        } else if owner.health == OwnerHealth::Unhealthy {
             (
                 format!("postpone the drain until {name} has recovered"),
                 "it may not survive the loss of a member".to_owned(),

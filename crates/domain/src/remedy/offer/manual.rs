@@ -66,6 +66,20 @@ fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
     };
 
     let is_alone = release(diagnosis.facts) == Some(AllowsEviction::Never);
+    if diagnosis.has_nowhere_to_replicate() {
+        let title = "add a second member, or plan an outage".to_owned();
+        let advice = Some(format!(
+            "{} is the only member, so no other can take its data; delete-healthy moves it with DOWNTIME",
+            pod.row.key.name
+        ));
+        return Offer {
+            title,
+            advice,
+            ..Offer::new(Remedy::HandOver, "No downtime, once the data is replicated")
+        }
+        .with_commands(diagnosis.facts.owner.as_ref().map(OwnerStatus::command));
+    }
+
     // A procedure stops a member too.
     if let Some(owner) = diagnosis.facts.owner.as_ref().filter(|it| it.health == OwnerHealth::Unhealthy) {
         let title = format!("postpone the drain until {} {} has recovered", owner.key.kind, owner.key.name);

@@ -19,7 +19,7 @@ use super::{Consent, Remedy, size};
 use crate::base::ids::{NodeName, PodKey};
 use crate::base::text::{abbreviate, join, prefixed};
 use crate::cluster::budget::BudgetConstraint;
-use crate::cluster::operators::Operator;
+use crate::cluster::operators::{Operator, Release};
 use crate::cluster::outlook::{PodOutlook, Surroundings};
 use crate::cluster::pod::PodRow;
 use crate::forecast::drain::Replacement;
@@ -412,6 +412,14 @@ impl<'a> Diagnosis<'a> {
     fn operator_in_charge(&self) -> Option<&'static Operator> {
         let (operator, _) = known_operator(self.facts)?;
         (operator.has_procedure() && !self.is_degraded()).then_some(operator)
+    }
+
+    /// Returns whether the operator waits for its data to be safe elsewhere, although it has no other member.
+    fn has_nowhere_to_replicate(&self) -> bool {
+        let replicates = |it: &Operator| it.release == Release::WhenDataIsSafe && !it.is_node_bound;
+        self.operator_in_charge().is_some_and(replicates)
+            && members(self.facts).len() == 1
+            && self.full_size() == 1
     }
 
     /// Whether removing the `removed` pods leaves a workload of this PDB without a healthy pod.

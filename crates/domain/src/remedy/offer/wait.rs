@@ -28,7 +28,9 @@ pub(super) fn offer_wait(diagnosis: &Diagnosis<'_>) -> Offer {
     let advice = match operator {
         _ if diagnosis.has(BlockClass::Webhook) => (met == Met::Yes && !diagnosis.is_degraded())
             .then(|| "its operator moves the pod once a drain requests the eviction".to_owned()),
-        Some(_) if overdue_switchover(diagnosis.facts).is_some() => None,
+        Some(_) if overdue_switchover(diagnosis.facts).is_some() || diagnosis.has_nowhere_to_replicate() => {
+            None
+        }
         // Only its own resources show whether the data is safe.
         Some(operator) if operator.release == Release::WhenDataIsSafe => {
             let command = diagnosis.targets().flat_map(|pod| operator.commands(&pod.row, None)).next();

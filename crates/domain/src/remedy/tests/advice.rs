@@ -333,3 +333,12 @@ fn operator_is_awaited_only_once_the_drain_has_begun() {
     facts.nodes.as_mut().unwrap().insert(node("worker-1", false));
     assert_recommends(&facts, Remedy::Wait, "pitstop drain worker-1");
 }
+
+#[test]
+fn only_member_is_not_expected_to_replicate() {
+    for (members, remedy) in [(1, Remedy::HandOver), (3, Remedy::Wait)] {
+        let mut facts = facts(MinAvailable(Pods(members)), members);
+        facts.pods[0].row.labels.insert("elasticsearch.k8s.elastic.co/cluster-name".into(), "logs".into());
+        assert_eq!(analyze(&facts).recommendation().unwrap().remedy, remedy);
+    }
+}
