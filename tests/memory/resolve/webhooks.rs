@@ -52,6 +52,9 @@ async fn waiting_is_recommended_only_if_the_operator_moves_the_pod() {
             let analysis = fixture.diagnose(APP).await;
             assert_eq!(analysis.recommendation().map(|it| it.remedy), Some(remedy), "{fields}");
             assert!(analysis.summary.contains(message), "{}", analysis.summary);
+
+            let blocks = pitstop::engine::resolve::list_blocks(&fixture.env.backends.cluster, None).await;
+            assert!(blocks.expect("a list")[0].summary.contains(message));
         }
     }
 }

@@ -78,6 +78,7 @@ pub fn find_blocks(cluster: &ClusterState, node: Option<&NodeName>, now: Stamp) 
 
         for budget in keys.iter().filter_map(|key| cluster.budgets().get(key)) {
             let mut facts = BudgetFacts::from_state(budget, cluster, now);
+            facts.evictions = cluster.inspection.evictions.clone();
             facts.select(&Targets::OnNode(row.name.clone()));
             blocks.push(Block {
                 budget: budget.key.clone(),
@@ -85,6 +86,16 @@ pub fn find_blocks(cluster: &ClusterState, node: Option<&NodeName>, now: Stamp) 
                 is_node_down: row.readiness == Readiness::Unknown,
                 summary: summary(&facts, &detect(&facts)),
             });
+        }
+
+        for pod in cluster.pods().on_node(&row.name) {
+            let answer = cluster.inspection.evictions.pods.get(&pod.key);
+            let Some(refusal) = answer.and_then(|answer| answer.refusal()) else { continue };
+            let budget = super::key_to_diagnose(cluster, pod);
+            if keys.insert(budget.clone()) {
+                let summary = format!("{}: {refusal}", super::BlockClass::Webhook.description());
+                blocks.push(Block { budget, node: row.name.clone(), summary, is_node_down: false });
+            }
         }
     }
     blocks

@@ -345,12 +345,15 @@ pub fn budgets_on_dead_nodes<'a>(
     let is_dead =
         |node: &&NodeName| cluster.nodes.get(*node).is_some_and(|row| row.readiness == Readiness::Unknown);
     let pods = nodes.into_iter().filter(is_dead).flat_map(|node| cluster.pods().on_node(node));
-    let keys =
-        pods.filter(|pod| pod.needs_eviction()).map(|pod| match cluster.budgets_covering(pod).next() {
-            Some(budget) => budget.key.clone(),
-            None => BudgetKey { namespace: pod.key.namespace.clone(), name: pod.application().into() },
-        });
+    let keys = pods.filter(|pod| pod.needs_eviction()).map(|pod| key_to_diagnose(cluster, pod));
     keys.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+fn key_to_diagnose(cluster: &ClusterState, pod: &crate::cluster::pod::PodRow) -> BudgetKey {
+    match cluster.budgets_covering(pod).next() {
+        Some(budget) => budget.key.clone(),
+        None => BudgetKey { namespace: pod.key.namespace.clone(), name: pod.application().into() },
+    }
 }
 
 /// Summarizes the block in one line: its class, the main evidence and whether waiting helps.

@@ -7,6 +7,7 @@ use crate::kube::request::{ApiRequest, core_path};
 use crate::kube::{Cluster, RefusalClass};
 use futures::future::join_all;
 use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::text::sanitize;
 use pitstop_domain::cluster::inspection::{EvictionAnswer, EvictionAnswers};
 use pitstop_domain::{FailureKind, PodKey};
 use serde_json::json;
@@ -96,7 +97,10 @@ impl Cluster {
                 Ok(Some(EvictionAnswer::of_refusal(name, &redact(message))))
             }
             Some(RefusalClass::WebhookUnavailable(name)) => {
-                Ok(Some(EvictionAnswer::Refused(format!("webhook {name} must allow it, but is unavailable"))))
+                let cause = redact(&sanitize(error.message.rsplit(": ").next().unwrap_or_default()));
+                Ok(Some(EvictionAnswer::Refused(format!(
+                    "webhook {name} must allow it, but is unavailable: {cause}"
+                ))))
             }
             Some(RefusalClass::Forbidden(_)) => Err(NO_PERMISSION.to_owned()),
             None | Some(RefusalClass::Throttled | RefusalClass::Other)

@@ -51,7 +51,9 @@ pub(super) fn offer_allow_unhealthy(diagnosis: &Diagnosis<'_>) -> Option<Offer> 
 
 /// Offers to relax the PDB just enough for one eviction.
 pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
-    if diagnosis.has_any(&[BlockClass::Overlap, BlockClass::NotTheBudget]) {
+    if diagnosis.has_any(&[BlockClass::Overlap, BlockClass::NotTheBudget])
+        || (diagnosis.has(BlockClass::Webhook) && diagnosis.facts.budget.allows_disruption())
+    {
         return None;
     }
 

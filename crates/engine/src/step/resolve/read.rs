@@ -98,6 +98,12 @@ pub async fn list_blocks(cluster: &Cluster, node: Option<&NodeName>) -> Result<V
     if let Some(node) = node.filter(|node| !state.nodes.contains_key(*node)) {
         return Err(unknown_node(node, &state.nodes));
     }
+
+    let drained = state.nodes.values().filter(|row| node.map_or(row.cordoned, |node| row.name == *node));
+    let left = drained.flat_map(|row| state.pods().on_node(&row.name));
+    let left: Vec<_> =
+        left.filter(|pod| pod.needs_eviction() && pod.is_active()).map(|pod| pod.key.clone()).collect();
+    state.inspection.evictions = Box::pin(cluster.try_evictions(&left)).await?;
     Ok(find_blocks(&state, node, now()))
 }
 
