@@ -175,7 +175,16 @@ pub fn rejection_reason(model: &Model, command: Command) -> Option<String> {
             (!checked.any(is_due)).then(|| "no node is known to need a reboot; press b to check".to_owned())
         }),
         C::Block if pdb_to_open(model).is_none() && dead_node::to_resolve(model).is_none() => {
-            Some("no blocked evictions; press 3 to list PDBs".to_owned())
+            // Only a forecast asks the webhooks.
+            let cluster = &model.known.cluster;
+            let has_pods =
+                |row: &&NodeRow| cluster.pods().on_node(&row.name).iter().any(|pod| pod.needs_eviction());
+            Some(match cluster.nodes.values().filter(|row| row.cordoned).find(has_pods) {
+                Some(row) => {
+                    format!("no PDB blocks {}, but pods remain; D on it checks webhooks too", row.name)
+                }
+                None => "no blocked evictions; press 3 to list PDBs".to_owned(),
+            })
         }
         C::Cause
             if crate::status::cause::current(model).is_none()
