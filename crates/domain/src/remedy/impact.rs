@@ -5,6 +5,7 @@ use super::detect::relevant_pods;
 use super::facts::Workload;
 use super::{BudgetFacts, Consent};
 use crate::base::text::{abbreviate, pluralize};
+use crate::cluster::member::Membership;
 use crate::cluster::operators::Operator;
 use crate::cluster::pod::PodRow;
 use crate::forecast::drain::persistent_claims;
@@ -55,11 +56,18 @@ fn is_healthy(pod: &PodRow) -> bool {
     pod.ready && pod.deleting.is_none()
 }
 
-/// Whether removing the `removed` pods leaves one of the workloads in `pods` without a healthy pod.
-pub(super) fn causes_downtime(pods: &[&PodRow], removed: impl Fn(&PodRow) -> bool) -> bool {
+/// Whether removing the `removed` pods leaves one of the systems in `pods` without a healthy pod.
+pub(super) fn causes_downtime(
+    membership: &Membership,
+    pods: &[&PodRow],
+    removed: impl Fn(&PodRow) -> bool,
+) -> bool {
     let healthy = || pods.iter().copied().filter(|pod| is_healthy(pod));
-    let has_survivor =
-        |lost: &PodRow| healthy().any(|pod| !removed(pod) && pod.workload() == lost.workload());
+    let has_survivor = |lost: &PodRow| {
+        healthy().any(|pod| {
+            !removed(pod) && (pod.workload() == lost.workload() || membership.relates(lost, pod, false))
+        })
+    };
     healthy().any(|pod| removed(pod) && !has_survivor(pod))
 }
 

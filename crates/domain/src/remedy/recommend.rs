@@ -124,7 +124,7 @@ impl Analysis {
             (
                 format!("find out why {name} is unhealthy"),
                 format!(
-                    "no other Ready pod can take over; add a member, or accept DOWNTIME with {}",
+                    "if it cannot recover as it is, add a member, or accept DOWNTIME with {}",
                     best.remedy
                 ),
             )
