@@ -4,12 +4,14 @@ use super::future_cluster::FutureCluster;
 use super::homeless::{ExpectedLoss, expected_loss, has_local_volume};
 use super::{NodeTracker, WatchedUpdate};
 use crate::base::ids::{BudgetKey, NodeName};
+use crate::base::shared::Unstored;
 use crate::base::time::Stamp;
 use crate::cluster::budget::BudgetRow;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::forecast::drain::{DrainVerdict, ForecastInput, forecast, permanent_block, uncounted_ready_pods};
 use crate::forecast::options::DrainOptions;
+use crate::observe::timing::BLIP;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The work of one update, in pods. A node counts as ten.
@@ -30,11 +32,15 @@ struct NodeOutlook {
 
 /// The result of each node's last forecast.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct NodeForecasts(BTreeMap<NodeName, NodeOutlook>);
+pub(super) struct NodeForecasts {
+    outlooks: BTreeMap<NodeName, NodeOutlook>,
+    /// The cluster at its last change, and the time of that.
+    basis: Unstored<Option<(Stamp, Box<ClusterState>)>>,
+}
 
 impl NodeForecasts {
     pub(super) fn losses_at(&self, node: &NodeName) -> &[ExpectedLoss] {
-        self.0.get(node).map_or(&[], |outlook| &outlook.losses)
+        self.outlooks.get(node).map_or(&[], |outlook| &outlook.losses)
     }
 
     /// Renews the oldest forecasts, and returns the blocks of the `pending` nodes once the `active` ones are
@@ -62,18 +68,37 @@ impl NodeForecasts {
         let mut due: Vec<&NodeName> =
             pending.iter().copied().filter(|node| suspects.contains(node)).collect();
         let kept: BTreeSet<&NodeName> = due.iter().copied().collect();
-        self.0.retain(|node, _| kept.contains(node));
+        self.outlooks.retain(|node, _| kept.contains(node));
         // In a long queue, the distant nodes must not keep the near ones outdated.
         due.truncate(limit * NEXT_NODES);
-        due.sort_by_key(|node| self.0.get(*node).map(|outlook| outlook.at));
+        due.sort_by_key(|node| self.outlooks.get(*node).map(|outlook| outlook.at));
         due.truncate(limit);
+
+        let changed = if update.is_batched(cluster) { now } else { self.last_change(cluster, now) };
+        due.retain(|node| {
+            self.outlooks.get(*node).is_none_or(|it| it.at < changed || now.since(it.at) >= BLIP)
+        });
         if !due.is_empty() {
             self.renew(cluster, &due, active, update, now);
         }
-        for (node, outlook) in &self.0 {
+        for (node, outlook) in &self.outlooks {
             blocks.entry(node.clone()).or_default().extend(outlook.blocks.clone());
         }
         blocks
+    }
+
+    /// An idle update would otherwise repeat the same forecasts every second, for hours.
+    fn last_change(&mut self, cluster: &ClusterState, now: Stamp) -> Stamp {
+        let sizes = |it: &ClusterState| (it.volumes.len(), it.jobs.len());
+        let is_same = |earlier: &ClusterState| {
+            cluster.pods().rows().changes_since(earlier.pods().rows()).is_empty()
+                && cluster.budgets() == earlier.budgets()
+                && cluster.nodes == earlier.nodes
+                && cluster.inspection == earlier.inspection
+                && sizes(cluster) == sizes(earlier)
+        };
+        self.basis.take_if(|(_, earlier)| !is_same(earlier));
+        self.basis.get_or_insert_with(|| (now, Box::new(cluster.clone()))).0
     }
 
     fn renew(
@@ -93,7 +118,7 @@ impl NodeForecasts {
             let input = ForecastInput { is_paced: false, ..ForecastInput::from_state(&later, now) };
 
             let mut losses = Vec::new();
-            let before = self.0.remove(*node).unwrap_or_default();
+            let before = self.outlooks.remove(*node).unwrap_or_default();
             let mut found = Blocks::new();
             for result in forecast(&input, std::slice::from_ref(node), &options) {
                 losses.extend(
@@ -110,7 +135,7 @@ impl NodeForecasts {
                     }
                 }
             }
-            self.0.insert((*node).clone(), NodeOutlook { at: now, blocks: found, losses });
+            self.outlooks.insert((*node).clone(), NodeOutlook { at: now, blocks: found, losses });
         }
     }
 }
