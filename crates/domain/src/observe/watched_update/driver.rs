@@ -42,7 +42,9 @@ impl WatchedUpdate {
         let tools = tracks().filter_map(|track| track.marks.tool());
         names.extend(tools.filter(|tool| *tool != "pitstop" || run.is_none()).map(str::to_owned));
 
-        if names.is_empty() {
+        // A tool's lock or mark can appear later than its cordon, which names only a client library.
+        self.is_driver_a_tool = !names.is_empty() || (self.is_driver_a_tool && self.is_rolling());
+        if !self.is_driver_a_tool {
             let updating = tracks().filter(|track| track.phase.is_unfinished());
             names.extend(updating.filter_map(|track| track.holder.clone()));
         }
@@ -51,8 +53,6 @@ impl WatchedUpdate {
         }
 
         let name = names.into_iter().collect::<Vec<_>>().join(", ");
-        // Keep a tool that is already identified, because a cordon may only show the name of its client
-        // library.
         let should_replace =
             self.driver.as_ref().is_none_or(|current| *current != name) && !self.has_driver(&name);
         if should_replace {

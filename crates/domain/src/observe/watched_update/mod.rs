@@ -169,6 +169,8 @@ pub struct WatchedUpdate {
     has_actor: bool,
     /// Whether the driver marked its nodes, in which case other nodes do not count.
     is_listed: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_driver_a_tool: bool,
     was_mixed: bool,
     #[serde(skip)]
     quotes: crate::base::shared::Unstored<quotes::Quotes>,
