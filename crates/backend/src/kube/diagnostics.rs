@@ -54,7 +54,7 @@ impl Cluster {
     }
 
     /// Returns how a pod's failing container last ended, and its latest Event.
-    pub(super) async fn explain_unready(&self, pod: &pitstop_domain::PodKey) -> Option<String> {
+    pub async fn explain_unready(&self, pod: &pitstop_domain::PodKey) -> Option<String> {
         let (detail, event) = futures::join!(
             self.fetch_pod_detail(pod),
             self.fetch_event_text("Pod", &pod.namespace, &pod.name)

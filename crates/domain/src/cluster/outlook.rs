@@ -2,7 +2,7 @@
 
 use super::apps::{recovery_timeout, unready_since};
 use super::node::NodeRow;
-use super::pod::PodRow;
+use super::pod::{PodPhase, PodRow};
 use crate::base::ids::NodeName;
 use crate::base::time::Stamp;
 use std::time::Duration;
@@ -96,6 +96,12 @@ impl<'a> Fault<'a> {
         let was_just_ready = pod.ready_changed.is_some() && is_newly_unready(pod, now);
         (pod.restarts >= FAILING_RESTARTS && !was_just_ready).then_some(Self::Restarts(pod.restarts))
     }
+}
+
+/// Returns whether a starting pod may be waiting for a person, so that its recovery must not be promised.
+pub fn is_start_in_doubt(pod: &PodRow, now: Stamp) -> bool {
+    let running_since = pod.started.or(pod.ready_changed.filter(|_| pod.phase == PodPhase::Running));
+    pod.restarts > 0 || running_since.is_some_and(|at| now.since(at) > Duration::from_mins(1))
 }
 
 /// Returns whether even a pod that starts at once could still be recovering.

@@ -168,6 +168,8 @@ pub struct BudgetFacts {
     pub owner: Option<OwnerStatus>,
     pub membership: Membership,
     pub evictions: EvictionAnswers,
+    /// What the kubelet reports about a pod that runs but is not Ready.
+    pub unready_report: Option<String>,
     pub nodes: Fetched<Table<NodeRow>>,
     /// The time since the kube-controller-manager, which computes every PDB's status, last renewed its lease.
     pub controller_lease_age: Fetched<Duration>,
@@ -212,6 +214,7 @@ impl BudgetFacts {
             owner: None,
             membership: Membership::default(),
             evictions: EvictionAnswers::default(),
+            unready_report: None,
             nodes: match cluster.failure(TableKind::Nodes) {
                 Some(failure) if !cluster.was_listed(TableKind::Nodes) => Err(failure.to_line()),
                 _ => Ok(cluster.nodes.clone()),

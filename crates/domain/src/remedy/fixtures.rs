@@ -94,6 +94,7 @@ pub fn facts(demand: BudgetConstraint, replicas: i32) -> BudgetFacts {
         owner: None,
         membership: crate::cluster::member::Membership::default(),
         evictions: crate::cluster::inspection::EvictionAnswers::default(),
+        unready_report: None,
         nodes: Ok(nodes),
         controller_lease_age: Ok(Duration::from_secs(2)),
         is_namespace_terminating: Ok(false),

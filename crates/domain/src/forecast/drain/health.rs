@@ -3,7 +3,7 @@
 use crate::base::text::pluralize;
 use crate::base::time::{Stamp, format_duration};
 use crate::cluster::node::{NodeRow, Readiness};
-use crate::cluster::outlook::{PodOutlook, Surroundings};
+use crate::cluster::outlook::{PodOutlook, Surroundings, is_start_in_doubt};
 use crate::cluster::pod::PodRow;
 
 /// The expected readiness of a pod.
@@ -25,8 +25,9 @@ pub fn predict_health(pod: &PodRow, node: Option<&NodeRow>, now: Stamp) -> Healt
         PodOutlook::Starting { .. } | PodOutlook::Unexplained if pod.restarts > 0 => {
             Health::Uncertain(format!("not Ready after {}", pluralize(pod.restarts as usize, "restart")))
         }
-        PodOutlook::Ready | PodOutlook::Starting { .. } => Health::Ready,
-        PodOutlook::Unexplained => {
+        PodOutlook::Ready => Health::Ready,
+        PodOutlook::Starting { .. } if !is_start_in_doubt(pod, now) => Health::Ready,
+        PodOutlook::Starting { .. } | PodOutlook::Unexplained => {
             let age = now.since(pod.starting_since().unwrap_or(now));
             Health::Uncertain(format!("not Ready, started {} ago", format_duration(age)))
         }
@@ -72,5 +73,13 @@ mod tests {
         assert!(matches!(predict(&restarted(17)), Health::Stuck(_)));
         assert!(matches!(predict(&restarted(1)), Health::Uncertain(_)));
         assert!(matches!(predict(&PodRow { created: Some(Stamp(0)), ..unready }), Health::Uncertain(_)));
+    }
+
+    #[test]
+    fn recovery_is_not_promised_for_a_container_that_runs_without_becoming_ready() {
+        let sample = crate::cluster::pod::sample_of("data", "db", "db-0");
+        let pod = PodRow { ready: false, created: Some(Stamp(0)), started: Some(Stamp(0)), ..sample };
+        assert_eq!(predict_health(&pod, None, Stamp(20_000)), Health::Ready);
+        assert!(matches!(predict_health(&pod, None, Stamp(180_000)), Health::Uncertain(_)));
     }
 }

@@ -181,10 +181,7 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
         count => format!("{} not Ready yet", pluralize(count, "pod")),
     };
 
-    // A container that has run for this long may be waiting for a person, so nothing is promised.
-    let is_in_doubt = |pod: &&PodRow| {
-        pod.restarts > 0 || pod.started.is_some_and(|at| facts.now.since(at) > Duration::from_mins(1))
-    };
+    let is_in_doubt = |pod: &&PodRow| crate::cluster::outlook::is_start_in_doubt(pod, facts.now);
     let waiting = if starting.iter().any(is_in_doubt) { Waiting::MayHelp } else { Waiting::Helps };
     finding(BlockClass::Recovering, waiting, &brief, evidence)
 }

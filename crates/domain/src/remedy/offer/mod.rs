@@ -281,6 +281,7 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
         }
     }
     notes.extend(facts.evictions.note.clone());
+    notes.extend(facts.unready_report.clone());
 
     if facts.is_unprotected() && diagnosis.has(BlockClass::Webhook) {
         offers.retain(|offer| {

@@ -136,6 +136,14 @@ pub(super) async fn inspect_replacements(cluster: &Cluster, facts: &mut BudgetFa
     Box::pin(inspect_owner(cluster, facts)).await?;
 
     let pods: Vec<PodRow> = facts.pods.iter().map(|pod| PodRow::clone(&pod.row)).collect();
+    let runs_unready = |pod: &&PodRow| {
+        !pod.ready && pod.is_active() && pod.node.is_some() && pod.container_error().is_none()
+    };
+    if let Some(pod) = pods.iter().find(runs_unready) {
+        let report = Box::pin(cluster.explain_unready(&pod.key)).await;
+        facts.unready_report = report.map(|text| format!("{} is not Ready: {text}", pod.key.name));
+    }
+
     if let Ok(state) = &mut facts.cluster {
         state.inspection = cluster.inspect_for_forecast(&pods, state.pods()).await?.into();
         if pods.iter().any(|pod| pod.owner_kind() == "Job") {
