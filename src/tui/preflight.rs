@@ -66,6 +66,12 @@ pub(super) async fn run(
                 .chain(prepared.load_balancers)
                 .collect(),
             block,
+            intercepted: prepared
+                .evictions
+                .pods
+                .iter()
+                .filter_map(|(pod, answer)| Some(format!("{pod}: {}", answer.refusal()?)))
+                .collect(),
             hosts,
         },
     }

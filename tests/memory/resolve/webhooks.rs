@@ -58,3 +58,20 @@ async fn waiting_is_recommended_only_if_the_operator_moves_the_pod() {
         }
     }
 }
+
+#[test]
+fn drain_dialog_promises_nothing_that_a_webhook_refuses() {
+    let scenario = format!(
+        "size = {{ control_planes = 1, workers = 2 }}\n\
+         workload = [{{ kind = 'Deployment', namespace = 'shop', name = 'app', replicas = 4 }}]\n\
+         webhook = [{{ name = 'example.net', message = '{REFUSED}', labels = {{ app = 'app' }} }}]"
+    );
+    pitstop_testkit::console::with_console(&scenario, async |console, _| {
+        console.wait_for("worker-2").await;
+        console.type_line(":drain worker-1").await;
+        tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+        let screen = console.wait_for("").await;
+        assert!(screen.contains("example.net") && !screen.contains("will finish"), "{screen}");
+        console.hang_up();
+    });
+}

@@ -4,7 +4,7 @@ use futures::{FutureExt, StreamExt};
 use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::cluster::feed::apply;
-use pitstop_domain::cluster::inspection::Inspection;
+use pitstop_domain::cluster::inspection::{EvictionAnswers, Inspection};
 use pitstop_domain::forecast::drain::{ForecastInput, NodeForecast, needs_inspection, uncounted_ready_pods};
 use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::health::drain_findings::blocking_findings;
@@ -151,10 +151,8 @@ pub(crate) async fn forecast_inspecting(
         _ => inspect(cluster, &pods, inspected, options).await?,
     };
     cluster.inspect_namespaces(&mut inspection, &pods).boxed().await?;
-    if admission.covers_evictions && !options.disable_eviction {
-        let rows = pods_to_inspect(&pods, inspected, options);
-        let evicted: Vec<_> = rows.into_iter().filter(PodRow::is_active).map(|pod| pod.key).collect();
-        inspection.evictions = cluster.try_evictions(&evicted).boxed().await?;
+    if admission.covers_evictions {
+        inspection.evictions = try_evictions(cluster, &pods, inspected, options).boxed().await?;
     }
     notes.extend(inspection.notes.iter().chain(&inspection.evictions.note).cloned());
 
@@ -208,6 +206,21 @@ pub(crate) async fn inspect(
 ) -> Result<Inspection, Error> {
     let rows = pods_to_inspect(pods, nodes, options);
     Box::pin(cluster.inspect_pods(&rows)).await
+}
+
+/// Sends a dry run of each eviction that the drain would request, if a webhook covers evictions.
+pub(crate) async fn try_evictions(
+    cluster: &Cluster,
+    pods: &Pods,
+    nodes: &[NodeName],
+    options: &DrainOptions,
+) -> Result<EvictionAnswers, pitstop_backend::Error> {
+    if options.disable_eviction {
+        return Ok(EvictionAnswers::default());
+    }
+    let rows = pods_to_inspect(pods, nodes, options);
+    let evicted: Vec<_> = rows.into_iter().filter(PodRow::is_active).map(|pod| pod.key).collect();
+    cluster.try_evictions(&evicted).await
 }
 
 fn pods_to_inspect(pods: &Pods, nodes: &[NodeName], options: &DrainOptions) -> Vec<PodRow> {

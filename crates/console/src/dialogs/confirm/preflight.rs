@@ -5,7 +5,7 @@ use crate::dialogs::Dialog;
 use crate::model::Model;
 use crate::update::msg::Effect;
 use crate::widgets::fact::{Fact, FactTone, HINT, VERDICT, labeled_list};
-use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::text::{abbreviate, pluralize};
 use pitstop_domain::{Failure, Request, Stamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -27,6 +27,9 @@ pub enum PreflightResult {
         /// Why a drain will not finish, which the dialog's own forecast usually shows too.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         block: Option<String>,
+        /// The pods whose eviction a webhook has refused in a dry run, each with the response.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        intercepted: Vec<String>,
         #[serde(default)]
         hosts: HostNotes,
     },
@@ -125,6 +128,16 @@ pub fn record(model: &mut Model, request: &Request, result: PreflightResult) {
     }
 }
 
+/// Replaces a favorable forecast, which knows only the PDBs.
+fn correct_by_webhooks(intercepted: &[String], facts: &mut Vec<Fact>) {
+    if intercepted.is_empty() {
+        return;
+    }
+    facts.retain(|fact| fact.label != VERDICT || fact.tone == FactTone::Bad);
+    let text = format!("This drain depends on a webhook: {}", abbreviate(intercepted, 2));
+    facts.insert(0, Fact::with_tone(FactTone::Attention, VERDICT, text));
+}
+
 /// Adds the preflight result to the facts of a dialog. A favorable drain forecast is shown only after the
 /// preflight has passed.
 ///
@@ -136,7 +149,8 @@ pub fn annotate(model: &Model, confirm: &ConfirmDialog, suspected: Option<String
 
     let preflight = model.preflight.as_ref().filter(|preflight| preflight.request == confirm.request);
     let (tone, text, hint) = match (preflight.and_then(|preflight| preflight.result.as_ref()), suspected) {
-        (Some(PreflightResult::Passed { checks, warnings, block, hosts }), _) => {
+        (Some(PreflightResult::Passed { checks, warnings, block, intercepted, hosts }), _) => {
+            correct_by_webhooks(intercepted, facts);
             let shows_block = facts.iter().any(|fact| fact.label == VERDICT && fact.tone == FactTone::Bad);
             let warnings = block.iter().filter(|_| !shows_block).chain(warnings);
             facts.extend(warnings.map(|warning| Fact::with_tone(FactTone::Attention, VERDICT, warning)));

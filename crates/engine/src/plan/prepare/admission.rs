@@ -47,6 +47,7 @@ pub(super) async fn admit(
         unchecked: Vec::new(),
         left_to_job: Vec::new(),
         pod_refusal: None,
+        evictions: pitstop_domain::cluster::inspection::EvictionAnswers::default(),
         stops: Vec::new(),
         warnings: Vec::new(),
         next_boots: crate::check::gate::NextBoots::default(),

@@ -2,7 +2,7 @@
 
 use super::limits::Unreached;
 use super::{Caller, Prepared};
-use crate::check::forecast::{DrainForecast, forecast, inspect};
+use crate::check::forecast::{DrainForecast, forecast, inspect, try_evictions};
 use crate::check::gate::{DetailCache, patch_access};
 use crate::check::step_checks::{StepChecks, before_change};
 use crate::context::host_access::preview;
@@ -185,6 +185,9 @@ async fn inspect_watched(
     let plan = &prepared.plan;
     let pods = prepared.facts.cluster.pods();
     let inspection = inspect(&backends.cluster, pods, &plan.nodes, &plan.drain).await?;
+    prepared.evictions = try_evictions(&backends.cluster, pods, &plan.nodes, &plan.drain).boxed().await?;
+    prepared.warnings.extend(prepared.evictions.note.clone());
+
     let mut unstartable = Vec::new();
     for (pod, hazard) in &inspection.hazards {
         match hazard {
