@@ -80,11 +80,16 @@ pub fn find_blocks(cluster: &ClusterState, node: Option<&NodeName>, now: Stamp) 
             let mut facts = BudgetFacts::from_state(budget, cluster, now);
             facts.evictions = cluster.inspection.evictions.clone();
             facts.select(&Targets::OnNode(row.name.clone()));
+            // Whether a selector is too broad depends on the PDB's owner, which a list does not read.
+            let mut findings = detect(&facts);
+            if findings.len() > 1 {
+                findings.retain(|finding| finding.class != super::BlockClass::WideSelector);
+            }
             blocks.push(Block {
                 budget: budget.key.clone(),
                 node: row.name.clone(),
                 is_node_down: row.readiness == Readiness::Unknown,
-                summary: summary(&facts, &detect(&facts)),
+                summary: summary(&facts, &findings),
             });
         }
 

@@ -134,9 +134,10 @@ impl Analysis {
                 "it may not survive the loss of a member".to_owned(),
             )
         } else {
+            let condition = if self.is_node_schedulable { " and the node is cordoned" } else { "" };
             (
                 format!("check the health of {name}"),
-                format!("if it is healthy, {} moves the pod", best.remedy),
+                format!("if it is healthy{condition}, {} moves the pod", best.remedy),
             )
         };
         let remedy = self.offer(Remedy::HandOver)?.remedy;
