@@ -31,6 +31,11 @@ impl WatchedUpdate {
         // A lease that cannot be read may still be held.
         self.is_led = run.is_some() || (self.is_led && !self.is_live);
         self.has_actor = self.is_led || actors.iter().any(|actor| is_rolling_tool(actor));
+        let is_orphaned = |actor: &&&Actor| {
+            is_rolling_tool(actor)
+                && actor.node.as_ref().is_some_and(|node| !cluster.nodes.contains_key(node))
+        };
+        *self.orphaned_claim = actors.iter().find(is_orphaned).map(|actor| Box::new(Actor::clone(actor)));
 
         let mut names: BTreeSet<String> = BTreeSet::new();
         if let (Some(lease), Some(_)) = (lease, run) {

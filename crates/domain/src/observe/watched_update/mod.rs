@@ -167,6 +167,9 @@ pub struct WatchedUpdate {
     is_led: bool,
     /// Whether pitstop or another update tool is known to be active.
     has_actor: bool,
+    /// A tool's claim on a node that no longer exists.
+    #[serde(skip)]
+    orphaned_claim: crate::base::shared::Unstored<Option<Box<crate::cluster::actor::Actor>>>,
     /// Whether the driver marked its nodes, in which case other nodes do not count.
     is_listed: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

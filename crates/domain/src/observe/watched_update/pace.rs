@@ -142,6 +142,7 @@ impl WatchedUpdate {
         }
 
         all.extend(self.surge_stall(now));
+        all.extend(self.claim_stall(now));
         all.sort_by_key(|stall| (stall.never.is_none(), stall.budget.is_none(), stall.since));
         all
     }
@@ -230,7 +231,13 @@ impl WatchedUpdate {
 
         let activity = self.status_detail(track, now);
         let note = if track.phase == NodePhase::Draining { " without progress" } else { "" };
-        Some(stall(since, format!("{name} is {}{note}: {activity}", track.phase)))
+        // The cluster does not record refused evictions, and a watch sends no dry run.
+        let is_unexplained = track.phase == NodePhase::Draining && track.load.free > 0;
+        let next = prefixed(
+            "; cause unknown, try: ",
+            is_unexplained.then(|| crate::cmd!("pitstop plan drain {}", name)),
+        );
+        Some(stall(since, format!("{name} is {}{note}: {activity}{next}", track.phase)))
     }
 
     /// Returns a stall if the update removes nodes and none joins. It takes less time to be sure of that if
@@ -273,6 +280,19 @@ impl WatchedUpdate {
             .find(|it| it.was_ill && self.sight.observed_time(it.since, now) > NODE_PHASE)?;
         let why = format!("the new node {} has not become Ready", track.name);
         Some(Stall { since: track.since, node: Some(track.name.clone()), budget: None, why, never: None })
+    }
+
+    /// Returns a stall if the update is idle while its tool claims a node that cannot release the claim.
+    fn claim_stall(&self, now: Stamp) -> Option<Stall> {
+        let claim = self.orphaned_claim.as_ref().filter(|_| self.idle_for(now).is_some())?;
+        let why = format!(
+            "{} no longer exists, but {} still claims it ({}){}",
+            claim.node.as_ref()?,
+            claim.tool,
+            claim.what,
+            prefixed("; to release it, run: ", claim.clear.as_ref())
+        );
+        Some(Stall { since: self.totals().changed?, node: None, budget: None, why, never: None })
     }
 
     /// Returns how long `phase` may last: three times its 90th percentile, or a default if there are too few

@@ -66,3 +66,15 @@ fn failing_pod_of_a_tool_is_the_cause_of_the_stall() {
     assert_eq!(stall.since, LAST_NIGHT);
     assert!(stall.why.contains("ImagePullBackOff") && stall.why.contains(&pod.key.to_string()), "{stall:?}");
 }
+
+#[test]
+fn idle_update_is_stuck_only_if_its_tool_claims_a_node_that_is_gone() {
+    for (claimed, stalls) in [(None, 0), (Some("worker-9"), 1)] {
+        let mut sim = Simulation::new(0, 3);
+        sim.reboot("worker-1", "kured");
+        sim.cluster.actors =
+            vec![Actor { tool: "kured".to_owned(), node: claimed.map(Into::into), ..upgrade_job() }];
+        sim.advance(200);
+        assert_eq!(sim.rolling_update.stalls(sim.now).len(), stalls);
+    }
+}
