@@ -4,7 +4,7 @@ use crate::model::Model;
 use pitstop_domain::base::time::format_age;
 use pitstop_domain::health::assessment::{Problem, ProblemKind, Urgency};
 use pitstop_domain::observe::impact::AppOutage;
-use pitstop_domain::{BudgetKey, Offender, UpdatePace, UpdateStage};
+use pitstop_domain::{BudgetKey, Offender, PodKey, UpdatePace, UpdateStage};
 
 const MAX_OF_A_KIND: usize = 5;
 
@@ -20,6 +20,15 @@ pub fn problems(model: &Model) -> Vec<Problem> {
         record.current().into_iter().filter(|it| it.is_notable()).chain(record.current_unexplained());
     problems.extend(outages.take(MAX_OF_A_KIND).map(outage_problem));
     problems.extend(record.failed_jobs.iter().take(MAX_OF_A_KIND).map(|job| warning(job.to_string())));
+    let exists = |pod: &PodKey| {
+        model.known.cluster.pods().in_namespace(&pod.namespace).any(|it| it.key.name == pod.name)
+    };
+    problems.extend(record.unmanaged.iter().take(MAX_OF_A_KIND).filter(|pod| !exists(pod)).map(|pod| {
+        Problem {
+            next_steps: vec!["if it is still needed, create it again".to_owned()],
+            ..warning(format!("The update has deleted {pod}, which has no controller"))
+        }
+    }));
 
     let losses = update.expected_losses().iter().filter(|loss| loss.is_lasting).take(MAX_OF_A_KIND);
     problems.extend(losses.map(|loss| Problem {

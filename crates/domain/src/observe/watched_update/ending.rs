@@ -166,9 +166,14 @@ impl WatchedUpdate {
     pub fn describe_outcome(&self) -> String {
         let UpdateStage::Ended { began, at, how } = self.stage else { return "not finished".to_owned() };
         let unexplained = self.applications().current_unexplained();
+        let lost = &self.applications().unmanaged;
         let changes = self.node_changes();
         let label = match how {
-            UpdateEnd::Complete if unexplained.is_empty() && !changes.contains_key(&NodeChange::Drained) => {
+            UpdateEnd::Complete
+                if unexplained.is_empty()
+                    && lost.is_empty()
+                    && !changes.contains_key(&NodeChange::Drained) =>
+            {
                 "complete"
             }
             UpdateEnd::Complete => "finished",
@@ -178,6 +183,9 @@ impl WatchedUpdate {
         };
 
         let mut parts = Vec::from_iter(self.describe_harm());
+        if !lost.is_empty() {
+            parts.push(format!("{} deleted (no controller)", abbreviate(lost, 3)));
+        }
         if !unexplained.is_empty() {
             let apps =
                 abbreviate(unexplained.iter().map(|it| format!("{} {}", it.app.path(), it.state())), 3);

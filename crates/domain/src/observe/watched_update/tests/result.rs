@@ -205,3 +205,14 @@ fn stated_configurations_show_the_progress_of_a_missed_update() {
     assert!(sim.rolling_update.is_recognized());
     assert_eq!((sim.rolling_update.progress(), sim.phase("worker-2")), ((1, 3), NodePhase::Failed));
 }
+
+#[test]
+fn deleted_pod_without_a_controller_leads_the_result() {
+    let mut sim = Simulation::new(0, 2);
+    sim.put(PodRow { owner: None, node: Some("worker-1".into()), ..sample_of("legacy", "sftp", "sftp") });
+    sim.advance(1);
+    sim.reboot("worker-1", "kubectl");
+    sim.reboot("worker-2", "kubectl");
+    sim.advance(60);
+    assert!(sim.rolling_update.describe_outcome().starts_with("finished: legacy/sftp deleted"));
+}
