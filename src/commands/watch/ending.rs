@@ -86,7 +86,7 @@ pub(super) fn print_report(at: Stamp, report: &WatchReport, format: Format) -> R
 
     if let Some((median, slow)) = report.turn {
         print_line(&format!(
-            "  time per node: median {}, p90 {}",
+            "  time per node: median {}, p90 {} (without waits for PDBs)",
             format_duration(median.0),
             format_duration(slow.0)
         ))?;

@@ -107,9 +107,12 @@ pub(super) fn expected_loss(
         (Replacement::Nowhere { why, .. }, Some(successor)) if !fits(successor, pod) => {
             lasting(app, format!("may have no node when {node} is replaced, not even a new one: {why}"))
         }
-        (Replacement::Nowhere { why, returns: true, .. }, _) => {
-            let end = if successor.is_some() { "replaced" } else { "back" };
-            temporary(app, format!("will lack a pod until {node} is {end}: {why}"))
+        // The order in which the tool adds and drains nodes may not have been seen yet.
+        (Replacement::Nowhere { why, returns: true, .. }, Some(_)) => {
+            temporary(app, format!("will lack a pod unless a new node joins before {node} is drained: {why}"))
+        }
+        (Replacement::Nowhere { why, returns: true, .. }, None) => {
+            temporary(app, format!("will lack a pod until {node} is back: {why}"))
         }
         (lost, _) if lost.is_lasting_loss() => {
             lasting(app, format!("at the drain of {node}: {}", lost.warning()?))

@@ -11,6 +11,7 @@ use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::forecast::drain::{DrainVerdict, ForecastInput, forecast, permanent_block, uncounted_ready_pods};
 use crate::forecast::options::DrainOptions;
+use crate::observe::impact::workload_of;
 use crate::observe::timing::BLIP;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -112,6 +113,10 @@ impl NodeForecasts {
         let future = FutureCluster::new(update, cluster, active);
         // Update tools evict every pod.
         let options = DrainOptions { force: true, delete_emptydir_data: true, ..DrainOptions::default() };
+        let recovering = std::cell::LazyCell::new(|| {
+            let displaced = cluster.pods().rows().values().filter(|pod| is_displaced(pod, active));
+            displaced.filter_map(workload_of).collect::<BTreeSet<_>>()
+        });
 
         for node in nodes {
             let (later, successor) = future.at(node);
@@ -135,6 +140,9 @@ impl NodeForecasts {
                     }
                 }
             }
+
+            // A last replica has company again once the pods of the active nodes are back.
+            losses.retain(|loss| !loss.is_brief || !recovering.contains(&loss.app));
             self.outlooks.insert((*node).clone(), NodeOutlook { at: now, blocks: found, losses });
         }
     }
@@ -177,12 +185,14 @@ impl<'a> Screening<'a> {
 /// Returns whether the PDB's counts are about to change: its status lags, or a pod is missing because of an
 /// active node.
 fn is_unsettled(cluster: &ClusterState, budget: &BudgetRow, active: &[&NodeTracker]) -> bool {
-    let is_displaced = |pod: &PodRow| {
-        let is_affected =
-            |track: &&NodeTracker| pod.node.as_ref() == Some(&track.name) || pod.created >= track.entered;
-        (!pod.ready || pod.deleting.is_some())
-            && pod.container_error().is_none()
-            && active.iter().any(is_affected)
-    };
-    uncounted_ready_pods(cluster, budget).is_some() || cluster.pods_covered_by(budget).any(is_displaced)
+    uncounted_ready_pods(cluster, budget).is_some()
+        || cluster.pods_covered_by(budget).any(|pod| is_displaced(pod, active))
+}
+
+fn is_displaced(pod: &PodRow, active: &[&NodeTracker]) -> bool {
+    let is_affected =
+        |track: &&NodeTracker| pod.node.as_ref() == Some(&track.name) || pod.created >= track.entered;
+    (!pod.ready || pod.deleting.is_some())
+        && pod.container_error().is_none()
+        && active.iter().any(is_affected)
 }

@@ -85,7 +85,8 @@ impl WatchedUpdate {
         }
 
         let busy = self.active_nodes();
-        let moved = self.totals().moved.unwrap_or_default();
+        let joined = self.surge_nodes().filter_map(|track| Some(track.arrival?.at)).max();
+        let moved = self.totals().moved.max(joined).unwrap_or_default();
         let quiet = now.since(moved);
         if quiet < QUIET || busy.is_empty() && self.totals().pending() == 0 && self.awaits_applications(now) {
             return UpdatePace::Moving;
