@@ -98,6 +98,7 @@ pub fn play(input: &ForecastInput<'_>, budget: &BudgetRow, steps: &[RemedyStep<'
                 let slot = if assumption.recovers { &mut worst.stall } else { &mut worst.doubt };
                 slot.get_or_insert(why);
             }
+            play.release_waiting_pods(&pods);
             worst.lowest_ready = worst.lowest_ready.min(play.lowest);
             worst.ready_after = worst.ready_after.min(play.ready());
             replacements.push(play.worst_replacement());
@@ -143,6 +144,30 @@ impl<'a> Play<'a> {
             self.lowest = self.lowest.min(self.ready());
             if !self.simulation.settle() {
                 return;
+            }
+        }
+    }
+
+    /// Retries the unschedulable pods whose affinity rules refer to the `moved` ones. They can preempt others.
+    fn release_waiting_pods(&mut self, moved: &[&PodRow]) {
+        let cluster = self.simulation.input.cluster;
+        let depends_on_moved = |pod: &PodRow| {
+            let mut terms = pod.rules.iter().flat_map(|rules| rules.apart.iter().chain(&rules.near));
+            terms.any(|term| {
+                moved
+                    .iter()
+                    .any(|other| other.owner != pod.owner && term.selects(&pod.key.namespace, other, None))
+            })
+        };
+
+        for pod in cluster.pods().unbound() {
+            if pod.unschedulable_reason().is_none() || !depends_on_moved(pod) {
+                continue;
+            }
+            let free = self.simulation.space.feasible_nodes(pod).0.first().copied();
+            if let Some(node_index) = free.or_else(|| self.simulation.preempt(pod, usize::MAX)) {
+                self.simulation.space.add(pod, node_index);
+                self.settle();
             }
         }
     }
