@@ -280,6 +280,14 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
             offer.traps.insert(0, refusal.to_owned());
         }
     }
+    let mut nodes = facts.targets().filter_map(|pod| facts.node_of(&pod.row));
+    if let Some(node) =
+        nodes.find(|node| !node.cordoned && node.taints.is_empty()).filter(|_| facts.node_choice.is_certain())
+    {
+        for offer in offers.iter_mut().filter(|offer| offer.remedy.moves_pods()) {
+            offer.traps.push(format!("the new pod can start on {} again, unless it is cordoned", node.name));
+        }
+    }
     notes.extend(facts.evictions.note.clone());
     notes.extend(facts.unready_report.clone());
 
