@@ -176,7 +176,18 @@ fn owner_warning(input: &ForecastInput<'_>, row: &PodRow, siblings: &OwnerCounts
 
     let is_replicated = matches!(owner.kind.as_str(), "ReplicaSet" | "StatefulSet" | "ReplicationController");
     let is_only = siblings.get(owner.uid.as_str()).copied().unwrap_or(0) <= 1;
-    (is_replicated && is_only).then(|| {
+    // During a rollout, an application has several owners.
+    let has_other_revision = || {
+        let mut others = input.cluster.pods().in_namespace(&row.key.namespace);
+        others.any(|other| {
+            other.ready
+                && other.is_active()
+                && other.owner != row.owner
+                && other.application() == row.application()
+                && other.owner_kind() == row.owner_kind()
+        })
+    };
+    (is_replicated && is_only && !has_other_revision()).then(|| {
         WarningKind::Outage.with(format!(
             "single replica of {} {}: unavailable until its replacement is Ready",
             owner.kind, owner.name
