@@ -14,7 +14,7 @@ use crate::base::table::Table;
 use crate::base::time::Stamp;
 use crate::cluster::apps::{AppPods, Application, recovery_timeout, required_ready};
 use crate::cluster::pod::PodRow;
-use crate::observe::timing::{BLIP, NODE_UPDATE};
+use crate::observe::timing::{BLIP, NODE_UPDATE, POD_MOVE};
 use std::time::Duration;
 
 /// A pod that shows no error may be pulling a large image, or waiting six minutes for its volume to detach.
@@ -131,6 +131,7 @@ impl Shortfall {
     /// Follows the replicas to the current pods, and records the application's state.
     pub fn update(&mut self, sample: &Sample<'_>, record: &mut AppRecord) {
         let pods = self.pods(sample.pods);
+        self.drop_handed_over(&pods, sample.now);
         self.find_successors(&pods, sample);
         self.find_causes(sample);
 
@@ -154,6 +155,30 @@ impl Shortfall {
             ready += 1;
             self.record(ready, &pods, sample, record);
         }
+    }
+
+    /// Forgets the pods whose operator started their successor first, so that no later pod is paired with them.
+    fn drop_handed_over(&mut self, pods: &[&PodRow], now: Stamp) {
+        if !matches!(self.inquiry.size(now), Size::Unavailable) {
+            return;
+        }
+
+        let recoveries = &self.recoveries;
+        self.lost.retain(|replica| {
+            let Some(original) = &replica.original else { return true };
+            let has_taken_over = |pod: &&PodRow| {
+                pod.created > original.created
+                    && pod.ready
+                    && pod
+                        .ready_changed
+                        .is_some_and(|at| at <= replica.seen && replica.seen.since(at) <= POD_MOVE)
+                    && recoveries.iter().all(|recovery| recovery.pod != pod.key)
+            };
+            let may_return = replica.is_wanted
+                || now.since(replica.seen) < BLIP
+                || pods.iter().any(|pod| pod.key.name == original.key.name && !pod.is_finished());
+            may_return || !pods.iter().any(has_taken_over)
+        });
     }
 
     /// Moves each replica between the states with and without a pod.

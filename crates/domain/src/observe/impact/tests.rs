@@ -9,6 +9,7 @@ struct Case {
     impact: Impact,
     seconds: i64,
     desired: usize,
+    has_size: bool,
 }
 
 fn pod(name: &str, node: &str) -> PodRow {
@@ -32,7 +33,7 @@ impl Case {
 
     fn resume(mut impact: Impact, seconds: i64, pods: &[PodRow]) -> Self {
         let tracker = RunImpactTracker::new(vec!["worker-1".into()], false, &mut impact);
-        let mut case = Self { tracker, impact, seconds, desired: pods.len() };
+        let mut case = Self { tracker, impact, seconds, desired: pods.len(), has_size: true };
         case.apply(Delta::Reset(pods.to_vec()));
         case.wait(10);
         case
@@ -53,7 +54,7 @@ impl Case {
             for query in self.tracker.take_queries(self.now()) {
                 self.tracker.apply_reading(&AppReading {
                     query,
-                    desired: Some(self.desired),
+                    desired: self.has_size.then_some(self.desired),
                     failure: None,
                     event: None,
                 });
@@ -251,5 +252,24 @@ fn size_is_read_at_once_if_no_maintenance_explains_a_removal() {
         let mut case = Case::new(&[pod("web-1", node), pod("web-2", "worker-1")]);
         case.apply(Delta::Remove(unready("web-1")));
         assert_eq!(case.tracker.take_queries(case.now()).len(), queries, "{node}");
+    }
+}
+
+#[test]
+fn later_pod_does_not_replace_one_whose_successor_came_first() {
+    let machine = |mut row: PodRow, seconds: i64| {
+        let owner = row.owner.as_mut().unwrap();
+        owner.kind = "Machine".into();
+        owner.api_version = "example.net/v1".into();
+        PodRow { created: Some(Stamp(seconds * 1000)), ready_changed: Some(Stamp(seconds * 1000)), ..row }
+    };
+    for (second_started, periods) in [(0, 0), (-600, 1)] {
+        let first = machine(pod("db-1", "worker-1"), -900);
+        let mut case = Case::new(&[first.clone(), machine(pod("db-2", "worker-2"), second_started)]);
+        case.has_size = false;
+        case.apply(Delta::Remove(first));
+        case.wait(60);
+        case.set(machine(unready("db-3"), 70));
+        assert_eq!(case.impact.apps.degraded.len(), periods);
     }
 }
