@@ -70,3 +70,14 @@ async fn remedy_leaves_another_cordoned_node_alone() {
         assert_eq!(fixture.app_nodes().contains(node), node != other, "{node}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn pod_of_a_dead_node_is_released_only_if_another_node_fits_it() {
+    for (replicas, remedy) in [(3, Remedy::OutOfService), (4, Remedy::Capacity)] {
+        let fixture = Fixture::with_app(&format!(
+            "kind = 'StatefulSet', replicas = {replicas}, spread = true, budget = {{ max_unavailable = 1 }}"
+        ));
+        strand_second_pod(&fixture).await;
+        assert_eq!(fixture.diagnose(APP).await.recommendation().map(|it| it.remedy), Some(remedy));
+    }
+}

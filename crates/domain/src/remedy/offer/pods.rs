@@ -7,6 +7,7 @@ use crate::cluster::node::OUT_OF_SERVICE;
 use crate::cluster::operators::Operator;
 use crate::cluster::outlook::PodOutlook;
 use crate::cluster::pod::PodRow;
+use crate::forecast::placement::SchedulingModel;
 use crate::remedy::class::BlockClass;
 use crate::remedy::facts::{BudgetFacts, CoveredPod};
 use crate::remedy::impact::{add_risks, causes_downtime};
@@ -79,15 +80,30 @@ pub(super) fn offer_out_of_service(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
             ))
             .with_undo(format!("run {untaint} once {node} is back, or replace the node with {replace}"));
 
-    // Releasing a pod does not bring it back if its volume is on the dead node.
-    let mut on_node = facts.pods.iter().filter(|pod| pod.row.node.as_ref() == Some(node));
-    let helps =
-        on_node.any(|pod| pod.is_target || (diagnosis.has(BlockClass::Stranded) && pod.pins.is_empty()));
+    // Releasing a pod does not bring it back if its volume is on the dead node, or if no other node fits it.
+    let on_node = || facts.pods.iter().filter(|pod| pod.row.node.as_ref() == Some(node));
+    let can_move = on_node().any(|pod| pod.pins.is_empty() && !lacks_node(facts, &pod.row));
+    let helps = on_node().any(|pod| pod.is_target) || (diagnosis.has(BlockClass::Stranded) && can_move);
     // A pod that tolerates the taint can be scheduled on the dead node again.
     let is_tainted = facts.dead_node()?.taints.iter().any(|taint| taint.starts_with(OUT_OF_SERVICE));
     let advice = (helps && !is_tainted)
         .then(|| format!("{node} is down; if you cannot bring it back, power it off and release its pods"));
-    Some(Offer { advice, ..offer }.with_warning(warning))
+    Some(
+        Offer { advice, ..offer }
+            .with_warning(warning)
+            .warn_if(!can_move, "no other node fits this PDB's pods now, so they will be Pending"),
+    )
+}
+
+/// Returns whether it is established that no schedulable node fits the successor of `pod`.
+fn lacks_node(facts: &BudgetFacts, pod: &PodRow) -> bool {
+    let Ok(cluster) = &facts.cluster else { return false };
+    let mut model = SchedulingModel::for_pods(cluster, [pod]);
+    let own = model.pods_in(&pod.key.namespace).find(|(_, other)| other.row.key == pod.key);
+    if let Some((id, _)) = own {
+        model.remove(id);
+    }
+    model.feasible_nodes(pod).0.is_empty()
 }
 
 /// Offers to drain the node by deleting its pods, which bypasses every PDB.

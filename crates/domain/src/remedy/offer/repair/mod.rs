@@ -10,6 +10,7 @@ use crate::cluster::pod::PodRow;
 use crate::cmd;
 use crate::forecast::drain::{Replacement, is_stranded};
 use crate::health::gate::GateId;
+use crate::observe::impact::{Prospect, explain_volume};
 use crate::remedy::facts::BudgetFacts;
 use crate::remedy::impact::{is_interchangeable, members};
 use crate::remedy::placement::pinning_volumes;
@@ -44,6 +45,7 @@ pub(super) fn offer_capacity(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Opt
     if harm != Some(Harm::Brief) && !has_other_way {
         let repair = search::find(diagnosis, narrow)
             .or_else(|| replace_stranded(facts))
+            .or_else(|| recover_volume(facts).filter(|_| harm.is_none()))
             .or_else(|| return_node(diagnosis).filter(|_| harm.is_none()));
         let best = narrow.iter().find(|offer| harm.is_some() && offer.harm() == harm);
         let precaution = || add_capacity(diagnosis, best?).or_else(|| dead_end::find(diagnosis, best?));
@@ -109,6 +111,20 @@ fn replace_stranded(facts: &BudgetFacts) -> Option<Repair> {
     (!commands.is_empty()).then_some(Repair { title: "replace the pod of the dead node", advice, commands })
 }
 
+/// No new node helps a member whose volume was on a node that has left the cluster.
+fn recover_volume(facts: &BudgetFacts) -> Option<Repair> {
+    let cluster = facts.cluster.as_ref().ok()?;
+    let mut pending = facts.pods.iter().map(|pod| &pod.row).filter(|pod| pod.node.is_none());
+    pending.find_map(|pod| {
+        let (Prospect::Stranded, why) = explain_volume(pod, cluster)? else { return None };
+        Some(Repair {
+            title: "postpone the drain, and rebuild the member that lost its volume",
+            advice: format!("{}: {why}; unless that node returns, it needs a new claim, and data from a replica or a backup", pod.key.name),
+            commands: pod.claims.iter().map(|claim| cmd!("kubectl -n {} describe pvc {}", pod.key.namespace, claim)).collect(),
+        })
+    })
+}
+
 /// No new node helps a member that is pinned to the one being drained.
 fn return_node(diagnosis: &Diagnosis<'_>) -> Option<Repair> {
     let facts = diagnosis.facts;
@@ -172,6 +188,7 @@ fn investigate(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Offer {
         Some(pod) if pod.unschedulable_reason().is_some() => {
             format!("provide a node that fits {}", pod.key.name)
         }
+        Some(pod) if let Some(node) = facts.dead_node_of(pod) => format!("bring {} back", node.name),
         Some(pod) if diagnosis.is_degraded() => format!("repair {}", pod.key.name),
         Some(pod) => format!("let {} become Ready", pod.key.name),
         None if lacks_capacity => ADD_CAPACITY.to_owned(),
