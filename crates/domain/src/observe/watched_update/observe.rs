@@ -77,7 +77,7 @@ impl WatchedUpdate {
         self.note_surge_evidence();
         self.record_samples(now, &before);
         self.evaluate_nodes(now, &mut entries);
-        self.update_scope();
+        self.update_scope(cluster);
         if is_new_update {
             self.report_start(is_first, &entries);
         }

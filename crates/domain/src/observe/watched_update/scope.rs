@@ -7,6 +7,7 @@ use super::{NodePhase, NodeTracker, Role, UpdateStage, UpdateTarget, WatchedUpda
 use crate::base::text::{abbreviate, pluralize};
 use crate::base::time::Stamp;
 use crate::cluster::node::NodeRow;
+use crate::cluster::state::ClusterState;
 use crate::observe::timing::{NODE_PHASE, POD_MOVE};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -41,11 +42,22 @@ impl WatchedUpdate {
     }
 
     /// Marks the nodes that the update has passed by. Once it has ended, no further pool is included.
-    pub(super) fn update_scope(&mut self) {
+    pub(super) fn update_scope(&mut self, cluster: &ClusterState) {
         let has_ended = matches!(self.stage, UpdateStage::Ended { .. });
         // kured reboots any node that needs it, in any order.
         let includes_all = self.args.is_explicit() || self.selector.is_some() || self.is_driven_by("kured");
         let first_role = self.first_role();
+
+        // A tool that runs on each node that it updates cannot reach the others.
+        let has_agent = |track: &NodeTracker| {
+            cluster
+                .pods()
+                .on_node(&track.name)
+                .iter()
+                .any(|pod| pod.is_daemon() && pod.application().contains("kured"))
+        };
+        let needs_agent =
+            self.is_driven_by("kured") && !self.args.is_explicit() && self.tracks.values().any(has_agent);
 
         let pools = self.pools();
         let is_open_ended = self.is_open_ended();
@@ -60,7 +72,10 @@ impl WatchedUpdate {
                 if has_ended { track.is_skipped } else { !is_included && (is_other_pool || is_open_ended) };
             track.is_in_other_pool = is_other_pool && !includes_all && !track.is_disrupted;
             let is_leaving = track.marks.is_interrupted && track.phase != NodePhase::Done;
-            track.is_skipped = is_leaving || ((is_passed || track.role < first_role) && !includes_all);
+            let is_out_of_reach =
+                needs_agent && track.phase == NodePhase::Waiting && !is_included && !has_agent(track);
+            track.is_skipped =
+                is_leaving || is_out_of_reach || ((is_passed || track.role < first_role) && !includes_all);
         }
     }
 

@@ -216,3 +216,19 @@ fn deleted_pod_without_a_controller_leads_the_result() {
     sim.advance(60);
     assert!(sim.rolling_update.describe_outcome().starts_with("finished: legacy/sftp deleted"));
 }
+
+#[test]
+fn update_does_not_wait_for_a_node_without_its_agent() {
+    for (agents, has_succeeded) in [(2, true), (3, false)] {
+        let mut sim = Simulation::new(1, 2);
+        sim.reboot("worker-1", "kured");
+        sim.reboot("worker-2", "kured");
+        for node in ["cp-1", "worker-1", "worker-2"].into_iter().skip(3 - agents) {
+            let mut pod = PodRow { node: Some(node.into()), ..sample_of("system", "kured", node) };
+            pod.owner.as_mut().unwrap().kind = "DaemonSet".into();
+            sim.put(pod);
+        }
+        sim.advance(120);
+        assert_eq!(sim.rolling_update.has_succeeded(), has_succeeded);
+    }
+}
