@@ -63,7 +63,8 @@ pub fn standstill(model: &Model) -> Vec<Problem> {
         problems.push(warning(format!("The update has ended: {}", update.describe_outcome())));
     }
 
-    for problem in &mut problems {
+    // A blocking PDB is explanation enough.
+    for problem in problems.iter_mut().filter(|problem| problem.offender.is_none()) {
         problem.details.extend(update.quotes().iter().map(|quote| quote.text.clone()));
         let read = update.quotes().first().map(|quote| format_age(model.now.since(quote.at)));
         problem.details.extend(read.map(|age| format!("the nodes were read {age} ago")));

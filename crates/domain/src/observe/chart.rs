@@ -132,8 +132,11 @@ impl AppRecord {
 
             let state = if worst.is_over { RowState::Done } else { RowState::Failed };
             let mut row = ChartRow::new(&worst.app.path().into(), "", state);
-            let mut periods: Vec<&AppOutage> =
-                self.caused().filter(|outage| outage.app == worst.app).collect();
+            let mut periods: Vec<&AppOutage> = self
+                .caused()
+                .chain(self.unrelated.iter().filter(|it| it.is_suspected))
+                .filter(|outage| outage.app == worst.app)
+                .collect();
             periods.sort_by_key(|outage| outage.from);
             for outage in &periods {
                 row.push(
