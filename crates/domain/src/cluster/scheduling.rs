@@ -8,6 +8,8 @@ use crate::base::selector::{Requirement, Selector};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+const HOST_KEYS: [&str; 2] = ["kubernetes.io/hostname", "metadata.name"];
+
 /// The resources that the unfinished pods of a node use.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Load {
@@ -263,6 +265,18 @@ impl_row!(SlotRow, node, NodeName);
 
 pub(crate) fn ports(pod: &PodRow) -> impl Iterator<Item = &String> {
     pod.rules.iter().flat_map(|rules| &rules.ports)
+}
+
+/// Returns the one host that the terms name. Drivers of local storage have their own keys for that.
+pub(crate) fn pinned_host(terms: &[NodeTerm]) -> Option<&str> {
+    let [term] = terms else { return None };
+    term.expressions.iter().chain(&term.fields).find_map(|requirement| {
+        let key = requirement.key.as_str();
+        let is_host = HOST_KEYS.contains(&key)
+            || ["/node", "/nodename", "/nodeid"].iter().any(|end| key.ends_with(end));
+        let [value] = requirement.values.as_slice() else { return None };
+        is_host.then_some(value.as_str())
+    })
 }
 
 #[cfg(test)]

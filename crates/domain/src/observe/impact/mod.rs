@@ -18,7 +18,7 @@ mod tracker;
 
 pub use jobs::FailedJob;
 pub use outage::{AppOutage, AppRecord, Prospect, whole_seconds};
-pub(crate) use reason::{explain_volume, pinned_host};
+pub(crate) use reason::explain_volume;
 pub use run::RunImpactTracker;
 pub use tracker::{ImpactTracker, workload_of};
 

@@ -4,10 +4,8 @@ use super::Prospect;
 use crate::base::time::Stamp;
 use crate::cluster::outlook::{PodOutlook, Surroundings};
 use crate::cluster::pod::{PodPhase, PodRow};
-use crate::cluster::scheduling::NodeTerm;
+use crate::cluster::scheduling::pinned_host;
 use crate::cluster::state::ClusterState;
-
-const HOST_KEYS: [&str; 2] = ["kubernetes.io/hostname", "metadata.name"];
 
 /// `event` is the pod's latest Event, which is read only once its start is overdue.
 pub(super) fn explain(
@@ -88,17 +86,5 @@ fn explain_pin(pod: &PodRow, cluster: &ClusterState) -> Option<(Prospect, String
             }
             (Some(_), _) => None,
         }
-    })
-}
-
-/// Returns the one host that the terms name. Drivers of local storage have their own keys for that.
-pub(crate) fn pinned_host(terms: &[NodeTerm]) -> Option<&str> {
-    let [term] = terms else { return None };
-    term.expressions.iter().chain(&term.fields).find_map(|requirement| {
-        let key = requirement.key.as_str();
-        let is_host = HOST_KEYS.contains(&key)
-            || ["/node", "/nodename", "/nodeid"].iter().any(|end| key.ends_with(end));
-        let [value] = requirement.values.as_slice() else { return None };
-        is_host.then_some(value.as_str())
     })
 }

@@ -6,8 +6,9 @@ use crate::base::time::Stamp;
 use crate::cluster::apps::{Application, unready_since};
 use crate::cluster::node::Readiness;
 use crate::cluster::pod::PodRow;
+use crate::cluster::scheduling::pinned_host;
 use crate::cluster::state::ClusterState;
-use crate::observe::impact::{Loss, Maintenance, pinned_host};
+use crate::observe::impact::{Loss, Maintenance};
 use crate::observe::timing::{POD_MOVE, QUIET, WATCH_LAG};
 use std::time::Duration;
 

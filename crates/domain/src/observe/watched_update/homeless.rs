@@ -4,10 +4,11 @@ use super::{NodeTracker, WatchedUpdate};
 use crate::base::ids::NodeName;
 use crate::cluster::apps::Application;
 use crate::cluster::pod::PodRow;
+use crate::cluster::scheduling::pinned_host;
 use crate::cluster::state::ClusterState;
 use crate::forecast::drain::{Forecast, Replacement, WarningKind};
 use crate::forecast::placement::SchedulingModel;
-use crate::observe::impact::{pinned_host, workload_of};
+use crate::observe::impact::workload_of;
 use serde::{Deserialize, Serialize};
 
 /// The tools that never reuse a machine.
