@@ -18,7 +18,6 @@ mod tracker;
 
 pub use jobs::FailedJob;
 pub use outage::{AppOutage, AppRecord, Prospect, whole_seconds};
-pub(crate) use reason::explain_volume;
 pub use run::RunImpactTracker;
 pub use tracker::{ImpactTracker, workload_of};
 

@@ -45,7 +45,7 @@ fn scheduler_reasons(message: &str) -> String {
 }
 
 /// Describes a volume that no schedulable node can reach.
-pub(crate) fn explain_volume(pod: &PodRow, cluster: &ClusterState) -> Option<(Prospect, String)> {
+fn explain_volume(pod: &PodRow, cluster: &ClusterState) -> Option<(Prospect, String)> {
     if pod.claims.is_empty() {
         return None;
     }

@@ -7,10 +7,10 @@ pub(super) use search::fitting_drained_node;
 
 use super::{Diagnosis, Offer};
 use crate::cluster::pod::PodRow;
+use crate::cluster::scheduling::pinned_host;
 use crate::cmd;
 use crate::forecast::drain::{Replacement, is_stranded};
 use crate::health::gate::GateId;
-use crate::observe::impact::{Prospect, explain_volume};
 use crate::remedy::facts::BudgetFacts;
 use crate::remedy::impact::{is_interchangeable, members};
 use crate::remedy::placement::pinning_volumes;
@@ -116,11 +116,23 @@ fn recover_volume(facts: &BudgetFacts) -> Option<Repair> {
     let cluster = facts.cluster.as_ref().ok()?;
     let mut pending = facts.pods.iter().map(|pod| &pod.row).filter(|pod| pod.node.is_none());
     pending.find_map(|pod| {
-        let (Prospect::Stranded, why) = explain_volume(pod, cluster)? else { return None };
+        let mut volumes = cluster.volumes.values().filter(|volume| volume.is_claimed_by(pod));
+        let lost =
+            volumes.find(|volume| !cluster.nodes.values().any(|node| volume.is_accessible_from(node)))?;
+        let host = pinned_host(&lost.terms)?;
+
         Some(Repair {
             title: "postpone the drain, and rebuild the member that lost its volume",
-            advice: format!("{}: {why}; unless that node returns, it needs a new claim, and data from a replica or a backup", pod.key.name),
-            commands: pod.claims.iter().map(|claim| cmd!("kubectl -n {} describe pvc {}", pod.key.namespace, claim)).collect(),
+            advice: format!(
+                "the volume of {} was on {host}; unless that node returns, it needs a new claim, and data \
+                 from a replica or a backup",
+                pod.key.name
+            ),
+            commands: pod
+                .claims
+                .iter()
+                .map(|claim| cmd!("kubectl -n {} describe pvc {}", pod.key.namespace, claim))
+                .collect(),
         })
     })
 }
