@@ -76,7 +76,7 @@ impl Course {
             let taint = json!({"key": "aws-node-termination-handler/spot-itn", "effect": "NoSchedule"});
             store
                 .modify(&NODES, "", &node, |node| {
-                    node["spec"] = json!({"unschedulable": true, "taints": [taint]})
+                    node["spec"] = json!({"unschedulable": true, "taints": [taint]});
                 })
                 .expect("the node");
             sleep(Duration::from_secs(5)).await;
@@ -93,7 +93,7 @@ impl Course {
                 env.sim.act(serde_json::from_value(crash).expect("an action")).await;
             }
         }
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 }
 

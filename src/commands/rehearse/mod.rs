@@ -199,7 +199,7 @@ fn run_trial(simulation: &Simulation, number: usize) -> Result<Trial, Failure> {
             None => Box::pin(forecast_block(&cluster.backends, &request)).await?,
         };
 
-        let mut run = operator::simulate_run(&cluster, &request).await?;
+        let mut run = Box::pin(operator::simulate_run(&cluster, &request)).await?;
         if let Some(block) =
             block.filter(|_| run.person.is_empty() && run.blocks.iter().all(|block| block.ended))
         {
