@@ -168,7 +168,7 @@ impl ImpactTracker {
             return;
         }
 
-        // A pod that ends without a deletion has failed by itself, unless its node was going down.
+        // A pod that ends without a deletion has failed independently, unless its node was going down.
         if old.owner_kind() == "Job" {
             let is_deleted = new.is_none_or(|pod| pod.deleting.is_some());
             let stopped =

@@ -22,7 +22,7 @@ impl NodeTracker {
 }
 
 impl WatchedUpdate {
-    /// A node gets its new desired configuration only in its turn. Until then, it has one that another is leaving.
+    /// A node gets its new desired configuration only when updated. Before, it has one that another is leaving.
     pub(super) fn read_configs(&mut self, cluster: &ClusterState) {
         let was_in_use = !self.outdated_configs.is_empty();
         let stated = || cluster.nodes.values().filter_map(|row| Some((&row.name, row.config.as_ref()?)));

@@ -73,7 +73,7 @@ impl WatchedUpdate {
         }
         traces.sort();
 
-        // An update that is under way reaches back to its latest trace, however long it has been stuck since.
+        // An update in progress reaches back to its latest trace, however long it has been stuck since.
         let stuck_since =
             nodes().filter(|(_, track)| track.midway).filter_map(|(row, _)| row.cordon.as_ref()?.since).min();
         let mut earliest = is_under_way.then(|| stuck_since.unwrap_or(now));

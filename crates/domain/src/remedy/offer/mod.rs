@@ -378,7 +378,7 @@ impl<'a> Diagnosis<'a> {
         self.facts.targets().next()?.row.node.as_ref().filter(|_| self.displaced.contains(&pod.key))
     }
 
-    /// Returns whether the drain needs a pod that is down and will not recover by itself.
+    /// Returns whether the drain needs a pod that is down and will not recover without help.
     fn is_degraded(&self) -> bool {
         let facts = self.facts;
         // Such an operator expects the pods of a node to stay down together.

@@ -87,7 +87,7 @@ fn node_that_leaves_another_pool_does_not_add_that_pool() {
 }
 
 #[test]
-fn node_on_its_way_makes_room_for_the_next_drain() {
+fn expected_node_makes_room_for_the_next_drain() {
     let mut sim = Simulation::new(0, 2);
     sim.update_node("worker-2", |row| row.foreign_locks.push("kops: scheduled for update".into()));
     sim.cordon("worker-1", "kops");
