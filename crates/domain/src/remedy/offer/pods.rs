@@ -72,7 +72,7 @@ pub(super) fn offer_out_of_service(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
          volumes"
     );
     let offer =
-        Offer::new(Remedy::OutOfService, &format!("Deletes all pods on {node}; they are rescheduled"))
+        Offer::new(Remedy::OutOfService, &format!("Deletes all pods on {node}; their owners recreate them"))
             .with_command(crate::cmd!(
                 "kubectl taint node {} {}=nodeshutdown:NoExecute",
                 node,
