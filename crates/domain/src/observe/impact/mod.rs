@@ -60,6 +60,11 @@ pub trait Maintenance {
         false
     }
 
+    /// Returns whether a moved pod counts against the work however late it fails.
+    fn owns_late_failures(&self) -> bool {
+        true
+    }
+
     /// Returns the nodes and volumes, if they are known.
     fn cluster(&self) -> Option<&ClusterState> {
         None

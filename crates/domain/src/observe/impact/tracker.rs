@@ -206,6 +206,7 @@ impl ImpactTracker {
             History::Relapsed(recovery)
         } else if let Some(node) = self.moved.get(&pod.key.uid)
             && fails_by_itself
+            && sample.maintenance.owns_late_failures()
             && !has_newer_revision(pod, sample)
         {
             History::Moved(node)
