@@ -118,13 +118,17 @@ impl WatchedUpdate {
             && touched().all(|track| (track.is_disrupted || !track.had_cordon) && !has_new_software(track))
     }
 
-    /// Returns the workers that the update has passed by and that do not match its target.
+    /// Returns the nodes that the update has passed by and that do not match its target.
     pub fn skipped_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
         let skipped = self.tracks.values().filter(|track| track.is_skipped && !track.is_extra);
-        skipped.filter(|track| track.role == Role::Worker && track.phase != NodePhase::Done)
+        // Other tools update the control plane separately, or cannot reach it.
+        let covers_all_roles = self.is_driven_by("kured");
+        skipped.filter(move |track| {
+            (covers_all_roles || track.role == Role::Worker) && track.phase != NodePhase::Done
+        })
     }
 
-    /// Describes the skipped workers, such as `2 nodes in pool batch`.
+    /// Describes the skipped nodes, such as `2 nodes in pool batch`.
     pub(super) fn describe_skipped(&self) -> Option<String> {
         let count = self.skipped_nodes().count();
         let pools: BTreeSet<&str> = self.skipped_nodes().filter_map(|track| track.pool.as_deref()).collect();
@@ -139,7 +143,7 @@ impl WatchedUpdate {
 
     /// Describes what may still follow although every included node is done, if anything.
     pub(super) fn describe_final_wait(&self) -> Option<String> {
-        if let Some(skipped) = self.describe_skipped() {
+        if let Some(skipped) = self.describe_skipped().filter(|_| !self.is_driven_by("kured")) {
             return Some(format!("waiting briefly in case the update continues with {skipped}"));
         }
         let is_presumed = |track: &NodeTracker| track.arrival.is_some_and(|arrival| !arrival.is_observed);

@@ -230,5 +230,6 @@ fn update_does_not_wait_for_a_node_without_its_agent() {
         }
         sim.advance(120);
         assert_eq!(sim.rolling_update.has_succeeded(), has_succeeded);
+        assert_eq!(sim.rolling_update.skipped_nodes().count(), 3 - agents);
     }
 }
