@@ -7,6 +7,7 @@
 
 mod examples;
 mod explain;
+mod figures;
 mod links;
 mod markdown;
 mod output;
