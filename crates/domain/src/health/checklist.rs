@@ -251,7 +251,7 @@ pub fn compare(before: &[ExpectedComponent], mut now: Vec<ExpectedComponent>) ->
 /// whose template changed.
 pub fn summary(components: &[ExpectedComponent]) -> String {
     let (complete, incomplete): (Vec<_>, Vec<_>) = components.iter().partition(|one| one.is_complete());
-    let mut parts = vec![format!("{} complete", pluralize(complete.len(), "component"))];
+    let mut parts = vec![format!("{} Ready", pluralize(complete.len(), "system workload"))];
     parts.extend(incomplete.into_iter().map(ExpectedComponent::describe));
     let changed: Vec<&str> = components.iter().filter(|one| one.is_changed).map(|one| &*one.name).collect();
     if !changed.is_empty() {
@@ -363,7 +363,7 @@ mod tests {
             ["coredns 1/2 (was 2/2)", "etcd 2/3 (was 3/3)", "kube-proxy 3/4 (was 4/4)"],
             "the gateway was not there before"
         );
-        assert_eq!(summary(&before), "3 components complete; gateway 0/2");
+        assert_eq!(summary(&before), "3 system workloads Ready; gateway 0/2");
     }
 
     #[test]
@@ -374,7 +374,7 @@ mod tests {
         later.push(pod("coredns-7c-a", "cp-1", "ReplicaSet", "coredns-7c"));
         later.push(pod("coredns-7c-b", "cp-2", "ReplicaSet", "coredns-7c"));
         let after = compare(&before, tally(&[], &nodes(), &later, &[]));
-        assert_eq!(summary(&after), "2 components complete; changed during the run: coredns");
+        assert_eq!(summary(&after), "2 system workloads Ready; changed during the run: coredns");
         assert!(regressions(&after).is_empty());
     }
 

@@ -34,7 +34,11 @@ pub(crate) fn plan_for_service(node: &NodeName) -> Step {
 
 /// Plans the step that reverts this run's cordon.
 pub(crate) fn plan_revert(node: &NodeName) -> Step {
-    Step { may_skip: true, what: format!("uncordon {node} if this run cordoned it"), ..plan_uncordon(node) }
+    Step {
+        may_skip: true,
+        what: format!("uncordon {node}, undoing this run's cordon"),
+        ..plan_uncordon(node)
+    }
 }
 
 /// Plans a standalone uncordon, which applies regardless of who cordoned the node.

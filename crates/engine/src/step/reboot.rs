@@ -307,9 +307,7 @@ pub(crate) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
             Ok(_) => report_pending_shutdown(ctx, &row, now().since(started)).await,
             // Without SSH, this error comes from the API server and does not show that the node is down.
             Err(error) if error.kind.is_transient() && has_ssh(ctx, &row) => {
-                let node = &row.name;
-                let elapsed = format_duration(now().since(started));
-                return Ok(Outcome::Done(format!("{node} stopped responding after {elapsed}")));
+                return Ok(Outcome::Done(format!("{} stopped responding", row.name)));
             }
             // A different host key means a different host.
             Err(error) if error.kind == FailureKind::Identity => return Err(error.into()),

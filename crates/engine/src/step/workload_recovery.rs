@@ -117,7 +117,8 @@ pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
             ctx.emit_gate(finding(ctx, Vec::new(), &mut details).await).await;
         }
         if offenders.is_empty() && unschedulable.is_empty() {
-            let message = format!("Ready pod count restored for {}", pluralize(before.len(), "application"));
+            let message =
+                format!("as many Ready pods as before in {}", pluralize(before.len(), "application"));
             return Ok(Outcome::Done(message));
         }
 

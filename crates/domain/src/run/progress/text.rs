@@ -335,10 +335,8 @@ fn comparison_entry(differences: &[StateDiff]) -> LogEntry {
         (_, false) => {
             LogEntry::warn("unexpected changes since the run started").with_lines(describe(unexpected))
         }
-        (true, true) => LogEntry::info("nodes and lock are unchanged"),
-        (false, true) => {
-            LogEntry::info("nodes and lock have no unexpected changes").with_lines(describe(expected))
-        }
+        (true, true) => LogEntry::info("nodes and lock are unchanged").into_detail(),
+        (false, true) => LogEntry::info("changed as expected").with_lines(describe(expected)),
     }
 }
 
@@ -362,9 +360,10 @@ fn probe_entry(moment: ReportTrigger, reading: &ProbeReading) -> LogEntry {
 fn checklist_entry(step: usize, components: &[ExpectedComponent]) -> LogEntry {
     let degraded = regressions(components);
     if degraded.is_empty() {
-        return LogEntry::for_step(step, format!("checklist: {}", summary(components)));
+        // The step's result has the same summary.
+        return LogEntry::for_step(step, format!("checklist: {}", summary(components))).into_detail();
     }
-    LogEntry::for_step(step, "checklist: degraded components").with_lines(degraded).warn_if(true)
+    LogEntry::for_step(step, "system workloads with too few Ready pods").with_lines(degraded).warn_if(true)
 }
 
 fn finished_entry(run: &RunView, state: RunState, leftovers: &[String]) -> LogEntry {

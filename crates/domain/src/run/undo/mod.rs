@@ -450,7 +450,7 @@ fn uncordon_step(node: &NodeName) -> Step {
         may_skip: true,
         ..Step::new(
             StepKind::Uncordon,
-            format!("uncordon {node} if this run cordoned it"),
+            format!("uncordon {node}, undoing this run's cordon"),
             crate::cmd!("kubectl uncordon {}", node),
         )
     }

@@ -80,8 +80,8 @@ impl Retest {
                 Finding::FailedBefore => {
                     untested.entry("already unreachable before: a policy or a fault").or_default()
                 }
-                Finding::NoBaseline => untested.entry("no earlier result").or_default(),
-                Finding::NoPod => untested.entry("no suitable pod or peer").or_default(),
+                Finding::NoBaseline => untested.entry("no test before the maintenance").or_default(),
+                Finding::NoPod => untested.entry("no pod or other node to test with").or_default(),
                 Finding::FailsElsewhere => untested.entry("it also fails between other nodes").or_default(),
                 Finding::Unknown => untested.entry("the test could not run").or_default(),
             };
