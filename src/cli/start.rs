@@ -96,7 +96,7 @@ impl TryFrom<Action> for Kind {
 /// Flags that select the pods to unblock with `resolve`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct PodFlags {
-    /// Node whose drain the PDB blocks [default: the cordoned or dead node, if there is only one]
+    /// Node whose drain the PDB blocks [default: a cordoned or dead node with its pods]
     #[arg(long = "node", value_name = "NODE", help_heading = "Resolve options")]
     #[arg(conflicts_with_all = ["pods", "ahead"])]
     // The default ID is that of `--node-interval`.

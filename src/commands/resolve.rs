@@ -407,6 +407,10 @@ fn format_offer(evaluated: &OfferJson<'_>, is_verbose: bool) -> Vec<String> {
     lines.extend(offer.needs.risks.iter().flat_map(|risk| row("risk", &risk.evidence)));
 
     for condition in offer.conditions.iter().filter(|condition| is_verbose || condition.met != Met::Yes) {
+        if condition.met == Met::Unknown {
+            lines.extend(row("warning", &condition.describe_doubt()));
+            continue;
+        }
         let reason = if condition.why.is_empty() { String::new() } else { format!(": {}", condition.why) };
         lines.extend(row("requires", &format!("{} ({}){reason}", condition.what, condition.met)));
     }

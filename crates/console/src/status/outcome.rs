@@ -99,19 +99,20 @@ fn remaining_pods(model: &Model, run: &RunView) -> Option<String> {
         .then(|| format!("{} {is} still on {place} ({names}{more})", pluralize(remaining.len(), "pod")))
 }
 
-/// Lists the steps that ended with a warning, including those that the user has passed. A forecast is
+/// Quotes the warnings of the steps, including those that the user has passed. A forecast or a diagnosis is
 /// obsolete by now, and drain warnings are skipped if the evicted pods are known, because those are
 /// re-evaluated.
 fn step_warnings(run: &RunView, result: &RunResult, is_drain_known: bool) -> Option<String> {
     let is_relevant = |kind: StepKind| match kind {
         _ if result.warnings.iter().any(|warning| warning.source == WarningSource::Step(kind)) => true,
-        StepKind::Predict => false,
+        StepKind::Predict | StepKind::Diagnose => false,
         StepKind::Drain | StepKind::Residual => !is_drain_known,
         _ => true,
     };
-    let warned = run.steps.iter().filter(|view| view.warning().is_some() && is_relevant(view.step.kind));
-    let names: Vec<&str> = warned.map(|view| view.step.kind.label()).collect();
-    (!names.is_empty()).then(|| format!("review the warnings from {}", names.join(", ")))
+    let relevant = run.steps.iter().filter(|view| is_relevant(view.step.kind));
+    let mut warnings = relevant.filter_map(|view| Some((view.step.kind.label(), view.warning()?)));
+    let (step, first) = warnings.next()?;
+    Some(format!("{first} ({step}){}", pitstop_domain::base::text::and_more(warnings.count())))
 }
 
 /// Returns the warnings that are not those of a step. Watching the evicted pods supersedes the caveat of

@@ -84,12 +84,12 @@ pub struct BlockFinding {
 }
 
 impl BlockFinding {
-    /// Formats the finding for a table cell, such as `minAvailable 1 requires 1 of 1: never`.
+    /// Formats the finding for a table cell, such as `minAvailable 1 requires 1 of 1 pods; waiting will not help`.
     pub fn short_summary(&self) -> String {
         let waiting = match self.waiting {
-            Waiting::Helps => ": wait",
+            Waiting::Helps => "; waiting helps",
             Waiting::MayHelp => "",
-            Waiting::Never => ": never",
+            Waiting::Never => "; waiting will not help",
         };
         format!("{}{waiting}", self.brief)
     }

@@ -181,7 +181,7 @@ pub fn offer_facts(offer: &Offer) -> Vec<Fact> {
         let reason = if condition.why.is_empty() { String::new() } else { format!(": {}", condition.why) };
         facts.push(match condition.met {
             Met::No => Fact::with_tone(FactTone::Bad, "not met", format!("{}{reason}", condition.what)),
-            _ => Fact::with_tone(FactTone::Attention, "unverified", format!("{}{reason}", condition.what)),
+            _ => Fact::with_tone(FactTone::Attention, "warning", condition.describe_doubt()),
         });
     }
 

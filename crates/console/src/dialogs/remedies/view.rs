@@ -290,7 +290,7 @@ fn remedy_details<'a>(style: &FrameStyle, offer: Option<&Offer>, max_width: usiz
 
     let unknown = offer.conditions.iter().filter(|one| one.met == pitstop_domain::remedy::Met::Unknown);
     for condition in unknown {
-        let text = format!("Could not verify that {} ({})", condition.what, condition.why);
+        let text = format!("Warning: {}", condition.describe_doubt());
         lines.extend(wrapped_lines(style, Tone::Warn, &text, max_width));
     }
     lines

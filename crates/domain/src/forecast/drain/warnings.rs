@@ -188,9 +188,6 @@ fn owner_warning(input: &ForecastInput<'_>, row: &PodRow, siblings: &OwnerCounts
         })
     };
     (is_replicated && is_only && !has_other_revision()).then(|| {
-        WarningKind::Outage.with(format!(
-            "single replica of {} {}: unavailable until its replacement is Ready",
-            owner.kind, owner.name
-        ))
+        WarningKind::Outage.with("single replica, so it is down until its replacement is Ready".to_owned())
     })
 }

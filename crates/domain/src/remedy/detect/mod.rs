@@ -230,7 +230,7 @@ fn detect_structural_zero(facts: &BudgetFacts) -> Option<BlockFinding> {
         _ if row.expected > 0 && row.desired >= size => {
             let rounds_up = matches!(row.demand, BudgetConstraint::MinAvailable(Amount::Percent(_)));
             let suffix = if rounds_up { " (percentages round up)" } else { "" };
-            format!("{} requires {} of {size}{suffix}", row.demand, row.desired)
+            format!("{} requires {} of {size} pods{suffix}", row.demand, row.desired)
         }
         _ => return None,
     };

@@ -33,8 +33,8 @@ fn no_findings_when_disruptions_are_allowed() {
 #[test]
 fn detects_structural_zero() {
     for (demand, replicas, expected) in [
-        (MinAvailable(Pods(1)), 1, "minAvailable 1 requires 1 of 1"),
-        (MinAvailable(Percent(80)), 3, "minAvailable 80% requires 3 of 3 (percentages round up)"),
+        (MinAvailable(Pods(1)), 1, "minAvailable 1 requires 1 of 1 pods"),
+        (MinAvailable(Percent(80)), 3, "minAvailable 80% requires 3 of 3 pods (percentages round up)"),
         (MinAvailable(Percent(100)), 3, "minAvailable 100% requires all pods"),
         (MaxUnavailable(Pods(0)), 3, "maxUnavailable 0 allows no evictions"),
         (Nothing, 3, "sets neither minAvailable nor maxUnavailable"),

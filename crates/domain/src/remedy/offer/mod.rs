@@ -61,6 +61,14 @@ impl Condition {
         if self.why.is_empty() { &self.what } else { &self.why }
     }
 
+    /// Describes a precondition that could not be verified, starting with the reason.
+    pub fn describe_doubt(&self) -> String {
+        if self.why.is_empty() {
+            return format!("it is unknown whether {}", self.what);
+        }
+        format!("{}, so it is unknown whether {}", self.why, self.what)
+    }
+
     fn new(description: &str, met: Met, reason: impl Into<String>) -> Self {
         Self { what: description.to_owned(), met, why: reason.into() }
     }

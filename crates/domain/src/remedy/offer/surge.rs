@@ -143,9 +143,9 @@ fn check_readiness_probe(workload: &Workload) -> Condition {
     let (met, reason) = if workload.has_probe {
         (Met::Yes, "")
     } else {
-        (Met::Unknown, "not found on every container, so Ready may only mean started")
+        (Met::Unknown, "a container has no readiness probe")
     };
-    Condition::new("a readiness probe shows when the new pod is serving", met, reason)
+    Condition::new("the new pod serves once it is Ready", met, reason)
 }
 
 /// Offers a rollout restart, which replaces every pod without consulting the PDB. Availability is unaffected

@@ -224,7 +224,7 @@ fn summarizes_block_in_one_line() {
     let line = |facts: &BudgetFacts| summary(facts, &detect(facts));
     assert_eq!(
         line(&facts(MinAvailable(Pods(1)), 1)),
-        "the PDB requires all its pods: minAvailable 1 requires 1 of 1; waiting will not help"
+        "the PDB requires all its pods: minAvailable 1 requires 1 of 1 pods; waiting will not help"
     );
     assert_eq!(line(&facts(MaxUnavailable(Pods(1)), 3)), "not blocking: 1 can be evicted");
 

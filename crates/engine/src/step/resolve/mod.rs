@@ -144,12 +144,12 @@ fn check_preconditions(analysis: &Analysis, remedy: Remedy) -> StepResult {
 
     let unknown =
         offer.conditions.iter().filter(|condition| condition.met == pitstop_domain::remedy::Met::Unknown);
-    let unknown: Vec<&str> = unknown.map(|condition| condition.what.as_str()).collect();
+    let unknown: Vec<String> = unknown.map(|condition| condition.describe_doubt()).collect();
     // Whether waiting helps is what the wait itself finds out.
     if unknown.is_empty() || remedy == Remedy::Wait {
         return Ok(Outcome::Done(analysis.summary.clone()));
     }
-    Ok(Outcome::Warned(format!("{}; not verified: {}", analysis.summary, unknown.join("; "))))
+    Ok(Outcome::Warned(unknown.join("; ")))
 }
 
 /// Runs the remedy step, then reverts its temporary changes whether or not it succeeded.
