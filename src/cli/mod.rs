@@ -202,7 +202,7 @@ pub enum CliCommand {
     #[command(mut_args = hide_others(Action::Run(Kind::Move)), mut_arg("yes", |arg| arg.hide(true)))]
     #[command(mut_args = operand("CONTEXT", "Kubeconfig context of the new cluster", complete::contexts()))]
     Move(ShorthandArgs),
-    /// Follow a rolling update by any tool until it ends
+    /// Follow a rolling update by another tool until it ends
     Watch {
         /// Watch only the nodes with these labels, such as one node pool
         #[arg(short = 'l', long, value_name = "SELECTOR")]

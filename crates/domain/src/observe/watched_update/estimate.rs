@@ -143,7 +143,7 @@ impl WatchedUpdate {
         let has_queue = busy.iter().any(|track| track.is_only_cordoned() && track.entered < earlier);
         if measured < MIN_SAMPLES || has_queue {
             return self.estimate_from_timestamps(now).ok_or_else(|| match measured {
-                0 => "no estimate yet: no nodes measured".to_owned(),
+                0 => "no estimate yet: no node has been timed".to_owned(),
                 _ => format!("no estimate yet: {} measured", pluralize(measured, "node")),
             });
         }

@@ -138,7 +138,9 @@ impl WatchedUpdate {
             1 => format!(" in pool {}", abbreviate(pools, 1)),
             _ => format!(" in pools {}", abbreviate(pools, 3)),
         };
-        (count > 0).then(|| format!("{}{place}", pluralize(count, "node")))
+        let has_workers = self.skipped_nodes().any(|track| track.role == Role::Worker);
+        let noun = if has_workers { "node" } else { "control-plane node" };
+        (count > 0).then(|| format!("{}{place}", pluralize(count, noun)))
     }
 
     /// Describes what may still follow although every included node is done, if anything.

@@ -201,7 +201,7 @@ fn reports_no_stall_during_api_outage() {
 fn estimate_requires_two_samples() {
     let mut sim = Simulation::new(0, 4);
     sim.cordon("worker-1", "ann");
-    assert_eq!(sim.rolling_update.estimate(sim.now).unwrap_err(), "no estimate yet: no nodes measured");
+    assert_eq!(sim.rolling_update.estimate(sim.now).unwrap_err(), "no estimate yet: no node has been timed");
     sim.uncordon("worker-1");
     sim.reboot("worker-1", "ann");
     assert_eq!(sim.rolling_update.estimate(sim.now).unwrap_err(), "no estimate yet: 1 node measured");
