@@ -267,7 +267,15 @@ async fn find_degraded_services(ctx: &StepContext, namespace: &Text) -> Vec<Offe
         return Vec::new();
     }
 
-    let Ok(ready) = ctx.cluster().list_ready_endpoints(namespace).await else { return Vec::new() };
+    let ready = match ctx.cluster().list_ready_endpoints(namespace).await {
+        Ok(ready) => ready,
+        // The endpoints are optional for a role, and the run may have been resumed with another one.
+        Err(error) if error.code == Some(403) => return Vec::new(),
+        Err(error) => {
+            let problem = format!("has endpoints that could not be read ({error})");
+            return vec![Offender::new("Namespace", namespace.as_str(), problem)];
+        }
+    };
     let current = |name: &String| ready.get(name).map_or(0, Vec::len);
     let mut lost = Vec::new();
     for (name, previous) in before {
