@@ -23,6 +23,7 @@ pub use view::{NodeRunView, RollView};
 pub use wait::Wait;
 
 use crate::base::ids::NodeName;
+use crate::base::text::natural_cmp;
 use crate::base::text::{join, pluralize};
 use crate::cluster::etcd::EtcdView;
 use crate::cluster::node::{NodeRow, ZONE_LABEL};
@@ -304,27 +305,6 @@ pub fn zone(row: &NodeRow) -> Option<String> {
     row.labels.get(ZONE_LABEL).or_else(|| row.labels.get(LEGACY_ZONE_LABEL)).map(str::to_owned)
 }
 
-/// Returns a key that sorts embedded numbers by value, so that `worker-2` precedes `worker-10`.
-fn natural_sort_key(name: &str) -> Vec<(String, u64)> {
-    let mut parts: Vec<(String, u64)> = vec![(String::new(), 0)];
-    let mut was_digit = false;
-    for ch in name.chars() {
-        if let (Some(digit), Some((_, number))) = (ch.to_digit(10), parts.last_mut()) {
-            *number = number.saturating_mul(10).saturating_add(u64::from(digit));
-            was_digit = true;
-            continue;
-        }
-        if was_digit {
-            parts.push((String::new(), 0));
-            was_digit = false;
-        }
-        if let Some((text, _)) = parts.last_mut() {
-            text.push(ch);
-        }
-    }
-    parts
-}
-
 /// Orders the nodes for a roll: control-plane and etcd nodes with the etcd leader last, then the workers
 /// round-robin across zones.
 pub fn order_nodes(nodes: &[NodeName], cluster: &ClusterState, canary: bool) -> Vec<RollNode> {
@@ -332,8 +312,9 @@ pub fn order_nodes(nodes: &[NodeName], cluster: &ClusterState, canary: bool) -> 
     let leader = cluster.etcd.as_ref().and_then(EtcdView::leader).and_then(|member| member.node.clone());
     let (mut control_plane, mut workers): (Vec<&NodeName>, Vec<&NodeName>) =
         nodes.iter().partition(|node| cluster.hosts_control_plane_or_etcd(node));
-    control_plane.sort_by_key(|node| (Some(*node) == leader.as_ref(), natural_sort_key(node.as_str())));
-    workers.sort_by_key(|node| natural_sort_key(node.as_str()));
+    control_plane.sort_by(|a, b| natural_cmp(a.as_str(), b.as_str()));
+    control_plane.sort_by_key(|node| Some(*node) == leader.as_ref());
+    workers.sort_by(|a, b| natural_cmp(a.as_str(), b.as_str()));
 
     // Take the first node of each zone, then the second of each, and so on.
     let mut seen: BTreeMap<Option<String>, usize> = BTreeMap::new();
