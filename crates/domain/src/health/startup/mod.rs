@@ -1,10 +1,12 @@
 //! The chain of components that must run for a node to be Ready, and which of them is broken.
 
 mod advice;
+mod entries;
 mod errors;
 mod lines;
 mod links;
 mod log;
+mod quote;
 #[cfg(test)]
 mod tests;
 
