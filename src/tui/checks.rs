@@ -67,7 +67,10 @@ impl Checks {
         let now = model.now;
         self.evaluation = Some(AbortOnDropHandle::new(tokio::spawn(async move {
             let polled = exchange.lock().results.clone();
-            let (mut findings, unchecked) = current_findings(&cluster, &polled, &settings, now);
+            let (mut findings, unchecked) = {
+                let _target = crate::domain::CommandTarget::current().for_console().enter();
+                current_findings(&cluster, &polled, &settings, now)
+            };
             findings.extend(alerts);
             if findings != previous_findings {
                 let _ = tx.send(Msg::Findings(generation, findings)).await;

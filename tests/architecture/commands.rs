@@ -11,8 +11,10 @@ const KUBECTL_VERBS: &str = "annotate apply auth cnpg config cordon create debug
 const OFFLINE: [&str; 7] = ["demo", "sim", "replay", "options", "completions", "man", "--help"];
 
 /// Literals that are not printed commands, by path prefix and text.
-const EXEMPT: [(&str, &str); 14] = [
+const EXEMPT: [(&str, &str); 16] = [
     // Templates that are passed to `command::render`.
+    ("crates/domain/src/base/command/mod.rs", "\"kubectl "),
+    ("crates/domain/src/base/command/mod.rs", "\"pitstop "),
     ("crates/domain/src/run/kinds", "\"kubectl "),
     ("crates/domain/src/run/kinds", "\"pitstop "),
     ("crates/domain/src/cluster/mark.rs", " NODE"),

@@ -41,6 +41,7 @@ pub fn command_target(options: &KubeOptions) -> Arc<CommandTarget> {
         overrides.filter_map(|(flag, value)| Some((flag, value.filter(|value| !value.is_empty())?)));
 
     Arc::new(CommandTarget {
+        is_console: false,
         kubeconfig: kubeconfig.map(|path| path.display().to_string()),
         context: options.context.clone().or_else(|| current_context.clone()).unwrap_or_default(),
         current_context,

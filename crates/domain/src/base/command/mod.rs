@@ -95,12 +95,40 @@ pub const fn placeholders(template: &str) -> usize {
     count
 }
 
+/// The templates for which the console has a command, each with that command.
+pub const CONSOLE_COMMANDS: [(&str, &str); 8] = [
+    ("kubectl describe node {}", ":describe {}"),
+    ("pitstop check", ":check"),
+    ("pitstop defrag", ":defrag"),
+    ("pitstop drain {}", ":drain {}"),
+    ("pitstop reboot {}", ":reboot {}"),
+    ("pitstop replace {}", ":replace {}"),
+    ("pitstop snapshot", ":snapshot"),
+    ("pitstop uncordon {}", ":uncordon {}"),
+];
+
+/// A command of the console takes at most one name, and no shell reads it.
+fn console_command(template: &str, arguments: &[Argument]) -> Option<String> {
+    let (_, command) = CONSOLE_COMMANDS.iter().find(|(equivalent, _)| *equivalent == template)?;
+    match arguments {
+        [] => Some((*command).to_owned()),
+        [Argument::Values(names)] if names.len() == 1 => Some(command.replace("{}", &names[0])),
+        _ => None,
+    }
+}
+
 type Arguments<'a> = std::slice::Iter<'a, Argument>;
 
 /// Fills in a template that is only known at run time, such as one from a table. Prefer [`cmd!`](crate::cmd),
 /// which describes the syntax and checks the number of arguments.
 pub fn render(template: &str, arguments: &[Argument]) -> String {
     let target = CommandTarget::current();
+    if target.is_console
+        && let Some(command) = console_command(template, arguments)
+    {
+        return command;
+    }
+
     let mut arguments = arguments.iter();
     let mut line = String::new();
     let mut rest = template;

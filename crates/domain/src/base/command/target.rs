@@ -40,6 +40,8 @@ pub struct CommandTarget {
     pub state_dir: Option<std::path::PathBuf>,
     /// `None` if there is no kubeconfig, as in a pod, or if the target is only for printed commands.
     pub pinned_kubeconfig: Option<Arc<dyn PinnedKubeconfig>>,
+    /// Whether the reader is in the console, whose own commands then replace their equivalents.
+    pub is_console: bool,
 }
 
 impl CommandTarget {
@@ -66,6 +68,11 @@ impl CommandTarget {
             let _guard = Arc::clone(&self).enter();
             future.as_mut().poll(context)
         })
+    }
+
+    /// Returns the target of advice that only the console shows.
+    pub fn for_console(&self) -> Arc<Self> {
+        Arc::new(Self { is_console: true, ..self.clone() })
     }
 
     /// Returns the target of printed commands for another context of the same kubeconfig.

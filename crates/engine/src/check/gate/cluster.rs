@@ -6,7 +6,7 @@ use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
 use pitstop_domain::base::text::{join, pluralize};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::actor::Leader;
-use pitstop_domain::{FailureKind, GateId, NodeRow, Offender, OffenderKind, cmd};
+use pitstop_domain::{FailureKind, GateId, NodeRow, Offender, OffenderKind};
 
 /// Checks that every API server reports ready on its own endpoint.
 ///
@@ -273,7 +273,7 @@ fn stale_lease_offender(input: &GateInput, leader: &Leader) -> Option<Offender> 
         Some(_) => return None,
     };
 
-    let hint = cmd!("kubectl get pods -A -o wide | grep {}", leader.component);
+    let hint = format!("read the log of {} on each control-plane node", leader.component);
     let offender = Offender::new(OffenderKind::Lease, &leader.component, problem)
         .in_namespace(&leader.namespace)
         .hint(hint);
