@@ -149,6 +149,21 @@ impl Cluster {
         }
         Ok(())
     }
+
+    /// Fetches the last `count` lines of a container's log, without the secrets that are recognized.
+    pub async fn fetch_log_tail(&self, log_request: &LogRequest, count: usize) -> Result<Vec<String>> {
+        let LogRequest { pod, container, previous } = log_request;
+        let url = core_path(&pod.namespace, &["pods", &pod.name, "log"]);
+        let request = ApiRequest::get("read logs of", format!("{pod}, container {container}"), url)
+            .query("container", container)
+            .query("tailLines", &count.to_string())
+            .query("limitBytes", &(count * MAX_LINE_BYTES).to_string())
+            .query("previous", &previous.to_string());
+
+        let body = self.inner.execute(&request).await?.body;
+        let text = pitstop_domain::base::secret::redact(&String::from_utf8_lossy(&body));
+        Ok(text.lines().map(sanitize).collect())
+    }
 }
 
 /// Splits a byte stream into lines, truncating each to `MAX_LINE_BYTES`.

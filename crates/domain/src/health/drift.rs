@@ -2,6 +2,7 @@
 //! behave differently.
 
 use super::upgrade::Component;
+use crate::base::ids::NodeName;
 use crate::base::offender::Offender;
 use crate::base::secret::redact;
 use crate::base::table::Table;
@@ -45,6 +46,47 @@ pub fn differences(pods: &[ControlPod], components: &[Component], nodes: &Table<
     settings.iter().map(|(setting, values)| drift_offender(setting, values)).collect()
 }
 
+/// How the flags of one control-plane pod differ from those of the same component on other nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct FlagComparison {
+    /// The nodes that it was compared with.
+    pub siblings: Vec<NodeName>,
+    pub differences: Vec<String>,
+}
+
+/// Compares the pod on `node` with the other `pods`. Returns `None` if that node has none.
+pub fn compare_flags(node: &NodeName, pods: &[ControlPod], nodes: &Table<NodeRow>) -> Option<FlagComparison> {
+    // These record how an etcd member has joined.
+    const JOIN_FLAGS: [&str; 2] = ["--initial-cluster", "--initial-cluster-state"];
+
+    let placed = pods.iter().filter_map(|pod| Some((nodes.get(pod.node.as_ref()?)?, parse_flags(pod))));
+    let (own, siblings): (Vec<_>, Vec<_>) = placed.partition(|(row, _)| row.name == *node);
+    let own = own.first()?;
+    let names: BTreeSet<&str> =
+        siblings.iter().chain([own]).flat_map(|(_, flags)| flags.keys().copied()).collect();
+
+    let mut differences = Vec::new();
+    for name in names.into_iter().filter(|name| !JOIN_FLAGS.contains(name)) {
+        // The name of a flag is what marks its value as a secret.
+        let setting = |(row, flags): &(&NodeRow, BTreeMap<&str, &str>)| match flags.get(name) {
+            Some(value) => normalize_value(&format!("{name}={value}"), row),
+            None => format!("no {name}"),
+        };
+
+        let mut others: BTreeMap<String, Vec<&NodeName>> = BTreeMap::new();
+        for sibling in siblings.iter().filter(|sibling| setting(sibling) != setting(own)) {
+            others.entry(setting(sibling)).or_default().push(&sibling.0.name);
+        }
+        // A list of all members reads differently on each of them, once its own address is replaced.
+        let is_literally_equal = siblings.iter().all(|(_, flags)| flags.get(name) == own.1.get(name));
+        if !others.is_empty() && !is_literally_equal {
+            let others = others.iter().map(|(setting, nodes)| format!("{setting} on {}", join(nodes, ", ")));
+            differences.push(format!("{} here, but {}", setting(own), join(others, "; ")));
+        }
+    }
+    Some(FlagComparison { siblings: siblings.iter().map(|(row, _)| row.name.clone()).collect(), differences })
+}
+
 fn parse_flags(pod: &ControlPod) -> BTreeMap<&str, &str> {
     let flags = pod.args.iter().filter(|arg| arg.starts_with("--"));
     flags.map(|arg| arg.split_once('=').unwrap_or((arg, "true"))).collect()
@@ -77,6 +119,21 @@ mod tests {
             args: flags.iter().map(|flag| (*flag).to_owned()).collect(),
             ..ControlPod::default()
         }
+    }
+
+    #[test]
+    fn comparison_has_only_real_differences_and_no_secret() {
+        let row = |name: &str| NodeRow { name: name.into(), ..crate::cluster::node::sample() };
+        let nodes: Table<NodeRow> = ["cp-1", "cp-2"].map(row).into_iter().collect();
+        let pods = [
+            pod("cp-1", &["--name=cp-1", "--peers=cp-1,cp-2", "--v=4", "--password=hunter2"]),
+            pod("cp-2", &["--name=cp-2", "--peers=cp-1,cp-2", "--v=2"]),
+        ];
+
+        let differences = compare_flags(&"cp-1".into(), &pods, &nodes).unwrap().differences;
+        assert_eq!(differences[1..], ["--v=4 here, but --v=2 on cp-2"]);
+        assert!(!differences[0].contains("hunter2"));
+        assert_eq!(compare_flags(&"cp-3".into(), &pods, &nodes), None);
     }
 
     #[test]

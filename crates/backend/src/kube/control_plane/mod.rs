@@ -49,6 +49,21 @@ impl Cluster {
         Ok(pods)
     }
 
+    /// Lists the static pods of one component, such as `kube-scheduler`.
+    pub async fn list_component_pods(&self, component: &str) -> Result<Vec<ControlPod>> {
+        let mut pods = Vec::new();
+        // kubeadm and kops use different labels.
+        for label in ["component", "k8s-app"] {
+            if pods.is_empty() {
+                let request =
+                    ApiRequest::list("list control-plane pods", core_path("kube-system", &["pods"]));
+                let request = request.query("labelSelector", &format!("{label}={component}"));
+                pods = self.fetch_items::<PodObject>(&request).await?;
+            }
+        }
+        Ok(pods.into_iter().map(ControlPod::from).collect())
+    }
+
     /// Fetches the unsanitized data of a ConfigMap, or `None` if it does not exist.
     pub async fn fetch_config_map(
         &self,
