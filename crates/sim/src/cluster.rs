@@ -45,6 +45,7 @@ pub struct Cluster {
     connections: AtomicUsize,
     infra: Infrastructure,
     services: Arc<NodeServices>,
+    early_start: CancellationToken,
     stop: CancellationToken,
     _stop_guard: DropGuard,
 }
@@ -106,7 +107,7 @@ impl Cluster {
         };
 
         let api = Api::new(infra.store.clone(), faults.clone(), options);
-        actors::start(&scenario, &api.endpoint(), &infra, pace, &stop);
+        let early_start = actors::start(&scenario, &api.endpoint(), &infra, pace, &stop);
         spawn_until(&stop, sync_connection_state(faults, infra.world.api_down(), processes.clone()));
 
         let services = NodeServices::start(&scenario.cluster, &infra, &processes, &api, hosts, &stop)?;
@@ -118,6 +119,7 @@ impl Cluster {
             connections: AtomicUsize::default(),
             infra,
             services,
+            early_start,
             _stop_guard: stop.clone().drop_guard(),
             stop,
         })
@@ -151,6 +153,22 @@ impl Cluster {
     /// Performs `action` immediately, as if it were a scenario event.
     pub async fn act(&self, action: Action) {
         self.infra.perform(action).await;
+    }
+
+    /// Starts the scenario's actors without waiting for their time.
+    pub fn start_actors_now(&self) {
+        self.early_start.cancel();
+    }
+
+    /// Creates the workloads of `addition`, unless they exist, and starts its actors.
+    pub fn extend(&self, addition: Scenario) {
+        let context = Context::new(self.store().clone(), self.machines(), &self.scenario, self.pace);
+        for workload in &addition.workloads {
+            scenario::create_workload(&context, workload);
+        }
+
+        let with_actors = Scenario { actors: addition.actors, ..self.scenario.clone() };
+        actors::start(&with_actors, &self.api.endpoint(), &self.infra, self.pace, &self.stop);
     }
 
     /// Replaces the lost machine of `node` with a new one.

@@ -49,8 +49,8 @@ struct Actor {
 }
 
 impl Actor {
-    async fn run(mut self) {
-        self.sleep(self.spec.at).await;
+    async fn run(mut self, early_start: CancellationToken) {
+        early_start.run_until_cancelled(self.sleep(self.spec.at)).await;
         let result = match self.spec.kind {
             ActorKind::Kops => replace::roll(&mut self, &replace::KOPS).await,
             ActorKind::ClusterApi => replace::roll(&mut self, &replace::CLUSTER_API).await,
@@ -83,14 +83,15 @@ impl Actor {
 }
 
 /// Spawns a task for each of the scenario's actors. The tasks use `endpoint` and run until `stop` is
-/// canceled.
+/// canceled. Canceling the returned token starts those that still wait for their time.
 pub fn start(
     scenario: &Scenario,
     endpoint: &Endpoint,
     infra: &Infrastructure,
     pace: Pace,
     stop: &CancellationToken,
-) {
+) -> CancellationToken {
+    let early_start = CancellationToken::new();
     let nodes = scenario.node_specs();
     for spec in &scenario.actors {
         let actor = Actor {
@@ -101,6 +102,7 @@ pub fn start(
             infra: infra.clone(),
             pace,
         };
-        spawn_until(stop, actor.run());
+        spawn_until(stop, actor.run(early_start.clone()));
     }
+    early_start
 }

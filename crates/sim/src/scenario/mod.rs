@@ -26,6 +26,7 @@ use super::api::webhook::Webhook;
 use super::etcd::EtcdSpec;
 use super::machine::MachineSpec;
 pub use actor::{ActorKind, ActorSpec, Relief, Work};
+pub(crate) use build::create_workload;
 pub use build::populate;
 pub use captured::Capture;
 pub use custom::CustomObject;
