@@ -61,7 +61,7 @@ fn reboot_of_the_etcd_leader_takes_five_keys() {
         driver.wait_for("Cordon cp-1 and move the etcd leader?").await;
         confirm_actions(driver, 1..3).await;
         driver.wait_for("Reboot cp-1 now?").await;
-        driver.wait_for("With cp-1 down: 2 of 3 members up; quorum needs 2").await;
+        driver.wait_for("While cp-1 is down, 2 of 3 members are up").await;
         driver.wait_for_dialog("R reboot now").await;
         driver.type_text("y").await;
         driver.wait_for("Press R to reboot").await;

@@ -48,7 +48,7 @@ fn reboot_prompt_withdraws_its_action_while_a_peer_is_down() {
         driver.wait_for_dialog("R reboot now").await;
         env.set_member_stopped("cp-3", true);
 
-        let screen = driver.wait_for("cp-3 UNHEALTHY").await;
+        let screen = driver.wait_for("QUORUM IS LOST").await;
         let mut in_frames = screen.lines().filter(|line| line.contains('│'));
         assert!(
             !in_frames.any(|line| line.contains("R reboot") || line.contains("checks passed")),

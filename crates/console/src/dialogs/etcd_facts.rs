@@ -21,39 +21,28 @@ pub(super) fn without_node(model: &Model, node: &NodeName, is_removed: bool) -> 
     let mut facts = Vec::new();
     for cluster in current(model).into_iter().flat_map(EtcdView::clusters) {
         let (Some(member), Some(now)) = (cluster.member_on(node), cluster.quorum()) else { continue };
-        let (after, condition) = if is_removed {
-            (now.after_removal(member), "removed")
+        let after = if is_removed {
+            now.after_removal(member)
         } else {
-            (pitstop_domain::cluster::etcd::Quorum { healthy: now.healthy_without(member), ..now }, "down")
+            pitstop_domain::cluster::etcd::Quorum { healthy: now.healthy_without(member), ..now }
         };
         let (tone, margin) = match after.margin() {
             None => (FactTone::Bad, "QUORUM IS LOST".to_owned()),
-            Some(0) => (FactTone::Attention, "No other member may fail".to_owned()),
+            Some(0) => (FactTone::Attention, "No other may fail".to_owned()),
             Some(spare) => (FactTone::Good, format!("{spare} more may fail")),
         };
 
-        let healthy = after.healthy;
         let voters = after.voters;
-        let needed = after.needed();
-        let counts =
-            format!("With {node} {condition}: {healthy} of {voters} members up; quorum needs {needed}");
+        let when = if is_removed { format!("Without {node}") } else { format!("While {node} is down") };
+        let text = format!("{when}, {} of {voters} members are up. {margin}", after.healthy);
+        facts.push(Fact::with_tone(tone, &cluster.label(), text));
 
-        let describe = |other: &MemberRow| {
-            let state = match (other.health.is_healthy(), other.is_leader()) {
-                _ if other.id == member.id => condition.to_uppercase(),
-                (false, _) if other.access_failure().is_some() => "UNKNOWN".to_owned(),
-                (false, _) => "UNHEALTHY".to_owned(),
-                (true, true) => "leader".to_owned(),
-                (true, false) if other.learner => "learner".to_owned(),
-                (true, false) => "up".to_owned(),
-            };
-            format!("{} {state}", other.label())
-        };
-
-        let members: Vec<String> = cluster.members.iter().map(describe).collect();
-        facts.push(Fact::plain(&cluster.label(), counts));
-        facts.push(Fact::plain("", members.join(", ")));
-        facts.push(Fact::with_tone(tone, "", margin));
+        for other in
+            cluster.members.iter().filter(|other| other.id != member.id && !other.health.is_healthy())
+        {
+            let state = if other.access_failure().is_some() { "cannot be observed" } else { "is unhealthy" };
+            facts.push(Fact::with_tone(FactTone::Bad, "", format!("{} {state}", other.label())));
+        }
         if !is_removed && voters > 1 && member.is_leader() {
             facts.push(Fact::with_tone(FactTone::Attention, "", format!("{node} is the leader now")));
         }

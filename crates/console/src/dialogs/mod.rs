@@ -204,7 +204,8 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     let Some(dialog) = model.dialog() else { return };
     match dialog {
         Dialog::Confirm(confirm) => confirm::view::draw(style, model, buf, area, confirm),
-        Dialog::Step(step) => step::view::draw(style, model, buf, area, step),
+        // The run pane draws it.
+        Dialog::Step(_) => {}
         Dialog::TextInput(entry) => text_input::view::draw(style, model, buf, area, entry),
         Dialog::Quit(quit) => quit::draw(style, model, buf, area, quit),
         Dialog::Help(scroll) => help::draw(style, model, buf, area, *scroll),

@@ -11,6 +11,7 @@ pub mod watch;
 
 use crate::dialogs::Dialog;
 use crate::dialogs::container_log::LogTail;
+use crate::dialogs::step::StepDialog;
 use crate::input::keymap::{Command, Preset};
 use crate::input::mouse::MouseTarget;
 use crate::pages::PageState;
@@ -511,6 +512,14 @@ impl Model {
     /// Returns the latest diagnosis of `budget`, if it succeeded.
     pub fn analysis(&self, budget: &BudgetKey) -> Option<&Analysis> {
         self.analyses.get(budget)?.as_ref().ok()
+    }
+
+    /// Returns the confirmation that the run pane shows, if it receives the keys.
+    pub fn step_prompt(&self) -> Option<&StepDialog> {
+        match self.dialog() {
+            Some(Dialog::Step(prompt)) => Some(prompt),
+            _ => None,
+        }
     }
 
     /// Returns the topmost dialog.

@@ -40,6 +40,9 @@ pub fn number(pane: Pane) -> usize {
 
 /// Returns whether `pane` receives keys, and therefore shows a cursor.
 pub fn is_focused(model: &Model, pane: Pane) -> bool {
+    if model.step_prompt().is_some() {
+        return pane == Pane::Run;
+    }
     model.focus == pane && model.dialogs.is_empty()
 }
 

@@ -66,6 +66,8 @@ pub struct LayoutInput {
     pub lists_steps: bool,
     /// Whether the open run is a roll, which has a chart.
     pub has_chart: bool,
+    /// Whether the run pane holds a confirmation, which gets its rows before the other panes grow.
+    pub has_prompt: bool,
     /// The number of banner lines.
     pub banners: u16,
     pub has_status: bool,
@@ -76,7 +78,8 @@ pub struct LayoutInput {
 impl LayoutInput {
     /// Extracts the layout input from `model`, without banners or a status line, which the view adds.
     pub fn from_model(model: &Model) -> Self {
-        Self {
+        let input = Self {
+            has_prompt: false,
             nodes: model.known.cluster.nodes.len(),
             members: crate::panes::etcd_row_count(model),
             budgets: model.known.cluster.budgets().len(),
@@ -88,6 +91,19 @@ impl LayoutInput {
             has_status: false,
             focus: model.focus,
             is_zoomed: model.is_zoomed,
+        };
+        if model.step_prompt().is_none() {
+            return input;
+        }
+
+        // A step is confirmed with all panes in view, wherever the user was.
+        Self {
+            has_prompt: true,
+            has_open_run: true,
+            lists_steps: false,
+            focus: Pane::Run,
+            is_zoomed: false,
+            ..input
         }
     }
 
@@ -253,6 +269,7 @@ impl Grid<'_> {
         let has_open_run = has_open_run || top == Pane::WatchedUpdate;
         let run = match (has_open_run, self.input.lists_steps) {
             _ if top == Pane::WatchedUpdate => (22, 28),
+            _ if self.input.has_prompt => (self.input.run_height, self.input.run_height),
             (false, _) => (0, 0),
             (true, false) if self.input.has_chart && self.is_large && self.is_tall => (22, 28),
             (true, false) => (self.input.run_height.min(7), self.input.run_height),
@@ -264,7 +281,7 @@ impl Grid<'_> {
                 Pane::Nodes => &[0, 0, 0, 1, 0, 1, 3, 2],
                 Pane::Budgets => &[2, 2, 2, 0, 0, 0, 3, 1],
                 Pane::Log => &[3, 3, 3, 0, 0, 0, 1, 2],
-                _ => &[0, 0, 0, 3, 0, 0, 2, 1],
+                _ => &[0, 0, 0, 3, 0, 0, 1, 1, 2],
             };
             let [run, pair, pdbs, log] = stack(body, [run, beside(nodes, etcd), pdbs, log], turns);
             let (nodes, etcd) = split_left(pair, body.width / 2);
@@ -373,6 +390,7 @@ mod tests {
     fn layout_input(has_open_run: bool, focus: Pane) -> LayoutInput {
         LayoutInput {
             has_chart: false,
+            has_prompt: false,
             nodes: 6,
             members: 5,
             budgets: 8,
@@ -417,7 +435,7 @@ mod tests {
             nodes in 0usize..600, members in 0usize..9, budgets in 0usize..90,
         ) {
             let area = Rect::new(0, 0, width, height);
-            let wants = LayoutInput { nodes, members, budgets, has_status, run_height: 16, lists_steps, has_chart: lists_steps, has_open_run: run, banners, focus: Pane::ALL[focus], is_zoomed: alone };
+            let wants = LayoutInput { nodes, members, budgets, has_status, run_height: 16, lists_steps, has_chart: lists_steps, has_prompt: run && has_status, has_open_run: run, banners, focus: Pane::ALL[focus], is_zoomed: alone };
             let regions = compute_regions(area, &wants);
             let mut all: Vec<Rect> = regions.panes.iter().map(|area| area.rect).collect();
             all.extend(regions.tabs);

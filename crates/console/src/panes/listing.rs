@@ -32,7 +32,9 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
             let mut list = TablePane::new(model, pane, panes::node_columns(model), &rows);
             list.is_marked = &is_marked;
             // Without the focus, keep the node that the open run works on in view.
-            if let Some(run) = model.open_run().filter(|_| model.focus != pane) {
+            if let Some(run) =
+                model.open_run().filter(|_| model.focus != pane || model.step_prompt().is_some())
+            {
                 let node = super::run::roll::featured_node(run);
                 let index = node.and_then(|node| rows.iter().position(|row| row.name == *node));
                 list.anchor = index.filter(|index| *index >= area.list_height());

@@ -59,7 +59,7 @@ impl Banner {
 }
 
 /// Returns the banners to show, worst first. An active run's banner is never left out, unless the run needs
-/// no attention and its pane is on screen.
+/// no attention and its pane is on screen, or its pane holds the question.
 pub fn collect(style: &FrameStyle, model: &Model, single_pane: Option<Pane>) -> Vec<Banner> {
     let problem = top_problem(model).map(|TopProblem { is_critical, text, keys }| {
         let (tone, glyph) =
@@ -68,12 +68,16 @@ pub fn collect(style: &FrameStyle, model: &Model, single_pane: Option<Pane>) -> 
     });
 
     let shown = model.open.filter(|_| single_pane.is_none_or(|pane| pane == Pane::Run));
-    let active = featured_run(model).filter(|run| !model.is_quiet(run)).and_then(|run| {
-        let can_abort =
-            model.open == Some(run.op) && keymap::rejection_reason(model, Command::Abort).is_none();
-        let abort = key_hints(model, &[(Command::Abort, "abort")]).pop().filter(|_| can_abort);
-        Some(Banner { abort, ..run_banner(style, model, run, shown == Some(run.op))? })
-    });
+    let is_prompting = |run: &RunView| {
+        run.state == RunState::Waiting && model.step_prompt().is_some_and(|prompt| prompt.op == run.op)
+    };
+    let active =
+        featured_run(model).filter(|run| !model.is_quiet(run) && !is_prompting(run)).and_then(|run| {
+            let can_abort =
+                model.open == Some(run.op) && keymap::rejection_reason(model, Command::Abort).is_none();
+            let abort = key_hints(model, &[(Command::Abort, "abort")]).pop().filter(|_| can_abort);
+            Some(Banner { abort, ..run_banner(style, model, run, shown == Some(run.op))? })
+        });
 
     let finished = model
         .open_run()

@@ -74,7 +74,7 @@ fn draw_with_style(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Re
         banner::draw(style, buf, regions.banners, banners);
         style.draw_lines(buf, regions.status, status);
         draw_regions(style, model, buf, &regions);
-        if !model.dialogs.is_empty() {
+        if !model.dialogs.is_empty() && model.step_prompt().is_none() {
             for area in &regions.panes {
                 frame::dim(style, buf, area.rect);
             }

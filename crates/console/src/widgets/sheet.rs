@@ -92,7 +92,7 @@ pub struct SheetLayout {
 
 /// Draws the lines that fit, with an indicator if some are hidden. Returns the index of the first visible
 /// line.
-fn draw_body(
+pub(crate) fn draw_body(
     style: &FrameStyle,
     buf: &mut Buffer,
     area: Rect,

@@ -20,7 +20,7 @@ impl Detail {
 }
 
 /// Renders `facts`. What exceeds `height` can be scrolled to.
-pub(super) fn render<'a>(
+pub(crate) fn render<'a>(
     style: &FrameStyle,
     facts: &[Fact],
     detail: Detail,

@@ -9,7 +9,6 @@ use crate::input::keymap::Command;
 use crate::model::Model;
 use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{COMMAND, Fact, FactTone, TARGET, VERDICT};
-use pitstop_domain::base::text::pluralize;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::run::kinds::Kind;
 use pitstop_domain::run::progress::prompt::ActionPrompt;
@@ -17,6 +16,7 @@ use pitstop_domain::run::undo::plan_undo;
 use pitstop_domain::{Outcome, RunView, StepKind, StepState, StepView};
 
 const MAX_FORECAST_ITEMS: usize = 6;
+const ACTION: &str = "action";
 const UNDO: &str = "undo";
 
 /// Builds the dialog that confirms `command` for the run's current step.
@@ -217,17 +217,35 @@ fn action_facts(
         facts.push(Fact::with_tone(tone, "checks", text.as_str()));
     }
 
-    facts.extend(step_facts(Some(view)).into_iter().filter(|fact| !is_irreversible || fact.label != UNDO));
+    for mut fact in step_facts(Some(view)).into_iter().filter(|fact| !is_irreversible || fact.label != UNDO) {
+        if fact.label == ACTION && is_stated_by_question(view.step.kind) {
+            fact.tone = FactTone::Dim;
+        }
+        facts.push(fact);
+    }
     if model.setup.confirms_actions && view.step.kind != StepKind::NodeRun {
         facts.extend(following_facts(target, index));
     }
     facts
 }
 
+/// Other steps have a command or a version in their description, which the user must see.
+fn is_stated_by_question(kind: StepKind) -> bool {
+    matches!(
+        kind,
+        StepKind::Backup | StepKind::Cordon | StepKind::Drain | StepKind::Reboot | StepKind::Uncordon
+    )
+}
+
 /// Names the changes that follow step `index` without another prompt. The details list every step, with its
 /// timeout.
 fn following_facts(run: &RunView, index: usize) -> Vec<Fact> {
-    let changes: Vec<&str> = run.unprompted_after(index).filter_map(change_name).collect();
+    // The question states whether the leader moves.
+    let changes: Vec<&str> = run
+        .unprompted_after(index)
+        .filter(|kind| *kind != StepKind::MoveLeader)
+        .filter_map(change_name)
+        .collect();
     let mut facts = Vec::new();
     if !changes.is_empty() {
         facts.push(Fact::plain("then", changes.join(", ")));
@@ -270,11 +288,20 @@ fn impact_facts(model: &Model, run: &RunView, view: &StepView, is_irreversible: 
         (StepKind::Defragment, Some(_)) => facts.extend(etcd_facts::defragmentation(model, node)),
         (StepKind::Cordon | StepKind::Drain, _) => facts.extend(forecast_facts(run)),
         (StepKind::RemoveMember, Some(node)) => facts.extend(etcd_facts::without_node(model, node, true)),
+        (StepKind::Uncordon, Some(node)) if found_cordoned(run) => {
+            let text = format!("{node} stays cordoned, because this run did not cordon it");
+            facts.push(Fact::with_tone(FactTone::Attention, VERDICT, text));
+        }
         (StepKind::DeleteNode, _) => {}
         (_, Some(node)) if is_irreversible => facts.extend(etcd_facts::without_node(model, node, false)),
         _ => {}
     }
     facts
+}
+
+fn found_cordoned(run: &RunView) -> bool {
+    let is_skipped = |view: &StepView| matches!(view.state, StepState::Ended(Outcome::Skipped(_), _));
+    run.steps.iter().any(|view| view.step.kind == StepKind::Cordon && is_skipped(view))
 }
 
 fn node_label(view: Option<&StepView>) -> String {
@@ -288,7 +315,7 @@ fn forecast_facts(run: &RunView) -> Vec<Fact> {
     };
 
     let (tone, text) = match &predict.state {
-        StepState::Ended(Outcome::Done(text), _) => return vec![Fact::plain("forecast", text)],
+        StepState::Ended(Outcome::Done(text), _) => return vec![Fact::plain("drain", text)],
         StepState::Ended(Outcome::Warned(text), _) => (FactTone::Attention, text.clone()),
         StepState::Ended(Outcome::Failed(failure), _) => (FactTone::Bad, failure.to_line()),
         _ => (FactTone::Attention, "unavailable; the drain may not finish".to_owned()),
@@ -322,7 +349,7 @@ fn forecast_facts(run: &RunView) -> Vec<Fact> {
 fn step_facts(view: Option<&StepView>) -> Vec<Fact> {
     let Some(view) = view else { return Vec::new() };
     let step = &view.step;
-    let mut facts = vec![Fact::plain("action", &*step.what)];
+    let mut facts = vec![Fact::plain(ACTION, &*step.what)];
     if let StepState::Ended(Outcome::Failed(failure), _) = &view.state {
         facts.push(Fact::with_tone(FactTone::Bad, "failed", failure.to_line()));
     }
@@ -351,7 +378,6 @@ fn skip_facts(view: Option<&StepView>) -> Vec<Fact> {
 
 fn automatic_facts(run: &RunView, name: &str) -> Vec<Fact> {
     let is_undoing = run.steps.iter().any(|view| view.is_undo);
-    let mut remaining = 0;
     let mut changing = Vec::new();
     let mut unchecked = Vec::new();
     for StepView { step, state, is_undo, .. } in &run.steps {
@@ -359,7 +385,6 @@ fn automatic_facts(run: &RunView, name: &str) -> Vec<Fact> {
         if matches!(state, StepState::Ended(..)) || step.not_applicable.is_some() || *is_undo != is_undoing {
             continue;
         }
-        remaining += 1;
         changing.extend(change_name(step.kind));
         for text in &step.unchecked {
             unchecked.push(format!("{}: {text}", step.kind.label()));
@@ -368,10 +393,7 @@ fn automatic_facts(run: &RunView, name: &str) -> Vec<Fact> {
     changing.dedup();
 
     let mut facts = vec![
-        Fact::plain(
-            "action",
-            format!("Run {} without prompting, starting with \"{name}\"", pluralize(remaining, "step")),
-        ),
+        Fact::plain("starts with", name),
         Fact::with_tone(
             FactTone::Attention,
             "changes",

@@ -45,6 +45,25 @@ pub fn footer_hints(model: &Model) -> Vec<Hint> {
         .collect()
 }
 
+/// Returns the footer hints while the run pane holds a confirmation. Each leaves it unanswered.
+pub fn hints_beside_prompt() -> [Hint; 7] {
+    [
+        ('1', "nodes"),
+        ('2', "etcd"),
+        ('3', "PDBs"),
+        ('4', "log"),
+        ('!', "problems"),
+        (':', "command"),
+        ('?', "help"),
+    ]
+    .map(|(key, label)| Hint {
+        key: Some(Key::char(key)),
+        keys: key.to_string(),
+        label: label.to_owned(),
+        disabled_reason: None,
+    })
+}
+
 /// The hosts of the demo have no shell.
 fn is_offered(model: &Model, binding: &Binding) -> bool {
     binding.scope.applies_to(model.focus) && (binding.command != Command::Shell || model.setup.demo.is_none())

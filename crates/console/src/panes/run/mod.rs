@@ -11,9 +11,11 @@ mod steps;
 use super::chart;
 use super::frame::{self, Title};
 use super::layout::{Border, PaneArea, first_row, inset, rows, split_bottom, split_top};
+use crate::dialogs::step::{self, StepDialog};
 use crate::model::{Model, Pane};
 use crate::widgets::cell::Tone;
 use crate::widgets::labels;
+use crate::widgets::sheet::mark_dangerous;
 use crate::widgets::style::FrameStyle;
 use crate::widgets::text::{line_width, saturating_u16, width, wrap};
 use action::Action;
@@ -34,6 +36,13 @@ const ACTION_HEIGHT: u16 = 9;
 
 /// Draws the open run, or a placeholder if there is none.
 pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea) {
+    // Another run may have been opened since, so the prompt decides which one is shown.
+    if let Some(prompt) = model.step_prompt()
+        && let Some(run) = model.run(prompt.op)
+    {
+        return draw_prompt(style, model, buf, area, run, prompt);
+    }
+
     let Some(run) = model.open_run() else {
         let body = frame::draw_title(style, model, buf, area, Title::default());
         let message = match model.open.and_then(|op| model.starting.get(&op)) {
@@ -59,15 +68,49 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
     frame::dim(style, buf, body);
 }
 
+/// Draws the run's phases above the confirmation of one of its commands.
+fn draw_prompt(
+    style: &FrameStyle,
+    model: &Model,
+    buf: &mut Buffer,
+    area: PaneArea,
+    run: &RunView,
+    prompt: &StepDialog,
+) {
+    // The corners, the pane's number and the spaces between the parts of the title.
+    const TITLE_PADDING: usize = 9;
+
+    let mut title = title(style, model, run);
+    let place = format!("in {}", model.setup.policy.context);
+    let name = title.name.as_deref().unwrap_or_default();
+    let has_context = width(name) + width(&place) + TITLE_PADDING <= area.rect.width.into();
+    if has_context {
+        title.after = vec![style.span(Tone::Strong, place)];
+    }
+    let body = inset(frame::draw_title(style, model, buf, area, title), 1);
+
+    let (row, body) = first_row(body);
+    style.draw_line(buf, row, phase_line(style, model, run.decision_target().0, body.width.into()));
+
+    let probes = run.watched.probes.as_slice();
+    let (strip, body) = split_top(body, probes::height(probes, usize::from(model.size.1 / 3)));
+    probes::draw(style, buf, strip, probes);
+    step::view::draw(style, model, buf, body, prompt, has_context);
+    if prompt.is_irreversible && !prompt.is_withdrawn && area.border == Border::Frame {
+        mark_dangerous(style, buf, area.rect);
+    }
+}
+
 /// Returns the height at which the pane shows all of the open run, by drawing it off screen.
 pub fn needed_height(style: &FrameStyle, model: &Model, width: u16) -> u16 {
-    let rect = Rect::new(0, 0, width, MAX_HEIGHT);
+    let limit = if model.step_prompt().is_some() { 2 * MAX_HEIGHT } else { MAX_HEIGHT };
+    let rect = Rect::new(0, 0, width, limit);
     let area = PaneArea { pane: Pane::Run, rect, border: Border::Frame };
     let mut buf = Buffer::empty(rect);
     draw(style, model, &mut buf, area);
 
     let is_blank = |row: &Rect| row.positions().all(|position| buf[position].symbol() == " ");
-    MAX_HEIGHT - saturating_u16(rows(area.body()).filter(is_blank).count())
+    limit - saturating_u16(rows(area.body()).filter(is_blank).count())
 }
 
 fn draw_body(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea, body: Rect, run: &RunView) {

@@ -127,8 +127,7 @@ fn reboot_dialog_follows_etcd_and_shows_earlier_warnings() {
     let mut model = waiting_at(&[StepKind::Drain, StepKind::Recheck, StepKind::Reboot]);
     finish_step(&mut model, 0, Outcome::Warned("1 pod was skipped".into()));
     finish_step(&mut model, 1, Outcome::Done("14 checks passed".into()));
-    for expected in ["1 pod was skipped", "With cp-1 down: 2 of 3 members up", "cp-1 DOWN, cp-2 up, cp-3 up"]
-    {
+    for expected in ["1 pod was skipped", "While cp-1 is down, 2 of 3 members are up"] {
         assert!(text(&model).contains(expected), "{expected}: {}", text(&model));
     }
 
@@ -136,7 +135,7 @@ fn reboot_dialog_follows_etcd_and_shows_earlier_warnings() {
     etcd.members[2].health = MemberHealth::Silent(Failure::new(FailureKind::Timeout, "timed out"));
     update(&mut model, Msg::Etcd(Generation(1), etcd));
     tick(&mut model);
-    assert!(text(&model).contains("cp-3 UNHEALTHY\nQUORUM IS LOST"), "{}", text(&model));
+    assert!(text(&model).contains("QUORUM IS LOST\ncp-3 is unhealthy"), "{}", text(&model));
 
     model.known.cluster.etcd = None;
     tick(&mut model);
