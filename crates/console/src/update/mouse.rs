@@ -22,6 +22,14 @@ pub(super) fn handle_gesture(model: &mut Model, gesture: Gesture, target: MouseT
     if !is_large_enough(model.size) {
         return Vec::new();
     }
+    // The keys after a gesture in another pane are meant for that pane.
+    if let MouseTarget::Pane(pane) | MouseTarget::Row(pane, _) = target
+        && pane != crate::model::Pane::Run
+        && model.step_prompt().is_some()
+    {
+        model.dialogs.clear();
+    }
+
     match gesture {
         Gesture::Click => handle_click(model, target),
         Gesture::WheelUp => handle_wheel(model, target, -WHEEL_LINES),

@@ -18,11 +18,20 @@ pub(crate) enum Action {
 
 impl StepDialog {
     pub(crate) fn on_key(&mut self, key: Key, now: Stamp, preset: Preset) -> Reply<Action> {
+        // The user may believe that a list has the focus, and be about to press one of its keys.
+        let command =
+            command_for_key(preset, Pane::Run, key).or_else(|| command_for_key(preset, Pane::Nodes, key));
+        if let Some(movement @ (Command::Up | Command::Down)) = command
+            && self.command == Command::Confirm
+            && !self.prompt.is_expanded
+        {
+            return Reply::Act(Action::Leave(movement));
+        }
         if scroll_text(&mut self.scroll, key, !key.ctrl) || key.ctrl {
+            self.prompt.shown = now;
             return Reply::Stay;
         }
 
-        let command = command_for_key(preset, Pane::Run, key);
         let is_own_key = key.code == Code::Char(self.key());
         let is_usual_key = matches!(key.code, Code::Char('y' | 'Y')) || command == Some(Command::Confirm);
         if self.is_withdrawn && (is_own_key || is_usual_key) {
@@ -38,11 +47,11 @@ impl StepDialog {
             self.notice = Some(format!("Press {} to {}, or Esc to cancel", self.key(), self.verb));
         } else if key.code == Code::Tab {
             self.prompt.is_expanded ^= true;
+            self.prompt.shown = now;
         } else if matches!(key.code, Code::Esc | Code::Enter | Code::Char('n' | 'q')) {
             return Reply::Close;
         } else if let Some(command) = command
-            && self.command == Command::Confirm
-            && leaves_dialog(command)
+            && (looks_elsewhere(command) || self.command == Command::Confirm && decides_otherwise(command))
         {
             return Reply::Act(Action::Leave(command));
         } else if matches!(key.code, Code::Char(_)) {
@@ -58,15 +67,27 @@ pub(crate) fn act(model: &mut Model, action: Action) -> Vec<Effect> {
         Action::Submit => submit(model),
         Action::Leave(command) => {
             model.dialogs.pop();
+            if command == Command::Filter && model.focus == Pane::Run {
+                model.focus = Pane::Nodes;
+            }
+            // The question returns once the page is closed.
+            if matches!(command, Command::Help | Command::Problem) {
+                model.prompted = None;
+            }
             crate::update::keys::execute(model, command, None)
         }
     }
 }
 
-/// Returns whether `command` closes the dialog for the next step and then takes effect.
-fn leaves_dialog(command: Command) -> bool {
-    command.is_run_command()
-        || matches!(command, Command::Block | Command::Palette | Command::Help | Command::Focus(_))
+/// The keys after such a command are meant for another pane or a text field, so they must not reach the prompt.
+fn looks_elsewhere(command: Command) -> bool {
+    use Command as C;
+
+    matches!(command, C::Focus(_) | C::PriorPane | C::Filter | C::Palette | C::Help | C::Problem)
+}
+
+fn decides_otherwise(command: Command) -> bool {
+    command.is_run_command() || command == Command::Block
 }
 
 /// Sends the command that the user confirmed, provided that the run is still at the step the dialog was

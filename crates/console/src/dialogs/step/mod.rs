@@ -1,4 +1,4 @@
-//! The dialog that confirms a command for an active run, such as its next action.
+//! The dialog that confirms a command for an active run, such as its next action. The run pane draws it.
 //!
 //! A dialog that opens without a key press must not be confirmed by a key that was meant for something else.
 //! It therefore opens only while the run pane has the focus, and needs a pause in typing that is longer than
@@ -118,12 +118,12 @@ fn open_once_per_step(model: &mut Model) {
         let mut dialog = content::build(model, run, Command::Confirm);
         dialog.prompt.delay = Some(AUTOMATIC_ARMING_DELAY);
         model.dialogs.push(Dialog::Step(Box::new(dialog)));
-        // The result of the previous step would cover a tall dialog.
-        model.flash = None;
     }
 
-    // A dialog that the user opened counts too.
-    if matches!(model.dialog(), Some(Dialog::Step(_))) {
+    // A dialog that the user opened counts too. After a look at another pane, the question is asked again.
+    if model.step_prompt().is_some() {
         model.prompted = waiting;
+    } else if model.focus != Pane::Run {
+        model.prompted = None;
     }
 }

@@ -141,3 +141,32 @@ fn reboot_dialog_follows_etcd_and_shows_earlier_warnings() {
     tick(&mut model);
     assert!(text(&model).contains("Unknown: there is no current status"), "{}", text(&model));
 }
+
+#[test]
+fn keys_for_another_pane_or_a_filter_never_confirm() {
+    // Each key comes after the arming delay, as from a slow typist.
+    for keys in ["/yR", "1yR", "1R", "jR", "ky", "4y", "X1y", "X/y", "A2y", ":yR"] {
+        for kind in [StepKind::Drain, StepKind::Reboot] {
+            let mut model = waiting_at(&[kind]);
+            let effects: Vec<Effect> = keys.chars().flat_map(|key| after(&mut model, 2_000, key)).collect();
+            assert!(
+                !effects.iter().any(|effect| matches!(effect, Effect::Command { .. })),
+                "{keys} at {kind:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn click_on_another_pane_withdraws_the_question_until_the_user_returns() {
+    use crate::input::mouse::{Gesture, MouseTarget};
+
+    let mut model = waiting_at(&[StepKind::Reboot]);
+    let now = model.now;
+    update(&mut model, Msg::Mouse(Gesture::Click, MouseTarget::Row(Pane::Nodes, 1), now));
+    tick(&mut model);
+    assert!(model.step_prompt().is_none());
+
+    after(&mut model, 1_000, '5');
+    assert_eq!(after(&mut model, 1_000, 'R'), confirmation(0));
+}
