@@ -138,3 +138,9 @@ fn success_message(model: &Model, run: &RunView, result: &RunResult) -> String {
         && model.evicted_pods.get(&run.op).is_some_and(|pods| !pods.has_other_failures);
     if runs_elsewhere { format!("{text}; pods rescheduled") } else { text }
 }
+
+/// Returns the node of the open run, if that has ended and the node is still cordoned.
+pub fn left_cordoned(model: &Model) -> Option<&NodeName> {
+    let node = model.open_run().filter(|run| run.state.is_terminal())?.single_node()?;
+    model.known.cluster.nodes.get(node)?.cordoned.then_some(node)
+}

@@ -53,6 +53,12 @@ pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
     match command_for_key(model.setup.preset, model.focus, key) {
         // A `y` that is still held after a confirmation must not open a page.
         Some(Command::Yaml) if key.repeat => Vec::new(),
+        Some(command @ Command::Run(Kind::Uncordon)) if model.focus == Pane::Run => {
+            match crate::status::outcome::left_cordoned(model).cloned() {
+                Some(node) => execute(model, command, Some(node)),
+                None => handle_other_pane_key(model, key),
+            }
+        }
         Some(command) => execute(model, command, None),
         None => handle_other_pane_key(model, key),
     }

@@ -114,6 +114,13 @@ const COMMON: &[Binding] = &[
         "uncordon",
         "uncordon the selected or marked nodes",
     ),
+    bind(
+        &[Key::char('U')],
+        C::Run(Kind::Uncordon),
+        KeyScope::In(&[Pane::Run]),
+        "uncordon",
+        "uncordon the node that the finished run has left cordoned",
+    ),
     bind(&[Key::char('D')], C::Run(Kind::Drain), NODES, "drain", "drain the selected or marked nodes"),
     bind(
         &[Key::char('D')],

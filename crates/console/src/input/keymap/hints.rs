@@ -64,9 +64,16 @@ pub fn hints_beside_prompt() -> [Hint; 7] {
     })
 }
 
-/// The hosts of the demo have no shell.
 fn is_offered(model: &Model, binding: &Binding) -> bool {
-    binding.scope.applies_to(model.focus) && (binding.command != Command::Shell || model.setup.demo.is_none())
+    match binding.command {
+        _ if !binding.scope.applies_to(model.focus) => false,
+        // The hosts of the demo have no shell.
+        Command::Shell => model.setup.demo.is_none(),
+        Command::Run(Kind::Uncordon) if model.focus == Pane::Run => {
+            crate::status::outcome::left_cordoned(model).is_some()
+        }
+        _ => true,
+    }
 }
 
 /// Returns the keys that apply now with their short labels, for the first screen of the help.
