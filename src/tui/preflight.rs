@@ -1,9 +1,9 @@
 //! Runs the engine's preflight for the confirmation dialog.
 
-use crate::console::dialogs::confirm::preflight::{HostNotes, PreflightResult};
+use crate::console::dialogs::confirm::preflight::{CheckReport, HostNotes, PreflightResult};
 use crate::domain::{ClusterState, GateId, Policy, Request, Verdict};
 use crate::engine::gate::failed_gates;
-use crate::engine::{Backends, Caller, prepare};
+use crate::engine::{Backends, Caller, Prepared, prepare};
 
 const STOPS_BEFORE_CHANGE: &str = "The run stops before any change. You can then override this with a reason";
 
@@ -13,11 +13,35 @@ pub(super) async fn run(
     policy: Policy,
     request: Request,
     cluster: ClusterState,
-) -> PreflightResult {
-    let prepared = match prepare(&backends, &policy, &request, &Caller::Console(Box::new(cluster))).await {
-        Ok(prepared) => prepared,
-        Err(report) => return PreflightResult::Unknown(report),
-    };
+) -> (CheckReport, PreflightResult) {
+    match prepare(&backends, &policy, &request, &Caller::Console(Box::new(cluster))).await {
+        Ok(prepared) => (report(&prepared), judge(prepared, &request)),
+        Err(failure) => (CheckReport::default(), PreflightResult::Unknown(failure)),
+    }
+}
+
+fn report(prepared: &Prepared) -> CheckReport {
+    let boots = || prepared.next_boots.0.values().flatten();
+    let steps = prepared.plan.steps.iter().filter(|step| step.not_applicable.is_none());
+
+    let mut not_checked: Vec<String> =
+        prepared.unchecked.iter().map(|id| format!("{id}: {}", id.description())).collect();
+    not_checked.extend(boots().flat_map(|boot| &boot.unchecked).map(|what| format!("next boot: {what}")));
+    for step in steps {
+        not_checked.extend(step.unchecked.iter().map(|what| format!("{}: {what}", step.kind.label())));
+    }
+
+    CheckReport {
+        gates: prepared.checks.clone(),
+        not_checked,
+        boot_warnings: prepared.next_boots.warnings(),
+        boot_notes: prepared.next_boots.notes(),
+        is_boot_partial: boots().any(|boot| boot.lacks_root || boot.checked.is_empty()),
+        changed: boots().flat_map(|boot| boot.changed.clone()).collect(),
+    }
+}
+
+fn judge(prepared: Prepared, request: &Request) -> PreflightResult {
     // The user can start the run to override a check, or to deal with pods in its forecast step.
     let failing = failed_gates(&prepared.checks);
 

@@ -362,7 +362,9 @@ impl Executor {
         let tx = self.tx.clone();
         let generation = self.generation;
         self.preflight = Some(AbortOnDropHandle::new(tokio::spawn(async move {
-            let _ = tx.send(Msg::Prepared(generation, request, work.await)).await;
+            let (report, result) = work.await;
+            let _ = tx.send(Msg::Checked(generation, request.clone(), Box::new(report))).await;
+            let _ = tx.send(Msg::Prepared(generation, request, result)).await;
         })));
         None
     }

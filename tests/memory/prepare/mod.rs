@@ -234,7 +234,7 @@ fn dialog_shows_the_preflight_result() {
         async |desk, _| {
             desk.wait_for("can lose 1").await;
             desk.type_line(":reboot cp-2").await;
-            let screen = desk.wait_for("Running preflight checks").await;
+            let screen = desk.wait_for("Drain: checking").await;
             assert!(!screen.contains("will finish"), "{screen}");
             let screen = desk.wait_for("Preflight failed: could not verify sudo permission").await;
             assert!(!screen.contains("will finish"), "{screen}");

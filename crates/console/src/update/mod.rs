@@ -107,7 +107,7 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
         Msg::Diagnosed(generation, budget, result) => {
             when_current(model, generation, |model| remedies::handle_diagnosis(model, budget, *result))
         }
-        msg @ (Msg::Prepared(..) | Msg::Rehearsed(..)) => record_dialog_result(model, msg),
+        msg @ (Msg::Checked(..) | Msg::Prepared(..) | Msg::Rehearsed(..)) => record_dialog_result(model, msg),
         Msg::History(history) => {
             model.known.history = history;
             Vec::new()
@@ -144,6 +144,9 @@ fn handle_observation(model: &mut Model, observation: Observation) -> Vec<Effect
 /// Stores the result of a preflight or rehearsal, unless the dialog has requested another one since.
 fn record_dialog_result(model: &mut Model, msg: Msg) -> Vec<Effect> {
     match msg {
+        Msg::Checked(generation, request, report) if generation == model.known.generation => {
+            crate::dialogs::confirm::preflight::record_report(model, &request, *report);
+        }
         Msg::Prepared(generation, request, result) if generation == model.known.generation => {
             crate::dialogs::confirm::preflight::record(model, &request, result);
         }

@@ -1,6 +1,6 @@
 //! The messages that the console core receives and the effects that it returns, as plain data.
 
-use crate::dialogs::confirm::preflight::PreflightResult;
+use crate::dialogs::confirm::preflight::{CheckReport, PreflightResult};
 use crate::dialogs::container_log::LogUpdate;
 use crate::input::keymap::Key;
 use crate::input::mouse::{Gesture, MouseTarget};
@@ -166,6 +166,8 @@ pub enum Msg {
         Generation,
         #[serde(skip)] pitstop_domain::Shared<pitstop_domain::cluster::inspection::Inspection>,
     ),
+    /// What the preflight of a request has read.
+    Checked(Generation, Box<Request>, Box<CheckReport>),
     /// The preflight of a request has finished.
     Prepared(Generation, Box<Request>, PreflightResult),
     /// The result of polling the metrics API.

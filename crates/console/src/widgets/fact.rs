@@ -16,6 +16,9 @@ pub enum FactTone {
 /// The label of a dialog's verdict, which is shown first on its own line.
 pub const VERDICT: &str = "verdict";
 
+/// The label of one of several verdicts. Its tone is also shown as a glyph, and further lines explain it.
+pub const ANSWER: &str = "answer";
+
 /// A labeled line in a dialog or page. An empty label continues the previous one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fact {
@@ -28,6 +31,11 @@ impl Fact {
     /// Creates a fact with the plain tone.
     pub fn plain(label: &str, text: impl Into<String>) -> Self {
         Self::with_tone(FactTone::Plain, label, text)
+    }
+
+    /// Returns whether the fact is shown above the others, without its label.
+    pub fn is_headline(&self) -> bool {
+        self.label == VERDICT || self.label == ANSWER
     }
 
     /// Creates a fact with the given tone.

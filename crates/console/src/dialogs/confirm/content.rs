@@ -359,7 +359,7 @@ fn reboot_facts(model: &Model, request: &Request, tally: &DrainSummary, facts: &
             format!("Runs WITHOUT the maintenance lock ({reason}); concurrent maintenance is possible");
         facts.push(Fact::with_tone(FactTone::Bad, "no lock", text));
     }
-    facts.extend(request.nodes.iter().flat_map(|node| etcd_facts(model, node)));
+    facts.extend(request.nodes.iter().filter_map(|node| control_plane_down_fact(model, node)));
     facts.extend(tally.obstacle_facts());
 }
 

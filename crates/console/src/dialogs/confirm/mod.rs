@@ -6,6 +6,7 @@ pub mod forecast;
 pub mod host;
 pub mod keys;
 pub mod preflight;
+mod reboot;
 pub mod rehearsal;
 mod replace;
 pub mod resolve;

@@ -6,7 +6,7 @@ use crate::model::Model;
 use crate::update::msg::Effect;
 use crate::widgets::fact::{Fact, FactTone, HINT, VERDICT, labeled_list};
 use pitstop_domain::base::text::{abbreviate, pluralize};
-use pitstop_domain::{Failure, Request, Stamp};
+use pitstop_domain::{Failure, Gate, Request, Stamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -65,6 +65,20 @@ impl HostNotes {
     }
 }
 
+/// What a preflight has read, whatever its result.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckReport {
+    pub gates: Vec<Gate>,
+    pub not_checked: Vec<String>,
+    pub boot_warnings: Vec<String>,
+    /// The scope of the next-boot check, and one line of what has changed since the boot.
+    pub boot_notes: Vec<String>,
+    /// Whether the SSH user's permissions have limited that check.
+    pub is_boot_partial: bool,
+    /// All that has changed since the boot.
+    pub changed: Vec<String>,
+}
+
 /// The preflight of the request in the open confirmation dialog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Preflight {
@@ -73,6 +87,8 @@ pub struct Preflight {
     pub result: Option<PreflightResult>,
     /// When the latest result arrived; `None` while a preflight is in progress.
     pub finished: Option<Stamp>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub report: Option<CheckReport>,
 }
 
 impl Preflight {
@@ -87,10 +103,12 @@ impl Preflight {
 
 /// Returns whether the dialog must not offer to start its run.
 pub fn blocks(model: &Model, confirm: &ConfirmDialog) -> bool {
-    model
-        .preflight
-        .as_ref()
-        .is_some_and(|preflight| preflight.request == confirm.request && preflight.is_blocked())
+    of(model, confirm).is_some_and(Preflight::is_blocked)
+}
+
+/// Returns the preflight of the dialog's current request.
+pub(super) fn of<'m>(model: &'m Model, confirm: &ConfirmDialog) -> Option<&'m Preflight> {
+    model.preflight.as_ref().filter(|preflight| preflight.request == confirm.request)
 }
 
 /// Returns whether the dialog starts a new run other than a remedy, which has its own diagnosis.
@@ -115,8 +133,8 @@ pub fn refresh(model: &mut Model) -> Option<Effect> {
         return None;
     }
 
-    let result = previous.and_then(|preflight| preflight.result);
-    model.preflight = Some(Preflight { request: request.clone(), result, finished: None });
+    let (result, report) = previous.map(|it| (it.result, it.report)).unwrap_or_default();
+    model.preflight = Some(Preflight { request: request.clone(), result, report, finished: None });
     Some(Effect::Prepare(Box::new(request)))
 }
 
@@ -125,6 +143,13 @@ pub fn record(model: &mut Model, request: &Request, result: PreflightResult) {
     if let Some(preflight) = model.preflight.as_mut().filter(|preflight| preflight.request == *request) {
         preflight.result = Some(result);
         preflight.finished = Some(model.now);
+    }
+}
+
+/// Like [`record`], for the report that precedes each result.
+pub fn record_report(model: &mut Model, request: &Request, report: CheckReport) {
+    if let Some(preflight) = model.preflight.as_mut().filter(|preflight| preflight.request == *request) {
+        preflight.report = Some(report);
     }
 }
 
@@ -147,7 +172,11 @@ pub fn annotate(model: &Model, confirm: &ConfirmDialog, suspected: Option<String
         return;
     }
 
-    let preflight = model.preflight.as_ref().filter(|preflight| preflight.request == confirm.request);
+    if let Some(answers) = super::reboot::Answers::new(model, confirm) {
+        return answers.annotate(suspected, facts);
+    }
+
+    let preflight = of(model, confirm);
     let (tone, text, hint) = match (preflight.and_then(|preflight| preflight.result.as_ref()), suspected) {
         (Some(PreflightResult::Passed { checks, warnings, block, intercepted, hosts }), _) => {
             correct_by_webhooks(intercepted, facts);

@@ -1,6 +1,6 @@
 //! Arranges the facts of a confirmation so that its verdict, target and obstacles need no scrolling.
 
-use crate::widgets::fact::{COMMAND, CONTEXT, Fact, FactTone, HINT, IMPACT, TARGET, VERDICT};
+use crate::widgets::fact::{COMMAND, CONTEXT, Fact, FactTone, HINT, IMPACT, TARGET};
 use crate::widgets::fact_list;
 use crate::widgets::style::FrameStyle;
 use ratatui::text::Line;
@@ -50,7 +50,7 @@ pub(crate) fn render<'a>(
             break;
         }
         let fact = &mut facts[index];
-        if fact.tone == FactTone::Attention && fact.label != VERDICT {
+        if fact.tone == FactTone::Attention && !fact.is_headline() {
             fact.text = style.names.fit_sentence(&fact.text, text_width);
         }
     }
@@ -62,7 +62,7 @@ fn is_identity(fact: &Fact) -> bool {
 }
 
 fn is_essential(fact: &Fact) -> bool {
-    is_identity(fact) || fact.label == VERDICT || matches!(fact.tone, FactTone::Bad | FactTone::Attention)
+    is_identity(fact) || fact.is_headline() || matches!(fact.tone, FactTone::Bad | FactTone::Attention)
 }
 
 fn reading_order(group: &[Fact]) -> u8 {
@@ -78,7 +78,7 @@ fn reading_order(group: &[Fact]) -> u8 {
 /// Sorts the labeled facts, each with the unlabeled lines that continue it.
 fn sorted<K: Ord>(facts: &[Fact], key: impl Fn(&[Fact]) -> K) -> Vec<Fact> {
     let (verdicts, facts): (Vec<Fact>, Vec<Fact>) =
-        facts.iter().cloned().partition(|fact| fact.label == VERDICT);
+        facts.iter().cloned().partition(|fact| fact.is_headline());
     let mut groups: Vec<&[Fact]> = facts.chunk_by(|_, next| next.label.is_empty()).collect();
     groups.sort_by_key(|group| key(group));
     [verdicts, groups.concat()].concat()
