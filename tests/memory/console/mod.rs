@@ -312,6 +312,7 @@ fn dialog_plan_and_run_use_the_context_of_their_cluster() {
             driver.wait_for("cp-1").await;
             driver.type_line(":reboot cp-1").await;
             driver.press(KeyCode::Tab, KeyModifiers::NONE).await;
+            driver.press(KeyCode::Tab, KeyModifiers::NONE).await;
             driver.wait_for("pitstop --context green reboot cp-1").await;
             driver.wait_for_dialog("Enter start").await;
             driver.type_line("cp-1").await;

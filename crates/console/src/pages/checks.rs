@@ -36,6 +36,29 @@ pub(super) fn cluster(out: &mut Rows, model: &Model, gates: &[Gate], at: Stamp, 
     }
 }
 
+/// Writes what the preflight of the open dialog has not checked, and then each check with what it read.
+pub(super) fn preflight(out: &mut Rows, model: &Model) {
+    let Some(report) = model.preflight.as_ref().and_then(|preflight| preflight.report.as_ref()) else {
+        return out.line(Tone::Muted, "Running checks…");
+    };
+    if report.gates.is_empty() {
+        return out.line(Tone::Warn, "No check could run. Press Esc for the reason");
+    }
+
+    let list = |out: &mut Rows, title: &str, glyph: &str, lines: &[String]| {
+        if !lines.is_empty() {
+            out.gap();
+            out.line(Tone::Muted, title);
+        }
+        for line in lines {
+            out.hanging(vec![(Tone::Unknown, format!("{glyph} "))], Tone::Text, line);
+        }
+    };
+    list(out, "Not checked", model.glyphs().unknown, &report.not_checked);
+    checklist(out, model, &report.gates, &[], model.now);
+    list(out, "Changed since the boot", model.glyphs().dot, &report.changed);
+}
+
 /// Returns a verdict's position in the list, its label, its tone and its glyph.
 fn appearance(model: &Model, verdict: &Verdict) -> (u8, &'static str, Tone, &'static str) {
     let glyphs = model.glyphs();

@@ -126,6 +126,10 @@ pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
 
     match (key.code, &subject) {
         _ if key.repeat => {}
+        (Code::Tab, Subject::Preflight) => {
+            close(model);
+            return crate::dialogs::handle_key(model, Key::new(Code::Down));
+        }
         (Code::Enter, Subject::Runs) => open_report(model),
         (Code::Esc | Code::Enter | Code::Char('q'), _) => close(model),
         (Code::Char('c' | 'y'), _) => return copy(model, &subject),

@@ -48,6 +48,7 @@ pub fn title(subject: &Subject) -> String {
         Subject::Budget(key) => format!("PDB {key}"),
         Subject::Remedy(key, remedy) => format!("{key}: {remedy}"),
         Subject::Unfinished => "Unfinished runs".to_owned(),
+        Subject::Preflight => "Checks before the reboot".to_owned(),
         Subject::Problems => "Problems, causes first".to_owned(),
         Subject::Startup(node) => format!("Components of {node}"),
         Subject::HostLog(node, log) => format!("Log of {} on {node}, read from the host", log.name()),
@@ -75,6 +76,7 @@ pub fn facts(model: &Model, subject: &Subject) -> Vec<Fact> {
         Subject::Unfinished => Some(unfinished_run_facts(model)),
         Subject::Lock => Some(lock::facts(model)),
         Subject::Problems
+        | Subject::Preflight
         | Subject::Startup(_)
         | Subject::HostLog(..)
         | Subject::Runs
@@ -204,6 +206,10 @@ pub(crate) fn open(model: &mut Model, subject: Subject) {
 fn close(model: &mut Model) {
     model.page.search = Search::default();
     model.dialogs.pop();
+    // A second press of the key that closed the page must not confirm the dialog below it.
+    if let Some(prompt) = model.dialogs.last_mut().and_then(Dialog::prompt_mut) {
+        prompt.shown = model.now;
+    }
 }
 
 /// Opens the YAML of `object` if `command` is `Command::Yaml`, and its description otherwise.

@@ -47,6 +47,7 @@ pub fn rows<'m>(model: &'m Model, subject: &Subject, width: usize) -> Cow<'m, [C
         (Subject::Checks { hosts }, Some(Ok(Content::Checks(gates, at)))) => {
             checks::cluster(&mut out, model, gates, *at, *hosts);
         }
+        (Subject::Preflight, _) => checks::preflight(&mut out, model),
         (Subject::Problems, _) => super::problems::list(&mut out, model),
         (Subject::Startup(node), _) => super::problems::startup(&mut out, model, node),
         (Subject::HostLog(node, _), Some(Ok(Content::Text(text)))) => {

@@ -103,6 +103,8 @@ pub enum Subject {
     Source(Source),
     Yaml(ObjectRef),
     Report(RunId),
+    /// The checks behind the confirmation dialog below the page.
+    Preflight,
     Problems,
     /// The components that a node needs, and their states.
     Startup(NodeName),

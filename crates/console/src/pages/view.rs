@@ -135,6 +135,7 @@ fn hint_line<'a>(style: &FrameStyle, search: &Search, subject: &Subject) -> Line
         Subject::Yaml(_) => "d describe, j/k scroll, / search, r reload, c copy, Esc close",
         Subject::Runs => "Enter report, / filter, r reload, c copy ID, Esc close",
         Subject::Report(_) => "e copy summary, c copy all, j/k scroll, / search, r reload, Esc close",
+        Subject::Preflight => "j/k scroll, Space next page, Tab options, / search, c copy, Esc back",
         Subject::Problems => "v log, x shell, S snapshot, j/k scroll, c copy, Esc close",
         Subject::Startup(_) => "v log, x shell, d describe, r reload, c copy, Esc close",
         Subject::HostLog(..) => "G end, / search, r reload, x shell, c copy, Esc close",

@@ -12,6 +12,7 @@ use pitstop_domain::{ConfirmLevel, Request, Stamp};
 
 pub(crate) enum Action {
     Submit,
+    ListChecks,
     Toggle(Vec<Toggle>),
     /// Declines the offer to resume, in favor of this request.
     StartAnew(Box<Request>),
@@ -47,6 +48,9 @@ impl ConfirmDialog {
             Code::Char(' ') => return Reply::Act(Action::Toggle(self.options_to_toggle())),
             Code::Char(letter) if !key.ctrl && self.is_shortcut(letter) => {
                 return self.on_shortcut(letter, key, now);
+            }
+            Code::Tab if self.at.is_none() && super::reboot::node_of(self).is_some() => {
+                return Reply::Act(Action::ListChecks);
             }
             Code::Tab if self.choices.is_empty() => self.prompt.is_expanded ^= true,
             Code::Tab | Code::Down => self.select_next_option(),
@@ -163,6 +167,7 @@ impl ConfirmDialog {
 pub(crate) fn act(model: &mut Model, action: Action) -> Vec<Effect> {
     match action {
         Action::Submit => return submit::submit(model),
+        Action::ListChecks => crate::pages::open(model, crate::Subject::Preflight),
         Action::StartAnew(request) => {
             model.dialogs.pop();
             super::show(model, super::content::build(model, *request));

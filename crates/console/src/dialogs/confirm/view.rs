@@ -10,7 +10,7 @@ use crate::dialogs::prompt::view::{
 };
 use crate::input::mouse::MouseTarget;
 use crate::model::Model;
-use crate::panes::layout::rows;
+use crate::panes::layout::{inset, rows, split_bottom};
 use crate::status::alarm::{is_unreachable, with_observations};
 use crate::widgets::cell::Tone;
 use crate::widgets::fact::FactTone::Bad;
@@ -127,6 +127,10 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, con
     }
     .draw(style, model, buf, area);
 
+    if super::reboot::node_of(confirm).is_some() && !confirm.is_expanded() {
+        let edge = split_bottom(inset(frame, 2), 1).1;
+        style.draw_line_right(buf, edge, style.line(Tone::Muted, " Tab checks and options "));
+    }
     if is_irreversible(model, confirm) {
         mark_dangerous(style, buf, frame);
     }
