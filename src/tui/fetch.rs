@@ -44,6 +44,9 @@ pub(super) async fn load(
         FetchRequest::HostLog(node, log) => {
             return Ok(Content::Text(read_host_log(&backends, nodes.get(&node), &log).await?.join("\n")));
         }
+        FetchRequest::Evidence(targets) => {
+            return Ok(Content::Evidence(Box::pin(super::evidence::read(&backends, &targets, &nodes)).await));
+        }
         FetchRequest::History => tokio::task::spawn_blocking(move || {
             Ok(Content::History(super::history::load(&settings.state_dir, &settings.context)))
         }),

@@ -10,6 +10,7 @@ mod checks;
 mod child;
 mod connection;
 pub mod control;
+mod evidence;
 mod executor;
 mod fetch;
 mod history;

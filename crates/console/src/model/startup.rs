@@ -77,6 +77,9 @@ fn suspects(model: &Model) -> Vec<NodeName> {
         Dialog::Page(Page { subject: Subject::Startup(node) | Subject::HostLog(node, _), .. }) => {
             Some(node.clone())
         }
+        Dialog::Page(Page { subject: Subject::Evidence(open), .. }) if open.targets.pod.is_none() => {
+            open.targets.node.clone()
+        }
         _ => None,
     });
     let awaited =

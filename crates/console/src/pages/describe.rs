@@ -6,7 +6,7 @@ use super::state::Subject;
 use crate::model::Model;
 use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
-use pitstop_domain::cluster::detail::{Condition, ObjectEvent};
+use pitstop_domain::cluster::detail::{Condition, ObjectDetail, ObjectEvent};
 
 /// Returns the object's conditions and Events, or a line that explains why they are missing.
 pub(super) fn status_facts(model: &Model, subject: &Subject) -> Vec<Fact> {
@@ -21,7 +21,10 @@ pub(super) fn status_facts(model: &Model, subject: &Subject) -> Vec<Fact> {
         }
         _ => return vec![Fact::with_tone(FactTone::Dim, "conditions", "loading")],
     };
+    conditions_and_events(model, detail)
+}
 
+pub(super) fn conditions_and_events(model: &Model, detail: &ObjectDetail) -> Vec<Fact> {
     let width = detail.conditions.iter().map(|condition| condition.kind.len()).max().unwrap_or(0);
     let mut conditions = Vec::new();
     for condition @ Condition { kind, status, reason, message, since } in &detail.conditions {

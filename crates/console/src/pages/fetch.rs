@@ -21,6 +21,7 @@ pub enum FetchRequest {
     Yaml(ObjectRef),
     Report(RunId),
     HostLog(pitstop_domain::NodeName, pitstop_domain::health::startup::HostLog),
+    Evidence(Box<crate::status::targets::Targets>),
     History,
     /// Evaluates the checks of `pitstop check`. With `hosts`, also logs in to every host.
     Checks {
@@ -40,12 +41,13 @@ pub enum Content {
         document: Document,
         markdown: String,
     },
+    Evidence(super::evidence::Evidence),
     History(RunHistory),
     /// The evaluated checks, and the API server's time when they were evaluated.
     Checks(Vec<Gate>, Stamp),
 }
 
-/// How often an open description is fetched again. Other content is refreshed with `r`.
+/// How often an open description or evidence is fetched again. Other content is refreshed with `r`.
 const DESCRIBE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Requests the content of the topmost page if it is missing or outdated. Forgets it once all pages are
@@ -71,7 +73,9 @@ pub(crate) fn fetch_if_due(model: &mut Model) -> Option<Effect> {
         Some(fetch) if fetch.request == request && fetch.generation == generation => {
             let is_old =
                 fetch.result.as_ref().is_some_and(|(_, at)| model.now.since(*at) >= DESCRIBE_INTERVAL);
-            let is_due = is_old && matches!(request, FetchRequest::Describe(_))
+            let is_due = is_old
+                && !has_unreadable_host_log(fetch)
+                && matches!(request, FetchRequest::Describe(_) | FetchRequest::Evidence(_))
                 || fetch.ready_changed != ready_changed;
             if fetch.is_pending || !is_due {
                 return None;
@@ -91,6 +95,16 @@ pub(crate) fn fetch_if_due(model: &mut Model) -> Option<Effect> {
         }
     }
     Some(Effect::Fetch(request))
+}
+
+/// Hosts log refused commands, and some ban the client, so only the user repeats such a request.
+fn has_unreadable_host_log(fetch: &Fetch) -> bool {
+    let (FetchRequest::Evidence(targets), Some((Ok(Content::Evidence(evidence)), _))) =
+        (&fetch.request, &fetch.result)
+    else {
+        return false;
+    };
+    targets.host_log.is_some() && evidence.log.as_ref().is_some_and(|log| log.lines.is_err())
 }
 
 /// Stores the content of a page, unless another one has been opened since.

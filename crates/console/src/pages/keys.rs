@@ -148,6 +148,9 @@ pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
 }
 
 fn scroll(model: &mut Model, subject: &Subject, delta: isize, height: usize) {
+    if *subject == Subject::Problems {
+        return crate::update::problems::select(model, |index| index.saturating_add_signed(delta));
+    }
     if *subject == Subject::Runs {
         let selected = history::visible(model).1;
         return select_run(model, selected.saturating_add_signed(delta));
@@ -171,8 +174,16 @@ fn open_report(model: &mut Model) {
     }
 }
 
-/// Selects the clicked run in the run history, and opens its report on a double click.
+/// Selects the clicked problem or run, and opens it on a double click.
 pub(crate) fn handle_click(model: &mut Model, index: usize, is_double: bool) {
+    if let Some(Dialog::Page(Page { subject: Subject::Problems, .. })) = model.dialog() {
+        crate::update::problems::select(model, |_| index);
+        if is_double {
+            crate::update::problems::open_selected(model);
+        }
+        return;
+    }
+
     select_run(model, index);
     if is_double {
         open_report(model);

@@ -5,6 +5,7 @@ mod checks;
 mod describe;
 mod document;
 mod etcd;
+pub mod evidence;
 pub mod fetch;
 pub mod history;
 pub(crate) mod keys;
@@ -13,6 +14,7 @@ mod lost_node;
 mod node;
 mod node_run;
 mod pod;
+mod problem_list;
 mod problems;
 mod rows;
 mod source;
@@ -50,6 +52,7 @@ pub fn title(subject: &Subject) -> String {
         Subject::Unfinished => "Unfinished runs".to_owned(),
         Subject::Preflight => "Checks before the reboot".to_owned(),
         Subject::Problems => "Problems, causes first".to_owned(),
+        Subject::Evidence(_) => "Evidence".to_owned(),
         Subject::Startup(node) => format!("Components of {node}"),
         Subject::HostLog(node, log) => format!("Log of {} on {node}, read from the host", log.name()),
         Subject::Lock => "Maintenance lock".to_owned(),
@@ -76,6 +79,7 @@ pub fn facts(model: &Model, subject: &Subject) -> Vec<Fact> {
         Subject::Unfinished => Some(unfinished_run_facts(model)),
         Subject::Lock => Some(lock::facts(model)),
         Subject::Problems
+        | Subject::Evidence(_)
         | Subject::Preflight
         | Subject::Startup(_)
         | Subject::HostLog(..)

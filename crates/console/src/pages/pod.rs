@@ -98,7 +98,7 @@ fn state_fact(model: &Model, row: &PodRow) -> Fact {
     Fact::with_tone(tone, "state", text)
 }
 
-fn detail_facts(model: &Model, detail: &PodDetail) -> Vec<Fact> {
+pub(super) fn detail_facts(model: &Model, detail: &PodDetail) -> Vec<Fact> {
     let mut facts = Vec::new();
     for (index, item) in detail.containers.iter().enumerate() {
         let label = if index == 0 { "containers" } else { "" };

@@ -1,67 +1,54 @@
-//! The pages of the cluster's problems, of a node's startup chain, and of a log from its host.
+//! Writes one problem, a node's startup chain, and a log from its host.
 
 use super::rows::Rows;
 use crate::model::Model;
 use crate::model::startup::{chain_cell, evidence, explanation, has_ssh};
-use crate::status::phase::source_state;
+use crate::status::problem_list::ListedProblem;
 use crate::widgets::cell::Tone;
-use pitstop_domain::cluster::feed::SourceState;
-use pitstop_domain::health::assessment::{ProblemKind, Urgency};
-use pitstop_domain::{NodeName, Source};
+use pitstop_domain::NodeName;
+use pitstop_domain::health::assessment::{Problem, ProblemKind, Urgency};
 use std::collections::BTreeSet;
-
-const MAX_DETAILS: usize = 3;
 
 fn indented(out: &mut Rows, label: &str, tone: Tone, text: &str) {
     out.hanging(vec![(Tone::Muted, format!("  {label}"))], tone, text);
 }
 
-pub(super) fn list(out: &mut Rows, model: &Model) {
+pub(super) fn headline(out: &mut Rows, model: &Model, problem: &Problem) {
     let glyphs = model.glyphs();
-    let problems = crate::status::alarm::listed(model);
-    if problems.is_empty() {
-        out.line(Tone::Good, &format!("No problems found; {}", crate::status::alarm::not_covered(model)));
-    }
+    let (tone, glyph) = match problem.urgency {
+        Urgency::Critical => (Tone::Bad, glyphs.bad),
+        Urgency::Warning => (Tone::Warn, glyphs.warn),
+        Urgency::Pending => (Tone::Unknown, glyphs.unknown),
+        Urgency::Expected => (Tone::Busy, glyphs.rebooting),
+    };
+    out.hanging(vec![(tone, format!("{glyph} "))], tone, &problem.text);
+}
 
-    let mut explained = BTreeSet::new();
-    for problem in &problems {
-        let (tone, glyph) = match problem.urgency {
-            Urgency::Critical => (Tone::Bad, glyphs.bad),
-            Urgency::Warning => (Tone::Warn, glyphs.warn),
-            Urgency::Pending => (Tone::Unknown, glyphs.unknown),
-            Urgency::Expected => (Tone::Busy, glyphs.rebooting),
-        };
+/// Writes what the hosts show, the next steps, and up to `max_details` errors and symptoms.
+pub(super) fn explain(out: &mut Rows, model: &Model, entry: &ListedProblem, max_details: usize) {
+    let problem = &entry.problem;
+    let is_single = problem.nodes.len() == 1;
 
-        out.gap();
-        out.hanging(vec![(tone, format!("{glyph} "))], tone, &problem.text);
-
-        // Its details already have the error that a chain would show.
-        if problem.kind != ProblemKind::Unobservable && (problem.is_of_nodes() || problem.nodes.len() == 1) {
-            let chains = &model.known.startups.chains;
-            let mut states = BTreeSet::new();
-            for (node, traced) in chains.iter().filter(|(node, _)| problem.nodes.contains(node)) {
-                // Nodes that are in the same state share one chain.
-                if explained.insert(node) && states.insert(traced.focus().map(|link| &link.text)) {
-                    if problem.nodes.len() > 1 {
-                        indented(out, "", Tone::Text, &format!("On {node}:"));
-                    }
-                    chain(out, model, node, problem.nodes.len() == 1 && problem.is_of_nodes());
-                }
+    // The details of a member that cannot be observed already have the error that a chain would show.
+    let chains = model.known.startups.chains.iter().filter(|_| problem.kind != ProblemKind::Unobservable);
+    let mut states = BTreeSet::new();
+    for (node, traced) in chains.filter(|(node, _)| problem.nodes.contains(node)) {
+        // A chain of check marks would seem to contradict a problem of something that is not part of it.
+        let is_relevant = problem.is_of_nodes() || traced.focus().is_some();
+        // Nodes that are in the same state share one chain.
+        if is_relevant && states.insert(traced.focus().map(|link| &link.text)) {
+            if !is_single {
+                indented(out, "", Tone::Text, &format!("On {node}:"));
             }
-        }
-
-        for step in &problem.next_steps {
-            indented(out, "Next: ", Tone::Text, step);
-        }
-        let limit = if problem.kind == ProblemKind::Update { usize::MAX } else { MAX_DETAILS };
-        for detail in problem.details.iter().take(limit) {
-            indented(out, "", Tone::Muted, detail);
+            chain(out, model, node, is_single && problem.is_of_nodes());
         }
     }
 
-    if !problems.is_empty() && source_state(model, Source::Etcd) == SourceState::Absent {
-        out.gap();
-        out.line(Tone::Muted, "etcd is not checked");
+    for step in entry.advice(model) {
+        indented(out, "Next: ", Tone::Text, &step);
+    }
+    for detail in problem.details.iter().take(max_details) {
+        indented(out, "", Tone::Muted, detail);
     }
 }
 
@@ -106,9 +93,12 @@ pub(super) fn host_log(out: &mut Rows, model: &Model, node: &NodeName, text: &st
 
     out.line(
         Tone::Accent,
-        &format!("Last {}, newest first", pitstop_domain::base::text::pluralize(lines.len(), "line")),
+        &format!(
+            "Last {}; G jumps to the newest",
+            pitstop_domain::base::text::pluralize(lines.len(), "line")
+        ),
     );
-    for line in lines.iter().rev() {
+    for line in &lines {
         out.line(Tone::Text, line);
     }
 }

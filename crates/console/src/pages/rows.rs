@@ -48,7 +48,8 @@ pub fn rows<'m>(model: &'m Model, subject: &Subject, width: usize) -> Cow<'m, [C
             checks::cluster(&mut out, model, gates, *at, *hosts);
         }
         (Subject::Preflight, _) => checks::preflight(&mut out, model),
-        (Subject::Problems, _) => super::problems::list(&mut out, model),
+        (Subject::Problems, _) => out = super::problem_list::ProblemRows::new(model, width).rows,
+        (Subject::Evidence(open), content) => super::evidence::write(&mut out, model, open, content),
         (Subject::Startup(node), _) => super::problems::startup(&mut out, model, node),
         (Subject::HostLog(node, _), Some(Ok(Content::Text(text)))) => {
             super::problems::host_log(&mut out, model, node, text);

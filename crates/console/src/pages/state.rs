@@ -1,5 +1,6 @@
 //! The state of the topmost page: its search, its selection and the content that it has loaded.
 
+use super::evidence::OpenProblem;
 use super::fetch::{Content, FetchRequest};
 use crate::widgets::cell::Cell;
 use pitstop_domain::cluster::detail::ObjectRef;
@@ -13,6 +14,9 @@ pub struct PageState {
     pub search: Search,
     /// The run selected in the run history. If `None` or hidden, the first run is selected.
     pub run: Option<RunId>,
+    /// The ID of the selected problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
     /// Not serialized, so that the contents of objects stay out of recordings.
     #[serde(skip)]
     pub fetch: Option<Fetch>,
@@ -73,6 +77,7 @@ impl Subject {
             Self::Yaml(object) => Some(FetchRequest::Yaml(object.clone())),
             Self::Report(run) => Some(FetchRequest::Report(run.clone())),
             Self::HostLog(node, log) => Some(FetchRequest::HostLog(node.clone(), log.clone())),
+            Self::Evidence(open) => Some(FetchRequest::Evidence(Box::new(open.targets.clone()))),
             Self::Runs => Some(FetchRequest::History),
             Self::Checks { hosts } => Some(FetchRequest::Checks { hosts: *hosts }),
             _ => self.object().map(FetchRequest::Describe),
@@ -106,6 +111,7 @@ pub enum Subject {
     /// The checks behind the confirmation dialog below the page.
     Preflight,
     Problems,
+    Evidence(Box<OpenProblem>),
     /// The components that a node needs, and their states.
     Startup(NodeName),
     HostLog(NodeName, pitstop_domain::health::startup::HostLog),

@@ -1,5 +1,6 @@
 //! Draws a page.
 
+use super::problem_list::{self, ProblemRows};
 use super::state::{Page, Subject};
 use super::{Search, history};
 use crate::input::keymap::{Code, Key};
@@ -23,9 +24,21 @@ use std::ops::Range;
 /// Draws a page from the current state of the model.
 pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, dialog: &Page) {
     let subject = &dialog.subject;
-    let rows = pages::rows(model, subject, pages::text_width(subject, area.width));
+    let text_width = pages::text_width(subject, area.width);
+    // Listing the problems assesses the whole cluster, so a frame does it once.
+    let problems = (*subject == Subject::Problems).then(|| ProblemRows::new(model, text_width));
+    let rows = match &problems {
+        Some(list) => list.rows.rows.as_slice().into(),
+        None => pages::rows(model, subject, text_width),
+    };
+
     let width = pages::frame_width(subject, area.width);
-    let needed = if subject.request().is_some() { u16::MAX } else { saturating_u16(rows.len() + 4) };
+    // The list of problems must not move when its selection does.
+    let needed = if subject.request().is_some() || *subject == Subject::Problems {
+        u16::MAX
+    } else {
+        saturating_u16(rows.len() + 4)
+    };
     let height = needed.min(area.height);
     let rect =
         Rect::new(area.x + (area.width - width) / 2, area.y + (area.height - height) / 2, width, height);
@@ -33,11 +46,13 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, dia
     draw_frame(style, buf, rect, &pages::title(subject), Tone::Accent);
     let (inner, edge) = split_bottom(inset(first_row(rect).1, 2), 1);
     let (body, hints) = split_bottom(inner, 1);
-    style.draw_line(buf, hints, hint_line(style, &model.page.search, subject));
+    style.draw_line(buf, hints, hint_line(style, model, subject, problems.as_ref()));
     style.add_click_target(hints, MouseTarget::Key(Key::new(Code::Esc)));
 
     let (visible, total) = if *subject == Subject::Runs && !model.known.history.runs.is_empty() {
         draw_runs(style, model, buf, body)
+    } else if let Some(list) = problems.as_ref().filter(|_| model.page.search.text.is_empty()) {
+        (draw_problems(style, model, buf, body, list), rows.len())
     } else {
         (draw_text(style, buf, body, &rows, dialog.scroll, &model.page.search), rows.len())
     };
@@ -81,6 +96,26 @@ fn draw_text(
     visible
 }
 
+/// Draws the list of problems with its selection in view, and returns the range of the visible rows.
+fn draw_problems(
+    style: &FrameStyle,
+    model: &Model,
+    buf: &mut Buffer,
+    area: Rect,
+    list: &ProblemRows,
+) -> Range<usize> {
+    let visible =
+        draw_text(style, buf, area, &list.rows.rows, list.scroll(area.height.into()), &model.page.search);
+    for (rect, row) in layout::rows(area).zip(visible.clone()) {
+        let Some(index) = list.items.iter().position(|rows| rows.contains(&row)) else { continue };
+        style.add_click_target(rect, MouseTarget::Item(index));
+        if index == list.selected && row == list.items[index].start {
+            style.highlight_row(buf, rect);
+        }
+    }
+    visible
+}
+
 /// Draws the run history. Returns the range of the visible runs and the number of runs.
 fn draw_runs(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) -> (Range<usize>, usize) {
     let (runs, selected) = history::visible(model);
@@ -113,7 +148,13 @@ fn draw_runs(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) ->
 }
 
 /// Returns the search being typed, or the keys of the page.
-fn hint_line<'a>(style: &FrameStyle, search: &Search, subject: &Subject) -> Line<'a> {
+fn hint_line<'a>(
+    style: &FrameStyle,
+    model: &Model,
+    subject: &Subject,
+    problems: Option<&ProblemRows>,
+) -> Line<'a> {
+    let search = &model.page.search;
     let mut spans = Vec::new();
     let is_searching = search.is_typing || !search.text.is_empty();
     if is_searching {
@@ -136,7 +177,15 @@ fn hint_line<'a>(style: &FrameStyle, search: &Search, subject: &Subject) -> Line
         Subject::Runs => "Enter report, / filter, r reload, c copy ID, Esc close",
         Subject::Report(_) => "e copy summary, c copy all, j/k scroll, / search, r reload, Esc close",
         Subject::Preflight => "j/k scroll, Space next page, Tab options, / search, c copy, Esc back",
-        Subject::Problems => "v log, x shell, S snapshot, j/k scroll, c copy, Esc close",
+        Subject::Problems => &match problems.and_then(|list| list.targets.as_ref()) {
+            Some(targets) => {
+                format!("j/k select, Enter evidence, {}Esc close", problem_list::keys(model, targets))
+            }
+            None => "Esc close".to_owned(),
+        },
+        Subject::Evidence(open) => {
+            &format!("j/k scroll, {}c copy, Esc back", problem_list::keys(model, &open.targets))
+        }
         Subject::Startup(_) => "v log, x shell, d describe, r reload, c copy, Esc close",
         Subject::HostLog(..) => "G end, / search, r reload, x shell, c copy, Esc close",
         Subject::Checks { hosts: false } => "r rerun, h check SSH, j/k scroll, / search, c copy, Esc close",
@@ -145,7 +194,10 @@ fn hint_line<'a>(style: &FrameStyle, search: &Search, subject: &Subject) -> Line
     };
 
     for (key, label) in keys.split(", ").filter_map(|hint| hint.split_once(' ')) {
-        spans.extend([style.span(Tone::Accent, key), style.span(Tone::Muted, format!(" {label}  "))]);
+        spans.extend([
+            style.span(Tone::Accent, key.to_owned()),
+            style.span(Tone::Muted, format!(" {label}  ")),
+        ]);
     }
     Line::from(spans)
 }

@@ -67,6 +67,10 @@ pub(super) fn mask_message(model: &Model, msg: &Msg) -> RecordedEvent {
                     *content = Content::Text("(not recorded)".to_owned());
                 }
                 Ok(Content::Detail(detail)) => detail.fields.clear(),
+                Ok(Content::Evidence(evidence)) => {
+                    evidence.log = None;
+                    evidence.flags = None;
+                }
                 _ => {}
             }
             RecordedEvent::Msg(Msg::Fetched(*generation, request.clone(), result))

@@ -4,7 +4,7 @@
 use crate::dialogs::dead_node::is_dead;
 use crate::model::{Model, Pane};
 use pitstop_domain::health::assessment::{Observations, Problem, ProblemKind, Urgency, assess};
-use pitstop_domain::{NodeName, Offender, OffenderKind, PodKey, Text};
+use pitstop_domain::{NodeName, OffenderKind};
 
 /// The cluster's most serious problem, formatted for display.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,20 +33,6 @@ pub fn with_observations<T>(model: &Model, read: impl FnOnce(&Observations<'_>) 
 pub fn problems(model: &Model) -> Vec<Problem> {
     let mut problems = with_observations(model, assess);
     problems.extend(super::run_checks::problems(model));
-    problems.sort_by_key(|problem| !problem.is_alarm());
-    problems
-}
-
-/// Returns the list under `!`, which adds the problems that have a banner of their own.
-pub fn listed(model: &Model) -> Vec<Problem> {
-    let object = |problem: &Problem| {
-        problem.offender.as_ref().map(|it| (it.kind.clone(), it.namespace.clone(), it.name.clone()))
-    };
-    let added = super::update_problems::problems(model);
-
-    let mut problems = problems(model);
-    problems.retain(|known| known.offender.is_none() || added.iter().all(|it| object(it) != object(known)));
-    problems.extend(added);
     problems.sort_by_key(|problem| !problem.is_alarm());
     problems
 }
@@ -90,19 +76,11 @@ pub fn affected_node(model: &Model) -> Option<NodeName> {
     problem.nodes.into_iter().next().or(problem.offender.and_then(|offender| offender.node))
 }
 
-/// Returns the pod to open for a problem whose cause is not on a host.
-pub fn pod_of(model: &Model, problem: &Problem) -> Option<PodKey> {
-    offending_pod(model, problem.offender.as_ref()?).filter(|_| problem.kind == ProblemKind::Other)
-}
-
 fn key_hints(model: &Model, problem: &Problem) -> Vec<&'static str> {
     const DETAILS: &str = "! details";
 
     if problem.kind == ProblemKind::EtcdFull {
         return vec![if model.focus == Pane::Etcd { "D defragment" } else { "2 etcd" }];
-    }
-    if pod_of(model, problem).is_some() {
-        return vec!["! open pod"];
     }
 
     let [node] = &problem.nodes[..] else { return vec![DETAILS] };
@@ -129,18 +107,6 @@ pub fn is_unreachable(model: &Model, node: &NodeName) -> bool {
 
 fn is_down(model: &Model, node: &NodeName) -> bool {
     model.known.cluster.nodes.get(node).is_some_and(|row| !row.is_ready())
-}
-
-fn pod_name(offender: &Offender) -> Option<&str> {
-    offender.pod.as_deref().or((offender.kind == OffenderKind::Pod).then_some(offender.name.as_str()))
-}
-
-/// Returns the pod that `offender` is or blames, if it still exists.
-fn offending_pod(model: &Model, offender: &Offender) -> Option<PodKey> {
-    let name = pod_name(offender)?;
-    let namespace = Text::from(offender.namespace.as_deref()?);
-    let mut pods = model.known.cluster.pods().in_namespace(&namespace);
-    pods.find(|pod| pod.key.name == name).map(|pod| pod.key.clone())
 }
 
 #[cfg(test)]
@@ -199,8 +165,13 @@ mod tests {
         let workload = Offender::new("Deployment", "web", "has 2 of 3 pods Ready").in_namespace("team-b");
         model.known.findings =
             vec![finding("applications", Offender { pod: Some("web-2".into()), ..workload })];
-        assert_eq!(top_problem(&model).map(|alarm| alarm.keys[0]), Some("! open pod"));
-        let effects = update(&mut model, Msg::Key(Key::char('!'), samples::NOW));
+        assert_eq!(top_problem(&model).map(|alarm| alarm.keys[0]), Some("! details"));
+        update(&mut model, Msg::Key(Key::char('!'), samples::NOW));
+        model.page.problem = crate::status::problem_list::all(&model)
+            .into_iter()
+            .find(|it| it.targets.pod.is_some())
+            .map(|it| it.id);
+        let effects = update(&mut model, Msg::Key(Key::char('d'), samples::NOW));
         assert!(
             matches!(&effects[..], [crate::update::msg::Effect::Inspect(pod), ..] if pod.name == "web-2"),
             "{effects:?}"

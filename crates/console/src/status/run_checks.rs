@@ -19,9 +19,13 @@ pub fn problems_of(model: &Model, run: &RunView) -> Vec<Problem> {
         let Some(step) = run.current().and_then(|index| run.steps.get(index)) else { continue };
         let has_lasted = run.state == RunState::Failed || step.elapsed(model.now) >= STARTUP_GRACE;
 
-        for gate in step.gates.iter().filter(|gate| gate.verdict == Verdict::Failed && !is_listed(gate)) {
+        for gate in step
+            .gates
+            .iter()
+            .filter(|gate| matches!(gate.verdict, Verdict::Failed | Verdict::Unknown) && !is_listed(gate))
+        {
             // Other checks may only await a recovery, which is no reason for an alarm.
-            let is_fault = gate.name == GateId::PodNetwork && has_lasted;
+            let is_fault = gate.name == GateId::PodNetwork && gate.verdict == Verdict::Failed && has_lasted;
             let urgency = if is_fault { Urgency::Warning } else { Urgency::Pending };
             let age = pitstop_domain::base::time::format_rounded(model.now.since(gate.at));
 

@@ -11,7 +11,7 @@ const MAX_OF_A_KIND: usize = 5;
 pub fn problems(model: &Model) -> Vec<Problem> {
     let update = &model.watch.update;
     if update.stage == UpdateStage::Idle || update.has_only_cordons() {
-        return Vec::new();
+        return Vec::from_iter(model.watch.outage().map(outage_problem));
     }
 
     let mut problems = standstill(model);

@@ -193,7 +193,7 @@ pub(crate) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
         }
         C::Check => pages::open(model, Subject::Checks { hosts: false }),
         C::Moved => pod_list::open_evicted(model),
-        C::Problem => return super::problems::open(model),
+        C::Problem => super::problems::open(model),
         C::Why => return super::problems::open_startup(model, target),
         C::Events => show_events(model),
         C::Block => return remedies::open_current(model),

@@ -201,6 +201,7 @@ fn tick(model: &mut Model, at: Stamp) -> Vec<Effect> {
     advance_clock(model, at);
     feeds::log_rollouts(model);
     runs::refresh(model);
+    problems::refresh(model);
 
     let mut effects = notices::send_due(model);
     effects.extend(remedies::refresh(model));

@@ -3,12 +3,16 @@
 use super::msg::Effect;
 use super::pods;
 use super::{flash, hosts, keys};
+use crate::dialogs::{Dialog, dead_node, remedies};
 use crate::input::keymap::{Code, Command, Key};
 use crate::model::{Model, startup};
 use crate::pages;
-use crate::pages::state::Subject;
+use crate::pages::evidence::OpenProblem;
+use crate::pages::state::{Page, Subject};
 use crate::status::alarm;
-use pitstop_domain::{Kind, Level, NodeName};
+use crate::status::problem_list::{self, ListedProblem};
+use crate::status::targets::Targets;
+use pitstop_domain::{Level, NodeName};
 
 /// Stores the results of the checks, and logs a failover.
 pub(super) fn store_findings(
@@ -24,18 +28,42 @@ pub(super) fn store_findings(
     Vec::new()
 }
 
-/// Lists the problems. If the first is that of a pod, opens the pod on top of the list.
-pub(super) fn open(model: &mut Model) -> Vec<Effect> {
-    let problems = alarm::listed(model);
-    let Some(first) = problems.first() else {
-        flash(model, Level::Info, format!("no problems found; {}", alarm::not_covered(model)));
-        return Vec::new();
-    };
-    let pod = alarm::pod_of(model, first);
-    if pod.is_none() || problems.len() > 1 {
-        pages::open(model, Subject::Problems);
+/// Lists the problems, with the first one selected.
+pub(super) fn open(model: &mut Model) {
+    match problem_list::all(model).into_iter().next() {
+        Some(first) => {
+            pages::open(model, Subject::Problems);
+            model.page.problem = Some(first.id);
+        }
+        None => flash(model, Level::Info, format!("no problems found; {}", alarm::not_covered(model))),
     }
-    pod.map(|pod| pods::open_page(model, pod)).unwrap_or_default()
+}
+
+/// Moves the selection to the index that `next` computes from the current one.
+pub(crate) fn select(model: &mut Model, next: impl FnOnce(usize) -> usize) {
+    let list = problem_list::all(model);
+    let index = next(problem_list::selected_index(model, &list));
+    model.page.problem = list.get(index).or(list.last()).map(|entry| entry.id.clone());
+}
+
+pub(crate) fn open_selected(model: &mut Model) {
+    let Some(ListedProblem { id, problem, targets, page }) = problem_list::selected(model) else { return };
+    if let Some(index) = model.known.unfinished.iter().position(|run| run.run.as_str() == id) {
+        model.unfinished_at = index;
+    }
+    pages::open(
+        model,
+        page.unwrap_or_else(|| Subject::Evidence(Box::new(OpenProblem { id, text: problem.text, targets }))),
+    );
+}
+
+/// Follows the open problem to its current targets, which change once its host has been read.
+pub(super) fn refresh(model: &mut Model) {
+    let Some(Dialog::Page(Page { subject: Subject::Evidence(open), .. })) = model.dialog() else { return };
+    let Some(entry) = problem_list::find(model, &open.id) else { return };
+    if let Some(Dialog::Page(Page { subject: Subject::Evidence(open), .. })) = model.dialogs.last_mut() {
+        open.targets = entry.targets;
+    }
 }
 
 /// Opens the log behind a broken node or, failing that, behind a blocked drain.
@@ -72,36 +100,71 @@ fn open_log(model: &mut Model, node: &NodeName) -> Option<Vec<Effect>> {
 
 /// Handles the keys of the pages about problems. Returns `None` for any other key or page.
 pub(crate) fn handle_page_key(model: &mut Model, subject: &Subject, key: Key) -> Option<Vec<Effect>> {
-    let node = match subject {
+    let targets = match subject {
         _ if key.repeat || key.ctrl => return None,
-        Subject::Problems => startup::node_to_explain(model),
-        Subject::Startup(node) | Subject::HostLog(node, _) => Some(node.clone()),
+        Subject::Problems => problem_list::selected(model)?.targets,
+        Subject::Evidence(open) => open.targets.clone(),
+        Subject::Startup(node) | Subject::HostLog(node, _) => {
+            Targets::of_node(model, Some(node.clone()), None)
+        }
         _ => return None,
     };
 
-    match key.code {
+    let effects = match key.code {
+        Code::Enter if *subject == Subject::Problems => {
+            open_selected(model);
+            Ok(Vec::new())
+        }
         Code::Char('v') if !matches!(subject, Subject::HostLog(..)) => {
-            let effects = node.and_then(|node| open_log(model, &node));
-            if effects.is_none() {
-                flash(model, Level::Info, "no failing component with a readable log is known");
-            }
-            effects
+            open_log_of(model, targets).ok_or("no log of this problem can be read")
         }
-        Code::Char('x') => Some(hosts::open_shell(model, node)),
-        Code::Char('d') => Some(keys::execute(model, Command::Describe, node)),
+        Code::Char('x') => {
+            targets.node.map(|node| hosts::open_shell(model, Some(node))).ok_or("this problem has no node")
+        }
+        Code::Char('d') => {
+            Ok(pages::open_object(model, Command::Describe, targets.objects().into_iter().next()))
+        }
         Code::Char('B') => {
-            model.dialogs.clear();
-            Some(keys::execute(model, Command::Block, None))
-        }
-        Code::Char('S') => {
-            model.dialogs.clear();
-            Some(keys::execute(model, Command::Run(Kind::Snapshot), None))
+            open_remedies_of(model, &targets).ok_or("this problem has no PDB and no dead node")
         }
         Code::Char('r') => {
             model.known.startups.expire();
             model.page.fetch = None;
-            Some(startup::refresh(model))
+            Ok(startup::refresh(model))
         }
-        _ => None,
+        // The advice has these keys.
+        Code::Char('S' | ':' | '1'..='6') => {
+            model.dialogs.clear();
+            Ok(keys::handle_key(model, key))
+        }
+        _ => return None,
+    };
+
+    Some(effects.unwrap_or_else(|reason| {
+        flash(model, Level::Info, reason);
+        Vec::new()
+    }))
+}
+
+fn open_log_of(model: &mut Model, targets: Targets) -> Option<Vec<Effect>> {
+    match targets {
+        Targets { node: Some(node), host_log: Some(log), .. } => {
+            pages::open(model, Subject::HostLog(node, log));
+            Some(Vec::new())
+        }
+        Targets { pod: Some(pod), .. } => Some(pods::open_cause(model, pod)),
+        Targets { node, .. } => open_log(model, &node?),
     }
+}
+
+/// Closes the pages, so that the run of a remedy is in view.
+fn open_remedies_of(model: &mut Model, targets: &Targets) -> Option<Vec<Effect>> {
+    if let Some(budget) = targets.budget_to_resolve(model) {
+        model.dialogs.clear();
+        return Some(remedies::open(model, budget));
+    }
+
+    let node = targets.dead_node(model)?;
+    model.dialogs.clear();
+    Some(dead_node::open(model, node))
 }

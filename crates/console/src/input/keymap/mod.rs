@@ -128,7 +128,7 @@ impl fmt::Display for Key {
 #[serde(rename_all = "snake_case")]
 pub enum Command {
     Focus(Pane),
-    /// Opens the object that the problem banner is about.
+    /// Lists the problems.
     Problem,
     NextPane,
     PriorPane,

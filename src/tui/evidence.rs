@@ -1,0 +1,105 @@
+//! Reads the evidence of a problem. The parts are read at the same time, because in an incident some of them
+//! end only with a timeout.
+
+use super::fetch::read_host_log;
+use crate::backend::Cluster;
+use crate::backend::clock::now;
+use crate::backend::kube::LogRequest;
+use crate::console::pages::evidence::{Evidence, LogExcerpt};
+use crate::console::status::targets::Targets;
+use crate::domain::cluster::detail::{ObjectDetail, ObjectRef, PodDetail};
+use crate::domain::health::drift::{FlagComparison, compare_flags};
+use crate::domain::{NodeRow, PodKey, Table};
+use crate::engine::Backends;
+use futures::future::join_all;
+use std::time::Duration;
+
+const LOG_LINES: usize = 8;
+const MAX_EVENTS: usize = 6;
+/// A host's log must not wait for an API server that does not respond.
+const API_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) async fn read(backends: &Backends, targets: &Targets, nodes: &Table<NodeRow>) -> Evidence {
+    let cluster = &backends.cluster;
+    let at = now();
+    let (objects, (containers, log), flags) = tokio::join!(
+        join_all(targets.objects().into_iter().map(|object| describe(cluster, object))),
+        Box::pin(containers_and_log(backends, targets, nodes)),
+        Box::pin(flags(cluster, targets, nodes)),
+    );
+    Evidence { at, objects, containers, log, flags }
+}
+
+async fn briefly<T>(request: impl Future<Output = crate::backend::Result<T>>) -> Result<T, String> {
+    match tokio::time::timeout(API_TIMEOUT, Box::pin(request)).await {
+        Ok(result) => result.map_err(|error| error.to_failure().to_line()),
+        Err(_) => Err(format!("the API server did not respond within {}s", API_TIMEOUT.as_secs())),
+    }
+}
+
+async fn describe(cluster: &Cluster, object: ObjectRef) -> (ObjectRef, Result<ObjectDetail, String>) {
+    let mut detail = briefly(cluster.describe_object(&object)).await;
+    if let Ok(detail) = &mut detail {
+        // Annotations are not shown here, and must stay out of recordings.
+        detail.fields.clear();
+        if let Ok(events) = &mut detail.events {
+            events.truncate(MAX_EVENTS);
+        }
+    }
+    (object, detail)
+}
+
+async fn containers_and_log(
+    backends: &Backends,
+    targets: &Targets,
+    nodes: &Table<NodeRow>,
+) -> (Option<PodDetail>, Option<LogExcerpt>) {
+    if let (Some(node), Some(log)) = (&targets.node, &targets.host_log) {
+        let lines = match read_host_log(backends, nodes.get(node), log).await {
+            Ok(mut lines) => Ok(lines.split_off(lines.len().saturating_sub(LOG_LINES))),
+            Err(failure) => Err(failure.to_line()),
+        };
+        return (None, Some(LogExcerpt { source: format!("{} on {node}", log.name()), lines }));
+    }
+
+    let Some(pod) = &targets.pod else { return (None, None) };
+    match briefly(backends.cluster.fetch_pod_detail(pod)).await {
+        Ok(detail) => {
+            let log = pod_log(&backends.cluster, pod, &detail).await;
+            (Some(detail), Some(log))
+        }
+        Err(reason) => (None, Some(LogExcerpt { source: pod.to_string(), lines: Err(reason) })),
+    }
+}
+
+/// Reads the container that fails. If it has crashed, its last attempt has the reason.
+async fn pod_log(cluster: &Cluster, pod: &PodKey, detail: &PodDetail) -> LogExcerpt {
+    let unready = || detail.containers.iter().filter(|container| !container.ready);
+    let crashed = unready().find(|container| container.restarts > 0);
+    let container = crashed.or(unready().next()).map_or(&detail.main, |container| &container.name);
+    let request = |previous| LogRequest { pod: pod.clone(), container: container.clone(), previous };
+
+    if crashed.is_some()
+        && let Ok(lines) = briefly(cluster.fetch_log_tail(&request(true), LOG_LINES)).await
+    {
+        return LogExcerpt { source: format!("{container} before its last exit"), lines: Ok(lines) };
+    }
+    LogExcerpt {
+        source: container.clone(),
+        lines: briefly(cluster.fetch_log_tail(&request(false), LOG_LINES)).await,
+    }
+}
+
+async fn flags(
+    cluster: &Cluster,
+    targets: &Targets,
+    nodes: &Table<NodeRow>,
+) -> Option<Result<FlagComparison, String>> {
+    let node = targets.node.as_ref()?;
+    let pods = briefly(cluster.list_component_pods(targets.component.as_ref()?)).await;
+    Some(
+        pods.and_then(|pods| {
+            compare_flags(node, &pods, nodes).ok_or_else(|| format!("it has no pod on {node}"))
+        }),
+    )
+}
