@@ -5,7 +5,8 @@ use crate::cli::{DemoOptions, GlobalFlags};
 use crate::config;
 use crate::domain::{Exit, Failure, FailureKind};
 use crate::setup::Environment;
-use crate::sim::{Cluster, ServedCluster};
+use crate::sim::ServedCluster;
+use crate::tui::demo::Demo;
 use crate::tui::launch::run_console;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -13,17 +14,16 @@ use std::path::{Path, PathBuf};
 pub(super) async fn execute(global: &GlobalFlags, demo_options: &DemoOptions) -> Result<Exit, Failure> {
     let cluster = DemoCluster::open(demo_options).await?;
     let environment = cluster.environment(global)?;
-    let exit = run_console(environment, global, Some(cluster.label())).await;
+    let exit = run_console(environment, global, Some(cluster.demo.clone())).await;
     cluster.close().await;
     exit
 }
 
 /// A simulated cluster for one demo.
 pub struct DemoCluster {
-    _cluster: Cluster,
+    demo: Demo,
     served: ServedCluster,
     dir: PathBuf,
-    label: String,
     // Prevents a second demo from using the directory.
     _lock: File,
 }
@@ -35,8 +35,8 @@ impl DemoCluster {
         let (dir, lock) = lock_demo_dir(&config::state_dir())?;
         let cluster = start_cluster(options)?;
         let served = publish_cluster(&cluster, &dir).await?;
-        let label = format!("demo: {}, speed {}", options.scenario, options.speed);
-        Ok(Self { _cluster: cluster, served, dir, label, _lock: lock })
+        let demo = Demo::new(cluster.into(), &options.scenario, options.speed);
+        Ok(Self { demo, served, dir, _lock: lock })
     }
 
     /// Returns the environment for connecting to the demo as to any other cluster. Appearance flags still
@@ -59,11 +59,6 @@ impl DemoCluster {
             environment.config.component = config.component;
         }
         Ok(environment)
-    }
-
-    /// Returns the label for the console header.
-    pub fn label(&self) -> String {
-        self.label.clone()
     }
 
     /// Stops the cluster. Its files, including any snapshots, are kept.

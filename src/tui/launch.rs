@@ -1,5 +1,6 @@
 //! Launches the console with options built from the flags, configuration and environment.
 
+use super::demo::Demo;
 use super::{ConnectBackends, ConsoleOptions, unfinished_run};
 use crate::backend::KubeOptions;
 use crate::backend::kube::{KubeconfigOverrides, kubeconfig_names};
@@ -16,11 +17,11 @@ use crate::setup::{Environment, build_backends};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-/// Runs the console until the user quits. `demo` is a label for the header.
+/// Runs the console until the user quits.
 pub async fn run_console(
     environment: Environment,
     global: &GlobalFlags,
-    demo: Option<String>,
+    demo: Option<Demo>,
 ) -> Result<Exit, Failure> {
     launch(environment, global, demo, None).await
 }
@@ -37,7 +38,7 @@ pub async fn attach_console(
 async fn launch(
     environment: Environment,
     global: &GlobalFlags,
-    demo: Option<String>,
+    demo: Option<Demo>,
     attach: Option<RunId>,
 ) -> Result<Exit, Failure> {
     let env = |name: &str| std::env::var(name).ok();
@@ -63,7 +64,8 @@ async fn launch(
             Some(_) => Vec::new(),
             None => kubeconfig_names(&environment.kube).map(|names| names.contexts).unwrap_or_default(),
         },
-        demo,
+        demo: demo.as_ref().map(|demo| demo.label.clone()),
+        scenario: demo.as_ref().map(|demo| demo.scenario.clone()).unwrap_or_default(),
         attach,
     };
 
@@ -109,7 +111,8 @@ async fn launch(
     });
 
     let config = global.config.clone();
-    let options = ConsoleOptions { setup, connect, unfinished, notifier, kubeconfig, config, state_dir };
+    let options =
+        ConsoleOptions { setup, connect, unfinished, notifier, kubeconfig, config, state_dir, demo };
     super::run(options).await?.iter().try_for_each(|text| print_line(text))?;
     Ok(Exit::Done)
 }

@@ -10,6 +10,7 @@ mod checks;
 mod child;
 mod connection;
 pub mod control;
+pub mod demo;
 mod evidence;
 mod executor;
 mod fetch;
@@ -63,6 +64,7 @@ pub struct ConsoleOptions {
     /// An explicit configuration path, or `None` to use the default location.
     pub config: Option<PathBuf>,
     pub state_dir: PathBuf,
+    pub demo: Option<demo::Demo>,
 }
 
 impl fmt::Debug for ConsoleOptions {

@@ -17,7 +17,7 @@ fn temp_home() -> tempfile::TempDir {
 fn reboots_control_plane_node_from_keyboard() {
     let home = temp_home();
     let mut terminal = Terminal::start(home.path(), 120, 40, &["demo", "--speed", "20"]);
-    for expected in ["3/3, can lose 1", "cp-1", "worker-3", "data/postgres", "things to try"] {
+    for expected in ["3/3, can lose 1", "cp-1", "worker-3", "data/postgres", "keys to try"] {
         terminal.wait_for_text(expected);
     }
     assert!(terminal.is_alternate_screen());

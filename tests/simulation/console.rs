@@ -74,6 +74,7 @@ pub async fn operate(process: &Arc<Process>, backends: Backends, dice: Dice) {
         notifier: Notifier::default(),
         kubeconfig: None,
         config: None,
+        demo: None,
         state_dir: process.state_dir.clone(),
     };
 

@@ -9,6 +9,7 @@ use pitstop::console::model::{Model, Setup};
 use pitstop::domain::run::notice::Cause;
 use pitstop::tui::app::run_event_loop;
 use pitstop::tui::control::{FrameBoundary, TerminalControl};
+use pitstop::tui::demo::Demo;
 use pitstop::tui::{ConnectBackends, ConsoleOptions};
 use ratatui::Terminal;
 use ratatui::backend::{Backend, ClearType, TestBackend, WindowSize};
@@ -139,6 +140,27 @@ pub async fn run_console_sized(
     dir: &Path,
     script: impl AsyncFnOnce(&mut ConsoleDriver),
 ) -> Model {
+    Box::pin(drive(size, connect, dir, None, script)).await
+}
+
+/// Like `with_console_sized` at 80x24, with the tips and the keys of `pitstop demo`.
+pub fn with_demo(scenario: &str, script: impl AsyncFnOnce(&mut ConsoleDriver)) -> Model {
+    block_on_paused(async {
+        let env = TestEnv::new(scenario);
+        let backends = env.backends.clone();
+        let connect: ConnectBackends = Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed());
+        let demo = Demo::new(env.sim.clone(), scenario, 1.0);
+        Box::pin(drive((80, 24), connect, env.dir.path(), Some(demo), script)).await
+    })
+}
+
+async fn drive(
+    size: (u16, u16),
+    connect: ConnectBackends,
+    dir: &Path,
+    demo: Option<Demo>,
+    script: impl AsyncFnOnce(&mut ConsoleDriver),
+) -> Model {
     let (keys, input) = mpsc::channel(64);
     let (frames, screen) = watch::channel(String::new());
     let copied: Arc<Mutex<Vec<String>>> = Arc::default();
@@ -160,6 +182,8 @@ pub async fn run_console_sized(
         confirms_actions: true,
         notify_on: causes,
         notify_after: Duration::from_secs(30),
+        demo: demo.as_ref().map(|demo| demo.label.clone()),
+        scenario: demo.as_ref().map(|demo| demo.scenario.clone()).unwrap_or_default(),
         ..Setup::default()
     };
 
@@ -171,6 +195,7 @@ pub async fn run_console_sized(
         notifier,
         kubeconfig: None,
         config: None,
+        demo,
         state_dir: dir.to_owned(),
     };
 

@@ -61,6 +61,7 @@ pub(super) enum TaskResult {
 /// Owns the cluster connection, the active runs and the other background tasks.
 pub(super) struct Executor {
     connect: ConnectBackends,
+    demo: Option<super::demo::Demo>,
     tx: mpsc::Sender<Msg>,
     inbox: mpsc::Receiver<Msg>,
     connection: Option<ClusterConnection>,
@@ -89,6 +90,7 @@ impl Executor {
         let (tx, inbox) = mpsc::channel(INBOX_CAPACITY);
         let mut executor = Self {
             connect: options.connect.clone(),
+            demo: options.demo.clone(),
             tx,
             inbox,
             connection: None,
@@ -258,6 +260,10 @@ impl Executor {
                 None
             }
             Effect::Prepare(request) => self.prepare(request, model),
+            Effect::Demo(job) => {
+                let error = self.demo.as_ref()?.start(job).err()?;
+                Some(log_message(Level::Error, None, error.to_string()))
+            }
             Effect::Quit => {
                 self.quit();
                 None

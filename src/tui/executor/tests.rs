@@ -12,6 +12,7 @@ fn executor() -> Executor {
         notifier: Notifier::default(),
         kubeconfig: None,
         config: None,
+        demo: None,
         state_dir: "unused".into(),
     })
 }

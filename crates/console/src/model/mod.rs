@@ -1,6 +1,7 @@
 //! The console's state. Only `update` changes it, and the view reads it.
 
 pub mod background;
+pub mod demo;
 pub mod evicted;
 pub mod history;
 pub mod list;
@@ -279,6 +280,8 @@ pub struct Setup {
     pub contexts: Vec<String>,
     /// The header text for a simulated cluster, such as `demo: default, speed 10`.
     pub demo: Option<String>,
+    #[serde(default)]
+    pub scenario: demo::DemoScenario,
     /// The run that `pitstop runs attach` named, until it is shown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub attach: Option<RunId>,
@@ -380,6 +383,8 @@ pub struct Model {
     #[serde(default)]
     pub clicked: Option<(MouseTarget, Stamp)>,
     pub flash: Option<Flash>,
+    #[serde(default)]
+    pub demo: demo::DemoState,
     /// The ID of the next operation.
     pub next_op: u64,
     /// Whether the user confirmed quitting. The shell then stops active runs.
@@ -429,6 +434,7 @@ impl Model {
             searching: None,
             clicked: None,
             flash: None,
+            demo: demo::DemoState::default(),
             next_op: 1,
             is_quitting: false,
         }

@@ -60,7 +60,7 @@ pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
             }
         }
         Some(command) => execute(model, command, None),
-        None => handle_other_pane_key(model, key),
+        None => super::demo::handle_key(model, key).unwrap_or_else(|| handle_other_pane_key(model, key)),
     }
 }
 

@@ -3,6 +3,7 @@
 //! It is synchronous and deterministic, so the same messages always produce the same model and effects.
 
 mod background_runs;
+mod demo;
 pub(crate) mod detached;
 pub(crate) mod feeds;
 mod hosts;
@@ -204,6 +205,7 @@ fn tick(model: &mut Model, at: Stamp) -> Vec<Effect> {
     problems::refresh(model);
 
     let mut effects = notices::send_due(model);
+    effects.extend(demo::refresh(model));
     effects.extend(remedies::refresh(model));
     effects.extend(crate::dialogs::confirm::preflight::refresh(model));
     effects.extend(watch::refresh_if_due(model));

@@ -272,6 +272,8 @@ pub enum Effect {
     /// Opens a shell on the node, which takes over the terminal until it exits.
     Shell(NodeName),
     Rehearse(Vec<String>),
+    /// Sets up a job in the demo's cluster.
+    Demo(crate::model::demo::DemoJob),
     #[serde(rename = "ask_power")]
     FetchPowerState(NodeName),
     /// Exits the console after cancelling active runs and waiting for them.

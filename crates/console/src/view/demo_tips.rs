@@ -1,37 +1,92 @@
-//! Suggests what to try in the demo, in the log pane, until there is something to follow.
+//! Suggests what to try in the demo, in the log pane, while there is nothing to follow.
 
+use crate::model::demo::DemoJob;
 use crate::model::{Model, Pane};
 use crate::panes::frame::{self, Title};
 use crate::panes::layout::{PaneArea, inset};
+use crate::status::alarm::top_problem;
 use crate::widgets::cell::Tone;
 use crate::widgets::style::FrameStyle;
+use crate::widgets::text::wrap;
 use ratatui::buffer::Buffer;
 use ratatui::text::Line;
 
-const TIPS: [(&str, &str); 3] = [
-    ("Reboot a control plane", "select a control-plane node, and press R"),
-    ("Watch a rolling update", "start with --scenario kured-roll, and press 6"),
-    ("Resolve a blocking PDB", "start with --scenario roll-stuck, and press B"),
-];
+struct Tip {
+    key: char,
+    job: &'static str,
+    detail: &'static str,
+}
 
 pub(super) fn apply(model: &Model) -> bool {
+    let has_run = model.has_active_runs() || model.open_run().is_some_and(|run| !model.is_quiet(run));
+    let has_update = model.watch.update.is_recognized() && model.watch.update.is_rolling();
     model.setup.demo.is_some()
-        && model.runs.is_empty()
-        && model.focus != Pane::Log
-        && !model.watch.update.is_recognized()
+        && !has_run
+        && !has_update
+        && !matches!(model.focus, Pane::Log | Pane::WatchedUpdate)
+}
+
+/// Offers only what works in the scenario as it is now.
+fn tips(model: &Model) -> Vec<Tip> {
+    if top_problem(model).is_some() {
+        return vec![Tip {
+            key: '!',
+            job: "Find the cause",
+            detail: "the arrows select a problem, and Enter opens it",
+        }];
+    }
+
+    let mut tips = Vec::new();
+    if !model.setup.scenario.has_update || model.watch.update.is_recognized() {
+        let detail = if model.focus == Pane::Nodes {
+            "the selected one, step by step"
+        } else {
+            "press 1 first, and select it"
+        };
+        tips.push(Tip { key: 'R', job: "Reboot a node", detail });
+    }
+
+    let update = if model.setup.scenario.has_update {
+        "starts the scenario's update now"
+    } else {
+        "kured reboots the workers"
+    };
+    let staged = [
+        (DemoJob::Update, "Watch a rolling update", update),
+        (DemoJob::BlockedDrain, "Resolve a blocking PDB", "drains a node that has such a pod"),
+    ];
+    for (demo, job, detail) in staged {
+        if demo.obstacle(model).is_none() {
+            tips.push(Tip { key: demo.key(), job, detail });
+        }
+    }
+    tips
 }
 
 pub(super) fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea) {
-    let title = Title { after: vec![style.span(Tone::Accent, "things to try")], ..Title::default() };
-    let body = frame::draw_title(style, model, buf, area, title);
-    let line = |(job, how)| {
-        Line::from(vec![style.span(Tone::Strong, format!("{job:25}")), style.span(Tone::Text, how)])
-    };
+    let title =
+        Title { after: vec![style.span(Tone::Accent, "keys to try in this demo")], ..Title::default() };
+    let body = inset(frame::draw_title(style, model, buf, area, title), 2);
+    let tips = tips(model);
+    let key = |tip: &Tip| style.span(Tone::Accent, format!("{} ", tip.key));
 
-    if usize::from(body.height) < TIPS.len() {
-        let brief = "R reboots; --scenario kured-roll shows an update, and roll-stuck a PDB";
-        style.draw_line(buf, inset(body, 2), style.line(Tone::Text, brief));
-    } else {
-        style.draw_lines(buf, inset(body, 2), TIPS.map(line));
+    if usize::from(body.height) < tips.len() {
+        let brief = tips.iter().flat_map(|tip| [key(tip), style.span(Tone::Text, format!("{}   ", tip.job))]);
+        return style.draw_line(buf, body, brief.collect());
     }
+
+    let line = |tip: &Tip| {
+        Line::from(vec![
+            key(tip),
+            style.span(Tone::Strong, format!("{:24}", tip.job)),
+            style.span(Tone::Text, tip.detail),
+        ])
+    };
+    let mut lines: Vec<Line<'_>> = tips.iter().map(line).collect();
+    let description = &model.setup.scenario.description;
+    if !description.is_empty() {
+        let text = wrap(&format!("Scenario: {description}"), body.width.into());
+        lines.extend(text.into_iter().map(|line| style.line(Tone::Muted, line)));
+    }
+    style.draw_lines(buf, body, lines);
 }

@@ -112,6 +112,7 @@ fn assert_effect_allowed(effect: &Effect, key: Key, before: &BeforeKey) {
         | Effect::FetchPowerState(_)
         | Effect::Shell(_)
         | Effect::Rehearse(..)
+        | Effect::Demo(_)
         | Effect::Reconnect
         | Effect::Record
         | Effect::Inspect(_)
