@@ -169,7 +169,8 @@ pub async fn check(backends: &Backends, hosts: HostDetail, format: Format) -> Re
                 at: input.at,
                 findings: &all_findings,
                 problems: &problems,
-                warnings,
+                // The text has these among its notes.
+                warnings: &[warnings.clone(), input.next_boots.permission_gaps()].concat(),
                 unknown,
                 gates: &gates,
                 not_checked,

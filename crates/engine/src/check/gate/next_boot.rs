@@ -112,6 +112,18 @@ impl NextBoots {
         groups.iter().map(|(text, nodes)| format!("next boot of {}: {text}", abbreviate(nodes, 3))).collect()
     }
 
+    /// States what the SSH user's permissions have left unchecked.
+    pub fn permission_gaps(&self) -> Vec<String> {
+        let groups = self.group(|next_boot| {
+            let has_gap = next_boot.lacks_root && !next_boot.unchecked.is_empty();
+            has_gap.then(|| abbreviate(&next_boot.unchecked, 1))
+        });
+        let describe = |(what, nodes)| {
+            format!("next boot of {}: not checked without full sudo: {what}", abbreviate(nodes, 3))
+        };
+        groups.into_iter().map(describe).collect()
+    }
+
     /// Like [`notes`], once for all the hosts that are alike.
     pub fn notes(&self) -> Vec<String> {
         if self.0.len() == 1 {
