@@ -52,7 +52,7 @@ impl Typist<'_> {
             assert!(below_header.contains(text), "{text:?} is missing:\n{screen}");
         }
         assert!(!screen.contains("PgDn") && !screen.contains("not required"), "{screen}");
-        let dialog = screen.rsplit_once("╭─ ").expect("a dialog").1;
+        let dialog = screen.rsplit_once('╭').expect("a dialog or the run pane").1;
         let dialog = dialog.split_once('╯').expect("its end").0;
         assert!(dialog.matches("will not finish").count() <= 1, "{screen}");
         assert!(!dialog.contains("for remedies"), "{screen}");
@@ -89,7 +89,7 @@ fn blocked_drain_and_its_remedy_take_few_keys() {
         user.answer(&["surge?", PDB, "6hm5"], "checkout\n").await;
         user.see("drain done").await;
         sleep(Duration::from_secs(30)).await;
-        assert!(user.keys <= 25, "{}", user.keys);
+        assert!(user.keys <= 23, "{}", user.keys);
     });
     assert_eq!(states, [RunState::Done; 2]);
 }
@@ -99,7 +99,7 @@ fn control_plane_reboot_takes_eleven_keys() {
     let states = play(async |user| {
         user.press("R").await;
         user.answer(
-            &["checks passed", "control-plane-europe-west4-a-x7k2", "will finish", "quorum"],
+            &["checks passed", "control-plane-europe-west4-a-x7k2", "will finish", "Quorum holds"],
             "x7k2\n",
         )
         .await;
@@ -190,7 +190,7 @@ fn remedies_for_a_lost_node_show_their_essentials() {
 fn accepting_a_check_shows_its_essentials() {
     play_in(&SMALL.replace("6hm5\"", "6hm5\", host = { disabled = \"kubelet\" }"), async |user| {
         user.press(&format!(":reboot {WORKER}\n")).await;
-        user.answer(&["Preflight failed", WORKER, "kubelet", "Enter start"], "6hm5\n").await;
+        user.answer(&["would not come back", WORKER, "kubelet", "Enter start"], "6hm5\n").await;
         user.see("T retry").await;
 
         user.press("O").await;

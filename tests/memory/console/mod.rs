@@ -2,6 +2,7 @@
 //! engine and backends with scripted keys, an in-memory screen and a paused clock.
 
 mod browse;
+mod demo;
 mod handover;
 mod impact;
 mod incident;

@@ -10,6 +10,7 @@ mod properties;
 mod remedies;
 mod safety;
 mod step_dialogs;
+mod step_screens;
 mod text_prompts;
 mod unfinished;
 
