@@ -42,11 +42,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The number of seeds that `cargo test` plays.
+/// The number of seeds that `cargo test` plays at the full size, and otherwise.
 const DEFAULT_SEEDS: u64 = 150;
+const REDUCED_SEEDS: u64 = 50;
 /// How many of those it plays twice at the full size.
 const REPEATED_SEEDS: u64 = 20;
-/// How many cases it plays through both `--yes` and a Job.
+/// How many cases it plays through both `--yes` and a Job at the full size.
 const COMPARED_CASES: usize = 20;
 /// How many updates by other tools it watches.
 const WATCHED_UPDATES: u64 = 8;
@@ -139,7 +140,7 @@ fn cases_of(seed: u64) -> Vec<(String, Case)> {
 fn random_cases_violate_only_open_findings() {
     let is_default = option::<u64>("SEEDS").is_none();
     let first = option("SEED").unwrap_or(0);
-    let count = option("SEEDS").unwrap_or(DEFAULT_SEEDS);
+    let count = option("SEEDS").unwrap_or(sized(REDUCED_SEEDS, DEFAULT_SEEDS));
     let seeds = (first..first + count).chain(coverage::RARE_SEEDS.into_iter().filter(|_| is_default));
     let cases: Vec<(String, Case)> = match option::<PathBuf>("CASE") {
         Some(path) => vec![(path.display().to_string(), read_case(&path))],
@@ -181,7 +182,7 @@ fn random_cases_violate_only_open_findings() {
     let problems: usize = results.iter().map(|(problems, _)| problems).sum();
     assert_eq!(problems, 0, "to reduce a case, run tests/simulate --seed SEED --shrink");
 
-    if is_default {
+    if is_default && count == DEFAULT_SEEDS {
         let mut missed = coverage::minimums();
         missed.retain(|item, minimum| reached.get(item.as_str()).is_none_or(|count| count < minimum));
         assert!(missed.is_empty(), "too few cases reached {missed:?}; adjust the generator");
@@ -234,7 +235,8 @@ fn scheduled_jobs_need_no_person() {
 #[test]
 fn yes_and_job_have_the_same_result() {
     let cases = (option("SEED").unwrap_or(0)..).filter_map(|seed| compare::comparable(&generate(seed)));
-    let cases: Vec<Case> = cases.take(option("SEEDS").unwrap_or(COMPARED_CASES)).collect();
+    let cases: Vec<Case> =
+        cases.take(option("SEEDS").unwrap_or(sized(COMPARED_CASES / 2, COMPARED_CASES))).collect();
     let results = in_parallel(&cases, |case| {
         compare::compare(case).inspect_err(|difference| println!("{difference}\n{}", case.to_toml()))
     });
