@@ -238,7 +238,14 @@ fn settled_runs() {
         let path = state.path().join(&cache.name);
         let without_cache = History::open(state.path()).unsettled();
         let written = std::fs::read_to_string(&path).expect("a cache of the same name");
-        assert!(cache.text.lines().all(|line| written.lines().any(|own| own == line)), "{written}");
+        // A cache can outlast a journal.
+        let has_journal = |line: &&str| {
+            line.split_once(' ').is_some_and(|(_, id)| runs.join(format!("{id}.jsonl")).exists())
+        };
+        assert!(
+            cache.text.lines().filter(has_journal).all(|line| written.lines().any(|own| own == line)),
+            "{written}"
+        );
 
         std::fs::write(&path, &cache.text).expect("a file");
         assert!(!without_cache.is_empty());
