@@ -213,7 +213,7 @@ pub(super) fn result_label(result: Readiness, limits: &[Failure]) -> &'static st
         Readiness::Ready => "result: ready to start",
         Readiness::Unknown => "result: unknown; the run can start, but its drain may not finish",
         Readiness::Refused => "result: the run would be refused",
-        Readiness::Stops => "result: --yes would stop at a drain",
+        Readiness::Stops => "result: --yes would stop before a drain",
     }
 }
 

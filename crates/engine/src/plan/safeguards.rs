@@ -12,7 +12,7 @@ pub fn describe(backends: &Backends, plan: &Plan) -> Option<String> {
     let mut all = in_force(backends, plan);
     if plan.kind.rules().respects_windows {
         if all.is_empty() {
-            all.push("none configured".to_owned());
+            all.push("the built-in checks only".to_owned());
         }
         let elsewhere = &backends.settings.service.elsewhere;
         if !elsewhere.is_empty() {

@@ -136,7 +136,7 @@ pub fn result_lines<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_wi
 
     lines.extend(pending_replacements(style, model, run, max_width));
     for item in run.compared.iter().filter(|item| !item.is_unchanged()) {
-        lines.extend(labeled_lines(style, Tone::Text, "checked: ", &item.describe(), max_width));
+        lines.extend(labeled_lines(style, Tone::Text, "changed: ", &item.describe(), max_width));
     }
     lines.extend(monitoring_lines(style, run, max_width));
     lines.extend(labeled_lines(style, Tone::Muted, "run ", run.id.as_str(), max_width));
@@ -184,7 +184,7 @@ fn monitoring_lines<'a>(style: &FrameStyle, run: &RunView, max_width: usize) -> 
         && run.watched.components.iter().any(|item| item.before.is_some())
     {
         let text = summary(&run.watched.components);
-        lines.extend(labeled_lines(style, Tone::Text, "checklist: ", &text, max_width));
+        lines.extend(labeled_lines(style, Tone::Text, "checked: ", &text, max_width));
     }
     lines
 }

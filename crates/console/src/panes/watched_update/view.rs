@@ -57,7 +57,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
     let enter = if applications::can_open(model) { "Enter pod   " } else { "" };
     if has_chart {
         draw_chart(style, model, buf, below);
-        frame::draw_hint(style, buf, area, &format!("{enter}j table   t events"));
+        frame::draw_hint(style, buf, area, &format!("{enter}j table   t events   Esc back"));
     } else {
         draw_table(style, model, buf, below);
         if rolling_update.is_recognized() && model.lists.rolling_update.selected.is_some() {

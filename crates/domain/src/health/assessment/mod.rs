@@ -264,7 +264,9 @@ fn problem_of(seen: &Observations<'_>, finding: &Finding, node: Option<NodeName>
         ..Problem::new(
             if is_endpoint { ProblemKind::ApiEndpoint } else { ProblemKind::Other },
             urgency,
-            describe(offender) + &seen.duration_since(offender.since),
+            // The finding of a lease states its age.
+            describe(offender)
+                + &seen.duration_since(offender.since.filter(|_| offender.kind != OffenderKind::Lease)),
         )
     }
 }

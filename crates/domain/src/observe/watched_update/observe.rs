@@ -325,7 +325,7 @@ impl WatchedUpdate {
         };
 
         if target != self.aim && is_rolling && target != UpdateTarget::Unknown {
-            let text = format!("roll target: {}", target.describe());
+            let text = format!("rolling update: {}", target.describe());
             entries.push(TimelineEntry::new(now, TimelineEvent::Target, text));
         }
         if is_rolling || self.stage == UpdateStage::Idle {

@@ -28,7 +28,7 @@ pub(super) async fn remove(
     loop {
         let status = match PodState::read(ctx, target).await? {
             PodState::Gone | PodState::Terminating(_) => {
-                return Ok(format!("{} was already evicted or deleted", target.pod));
+                return Ok(format!("{} is already terminating or gone", target.pod));
             }
             PodState::Blocked(status) if matches!(removal, Removal::Evict) => {
                 first_attempt = None;
