@@ -31,7 +31,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
 
     // An open dialog shows its own key hints.
     if model.step_prompt().is_some() {
-        draw_hints(style, buf, area, &keymap::hints_beside_prompt());
+        draw_hints(style, buf, area, &keymap::prompt_footer_hints());
     } else if model.dialogs.is_empty() && area.width >= MIN_HINTS_WIDTH {
         draw_hints(style, buf, area, &keymap::footer_hints(model));
     }

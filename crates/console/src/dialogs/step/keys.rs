@@ -51,7 +51,7 @@ impl StepDialog {
         } else if matches!(key.code, Code::Esc | Code::Enter | Code::Char('n' | 'q')) {
             return Reply::Close;
         } else if let Some(command) = command
-            && (looks_elsewhere(command) || self.command == Command::Confirm && decides_otherwise(command))
+            && (redirects_keys(command) || self.command == Command::Confirm && decides_otherwise(command))
         {
             return Reply::Act(Action::Leave(command));
         } else if matches!(key.code, Code::Char(_)) {
@@ -80,7 +80,7 @@ pub(crate) fn act(model: &mut Model, action: Action) -> Vec<Effect> {
 }
 
 /// The keys after such a command are meant for another pane or a text field, so they must not reach the prompt.
-fn looks_elsewhere(command: Command) -> bool {
+fn redirects_keys(command: Command) -> bool {
     use Command as C;
 
     matches!(command, C::Focus(_) | C::PriorPane | C::Filter | C::Palette | C::Help | C::Problem)

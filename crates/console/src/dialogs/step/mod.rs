@@ -120,7 +120,7 @@ fn open_once_per_step(model: &mut Model) {
         model.dialogs.push(Dialog::Step(Box::new(dialog)));
     }
 
-    // A dialog that the user opened counts too. After a look at another pane, the question is asked again.
+    // A dialog that the user opened counts too. After a look at another pane, the question returns.
     if model.step_prompt().is_some() {
         model.prompted = waiting;
     } else if model.focus != Pane::Run {

@@ -46,7 +46,7 @@ pub fn footer_hints(model: &Model) -> Vec<Hint> {
 }
 
 /// Returns the footer hints while the run pane holds a confirmation. Each leaves it unanswered.
-pub fn hints_beside_prompt() -> [Hint; 7] {
+pub fn prompt_footer_hints() -> [Hint; 7] {
     [
         ('1', "nodes"),
         ('2', "etcd"),

@@ -9,7 +9,7 @@ mod bindings;
 mod hints;
 
 pub use bindings::{Binding, KeyScope, bindings};
-pub use hints::{Hint, current_keys, footer_hints, help_sections, hints_beside_prompt, rejection_reason};
+pub use hints::{Hint, current_keys, footer_hints, help_sections, prompt_footer_hints, rejection_reason};
 
 use crate::model::Pane;
 use crossterm::event::{KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
