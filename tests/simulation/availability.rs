@@ -7,6 +7,9 @@ use pitstop::sim::store::resources::{DEPLOYMENTS, PODS, STATEFUL_SETS};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// In milliseconds: a sample of the pods, and the query of the size that follows it.
+const SAMPLE_GAP: i64 = 2_000;
+
 /// A time in which an application was down or degraded, in milliseconds.
 #[derive(Debug, Clone)]
 pub struct Period {
@@ -16,6 +19,8 @@ pub struct Period {
     pub is_over: bool,
     pub is_down: bool,
     pub follows_eviction: bool,
+    /// Whether it was scaled to zero and back between two samples. It is then down, but need not be reported.
+    pub is_restart: bool,
 }
 
 impl Period {
@@ -28,6 +33,7 @@ impl Period {
 struct App {
     ready: BTreeSet<String>,
     desired: u64,
+    lost_at: i64,
 }
 
 pub struct Availability {
@@ -93,6 +99,11 @@ impl Availability {
         let is_down = app.ready.is_empty();
 
         let at = now().0;
+        let is_restart = !is_loss && is_down && at - app.lost_at <= SAMPLE_GAP;
+        if is_loss {
+            app.lost_at = at;
+        }
+
         let mut follows_eviction =
             is_loss && has_condition(object, |it| it["reason"] == "EvictionByEvictionAPI");
         match self.periods.iter_mut().rfind(|period| period.app == name && !period.is_over) {
@@ -103,7 +114,7 @@ impl Availability {
                 follows_eviction |= open.follows_eviction;
             }
             // An application that grows has lost nothing.
-            None if !is_loss => return,
+            None if !is_loss && !is_restart => return,
             None => {}
         }
 
@@ -115,6 +126,7 @@ impl Availability {
                 is_over: false,
                 is_down,
                 follows_eviction,
+                is_restart,
             });
         }
     }

@@ -113,6 +113,7 @@ fn reported(account: &Value, list: &str) -> Vec<Period> {
         is_over: entry["is_over"] == true,
         is_down: entry["ready"] == 0,
         follows_eviction: list != "unrelated",
+        is_restart: false,
     };
     entries.filter(|entry| entry["app"]["namespace"] == "shop").map(period).collect()
 }
@@ -138,7 +139,7 @@ fn compare(actual: &[Period], account: &Value) -> Vec<String> {
             !period.follows_eviction
                 || stated.iter().any(|other| other.covers(&period.app, period.from, TOLERANCE))
         };
-        if !is_stated {
+        if !is_stated && !period.is_restart {
             violations.push(format!("watch/missed: {period:?}"));
         }
     }
