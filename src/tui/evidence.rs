@@ -8,6 +8,7 @@ use crate::backend::kube::LogRequest;
 use crate::console::pages::evidence::{Evidence, LogExcerpt};
 use crate::console::status::targets::Targets;
 use crate::domain::cluster::detail::{ObjectDetail, ObjectRef, PodDetail};
+use crate::domain::cluster::etcd::discovery::ControlPod;
 use crate::domain::health::drift::{FlagComparison, compare_flags};
 use crate::domain::{NodeRow, PodKey, Table};
 use crate::engine::Backends;
@@ -25,7 +26,7 @@ pub(super) async fn read(backends: &Backends, targets: &Targets, nodes: &Table<N
     let (objects, (containers, log), flags) = tokio::join!(
         join_all(targets.objects().into_iter().map(|object| describe(cluster, object))),
         Box::pin(containers_and_log(backends, targets, nodes)),
-        Box::pin(flags(cluster, targets, nodes)),
+        Box::pin(flags(backends, targets, nodes)),
     );
     Evidence { at, objects, containers, log, flags }
 }
@@ -91,15 +92,32 @@ async fn pod_log(cluster: &Cluster, pod: &PodKey, detail: &PodDetail) -> LogExce
 }
 
 async fn flags(
-    cluster: &Cluster,
+    backends: &Backends,
     targets: &Targets,
     nodes: &Table<NodeRow>,
 ) -> Option<Result<FlagComparison, String>> {
-    let node = targets.node.as_ref()?;
-    let pods = briefly(cluster.list_component_pods(targets.component.as_ref()?)).await;
-    Some(
-        pods.and_then(|pods| {
-            compare_flags(node, &pods, nodes).ok_or_else(|| format!("it has no pod on {node}"))
-        }),
-    )
+    let row = nodes.get(targets.node.as_ref()?)?;
+    let component = targets.component.as_ref()?;
+    let mut pods = match briefly(backends.cluster.list_component_pods(component)).await {
+        Ok(pods) => pods,
+        Err(reason) => return Some(Err(reason)),
+    };
+
+    // A kubelet that has lost its API server leaves the pod of the previous manifest in the API.
+    let mut may_be_outdated = targets.host_log.is_some() || !row.is_ready();
+    if let Some(hosts) = backends.ssh_hosts_of(row).filter(|_| targets.host_log.is_some())
+        && let Ok(args) = Box::pin(hosts.read_static_pod_args(row, component)).await
+    {
+        pods.retain(|pod| pod.node.as_ref() != Some(&row.name));
+        pods.push(ControlPod { node: Some(row.name.clone()), args, ..ControlPod::default() });
+        may_be_outdated = false;
+    }
+
+    Some(match compare_flags(&row.name, &pods, nodes) {
+        None => Err(format!("it has no pod on {}", row.name)),
+        Some(_) if may_be_outdated => {
+            Err("its manifest could not be read, and its pod in the API may be outdated".to_owned())
+        }
+        Some(flags) => Ok(flags),
+    })
 }

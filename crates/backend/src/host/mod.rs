@@ -40,6 +40,7 @@ mod ssh;
 mod ssh_config;
 mod ssh_exec;
 mod startup;
+mod static_pod;
 mod storage;
 mod tar;
 mod tokens;

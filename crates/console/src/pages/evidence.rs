@@ -104,7 +104,7 @@ fn log(out: &mut Rows, model: &Model, evidence: &Evidence) {
 
 fn flags(out: &mut Rows, targets: &Targets, evidence: &Evidence) {
     let (Some(component), Some(flags)) = (&targets.component, &evidence.flags) else { return };
-    heading(out, &format!("Flags of {component}, as its pods in the API show them"));
+    heading(out, &format!("Flags of {component}"));
     match flags {
         Err(reason) => out.line(Tone::Muted, &format!("Not compared: {reason}")),
         Ok(flags) if flags.siblings.is_empty() => {

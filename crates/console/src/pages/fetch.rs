@@ -74,7 +74,7 @@ pub(crate) fn fetch_if_due(model: &mut Model) -> Option<Effect> {
             let is_old =
                 fetch.result.as_ref().is_some_and(|(_, at)| model.now.since(*at) >= DESCRIBE_INTERVAL);
             let is_due = is_old
-                && !has_unreadable_host_log(fetch)
+                && !has_failed_on_host(fetch)
                 && matches!(request, FetchRequest::Describe(_) | FetchRequest::Evidence(_))
                 || fetch.ready_changed != ready_changed;
             if fetch.is_pending || !is_due {
@@ -98,13 +98,14 @@ pub(crate) fn fetch_if_due(model: &mut Model) -> Option<Effect> {
 }
 
 /// Hosts log refused commands, and some ban the client, so only the user repeats such a request.
-fn has_unreadable_host_log(fetch: &Fetch) -> bool {
+fn has_failed_on_host(fetch: &Fetch) -> bool {
     let (FetchRequest::Evidence(targets), Some((Ok(Content::Evidence(evidence)), _))) =
         (&fetch.request, &fetch.result)
     else {
         return false;
     };
-    targets.host_log.is_some() && evidence.log.as_ref().is_some_and(|log| log.lines.is_err())
+    let lacks_log = evidence.log.as_ref().is_some_and(|log| log.lines.is_err());
+    targets.host_log.is_some() && (lacks_log || matches!(evidence.flags, Some(Err(_))))
 }
 
 /// Stores the content of a page, unless another one has been opened since.
