@@ -28,14 +28,13 @@ pub(super) fn store_findings(
     Vec::new()
 }
 
-/// Lists the problems, with the first one selected.
+/// Lists the problems. Until the user chooses one, the first is selected, because a cause often appears after
+/// its symptom.
 pub(super) fn open(model: &mut Model) {
-    match problem_list::all(model).into_iter().next() {
-        Some(first) => {
-            pages::open(model, Subject::Problems);
-            model.page.problem = Some(first.id);
-        }
-        None => flash(model, Level::Info, format!("no problems found; {}", alarm::not_covered(model))),
+    if problem_list::all(model).is_empty() {
+        flash(model, Level::Info, format!("no problems found; {}", alarm::not_covered(model)));
+    } else {
+        pages::open(model, Subject::Problems);
     }
 }
 
@@ -48,6 +47,7 @@ pub(crate) fn select(model: &mut Model, next: impl FnOnce(usize) -> usize) {
 
 pub(crate) fn open_selected(model: &mut Model) {
     let Some(ListedProblem { id, problem, targets, page }) = problem_list::selected(model) else { return };
+    model.page.problem = Some(id.clone());
     if let Some(index) = model.known.unfinished.iter().position(|run| run.run.as_str() == id) {
         model.unfinished_at = index;
     }
