@@ -98,26 +98,33 @@ async fn flags(
 ) -> Option<Result<FlagComparison, String>> {
     let row = nodes.get(targets.node.as_ref()?)?;
     let component = targets.component.as_ref()?;
-    let mut pods = match briefly(backends.cluster.list_component_pods(component)).await {
+
+    // A kubelet that has lost its API server leaves the pod of the previous manifest in the API.
+    let may_be_outdated = targets.host_log.is_some() || !row.is_ready();
+    if targets.host_log.is_some() {
+        let control_planes = nodes.values().filter(|row| row.is_control_plane());
+        let manifests = join_all(control_planes.map(|row| read_manifest(backends, row, component))).await;
+        let manifests: Vec<ControlPod> = manifests.into_iter().flatten().collect();
+        if let Some(flags) = compare_flags(&row.name, &manifests, nodes).filter(|it| !it.siblings.is_empty())
+        {
+            return Some(Ok(flags));
+        }
+    }
+
+    let pods = match briefly(backends.cluster.list_component_pods(component)).await {
         Ok(pods) => pods,
         Err(reason) => return Some(Err(reason)),
     };
-
-    // A kubelet that has lost its API server leaves the pod of the previous manifest in the API.
-    let mut may_be_outdated = targets.host_log.is_some() || !row.is_ready();
-    if let Some(hosts) = backends.ssh_hosts_of(row).filter(|_| targets.host_log.is_some())
-        && let Ok(args) = Box::pin(hosts.read_static_pod_args(row, component)).await
-    {
-        pods.retain(|pod| pod.node.as_ref() != Some(&row.name));
-        pods.push(ControlPod { node: Some(row.name.clone()), args, ..ControlPod::default() });
-        may_be_outdated = false;
-    }
-
     Some(match compare_flags(&row.name, &pods, nodes) {
         None => Err(format!("it has no pod on {}", row.name)),
-        Some(_) if may_be_outdated => {
-            Err("its manifest could not be read, and its pod in the API may be outdated".to_owned())
+        Some(flags) if may_be_outdated && !flags.siblings.is_empty() => {
+            Err("the manifests could not be read, and its pod in the API may be outdated".to_owned())
         }
         Some(flags) => Ok(flags),
     })
+}
+
+async fn read_manifest(backends: &Backends, row: &NodeRow, component: &str) -> Option<ControlPod> {
+    let args = briefly(backends.ssh_hosts_of(row)?.read_static_pod_args(row, component)).await.ok()?;
+    Some(ControlPod { node: Some(row.name.clone()), args, ..ControlPod::default() })
 }

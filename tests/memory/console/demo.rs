@@ -74,7 +74,7 @@ fn each_problem_opens_its_own_evidence() {
     let cases: [(&str, &[&str]); 4] = [
         ("worker-1 down", &["Node worker-1, read", "NodeStatusUnknown", ":replace worker-1"]),
         ("etcd on cp-3", &["End of the log of etcd", "The same as on cp-1, cp-2", "etcd member"]),
-        ("kube-scheduler is missing", &["End of the log of kubelet on cp-2", "it has no pod on cp-2"]),
+        ("kube-scheduler is missing", &["End of the log of kubelet on cp-2", "The same as on cp-1, cp-3"]),
         ("kube-system/metrics-server", &["before its last exit", "What changed", "ContainersReady"]),
     ];
 
