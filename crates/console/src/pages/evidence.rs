@@ -113,7 +113,10 @@ fn flags(out: &mut Rows, targets: &Targets, evidence: &Evidence) {
         Ok(flags) if flags.differences.is_empty() => {
             out.line(
                 Tone::Text,
-                &format!("The same as on {}, apart from names and addresses", abbreviate(&flags.siblings, 4)),
+                &format!(
+                    "The same as on {}, apart from names, addresses, secrets and etcd's join flags",
+                    abbreviate(&flags.siblings, 4)
+                ),
             );
         }
         Ok(flags) => flags.differences.iter().for_each(|line| out.line(Tone::Warn, line)),
