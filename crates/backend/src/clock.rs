@@ -2,12 +2,35 @@
 
 use pitstop_domain::Stamp;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicI64, Ordering};
 use tokio::time::Instant;
 
-/// The readings of both monotonic clocks at the first call to `now`.
+/// A smaller step back of the system time is ignored, because rounding looks the same.
+const ROUNDING_MICROS: i64 = 1_000;
+
+/// The readings of the clocks at the first call to `now`.
 struct ClockOrigin {
     tokio: Instant,
     real: StdInstant,
+    /// The system time in microseconds. It shifts if that clock is set or the machine is suspended.
+    wall: AtomicI64,
+}
+
+impl ClockOrigin {
+    /// Corrects the system time of the origin if the clocks contradict it, and returns it.
+    ///
+    /// The thread can be preempted between two readings, so they only give a range. A value within that range
+    /// is kept, or time would run backward.
+    fn wall(&self) -> i64 {
+        let before = micros(self.real.elapsed());
+        let wall = jiff::Timestamp::now().as_microsecond();
+        let after = micros(self.real.elapsed());
+
+        let earliest = wall.saturating_sub(after);
+        let latest = wall.saturating_sub(before).saturating_add(ROUNDING_MICROS);
+        self.wall.fetch_max(earliest, Ordering::Relaxed);
+        self.wall.fetch_min(latest, Ordering::Relaxed).min(latest)
+    }
 }
 
 #[expect(clippy::disallowed_types, reason = "measures the offset from tokio's clock")]
@@ -23,12 +46,13 @@ pub fn now() -> Stamp {
     if let Some(time) = crate::entropy::seeded_time() {
         return time;
     }
-    let origin = ORIGIN.get_or_init(|| ClockOrigin { tokio: Instant::now(), real: StdInstant::now() });
-    // Compute in microseconds. Rounding three values to milliseconds would make the clock jitter backwards.
-    let wall = jiff::Timestamp::now().as_microsecond();
-    let tokio_elapsed = micros(Instant::now().saturating_duration_since(origin.tokio));
-    let real_elapsed = micros(origin.real.elapsed());
-    Stamp(wall.saturating_add(tokio_elapsed).saturating_sub(real_elapsed).div_euclid(1000))
+    let origin = ORIGIN.get_or_init(|| ClockOrigin {
+        tokio: Instant::now(),
+        real: StdInstant::now(),
+        wall: i64::MIN.into(),
+    });
+    let elapsed = micros(Instant::now().saturating_duration_since(origin.tokio));
+    Stamp(origin.wall().saturating_add(elapsed).div_euclid(1000))
 }
 
 fn micros(duration: std::time::Duration) -> i64 {
@@ -71,6 +95,21 @@ mod tests {
         tokio::time::advance(Duration::from_hours(1)).await;
         let elapsed = now().since(before);
         assert!((3599..=3601).contains(&elapsed.as_secs()), "{elapsed:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn does_not_run_backward() {
+        assert!((0..200_000).map(|_| now()).is_sorted());
+    }
+
+    #[test]
+    fn follows_the_system_time_after_it_was_set() {
+        let system = jiff::Timestamp::now().as_microsecond();
+        let hour = micros(Duration::from_hours(1));
+        for known in [system - hour, system + hour] {
+            let origin = ClockOrigin { tokio: Instant::now(), real: StdInstant::now(), wall: known.into() };
+            assert!((origin.wall() - system).abs() < hour / 60);
+        }
     }
 
     #[test]
