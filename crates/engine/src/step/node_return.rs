@@ -219,7 +219,8 @@ async fn wait_for_ready(
             ..Progress::default()
         });
 
-        if now() >= deadline() {
+        // A deadline that has passed only since the test above gets another round, which reads the host.
+        if is_overdue && now() >= deadline() {
             let timeout = format_timer(timing.ready_timeout + ctx.extra_time());
             let node = &row.name;
             let failure =
