@@ -277,7 +277,8 @@ async fn reuses_connection_and_reconnects_after_loss() {
     let argv = ["sh", "-c", &script];
     let running = hosts.run(&node, &argv);
     let disconnector = async {
-        while !marker_file.exists() {
+        // The shell creates the file before it writes to it.
+        while std::fs::read(&marker_file).unwrap_or_default().is_empty() {
             tokio::task::yield_now().await;
         }
         disconnect.lock().expect("lock").cancel();
