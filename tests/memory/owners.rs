@@ -9,6 +9,7 @@ use pitstop::domain::{
 };
 use pitstop::engine::forecast::forecast;
 use pitstop::engine::{DrainForecast, Run};
+use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::store::DeleteOptions;
 use pitstop::sim::store::resources::{
     JOBS, NODES, PERSISTENT_VOLUME_CLAIMS, PODS, REPLICA_SETS, SERVICES, VOLUME_ATTACHMENTS,
@@ -128,6 +129,23 @@ fn assert_clean(view: &RunView) {
     let is_clean =
         outcomes.iter().all(|(_, outcome)| matches!(outcome, Outcome::Done(_) | Outcome::Skipped(_)));
     assert!(view.state == RunState::Done && is_clean, "{:?}: {outcomes:#?}", view.state);
+}
+
+fn recovery(view: &RunView) -> Outcome {
+    let step = outcomes(view).into_iter().find(|(kind, _)| *kind == StepKind::WorkloadRecovery);
+    step.unwrap_or_else(|| panic!("no recovery: {:#?}", outcomes(view))).1.clone()
+}
+
+/// Reboots the node, calls `disturb` while it is down, and returns how the recovery ended.
+async fn recovery_after(env: &TestEnv, disturb: impl Fn()) -> Outcome {
+    let started = begin(env, Kind::Reboot, DrainOptions::default()).await;
+    let observe = |change: &RunChange| {
+        if matches!(change, RunChange::RequestSent { .. }) {
+            disturb();
+        }
+        false
+    };
+    recovery(&follow(started, observe).await)
 }
 
 fn count_evictions(env: &TestEnv) -> usize {
@@ -271,7 +289,13 @@ async fn run_does_not_wait_for_what_was_scaled_down_or_deleted() {
         }
         false
     };
-    assert_clean(&follow(started, shrink).await);
+    let view = follow(started, shrink).await;
+    assert_clean(&view);
+    let outcome = recovery(&view);
+    assert!(
+        matches!(&outcome, Outcome::Done(text) if text.contains("scaled down: Rollout ci/search")),
+        "{outcome:?}"
+    );
 
     let sizes = env.backends.cluster.list_app_sizes(Some("ci")).await.expect("sizes");
     let sizes: Vec<String> = sizes.iter().map(|size| format!("{} {}", size.app, size.desired)).collect();
@@ -285,6 +309,26 @@ async fn run_does_not_wait_for_what_was_scaled_down_or_deleted() {
         false
     };
     assert_clean(&follow(started, delete).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unreadable_endpoints_are_not_reported_as_recovered() {
+    let with = async |effect: Effect| {
+        let env = TestEnv::new(CLUSTER);
+        let slices = RequestFilter {
+            resource: Some("endpointslices".into()),
+            namespace: Some("ci".into()),
+            ..RequestFilter::default()
+        };
+        recovery_after(&env, || env.sim.faults().add(Rule::always(slices.clone(), effect.clone()))).await
+    };
+
+    let outcome = with(Effect::Fail(500)).await;
+    assert!(matches!(outcome, Outcome::Warned(_)), "{outcome:?}");
+
+    // The permission is optional.
+    let outcome = with(Effect::Forbid).await;
+    assert!(matches!(&outcome, Outcome::Done(text) if text.contains("not checked")), "{outcome:?}");
 }
 
 #[tokio::test(start_paused = true)]

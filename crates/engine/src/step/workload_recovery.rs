@@ -6,8 +6,9 @@
 use crate::check::gate::DetailCache;
 use crate::context::{StepContext, StepResult};
 use crate::store::checkpoint::Checkpoint;
+use pitstop_backend::Error;
 use pitstop_backend::clock::now;
-use pitstop_domain::base::text::{join, pluralize};
+use pitstop_domain::base::text::{abbreviate, join, pluralize};
 use pitstop_domain::cluster::apps::{
     AppBefore, AppPods, Application, MAX_STARTUP_TIME, group_by_app, recovery_timeout, required_ready,
     under_replicated,
@@ -86,7 +87,7 @@ pub(crate) async fn record_app_baseline<'a>(
 /// Compares the applications with the run's baseline once, and returns the result as the finding
 /// `applications`.
 pub(crate) async fn check(ctx: &StepContext) -> Result<Gate, Failure> {
-    let (offenders, _) = find_shortfalls(ctx, &ctx.checkpoint().apps).await?;
+    let offenders = compare(ctx, &ctx.checkpoint().apps).await?.offenders;
     Ok(finding(ctx, offenders, &mut DetailCache::default()).await)
 }
 
@@ -111,31 +112,21 @@ pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
 
     loop {
         let is_accepted = ctx.shared.accepted.contains(&GateId::Applications, ctx.step.kind);
-        let (offenders, unschedulable) = find_shortfalls(ctx, &before).await?;
+        let comparison = compare(ctx, &before).await?;
+        let offenders = &comparison.offenders;
         if offenders.is_empty() && ctx.shared.events.with_step(ctx.index, |step| !step.gates.is_empty()) {
             // Replace the finding of the earlier attempt.
             ctx.emit_gate(finding(ctx, Vec::new(), &mut details).await).await;
         }
-        if offenders.is_empty() && unschedulable.is_empty() {
-            let message =
-                format!("as many Ready pods as before in {}", pluralize(before.len(), "application"));
-            return Ok(Outcome::Done(message));
-        }
-
         if offenders.is_empty() {
-            let when = match ctx.node() {
-                Ok(node) => format!("{node} is schedulable ({})", cmd!("pitstop uncordon {}", node)),
-                Err(_) => "a drained node is schedulable".to_owned(),
-            };
-            let message = format!("under-replicated until {when}: {}", unschedulable.join(", "));
-            return Ok(Outcome::Done(message));
+            return Ok(Outcome::Done(comparison.describe_recovery(ctx, before.len())));
         }
 
-        let lagging = before.iter().filter(|entry| is_offender(entry, &offenders));
+        let lagging = before.iter().filter(|entry| is_offender(entry, offenders));
         let startup_time = lagging.map(|entry| entry.starts_in).max().unwrap_or_default();
         let base_timeout = if is_accepted { Duration::ZERO } else { recovery_timeout(startup_time) };
         let timeout = base_timeout + ctx.extra_time();
-        let gate = finding(ctx, offenders, &mut details).await;
+        let gate = finding(ctx, comparison.offenders, &mut details).await;
         if started.elapsed() >= timeout {
             return handle_timeout(ctx, gate).await;
         }
@@ -193,20 +184,50 @@ fn is_last_and_stays_cordoned(ctx: &StepContext) -> bool {
     stays_cordoned && plan.parent.is_none() && !has_more
 }
 
-/// Returns the under-replicated applications and, separately, descriptions of those that only lack pods that
-/// need a drained node.
-async fn find_shortfalls(
-    ctx: &StepContext,
-    before: &[AppBefore],
-) -> Result<(Vec<Offender>, Vec<String>), Failure> {
+/// How the applications differ from the run's baseline.
+#[derive(Default)]
+struct Comparison {
+    /// What the run has to wait for.
+    offenders: Vec<Offender>,
+    /// Describes the applications that only lack pods that need a drained node.
+    unschedulable: Vec<String>,
+    scaled_down: Vec<Application>,
+    are_endpoints_forbidden: bool,
+}
+
+impl Comparison {
+    /// States the result for `count` applications, of which none is an offender.
+    fn describe_recovery(&self, ctx: &StepContext, count: usize) -> String {
+        let mut parts = Vec::new();
+        let unchanged = count - self.scaled_down.len();
+        if !self.unschedulable.is_empty() {
+            let when = match ctx.node() {
+                Ok(node) => format!("{node} is schedulable ({})", cmd!("pitstop uncordon {}", node)),
+                Err(_) => "a drained node is schedulable".to_owned(),
+            };
+            parts.push(format!("under-replicated until {when}: {}", self.unschedulable.join(", ")));
+        } else if unchanged > 0 {
+            parts.push(format!("as many Ready pods as before in {}", pluralize(unchanged, "application")));
+        }
+
+        if !self.scaled_down.is_empty() {
+            parts.push(format!("deleted or scaled down: {}", abbreviate(&self.scaled_down, 3)));
+        }
+        if self.are_endpoints_forbidden {
+            parts.push("endpoints not checked: the role may not list EndpointSlices".to_owned());
+        }
+        parts.join("; ")
+    }
+}
+
+async fn compare(ctx: &StepContext, before: &[AppBefore]) -> Result<Comparison, Failure> {
     let cluster = ctx.cluster();
     let may_be_displaced = tolerated_displacement(ctx);
-    let mut unschedulable = Vec::new();
     let namespaces: BTreeSet<&Text> = before.iter().map(|entry| &entry.app.namespace).collect();
 
     let Checkpoint { containers_before, boot_before, .. } = ctx.checkpoint();
     let rebooted = containers_before.filter(|before| boot_before.as_ref() == Some(&before.boot_id));
-    let mut offenders = Vec::new();
+    let mut found = Comparison::default();
     for namespace in namespaces {
         let mut rows = ctx.retry("listing pods", || cluster.list_pods_in_namespace(namespace)).await?;
         for pod in &mut rows {
@@ -231,12 +252,15 @@ async fn find_shortfalls(
             let fetched = cluster.fetch_app_size(&entry.app, entry.api_version.as_deref()).await;
             let size = fetched.as_ref().ok().and_then(Option::as_ref);
             let needed = required_ready(required(entry), size.map(|size| size.desired));
-            is_scaled_down |= needed < required(entry);
+            if needed < required(entry) {
+                is_scaled_down = true;
+                found.scaled_down.push(entry.app.clone());
+            }
 
             let ready = pods.ready.len();
             let unplaced = pods.unready.iter().filter(|pod| pod.unschedulable_reason().is_some()).count();
             if ready < needed && ready + unplaced.min(may_be_displaced) >= needed {
-                unschedulable.push(format!("{} ({ready}/{needed} pods Ready)", entry.app));
+                found.unschedulable.push(format!("{} ({ready}/{needed} pods Ready)", entry.app));
             } else if ready < needed {
                 let failure = size.and_then(|size| size.failure.as_deref());
                 let total = size.map_or(needed.max(ready + pods.unready.len()), |size| size.desired);
@@ -244,38 +268,38 @@ async fn find_shortfalls(
                 if let Err(error) = &fetched {
                     offender.what.push_str(&format!("; its desired size is unknown ({error})"));
                 }
-                offenders.push(offender);
+                found.offenders.push(offender);
             }
         }
 
-        if offenders.is_empty() && unschedulable.is_empty() && !is_scaled_down {
-            offenders.extend(find_degraded_services(ctx, namespace).await);
+        if found.offenders.is_empty() && found.unschedulable.is_empty() && !is_scaled_down {
+            match find_degraded_services(ctx, namespace).await {
+                Ok(services) => found.offenders.extend(services),
+                // The endpoints are optional for a role, and the run may have been resumed with another one.
+                Err(error) if error.code == Some(403) => found.are_endpoints_forbidden = true,
+                Err(error) => {
+                    let problem = format!("has endpoints that could not be read ({error})");
+                    found.offenders.push(Offender::new("Namespace", namespace.as_str(), problem));
+                }
+            }
         }
     }
-    Ok((offenders, unschedulable))
+    Ok(found)
 }
 
 /// Returns the Services in `namespace` that have fewer ready endpoints than before. Returns none while other
 /// node runs are active.
-async fn find_degraded_services(ctx: &StepContext, namespace: &Text) -> Vec<Offender> {
+async fn find_degraded_services(ctx: &StepContext, namespace: &Text) -> Result<Vec<Offender>, Error> {
     let all = ctx.checkpoint().endpoints;
     let service_name =
         |service: &String| Some(service.strip_prefix(namespace.as_str())?.strip_prefix('/')?.to_owned());
     let before: Vec<(String, usize)> =
         all.iter().filter_map(|(service, previous)| Some((service_name(service)?, *previous))).collect();
     if before.is_empty() || !ctx.shared.siblings().is_empty() {
-        return Vec::new();
+        return Ok(Vec::new());
     }
 
-    let ready = match ctx.cluster().list_ready_endpoints(namespace).await {
-        Ok(ready) => ready,
-        // The endpoints are optional for a role, and the run may have been resumed with another one.
-        Err(error) if error.code == Some(403) => return Vec::new(),
-        Err(error) => {
-            let problem = format!("has endpoints that could not be read ({error})");
-            return vec![Offender::new("Namespace", namespace.as_str(), problem)];
-        }
-    };
+    let ready = ctx.cluster().list_ready_endpoints(namespace).await?;
     let current = |name: &String| ready.get(name).map_or(0, Vec::len);
     let mut lost = Vec::new();
     for (name, previous) in before {
@@ -284,15 +308,14 @@ async fn find_degraded_services(ctx: &StepContext, namespace: &Text) -> Vec<Offe
         }
     }
 
-    lost.into_iter()
-        .map(|(name, previous)| {
-            if let Some(siblings) = &ctx.shared.siblings {
-                siblings.expect_endpoints(format!("{namespace}/{name}"), previous);
-            }
-            let problem = format!("has {} of {previous} ready endpoints", current(&name));
-            let command = cmd!("kubectl -n {} describe service {}", namespace, name);
-            let hint = format!("make sure that its selector matches Ready pods: {command}");
-            Offender::new("Service", name, problem).in_namespace(namespace).hint(hint)
-        })
-        .collect()
+    let offenders = lost.into_iter().map(|(name, previous)| {
+        if let Some(siblings) = &ctx.shared.siblings {
+            siblings.expect_endpoints(format!("{namespace}/{name}"), previous);
+        }
+        let problem = format!("has {} of {previous} ready endpoints", current(&name));
+        let command = cmd!("kubectl -n {} describe service {}", namespace, name);
+        let hint = format!("make sure that its selector matches Ready pods: {command}");
+        Offender::new("Service", name, problem).in_namespace(namespace).hint(hint)
+    });
+    Ok(offenders.collect())
 }
