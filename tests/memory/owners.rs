@@ -12,7 +12,7 @@ use pitstop::engine::{DrainForecast, Run};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::store::DeleteOptions;
 use pitstop::sim::store::resources::{
-    JOBS, NODES, PERSISTENT_VOLUME_CLAIMS, PODS, REPLICA_SETS, SERVICES, VOLUME_ATTACHMENTS,
+    JOBS, NODES, PERSISTENT_VOLUME_CLAIMS, PODS, REPLICA_SETS, RESOURCE_QUOTAS, SERVICES, VOLUME_ATTACHMENTS,
 };
 use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
@@ -329,6 +329,20 @@ async fn unreadable_endpoints_are_not_reported_as_recovered() {
     // The permission is optional.
     let outcome = with(Effect::Forbid).await;
     assert!(matches!(&outcome, Outcome::Done(text) if text.contains("not checked")), "{outcome:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn recovery_quotes_why_a_stateful_set_cannot_create_its_pod() {
+    let env = TestEnv::new(&SLOW_DETACH.replace("DETACH", "1s"));
+    let outcome = recovery_after(&env, || {
+        let quota =
+            json!({"metadata": {"name": "team", "namespace": "data"}, "spec": {"hard": {"pods": "2"}}});
+        env.sim.store().create(&RESOURCE_QUOTAS, quota).expect("a quota");
+        env.sim.store().remove(&PODS, "data", "ledger-2").expect("the pod");
+    })
+    .await;
+
+    assert!(matches!(&outcome, Outcome::Warned(text) if text.contains("exceeded quota")), "{outcome:?}");
 }
 
 #[tokio::test(start_paused = true)]

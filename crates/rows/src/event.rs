@@ -43,7 +43,7 @@ pub struct EventWire {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct InvolvedObject {
-    kind: String,
+    pub kind: String,
     namespace: String,
     pub name: String,
     pub uid: String,

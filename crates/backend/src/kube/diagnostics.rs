@@ -88,7 +88,9 @@ impl Cluster {
             .with_fixed_timeout(REQUEST_TIMEOUT);
         let is_relevant = |event: &EventWire| {
             let owner = event.involved_object.name.as_str();
-            apps.contains(&owner) || owner.rsplit_once('-').is_some_and(|(app, _)| apps.contains(&app))
+            let is_revision = event.involved_object.kind == "ReplicaSet";
+            apps.contains(&owner)
+                || is_revision && owner.rsplit_once('-').is_some_and(|(app, _)| apps.contains(&app))
         };
         let events = self.fetch_items::<EventWire>(&request).await?;
         let Some(event) = events.into_iter().filter(is_relevant).max_by_key(EventWire::last_seen) else {

@@ -32,6 +32,11 @@ fn cache_key(offender: &Offender) -> DetailKey {
     (offender.kind.clone(), offender.namespace.clone(), offender.name.clone())
 }
 
+/// Unlike a Deployment, these workloads say only in an Event why they cannot create a pod.
+fn lacks_creation_failure(offender: &Offender) -> bool {
+    offender.pod.is_none() && matches!(offender.kind.as_str(), "StatefulSet" | "DaemonSet")
+}
+
 fn is_node_or_pod(offender: &Offender) -> bool {
     offender.pod.is_some() || matches!(offender.kind, OffenderKind::Node | OffenderKind::Pod)
 }
@@ -63,7 +68,7 @@ impl DetailCache {
         }
     }
 
-    /// Returns the first distinct nodes and pods whose evidence is missing or too old.
+    /// Returns the first distinct offenders whose evidence is missing or too old.
     fn select_outdated(&self, offenders: &[&mut Offender]) -> Vec<Offender> {
         let mut outdated: Vec<Offender> = Vec::new();
         for offender in offenders {
@@ -73,7 +78,8 @@ impl DetailCache {
             let key = cache_key(offender);
             let is_fresh = self.entries.get(&key).is_some_and(|(at, _)| at.elapsed() < CACHE_TTL);
             let is_selected = outdated.iter().any(|other| cache_key(other) == key);
-            if is_node_or_pod(offender) && !is_fresh && !is_selected {
+            let has_evidence = is_node_or_pod(offender) || lacks_creation_failure(offender);
+            if has_evidence && !is_fresh && !is_selected {
                 outdated.push(Offender::clone(offender));
             }
         }
@@ -83,6 +89,11 @@ impl DetailCache {
 
 async fn fetch_evidence(cluster: &Cluster, offender: &Offender) -> PodEvidence {
     let namespace = offender.namespace.as_deref().unwrap_or_default();
+    if lacks_creation_failure(offender) {
+        let event = cluster.fetch_creation_failure(namespace, &[&offender.name]).await;
+        return PodEvidence { event: event.ok().flatten(), log: None };
+    }
+
     let (kind, name) = match &offender.pod {
         Some(pod) => ("Pod", pod),
         None => (offender.kind.as_str(), &offender.name),
