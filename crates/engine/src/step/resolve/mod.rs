@@ -17,7 +17,6 @@ mod relax;
 pub mod remote;
 mod restart;
 mod skip_node;
-mod stall;
 mod surge;
 mod temporary;
 mod wait;

@@ -1,13 +1,12 @@
 //! The wait that all remedies share. It follows the pod, and fails if the remedy's temporary change is
 //! reverted.
 
-use super::stall::Stall;
 use super::{WAIT_TIMEOUT, fetch_facts, planned_resolution, temporary};
 use crate::context::{StepContext, StepResult};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::forecast::eviction;
 use pitstop_domain::remedy::{PodToMove, detect, is_blocking, summary};
-use pitstop_domain::{Failure, FailureKind, Outcome, Waiting};
+use pitstop_domain::{Failure, FailureKind, Outcome, Progress, Waiting};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -16,6 +15,8 @@ const FIRST_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval between two diagnoses, each of which lists all pods.
 const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(5);
+/// The delay before the first search for the cause of a wait, and between two.
+const CAUSE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How far a pod is on its way off the node. The texts describe what it is waiting for.
 pub(super) enum PodState {
@@ -60,15 +61,27 @@ impl PodState {
 /// Paces a loop that polls the cluster.
 pub(super) struct Wait<'a> {
     ctx: &'a StepContext,
-    stall: Stall<'a>,
     started: Instant,
     timeout: Duration,
     interval: Duration,
+    cause: Option<String>,
+    cause_read: Instant,
+    /// How many searches in a row have found a cause.
+    sightings: u32,
 }
 
 impl<'a> Wait<'a> {
     pub(super) fn new(ctx: &'a StepContext, timeout: Duration) -> Self {
-        Self { ctx, stall: Stall::new(ctx), started: Instant::now(), timeout, interval: FIRST_INTERVAL }
+        let started = Instant::now();
+        Self {
+            ctx,
+            started,
+            timeout,
+            interval: FIRST_INTERVAL,
+            cause: None,
+            cause_read: started,
+            sightings: 0,
+        }
     }
 
     /// Restarts the timeout after progress, and extends that of the step to match.
@@ -79,7 +92,7 @@ impl<'a> Wait<'a> {
 
     /// Adds the cause of the delay to `failure`, if it is known.
     pub(super) fn explain(&self, failure: Failure) -> Failure {
-        self.stall.explain(failure)
+        failure.with_causes(self.cause.clone())
     }
 
     /// Shows `status` until the next poll is due. Fails on a revert, a timeout or a cancellation.
@@ -95,13 +108,52 @@ impl<'a> Wait<'a> {
                 .with_hint(planned_resolution(ctx)?.review_hint()));
         }
 
-        self.stall.report(status).await;
+        if self.cause_read.elapsed() >= CAUSE_INTERVAL {
+            self.update_cause().await;
+        }
+        ctx.progress(Progress {
+            text: status,
+            items: Vec::from_iter(self.cause.clone()),
+            ..Progress::default()
+        });
+
         if ctx.cancel.run_until_cancelled(tokio::time::sleep(self.interval)).await.is_none() {
             bail!(Cancelled, "stopped while waiting");
         }
         self.interval = (self.interval * 2).min(MAX_INTERVAL).min(ctx.settings().timing.poll);
         Ok(())
     }
+
+    /// A cause is logged once, and only if it lasts.
+    async fn update_cause(&mut self) {
+        self.cause = Box::pin(find_cause(self.ctx)).await;
+        self.cause_read = Instant::now();
+        self.sightings = if self.cause.is_some() { self.sightings + 1 } else { 0 };
+        if let Some(cause) = self.cause.as_ref().filter(|_| self.sightings == 2) {
+            self.ctx.warn(format!("still waiting: {cause}")).await;
+        }
+    }
+}
+
+/// Returns why the PDB's newest pod is not Ready, or why none was created.
+async fn find_cause(ctx: &StepContext) -> Option<String> {
+    let cluster = ctx.cluster();
+    let key = &planned_resolution(ctx).ok()?.budget;
+    let budget = cluster.fetch_budget(key).await.ok()?.row;
+    let mut pods = cluster.list_pods_in_namespace(&key.namespace).await.ok()?;
+    pods.retain(|pod| budget.covers(pod));
+
+    if let Some(pod) = pods.iter().filter(|pod| pod.is_active() && !pod.ready).max_by_key(|pod| pod.created) {
+        let event = cluster.fetch_last_event("Pod", &key.namespace, &pod.key.name).await.ok().flatten();
+        return event
+            .or_else(|| Some(format!("{}: {}", pod.key, pod.waiting.as_deref().unwrap_or("not Ready"))));
+    }
+
+    // An application without pods is known only from the run's baseline.
+    let baseline = ctx.checkpoint().apps;
+    let mut apps: Vec<&str> = pods.iter().map(|pod| pod.application()).collect();
+    apps.extend(baseline.iter().map(|entry| entry.app.name.as_str()));
+    cluster.fetch_creation_failure(&key.namespace, &apps).await.ok()?
 }
 
 /// Waits until `target` no longer exists.
