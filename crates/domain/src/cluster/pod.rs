@@ -351,6 +351,18 @@ impl PodRow {
     pub fn is_daemon(&self) -> bool {
         self.owner.as_ref().is_some_and(|owner| owner.kind == "DaemonSet" && owner.api_version == "apps/v1")
     }
+
+    /// Returns whether this pod takes the place of `original`, which is of the same workload. Pods without an
+    /// identity are interchangeable, so any one does that `is_new`.
+    pub fn succeeds(&self, original: &Self, is_new: bool) -> bool {
+        if original.is_daemon() {
+            self.node == original.node
+        } else if matches!(original.owner_kind(), "StatefulSet" | "DaemonSet") {
+            self.key.name == original.key.name
+        } else {
+            is_new
+        }
+    }
 }
 
 impl_row!(PodRow, key, PodKey);

@@ -109,16 +109,11 @@ impl LostReplica {
 
     /// Returns whether `pod`, which no other replica awaits, was created in place of the lost one.
     pub fn is_succeeded_by(&self, pod: &PodRow, sample: &Sample<'_>) -> bool {
-        match &self.original {
-            None => !pod.ready,
-            Some(original) if original.is_daemon() => pod.node == original.node,
-            Some(original) if matches!(original.owner_kind(), "StatefulSet" | "DaemonSet") => {
-                pod.key.name == original.key.name
-            }
-            Some(_) if sample.is_new(pod) => true,
-            // A rollout creates the new pod just before it deletes the old one.
-            Some(_) => !pod.ready && pod.created.is_some_and(|at| self.since.since(at) <= WATCH_LAG),
-        }
+        let Some(original) = &self.original else { return !pod.ready };
+
+        // A rollout creates the new pod just before it deletes the old one.
+        let is_surge = !pod.ready && pod.created.is_some_and(|at| self.since.since(at) <= WATCH_LAG);
+        pod.succeeds(original, sample.is_new(pod) || is_surge)
     }
 
     pub fn await_successor(&mut self, pod: &PodRow, sample: &Sample<'_>) {

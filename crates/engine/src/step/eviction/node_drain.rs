@@ -225,8 +225,7 @@ impl NodeDrain {
         self.lost.extend(entry.is_unmanaged().then(|| key.clone()));
 
         let is_permanent = entry.class == PodClass::Finished || entry.row.runs_once();
-        let app = pitstop_domain::cluster::apps::Application::from_pod(&entry.row);
-        self.removed.push(RemovedPod { key: key.clone(), owner: entry.row.owner, app, is_permanent });
+        self.removed.push(RemovedPod { row: entry.row, is_permanent });
     }
 
     /// Returns the pods that the user has just chosen to skip, except those whose eviction is already in
@@ -303,7 +302,7 @@ impl NodeDrain {
     /// Returns the pods that are being evicted or have left the node.
     pub(super) fn evicted_pods(&self) -> impl Iterator<Item = &PodKey> {
         let leaving = self.targets().filter(|(_, entry)| entry.wait().is_none()).map(|(key, _)| key);
-        leaving.chain(self.removed.iter().map(|pod| &pod.key))
+        leaving.chain(self.removed.iter().map(|pod| &pod.row.key))
     }
 
     /// Returns how many pods have left the node, including in earlier attempts.

@@ -1,18 +1,14 @@
 //! Matches evicted pods to their replacements by workload and describes the state of each replacement.
 
 use pitstop_domain::cluster::apps::Application;
-use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::run::progress::{EvictionStatus, PodProgress};
-use pitstop_domain::{ClusterState, Delta, NodeName, PodKey, PodPhase, PodRow, Shared, Table, Text};
+use pitstop_domain::{ClusterState, Delta, NodeName, PodKey, PodPhase, PodRow, Table, Text};
 use std::collections::BTreeSet;
 
 /// A pod that has left a drained node.
 #[derive(Debug)]
 pub(super) struct RemovedPod {
-    pub(super) key: PodKey,
-    pub(super) owner: Option<Shared<Owner>>,
-    /// Its workload, whose new pods have another owner after a rollout.
-    pub(super) app: Option<Application>,
+    pub(super) row: PodRow,
     /// Whether nothing will recreate the pod, because it had finished or runs only once.
     pub(super) is_permanent: bool,
 }
@@ -75,10 +71,9 @@ impl Replacements {
 
     /// Returns one line per removed pod, in the given order.
     ///
-    /// Pods of the same workload are paired in order of removal and creation. StatefulSet pods are paired by
-    /// name.
+    /// Pods of the same workload are paired in order of removal and creation.
     pub(super) fn lines(&self, cluster: &ClusterState, removed: &[&RemovedPod]) -> Vec<ReplacementLine> {
-        let namespaces: BTreeSet<&Text> = removed.iter().map(|removed| &removed.key.namespace).collect();
+        let namespaces: BTreeSet<&Text> = removed.iter().map(|removed| &removed.row.key.namespace).collect();
         let is_new =
             |row: &&PodRow| self.initial_pods.as_ref().is_some_and(|before| !before.contains_key(&row.key));
         let candidates = namespaces.into_iter().flat_map(|namespace| self.pods_elsewhere(cluster, namespace));
@@ -89,31 +84,32 @@ impl Replacements {
 
     fn line(&self, removed: &RemovedPod, new_pods: &mut Vec<&PodRow>) -> ReplacementLine {
         let make_line = |detail: String, is_settled| ReplacementLine {
-            text: format!("{}: removed{detail}", removed.key),
+            text: format!("{}: removed{detail}", removed.row.key),
             is_settled,
             progress: PodProgress {
-                pod: removed.key.clone(),
+                pod: removed.row.key.clone(),
                 status: if is_settled { EvictionStatus::Done } else { EvictionStatus::Replacing },
                 budget: None,
                 reason: detail.trim_start_matches("; ").to_owned(),
             },
         };
 
-        let Some(owner) = &removed.owner else {
+        let Some(owner) = &removed.row.owner else {
             return make_line("; will not be recreated".to_owned(), true);
         };
         if removed.is_permanent || self.initial_pods.is_none() {
             return make_line(String::new(), true);
         }
-        if self.surplus.contains(&removed.key) {
+        if self.surplus.contains(&removed.row.key) {
             return make_line("; no replacement is needed".to_owned(), true);
         }
 
-        let match_by_name = owner.kind == "StatefulSet";
+        // After a rollout, the workload's new pods have another owner.
+        let app = Application::from_pod(&removed.row);
         let position = new_pods.iter().position(|row| {
             let has_same_owner = row.owner.as_ref().is_some_and(|candidate| candidate.uid == owner.uid);
-            (has_same_owner || removed.app.is_some() && Application::from_pod(row) == removed.app)
-                && (!match_by_name || row.key.name == removed.key.name)
+            let has_same_app = app.is_some() && Application::from_pod(row) == app;
+            (has_same_owner || has_same_app) && row.succeeds(&removed.row, true)
         });
         let Some(row) = position.map(|index| new_pods.remove(index)) else {
             return make_line("; no replacement yet".to_owned(), false);
@@ -139,19 +135,14 @@ fn describe_replacement(row: &PodRow) -> (String, bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pitstop_domain::cluster::pod::sample;
+    use pitstop_domain::cluster::pod::{Owner, sample};
 
     fn pod_on(node: &str, name: &str) -> PodRow {
         PodRow { node: Some(node.into()), ..sample("shop", name) }
     }
 
     fn removed_pod(row: &PodRow) -> RemovedPod {
-        RemovedPod {
-            key: row.key.clone(),
-            owner: row.owner.clone(),
-            app: Application::from_pod(row),
-            is_permanent: false,
-        }
+        RemovedPod { row: row.clone(), is_permanent: false }
     }
 
     #[test]
