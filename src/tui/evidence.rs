@@ -102,12 +102,14 @@ async fn flags(
     // A kubelet that has lost its API server leaves the pod of the previous manifest in the API.
     let may_be_outdated = targets.host_log.is_some() || !row.is_ready();
     if targets.host_log.is_some() {
-        let control_planes = nodes.values().filter(|row| row.is_control_plane());
-        let manifests = join_all(control_planes.map(|row| read_manifest(backends, row, component))).await;
+        let control_planes = || nodes.values().filter(|row| row.is_control_plane());
+        let manifests = join_all(control_planes().map(|row| read_manifest(backends, row, component))).await;
         let manifests: Vec<ControlPod> = manifests.into_iter().flatten().collect();
         if let Some(flags) = compare_flags(&row.name, &manifests, nodes).filter(|it| !it.siblings.is_empty())
         {
-            return Some(Ok(flags));
+            let names = control_planes().map(|other| other.name.clone());
+            let unread = names.filter(|name| *name != row.name && !flags.siblings.contains(name)).collect();
+            return Some(Ok(FlagComparison { unread, ..flags }));
         }
     }
 

@@ -121,6 +121,15 @@ fn flags(out: &mut Rows, targets: &Targets, evidence: &Evidence) {
         }
         Ok(flags) => flags.differences.iter().for_each(|line| out.line(Tone::Warn, line)),
     }
+
+    if let Ok(flags) = flags
+        && !flags.unread.is_empty()
+    {
+        out.line(
+            Tone::Muted,
+            &format!("Not compared: the manifest on {} could not be read", abbreviate(&flags.unread, 4)),
+        );
+    }
 }
 
 /// Lists the changes that have a time, newest first. Those of the host's files are part of its chain.

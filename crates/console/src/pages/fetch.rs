@@ -105,7 +105,12 @@ fn has_failed_on_host(fetch: &Fetch) -> bool {
         return false;
     };
     let lacks_log = evidence.log.as_ref().is_some_and(|log| log.lines.is_err());
-    targets.host_log.is_some() && (lacks_log || matches!(evidence.flags, Some(Err(_))))
+    let lacks_manifest = match &evidence.flags {
+        Some(Ok(flags)) => !flags.unread.is_empty(),
+        Some(Err(_)) => true,
+        None => false,
+    };
+    targets.host_log.is_some() && (lacks_log || lacks_manifest)
 }
 
 /// Stores the content of a page, unless another one has been opened since.

@@ -52,6 +52,8 @@ pub struct FlagComparison {
     /// The nodes that it was compared with.
     pub siblings: Vec<NodeName>,
     pub differences: Vec<String>,
+    /// The nodes whose manifest could not be read.
+    pub unread: Vec<NodeName>,
 }
 
 /// Compares the pod on `node` with the other `pods`. Returns `None` if that node has none.
@@ -84,7 +86,11 @@ pub fn compare_flags(node: &NodeName, pods: &[ControlPod], nodes: &Table<NodeRow
             differences.push(format!("{} here, but {}", setting(own), join(others, "; ")));
         }
     }
-    Some(FlagComparison { siblings: siblings.iter().map(|(row, _)| row.name.clone()).collect(), differences })
+    Some(FlagComparison {
+        siblings: siblings.iter().map(|(row, _)| row.name.clone()).collect(),
+        differences,
+        unread: Vec::new(),
+    })
 }
 
 fn parse_flags(pod: &ControlPod) -> BTreeMap<&str, &str> {
