@@ -56,7 +56,7 @@ pub struct DrainFlags {
     /// to them
     #[arg(long)]
     pub exclude_from_load_balancers: bool,
-    /// Also wait until the replacement pods are Ready; a drain of several nodes always does
+    /// Also wait until replacement pods are Ready or unschedulable; implied for several nodes
     #[arg(long)]
     pub wait: bool,
     /// Why the node is cordoned; recorded on the node
