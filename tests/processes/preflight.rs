@@ -22,6 +22,16 @@ fn serve(scenario: &str) -> ServedCluster {
 }
 
 #[test]
+fn host_that_limited_sudo_leaves_unchecked_is_a_warning_in_json() {
+    let served = serve("[[node]]\nname = 'worker-2'\nhost = { sudo = 'reboot-only' }\n");
+    let (code, output) = run(&served, "check --hosts -o json");
+    let report: Value = serde_json::from_str(&output).expect("JSON");
+
+    let warnings = report["warnings"].to_string();
+    assert!(code == 0 && warnings.contains("next boot of worker-2: not checked"), "{output}");
+}
+
+#[test]
 fn missing_sudo_is_reported_by_check_plan_and_run() {
     let served = serve("[[node]]\nname = 'worker-2'\nhost = { sudo = 'password' }\n");
     let (code, output) = run(&served, "check");
