@@ -200,9 +200,14 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// Names what had changed on the host before its reboot, for a node that does not return.
+    /// Names what has changed on the host, for a node that does not return to health.
     pub(crate) fn describe_pending(&self) -> Option<String> {
-        self.host_before.as_ref()?.describe_before_reboot()
+        let host = self.host_before.as_ref()?;
+        // An upgrade verifies a node without rebooting it.
+        if self.boot_before.is_none() {
+            return host.list_pending().map(|list| format!("changed since its boot: {list}"));
+        }
+        host.describe_before_reboot()
     }
 
     /// Returns whether `row` shows a boot that has followed the host's boot `before`.
