@@ -9,8 +9,8 @@ use crate::domain::run::progress::prompt::ActionPrompt;
 use crate::domain::run::progress::text::step_name;
 use crate::domain::run::undo::{descriptions, unfinished_run_leftovers};
 use crate::domain::{
-    Attendance, Exit, Failure, HoldReason, Kind, NodeName, Outcome, RunCommand, RunEvent, RunState, RunView,
-    Severity, Step, StepKind, StepState,
+    Attendance, Exit, Failure, Gate, HoldReason, Kind, NodeName, Outcome, RunCommand, RunEvent, RunState,
+    RunView, Severity, Step, StepKind, StepState,
 };
 use crate::engine::Run;
 use crate::engine::session::Attendant;
@@ -20,6 +20,21 @@ use crate::output::text::describe_step;
 use crate::output::{is_stdout_closed, print_notice, status, stdout_error};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
+
+/// Returns the checks of the steps that have stopped the run. A warning counts only if no step has failed.
+fn stopping_checks(view: &RunView) -> Vec<&Gate> {
+    let node_runs = view.roll.iter().flat_map(|roll| &roll.node_runs);
+    let runs = node_runs.filter_map(|node_run| node_run.child.as_deref()).chain([view]);
+    let steps = runs.flat_map(|run| &run.steps);
+    let mut stopped: Vec<_> =
+        steps.filter(|step| matches!(step.state, StepState::Ended(Outcome::Failed(_), _))).collect();
+
+    if stopped.is_empty() {
+        let steps = view.decision_target().0.steps.iter();
+        stopped.extend(steps.filter(|step| matches!(step.state, StepState::Ended(Outcome::Warned(_), _))));
+    }
+    stopped.into_iter().flat_map(|step| &step.gates).collect()
+}
 
 /// Prints a run's events and prompts the user for commands.
 pub(super) struct RunFollower {
@@ -63,11 +78,7 @@ impl RunFollower {
             }
             explain_pending(view);
             if !matches!(self.output, RunOutput::Json(_)) && view.state != RunState::Aborted {
-                let steps = view.decision_target().0.steps.iter();
-                let stopped = steps.filter(|step| {
-                    matches!(step.state, StepState::Ended(Outcome::Warned(_) | Outcome::Failed(_), _))
-                });
-                explain_hint(stopped.flat_map(|step| &step.gates)).inspect(|hint| print_notice(hint));
+                explain_hint(stopping_checks(view)).inspect(|hint| print_notice(hint));
             }
             print_recovery_hint(view);
         }

@@ -7,6 +7,7 @@ mod configuration;
 mod contexts;
 mod files;
 mod flags;
+mod hints;
 mod history;
 mod hooks;
 mod host_logs;
