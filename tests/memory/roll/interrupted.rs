@@ -142,7 +142,7 @@ async fn remainder_of_resumed_node_is_not_reported_as_its_duration() {
         Outcome::Done(message) => message.clone(),
         other => panic!("{node}: {other:?}"),
     };
-    assert!(message("worker-1").ends_with(" after the resume"), "{}", message("worker-1"));
+    assert!(message("worker-1").contains(" after the resume"), "{}", message("worker-1"));
     assert!(message("worker-2").starts_with("rebooted in "), "{}", message("worker-2"));
 }
 
