@@ -14,18 +14,15 @@ pub use kubeconfig::CommandKubeconfig;
 pub use run_kubeconfig::RunKubeconfig;
 
 use crate::{Error, Result};
-use futures::FutureExt;
-use futures::future::FusedFuture;
 use group::GRACE_PERIOD;
-use output::forward_output;
+use output::Output;
 use pitstop_domain::FailureKind;
 use pitstop_domain::base::secret::redact;
 use rustix::process::Signal;
-use std::pin::{Pin, pin};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
-use tokio::process::Child;
+use tokio::process::{Child, ChildStderr, ChildStdout};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use zeroize::Zeroizing;
@@ -65,9 +62,9 @@ pub async fn run(
         return Err(fail(FailureKind::Unexpected, "could not read its output".to_owned()));
     };
 
-    let mut forwarding = pin!(forward_output(stdout, stderr, output_tx).fuse());
+    let mut output = Output::new(stdout, stderr, output_tx);
     let outcome = tokio::select! {
-        exit_status = wait_for_exit(&mut child, forwarding.as_mut()) => Ok(exit_status),
+        exit_status = wait_for_exit(&mut child, &mut output) => Ok(exit_status),
         () = sleep_until_expired(limit) => {
             Err(fail(FailureKind::Timeout, "timed out and was killed; the result is unknown".to_owned()))
         }
@@ -80,16 +77,13 @@ pub async fn run(
     if outcome.is_err() {
         group.signal(Signal::TERM);
         group.signal(Signal::CONT);
-        if timeout(GRACE_PERIOD, wait_for_exit(&mut child, forwarding.as_mut())).await.is_err() {
+        if timeout(GRACE_PERIOD, wait_for_exit(&mut child, &mut output)).await.is_err() {
             group.signal(Signal::KILL);
         }
     }
 
     group.release().await;
-    if !forwarding.is_terminated() {
-        // A background process may still hold the output pipes open.
-        let _ = timeout(OUTPUT_DRAIN_TIMEOUT, forwarding).await;
-    }
+    output.finish(OUTPUT_DRAIN_TIMEOUT).await;
 
     let status = outcome?.map_err(|error| fail(FailureKind::Local, error.to_string()))?;
     status
@@ -122,13 +116,11 @@ pub async fn run_check(local: &LocalCommand, limit: Duration) -> Result<(i32, Ve
 /// Waits for `child` to exit while reading its output, so that it cannot block on a full pipe.
 async fn wait_for_exit(
     child: &mut Child,
-    mut forwarding: Pin<&mut (impl FusedFuture<Output = ()> + Send)>,
+    output: &mut Output<ChildStdout, ChildStderr>,
 ) -> std::io::Result<ExitStatus> {
-    loop {
-        tokio::select! {
-            exit_status = child.wait() => return exit_status,
-            () = &mut forwarding, if !forwarding.is_terminated() => {}
-        }
+    tokio::select! {
+        exit_status = child.wait() => exit_status,
+        () = output.forward() => child.wait().await,
     }
 }
 
@@ -199,6 +191,24 @@ mod tests {
         let missing =
             run(&LocalCommand::plain(&["/no/such/program"]), || Duration::from_secs(1), output_tx).await;
         assert_eq!(missing.expect_err("none").kind, FailureKind::Local);
+    }
+
+    #[tokio::test]
+    async fn slow_receiver_gets_the_end_of_the_output() {
+        let (output_tx, mut output_rx) = mpsc::channel(1);
+        let receive = async {
+            let mut lines = Vec::from_iter(output_rx.recv().await);
+            sleep(OUTPUT_DRAIN_TIMEOUT + Duration::from_secs(1)).await;
+            while let Some(line) = output_rx.recv().await {
+                lines.push(line);
+            }
+            lines
+        };
+
+        let command = LocalCommand::plain(&["printf", "1\\n2\\n3\\n4\\nthe cause"]);
+        let (status, lines) = futures::join!(run(&command, || Duration::from_secs(30), output_tx), receive);
+        assert_eq!(status.expect("ended"), 0);
+        assert_eq!(lines, ["1", "2", "3", "4", "the cause"]);
     }
 
     #[tokio::test]

@@ -1,27 +1,52 @@
 //! Forwards a command's stdout and stderr as sanitized lines.
 
 use pitstop_domain::base::text::sanitize;
+use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 const MAX_LINE_BYTES: u64 = 4096;
 
-pub(super) async fn forward_output(
-    stdout: impl AsyncRead + Unpin,
-    stderr: impl AsyncRead + Unpin,
+/// The most that is read from a pipe after the exit. A pipe holds no more, unless its size was raised.
+const MAX_REMAINING_BYTES: u64 = 1 << 20;
+
+pub(super) struct Output<O, E> {
+    stdout: OutputLines<O>,
+    stderr: OutputLines<E>,
     output_tx: mpsc::Sender<String>,
-) {
-    let mut stdout = OutputLines::new(stdout);
-    let mut stderr = OutputLines::new(stderr);
-    while !(stdout.is_eof && stderr.is_eof) {
-        let line = tokio::select! {
-            line = stdout.next(), if !stdout.is_eof => line,
-            line = stderr.next(), if !stderr.is_eof => line,
-        };
-        if let Some(line) = line {
+}
+
+impl<O: AsyncRead + Unpin, E: AsyncRead + Unpin> Output<O, E> {
+    pub(super) fn new(stdout: O, stderr: E, output_tx: mpsc::Sender<String>) -> Self {
+        Self { stdout: OutputLines::new(stdout), stderr: OutputLines::new(stderr), output_tx }
+    }
+
+    /// Forwards lines until both streams end.
+    ///
+    /// This method is cancel safe: it reads a line only when the channel has room for it.
+    pub(super) async fn forward(&mut self) {
+        while !(self.stdout.is_eof && self.stderr.is_eof) {
+            let permit = self.output_tx.reserve().await;
+            let line = tokio::select! {
+                line = self.stdout.next(), if !self.stdout.is_eof => line,
+                line = self.stderr.next(), if !self.stderr.is_eof => line,
+            };
+
             // Keep reading even if the receiver was dropped.
-            let _ = output_tx.send(line).await;
+            if let (Ok(permit), Some(line)) = (permit, line) {
+                permit.send(line);
+            }
         }
+    }
+
+    /// Forwards what is left after the command's exit.
+    ///
+    /// A background process may hold the pipes open, so reading stops after `limit`. Delivery has no limit,
+    /// because a slow receiver must still get the last lines, which explain a failure.
+    pub(super) async fn finish(self, limit: Duration) {
+        let (stdout, stderr) = futures::join!(self.stdout.read_rest(limit), self.stderr.read_rest(limit));
+        Output::new(stdout.as_slice(), stderr.as_slice(), self.output_tx).forward().await;
     }
 }
 
@@ -35,6 +60,12 @@ struct OutputLines<R> {
 impl<R: AsyncRead + Unpin> OutputLines<R> {
     fn new(reader: R) -> Self {
         Self { reader: BufReader::new(reader), buffer: Vec::new(), is_eof: false }
+    }
+
+    /// Returns the partially read line, and the bytes that follow it within `limit`.
+    async fn read_rest(mut self, limit: Duration) -> Vec<u8> {
+        let _ = timeout(limit, self.reader.take(MAX_REMAINING_BYTES).read_to_end(&mut self.buffer)).await;
+        self.buffer
     }
 
     /// Returns the next line, or `None` at the end of the stream.
