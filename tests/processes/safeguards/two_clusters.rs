@@ -148,3 +148,28 @@ fn another_uid_excludes_a_snapshot_and_a_journal_at_the_same_address() {
     let ended = site.run("runs resume reboot-worker-1 --yes");
     assert!(ended.code != 0 && site.node(WORKER).cordoned, "{ended:?}");
 }
+
+#[test]
+fn snapshot_without_a_cluster_uid_is_a_candidate_after_its_nodes_are_replaced() {
+    let site = site_with_snapshot();
+    let state = state_of(&site);
+    let snapshot = site.run("plan restore -o json").json()["snapshot"].clone();
+    let path = snapshot["path"].as_str().expect("a path");
+    let members = snapshot["meta"]["members"].as_array().expect("members");
+
+    // 0.6.0 recorded only the UIDs of the nodes.
+    let journals = std::fs::read_dir(state.join("pitstop/runs")).expect("a directory").flatten();
+    for file in journals.map(|entry| entry.path()).chain([PathBuf::from(format!("{path}.json"))]) {
+        let mut text = std::fs::read_to_string(&file).expect("a file");
+        text = text.replace(snapshot["meta"]["cluster_uid"].as_str().expect("a UID"), "");
+        for member in members {
+            let uid = member["node_uid"].as_str().expect("a UID");
+            text = text.replace(uid, &format!("before-{uid}"));
+        }
+        std::fs::write(file, text).expect("a file");
+    }
+
+    let ended = site.run("plan restore");
+    assert!(ended.code != 0 && ended.mentions(path), "{ended:?}");
+    assert_eq!(site.run(&format!("plan restore --from={path}")).code, 0);
+}

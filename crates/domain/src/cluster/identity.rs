@@ -62,6 +62,12 @@ impl ClusterIdentity {
         }
     }
 
+    /// Returns whether nothing but the nodes speaks against one cluster, which can replace all of them.
+    pub fn may_differ_only_in_nodes(&self, other: &Self) -> bool {
+        let lacks_uid = self.uid.is_empty() || other.uid.is_empty();
+        lacks_uid && self.compare_addresses(other) != Kinship::Different
+    }
+
     fn compare_addresses(&self, other: &Self) -> Kinship {
         let differs = |own: &str, other: &str| !own.is_empty() && !other.is_empty() && own != other;
         if differs(&self.authority, &other.authority) || differs(&self.route, &other.route) {

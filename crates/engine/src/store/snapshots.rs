@@ -66,6 +66,8 @@ impl Provenance {
         match self.own.compare(&recorded) {
             Kinship::Unknown if has_members => Kinship::Same,
             Kinship::Same if has_other_machines && !has_members => Kinship::Unknown,
+            // Up to 0.6.0, a rebuilt cluster and one that has replaced its machines look alike.
+            Kinship::Different if self.own.may_differ_only_in_nodes(&recorded) => Kinship::Unknown,
             // Another address proves nothing, because a tunnel can change its port.
             Kinship::Different => self.own.compare_uids(&recorded),
             kinship => kinship,
