@@ -97,7 +97,7 @@ fn write_machine_files(root: &Path, machine: &Machine, behavior: RebootBehavior)
         format!(
             "exec sh -c \"$(printf '%s' \"$SSH_ORIGINAL_COMMAND\" | sed -e \"s#^env 'LC_ALL=C' ##\" -e 's#^sudo -n ##' -e 's#^/usr/bin/systemctl#systemctl#' \
              -e 's#^systemctl#{dir}/systemctl#' -e 's#/proc/sys/kernel/random/boot_id#{dir}/boot_id#' \
-             -e 's#/etc/machine-id#{dir}/machine-id#' -e 's#^id -u$#echo 1000#')\""
+             -e 's#cat /etc/machine-id#cat {dir}/machine-id#' -e 's#^id -u$#echo 1000#')\""
         )
     };
 
