@@ -81,7 +81,7 @@ fn pod_description_and_yaml_hide_secrets() {
         let pod = env.sim.store().list(&PODS, Some("shop"))[0].clone();
         let name = pod["metadata"]["name"].as_str().expect("a name");
         let modified = env.sim.store().modify(&PODS, "shop", name, |pod| {
-            pod["spec"]["containers"][0]["env"] = json!([{"name": "DSN", "value": "hunter2"}]);
+            pod["spec"]["containers"][0]["env"] = json!([{"name": "STORE_DSN", "value": "hunter2"}]);
             pod["metadata"]["annotations"]["kubectl.kubernetes.io/last-applied-configuration"] =
                 json!("hunter2");
         });
@@ -95,7 +95,7 @@ fn pod_description_and_yaml_hide_secrets() {
         driver.wait_for("PodScheduled").await;
         driver.type_text("cy").await;
         driver.wait_for("kind: Pod").await;
-        driver.type_line("/DSN").await;
+        driver.type_line("/STORE_DSN").await;
         driver.wait_for("1 of 1").await;
         driver.type_text("c").await;
         driver.wait_for("Copied").await;
