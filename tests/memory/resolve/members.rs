@@ -1,7 +1,7 @@
 //! The risk of an eviction comes from the members that remain Ready.
 
-use super::fixture::{APP, Fixture, assert_done};
-use pitstop::domain::{Remedy, RunState};
+use super::fixture::{APP, Fixture, assert_done, outcome};
+use pitstop::domain::{Outcome, Remedy, RunState, StepKind};
 use pitstop::engine::setup::health_options::HealthCheck;
 use serde_json::json;
 use std::time::Duration;
@@ -15,6 +15,19 @@ async fn one_member_of_a_healthy_set_can_be_evicted() {
     assert_done(&fixture.run_remedy(APP, Remedy::Relax).await);
     assert!(!fixture.app_nodes().contains(&node));
     assert_eq!(fixture.budget_spec(APP)["maxUnavailable"], 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn result_names_a_successor_that_another_drain_may_keep_evicting() {
+    for (kind, keeps_name) in [("StatefulSet", true), ("Deployment", false)] {
+        let fixture = Fixture::with_app(&format!("kind = '{kind}', {MEMBERS}"));
+        let pod = fixture.pods("shop", "app")[0]["metadata"]["name"].clone();
+        fixture.cordon_node_of("shop", "app");
+
+        let view = fixture.run_remedy(APP, Remedy::Relax).await;
+        let Outcome::Done(result) = outcome(&view, StepKind::WorkloadRecovery) else { panic!("{view:?}") };
+        assert_eq!(result.contains(pod.as_str().expect("a name")), keeps_name, "{result}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,8 +5,9 @@ use super::{fetch_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
 use crate::step::workload_recovery;
 use futures::FutureExt;
+use pitstop_domain::base::text::{abbreviate, prefixed};
 use pitstop_domain::cluster::apps::{AppBefore, Application, group_by_app, recovery_timeout};
-use pitstop_domain::remedy::BudgetFacts;
+use pitstop_domain::remedy::{BudgetFacts, PodToMove};
 use pitstop_domain::{Failure, FailureKind, Outcome, Remedy, Resolution, cmd};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -77,7 +78,8 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
     loop {
         let facts = fetch_facts(ctx).boxed().await?;
         let Some(status) = outstanding(&facts, chosen) else {
-            return Ok(Outcome::Done(describe(&facts, chosen)));
+            let advice = prefixed("; ", advise_on_other_drain(&facts, chosen));
+            return Ok(Outcome::Done(describe(&facts, chosen) + &advice));
         };
         match wait.pause(status.clone()).await {
             Err(failure) if failure.kind == FailureKind::Timeout => return Ok(Outcome::Warned(status)),
@@ -147,4 +149,22 @@ fn describe(facts: &BudgetFacts, chosen: &Resolution) -> String {
         None if facts.is_unprotected() => status,
         None => format!("{status}; the PDB specifies {}", facts.spec.demand),
     }
+}
+
+/// kubectl's drain, which many tools embed, retries an eviction by name. If the pod was replaced between two
+/// attempts, it turns to the successor on another node, and the PDB blocks it again.
+fn advise_on_other_drain(facts: &BudgetFacts, chosen: &Resolution) -> Option<String> {
+    let nodes = facts.nodes.as_ref().ok()?;
+    let has_other_drain = |target: &&PodToMove| {
+        let node = nodes.get(&target.node).filter(|node| node.cordoned);
+        node.is_some_and(|node| node.cordon.as_ref().is_none_or(|note| note.run.is_none()))
+    };
+    let has_namesake = |target: &&PodToMove| {
+        facts.pods.iter().any(|pod| pod.row.key.name == target.pod.name && pod.row.key != target.pod)
+    };
+
+    let targets = chosen.targets.iter().filter(has_other_drain).filter(has_namesake);
+    let pods: Vec<_> = targets.map(|target| &target.pod).collect();
+    (!pods.is_empty())
+        .then(|| format!("if a drain keeps retrying {}, restart that drain", abbreviate(pods, 3)))
 }
