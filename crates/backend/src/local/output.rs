@@ -14,12 +14,12 @@ const MAX_REMAINING_BYTES: u64 = 1 << 20;
 pub(super) struct Output<O, E> {
     stdout: OutputLines<O>,
     stderr: OutputLines<E>,
-    output_tx: mpsc::Sender<String>,
+    lines_tx: mpsc::Sender<String>,
 }
 
 impl<O: AsyncRead + Unpin, E: AsyncRead + Unpin> Output<O, E> {
-    pub(super) fn new(stdout: O, stderr: E, output_tx: mpsc::Sender<String>) -> Self {
-        Self { stdout: OutputLines::new(stdout), stderr: OutputLines::new(stderr), output_tx }
+    pub(super) fn new(stdout: O, stderr: E, lines_tx: mpsc::Sender<String>) -> Self {
+        Self { stdout: OutputLines::new(stdout), stderr: OutputLines::new(stderr), lines_tx }
     }
 
     /// Forwards lines until both streams end.
@@ -27,7 +27,7 @@ impl<O: AsyncRead + Unpin, E: AsyncRead + Unpin> Output<O, E> {
     /// This method is cancel safe: it reads a line only when the channel has room for it.
     pub(super) async fn forward(&mut self) {
         while !(self.stdout.is_eof && self.stderr.is_eof) {
-            let permit = self.output_tx.reserve().await;
+            let permit = self.lines_tx.reserve().await;
             let line = tokio::select! {
                 line = self.stdout.next(), if !self.stdout.is_eof => line,
                 line = self.stderr.next(), if !self.stderr.is_eof => line,
@@ -46,7 +46,7 @@ impl<O: AsyncRead + Unpin, E: AsyncRead + Unpin> Output<O, E> {
     /// because a slow receiver must still get the last lines, which explain a failure.
     pub(super) async fn finish(self, limit: Duration) {
         let (stdout, stderr) = futures::join!(self.stdout.read_rest(limit), self.stderr.read_rest(limit));
-        Output::new(stdout.as_slice(), stderr.as_slice(), self.output_tx).forward().await;
+        Output::new(stdout.as_slice(), stderr.as_slice(), self.lines_tx).forward().await;
     }
 }
 
