@@ -9,6 +9,7 @@ pub mod drift;
 pub mod finding;
 pub mod gate;
 pub mod probe;
+pub mod record;
 pub mod restore;
 pub mod startup;
 pub mod upgrade;
