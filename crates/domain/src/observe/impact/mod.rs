@@ -5,6 +5,7 @@
 
 mod inquiry;
 mod jobs;
+mod nodes;
 mod outage;
 mod period;
 mod reason;
@@ -17,6 +18,7 @@ mod tests;
 mod tracker;
 
 pub use jobs::FailedJob;
+pub use nodes::{NodeOutage, NodeOutageTracker, NodeReadiness, describe_node_outages};
 pub use outage::{AppOutage, AppRecord, Prospect, whole_seconds};
 pub use run::RunImpactTracker;
 pub use tracker::{ImpactTracker, workload_of};
