@@ -51,6 +51,13 @@ pub(crate) struct NodeServices {
     stop: CancellationToken,
 }
 
+impl Drop for NodeServices {
+    /// The API holds these listeners, and that of each API server holds the API.
+    fn drop(&mut self) {
+        self.api.loopbacks().close_all();
+    }
+}
+
 impl NodeServices {
     /// Creates the registry and connects `api` to its hosts.
     pub(super) fn start(

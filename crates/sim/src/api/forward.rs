@@ -57,6 +57,10 @@ impl Loopbacks {
         listeners.extend(ports.iter().map(|(port, dial)| ((node.to_owned(), *port), Arc::clone(dial))));
     }
 
+    pub fn close_all(&self) {
+        self.listeners.lock().clear();
+    }
+
     fn dial(&self, node: &str, port: u16) -> io::Result<DuplexStream> {
         let key = (node.to_owned(), port);
         // Creating a host registers its listeners.

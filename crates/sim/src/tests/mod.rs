@@ -246,3 +246,16 @@ async fn serves_api_on_loopback_and_reuses_keys_and_ports() {
     });
     assert!(api_down.await.is_ok(), "no API server is left");
 }
+
+#[tokio::test(start_paused = true)]
+async fn dropped_cluster_frees_its_store() {
+    let cluster = start_cluster("");
+    cluster.host("cp-1").unwrap();
+    drop(cluster.dial("cp-2:6443").await.unwrap());
+    let namespace = cluster.store().get(&crate::store::resources::NAMESPACES, "", "kube-system").unwrap();
+    let stored = Arc::downgrade(&namespace);
+
+    drop((namespace, cluster));
+    sleep(Duration::from_mins(1)).await;
+    assert_eq!(stored.strong_count(), 0);
+}
