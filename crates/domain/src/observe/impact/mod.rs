@@ -5,6 +5,7 @@
 
 mod inquiry;
 mod jobs;
+mod merge;
 mod nodes;
 mod outage;
 mod period;
@@ -18,6 +19,7 @@ mod tests;
 mod tracker;
 
 pub use jobs::FailedJob;
+pub use merge::merge_records;
 pub use nodes::{NodeOutage, NodeOutageTracker, NodeReadiness, describe_node_outages};
 pub use outage::{AppOutage, AppRecord, Prospect, whole_seconds};
 pub use run::RunImpactTracker;
