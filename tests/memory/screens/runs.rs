@@ -472,7 +472,13 @@ pub fn finished() -> Model {
     emit(
         &mut model,
         ago(2),
-        RunChange::Finished { state: RunState::Done, left: Vec::new(), open: Vec::new(), goal: None },
+        RunChange::Finished {
+            state: RunState::Done,
+            left: Vec::new(),
+            open: Vec::new(),
+            goal: None,
+            outages: None,
+        },
     );
     model
 }
@@ -516,7 +522,13 @@ pub fn undone() -> Model {
     emit(
         &mut model,
         ago(6),
-        RunChange::Finished { state: RunState::Aborted, left: leftovers, open: Vec::new(), goal: None },
+        RunChange::Finished {
+            state: RunState::Aborted,
+            left: leftovers,
+            open: Vec::new(),
+            goal: None,
+            outages: None,
+        },
     );
     model
 }

@@ -10,6 +10,7 @@
 use crate::Result;
 use futures::future::{BoxFuture, WeakShared};
 use parking_lot::Mutex;
+use pitstop_domain::observe::impact::NodeReadiness;
 use pitstop_domain::{BudgetRow, NodeName, NodeRow, PodRow, Pods, Shared, Table, WebhookBackends};
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -83,6 +84,7 @@ pub(super) struct ListCache {
     /// The node that was just patched, and its resource version. An older one may have changed again.
     pub node: Cached<(NodeRow, String)>,
     pub nodes: Cached<Vec<NodeRow>>,
+    pub node_readiness: Cached<Snapshot<NodeReadiness>>,
     /// The admission webhook selectors.
     pub admission: Cached<WebhookBackends>,
     /// The namespaces and names from the last list.
@@ -104,6 +106,7 @@ impl Default for ListCache {
             budgets: Cached::new(LIST_TTL),
             node: Cached::new(PATCHED_NODE_TTL),
             nodes: Cached::new(NODE_LIST_TTL),
+            node_readiness: Cached::new(LIST_TTL),
             admission: Cached::new(LIST_TTL),
             daemonsets: Cached::new(DAEMONSETS_TTL),
         }
@@ -125,6 +128,10 @@ impl ListCache {
     pub(super) fn store_nodes(&self, rows: &[NodeRow]) {
         let is_awaited = self.prefetch.lock().is_some();
         self.nodes.set(Instant::now(), if is_awaited { Some(rows.to_vec()) } else { cacheable(rows) });
+    }
+
+    pub(super) fn store_node_readiness(&self, fetched_at: Instant, rows: &[NodeRow], version: String) {
+        self.node_readiness.set(fetched_at, Some((rows.iter().map(NodeReadiness::of).collect(), version)));
     }
 
     /// Takes the cached pods and their resource version, unless they have expired.

@@ -39,6 +39,7 @@ mod evict;
 mod exec;
 pub mod extract;
 mod hazards;
+mod health;
 mod hedge;
 mod host_pod;
 mod identity;
@@ -356,8 +357,15 @@ impl Cluster {
     /// Lists all nodes without reading their Leases. Heartbeats come from the node status and may be minutes
     /// old.
     pub async fn list_node_objects(&self) -> Result<Vec<NodeRow>> {
-        let rows = self.infer_control_plane_roles(self.inner.list::<NodeWire>(&nodes_scope()).await?.0).await;
+        let rows = self.infer_control_plane_roles(self.list_node_rows().await?).await;
         self.inner.cache.store_nodes(&rows);
+        Ok(rows)
+    }
+
+    async fn list_node_rows(&self) -> Result<Vec<NodeRow>> {
+        let started = Instant::now();
+        let (rows, version) = self.inner.list::<NodeWire>(&nodes_scope()).await?;
+        self.inner.cache.store_node_readiness(started, &rows, version);
         Ok(rows)
     }
 
@@ -394,13 +402,10 @@ impl Cluster {
     /// Like `list_nodes`, but also returns whether the node Leases could be read. Without them, the
     /// heartbeats are stale.
     pub async fn list_nodes_with_leases(&self) -> Result<(Vec<NodeRow>, Result<()>)> {
-        let node_scope = nodes_scope();
         let lease_scope = node_leases_scope();
-        let (nodes, heartbeats) = futures::join!(
-            self.inner.list::<NodeWire>(&node_scope),
-            self.inner.list::<HeartbeatWire>(&lease_scope)
-        );
-        let mut rows = self.infer_control_plane_roles(nodes?.0).await;
+        let (nodes, heartbeats) =
+            futures::join!(self.list_node_rows(), self.inner.list::<HeartbeatWire>(&lease_scope));
+        let mut rows = self.infer_control_plane_roles(nodes?).await;
         let lease_result = heartbeats.as_ref().map(drop).map_err(Error::clone);
 
         let heartbeats = heartbeats.into_iter().flat_map(|(heartbeats, _)| heartbeats);

@@ -124,7 +124,8 @@ fn other_warnings(result: &RunResult, is_drain_known: bool) -> impl Iterator<Ite
         WarningSource::Caveat(_)
         | WarningSource::Hold
         | WarningSource::SkippedNode
-        | WarningSource::LaterChange => true,
+        | WarningSource::LaterChange
+        | WarningSource::Outage => true,
     });
     warnings.map(|warning| warning.text.clone())
 }

@@ -152,7 +152,8 @@ fn reopens_drain_after_last_remedy_finishes() {
     let mut model = blocked_drain();
     let drain = model.open;
     let event = |op: u64, change| RunEvent { op: OpId(op), run: RunId::from("r"), at: Stamp(0), change };
-    let finished = |state| RunChange::Finished { state, left: Vec::new(), open: Vec::new(), goal: None };
+    let finished =
+        |state| RunChange::Finished { state, left: Vec::new(), open: Vec::new(), goal: None, outages: None };
     let plan = Plan::new(Kind::Resolve, vec!["worker-1".into()], vec![step(StepKind::Remedy)]);
     update(&mut model, Msg::Run(event(2, RunChange::Planned { plan })));
     model.open = Some(OpId(2));
@@ -172,8 +173,13 @@ fn remedy_run_opens_only_when_it_needs_attention() {
     assert_eq!(model.open, drain);
     update(&mut model, Msg::Run(event(RunChange::State { state: RunState::Failed, automatic: true })));
     assert_eq!(model.open, Some(OpId(2)), "it needs attention");
-    let aborted =
-        RunChange::Finished { state: RunState::Aborted, left: Vec::new(), open: Vec::new(), goal: None };
+    let aborted = RunChange::Finished {
+        state: RunState::Aborted,
+        left: Vec::new(),
+        open: Vec::new(),
+        goal: None,
+        outages: None,
+    };
     update(&mut model, Msg::Run(event(aborted)));
     assert_eq!(model.open, drain);
 }

@@ -61,7 +61,16 @@ fn remove_pod(model: &mut Model, namespace: &str, app: &str) {
 fn finish_drain(model: &mut Model) -> Vec<Effect> {
     let outcome = Outcome::Warned("2 pods evicted".into());
     emit(model, RunChange::StepEnded { step: 0, outcome, took_ms: 90, caveat: None });
-    emit(model, RunChange::Finished { state: RunState::Done, left: Vec::new(), open: Vec::new(), goal: None })
+    emit(
+        model,
+        RunChange::Finished {
+            state: RunState::Done,
+            left: Vec::new(),
+            open: Vec::new(),
+            goal: None,
+            outages: None,
+        },
+    )
 }
 
 #[test]

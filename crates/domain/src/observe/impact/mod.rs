@@ -3,6 +3,7 @@
 //! An application is affected when it loses a Ready pod that it still wants. [`ImpactTracker`] follows each
 //! such replica until its pod or a successor is Ready, and a [`Maintenance`] says whether it caused the loss.
 
+mod bystanders;
 mod inquiry;
 mod jobs;
 mod merge;
@@ -11,18 +12,23 @@ mod outage;
 mod period;
 mod reason;
 mod replica;
+mod report;
 mod run;
 mod sample;
 mod shortfall;
+mod statuses;
 #[cfg(test)]
 mod tests;
 mod tracker;
 
+pub use bystanders::Source;
 pub use jobs::FailedJob;
 pub use merge::merge_records;
 pub use nodes::{NodeOutage, NodeOutageTracker, NodeReadiness, describe_node_outages};
 pub use outage::{AppOutage, AppRecord, Prospect, whole_seconds};
-pub use run::RunImpactTracker;
+pub use report::{OutageReport, Unobserved, describe_unobserved};
+pub use run::{RunImpactTracker, RunScope};
+pub use statuses::WorkloadStatus;
 pub use tracker::{ImpactTracker, workload_of};
 
 use crate::base::ids::{NodeName, PodKey, Text};
@@ -33,6 +39,8 @@ use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+
+const MAX_UNOBSERVED: usize = 20;
 
 /// How a pod stopped being Ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -130,10 +138,52 @@ pub struct Impact {
     pub nodes: BTreeMap<NodeName, FinalNodeState>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<ComponentFault>,
+    /// The outages of applications that had no pod on the run's nodes. For a roll, these are all.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub bystanders: Vec<AppOutage>,
+    /// The outages that a roll's node runs have caused.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub of_node_runs: Vec<AppOutage>,
+    /// Whether `of_node_runs` lacks the shortest ones. The journals of the node runs have them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_truncated: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub node_outages: Vec<NodeOutage>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unobserved: Vec<Unobserved>,
 }
 
 impl Impact {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Returns all periods of all applications. Use [`merge_records`] to join those that were seen twice.
+    pub fn all_apps(&self) -> AppRecord {
+        let mut record = self.apps.clone();
+        record.unrelated.extend(self.bystanders.iter().cloned());
+        for outage in &self.of_node_runs {
+            let list = if outage.is_down() { &mut record.outages } else { &mut record.degraded };
+            list.push(outage.clone());
+        }
+        record
+    }
+
+    /// Adds a period, or extends the last one if they touch.
+    pub fn add_unobserved(&mut self, period: Unobserved) {
+        match self.unobserved.last_mut() {
+            Some(last) if period.from <= last.until => {
+                last.from = last.from.min(period.from);
+                last.until = last.until.max(period.until);
+                last.why = last.why.take().or(period.why);
+            }
+            _ => self.unobserved.push(period),
+        }
+
+        if self.unobserved.len() > MAX_UNOBSERVED
+            && let Some(shortest) = (0..MAX_UNOBSERVED).min_by_key(|index| self.unobserved[*index].duration())
+        {
+            self.unobserved.remove(shortest);
+        }
     }
 }

@@ -1,6 +1,10 @@
-//! Follows the applications that have a pod on the nodes of a run.
+//! Follows the applications that have a pod on the nodes of a run, and the rest of the cluster beside them.
 
-use super::{AppQuery, AppReading, Impact, ImpactTracker, Loss, Maintenance};
+use super::bystanders::{Bystanders, Source, keep_longest};
+use super::{
+    AppOutage, AppQuery, AppReading, Impact, ImpactTracker, Loss, Maintenance, NodeOutageTracker,
+    NodeReadiness, OutageReport, WorkloadStatus,
+};
 use crate::base::ids::{NodeName, PodKey, Text};
 use crate::base::table::Table;
 use crate::base::time::Stamp;
@@ -8,6 +12,20 @@ use crate::cluster::apps::Application;
 use crate::cluster::feed::Delta;
 use crate::cluster::pod::PodRow;
 use std::collections::BTreeSet;
+
+/// Every checkpoint of a roll repeats the outages of its node runs.
+const MAX_OF_NODE_RUNS: usize = 50;
+
+/// What a run observes.
+#[derive(Debug, Clone)]
+pub struct RunScope {
+    /// The nodes whose pods the run itself disrupts. A roll leaves that to its node runs.
+    pub nodes: Vec<NodeName>,
+    pub is_remedy: bool,
+    pub source: Source,
+    /// Whether it reports the rest of the cluster too. A node run leaves that to its roll.
+    pub has_bystanders: bool,
+}
 
 #[derive(Debug, Default)]
 struct RunWork {
@@ -48,11 +66,21 @@ pub struct RunImpactTracker {
     /// back.
     stopped: BTreeSet<PodKey>,
     tracker: ImpactTracker,
+    /// Whether `pods` has those of all applications.
+    has_all_pods: bool,
+    bystanders: Option<Bystanders>,
+    nodes: NodeOutageTracker,
 }
 
 impl RunImpactTracker {
     /// Creates a tracker that continues `earlier`.
-    pub fn new(nodes: Vec<NodeName>, is_remedy: bool, earlier: &mut Impact) -> Self {
+    pub fn new(scope: RunScope, earlier: &mut Impact) -> Self {
+        let RunScope { nodes, is_remedy, source, has_bystanders } = scope;
+
+        // Older releases kept the bystanders of a roll in this list.
+        if nodes.is_empty() {
+            earlier.bystanders.append(&mut earlier.apps.unrelated);
+        }
         // Older releases did not record the cause.
         for outage in earlier.apps.outages.iter_mut().filter(|outage| outage.node.is_none()) {
             outage.node = nodes.first().cloned();
@@ -60,7 +88,12 @@ impl RunImpactTracker {
 
         let apps =
             earlier.apps.caused().chain(&earlier.apps.unrelated).map(|outage| outage.app.clone()).collect();
-        Self { work: RunWork { nodes, apps, is_remedy, serviced_since: None }, ..Self::default() }
+        Self {
+            work: RunWork { nodes, apps, is_remedy, serviced_since: None },
+            has_all_pods: source == Source::Pods,
+            bystanders: has_bystanders.then(|| Bystanders::new(source, earlier.bystanders.clone())),
+            ..Self::default()
+        }
     }
 
     fn is_on_own_node(&self, pod: &PodRow) -> bool {
@@ -79,14 +112,77 @@ impl RunImpactTracker {
     /// Records the state of the applications. Call this only after all pods have been listed.
     pub fn evaluate(&mut self, now: Stamp, impact: &mut Impact) {
         self.tracker.observe(&self.pods, now, &self.work, &mut impact.apps);
+        if let Some(bystanders) = &mut self.bystanders {
+            bystanders.observe_pods(&self.pods, now, &self.work.apps);
+        }
+    }
+
+    /// Applies a change of the workloads of `kind`.
+    pub fn apply_statuses(&mut self, kind: &str, delta: Delta<WorkloadStatus>, now: Stamp) {
+        if let Some(bystanders) = &mut self.bystanders {
+            bystanders.apply_statuses(kind, delta, now);
+        }
+    }
+
+    /// Applies a change of the nodes. Those that are `serviced` are meant to go down.
+    pub fn apply_nodes(
+        &mut self,
+        delta: Delta<NodeReadiness>,
+        serviced: &[NodeName],
+        now: Stamp,
+        impact: &mut Impact,
+    ) {
+        let outages = &mut impact.node_outages;
+        let mut intended: Vec<&NodeName> = serviced.iter().collect();
+        intended.retain(|node| outages.iter().all(|outage| outage.is_over || outage.node != **node));
+
+        match delta {
+            Delta::Reset(rows) => self.nodes.observe_all(rows, now, outages),
+            Delta::Upsert(row) => self.nodes.observe(row, now, outages),
+            Delta::Remove(row) => self.nodes.remove(&row.name, now, outages),
+        }
+        outages.retain(|outage| outage.is_over || !intended.contains(&&outage.node));
+    }
+
+    /// Records the state of the other nodes and applications at `now`.
+    pub fn record_others(&mut self, now: Stamp, impact: &mut Impact) {
+        let Some(bystanders) = &mut self.bystanders else { return };
+        impact.bystanders = bystanders.outages(now, &self.work.apps);
+        for outage in impact.node_outages.iter_mut().filter(|outage| !outage.is_over) {
+            outage.until = now;
+        }
+    }
+
+    /// Adds the outages that a node run has caused to the record of its roll.
+    pub fn add_node_run(&mut self, report: &OutageReport, impact: &mut Impact) {
+        let caused: Vec<&AppOutage> = report.applications.iter().filter(|it| it.node.is_some()).collect();
+        let is_caused = |seen: &AppOutage| {
+            caused.iter().any(|it| it.app == seen.app && it.from <= seen.until && seen.from <= it.until)
+        };
+
+        // The roll has seen them too, and a node run that was resumed reports them again.
+        if let Some(bystanders) = &mut self.bystanders {
+            bystanders.forget(is_caused);
+        }
+        impact.of_node_runs.retain(|outage| !is_caused(outage));
+
+        impact.of_node_runs.extend(caused.iter().copied().cloned());
+        impact.is_truncated |= keep_longest(&mut impact.of_node_runs, MAX_OF_NODE_RUNS) > 0;
     }
 
     pub fn take_queries(&mut self, now: Stamp) -> Vec<AppQuery> {
-        self.tracker.take_queries(now)
+        let mut queries = self.tracker.take_queries(now);
+        if let Some(bystanders) = &mut self.bystanders {
+            queries.extend(bystanders.take_queries(&self.pods, now));
+        }
+        queries
     }
 
     pub fn apply_reading(&mut self, reading: &AppReading) {
         self.tracker.apply_reading(reading);
+        if let Some(bystanders) = &mut self.bystanders {
+            bystanders.apply_reading(reading);
+        }
     }
 
     /// From now on, a pod that fails on the run's nodes does so because of the run.
@@ -111,6 +207,7 @@ impl RunImpactTracker {
         let mut gone: BTreeSet<PodKey> = self.pods.keys().filter(in_scope).cloned().collect();
         for pod in &pods {
             gone.remove(&pod.key);
+            // Before the other pods of the application are applied.
             if self.is_on_own_node(pod) {
                 self.work.apps.extend(Application::from_pod(pod));
             }
@@ -134,10 +231,17 @@ impl RunImpactTracker {
             if pod.deleting.is_some() {
                 pod.phase = known.phase;
             }
-        } else if !self.is_on_own_node(&pod)
+        } else if !self.has_all_pods
+            && !self.is_on_own_node(&pod)
             && !Application::from_pod(&pod).is_some_and(|app| self.work.follows(&app))
         {
             return;
+        }
+
+        // A pod that the run has moved may be what has preempted this one.
+        let may_be_victim = pod.is_preempted && self.tracker.displaced().next().is_some();
+        if may_be_victim || self.is_on_own_node(&pod) {
+            self.work.apps.extend(Application::from_pod(&pod));
         }
         self.pods.insert(pod);
     }

@@ -32,7 +32,10 @@ impl Case {
     }
 
     fn resume(mut impact: Impact, seconds: i64, pods: &[PodRow]) -> Self {
-        let tracker = RunImpactTracker::new(vec!["worker-1".into()], false, &mut impact);
+        let nodes = vec!["worker-1".into()];
+        let scope =
+            super::RunScope { nodes, is_remedy: false, source: super::Source::Pods, has_bystanders: false };
+        let tracker = RunImpactTracker::new(scope, &mut impact);
         let mut case = Self { tracker, impact, seconds, desired: pods.len(), has_size: true };
         case.apply(Delta::Reset(pods.to_vec()));
         case.wait(10);

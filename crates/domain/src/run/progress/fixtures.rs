@@ -81,6 +81,12 @@ impl RunView {
     }
 
     pub(crate) fn finished(self, state: RunState) -> Self {
-        self.with(RunChange::Finished { state, left: Vec::new(), open: Vec::new(), goal: None })
+        self.with(RunChange::Finished {
+            state,
+            left: Vec::new(),
+            open: Vec::new(),
+            goal: None,
+            outages: None,
+        })
     }
 }

@@ -44,6 +44,7 @@ use crate::health::checklist::ExpectedComponent;
 use crate::health::gate::{Gate, GateId};
 use crate::health::probe::{ProbeReading, ReportTrigger};
 use crate::health::startup::HostLogLines;
+use crate::observe::impact::OutageReport;
 use crate::remedy::Waiting;
 use note::NoteTopic;
 use serde::{Deserialize, Serialize};
@@ -480,6 +481,8 @@ pub enum RunChange {
         open: Vec<Option<Change>>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         goal: Option<Box<GoalReport>>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        outages: Option<Box<OutageReport>>,
     },
 }
 

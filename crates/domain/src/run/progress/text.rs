@@ -375,6 +375,8 @@ fn finished_entry(run: &RunView, state: RunState, leftovers: &[String]) -> LogEn
         _ => {}
     }
 
+    lines.splice(..0, describe_outages(run));
+
     let result = RunResult::of(run);
     let mut headline = prefixed(": ", (state == RunState::Done).then(|| result.headline()));
     if let Some(failure) = run.goal_failure() {
@@ -385,6 +387,23 @@ fn finished_entry(run: &RunView, state: RunState, leftovers: &[String]) -> LogEn
     LogEntry::info(format!("run {} {}{headline}", run.id, state.verb_phrase()))
         .with_lines(lines)
         .warn_if(state != RunState::Done || !leftovers.is_empty() || !result.warnings.is_empty())
+}
+
+/// Lists what went down. A roll does that for its node runs.
+fn describe_outages(run: &RunView) -> Vec<String> {
+    const MAX_LISTED: usize = 8;
+    let Some(outages) = &run.outages else { return Vec::new() };
+    if run.parent.is_some() {
+        return Vec::new();
+    }
+
+    let mut lines = outages.statements();
+    if lines.len() > MAX_LISTED || outages.is_truncated {
+        lines.truncate(MAX_LISTED);
+        lines.push(format!("for the other outages, run {}", crate::cmd!("pitstop runs report {}", run.id)));
+    }
+    lines.extend(crate::observe::impact::describe_unobserved(&outages.unobserved));
+    lines
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use crate::base::time::Stamp;
 use crate::cluster::temporary_change::TemporaryChange;
 use crate::forecast::options::DrainOptions;
 use crate::health::gate::{Gate, Verdict};
+use crate::observe::impact::OutageReport;
 use crate::remedy::Resolution;
 use crate::run::change::{Change, PatchHistory, PatchState, RecordedChanges};
 use crate::run::goal::GoalReport;
@@ -48,6 +49,8 @@ pub struct RunView {
     pub open: Vec<Option<Change>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub goal: Option<Box<GoalReport>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outages: Option<Box<OutageReport>>,
     /// The reason why the run stopped advancing automatically. Cleared when the next step starts.
     pub held: Option<String>,
     #[serde(default, skip_serializing_if = "Unanswered::is_empty")]
@@ -134,6 +137,7 @@ impl RunView {
             left: Vec::new(),
             open: Vec::new(),
             goal: None,
+            outages: None,
             held: None,
             unanswered: Unanswered::default(),
             window: WindowState::Always,
@@ -150,6 +154,22 @@ impl RunView {
             parent: plan.parent.clone(),
             roll: RollView::from_plan(plan).map(Box::new),
         })
+    }
+
+    /// Returns the nodes that the run means to be down now: from their disruption until their verification.
+    pub fn nodes_being_serviced(&self) -> Vec<NodeName> {
+        use StepKind::{Command, Kubeadm, Kubelet, Patch, Reboot, Verify};
+        if let Some(roll) = &self.roll {
+            let children = roll.node_runs.iter().filter_map(|node_run| node_run.child.as_deref());
+            return children.flat_map(Self::nodes_being_serviced).collect();
+        }
+
+        let started = self.steps.iter().filter(|view| view.attempts > 0).map(|view| view.step.kind);
+        match started.rev().find(|kind| matches!(kind, Patch | Reboot | Command | Kubeadm | Kubelet | Verify))
+        {
+            None | Some(Verify) => Vec::new(),
+            Some(_) => self.nodes.clone(),
+        }
     }
 
     /// Returns whether the run only checks which hosts need a reboot, or has yet to finish doing so.
@@ -226,6 +246,7 @@ impl RunView {
         self.left.clear();
         self.open.clear();
         self.goal = None;
+        self.outages = None;
         self.compared.clear();
 
         for view in &mut self.steps {
@@ -370,7 +391,8 @@ impl RunView {
             RunChange::Undoing { steps } => {
                 self.steps.extend(steps.iter().cloned().map(|step| StepView::new(step, true)));
             }
-            RunChange::Finished { state, left, open, goal } => {
+            RunChange::Finished { state, left, open, goal, outages } => {
+                self.outages.clone_from(outages);
                 self.goal.clone_from(goal);
                 self.state = *state;
                 self.ended = Some(event.at);

@@ -66,6 +66,8 @@ pub enum WarningSource {
     Caveat(StepKind),
     /// What someone else has done to a finished node. It does not affect the exit code either.
     LaterChange,
+    /// Other nodes or applications went down. Nor does that affect the exit code.
+    Outage,
 }
 
 /// Something that whoever reads the result must know.
@@ -138,6 +140,8 @@ impl RunResult {
         warnings.extend(skipped_nodes(view));
         let remarks = view.goal.iter().flat_map(|goal| goal.remarks.clone());
         warnings.extend(remarks.map(|text| RunWarning { source: WarningSource::LaterChange, text }));
+        let outage = view.outages.as_ref().and_then(|outages| outages.warning());
+        warnings.extend(outage.map(|text| RunWarning { source: WarningSource::Outage, text }));
         warnings.extend(caveats(view));
 
         Self {
@@ -204,7 +208,7 @@ impl RunResult {
             // A user has seen these as they occurred.
             WarningSource::Step(_) | WarningSource::Hold => who.is_unattended(),
             WarningSource::SkippedNode => true,
-            WarningSource::Caveat(_) | WarningSource::LaterChange => false,
+            WarningSource::Caveat(_) | WarningSource::LaterChange | WarningSource::Outage => false,
         })
     }
 

@@ -106,6 +106,7 @@ fn a_completed_run_exits_alike_with_yes_and_in_a_job() {
         left: vec!["a taint".to_owned()],
         open: Vec::new(),
         goal: None,
+        outages: None,
     };
     assert!(!RunResult::of(&reboot().with(left)).is_clean());
 }

@@ -16,7 +16,7 @@ use crate::store::observed_state::capture_state;
 use futures::FutureExt as _;
 use pitstop_backend::{Error, Etcd};
 use pitstop_domain::cluster::etcd::discovery::control_plane_paths;
-use pitstop_domain::observe::impact::FinalNodeState;
+use pitstop_domain::observe::impact::{FinalNodeState, OutageReport};
 use pitstop_domain::run::goal::GoalReport;
 use pitstop_domain::run::policy::Trigger;
 use pitstop_domain::run::state_diff::{IntendedChanges, StateSnapshot, compare, compare_reverted};
@@ -123,8 +123,13 @@ impl Driver {
             shared.events.warn(step, taken_over_failure(&message).to_line()).await;
             let show = cmd!("pitstop runs show {}", shared.lock_owner());
             let left = vec![format!("unknown, because another process took over the run; run {show}")];
-            let end =
-                RunChange::Finished { state: RunState::Interrupted, left, open: vec![None], goal: None };
+            let end = RunChange::Finished {
+                state: RunState::Interrupted,
+                left,
+                open: vec![None],
+                goal: None,
+                outages: None,
+            };
             return shared.events.emit(end).await;
         }
 
@@ -163,7 +168,8 @@ impl Driver {
         let (left, open) =
             leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();
         let goal = (self.goal != GoalReport::default()).then(|| Box::new(self.goal.clone()));
-        shared.events.emit(RunChange::Finished { state: end, left, open, goal }).await;
+        let outages = shared.with_impact(|impact| OutageReport::of(impact)).map(Box::new);
+        shared.events.emit(RunChange::Finished { state: end, left, open, goal, outages }).await;
         shared.sync_journal_copy(step, false).await;
         store_final_copy(shared).await;
     }

@@ -1,12 +1,14 @@
-//! Watches the pods of a run's nodes and their applications, for the run's record of impact.
+//! Watches the cluster while a run disrupts it, for the run's record of impact.
 
-use super::impact_scope::ImpactScope;
+use super::impact_feeds::{Feed, Feeds, Observed, choose_source};
 use crate::context::RunContext;
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use pitstop_backend::clock::now;
-use pitstop_domain::observe::impact::{AppOutage, Impact, Prospect, RunImpactTracker};
-use pitstop_domain::{Delta, Stamp, StepKind};
+use pitstop_domain::observe::impact::{
+    AppOutage, Impact, OutageReport, Prospect, RunImpactTracker, RunScope, Unobserved,
+};
+use pitstop_domain::{RunView, Stamp, StepKind};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -18,10 +20,12 @@ const START_TIMEOUT: Duration = Duration::from_secs(2);
 const TICK: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
-pub(super) struct ImpactWatch {
+pub(crate) struct ImpactWatch {
     tracker: Arc<Mutex<RunImpactTracker>>,
     task: Option<AbortOnDropHandle<()>>,
     journaled: Impact,
+    /// For a resumed run, when its journal ends.
+    pub(super) interrupted_at: Option<Stamp>,
 }
 
 impl ImpactWatch {
@@ -34,7 +38,7 @@ impl ImpactWatch {
             let has_begun = shared
                 .events
                 .with_view(|view| view.steps.iter().any(|it| affects_pods(it.step.kind) && it.attempts > 0));
-            let listed = self.start(shared, ImpactScope::OwnNodes);
+            let listed = self.start(shared, has_begun == Some(true));
 
             let is_late = has_begun == Some(true)
                 || tokio::time::timeout(START_TIMEOUT, listed.cancelled()).await.is_err();
@@ -53,23 +57,25 @@ impl ImpactWatch {
         }
     }
 
-    /// Starts watching for a whole roll, unless the cluster has too many pods.
+    /// Starts watching for a whole roll.
     pub(super) fn before_node_runs(&mut self, shared: &Arc<RunContext>) {
         if self.task.is_none() {
             let has_begun = shared.events.with_view(|view| {
                 view.steps.iter().any(|it| it.step.kind == StepKind::NodeRun && it.attempts > 0)
             });
             shared.with_impact(|impact| impact.has_gap |= has_begun == Some(true));
-            self.start(shared, ImpactScope::for_roll(shared));
+            self.start(shared, has_begun == Some(true));
         }
     }
 
     /// Returns a token that is cancelled once the pods are listed, or cannot be.
-    fn start(&mut self, shared: &Arc<RunContext>, mut scope: ImpactScope) -> CancellationToken {
-        let is_remedy = shared.plan.resolve.is_some();
-        let tracker = scope
-            .record(shared, |impact| RunImpactTracker::new(shared.plan.nodes.clone(), is_remedy, impact));
-        *self.tracker.lock() = tracker;
+    fn start(&mut self, shared: &Arc<RunContext>, has_begun: bool) -> CancellationToken {
+        if has_begun && let Some(from) = self.interrupted_at {
+            shared.with_impact(|impact| impact.add_unobserved(Unobserved { from, until: now(), why: None }));
+        }
+
+        let scope = scope_of(shared);
+        restart_tracker(shared, &scope, &self.tracker);
 
         let listed = CancellationToken::new();
         let task = tokio::spawn(follow(shared.clone(), scope, self.tracker.clone(), listed.clone()));
@@ -77,12 +83,19 @@ impl ImpactWatch {
         listed
     }
 
+    pub(crate) fn add_node_run(&self, shared: &RunContext, outages: &OutageReport) {
+        shared.with_impact(|impact| self.tracker.lock().add_node_run(outages, impact));
+    }
+
     /// Stops watching, so that no checkpoint follows the end of the run, and journals the result.
     pub(super) async fn finish(&mut self, shared: &RunContext) {
         if let Some(task) = self.task.take() {
             task.abort();
             drop(task.await);
-            shared.with_impact(|impact| impact.apps.extend(now()));
+            shared.with_impact(|impact| {
+                impact.apps.extend(now());
+                self.tracker.lock().record_others(now(), impact);
+            });
         }
         self.save(shared);
     }
@@ -96,22 +109,40 @@ impl ImpactWatch {
     }
 }
 
+fn scope_of(shared: &RunContext) -> RunScope {
+    let plan = &shared.plan;
+    let is_roll = plan.steps.iter().any(|step| step.kind == StepKind::NodeRun);
+    RunScope {
+        nodes: if is_roll { Vec::new() } else { plan.nodes.clone() },
+        is_remedy: plan.resolve.is_some(),
+        source: choose_source(shared),
+        has_bystanders: plan.parent.is_none(),
+    }
+}
+
+fn restart_tracker(shared: &RunContext, scope: &RunScope, tracker: &Mutex<RunImpactTracker>) {
+    let restarted = shared.with_impact(|impact| RunImpactTracker::new(scope.clone(), impact));
+    *tracker.lock() = restarted;
+}
+
 async fn follow(
     shared: Arc<RunContext>,
-    mut scope: ImpactScope,
+    mut scope: RunScope,
     tracker: Arc<Mutex<RunImpactTracker>>,
     listed: CancellationToken,
 ) {
     let _release_step = listed.clone().drop_guard();
-    let Ok(mut unlisted) = scope.namespaces(&shared).await else {
-        return shared.with_impact(|impact| impact.has_gap = true);
-    };
     let cluster = &shared.backends.cluster;
-    let mut events = futures::stream::SelectAll::new();
-    for namespace in unlisted.clone() {
-        events.push(cluster.observe_pods(namespace.as_deref()).map(move |event| (namespace.clone(), event)));
+
+    // A process that resumes a roll has not counted the pods yet. The next node's checks will, and a second
+    // list would be costly on a large cluster.
+    if scope.nodes.is_empty() && cluster.last_pod_count().is_none() {
+        wait_for_pod_count(&shared).await;
+        scope = scope_of(&shared);
+        restart_tracker(&shared, &scope, &tracker);
     }
 
+    let mut feeds = Feeds::open(&shared, &scope).await;
     let mut readings = futures::stream::FuturesUnordered::new();
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -123,40 +154,66 @@ async fn follow(
             biased;
             Some(reading) = readings.next() => tracker.lock().apply_reading(&reading),
             _ = tick.tick() => {
-                let mut queries = tracker.lock().take_queries(now());
-                queries.retain(|query| scope.needs(query));
+                let queries = tracker.lock().take_queries(now());
                 readings.extend(queries.into_iter().map(|query| cluster.read_app(query).boxed()));
+                shared.with_impact(|impact| tracker.lock().record_others(now(), impact));
                 save_if_notable(&shared, &mut journaled);
             }
-            event = events.next() => {
-                let Some((namespace, event)) = event else { return };
-                if matches!(event, Ok(Delta::Reset(_)) | Err(_)) {
-                    unlisted.remove(&namespace);
+            event = feeds.next() => match event {
+                Ok(observed) => {
+                    has_pods |= matches!(observed, Observed::Pods(..));
+                    apply(&shared, &tracker, observed);
                 }
-                has_pods |= event.is_ok();
-                match event {
-                    Ok(delta) => scope.record(&shared, |it| tracker.lock().apply(namespace.as_ref(), delta, it)),
-                    Err(_) => shared.with_impact(|impact| impact.has_gap = true),
-                }
+                Err(Feed::Pods(_)) => shared.with_impact(|impact| impact.has_gap = true),
+                Err(Feed::Nodes | Feed::Statuses(_)) => {}
             }
         }
 
-        if unlisted.is_empty() {
+        if let Some(gap) = feeds.current_gap() {
+            shared.with_impact(|impact| impact.add_unobserved(gap));
+        }
+        if feeds.are_pods_listed() {
             // A failed list does not show that an application has no pods.
             if has_pods {
-                scope.record(&shared, |impact| tracker.lock().evaluate(now(), impact));
+                shared.with_impact(|impact| tracker.lock().evaluate(now(), impact));
             }
             listed.cancel();
         }
     }
 }
 
+async fn wait_for_pod_count(shared: &RunContext) {
+    let from = now();
+    while shared.backends.cluster.last_pod_count().is_none() {
+        tokio::time::sleep(TICK).await;
+        shared.with_impact(|impact| {
+            impact.has_gap = true;
+            impact.add_unobserved(Unobserved { from, until: now(), why: None });
+        });
+    }
+}
+
+fn apply(shared: &RunContext, tracker: &Mutex<RunImpactTracker>, observed: Observed) {
+    match observed {
+        Observed::Pods(namespace, delta) => {
+            shared.with_impact(|impact| tracker.lock().apply(namespace.as_ref(), delta, impact));
+        }
+        Observed::Nodes(delta) => {
+            let serviced = shared.events.with_view(RunView::nodes_being_serviced).unwrap_or_default();
+            shared.with_impact(|impact| tracker.lock().apply_nodes(delta, &serviced, now(), impact));
+        }
+        Observed::Statuses(kind, delta) => tracker.lock().apply_statuses(kind, delta, now()),
+    }
+}
+
 /// Journals the start and the end of an outage at once, so that the report of a run in progress is current.
 fn save_if_notable(shared: &RunContext, journaled: &mut Vec<(Stamp, Prospect)>) {
     let current: Vec<_> = shared.with_impact(|impact| {
-        let periods = impact.apps.current().into_iter().chain(impact.apps.current_unrelated());
-        let is_news = |outage: &&AppOutage| outage.is_notable() && !outage.is_earlier;
-        periods.filter(is_news).map(|outage| (outage.from, outage.prospect)).collect()
+        let own = impact.apps.current().into_iter().chain(impact.apps.current_unrelated());
+        let is_news = |outage: &&AppOutage| !outage.is_over && outage.is_notable() && !outage.is_earlier;
+        let apps = own.chain(&impact.bystanders).filter(is_news).map(|outage| (outage.from, outage.prospect));
+        let nodes = impact.node_outages.iter().filter(|outage| !outage.is_over);
+        apps.chain(nodes.map(|outage| (outage.from, Prospect::Failing))).collect()
     });
     if current != *journaled && shared.save(|_| {}).is_ok() {
         *journaled = current;

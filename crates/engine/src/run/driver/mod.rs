@@ -21,7 +21,7 @@ mod finish;
 mod goal;
 mod handover;
 mod impact;
-mod impact_scope;
+mod impact_feeds;
 mod imported;
 mod leftovers;
 mod probes;
@@ -236,7 +236,7 @@ pub(crate) struct Driver {
     /// waiting.
     alarm: Option<String>,
     status: status::StatusPublisher,
-    impact: impact::ImpactWatch,
+    pub(crate) impact: impact::ImpactWatch,
     goal: GoalReport,
     pub(crate) cancel: CancellationToken,
     /// The state that listeners saw last, and whether it was automatic. `None` makes the next one be

@@ -164,6 +164,7 @@ fn take_over(
 
     let mut driver = Driver::new(Arc::new(shared), channels, mode);
     driver.resume_actions = resume_actions;
+    driver.impact.interrupted_at = Some(record.last_activity());
     if !aborts {
         driver.control.restore_pause(&view);
     }

@@ -23,6 +23,9 @@ impl Roll<'_> {
     async fn handle_node_event(&mut self, step: usize, event: Box<RunEvent>) {
         let Some(child) = self.runs.active.get_mut(&step) else { return };
         RunView::observe(&mut child.view, &event);
+        if let RunChange::Finished { outages: Some(outages), .. } = &event.change {
+            self.driver.impact.add_node_run(&self.shared, outages);
+        }
         let state = match &event.change {
             RunChange::State { state, .. } => Some(*state),
             _ => None,

@@ -413,6 +413,7 @@ impl Follower {
             left: view.left.clone(),
             open: view.open.clone(),
             goal: view.goal.clone(),
+            outages: view.outages.clone(),
         };
         if let Some(mut view) = self.take_snapshot() {
             view.contact = Some(Contact::Live);

@@ -100,6 +100,7 @@ fn lists_unanswered_changes_unless_run_succeeded() {
                 left: Vec::new(),
                 open: Vec::new(),
                 goal: None,
+                outages: None,
             }))
             .unwrap();
 

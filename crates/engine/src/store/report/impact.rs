@@ -3,7 +3,10 @@
 use super::{RemedyReport, in_progress_at};
 use crate::store::journal::Record;
 use pitstop_domain::base::text::{join, pluralize};
-use pitstop_domain::observe::impact::{AppRecord, FinalNodeState, merge_records, whole_seconds};
+use pitstop_domain::observe::impact::{
+    AppRecord, FinalNodeState, NodeOutage, Unobserved, describe_node_outages, describe_unobserved,
+    merge_records, whole_seconds,
+};
 use pitstop_domain::{Change, NodeName, PodKey, Readiness, Remedy, RunChange, Stamp, StepKind};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -51,6 +54,11 @@ pub struct ObservedImpact {
     pub apps: AppRecord,
     /// Whether the pods were not observed for a part of the run.
     pub has_gap: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unobserved: Vec<Unobserved>,
+    /// When nodes were not Ready although the run did not mean them to be down.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub node_outages: Vec<NodeOutage>,
     /// The state of each node at the end of its run.
     pub nodes: BTreeMap<NodeName, FinalNodeState>,
     #[serde(skip)]
@@ -88,7 +96,15 @@ impl ObservedImpact {
             observed.nodes.extend(impact.nodes.clone());
             observed.absences.extend(run.header.nodes.first().cloned().zip(absence(run)));
         }
-        Self { apps: merge_records(records), ..observed }
+
+        // A roll observes the whole cluster for its node runs.
+        let impact = &record.checkpoint.impact;
+        Self {
+            apps: merge_records(records),
+            unobserved: impact.unobserved.clone(),
+            node_outages: impact.node_outages.clone(),
+            ..observed
+        }
     }
 
     /// Returns one statement per fact, with the worst news about nodes first.
@@ -97,10 +113,13 @@ impl ObservedImpact {
         for (node, absence) in self.absences.iter().filter(|(_, absence)| !absence.is_over) {
             statements.push(format!("{node} was not back after {}", whole_seconds(absence.duration)));
         }
+        statements.extend(describe_node_outages(&self.node_outages));
         statements.extend(self.describe_pods());
         statements.extend(self.apps.statements());
 
-        if self.has_gap {
+        if let Some(periods) = describe_unobserved(&self.unobserved) {
+            statements.push(periods);
+        } else if self.has_gap {
             statements.push("applications were not observed for a part of the run".to_owned());
         }
 
@@ -212,7 +231,7 @@ fn absence(run: &Record) -> Option<Absence> {
 /// Returns the run's record of applications. A process journals the end of a notable outage at once, so one
 /// that is still open has lasted until now.
 fn current_record(run: &Record) -> AppRecord {
-    let mut record = run.checkpoint.impact.apps.clone();
+    let mut record = run.checkpoint.impact.all_apps();
     if let Some(now) = in_progress_at(run) {
         for outage in record.lists_mut().into_iter().flatten().filter(|it| !it.is_over && it.is_notable()) {
             outage.until = now;

@@ -4,7 +4,7 @@ use super::{RunReport, StepReport};
 use crate::store::checkpoint::{Checkpoint, RemoteBackup};
 use pitstop_backend::host::BACKUP_DIRECTORY;
 use pitstop_domain::base::text::prefixed;
-use pitstop_domain::observe::impact::{ComponentFault, whole_seconds};
+use pitstop_domain::observe::impact::{ComponentFault, describe_node_outages, whole_seconds};
 use pitstop_domain::{Outcome, Stamp, StepKind};
 
 /// Returns the problems of the run and its node runs.
@@ -14,6 +14,7 @@ pub(super) fn describe(report: &RunReport) -> Vec<String> {
         problems.extend(run.unmet_goal.clone());
         problems.extend(run.faults.iter().map(|fault| describe_fault(run, fault)));
     }
+    problems.extend(describe_node_outages(&report.observed.node_outages));
     problems.extend(report.observed.apps.statements());
     for run in report.with_node_runs() {
         let own_steps = run.steps.iter().filter(|step| step.kind != StepKind::NodeRun);

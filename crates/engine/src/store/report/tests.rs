@@ -126,6 +126,7 @@ fn report_covers_original_and_resuming_process() {
             left: vec!["x | y".into()],
             open: Vec::new(),
             goal: None,
+            outages: None,
         },
     );
 
