@@ -1,0 +1,49 @@
+//! Records the applications on a node before the run disrupts it.
+
+use crate::context::StepContext;
+use pitstop_domain::base::text::join;
+use pitstop_domain::cluster::apps::{AppBefore, AppPods, Application, group_by_app};
+use pitstop_domain::{Failure, NodeName, PodRow, Text};
+use std::collections::BTreeSet;
+
+/// Records the Ready pod counts of the applications on `node` before it is changed. `pods` must include the
+/// pods on all nodes.
+pub(crate) async fn record_app_baseline<'a>(
+    ctx: &StepContext,
+    node: &NodeName,
+    pods: impl Iterator<Item = &'a PodRow> + Clone,
+) -> Result<(), Failure> {
+    let is_on_node = |pod: &&PodRow| pod.node.as_ref() == Some(node);
+    let local_apps = group_by_app(pods.clone().filter(is_on_node));
+    let namespaces: BTreeSet<&Text> = local_apps.keys().map(|app| &app.namespace).collect();
+    let all = group_by_app(pods.filter(|pod| namespaces.contains(&pod.key.namespace)));
+
+    let mut baseline = ctx.checkpoint().apps;
+    let affected = || all.iter().filter(|(app, _)| local_apps.contains_key(app));
+    for (app, pods) in affected() {
+        let is_new = !baseline.iter().any(|before| before.app == *app);
+        let ready = pods.ready.len();
+        let starts_in = pods.startup_time();
+        let api_version = pods.custom_api_version();
+        baseline.extend(is_new.then(|| AppBefore { app: app.clone(), ready, starts_in, api_version }));
+    }
+
+    if let Some(siblings) = &ctx.shared.siblings {
+        let on_node = local_apps.iter().map(|(app, pods)| (app.clone(), pods.ready.len()));
+        siblings.record_node_pods(node, on_node, &mut baseline);
+    }
+
+    // An application that lost Ready pods during this run is not excused.
+    let is_excused = |app: &Application, pods: &AppPods<'_>| {
+        !pods.unready.is_empty()
+            && baseline.iter().any(|entry| entry.app == *app && entry.ready <= pods.ready.len())
+    };
+    let degraded = affected().filter(|(app, pods)| is_excused(app, pods)).map(|(app, pods)| {
+        format!("{app} ({}/{} Ready)", pods.ready.len(), pods.ready.len() + pods.unready.len())
+    });
+    let degraded = join(degraded, ", ");
+    if !degraded.is_empty() {
+        ctx.note(format!("ignoring applications that are already under-replicated: {degraded}")).await;
+    }
+    ctx.save(|checkpoint| checkpoint.apps = baseline)
+}

@@ -1,0 +1,118 @@
+//! Waits for the applications that had pods on a node to recover before the next node starts.
+//!
+//! Each application must have as many Ready pods as before, and its Services as many endpoints. Shortfalls
+//! that predate the run are logged up front and ignored.
+
+mod baseline;
+mod recovery;
+
+pub(crate) use baseline::record_app_baseline;
+
+use crate::check::gate::DetailCache;
+use crate::context::{StepContext, StepResult};
+use pitstop_backend::clock::now;
+use pitstop_domain::base::text::{join, pluralize};
+use pitstop_domain::cluster::apps::{AppBefore, MAX_STARTUP_TIME, recovery_timeout};
+use pitstop_domain::{
+    Failure, Gate, GateId, NodeName, Offender, Outcome, Progress, Step, StepKind, Verdict, cmd,
+};
+use recovery::compare;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Plans the workload recovery step for `node`.
+pub(crate) fn plan(node: &NodeName) -> Step {
+    let what = format!("wait for the applications that ran on {node} to regain their Ready pod count");
+    let command = cmd!("kubectl get deployments,statefulsets,daemonsets -A; kubectl get endpointslices -A");
+    Step {
+        timeout: step_timeout(),
+        may_skip: true,
+        ..Step::for_node(StepKind::WorkloadRecovery, node, what, command)
+    }
+}
+
+/// Leaves enough time for the step's internal timeout to expire first.
+pub(crate) fn step_timeout() -> Duration {
+    recovery_timeout(MAX_STARTUP_TIME) + MAX_STARTUP_TIME
+}
+
+/// Plans a single workload recovery step for several nodes.
+pub(crate) fn plan_for_nodes(nodes: &[NodeName]) -> Step {
+    Step { node: None, ..plan(&join(nodes, ", ").into()) }
+}
+
+/// Compares the applications with the run's baseline once, and returns the result as the finding
+/// `applications`.
+pub(crate) async fn check(ctx: &StepContext) -> Result<Gate, Failure> {
+    let offenders = compare(ctx, &ctx.checkpoint().apps).await?.offenders;
+    Ok(finding(ctx, offenders, &mut DetailCache::default()).await)
+}
+
+async fn finding(ctx: &StepContext, offenders: Vec<Offender>, details: &mut DetailCache) -> Gate {
+    if offenders.is_empty() {
+        return GateId::Applications.gate(Verdict::Passed, "no application is under-replicated", now());
+    }
+    let mut gates = [GateId::Applications.failed(offenders, now())];
+    details.annotate(ctx.cluster(), &mut gates).await;
+    let [gate] = gates;
+    gate
+}
+
+/// Polls until the applications have recovered or the timeout expires.
+pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
+    let before = ctx.checkpoint().apps;
+    if before.is_empty() {
+        return Ok(Outcome::not_needed("no applications were affected"));
+    }
+    let started = Instant::now();
+    let mut details = DetailCache::default();
+
+    loop {
+        let is_accepted = ctx.shared.accepted.contains(&GateId::Applications, ctx.step.kind);
+        let comparison = compare(ctx, &before).await?;
+        let offenders = &comparison.offenders;
+        if offenders.is_empty() && ctx.shared.events.with_step(ctx.index, |step| !step.gates.is_empty()) {
+            // Replace the finding of the earlier attempt.
+            ctx.emit_gate(finding(ctx, Vec::new(), &mut details).await).await;
+        }
+        if offenders.is_empty() {
+            return Ok(Outcome::Done(comparison.describe_recovery(ctx, before.len())));
+        }
+
+        let lagging = before.iter().filter(|entry| is_offender(entry, offenders));
+        let startup_time = lagging.map(|entry| entry.starts_in).max().unwrap_or_default();
+        let base_timeout = if is_accepted { Duration::ZERO } else { recovery_timeout(startup_time) };
+        let timeout = base_timeout + ctx.extra_time();
+        let gate = finding(ctx, comparison.offenders, &mut details).await;
+        if started.elapsed() >= timeout {
+            return handle_timeout(ctx, gate).await;
+        }
+
+        ctx.progress(Progress {
+            text: format!("{} under-replicated", pluralize(gate.offenders.len(), "application")),
+            items: gate.offenders.iter().map(|entry| entry.line(now())).collect(),
+            deadline: Some(now().plus(timeout.saturating_sub(started.elapsed()))),
+            ..Progress::default()
+        });
+        ctx.sleep_poll_interval().await;
+    }
+}
+
+fn is_offender(entry: &AppBefore, offenders: &[Offender]) -> bool {
+    let matches_app = |offender: &Offender| {
+        offender.name == entry.app.name.as_str()
+            && offender.namespace.as_deref() == Some(entry.app.namespace.as_str())
+    };
+    offenders.iter().any(matches_app)
+}
+
+/// Reports the applications that are still under-replicated. They stay in the baseline, for a resume and for
+/// later nodes.
+async fn handle_timeout(ctx: &StepContext, gate: Gate) -> StepResult {
+    // A notification quotes the outcome, and its readers may not be allowed to read a pod's log.
+    let without_log = |entry: &Offender| Offender { log: None, ..entry.clone() }.line(gate.at);
+    let lines: Vec<String> = gate.offenders.iter().map(without_log).collect();
+
+    let is_accepted = ctx.submit_gate(gate).await;
+    Ok(if is_accepted { Outcome::Done(lines.join("; ")) } else { Outcome::Warned(lines.join("; ")) })
+}
