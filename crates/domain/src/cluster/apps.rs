@@ -79,6 +79,10 @@ impl AppPods<'_> {
         (!owner.is_builtin()).then(|| owner.api_version.clone())
     }
 
+    pub fn most_restarts(&self) -> Option<u32> {
+        self.ready.iter().chain(&self.unready).map(|pod| pod.restarts).max()
+    }
+
     /// Estimates how long a pod takes from its scheduling to Ready, or returns zero if no pod can be
     /// measured.
     ///
@@ -104,6 +108,21 @@ pub struct AppBefore {
     /// The `apiVersion` of the application if it is a custom resource that controls its pods directly.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_version: Option<Text>,
+    /// The highest restart count among its pods. Older releases did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restarts: Option<u32>,
+}
+
+impl AppBefore {
+    pub fn of(app: &Application, pods: &AppPods<'_>) -> Self {
+        Self {
+            app: app.clone(),
+            ready: pods.ready.len(),
+            starts_in: pods.startup_time(),
+            api_version: pods.custom_api_version(),
+            restarts: pods.most_restarts(),
+        }
+    }
 }
 
 /// Adds the applications of an earlier baseline that are missing from `baseline`. Older releases dropped an

@@ -65,6 +65,8 @@ pub struct RunContext {
     pub idle_lock: Option<Box<LeaseRow>>,
     /// Set if this process only returns the run's nodes to service.
     pub(crate) wrap_up: Option<WrapUp>,
+    /// Whether an earlier process, perhaps of another user, has begun the run.
+    pub(crate) is_resumed: bool,
     /// Whether this process has seen the node pass its verification. A resumed run does not rely on an
     /// earlier process.
     pub(crate) is_verified: AtomicBool,
@@ -116,6 +118,7 @@ impl RunContext {
             hand_over: CancellationToken::new(),
             idle_lock: None,
             wrap_up: None,
+            is_resumed: false,
             is_verified: AtomicBool::default(),
             seen_ready: Mutex::default(),
             first_pass: Mutex::default(),

@@ -22,8 +22,13 @@ pub struct WorkloadHealth {
 
 impl WorkloadHealth {
     pub fn of(app: &Application, pods: &AppPods<'_>, desired: Option<usize>) -> Self {
-        let restarts = pods.ready.iter().chain(&pods.unready).map(|pod| pod.restarts).max();
+        let restarts = pods.most_restarts();
         Self { ready: pods.ready.len(), desired, restarts, is_per_node: app.kind == "DaemonSet" }
+    }
+
+    /// Returns the health of a workload of which only the Ready pods were counted.
+    pub fn with_ready(ready: usize) -> Self {
+        Self { ready, ..Self::default() }
     }
 
     /// Returns how many Ready pods the workload needs to be no worse than `before`.

@@ -5,6 +5,7 @@ use super::{GateInput, RuleResult, pass_if_empty};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::cluster::apps::{AppPods, Application, group_by_app, under_replicated};
 use pitstop_domain::cluster::outlook::{PodOutlook, Surroundings, is_newly_unready};
+use pitstop_domain::health::record::WorkloadHealth;
 use pitstop_domain::{Offender, PodRow, Stamp};
 use std::collections::BTreeMap;
 
@@ -36,7 +37,7 @@ fn app_offender(input: &GateInput, app: &Application, pods: &AppPods<'_>) -> Opt
     let existing = pods.ready.len() + pods.unready.len();
     let desired = size.map_or(existing, |size| size.desired);
     let failure = size.and_then(|size| size.failure.as_deref());
-    let is_under_replicated = pods.ready.len() < desired
+    let is_under_replicated = WorkloadHealth::of(app, pods, Some(desired)).is_under_replicated()
         && (failure.is_some()
             || pods.unready.is_empty()
             || pods.unready.iter().any(|pod| is_stuck(pod, input.clock)));

@@ -159,6 +159,7 @@ fn take_over(
         .with_roll(roll);
     shared.idle_lock = watched;
     shared.wrap_up = wrap_up;
+    shared.is_resumed = true;
     shared.doubts.inherit(&record.changes);
     restore_decisions(&shared, &record, &view);
 

@@ -4,7 +4,7 @@
 //! a large application may be down at a time, as in a Deployment's rolling update. It does no I/O.
 
 use pitstop_domain::base::time::format_duration;
-use pitstop_domain::cluster::apps::AppBefore;
+use pitstop_domain::cluster::apps::{AppBefore, required_ready};
 use pitstop_domain::forecast::drain::{Health, predict_health};
 use pitstop_domain::{NodeName, PodKey, PodRow, Stamp};
 use std::collections::BTreeSet;
@@ -105,7 +105,7 @@ impl Pace {
 
     /// Lowers the expected number of Ready pods after the application was scaled down.
     pub(super) fn limit_to(&mut self, desired: usize) {
-        self.expected = self.expected.min(desired);
+        self.expected = required_ready(self.expected, Some(desired));
     }
 
     pub(super) fn allowance(&mut self, replicas: &Replicas, now: Instant) -> Allowance {

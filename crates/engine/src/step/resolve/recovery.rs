@@ -7,6 +7,7 @@ use crate::step::workload_recovery;
 use futures::FutureExt;
 use pitstop_domain::base::text::{abbreviate, prefixed};
 use pitstop_domain::cluster::apps::{AppBefore, Application, group_by_app, recovery_timeout};
+use pitstop_domain::health::record::WorkloadHealth;
 use pitstop_domain::remedy::{BudgetFacts, PodToMove};
 use pitstop_domain::{Failure, FailureKind, Outcome, Remedy, Resolution, cmd};
 use std::collections::BTreeMap;
@@ -28,7 +29,7 @@ pub(super) fn record_baseline(ctx: &StepContext, facts: &BudgetFacts) -> Result<
         let entry = baseline.entry(app).or_insert_with_key(|app| {
             let pods = running.get(app).cloned().unwrap_or_default();
             let starts_in = pods.startup_time().max(MIN_STARTUP_TIME);
-            AppBefore { app: app.clone(), ready: 0, starts_in, api_version: pods.custom_api_version() }
+            AppBefore { ready: 0, starts_in, ..AppBefore::of(app, &pods) }
         });
         entry.ready += 1;
     }
@@ -116,8 +117,9 @@ fn outstanding(facts: &BudgetFacts, chosen: &Resolution) -> Option<String> {
     let count = |pods: i32| usize::try_from(pods).unwrap_or(0);
     let before =
         chosen.ready_while_cordoned.or(chosen.healthy).filter(|_| chosen.remedy != Remedy::OutOfService);
-    let needed = before.map_or(created, count).min(replicas(facts).unwrap_or(usize::MAX));
     let ready = ready_pods(facts);
+    let current = WorkloadHealth { desired: replicas(facts), ..WorkloadHealth::with_ready(ready) };
+    let needed = current.required_ready(&WorkloadHealth::with_ready(before.map_or(created, count)));
     if ready < needed {
         return Some(format!("{ready} of {needed} pods of {key} are Ready"));
     }

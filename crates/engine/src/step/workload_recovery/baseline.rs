@@ -21,11 +21,9 @@ pub(crate) async fn record_app_baseline<'a>(
     let mut baseline = ctx.checkpoint().apps;
     let affected = || all.iter().filter(|(app, _)| local_apps.contains_key(app));
     for (app, pods) in affected() {
-        let is_new = !baseline.iter().any(|before| before.app == *app);
-        let ready = pods.ready.len();
-        let starts_in = pods.startup_time();
-        let api_version = pods.custom_api_version();
-        baseline.extend(is_new.then(|| AppBefore { app: app.clone(), ready, starts_in, api_version }));
+        if baseline.iter().all(|before| before.app != *app) {
+            baseline.push(AppBefore::of(app, pods));
+        }
     }
 
     if let Some(siblings) = &ctx.shared.siblings {

@@ -16,7 +16,7 @@ use pitstop_domain::cluster::apps::{AppBefore, MAX_STARTUP_TIME, recovery_timeou
 use pitstop_domain::{
     Failure, Gate, GateId, NodeName, Offender, Outcome, Progress, Step, StepKind, Verdict, cmd,
 };
-use recovery::compare;
+use recovery::Recovery;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -44,7 +44,7 @@ pub(crate) fn plan_for_nodes(nodes: &[NodeName]) -> Step {
 /// Compares the applications with the run's baseline once, and returns the result as the finding
 /// `applications`.
 pub(crate) async fn check(ctx: &StepContext) -> Result<Gate, Failure> {
-    let offenders = compare(ctx, &ctx.checkpoint().apps).await?.offenders;
+    let offenders = Recovery::read(ctx, &ctx.checkpoint().apps).await?.offenders;
     Ok(finding(ctx, offenders, &mut DetailCache::default()).await)
 }
 
@@ -69,21 +69,21 @@ pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
 
     loop {
         let is_accepted = ctx.shared.accepted.contains(&GateId::Applications, ctx.step.kind);
-        let comparison = compare(ctx, &before).await?;
-        let offenders = &comparison.offenders;
+        let recovery = Recovery::read(ctx, &before).await?;
+        let offenders = &recovery.offenders;
         if offenders.is_empty() && ctx.shared.events.with_step(ctx.index, |step| !step.gates.is_empty()) {
             // Replace the finding of the earlier attempt.
             ctx.emit_gate(finding(ctx, Vec::new(), &mut details).await).await;
         }
         if offenders.is_empty() {
-            return Ok(Outcome::Done(comparison.describe_recovery(ctx, before.len())));
+            return Ok(Outcome::Done(recovery.describe(ctx, before.len())));
         }
 
         let lagging = before.iter().filter(|entry| is_offender(entry, offenders));
         let startup_time = lagging.map(|entry| entry.starts_in).max().unwrap_or_default();
         let base_timeout = if is_accepted { Duration::ZERO } else { recovery_timeout(startup_time) };
         let timeout = base_timeout + ctx.extra_time();
-        let gate = finding(ctx, comparison.offenders, &mut details).await;
+        let gate = finding(ctx, recovery.offenders, &mut details).await;
         if started.elapsed() >= timeout {
             return handle_timeout(ctx, gate).await;
         }

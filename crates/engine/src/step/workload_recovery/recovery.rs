@@ -2,15 +2,21 @@
 
 use crate::context::StepContext;
 use crate::store::checkpoint::Checkpoint;
-use pitstop_backend::Error;
 use pitstop_domain::base::text::{abbreviate, pluralize};
 use pitstop_domain::cluster::apps::{
-    AppBefore, AppPods, Application, group_by_app, required_ready, under_replicated,
+    AppBefore, AppPods, AppSize, Application, group_by_app, under_replicated,
+};
+use pitstop_domain::health::record::{
+    self, HealthChange, HealthRecord, Reading, Readings, ServiceHealth, ServiceKey, Subject, Trend,
+    WorkloadHealth,
 };
 use pitstop_domain::{
-    Failure, Kind, Offender, Outcome, SkipReason, StepKind, StepState, StepView, Text, cmd,
+    Failure, FailureKind, Kind, Offender, Outcome, PodRow, SkipReason, StepKind, StepState, StepView, Text,
+    cmd,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+const MAX_LISTED: usize = 3;
 
 /// Returns how many pods of an application may be left waiting for a cordoned node.
 fn tolerated_displacement(ctx: &StepContext) -> usize {
@@ -36,20 +42,152 @@ fn is_last_and_stays_cordoned(ctx: &StepContext) -> bool {
     stays_cordoned && plan.parent.is_none() && !has_more
 }
 
-/// How the applications differ from the run's baseline.
+/// How far the applications have recovered.
 #[derive(Default)]
-pub(super) struct Comparison {
+pub(super) struct Recovery {
     /// What the run has to wait for.
     pub offenders: Vec<Offender>,
     /// Describes the applications that only lack pods that need a drained node.
     unschedulable: Vec<String>,
     scaled_down: Vec<Application>,
-    are_endpoints_forbidden: bool,
+    /// Describes the applications whose pods are Ready, but have restarted repeatedly.
+    unstable: Vec<String>,
+    /// Why the endpoints were not checked.
+    unchecked: Option<String>,
 }
 
-impl Comparison {
+/// An application as it is now.
+struct Current<'a> {
+    pods: AppPods<'a>,
+    /// Read only if the application has fewer Ready pods than before.
+    size: Result<Option<AppSize>, pitstop_backend::Error>,
+}
+
+impl Recovery {
+    pub async fn read(ctx: &StepContext, apps: &[AppBefore]) -> Result<Self, Failure> {
+        let mut recovery = Self::default();
+        let namespaces: BTreeSet<&Text> = apps.iter().map(|entry| &entry.app.namespace).collect();
+        for namespace in namespaces {
+            let local: Vec<&AppBefore> =
+                apps.iter().filter(|entry| entry.app.namespace == *namespace).collect();
+            recovery.compare_workloads(ctx, &local, &list_pods(ctx, namespace).await?).await;
+
+            // A Service lacks the endpoints of the pods that are missing for a known reason.
+            let is_scaled_down = recovery.scaled_down.iter().any(|app| app.namespace == *namespace);
+            if recovery.offenders.is_empty() && recovery.unschedulable.is_empty() && !is_scaled_down {
+                recovery.compare_services(ctx, namespace).await;
+            }
+        }
+        Ok(recovery)
+    }
+
+    async fn compare_workloads(&mut self, ctx: &StepContext, apps: &[&AppBefore], pods: &[PodRow]) {
+        let mut pods = group_by_app(pods);
+        let mut before = HealthRecord::default();
+        let mut after = HealthRecord::default();
+        let mut current = BTreeMap::new();
+        for entry in apps {
+            let app = &entry.app;
+            let earlier = expected_health(ctx, entry);
+            let pods = pods.remove(app).unwrap_or_default();
+            let mut size = Ok(None);
+            if pods.ready.len() < earlier.ready {
+                size = ctx.cluster().fetch_app_size(app, entry.api_version.as_deref()).await;
+            }
+
+            let desired = size.as_ref().ok().and_then(Option::as_ref).map(|size| size.desired);
+            let health = WorkloadHealth::of(app, &pods, desired);
+            let required = health.required_ready(&earlier);
+            if required < earlier.ready {
+                self.scaled_down.push(app.clone());
+            }
+
+            before.workloads.insert(app.clone(), Reading::Known(earlier));
+            after.workloads.insert(app.clone(), Reading::Known(health));
+            current.insert(Subject::Workload(app.clone()), (app, required, Current { pods, size }));
+        }
+
+        for HealthChange { subject, trend } in record::compare(&before, &after) {
+            let Some((app, required, current)) = current.get(&subject) else { continue };
+            if let Trend::Unstable(text) = &trend {
+                self.unstable.push(format!("{app} {text}"));
+            }
+            if trend.holds_linked_work() {
+                self.add_shortfall(ctx, app, *required, current);
+            }
+        }
+    }
+
+    fn add_shortfall(
+        &mut self,
+        ctx: &StepContext,
+        app: &Application,
+        required: usize,
+        current: &Current<'_>,
+    ) {
+        let Current { pods, size } = current;
+        let ready = pods.ready.len();
+        let unplaced = pods.unready.iter().filter(|pod| pod.unschedulable_reason().is_some()).count();
+        if ready + unplaced.min(tolerated_displacement(ctx)) >= required {
+            self.unschedulable.push(format!("{app} ({ready}/{required} pods Ready)"));
+            return;
+        }
+
+        let known = size.as_ref().ok().and_then(Option::as_ref);
+        let total = known.map_or(required.max(ready + pods.unready.len()), |size| size.desired);
+        let mut offender = under_replicated(app, pods, total, known.and_then(|size| size.failure.as_deref()));
+        if let Err(error) = size {
+            offender.what.push_str(&format!("; its desired size is unknown ({error})"));
+        }
+        self.offenders.push(offender);
+    }
+
+    /// Other node runs take endpoints away, so nothing is compared while one is active.
+    async fn compare_services(&mut self, ctx: &StepContext, namespace: &Text) {
+        let saved = ctx.checkpoint().endpoints;
+        let services = saved.iter().filter_map(|(path, count)| Some((ServiceKey::parse(path)?, *count)));
+        let earlier: BTreeMap<ServiceKey, usize> =
+            services.filter(|(key, _)| key.namespace == *namespace).collect();
+        if earlier.is_empty() || !ctx.shared.siblings().is_empty() {
+            return;
+        }
+
+        let services = match read_services(ctx, namespace, &earlier).await {
+            Ok(services) => services,
+            // The endpoints are optional for a role, and the baseline may be that of another user.
+            Err(error) if error.kind == FailureKind::Forbidden && ctx.shared.is_resumed => {
+                self.unchecked = Some("the role may not list EndpointSlices".to_owned());
+                return;
+            }
+            Err(error) => Readings::unreadable(error.to_string()),
+        };
+        let counts = earlier.iter().map(|(key, count)| (key.clone(), ServiceHealth { endpoints: *count }));
+        let before = HealthRecord { services: Readings::complete(counts), ..HealthRecord::default() };
+        let after = HealthRecord { services, ..HealthRecord::default() };
+
+        for HealthChange { subject, trend } in record::compare(&before, &after) {
+            let Subject::Service(key) = subject else { continue };
+            let offender =
+                |problem| Offender::new("Service", key.name.as_str(), problem).in_namespace(namespace);
+            match trend {
+                Trend::Worse(problem) => {
+                    if let (Some(roll), Some(count)) = (&ctx.shared.siblings, earlier.get(&key)) {
+                        roll.expect_endpoints(key.to_string(), *count);
+                    }
+                    let command = cmd!("kubectl -n {} describe service {}", namespace, key.name);
+                    let hint = format!("make sure that its selector matches Ready pods: {command}");
+                    self.offenders.push(offender(problem).hint(hint));
+                }
+                Trend::Unknown(cause) => {
+                    self.offenders.push(offender(format!("has endpoints that could not be read ({cause})")));
+                }
+                Trend::NoWorse { .. } | Trend::Unstable(_) | Trend::Deleted | Trend::NotChecked(_) => {}
+            }
+        }
+    }
+
     /// States the result for `count` applications, of which none is an offender.
-    pub fn describe_recovery(&self, ctx: &StepContext, count: usize) -> String {
+    pub fn describe(&self, ctx: &StepContext, count: usize) -> String {
         let mut parts = Vec::new();
         let unchanged = count - self.scaled_down.len();
         if !self.unschedulable.is_empty() {
@@ -63,111 +201,58 @@ impl Comparison {
         }
 
         if !self.scaled_down.is_empty() {
-            parts.push(format!("deleted or scaled down: {}", abbreviate(&self.scaled_down, 3)));
+            parts.push(format!("deleted or scaled down: {}", abbreviate(&self.scaled_down, MAX_LISTED)));
         }
-        if self.are_endpoints_forbidden {
-            parts.push("endpoints not checked: the role may not list EndpointSlices".to_owned());
+        if !self.unstable.is_empty() {
+            parts.push(abbreviate(&self.unstable, MAX_LISTED));
+        }
+        if let Some(cause) = &self.unchecked {
+            parts.push(format!("endpoints not checked: {cause}"));
         }
         parts.join("; ")
     }
 }
 
-pub(super) async fn compare(ctx: &StepContext, before: &[AppBefore]) -> Result<Comparison, Failure> {
-    let cluster = ctx.cluster();
-    let may_be_displaced = tolerated_displacement(ctx);
-    let namespaces: BTreeSet<&Text> = before.iter().map(|entry| &entry.app.namespace).collect();
-
-    let Checkpoint { containers_before, boot_before, .. } = ctx.checkpoint();
-    let rebooted = containers_before.filter(|before| boot_before.as_ref() == Some(&before.boot_id));
-    let mut found = Comparison::default();
-    for namespace in namespaces {
-        let mut rows = ctx.retry("listing pods", || cluster.list_pods_in_namespace(namespace)).await?;
-        for pod in &mut rows {
-            pod.ready &= !rebooted.as_ref().is_some_and(|before| before.is_unchanged(pod));
-        }
-
-        let apps = group_by_app(&rows);
-        let empty = AppPods::default();
-        let required = |entry: &AppBefore| {
-            let roll = ctx.shared.siblings.as_ref();
-            let displaced = roll.map_or(0, |roll| roll.displaced_pods(&ctx.shared.plan.nodes, &entry.app));
-            entry.ready.saturating_sub(displaced)
-        };
-
-        let in_namespace = before.iter().filter(|entry| entry.app.namespace == *namespace);
-        let candidates = in_namespace.map(|entry| (entry, apps.get(&entry.app).unwrap_or(&empty)));
-        let candidates: Vec<_> =
-            candidates.filter(|(entry, pods)| pods.ready.len() < required(entry)).collect();
-
-        let mut is_scaled_down = false;
-        for (entry, pods) in candidates {
-            let fetched = cluster.fetch_app_size(&entry.app, entry.api_version.as_deref()).await;
-            let size = fetched.as_ref().ok().and_then(Option::as_ref);
-            let needed = required_ready(required(entry), size.map(|size| size.desired));
-            if needed < required(entry) {
-                is_scaled_down = true;
-                found.scaled_down.push(entry.app.clone());
-            }
-
-            let ready = pods.ready.len();
-            let unplaced = pods.unready.iter().filter(|pod| pod.unschedulable_reason().is_some()).count();
-            if ready < needed && ready + unplaced.min(may_be_displaced) >= needed {
-                found.unschedulable.push(format!("{} ({ready}/{needed} pods Ready)", entry.app));
-            } else if ready < needed {
-                let failure = size.and_then(|size| size.failure.as_deref());
-                let total = size.map_or(needed.max(ready + pods.unready.len()), |size| size.desired);
-                let mut offender = under_replicated(&entry.app, pods, total, failure);
-                if let Err(error) = &fetched {
-                    offender.what.push_str(&format!("; its desired size is unknown ({error})"));
-                }
-                found.offenders.push(offender);
-            }
-        }
-
-        if found.offenders.is_empty() && found.unschedulable.is_empty() && !is_scaled_down {
-            match find_degraded_services(ctx, namespace).await {
-                Ok(services) => found.offenders.extend(services),
-                // The endpoints are optional for a role, and the run may have been resumed with another one.
-                Err(error) if error.code == Some(403) => found.are_endpoints_forbidden = true,
-                Err(error) => {
-                    let problem = format!("has endpoints that could not be read ({error})");
-                    found.offenders.push(Offender::new("Namespace", namespace.as_str(), problem));
-                }
-            }
-        }
+/// Returns the baseline of an application, without the pods that the roll's other nodes have displaced.
+fn expected_health(ctx: &StepContext, entry: &AppBefore) -> WorkloadHealth {
+    let roll = ctx.shared.siblings.as_ref();
+    let displaced = roll.map_or(0, |roll| roll.displaced_pods(&ctx.shared.plan.nodes, &entry.app));
+    WorkloadHealth {
+        restarts: entry.restarts,
+        ..WorkloadHealth::with_ready(entry.ready.saturating_sub(displaced))
     }
-    Ok(found)
 }
 
-/// Returns the Services in `namespace` that have fewer ready endpoints than before. Returns none while other
-/// node runs are active.
-async fn find_degraded_services(ctx: &StepContext, namespace: &Text) -> Result<Vec<Offender>, Error> {
-    let all = ctx.checkpoint().endpoints;
-    let service_name =
-        |service: &String| Some(service.strip_prefix(namespace.as_str())?.strip_prefix('/')?.to_owned());
-    let before: Vec<(String, usize)> =
-        all.iter().filter_map(|(service, previous)| Some((service_name(service)?, *previous))).collect();
-    if before.is_empty() || !ctx.shared.siblings().is_empty() {
-        return Ok(Vec::new());
-    }
+/// A pod whose status dates from before the reboot does not count as Ready.
+async fn list_pods(ctx: &StepContext, namespace: &Text) -> Result<Vec<PodRow>, Failure> {
+    let mut pods = ctx.retry("listing pods", || ctx.cluster().list_pods_in_namespace(namespace)).await?;
 
-    let ready = ctx.cluster().list_ready_endpoints(namespace).await?;
-    let current = |name: &String| ready.get(name).map_or(0, Vec::len);
-    let mut lost = Vec::new();
-    for (name, previous) in before {
-        if current(&name) < previous && ctx.cluster().service_exists(namespace, &name).await.unwrap_or(true) {
-            lost.push((name, previous));
+    let Checkpoint { containers_before, boot_before, .. } = ctx.checkpoint();
+    if let Some(containers) = containers_before
+        && boot_before.as_ref() == Some(&containers.boot_id)
+    {
+        for pod in &mut pods {
+            pod.ready &= !containers.is_unchanged(pod);
         }
     }
+    Ok(pods)
+}
 
-    let offenders = lost.into_iter().map(|(name, previous)| {
-        if let Some(siblings) = &ctx.shared.siblings {
-            siblings.expect_endpoints(format!("{namespace}/{name}"), previous);
-        }
-        let problem = format!("has {} of {previous} ready endpoints", current(&name));
-        let command = cmd!("kubectl -n {} describe service {}", namespace, name);
-        let hint = format!("make sure that its selector matches Ready pods: {command}");
-        Offender::new("Service", name, problem).in_namespace(namespace).hint(hint)
-    });
-    Ok(offenders.collect())
+async fn read_services(
+    ctx: &StepContext,
+    namespace: &Text,
+    earlier: &BTreeMap<ServiceKey, usize>,
+) -> Result<Readings<ServiceKey, ServiceHealth>, pitstop_backend::Error> {
+    let cluster = ctx.cluster();
+    let ready = cluster.list_ready_endpoints(namespace).await?;
+
+    let mut services = Readings::default();
+    for (key, count) in earlier {
+        let endpoints = ready.get(key.name.as_str()).map_or(0, Vec::len);
+        let is_deleted =
+            endpoints < *count && !cluster.service_exists(namespace, &key.name).await.unwrap_or(true);
+        let reading = if is_deleted { Reading::Absent } else { Reading::Known(ServiceHealth { endpoints }) };
+        services.insert(key.clone(), reading);
+    }
+    Ok(services)
 }
