@@ -1,9 +1,10 @@
 //! Records the applications on a node before the run disrupts it.
 
 use crate::context::StepContext;
+use pitstop_domain::base::selector;
 use pitstop_domain::base::text::join;
 use pitstop_domain::cluster::apps::{AppBefore, AppPods, Application, group_by_app};
-use pitstop_domain::{Failure, NodeName, PodRow, Text};
+use pitstop_domain::{Failure, Kind, NodeName, Plan, PodRow, Text};
 use std::collections::BTreeSet;
 
 /// Records the Ready pod counts of the applications on `node` before it is changed. `pods` must include the
@@ -13,8 +14,8 @@ pub(crate) async fn record_app_baseline<'a>(
     node: &NodeName,
     pods: impl Iterator<Item = &'a PodRow> + Clone,
 ) -> Result<(), Failure> {
-    let is_on_node = |pod: &&PodRow| pod.node.as_ref() == Some(node);
-    let local_apps = group_by_app(pods.clone().filter(is_on_node));
+    let is_touched = |pod: &&PodRow| pod.node.as_ref() == Some(node) && is_disrupted(&ctx.shared.plan, pod);
+    let local_apps = group_by_app(pods.clone().filter(is_touched));
     let namespaces: BTreeSet<&Text> = local_apps.keys().map(|app| &app.namespace).collect();
     let all = group_by_app(pods.filter(|pod| namespaces.contains(&pod.key.namespace)));
 
@@ -44,4 +45,32 @@ pub(crate) async fn record_app_baseline<'a>(
         ctx.note(format!("ignoring applications that are already under-replicated: {degraded}")).await;
     }
     ctx.save(|checkpoint| checkpoint.apps = baseline)
+}
+
+/// Returns whether the run evicts or restarts a pod on its node. A drain leaves some pods running.
+fn is_disrupted(plan: &Plan, pod: &PodRow) -> bool {
+    if plan.kind != Kind::Drain {
+        return true;
+    }
+    let is_excluded =
+        selector::parse(&plan.drain.pod_selector).is_ok_and(|selector| !selector.matches(&pod.labels));
+    !pod.is_daemon() && !is_excluded
+}
+
+/// Adds the applications whose pods the run's moved pods have preempted, for as long as they lack them.
+pub(super) fn with_preempted(ctx: &StepContext, mut apps: Vec<AppBefore>) -> Vec<AppBefore> {
+    // The offer of a remedy states what it costs, and its result is measured against that.
+    if ctx.shared.plan.resolve.is_some() {
+        return apps;
+    }
+
+    ctx.shared.with_impact(|impact| {
+        for outage in impact.apps.current() {
+            if apps.iter().all(|known| known.app != outage.app) {
+                let ready = outage.ready + outage.displaced;
+                apps.push(AppBefore { ready, ..AppBefore::of(&outage.app, &AppPods::default()) });
+            }
+        }
+    });
+    apps
 }

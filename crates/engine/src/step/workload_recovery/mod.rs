@@ -60,8 +60,7 @@ async fn finding(ctx: &StepContext, offenders: Vec<Offender>, details: &mut Deta
 
 /// Polls until the applications have recovered or the timeout expires.
 pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
-    let before = ctx.checkpoint().apps;
-    if before.is_empty() {
+    if ctx.checkpoint().apps.is_empty() {
         return Ok(Outcome::not_needed("no applications were affected"));
     }
     let started = Instant::now();
@@ -69,6 +68,7 @@ pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
 
     loop {
         let is_accepted = ctx.shared.accepted.contains(&GateId::Applications, ctx.step.kind);
+        let before = baseline::with_preempted(ctx, ctx.checkpoint().apps);
         let recovery = Recovery::read(ctx, &before).await?;
         let offenders = &recovery.offenders;
         if offenders.is_empty() && ctx.shared.events.with_step(ctx.index, |step| !step.gates.is_empty()) {
