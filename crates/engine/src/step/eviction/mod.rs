@@ -66,7 +66,7 @@ pub async fn run(ctx: &StepContext) -> StepResult {
         nodes.extend(undrained);
     }
 
-    let endpoints_before = services::fetch_affected_endpoints(ctx.cluster(), &nodes).await;
+    let endpoints_before = services::read_baseline(ctx, &nodes).await;
     if let Ok(ready) = &endpoints_before {
         services::save_endpoint_counts(ctx, &nodes, ready.clone()).await?;
     }

@@ -2,6 +2,7 @@
 //! probe.
 
 use crate::context::StepContext;
+use crate::setup::backoff::backoff_delay;
 use futures::{StreamExt, TryStreamExt};
 use pitstop_backend::kube::ReadyEndpoint;
 use pitstop_backend::{Cluster, Error};
@@ -10,16 +11,32 @@ use pitstop_domain::{Failure, NodeName, PodRow, StepKind};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_CONCURRENT_REQUESTS: usize = 8;
+const MAX_RETRIES: u32 = 4;
 
 /// The ready endpoints of each Service, keyed by `namespace/name`.
 type ReadyEndpoints = BTreeMap<String, Vec<ReadyEndpoint>>;
 
+/// Reads the endpoints before a drain. Without them, the run cannot wait for a Service.
+pub(super) async fn read_baseline(ctx: &StepContext, nodes: &[NodeName]) -> Result<ReadyEndpoints, Error> {
+    let mut tries = 0;
+    loop {
+        match fetch_affected_endpoints(ctx.cluster(), nodes).await {
+            Err(error) if error.kind.is_transient() && tries < MAX_RETRIES => {
+                tokio::time::sleep(error.retry_after.unwrap_or_else(|| backoff_delay(tries))).await;
+                tries += 1;
+            }
+            Err(error) => {
+                ctx.note(format!("endpoints not checked: {error}")).await;
+                return Err(error);
+            }
+            Ok(ready) => return Ok(ready),
+        }
+    }
+}
+
 /// Fetches the ready endpoints in every namespace that has pods to evict from `nodes`, except for those of
 /// the pods on `nodes` that run to completion.
-pub(super) async fn fetch_affected_endpoints(
-    cluster: &Cluster,
-    nodes: &[NodeName],
-) -> Result<ReadyEndpoints, Error> {
+async fn fetch_affected_endpoints(cluster: &Cluster, nodes: &[NodeName]) -> Result<ReadyEndpoints, Error> {
     let mut leaving = Vec::new();
     for node in nodes {
         leaving.extend(cluster.list_pods_on_node(node).await?.into_iter().filter(PodRow::needs_eviction));
