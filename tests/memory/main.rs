@@ -26,6 +26,7 @@ mod late_arrival;
 mod node_return;
 mod node_state;
 mod operator_status;
+mod outages;
 mod overdue_lock;
 mod owners;
 mod pod_network;
