@@ -85,6 +85,7 @@ fn is_calm(case: &Case, played: &Played) -> bool {
     case.processes.len() == 1
         && has_spare
         && cluster.mess.is_none()
+        && !cluster.is_busy
         && cluster.distribution == Distribution::Kubeadm
         && !played.history.iter().any(is_cut_short)
 }

@@ -39,6 +39,9 @@ pub struct Cluster {
     /// Whether the first user also works on a second cluster that resembles this one.
     #[serde(skip_serializing_if = "is_default")]
     pub has_twin: bool,
+    /// Whether applications are released, scaled and crash meanwhile. The last worker then takes no part in a run.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_busy: bool,
     /// How long the patch command runs. If 0, there is none.
     #[serde(skip_serializing_if = "is_default")]
     pub patch_seconds: u64,

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const RARE_SEEDS: [u64; 3] = [186, 266, 332];
 
 /// In how many cases each invariant must have had something to compare.
-const COMPARISONS: [(&str, usize); 18] = [
+const COMPARISONS: [(&str, usize); 20] = [
     ("configuration/check", 3),
     ("configuration/command", 2),
     ("forgotten", 1),
@@ -24,6 +24,8 @@ const COMPARISONS: [(&str, usize); 18] = [
     ("recovered", 2),
     ("recovery/remedy", 5),
     ("report", 80),
+    ("result/application", 5),
+    ("result/node", 3),
     ("screen/all-clear", 3),
     ("stable-peers", 4),
     ("summary/outage", 2),
@@ -41,7 +43,7 @@ pub fn minimums() -> BTreeMap<String, usize> {
 fn expected() -> BTreeSet<String> {
     let mut names: BTreeSet<String> =
         StepKind::ALL.into_iter().map(|kind| format!("step {kind:?}")).collect();
-    names.insert("reboot prompt".to_owned());
+    names.extend(["reboot prompt", "busy cluster"].map(str::to_owned));
     names.extend(["relax", "surge"].map(|remedy| format!("console remedy {remedy}")));
     names.extend(["Node", "Pod", "Budget", "Lock", "Journal"].map(|object| format!("faulty write {object}")));
     for case in (0..2000).map(generate) {

@@ -122,7 +122,9 @@ pub fn generate(seed: u64) -> Case {
     }
 
     let resumes = generator.dice.chance(40) && work != Work::BlockedDrain;
-    Case { seed, violates: None, resumes, cluster: generator.cluster, processes }
+    let mut case = Case { seed, violates: None, resumes, cluster: generator.cluster, processes };
+    crate::beside::widen(&mut case);
+    case
 }
 
 /// Returns a cluster on which `work` is possible. The theme widens the intervals in which its faults matter.

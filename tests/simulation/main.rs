@@ -9,6 +9,7 @@
 mod admission;
 mod aim;
 mod availability;
+mod beside;
 mod case;
 mod compare;
 mod console;
@@ -21,6 +22,7 @@ mod job;
 mod meanwhile;
 mod network;
 mod nights;
+mod outages;
 mod play;
 mod process;
 mod programs;

@@ -2,8 +2,10 @@
 //! history.
 
 use crate::aim::Trace;
+use crate::availability::{Availability, Period};
 use crate::case::{Case, FrontEnd, Invocation, Meanwhile, Mess, Trigger, User};
 use crate::front_end::{self, job_run_id};
+use crate::outages::Truth;
 use crate::process::Process;
 use crate::twin;
 use crate::world::World;
@@ -114,13 +116,19 @@ pub fn play(case: &Case) -> Played {
         // A user can continue after the warning that an application has not recovered.
         let has_user =
             case.processes.iter().any(|it| matches!(it.front_end, FrontEnd::Keys | FrontEnd::Console));
-        world.history.add(Fact::Undisturbed(!has_user));
+        world.history.add(Fact::Undisturbed(!has_user && !case.cluster.is_busy));
+        if case.cluster.is_busy {
+            world.reached.lock().insert("busy cluster".to_owned());
+            tokio::spawn(crate::beside::live(world.clone()));
+        }
 
+        let mut availability = Availability::new(world.sim.store());
         let mut stage = Stage { case, world, commands: Vec::new(), processes: Vec::new() };
-        stage.run_processes().await;
-        stage.heal().await;
-        stage.check_after_remedy().await;
-        stage.recover().await;
+        tokio::select! {
+            biased;
+            () = availability.follow() => panic!("the store has stopped"),
+            () = Box::pin(stage.play_and_recover()) => {}
+        }
         if case.cluster.has_twin {
             Box::pin(twin::check_outage(&stage.world, run_of_twin)).await;
         }
@@ -129,8 +137,12 @@ pub fn play(case: &Case) -> Played {
         let verdict = invariants::judge(&history);
         let mut reached = stage.world.reached.lock().clone();
         reached.extend(verdict.compared.iter().map(|invariant| format!("compared {invariant}")));
+        let periods = availability.periods(backend::clock::now().0);
+        let of_results = stage.check_results(&history, &periods, &mut reached);
+
         let mut played =
             Played { violations: verdict.violations, history, reached, trace: stage.processes[0].trace() };
+        played.violations.extend(of_results);
         played.violations.extend(crate::admission::check(case, &played));
         played
     });
@@ -146,6 +158,44 @@ struct Stage<'a> {
 }
 
 impl Stage<'_> {
+    async fn play_and_recover(&mut self) {
+        self.run_processes().await;
+        self.heal().await;
+        self.check_after_remedy().await;
+        self.recover().await;
+    }
+
+    /// Compares the outages in the result of each process with those that have happened.
+    fn check_results(
+        &self,
+        history: &[Entry],
+        apps: &[Period],
+        reached: &mut BTreeSet<String>,
+    ) -> Vec<Violation> {
+        let elapsed = i64::try_from(self.world.history.elapsed().as_millis()).expect("a short history");
+        let truth = Truth::new(history, backend::clock::now().0 - elapsed, apps);
+
+        // A process that is taken over leaves the result to its successor.
+        let is_first_alone = history.iter().find_map(|entry| match entry.fact {
+            Fact::Reported { process: 0, .. } => Some(true),
+            Fact::Started { process: 1, .. } => Some(false),
+            _ => None,
+        });
+        let has_undrained_reboot = self.commands.iter().any(|command| command.contains("--no-drain"))
+            || history.iter().any(|entry| matches!(entry.fact, Fact::Skipped { .. } | Fact::Edited { .. }));
+
+        let mut violations = Vec::new();
+        for process in &self.processes {
+            let mut witness = process.witness();
+            if has_undrained_reboot {
+                witness.allow_undrained_reboot();
+            }
+            let is_whole = process.number == 0 && is_first_alone == Some(true);
+            violations.extend(truth.check(&witness, is_whole, reached));
+        }
+        violations
+    }
+
     async fn run_processes(&mut self) {
         for invocation in &self.case.processes {
             if let Some(previous) = self.processes.last().filter(|_| !invocation.overlaps) {

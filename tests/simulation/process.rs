@@ -3,6 +3,7 @@
 use crate::aim::Trace;
 use crate::case::{Distribution, Fault, FrontEnd, Invocation, Meanwhile, ScheduledFault, Trigger, Written};
 use crate::network::{Link, Network};
+use crate::outages::Witness;
 use crate::remedies::Remedies;
 use crate::world::{World, scratch_dir};
 use parking_lot::Mutex;
@@ -51,6 +52,7 @@ struct Progress {
     trace: Trace,
     node: Option<String>,
     report: Option<Report>,
+    witness: Witness,
 }
 
 impl Process {
@@ -234,6 +236,10 @@ impl Process {
         }
     }
 
+    pub fn witness(&self) -> Witness {
+        self.progress.lock().witness.clone()
+    }
+
     fn interrupt(&self) {
         self.interrupts.notify_one();
         self.terminate.cancel();
@@ -285,6 +291,7 @@ impl Embedder for Process {
             (view, _) => progress.view = view,
         }
 
+        progress.witness.note_event(event);
         let Some(view) = &progress.view else { return };
         if let RunChange::Finished { state, left, open, .. } = &event.change {
             let report = summarize(view, *state, left.len(), open);
@@ -322,6 +329,7 @@ impl Embedder for Process {
         let Some(step) = view.steps.get(*step).map(|step| step.step.clone()) else { return };
         progress.node = step.node.as_ref().map(|node| node.to_string()).or(progress.node.take());
         progress.steps.push(step.kind);
+        progress.witness.note_step(step.kind, step.node.as_ref().map(|node| node.as_str()), event.at.0);
 
         let count = progress.steps.iter().filter(|kind| **kind == step.kind).count();
         drop(progress);

@@ -43,7 +43,8 @@ fn simplifications(case: &Case) -> Vec<Case> {
         }
     }
 
-    let options: [fn(&mut Cluster); 9] = [
+    let options: [fn(&mut Cluster); 10] = [
+        |cluster| cluster.is_busy = false,
         |cluster| cluster.has_twin = false,
         |cluster| cluster.distribution = Distribution::Kubeadm,
         |cluster| cluster.shutdown_seconds = 0,

@@ -16,7 +16,9 @@ use pitstop_testkit::history::Fact;
 use std::sync::Arc;
 
 async fn start(world: &World) -> Arc<World> {
-    let twin = World::start(&Cluster { mess: None, hooks: false, ..world.spec.clone() }, false).await;
+    let twin =
+        World::start(&Cluster { mess: None, hooks: false, is_busy: false, ..world.spec.clone() }, false)
+            .await;
     twin.become_twin_of(world);
     twin
 }

@@ -70,6 +70,10 @@ fn scenario(spec: &Cluster, has_blocker: bool) -> Scenario {
         }
     }
 
+    if spec.is_busy {
+        text += &crate::beside::workloads(*workers);
+    }
+
     if has_blocker || spec.mess == Some(Mess::TightBudget) {
         text += "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'ledger'\nreplicas = 2\n\
                  budget = { min_available = 2 }\n";
@@ -248,8 +252,12 @@ impl World {
     /// Makes pods arrive on the schedulable workers.
     pub fn scale_up(&self) {
         if self.spec.workers > 0 {
-            self.edit_setting(&DEPLOYMENTS, "web", |spec| spec["replicas"] = json!(5));
+            self.scale("web", 5);
         }
+    }
+
+    pub fn scale(&self, name: &str, replicas: u32) {
+        self.edit_setting(&DEPLOYMENTS, name, |spec| spec["replicas"] = json!(replicas));
     }
 
     fn edit_setting(&self, resource: &'static sim::Resource, name: &str, edit: impl FnOnce(&mut Value)) {
