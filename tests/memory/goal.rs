@@ -106,3 +106,54 @@ async fn another_tool_may_cordon_a_node_that_a_roll_has_finished() {
 
     assert_eq!(driver.finish().await.0.state, RunState::Done);
 }
+
+fn accepting(name: Option<&str>, request: Request) -> Request {
+    Request {
+        accept: name.map(|name| (name.to_owned(), "known".to_owned())).into_iter().collect(),
+        ..request
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pod_that_arrives_during_a_drain_fails_it_unless_that_is_accepted() {
+    for (accepted, state) in [(None, RunState::Failed), (Some("pods-left"), RunState::Done)] {
+        let env = TestEnv::new(
+            "size = { control_planes = 1, workers = 3 }\n\
+             workload = [{ kind = 'Deployment', namespace = 'shop', name = 'web', replicas = 3, stop = '25s' }]",
+        );
+        let request = accepting(accepted, Request::new(Kind::Drain, vec!["worker-1".into()]));
+        let mut driver = User::new(&env.backends).begin(&request).await;
+        driver.wait_for_step(StepKind::Drain).await;
+        driver.follow_for(Duration::from_secs(5)).await;
+
+        let pod = json!({
+            "metadata": {"name": "debug", "namespace": "shop"},
+            "spec": {"nodeName": "worker-1", "containers": [{"name": "main", "image": "i"}]},
+            "status": {"phase": "Pending"},
+        });
+        env.sim.store().create(&PODS, pod).unwrap();
+
+        let view = driver.finish().await.0;
+        assert_eq!((view.state, view.goal_failure().is_some()), (state, accepted.is_none()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn volume_fails_a_drain_only_if_it_is_still_attached_at_the_end_and_not_accepted() {
+    for (detach, waits, accepted, state) in [
+        ("1h", false, None, RunState::Failed),
+        ("1h", false, Some("volumes-attached"), RunState::Done),
+        ("90s", true, None, RunState::Done),
+    ] {
+        let env = TestEnv::new(&format!(
+            "size = {{ control_planes = 1, workers = 3 }}\ntimings = {{ detach = '{detach}' }}\n\
+             workload = [{{ kind = 'StatefulSet', namespace = 'shop', name = 'db', replicas = 3, claim = true }}]"
+        ));
+        let mut request = accepting(accepted, drain());
+        request.drain.wait_for_replacements = waits;
+        request.drain.timeout = Duration::from_mins(1);
+
+        let view = User::new(&env.backends).begin(&request).await.finish().await.0;
+        assert_eq!(view.state, state, "{detach} {accepted:?}");
+    }
+}

@@ -386,6 +386,7 @@ async fn drain_waits_for_volumes_and_reports_those_that_stay_attached() {
         let is_reported =
             matches!(last, Some((_, Outcome::Warned(text))) if text.contains("is still attached"));
         assert!(is_reported, "{last:?}");
+        assert_eq!(view.state, RunState::Failed);
     }
 
     let env = TestEnv::new(&SLOW_DETACH.replace("DETACH", "1h"));

@@ -163,5 +163,8 @@ pub fn judge_pods(
         return None;
     }
     let count = pluralize(keys.len(), "pod");
-    Some(Deviation::Unmet(format!("{node} runs {count} again ({})", abbreviate(keys, MAX_NAMED_PODS))))
+    Some(Deviation::Unmet(format!(
+        "{node} is not empty, and runs {count} ({})",
+        abbreviate(keys, MAX_NAMED_PODS)
+    )))
 }

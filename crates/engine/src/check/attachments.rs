@@ -5,6 +5,8 @@ use pitstop_backend::kube::Attachment;
 use pitstop_domain::cmd;
 use std::collections::BTreeSet;
 
+pub(crate) const MAX_NAMED_VOLUMES: usize = 3;
+
 /// Describes an attachment and, if it fails to detach, the cause and the fix.
 pub(crate) fn describe(attachment: &Attachment) -> String {
     let Attachment { name, node, volume, detach_error } = attachment;

@@ -1,6 +1,6 @@
 //! Tracks the volumes that are still attached to a drained node.
 
-use crate::check::attachments::describe;
+use crate::check::attachments::{MAX_NAMED_VOLUMES, describe};
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::Attachment;
@@ -13,7 +13,6 @@ use std::time::Duration;
 const DETACH_TIMEOUT: Duration = Duration::from_mins(6);
 /// The part of a drain's timeout that is kept for reporting the volumes.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(3);
-const MAX_NAMED_VOLUMES: usize = 3;
 
 /// The volumes that are attached to drained nodes.
 pub(super) struct AttachedVolumes {
@@ -104,6 +103,9 @@ pub(super) async fn wait_for_detach(ctx: &StepContext, outcome: Outcome) -> Step
         let limit = ctx.deadline.map_or(Duration::MAX, |at| at.since(started).saturating_sub(TIMEOUT_MARGIN));
         let deadline = started.plus(DETACH_TIMEOUT.min(limit) + ctx.extra_time());
         if now() >= deadline || ctx.shared.accepted.contains(&GateId::VolumesAttached, ctx.step.kind) {
+            let names = volumes.pending.iter().map(|attachment| attachment.name.clone());
+            ctx.save(|checkpoint| checkpoint.overdue_attachments.extend(names))?;
+
             let evidence = volumes.describe_pending();
             let is_accepted = ctx.is_finding_accepted(&GateId::VolumesAttached, &evidence).await;
             let message = format!("{drained}; {evidence}");

@@ -158,6 +158,9 @@ pub struct Checkpoint {
     /// The VolumeAttachments that were already failing to detach before the drain.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub stuck_attachments: BTreeSet<String>,
+    /// The VolumeAttachments that remained when a drain stopped waiting for them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub overdue_attachments: BTreeSet<String>,
     /// UIDs of the owners whose pods the forecast reported as unable to start again.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unstartable: BTreeSet<pitstop_domain::Text>,

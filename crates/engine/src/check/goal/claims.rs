@@ -4,13 +4,16 @@ use crate::store::checkpoint::Checkpoint;
 use pitstop_domain::cluster::power::PowerState;
 use pitstop_domain::run::goal::NodeClaim;
 use pitstop_domain::{
-    GateId, Kind, NodeName, Outcome, Plan, PodKey, RollAction, RunView, SkipReason, StepKind, StepState,
-    StepView, TemporaryChange, Verdict,
+    Gate, GateId, Kind, NodeName, Outcome, Plan, PodKey, RollAction, RunView, SkipReason, StepKind,
+    StepState, StepView, TemporaryChange, Verdict,
 };
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 pub(super) enum Claim {
     Node(NodeName, NodeClaim),
+    /// The VolumeAttachments with these names are gone from the nodes.
+    Detached(Vec<NodeName>, BTreeSet<String>),
     Reverted(TemporaryChange),
     /// The pod is gone or terminating.
     Removed(PodKey),
@@ -138,9 +141,12 @@ impl RecordedRun<'_> {
     }
 
     /// A step without a node works on all nodes of the run.
+    fn nodes_of<'a>(&'a self, step: &'a StepView) -> &'a [NodeName] {
+        step.step.node.as_ref().map_or(&self.plan.nodes[..], std::slice::from_ref)
+    }
+
     fn on_nodes(&self, step: &StepView, claims: &[NodeClaim]) -> Vec<Claim> {
-        let nodes = step.step.node.as_ref().map_or(&self.plan.nodes[..], std::slice::from_ref);
-        nodes
+        self.nodes_of(step)
             .iter()
             .flat_map(|node| claims.iter().map(|claim| Claim::Node(node.clone(), claim.clone())))
             .collect()
@@ -153,11 +159,24 @@ impl RecordedRun<'_> {
             return Vec::new();
         }
 
-        let accepted = GateId::PodsLeft.as_str();
-        let may_leave_pods = step.gates.iter().any(|gate| gate.name == GateId::PodsLeft)
-            || self.plan.accept.contains_key(accepted)
-            || self.checkpoint.accepted_on_resume.contains_key(accepted);
-        self.on_nodes(step, &[if may_leave_pods { NodeClaim::NoNewPods } else { NodeClaim::Empty }])
+        // A check that has merely failed narrows nothing. Skipped pods are excused one by one.
+        let pods =
+            if self.is_accepted(step, &GateId::PodsLeft) { NodeClaim::NoNewPods } else { NodeClaim::Empty };
+        let mut claims = self.on_nodes(step, &[pods]);
+
+        let attachments = &self.checkpoint.overdue_attachments;
+        if !attachments.is_empty() && !self.is_accepted(step, &GateId::VolumesAttached) {
+            claims.push(Claim::Detached(self.nodes_of(step).to_vec(), attachments.clone()));
+        }
+        claims
+    }
+
+    fn is_accepted(&self, step: &StepView, finding: &GateId) -> bool {
+        let is_overridden =
+            |gate: &Gate| gate.name == *finding && matches!(gate.verdict, Verdict::Accepted(_));
+        step.gates.iter().any(is_overridden)
+            || self.plan.accept.contains_key(finding.as_str())
+            || self.checkpoint.accepted_on_resume.contains_key(finding.as_str())
     }
 
     fn of_node_run(&self, step: &StepView) -> Vec<Claim> {
@@ -204,8 +223,7 @@ impl RecordedRun<'_> {
 
 /// Returns whether the step has found nothing that the user had to accept.
 fn has_passed(step: &StepView) -> bool {
-    let is_accepted = |gate: &pitstop_domain::Gate| {
-        gate.name == GateId::LastCheck && matches!(gate.verdict, Verdict::Accepted(_))
-    };
+    let is_accepted =
+        |gate: &Gate| gate.name == GateId::LastCheck && matches!(gate.verdict, Verdict::Accepted(_));
     step.warning().is_none() && !step.gates.iter().any(is_accepted)
 }

@@ -5,6 +5,7 @@ mod claims;
 
 pub(crate) use claims::RecordedRun;
 
+use super::attachments::{self, MAX_NAMED_VOLUMES};
 use crate::setup::backoff::backoff_delay;
 use crate::setup::settings::Backends;
 use crate::store::change_status::fetch_object_state;
@@ -12,6 +13,7 @@ use crate::store::leftovers::has_alarm;
 use crate::store::observed_state::fetch_nodes;
 use claims::Claim;
 use pitstop_backend::clock::now;
+use pitstop_domain::base::text::abbreviate;
 use pitstop_domain::run::goal::{Deviation, NodeClaim, NodeGoal, judge_pods};
 use pitstop_domain::run::leftover::ObjectReading;
 use pitstop_domain::{Failure, Kind, LeftoverState, NodeName, NodeRow, RunId, TemporaryChange};
@@ -80,6 +82,13 @@ impl Reader<'_> {
         let Backends { cluster, settings, .. } = self.backends;
         let unmet = match claim {
             Claim::Node(name, claim) => return self.judge_node(name, claim, rows.get(name)).await,
+            Claim::Detached(nodes, names) => {
+                let mut attached = cluster.list_attachments(nodes).await?;
+                attached.retain(|attachment| names.contains(&attachment.name));
+                let volumes = abbreviate(attached.iter().map(attachments::describe), MAX_NAMED_VOLUMES);
+                (!attached.is_empty())
+                    .then(|| format!("{volumes}; do not delete or power off the machine yet"))
+            }
             Claim::Reverted(change) => self.find_unreverted(change).await?,
             Claim::Removed(pod) => {
                 let pods = cluster.list_pods_in_namespace(&pod.namespace).await?;

@@ -138,12 +138,14 @@ impl StatusPublisher {
                 .shared
                 .events
                 .with_step(ctx.index, |step| step.gates.iter().any(|gate| gate.name == GateId::PodsLeft));
+        // Another tool may power off a node that is published as drained.
+        let is_drained = !has_left_pods && !failed.contains(&GateId::VolumesAttached);
 
         let is_done = matches!(outcome, Outcome::Done(_) | Outcome::Warned(_));
         let is_settled = is_done || matches!(outcome, Outcome::Skipped(SkipReason::NotNeeded(_)));
         let state = match kind {
             StepKind::Cordon if plan.kind.rules().drains => Some(MaintenanceState::InProgress),
-            StepKind::Drain if plan.kind.rules().drains && !has_left_pods => Some(MaintenanceState::Drained),
+            StepKind::Drain if plan.kind.rules().drains && is_drained => Some(MaintenanceState::Drained),
             StepKind::Uncordon => Some(MaintenanceState::Ended),
             _ => None,
         };
