@@ -23,6 +23,10 @@ pub(super) fn parse_acceptance(text: &str) -> Result<(String, String), String> {
     let reason = reason.trim();
 
     let id = GateId::from(name);
+    if matches!(id, GateId::Unknown(_)) && name.starts_with(GateId::OperatorHealth.as_str()) {
+        let form = GateId::for_owner("NAMESPACE", "NAME");
+        return Err(format!("cannot accept {name}; to accept one owner, use --accept {form}=\"REASON\""));
+    }
     if let (Some(objection), Some(_)) = (id.unacceptable(false), id.unacceptable(true)) {
         let findings: Vec<GateId> = acceptable_names().collect();
         let objection =
@@ -43,6 +47,15 @@ pub(super) fn parse_acceptance(text: &str) -> Result<(String, String), String> {
 mod tests {
     use super::*;
     use crate::domain::health::gate::GateGroup;
+
+    #[test]
+    fn one_owner_is_accepted_by_namespace_and_name() {
+        assert!(parse_acceptance("operator-health:data/db=x").is_ok());
+        for name in ["db", "data/", "/db", "data/Ring/db", ""] {
+            let error = parse_acceptance(&format!("operator-health:{name}=x")).unwrap_err();
+            assert!(error.contains("NAMESPACE/NAME"), "{error}");
+        }
+    }
 
     #[test]
     fn upgrade_rules_are_never_described_as_advisory() {

@@ -2,39 +2,53 @@
 
 use pitstop::domain::remedy::Targets;
 use pitstop::domain::{BudgetKey, Kind, Remedy, Request, RollOptions, RunState};
+use pitstop::engine::journal;
 use pitstop::engine::resolve::diagnose_budget;
-use pitstop::sim::api::faults::RequestFilter;
-use pitstop::sim::store::resources::STATEFUL_SETS;
-use pitstop_testkit::User;
+use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
+use pitstop::sim::store::resources::{POD_DISRUPTION_BUDGETS, PODS, STATEFUL_SETS};
 use pitstop_testkit::env::TestEnv;
-use serde_json::json;
+use pitstop_testkit::{RunDriver, User};
+use serde_json::{Value, json};
 use std::time::Duration;
 
+/// Starts a cluster in which the Ring `db` owns a StatefulSet. The Ring `other` owns nothing.
 fn cluster(health: &str, fields: &str) -> TestEnv {
+    let ring = "namespace = 'data', kind = 'example.org/v1 Ring'";
     let env = TestEnv::new(&format!(
         "size = {{ control_planes = 1, workers = 3 }}\n\
-         object = [{{ namespace = 'data', kind = 'example.org/v1 Ring', name = 'db', status = {{ health = '{health}' }} }}]\n\
+         object = [{{ {ring}, name = 'db', status = {{ health = '{health}' }} }}, {{ {ring}, name = 'other' }}]\n\
          workload = [{{ namespace = 'data', kind = 'StatefulSet', name = 'db', replicas = 3, {fields} }}]"
     ));
 
-    let store = env.sim.store();
-    let rings = store.kinds().find_kind("example.org/v1", "Ring").expect("the kind");
-    let uid = store.get(rings, "data", "db").expect("the ring")["metadata"]["uid"].clone();
-    let owner = json!([{"apiVersion": "example.org/v1", "kind": "Ring", "name": "db", "uid": uid}]);
-    store
-        .modify(&STATEFUL_SETS, "data", "db", |set| set["metadata"]["ownerReferences"] = owner)
-        .expect("the set");
+    let owner = reference(&env, "db");
+    let adopt = |set: &mut Value| set["metadata"]["ownerReferences"] = owner;
+    env.sim.store().modify(&STATEFUL_SETS, "data", "db", adopt).expect("the set");
     env
 }
 
-fn report(env: &TestEnv, health: &str) {
+fn reference(env: &TestEnv, name: &str) -> Value {
     let store = env.sim.store();
     let rings = store.kinds().find_kind("example.org/v1", "Ring").expect("the kind");
-    store.modify(rings, "data", "db", |ring| ring["status"]["health"] = health.into()).expect("the ring");
+    let uid = store.get(rings, "data", name).expect("the ring")["metadata"]["uid"].clone();
+    json!([{"apiVersion": "example.org/v1", "kind": "Ring", "name": name, "uid": uid}])
+}
+
+fn set_status(env: &TestEnv, name: &str, status: &Value) {
+    let store = env.sim.store();
+    let rings = store.kinds().find_kind("example.org/v1", "Ring").expect("the kind");
+    store.modify(rings, "data", name, |ring| ring["status"] = status.clone()).expect("the ring");
+}
+
+fn report(env: &TestEnv, health: &str) {
+    set_status(env, "db", &json!({"health": health}));
+}
+
+fn rings() -> RequestFilter {
+    RequestFilter { resource: Some("rings".to_owned()), ..RequestFilter::default() }
 }
 
 fn forbid_reading(env: &TestEnv) {
-    env.sim.faults().forbid(RequestFilter { resource: Some("rings".to_owned()), ..RequestFilter::default() });
+    env.sim.faults().forbid(rings());
 }
 
 fn roll(max_unavailable: &str) -> Request {
@@ -55,6 +69,7 @@ async fn bypass_is_recommended_only_for_a_readable_and_healthy_owner() {
         ("green", false, Remedy::HandOver),
         ("red", true, Remedy::HandOver),
         ("mauve", true, Remedy::HandOver),
+        ("ONLINE_PARTIAL", true, Remedy::HandOver),
     ] {
         let env = cluster(health, "budget = { max_unavailable = 0 }");
         if !is_readable {
@@ -86,23 +101,177 @@ async fn next_node_waits_until_the_owner_has_been_healthy_for_a_minute() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn owner_stops_a_roll_only_if_it_was_healthy_and_that_is_not_accepted() {
-    let accepting =
-        Request { accept: [("operator-health".to_owned(), "known".to_owned())].into(), ..roll("1") };
-    for (before, request, is_done) in
-        [("green", roll("1"), false), ("green", accepting, true), ("red", roll("1"), true)]
-    {
-        let env = cluster(before, "port = 80");
-        let mut driver = User::new(&env.backends).begin(&request).await;
-        driver.abandon();
-        while reboots(&env) == 0 {
-            driver.follow_for(Duration::from_secs(1)).await;
-        }
-        report(&env, "red");
+/// Starts a roll that nobody attends, and follows it until its first node reboots.
+async fn begin(env: &TestEnv, request: &Request) -> RunDriver {
+    let mut driver = User::new(&env.backends).begin(request).await;
+    driver.abandon();
+    while reboots(env) == 0 {
+        driver.follow_for(Duration::from_secs(1)).await;
+    }
+    driver
+}
 
-        let state = driver.finish().await.0.state;
-        assert_eq!((state == RunState::Done, reboots(&env) == 2), (is_done, is_done), "{before}");
-        assert!(env.nodes().iter().all(|node| node["spec"]["unschedulable"] != true));
+/// Returns whether the roll has finished both nodes. Otherwise it must have stopped after the first.
+async fn finishes(env: &TestEnv, driver: RunDriver) -> bool {
+    let is_done = driver.finish().await.0.state == RunState::Done;
+    assert_eq!(reboots(env), if is_done { 2 } else { 1 });
+    assert!(env.nodes().iter().all(|node| node["spec"]["unschedulable"] != true));
+    is_done
+}
+
+fn accepting(name: &str) -> Request {
+    Request { accept: [(name.to_owned(), "known".to_owned())].into(), ..roll("1") }
+}
+
+#[tokio::test(start_paused = true)]
+async fn roll_stops_only_if_the_owner_is_worse_than_before() {
+    let warning = |key: &str| json!({"health": "HEALTH_WARN", "store": {"details": {key: {}}}});
+    let mut wrong = Vec::new();
+    for (before, after, is_done) in [
+        (json!({"health": "red"}), json!({"health": "red"}), true),
+        (warning("RECENT_CRASH"), warning("PG_DEGRADED"), false),
+        (json!({"status": "Completed"}), json!({"status": "Aborted"}), false),
+    ] {
+        let env = cluster("", "port = 80");
+        set_status(&env, "db", &before);
+        let driver = begin(&env, &roll("1")).await;
+        set_status(&env, "db", &after);
+
+        if finishes(&env, driver).await != is_done {
+            wrong.push(after);
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn acceptance_waives_the_owner_that_it_names_or_all() {
+    for (name, is_done) in
+        [("operator-health", true), ("operator-health:data/other", false), ("operator-health:data/db", true)]
+    {
+        let env = cluster("green", "port = 80");
+        let driver = begin(&env, &accepting(name)).await;
+        report(&env, "red");
+        assert_eq!(finishes(&env, driver).await, is_done, "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn roll_follows_the_owner_of_the_pdb() {
+    let env = cluster("", "budget = { max_unavailable = 1 }");
+    let owner = reference(&env, "other");
+    env.sim
+        .store()
+        .modify(&POD_DISRUPTION_BUDGETS, "data", "db", |pdb| pdb["metadata"]["ownerReferences"] = owner)
+        .unwrap();
+    set_status(&env, "other", &json!({"conditions": [{"type": "Ready", "status": "True"}]}));
+
+    let driver = begin(&env, &roll("1")).await;
+    set_status(&env, "other", &json!({"conditions": [{"type": "NotReady", "status": "True"}]}));
+    assert!(!finishes(&env, driver).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn transient_error_before_the_drain_is_retried_and_a_lasting_one_holds_nothing() {
+    for (effect, times, is_done) in [
+        (Effect::Fail(500), Some(1), false),
+        (Effect::Throttle(1), Some(8), false),
+        (Effect::Fail(503), None, true),
+    ] {
+        let env = cluster("green", "port = 80");
+        env.sim.faults().add(Rule { times, ..Rule::always(rings(), effect) });
+        let driver = begin(&env, &roll("1")).await;
+        report(&env, "red");
+        assert_eq!(finishes(&env, driver).await, is_done, "{times:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn owner_that_becomes_unreadable_stops_a_roll_and_a_deleted_one_does_not() {
+    let env = cluster("yellow", "port = 80");
+    let driver = begin(&env, &roll("1")).await;
+    forbid_reading(&env);
+    assert!(!finishes(&env, driver).await);
+
+    let env = cluster("green", "port = 80");
+    let driver = begin(&env, &roll("1")).await;
+    let store = env.sim.store();
+    store.modify(&STATEFUL_SETS, "data", "db", |set| set["metadata"]["ownerReferences"] = json!([])).unwrap();
+    store.remove(store.kinds().find_kind("example.org/v1", "Ring").unwrap(), "data", "db").unwrap();
+    assert!(finishes(&env, driver).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn owner_that_becomes_unreadable_between_two_nodes_stops_a_roll() {
+    let env = cluster("green", "port = 80");
+    let mut request = roll("1");
+    request.roll.as_mut().unwrap().node_interval = Duration::from_mins(10);
+    let mut driver = begin(&env, &request).await;
+    driver.follow_for(Duration::from_mins(6)).await;
+
+    forbid_reading(&env);
+    assert!(!finishes(&env, driver).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn owner_that_does_not_replace_its_pod_is_not_awaited() {
+    let env = cluster("green", "claim = true");
+    let mut owner = reference(&env, "other");
+    owner[0]["controller"] = true.into();
+    let member =
+        env.sim.store().list(&PODS, Some("data")).into_iter().find(|it| it["spec"]["nodeName"] == "worker-1");
+    let step = json!({
+        "metadata": {"name": "step", "namespace": "data", "ownerReferences": owner},
+        "spec": {
+            "nodeName": "worker-1", "restartPolicy": "Never", "containers": [{"name": "main", "image": "i"}],
+            "volumes": member.expect("a member")["spec"]["volumes"],
+        },
+        "status": {"phase": "Pending"},
+    });
+    env.sim.store().create(&PODS, step).expect("a pod");
+    set_status(&env, "other", &json!({"phase": "Running"}));
+    tokio::time::sleep(Duration::from_secs(20)).await;
+
+    let driver = begin(&env, &roll("1")).await;
+    set_status(&env, "other", &json!({"phase": "Failed"}));
+    assert!(finishes(&env, driver).await);
+}
+
+/// Leaves in a journal line only what 0.7.0 stored about an awaited owner.
+fn remove_baselines(value: &mut Value) {
+    for owner in value.get_mut("awaited_owners").and_then(Value::as_array_mut).into_iter().flatten() {
+        owner
+            .as_object_mut()
+            .unwrap()
+            .retain(|key, _| ["key", "node", "controllers"].contains(&key.as_str()));
+    }
+    value.as_object_mut().into_iter().flat_map(|map| map.values_mut()).for_each(remove_baselines);
+}
+
+#[tokio::test(start_paused = true)]
+async fn roll_without_a_stored_baseline_keeps_waiting_until_a_resume_waives_the_owner() {
+    let env = cluster("green", "port = 80");
+    let driver = begin(&env, &roll("1")).await;
+    report(&env, "red");
+    assert!(!finishes(&env, driver).await);
+
+    let state = &env.backends.settings.state_dir;
+    let files = std::fs::read_dir(journal::directory(state)).unwrap().map(|entry| entry.unwrap().path());
+    for path in files.filter(|path| path.extension().is_some_and(|it| it == "jsonl")) {
+        let mut text = String::new();
+        for line in std::fs::read_to_string(&path).unwrap().lines() {
+            let mut value: Value = serde_json::from_str(line).unwrap();
+            remove_baselines(&mut value);
+            text += &if line.contains("awaited_owners") { value.to_string() } else { line.to_owned() };
+            text.push('\n');
+        }
+        std::fs::write(path, text).unwrap();
+    }
+
+    for (accepted, is_done) in [(&[][..], false), (&["operator-health:data/db"], true)] {
+        let record = journal::find(state, None).unwrap();
+        let mut driver = User::new(&env.backends).accepting(accepted).resume(&record).await.unwrap();
+        driver.abandon();
+        assert_eq!(finishes(&env, driver).await, is_done);
     }
 }

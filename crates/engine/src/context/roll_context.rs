@@ -37,7 +37,9 @@ pub struct RollState {
     /// See [`Checkpoint::untested_networks`].
     untested_networks: Mutex<BTreeMap<NodeName, Vec<PodPath>>>,
     awaited_owners: Mutex<Vec<AwaitedOwner>>,
-    /// Whether one of the two fields above has changed since the roll saved them.
+    /// See [`Checkpoint::known_owners`].
+    known_owners: Mutex<BTreeSet<String>>,
+    /// Whether one of the three fields above has changed since the roll saved them.
     pub(crate) has_unsaved_checks: AtomicBool,
     /// Whether every node has been started.
     pub(crate) is_queue_empty: AtomicBool,
@@ -125,6 +127,11 @@ impl RollState {
         *self.took_over.lock() = checkpoint.took_over;
         *self.untested_networks.lock() = checkpoint.untested_networks;
         *self.awaited_owners.lock() = checkpoint.awaited_owners;
+        *self.known_owners.lock() = checkpoint.known_owners;
+    }
+
+    pub(crate) fn known_owners(&self) -> BTreeSet<String> {
+        self.known_owners.lock().clone()
     }
 
     pub(crate) fn awaited_owners(&self) -> Vec<AwaitedOwner> {
@@ -145,6 +152,7 @@ impl RollState {
 
         awaited.retain(|other| !is_wanted(other));
         awaited.extend_from_slice(owners);
+        self.known_owners.lock().extend(owners.iter().map(|owner| owner.key.uid.clone()));
         self.has_unsaved_checks.store(true, Ordering::Relaxed);
         Ok(())
     }

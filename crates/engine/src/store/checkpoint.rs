@@ -3,6 +3,7 @@
 use super::journal::LARGE_RUN;
 use pitstop_domain::cluster::apps::AppBefore;
 use pitstop_domain::cluster::node::baseline::NodeBaseline;
+use pitstop_domain::cluster::owner_status::OwnerStatements;
 use pitstop_domain::cluster::pod_network::{NetworkBaseline, PodPath};
 use pitstop_domain::observe::block_log::BlockLog;
 use pitstop_domain::observe::impact::Impact;
@@ -41,13 +42,19 @@ pub struct LostNode {
     pub is_made: bool,
 }
 
-/// A custom resource that was healthy before a node's drain moved one of its members.
+/// A custom resource of which a node's drain moves a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AwaitedOwner {
     pub key: pitstop_domain::cluster::temporary_change::ObjectKey,
     pub node: NodeName,
     /// The UIDs of the controllers of those members.
     pub controllers: Vec<pitstop_domain::Text>,
+    /// What it stated before the drain. 0.7.0 did not store that, and awaited only healthy resources.
+    #[serde(default = "OwnerStatements::healthy")]
+    pub before: OwnerStatements,
+    /// How many active pods those controllers had, if the members may be work that is never replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pods_before: Option<usize>,
 }
 
 /// Where a Job has put a backup, because the disk of its pod is ephemeral. `file` is the name of the main
@@ -132,9 +139,12 @@ pub struct Checkpoint {
     /// A roll's finished nodes that had no pod to connect to, with the paths to them that had worked.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub untested_networks: BTreeMap<NodeName, Vec<PodPath>>,
-    /// Those of the run's node or, in a roll, all that have yet to be seen healthy again.
+    /// Those of the run's node or, in a roll, all that have yet to recover.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaited_owners: Vec<AwaitedOwner>,
+    /// The UIDs of all custom resources that a roll has awaited, and so could read.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub known_owners: BTreeSet<String>,
     /// Findings accepted with `runs resume --accept`, as name and reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub accepted_on_resume: BTreeMap<String, String>,

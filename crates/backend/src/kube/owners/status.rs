@@ -1,55 +1,60 @@
 //! Follows owner references to a custom resource, and reads its status.
 
-use super::{object_path, owner_key, string_or_empty};
+use super::{object_path, owner_key, parse_budget_detail, string_or_empty};
 use crate::error::{ignore_not_found, ignore_permanent};
 use crate::kube::request::{ApiRequest, path};
 use crate::{Cluster, Result};
 use pitstop_domain::base::secret::redact;
 use pitstop_domain::base::text::sanitize;
 use pitstop_domain::cluster::apps::Application;
-use pitstop_domain::cluster::owner_status::{OwnerHealth, OwnerStatus, Signal};
+use pitstop_domain::cluster::owner_status::OwnerReport;
 use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::cluster::temporary_change::ObjectKey;
-use pitstop_domain::{FailureKind, Text};
+use pitstop_domain::{BudgetRow, FailureKind, Text};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// References can form a cycle.
 const MAX_DEPTH: usize = 6;
-const MAX_QUOTE_CHARS: usize = 160;
-
-/// A custom resource, with what it says about its health.
-struct Resource {
-    object: Value,
-    signals: Vec<Signal>,
-}
+const MAX_ERROR_CHARS: usize = 160;
 
 impl Cluster {
-    /// Returns the status of the nearest custom resource, from `owner` upward, that reports its health or cannot
-    /// be read. If there is none, that of the topmost. Only a transient error fails.
-    pub async fn find_owner_status(&self, namespace: &str, owner: &Owner) -> Result<Option<OwnerStatus>> {
+    /// Reads the nearest custom resource, from `owner` upward, that reports the health of its system or cannot be
+    /// read. If there is none, reads the topmost that states anything, or else the topmost. Only a transient
+    /// error fails, and not if the API server has returned it for the custom resource.
+    pub async fn find_owner(&self, namespace: &str, owner: &Owner) -> Result<Option<OwnerReport>> {
         let mut owner = owner.clone();
-        let mut topmost = None;
+        let mut deferring = Vec::new();
         for _ in 0..MAX_DEPTH {
             let key = owner_key(namespace, &owner);
             let object = if owner.is_builtin() {
                 let Some(url) = object_path(&key, &[]) else { break };
                 ignore_permanent(self.get("read pod owner", &key, url).await)?.unwrap_or_default()
             } else {
-                let (status, resource) = self.read_owner(key).await?;
-                topmost = Some(status);
-                let Some(resource) = resource.filter(|it| it.signals.is_empty()) else { break };
-                resource.object
+                let (report, object) = self.read_owner(key).await?;
+                if !report.defers() {
+                    return Ok(Some(report));
+                }
+                deferring.push(report);
+                object
             };
 
             let Some(parent) = parent_of(&object) else { break };
             owner = parent;
         }
-        Ok(topmost)
+        Ok(deferring.into_iter().max_by_key(|report| !report.is_blank()))
     }
 
-    pub async fn fetch_owner_status(&self, key: &ObjectKey) -> Result<OwnerStatus> {
+    pub async fn fetch_owner(&self, key: &ObjectKey) -> Result<OwnerReport> {
         Ok(self.read_owner(key.clone()).await?.0)
+    }
+
+    /// Returns each PDB that has an owner with that owner, if they can be listed.
+    pub async fn list_budget_owners(&self, namespace: &str) -> Result<Vec<(BudgetRow, Owner)>> {
+        let url = path(&["apis", "policy", "v1", "namespaces", namespace, "poddisruptionbudgets"]);
+        let listed = self.fetch_items::<Value>(&ApiRequest::list("list PDBs", url)).await;
+        let objects = ignore_permanent(listed)?.unwrap_or_default();
+        Ok(objects.iter().filter_map(|it| Some((parse_budget_detail(it)?.row, parent_of(it)?))).collect())
     }
 
     /// Returns the UID of the owner of each StatefulSet and Deployment that has one, if they can be listed.
@@ -70,32 +75,38 @@ impl Cluster {
         Ok(parents)
     }
 
-    async fn read_owner(&self, key: ObjectKey) -> Result<(OwnerStatus, Option<Resource>)> {
-        let (health, text) = match ignore_not_found(self.fetch_resource(&key).await).map(Option::flatten) {
-            Ok(Some(resource)) => return Ok((OwnerStatus::new(key, &resource.signals), Some(resource))),
-            Ok(None) => (OwnerHealth::Gone, "was not found".to_owned()),
+    /// Also returns the object, which is null if it was not read.
+    async fn read_owner(&self, key: ObjectKey) -> Result<(OwnerReport, Value)> {
+        let report = match ignore_not_found(self.fetch_table(&key).await).map(Option::flatten) {
+            Ok(Some(mut table)) => {
+                let object = match table.pointer_mut("/rows/0/object") {
+                    Some(object) => object.take(),
+                    None => table.take(),
+                };
+                return Ok((OwnerReport::read(key, &table, &object), object));
+            }
+            Ok(None) => OwnerReport::deleted(key, "was not found"),
             Err(error) if error.kind.is_transient() && error.code.is_none() => return Err(error),
             Err(error) if error.kind == FailureKind::Forbidden => {
-                (OwnerHealth::Unknown, "cannot be read with your role".to_owned())
+                OwnerReport::unreadable(key, "cannot be read with your role".to_owned(), false)
             }
-            // A broken conversion webhook must not prevent the diagnosis.
-            Err(error) => (OwnerHealth::Unknown, format!("cannot be read: {}", quote(&error.to_string()))),
+            // A broken conversion webhook can last, so the caller decides how long to retry.
+            Err(error) => {
+                let is_transient = error.kind.is_transient() || error.code.is_some_and(|code| code >= 500);
+                let cause: String =
+                    redact(&sanitize(&error.to_string())).chars().take(MAX_ERROR_CHARS).collect();
+                OwnerReport::unreadable(key, format!("cannot be read: {cause}"), is_transient)
+            }
         };
-        Ok((OwnerStatus { key, health, text }, None))
+        Ok((report, Value::Null))
     }
 
     /// Requests a table, so that the API server evaluates the printer columns of the definition.
-    async fn fetch_resource(&self, key: &ObjectKey) -> Result<Option<Resource>> {
+    async fn fetch_table(&self, key: &ObjectKey) -> Result<Option<Value>> {
         let location = self.locate_custom(&key.api_version, &key.kind, &key.namespace, &key.name).await?;
         let Some(location) = location else { return Ok(None) };
         let request = ApiRequest::get("read pod owner", key, location.url).with_table();
-        let mut table: Value = self.fetch(&request).await?;
-
-        let object = match table.pointer_mut("/rows/0/object") {
-            Some(object) => object.take(),
-            None => table.take(),
-        };
-        Ok(Some(Resource { signals: signals(&table, &object), object }))
+        Ok(Some(self.fetch(&request).await?))
     }
 }
 
@@ -114,50 +125,4 @@ fn parent_of(object: &Value) -> Option<Owner> {
         name: field("name"),
         uid: field("uid"),
     })
-}
-
-fn quote(text: &str) -> String {
-    sanitize(&redact(text)).chars().take(MAX_QUOTE_CHARS).collect()
-}
-
-fn scalar(value: &Value) -> String {
-    value.as_bool().map_or_else(|| quote(value.as_str().unwrap_or_default()), |flag| flag.to_string())
-}
-
-fn signals(table: &Value, object: &Value) -> Vec<Signal> {
-    let status = &object["status"];
-    let columns = items(&table["columnDefinitions"]).zip(items(&table["rows"][0]["cells"]));
-    let mut signals: Vec<Signal> = columns
-        .filter_map(|(column, cell)| Signal::of_column(column["name"].as_str()?, &scalar(cell)))
-        .collect();
-
-    // Beside the columns that its authors have chosen, a field can only add a fault.
-    let has_columns = !signals.is_empty();
-    for (name, value) in status.as_object().into_iter().flatten() {
-        let is_column = items(&table["rows"][0]["cells"]).any(|cell| cell == value);
-        let is_quoted = is_column && signals.iter().any(|it| it.health == OwnerHealth::Unhealthy);
-        let adds = |it: &Signal| !has_columns || (it.health == OwnerHealth::Unhealthy && !is_quoted);
-        let signal = Signal::of_column(name, &scalar(value)).filter(adds);
-        signals.extend(signal);
-    }
-
-    for condition in items(&status["conditions"]) {
-        let parts = [scalar(&condition["reason"]), scalar(&condition["message"])];
-        let explanation = pitstop_domain::base::text::join(parts.iter().filter(|it| !it.is_empty()), ", ");
-        signals.extend(Signal::of_condition(
-            &scalar(&condition["type"]),
-            &scalar(&condition["status"]),
-            &explanation,
-        ));
-    }
-
-    let generations = status["observedGeneration"].as_i64().zip(object["metadata"]["generation"].as_i64());
-    if !signals.is_empty() && generations.is_some_and(|(observed, current)| observed < current) {
-        signals
-            .push(Signal { health: OwnerHealth::Unknown, text: "a status older than its spec".to_owned() });
-    }
-    if !object["metadata"]["deletionTimestamp"].is_null() {
-        signals.push(Signal { health: OwnerHealth::Gone, text: "that it is being deleted".to_owned() });
-    }
-    signals
 }

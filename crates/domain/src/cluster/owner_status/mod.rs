@@ -1,24 +1,17 @@
 //! What an operator's custom resource reports about the system that it runs.
 //!
-//! Nothing here knows an operator. A status counts as healthy only if it says so, and says nothing else.
+//! Nothing here knows an operator. A status counts as healthy only if it states that, and nothing else.
+
+mod reader;
+#[cfg(test)]
+mod tests;
+mod vocabulary;
 
 use super::temporary_change::ObjectKey;
-use crate::base::text::{abbreviate, prefixed};
+use crate::base::text::prefixed;
 use crate::cmd;
 use serde::{Deserialize, Serialize};
-
-/// The conditions and columns that are true for a healthy system.
-const GOOD_IF_TRUE: [&str; 6] =
-    ["Ready", "Available", "Healthy", "ClusterReady", "ClusterAvailable", "AllReplicasReady"];
-const BAD_IF_TRUE: [&str; 6] = ["Degraded", "NotReady", "Failed", "Failure", "Error", "Stalled"];
-/// The columns and fields whose value is a state in words.
-const STATES: [&str; 4] = ["health", "status", "state", "phase"];
-const HEALTHY_STATES: [&str; 8] =
-    ["green", "ok", "healthy", "ready", "running", "available", "online", "normal"];
-const UNHEALTHY_STATES: [&str; 7] = ["red", "yellow", "err", "not", "waiting", "unavailable", "offline"];
-/// These also occur within a word, as in `SyncFailed`.
-const BAD_PARTS: [&str; 6] = ["warn", "error", "fail", "degraded", "unhealthy", "notready"];
-const MAX_QUOTES: usize = 3;
+use std::collections::BTreeMap;
 
 /// Of several readings, the last in this order decides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -27,53 +20,8 @@ pub enum OwnerHealth {
     Healthy,
     Unknown,
     Unhealthy,
-    /// The resource is deleted, or has completed its work.
+    /// The resource is deleted.
     Gone,
-}
-
-/// One statement of a resource about its health, in its own words.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Signal {
-    pub health: OwnerHealth,
-    pub text: String,
-}
-
-impl Signal {
-    /// Returns `None` for a condition about something else, such as a backup.
-    pub fn of_condition(kind: &str, status: &str, explanation: &str) -> Option<Self> {
-        let health = match status {
-            "True" if BAD_IF_TRUE.contains(&kind) => OwnerHealth::Unhealthy,
-            _ if !GOOD_IF_TRUE.contains(&kind) => return None,
-            "True" => OwnerHealth::Healthy,
-            "False" => OwnerHealth::Unhealthy,
-            _ => OwnerHealth::Unknown,
-        };
-        let explanation = Some(explanation).filter(|it| !it.is_empty() && health != OwnerHealth::Healthy);
-        Some(Self { health, text: format!("{kind}={status}{}", prefixed(": ", explanation)) })
-    }
-
-    /// Reads a printer column, or a field of the status.
-    pub fn of_column(name: &str, value: &str) -> Option<Self> {
-        let name = name.to_lowercase();
-        let lowercase = value.to_lowercase();
-        let has_any =
-            |words: &[&str]| lowercase.split(|it: char| !it.is_alphanumeric()).any(|it| words.contains(&it));
-
-        let is_flag = GOOD_IF_TRUE.iter().any(|flag| flag.eq_ignore_ascii_case(&name));
-        let health = match lowercase.as_str() {
-            "true" if is_flag => OwnerHealth::Healthy,
-            "false" if is_flag => OwnerHealth::Unhealthy,
-            // A count of Ready pods proves nothing about their data.
-            _ if value.is_empty() || !STATES.contains(&name.as_str()) => return None,
-            "succeeded" | "completed" => OwnerHealth::Gone,
-            _ if has_any(&UNHEALTHY_STATES) || BAD_PARTS.iter().any(|part| lowercase.contains(part)) => {
-                OwnerHealth::Unhealthy
-            }
-            _ if has_any(&HEALTHY_STATES) => OwnerHealth::Healthy,
-            _ => OwnerHealth::Unknown,
-        };
-        Some(Self { health, text: format!("{name}: {value}") })
-    }
 }
 
 /// The state of the custom resource that a pod belongs to.
@@ -86,14 +34,6 @@ pub struct OwnerStatus {
 }
 
 impl OwnerStatus {
-    pub fn new(key: ObjectKey, signals: &[Signal]) -> Self {
-        let Some(health) = signals.iter().map(|signal| signal.health).max() else {
-            return Self { key, health: OwnerHealth::Unknown, text: "reports no health".to_owned() };
-        };
-        let deciding = signals.iter().filter(|signal| signal.health == health).map(|signal| &signal.text);
-        Self { key, health, text: format!("reports {}", abbreviate(deciding, MAX_QUOTES)) }
-    }
-
     pub fn is_healthy(&self) -> bool {
         self.health == OwnerHealth::Healthy
     }
@@ -108,39 +48,116 @@ impl OwnerStatus {
 
 impl_display!(OwnerStatus, |it| "{} {}/{} {}", it.key.kind, it.key.namespace, it.key.name, it.text);
 
-#[cfg(test)]
-mod tests {
-    use super::OwnerHealth::{Gone, Healthy, Unhealthy, Unknown};
-    use super::Signal;
+/// What a value means, from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Level {
+    Healthy,
+    /// The processes run, which proves nothing about their data.
+    Running,
+    /// It may be the operator's own word for health.
+    Unfamiliar,
+    /// A change is in progress, or the operator cannot determine the state.
+    Unsettled,
+    Degraded,
+    Failed,
+}
 
-    #[test]
-    fn health_requires_a_known_healthy_state() {
-        for (name, value, health) in [
-            ("health", "green", Some(Healthy)),
-            ("health", "yellow", Some(Unhealthy)),
-            ("Health", "HEALTH_OK", Some(Healthy)),
-            ("Health", "HEALTH_WARN", Some(Unhealthy)),
-            ("Status", "Cluster in healthy state", Some(Healthy)),
-            ("Status", "Switchover in progress", Some(Unknown)),
-            ("Status", "Not ready", Some(Unhealthy)),
-            ("Status", "SyncFailed", Some(Unhealthy)),
-            ("Phase", "Succeeded", Some(Gone)),
-            ("Ready", "3", None),
-            ("Primary", "ready", None),
-        ] {
-            assert_eq!(Signal::of_column(name, value).map(|it| it.health), health, "{name}: {value}");
-        }
+impl Level {
+    pub fn is_fault(self) -> bool {
+        matches!(self, Self::Degraded | Self::Failed)
+    }
+}
+
+/// What a statement is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Scope {
+    /// The whole system, as with `health` or `Ready`. Only this can show health.
+    System,
+    /// One aspect, as with `quorumStatus`. It can add a doubt.
+    Part,
+    /// An entry deeper in the status, such as a member or an alert. It matters only if it changes.
+    Detail,
+}
+
+/// One column, field or condition that concerns health.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Statement {
+    pub scope: Scope,
+    pub level: Level,
+    /// The start of the value, without secrets.
+    pub value: String,
+    /// Whether it describes an older spec.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stale: bool,
+}
+
+impl Statement {
+    /// Returns whether this is one word, and `later` is not that word. Counters and messages change freely.
+    pub fn has_other_word_than(&self, later: &Self) -> bool {
+        let word = vocabulary::state_word(&self.value);
+        word.is_some() && word != vocabulary::state_word(&later.value)
+    }
+}
+
+/// Everything that a resource states about its health at one moment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnerStatements {
+    pub health: OwnerHealth,
+    pub by_name: BTreeMap<String, Statement>,
+}
+
+impl OwnerStatements {
+    /// Stands for a resource of which only its health was recorded, as in the journals of 0.7.0.
+    pub fn healthy() -> Self {
+        Self { health: OwnerHealth::Healthy, by_name: BTreeMap::new() }
     }
 
-    #[test]
-    fn absence_of_a_fault_is_no_health() {
-        for (kind, status, health) in [
-            ("Ready", "Unknown", Some(Unknown)),
-            ("Degraded", "True", Some(Unhealthy)),
-            ("Degraded", "False", None),
-            ("BackupReady", "True", None),
-        ] {
-            assert_eq!(Signal::of_condition(kind, status, "").map(|it| it.health), health, "{kind}");
-        }
+    pub fn covers_system(&self) -> bool {
+        self.by_name.values().any(|statement| statement.scope == Scope::System)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum OwnerContent {
+    Stated(OwnerStatements),
+    Deleted,
+    Unreadable { is_transient: bool },
+}
+
+/// The result of reading a custom resource.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OwnerReport {
+    pub status: OwnerStatus,
+    pub content: OwnerContent,
+}
+
+impl OwnerReport {
+    pub fn deleted(key: ObjectKey, text: &str) -> Self {
+        let status = OwnerStatus { key, health: OwnerHealth::Gone, text: text.to_owned() };
+        Self { status, content: OwnerContent::Deleted }
+    }
+
+    pub fn unreadable(key: ObjectKey, text: String, is_transient: bool) -> Self {
+        let status = OwnerStatus { key, health: OwnerHealth::Unknown, text };
+        Self { status, content: OwnerContent::Unreadable { is_transient } }
+    }
+
+    /// Returns whether the resource was read, and has no statement at all.
+    pub fn is_blank(&self) -> bool {
+        matches!(&self.content, OwnerContent::Stated(stated) if stated.by_name.is_empty())
+    }
+
+    /// Returns whether the resource was read, and leaves the health of the system to another one.
+    pub fn defers(&self) -> bool {
+        let OwnerContent::Stated(stated) = &self.content else { return false };
+        !stated.covers_system() && stated.health != OwnerHealth::Unhealthy
+    }
+
+    /// Returns the status that counts among those of one system, which is the least healthy.
+    pub fn deciding(reports: Vec<Self>) -> Option<OwnerStatus> {
+        let report = reports.into_iter().max_by_key(|report| (!report.defers(), report.status.health))?;
+        Some(report.status)
     }
 }

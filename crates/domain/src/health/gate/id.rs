@@ -51,6 +51,8 @@ macro_rules! gate_ids {
             $($id,)*
             /// A user-defined health check. Holds its full name, such as `health:ceph`.
             Health(String),
+            /// `operator-health` for one custom resource. Holds its full name, such as `operator-health:data/db`.
+            Owner(String),
             /// A name that this version does not know. It stops a run and cannot be accepted.
             Unknown(String),
         }
@@ -62,7 +64,7 @@ macro_rules! gate_ids {
             pub fn as_str(&self) -> &str {
                 match self {
                     $(Self::$id => $name,)*
-                    Self::Health(name) | Self::Unknown(name) => name,
+                    Self::Health(name) | Self::Owner(name) | Self::Unknown(name) => name,
                 }
             }
 
@@ -70,6 +72,7 @@ macro_rules! gate_ids {
                 match self {
                     $(Self::$id => GateProperties(GateGroup::$group, Severity::$weight, $accept, Persistence::$lasts, $text),)*
                     Self::Health(_) => Self::HealthCheck.row(),
+                    Self::Owner(_) => Self::OperatorHealth.row(),
                     Self::Unknown(_) => GateProperties(GateGroup::Check, Severity::Stops, Never(Unacceptable::Unlisted), Persistence::Transient, ""),
                 }
             }
@@ -114,7 +117,7 @@ gate_ids! {
     EtcdHash = "etcd-hash", Check, Stops, Never(Unacceptable::Quorum), Transient: "all etcd members have the same keys";
     EtcdBackup = "etcd-backup", Check, StopsYes, Always, Lasting: "a recent scheduled etcd backup exists";
     HealthCheck = "health-check", Check, StopsYes, Always, Transient: "the configured health check passes";
-    OperatorHealth = "operator-health", Check, StopsYes, Always, Transient: "the operators of the moved stateful pods report health again";
+    OperatorHealth = "operator-health", Check, StopsYes, Always, Transient: "the operators of the moved stateful pods report nothing worse than before";
     Alerts = "alerts", Check, StopsYes, Always, Transient: "no alert that blocks maintenance is firing";
     AlreadyDisrupted = "already-disrupted", Check, StopsYes, Always, Transient: "the health checks pass although the node is already down or drained";
     HostAccess = "host-access", Check, StopsYes, Always, Transient: "every host is reachable over SSH, is the expected machine, and can be rebooted";
@@ -168,6 +171,7 @@ gate_ids! {
 }
 
 const HEALTH_PREFIX: &str = "health:";
+const OWNER_PREFIX: &str = "operator-health:";
 
 impl GateId {
     /// Returns the ID of the user-defined health check with this name.
@@ -175,10 +179,19 @@ impl GateId {
         Self::Health(format!("{HEALTH_PREFIX}{name}"))
     }
 
-    /// Returns the ID under which this check is documented, which all user-defined checks share.
+    /// Returns the ID that accepts `operator-health` for the custom resources with this name.
+    pub fn for_owner(namespace: &str, name: &str) -> Self {
+        Self::Owner(format!("{OWNER_PREFIX}{namespace}/{name}"))
+    }
+
+    /// Returns the ID under which this check is documented, which for example all user-defined checks share.
     #[must_use]
     pub fn general(&self) -> Self {
-        if matches!(self, Self::Health(_)) { Self::HealthCheck } else { self.clone() }
+        match self {
+            Self::Health(_) => Self::HealthCheck,
+            Self::Owner(_) => Self::OperatorHealth,
+            other => other.clone(),
+        }
     }
 
     /// Returns the IDs of a group in table order.
@@ -249,6 +262,14 @@ impl<T: AsRef<str>> From<T> for GateId {
         if let Some(check) = name.as_ref().strip_prefix(HEALTH_PREFIX).filter(|check| !check.is_empty()) {
             return Self::for_health_check(check);
         }
+        if let Some(path) = name.as_ref().strip_prefix(OWNER_PREFIX)
+            && let [namespace, owner] = path.split('/').collect::<Vec<_>>()[..]
+            && !namespace.is_empty()
+            && !owner.is_empty()
+        {
+            return Self::for_owner(namespace, owner);
+        }
+
         let known = Self::KNOWN.iter().find(|id| id.as_str() == name.as_ref());
         known.cloned().unwrap_or_else(|| Self::Unknown(name.as_ref().to_owned()))
     }
@@ -278,7 +299,8 @@ mod tests {
 
     #[test]
     fn names_round_trip_including_unknown_ones() {
-        for id in GateId::KNOWN.iter().cloned().chain([GateId::Unknown("from-a-newer-version".into())]) {
+        let others = [GateId::for_owner("data", "db"), GateId::Unknown("from-a-newer-version".into())];
+        for id in GateId::KNOWN.iter().cloned().chain(others) {
             let json = serde_json::to_string(&id).unwrap();
             assert_eq!(json, format!("\"{id}\""));
             assert_eq!(serde_json::from_str::<GateId>(&json).unwrap(), id);

@@ -10,6 +10,7 @@
 //! The comparison reports everything. Its callers hold or fail only for a subject that their work has touched.
 
 mod node;
+mod owner;
 mod readings;
 mod service;
 #[cfg(test)]
@@ -23,6 +24,8 @@ pub use workload::WorkloadHealth;
 
 use crate::base::ids::NodeName;
 use crate::cluster::apps::Application;
+use crate::cluster::owner_status::OwnerStatements;
+use crate::cluster::temporary_change::ObjectKey;
 use serde::{Deserialize, Serialize};
 
 /// What was read about a cluster. A record may cover only the part that some work concerns.
@@ -32,6 +35,7 @@ pub struct HealthRecord {
     pub nodes: Readings<NodeName, NodeHealth>,
     pub workloads: Readings<Application, WorkloadHealth>,
     pub services: Readings<ServiceKey, ServiceHealth>,
+    pub owners: Readings<ObjectKey, OwnerStatements>,
 }
 
 /// One thing whose health is recorded.
@@ -40,6 +44,7 @@ pub enum Subject {
     Node(NodeName),
     Workload(Application),
     Service(ServiceKey),
+    Owner(ObjectKey),
 }
 
 impl std::fmt::Display for Subject {
@@ -48,6 +53,7 @@ impl std::fmt::Display for Subject {
             Self::Node(node) => write!(f, "{node}"),
             Self::Workload(app) => write!(f, "{app}"),
             Self::Service(service) => write!(f, "Service {service}"),
+            Self::Owner(key) => write!(f, "{} {}/{}", key.kind, key.namespace, key.name),
         }
     }
 }
@@ -102,6 +108,7 @@ pub fn compare(before: &HealthRecord, after: &HealthRecord) -> Vec<HealthChange>
     let mut changes = compare_each(&before.nodes, &after.nodes, Subject::Node);
     changes.extend(compare_each(&before.workloads, &after.workloads, Subject::Workload));
     changes.extend(compare_each(&before.services, &after.services, Subject::Service));
+    changes.extend(compare_each(&before.owners, &after.owners, Subject::Owner));
     changes
 }
 

@@ -268,7 +268,7 @@ fn pdb_that_an_operator_keeps_per_member_depends_on_the_other_members() {
         let mut facts = facts(MaxUnavailable(Pods(0)), 1);
         facts.ownership.controller = Some(key("example.net/v1", "Storage", "main").as_owner());
         let owner = key("example.net/v1", "Storage", "main");
-        facts.owner = Some(OwnerStatus::new(owner, &[]));
+        facts.owner = Some(OwnerStatus { key: owner, health: OwnerHealth::Unknown, text: String::new() });
         facts.workloads.as_mut().unwrap()[0].strategy = Strategy::Recreate;
         facts.pods[0].row.labels.extend(labels);
         facts.pods[0].row.claims.push("disk".into());

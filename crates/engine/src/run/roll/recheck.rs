@@ -69,6 +69,7 @@ impl Roll<'_> {
             && let Err(failure) = self.shared.save(|saved| {
                 saved.untested_networks = state.untested_networks();
                 saved.awaited_owners = state.awaited_owners();
+                saved.known_owners = state.known_owners();
             })
         {
             self.shared.events.warn(step, failure.to_line()).await;

@@ -1,16 +1,21 @@
-//! Holds a roll until the operators whose members it has moved report health again.
+//! Holds a roll until the operators whose members it has moved report nothing worse than before.
 //!
 //! A Ready pod may still be catching up, so the next drain could take the last current copy of some data.
 
+mod baseline;
+mod members;
+mod round;
+
 use crate::context::{StepContext, StepResult};
 use crate::store::checkpoint::AwaitedOwner;
-use futures::FutureExt;
 use pitstop_backend::clock::now;
-use pitstop_domain::base::text::join;
+use pitstop_domain::base::shell;
 use pitstop_domain::base::time::format_duration;
-use pitstop_domain::cluster::owner_status::{OwnerHealth, OwnerStatus};
-use pitstop_domain::{Failure, GateId, Offender, Outcome, PodRow, Verdict};
-use std::collections::BTreeSet;
+use pitstop_domain::cluster::owner_status::OwnerStatus;
+use pitstop_domain::cluster::temporary_change::ObjectKey;
+use pitstop_domain::health::record::Trend;
+use pitstop_domain::{Failure, GateId, Outcome, PodRow};
+use round::{Compared, Round};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -22,34 +27,20 @@ const TIMEOUT: Duration = Duration::from_mins(10);
 const TURN_TIMEOUT: Duration = Duration::from_hours(1);
 const POLL_FACTOR: u32 = 3;
 
-/// Records the healthy owners of the node's stateful pods. It first waits for any that the roll has disturbed.
+/// Records the owners of the node's stateful pods, and waits for any that the roll has disturbed.
 pub(crate) async fn before_drain(ctx: &StepContext) -> Result<(), Failure> {
     let Some(roll) = &ctx.shared.siblings else { return Ok(()) };
     let node = ctx.node()?;
-    let found = find_owners(ctx).await?;
-
-    let mut awaited = ctx.checkpoint().awaited_owners;
-    let disturbed = roll.awaited_owners();
-    for (owner, status) in found {
-        if awaited.iter().any(|known| known.key == owner.key) {
-            continue;
-        }
-        if status.is_healthy() || disturbed.iter().any(|other| other.key == owner.key) {
-            awaited.push(owner);
-        } else if status.health != OwnerHealth::Gone {
-            ctx.warn(format!("{status}, so the roll will not wait for it; see {}", status.command())).await;
-        }
-    }
+    let awaited = Box::pin(baseline::record(ctx, roll)).await?;
     if awaited.is_empty() {
         return Ok(());
     }
 
     let started = Instant::now();
     while let Err(earlier) = roll.claim_owners(node, &awaited) {
-        let is_accepted = ctx.shared.accepted.contains(&GateId::OperatorHealth, ctx.step.kind);
-        if is_accepted || !roll.active_nodes().contains(&earlier.node) {
+        if is_waived(ctx, &earlier.key) || !roll.active_nodes().contains(&earlier.node) {
             // That node was skipped or postponed, or has failed, before its own wait ended.
-            wait_until_healthy(ctx, std::slice::from_ref(&earlier)).await?;
+            wait_until_no_worse(ctx, std::slice::from_ref(&earlier)).await?;
             roll.release_owners(std::slice::from_ref(&earlier));
         } else if started.elapsed() > TURN_TIMEOUT {
             let failure = failure!(Timeout, "{} is still moving a member of {}", earlier.node, earlier.key);
@@ -60,33 +51,6 @@ pub(crate) async fn before_drain(ctx: &StepContext) -> Result<(), Failure> {
         }
     }
     ctx.save(|checkpoint| checkpoint.awaited_owners = awaited)
-}
-
-async fn find_owners(ctx: &StepContext) -> Result<Vec<(AwaitedOwner, OwnerStatus)>, Failure> {
-    let node = ctx.node()?;
-    let mut pods = ctx.retry("listing pods", || ctx.cluster().list_pods_on_node(node)).await?;
-    pods.retain(|pod| pod.needs_eviction() && pod.may_hold_data());
-    let controllers: BTreeSet<_> = pods
-        .iter()
-        .filter_map(|pod| Some((pod.key.namespace.clone(), pod.owner.as_deref()?.clone())))
-        .collect();
-
-    let mut owners: Vec<(AwaitedOwner, OwnerStatus)> = Vec::new();
-    for (namespace, controller) in controllers {
-        let find = || ctx.cluster().find_owner_status(&namespace, &controller).boxed();
-        let Some(status) = ctx.retry("reading a pod's owner", find).await? else { continue };
-        if let Some((known, _)) = owners.iter_mut().find(|(known, _)| known.key == status.key) {
-            known.controllers.push(controller.uid);
-        } else {
-            let owner = AwaitedOwner {
-                key: status.key.clone(),
-                node: node.clone(),
-                controllers: vec![controller.uid],
-            };
-            owners.push((owner, status));
-        }
-    }
-    Ok(owners)
 }
 
 /// Follows the wait for the node's pods, which has ended with `outcome`.
@@ -107,7 +71,7 @@ pub(crate) async fn after_recovery(ctx: &StepContext, outcome: Outcome) -> StepR
         return Ok(outcome);
     }
 
-    let evidence = wait_until_healthy(ctx, &awaited).await?;
+    let evidence = wait_until_no_worse(ctx, &awaited).await?;
     roll.release_owners(&awaited);
     Ok(Outcome::Done(format!("{message}; {evidence}")))
 }
@@ -116,57 +80,81 @@ async fn needs_drained_node(ctx: &StepContext, owner: &AwaitedOwner) -> Result<b
     if !ctx.fetch_node(&owner.node).await.is_ok_and(|row| row.cordoned) {
         return Ok(false);
     }
-    let pods =
-        ctx.retry("listing pods", || ctx.cluster().list_pods_in_namespace(&owner.key.namespace)).await?;
-    let is_member = |pod: &&PodRow| pod.owner.as_ref().is_some_and(|it| owner.controllers.contains(&it.uid));
-    Ok(pods.iter().filter(is_member).any(|pod| pod.unschedulable_reason().is_some()))
+    Ok(list_members(ctx, owner).await?.iter().any(|pod| pod.unschedulable_reason().is_some()))
 }
 
-/// Returns what the owners report once they have been healthy for long enough, or if the check is accepted.
-async fn wait_until_healthy(ctx: &StepContext, owners: &[AwaitedOwner]) -> Result<String, Failure> {
+/// Lists the active pods of the owner's controllers on all nodes.
+async fn list_members(ctx: &StepContext, owner: &AwaitedOwner) -> Result<Vec<PodRow>, Failure> {
+    let list = || ctx.cluster().list_pods_in_namespace(&owner.key.namespace);
+    let mut pods = ctx.retry("listing pods", list).await?;
+    pods.retain(|pod| {
+        pod.is_active() && pod.owner.as_ref().is_some_and(|it| owner.controllers.contains(&it.uid))
+    });
+    Ok(pods)
+}
+
+/// Returns what the owners report once they have been no worse for long enough, or if that is accepted.
+async fn wait_until_no_worse(ctx: &StepContext, owners: &[AwaitedOwner]) -> Result<String, Failure> {
     let started = Instant::now();
-    let mut healthy_since: Option<Instant> = None;
+    let mut steady_since: Option<Instant> = None;
     loop {
-        let round = Instant::now();
-        let mut statuses = Vec::new();
-        for owner in owners {
-            let fetch = || ctx.cluster().fetch_owner_status(&owner.key).boxed();
-            statuses.push(ctx.retry("reading a pod's owner", fetch).await?);
-        }
-        let evidence = join(&statuses, "; ");
-        statuses.retain(|status| status.health != OwnerHealth::Gone);
+        let began = Instant::now();
+        let round = Box::pin(Round::read(ctx, owners)).await?;
+        let holding = round.awaited.iter().find(|owner| owner.trend.holds_linked_work());
 
-        let offenders = statuses.iter().filter(|status| !status.is_healthy()).map(offender).collect();
-        let gate = GateId::OperatorHealth.result(offenders, evidence.clone(), now());
-        healthy_since = (gate.verdict == Verdict::Passed).then(|| healthy_since.unwrap_or(round));
-        let is_steady = statuses.is_empty() || healthy_since.is_some_and(|since| round >= since + STEADY_FOR);
-        if is_steady || ctx.shared.accepted.contains(&gate.name, ctx.step.kind) {
-            ctx.submit_gate(gate).await;
-            return Ok(evidence);
+        // A failed read neither ends the wait nor starts it again.
+        if round.is_worse() {
+            steady_since = None;
+        } else if holding.is_none() {
+            steady_since.get_or_insert(began);
+        }
+        let is_steady = holding.is_none() && steady_since.is_some_and(|since| began >= since + STEADY_FOR);
+        let is_accepted = ctx.shared.accepted.contains(&GateId::OperatorHealth, ctx.step.kind);
+        if is_steady || is_accepted || round.awaited.is_empty() {
+            for gate in round.waived_gates().into_iter().chain([round.gate()]) {
+                ctx.submit_gate(gate).await;
+            }
+            return Ok(round.evidence);
         }
 
-        ctx.emit_gate(
-            gate.clone().with_deadline(Some(now().plus(TIMEOUT.saturating_sub(started.elapsed())))),
-        )
-        .await;
-        if let Some(first) = gate.offenders.first().filter(|_| started.elapsed() >= TIMEOUT) {
-            let failure =
-                failure!(Denied, "{} did not recover within {}", first.title(), format_duration(TIMEOUT));
-            return Err(failure.with_cause(evidence).with_hint(format!(
-                "run {}; resume to wait again, or add --accept {}=\"REASON\"",
-                first.hint.as_deref().unwrap_or_default(),
-                gate.name
-            )));
+        let remaining = TIMEOUT.saturating_sub(started.elapsed());
+        ctx.emit_gate(round.gate().with_deadline(Some(now().plus(remaining)))).await;
+        if let Some(owner) = holding
+            && remaining.is_zero()
+        {
+            return Err(timeout_failure(owner));
         }
-        ctx.set_status(format!("waiting for {} of health; {evidence}", format_duration(STEADY_FOR)));
-        pause(ctx, round).await;
+
+        let steady = format_duration(STEADY_FOR);
+        ctx.set_status(format!("waiting until the status is no worse for {steady}; {}", round.evidence));
+        pause(ctx, began).await;
     }
 }
 
-fn offender(status: &OwnerStatus) -> Offender {
-    Offender::new("Owner", &status.key.name, &status.text)
-        .in_namespace(&status.key.namespace)
-        .hint(status.command())
+fn timeout_failure(Compared { status, trend }: &Compared) -> Failure {
+    let ObjectKey { namespace, name, .. } = &status.key;
+    let timeout = format_duration(TIMEOUT);
+    let failure = if let Trend::Worse(change) = trend {
+        failure!(Denied, "{namespace}/{name} did not recover within {timeout}, and {change}")
+    } else {
+        failure!(Denied, "the recovery of {namespace}/{name} could not be verified within {timeout}")
+    };
+    failure.with_cause(status.to_string()).with_hint(timeout_hint(status))
+}
+
+fn timeout_hint(status: &OwnerStatus) -> String {
+    let id = GateId::for_owner(&status.key.namespace, &status.key.name);
+    format!(
+        "run {}; resume to wait again, or add --accept {}=\"REASON\"",
+        status.command(),
+        shell::quote(&id)
+    )
+}
+
+/// Returns whether the user has accepted this owner, or all of them.
+fn is_waived(ctx: &StepContext, key: &ObjectKey) -> bool {
+    let ids = [GateId::OperatorHealth, GateId::for_owner(&key.namespace, &key.name)];
+    ids.iter().any(|id| ctx.shared.accepted.contains(id, ctx.step.kind))
 }
 
 /// Sleeps until the next reading. The time since `round` does not count toward the step's own timeout.

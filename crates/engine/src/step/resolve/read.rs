@@ -7,6 +7,7 @@ use pitstop_backend::kube::BudgetDetail;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::PodRow;
 use pitstop_domain::cluster::node::unknown::unknown_node;
+use pitstop_domain::cluster::owner_status::OwnerReport;
 use pitstop_domain::remedy::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
 use pitstop_domain::remedy::managers::Ownership;
 use pitstop_domain::remedy::placement::pinning_volumes;
@@ -116,11 +117,11 @@ async fn inspect_owner(cluster: &Cluster, facts: &mut BudgetFacts) -> Result<(),
     owners.sort();
     owners.dedup();
 
-    let mut statuses = Vec::new();
+    let mut reports = Vec::new();
     for owner in &owners {
-        statuses.extend(cluster.find_owner_status(&facts.budget.key.namespace, owner).await?);
+        reports.extend(cluster.find_owner(&facts.budget.key.namespace, owner).await?);
     }
-    facts.owner = statuses.into_iter().max_by_key(|status| status.health);
+    facts.owner = OwnerReport::deciding(reports);
     if let Some(owner) = &facts.owner {
         // The resource that reports the health may be above the one that owns the workloads.
         let workloads = facts.workloads.iter().flatten().map(|workload| &workload.ownership);
