@@ -36,6 +36,8 @@ pub struct RebootConfig {
     /// A command to run on the host over SSH before the reboot. Skipped if empty.
     pub patch: Vec<String>,
     pub patch_timeout: Span,
+    /// Whether to test the pod network from hosts before and after the reboot.
+    pub test_network: bool,
 }
 
 impl Default for RebootConfig {
@@ -46,6 +48,7 @@ impl Default for RebootConfig {
             command_timeout: Span(Duration::from_mins(2)),
             patch: Vec::new(),
             patch_timeout: Span(Duration::from_mins(30)),
+            test_network: true,
         }
     }
 }
@@ -247,6 +250,7 @@ impl ClusterConfig {
             hosts: self.hosts.host_access(&self.maintenance_namespace),
             command_timeout: reboot.command_timeout.0,
             patch: command_spec(&reboot.patch, reboot.patch_timeout),
+            tests_network: reboot.test_network,
             commands: self.command.iter().map(|(name, command)| (name.clone(), to_spec(command))).collect(),
             rebooting_commands: self
                 .command

@@ -2,7 +2,8 @@
 
 use crossterm::event::{KeyCode, KeyModifiers};
 use pitstop::domain::{Kind, Request, RollOptions, RunState, StepKind, Verdict};
-use pitstop::sim::host::Forwarding;
+use pitstop::sim::host::{Forwarding, HostFaults};
+use pitstop::sim::store::resources::PODS;
 use pitstop_testkit::User;
 use pitstop_testkit::console::with_console_sized;
 use pitstop_testkit::env::TestEnv;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 const CHECK: &str = "pod-network";
+const NODES: [&str; 3] = ["cp-1", "worker-1", "worker-2"];
 /// It stays on a drained node.
 const AGENT: &str = "kind = 'DaemonSet'";
 /// It returns to a rebooted node when the next one is drained.
@@ -115,6 +117,113 @@ async fn node_whose_kubelet_is_cut_off_stops_a_roll() {
     let ((view, _), ()) = tokio::join!(driver.finish(), close_port);
     assert_ne!(view.state, RunState::Done);
     assert_eq!(env.reboots("worker-2"), 0);
+}
+
+/// Reboots worker-1, and applies `fault` to `nodes` while it is down. Returns the verdict of the check.
+async fn verdict_after(env: &TestEnv, nodes: &[&str], fault: impl Fn(&mut HostFaults)) -> Verdict {
+    let request = Request::new(Kind::Reboot, vec!["worker-1".into()]);
+    let mut driver = User::new(&env.backends).begin(&request).await;
+    driver.abandon();
+    driver.wait_for_step(StepKind::Back).await;
+    for node in nodes {
+        env.sim.host(node).expect("a host").update_faults(&fault);
+    }
+
+    let (view, _) = driver.finish().await;
+    let gate = view.steps.iter().flat_map(|step| &step.gates).find(|gate| gate.name.as_str() == CHECK);
+    let verdict = gate.expect("the check").verdict.clone();
+    assert_eq!(view.state == RunState::Done, verdict.allows_progress());
+    verdict
+}
+
+#[tokio::test(start_paused = true)]
+async fn refusal_fails_only_if_the_connection_was_accepted_before() {
+    let reject = |faults: &mut HostFaults| faults.forwarding = Forwarding::Rejects;
+    assert_eq!(verdict_after(&cluster(AGENT, "works"), &["worker-1"], reject).await, Verdict::Failed);
+    assert_eq!(verdict_after(&cluster(AGENT, "rejects"), &["worker-1"], reject).await, Verdict::Passed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn loss_of_every_path_fails() {
+    let drop = |faults: &mut HostFaults| faults.forwarding = Forwarding::Drops;
+    assert_eq!(verdict_after(&cluster(AGENT, "works"), &NODES, drop).await, Verdict::Failed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn loss_that_precedes_the_cordon_fails_nothing() {
+    let env = cluster(AGENT, "works");
+    let request = Request::new(Kind::Reboot, vec!["worker-1".into()]);
+    let mut driver = User::new(&env.backends).automatic(false).begin(&request).await;
+    driver.confirm_until(StepKind::Cordon).await;
+    for node in NODES {
+        env.sim.host(node).expect("a host").update_faults(|faults| faults.forwarding = Forwarding::Drops);
+    }
+    sleep(Duration::from_mins(2)).await;
+
+    driver.send(pitstop::domain::RunCommand::Automatic).await;
+    driver.wait_for_step(StepKind::Verify).await;
+    driver.abandon();
+    assert_eq!(driver.finish().await.0.state, RunState::Done);
+}
+
+#[tokio::test(start_paused = true)]
+async fn retest_that_cannot_run_is_unknown() {
+    let remove = |faults: &mut HostFaults| faults.lacks_tcp_client = true;
+    assert_eq!(verdict_after(&cluster(AGENT, "works"), &["worker-1"], remove).await, Verdict::Unknown);
+
+    let env = cluster(AGENT, "works");
+    env.sim.host("worker-1").expect("a host").update_faults(remove);
+    assert_eq!(verdict_after(&env, &[], remove).await, Verdict::Passed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn loss_of_services_fails_although_dns_is_cached_on_the_host() {
+    let env = cluster(AGENT, "works");
+    env.sim.host("worker-1").expect("a host").update_faults(|faults| faults.caches_dns = true);
+    let stop = |faults: &mut HostFaults| faults.lacks_service_rules = true;
+    assert_eq!(verdict_after(&env, &["worker-1"], stop).await, Verdict::Failed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn dns_that_has_left_the_node_is_not_compared() {
+    // Hosts reach only their own pods.
+    let env = cluster(AGENT, "drops");
+    for node in NODES {
+        env.sim.host(node).expect("a host").update_faults(|faults| faults.forwarding = Forwarding::Drops);
+    }
+    let pods = env.sim.store().list(&PODS, Some("kube-system"));
+    assert!(
+        pods.iter()
+            .any(|it| it["metadata"]["labels"]["app"] == "coredns" && it["spec"]["nodeName"] == "worker-1")
+    );
+
+    assert_eq!(verdict_after(&env, &[], |_| {}).await, Verdict::Passed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn test_that_is_turned_off_stays_off_after_a_resume() {
+    // It is turned off either for the start or for the resume.
+    for is_off_at_start in [true, false] {
+        let mut env = cluster(AGENT, "drops-after-boot");
+        env.backends.settings.service.tests_network = !is_off_at_start;
+        let record = crate::goal::interrupt_at(
+            &env,
+            &Request::new(Kind::Reboot, vec!["worker-1".into()]),
+            StepKind::Back,
+        )
+        .await;
+        assert_eq!(record.checkpoint.pod_network.is_none(), is_off_at_start);
+
+        env.backends.settings.service.tests_network = is_off_at_start;
+        let mut driver = User::new(&env.backends).resume(&record).await.expect("a resume");
+        driver.abandon();
+        let (view, _) = driver.finish().await;
+        let gate = view.steps.iter().flat_map(|step| &step.gates).find(|gate| gate.name.as_str() == CHECK);
+        assert_eq!(
+            (view.state, gate.map(|gate| &gate.verdict)),
+            (RunState::Done, Some(&Verdict::NotApplicable))
+        );
+    }
 }
 
 #[test]

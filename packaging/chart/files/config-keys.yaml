@@ -71,7 +71,13 @@ cluster:
       ask_reboot_needed: boolean
       connect_timeout: string
       addresses: {NAME: string}
-    reboot: {executor: string, command: strings, command_timeout: string, patch: strings, patch_timeout: string}
+    reboot:
+      executor: string
+      command: strings
+      command_timeout: string
+      patch: strings
+      patch_timeout: string
+      test_network: boolean
     replace: {command: strings, command_timeout: string, check: strings}
     move: {check: strings, timeout: string}
     around: {before: strings, after: strings, before_node: strings, after_node: strings, timeout: string}

@@ -1,59 +1,127 @@
-//! Opens TCP connections from a host, and sends nothing on them. It needs no root.
+//! Opens TCP connections from a host, and sends no request on them. It needs no root.
 
 use super::Hosts;
 use crate::Result;
 use pitstop_domain::NodeRow;
+use pitstop_domain::cluster::pod_network::Reach;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-/// Prints each `IP/PORT` with its result. A refusal has come from the destination, so it counts as reached. Any
-/// error that is not about the connection, such as a missing program, prints nothing.
-const SCRIPT: &str = "for to in \"$@\"; do \
-    case $(timeout 2 bash --norc -c ': <\"/dev/tcp/$0\"' \"$to\" 2>&1; echo \"status $?\") in \
-    *'status 0' | *'Connection refused'*) echo \"$to reached\" ;; \
-    *'status 124' | *'connect: '*) echo \"$to unreached\" ;; \
-    esac & done; wait";
+/// The output of a script that cannot use the host's curl.
+const NO_CURL: &str = "no curl";
+
+/// Both scripts print each `IP/PORT` with its result. An error that is not about the connection prints nothing.
+///
+/// With these two protocols, curl waits for the server to speak. Minimal builds lack telnet. An accepted
+/// connection lasts until the timeout, so a short one comes first.
+const WITH_CURL: &str = r#"case $(curl -q -V 2>/dev/null) in
+*' telnet'*) scheme=telnet ;; *' ftp'*) scheme=ftp ;; *) echo 'no curl'; exit ;;
+esac
+for to in "$@"; do (
+  host=${to%/*}
+  case $host in *:*) host="[$host]" ;; esac
+  for seconds in 0.2 2; do
+    log=$(curl -q -gsv --noproxy '*' -m $seconds -o /dev/null -w 'connections=%{num_connects}' \
+      "$scheme://$host:${to#*/}" </dev/null 2>&1; echo " status $?")
+    case $log in
+    *'* Connected to '* | *'connections=1 status '*) echo "$to accepted"; exit ;;
+    *'Connection refused'*' status 7') echo "$to refused"; exit ;;
+    esac
+  done
+  case $log in *' status 7' | *' status 28') echo "$to unreachable" ;; esac
+) & done; wait"#;
+
+/// Intrusion detection can mistake this for a reverse shell, so a host with curl never receives it. After a
+/// timeout, the status is 124, or 143 with BusyBox.
+const WITH_BASH: &str = r#"for to in "$@"; do
+  case $(timeout 2 bash --norc -c ': <"/dev/tcp/$0"' "$to" 2>&1; echo "status $?") in
+  *'status 0') echo "$to accepted" ;;
+  *'Connection refused'*) echo "$to refused" ;;
+  *'status 124' | *'status 143' | *'connect: '*) echo "$to unreachable" ;;
+  esac &
+done; wait"#;
 
 impl Hosts {
-    /// Returns whether the host reaches each address. One that could not be tested is left out.
+    /// Connects from the host to each address. One that could not be tested is omitted.
     pub async fn reach(
         &self,
         node: &NodeRow,
         addresses: &BTreeSet<SocketAddr>,
-    ) -> Result<BTreeMap<SocketAddr, bool>> {
-        let by_word: BTreeMap<String, SocketAddr> = addresses
-            .iter()
-            .map(|address| (format!("{}/{}", address.ip(), address.port()), *address))
-            .collect();
-        let mut argv = vec!["sh", "-c", SCRIPT, "pitstop-connect"];
-        argv.extend(by_word.keys().map(String::as_str));
+    ) -> Result<BTreeMap<SocketAddr, Reach>> {
+        let arguments: Vec<String> =
+            addresses.iter().map(|address| format!("{}/{}", address.ip(), address.port())).collect();
 
-        let output = self.run_in_c_locale(&self.target(node), &argv).await?.completed()?;
-        let results = output.stdout.lines().filter_map(|line| line.split_once(' '));
-        Ok(results.filter_map(|(word, result)| Some((*by_word.get(word)?, result == "reached"))).collect())
+        let mut output = self.connect_with(WITH_CURL, node, &arguments).await?;
+        if output.trim() == NO_CURL {
+            output = self.connect_with(WITH_BASH, node, &arguments).await?;
+        }
+        Ok(output.lines().filter_map(parse_result).collect())
     }
+
+    async fn connect_with(&self, script: &str, node: &NodeRow, arguments: &[String]) -> Result<String> {
+        let mut argv = vec!["sh", "-c", script, "pitstop-connect"];
+        argv.extend(arguments.iter().map(String::as_str));
+        Ok(self.run_in_c_locale(&self.target(node), &argv).await?.completed()?.stdout)
+    }
+}
+
+fn parse_result(line: &str) -> Option<(SocketAddr, Reach)> {
+    let (address, result) = line.split_once(' ')?;
+    let (ip, port) = address.split_once('/')?;
+    let reach = match result {
+        "accepted" => Reach::Accepted,
+        "refused" => Reach::Refused,
+        "unreachable" => Reach::Unreachable,
+        _ => return None,
+    };
+    Some((SocketAddr::new(ip.parse().ok()?, port.parse().ok()?), reach))
 }
 
 #[cfg(test)]
 #[cfg(target_os = "linux")]
 mod tests {
-    use super::SCRIPT;
+    use super::*;
+    use std::io::Read as _;
     use std::net::TcpListener;
     use std::process::Command;
 
-    #[test]
-    fn refusal_counts_as_reached_and_a_missing_program_as_nothing() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = format!("127.0.0.1/{}", listener.local_addr().unwrap().port());
-        let connect = |path: &str| {
-            let mut command = Command::new("/bin/sh");
-            command.args(["-c", SCRIPT, "test", &address]).env_clear().env("PATH", path);
-            String::from_utf8(command.output().unwrap().stdout).unwrap()
-        };
+    const PATH: &str = "/usr/bin:/bin";
 
-        assert_eq!(connect("/usr/bin:/bin"), format!("{address} reached\n"));
-        drop(listener);
-        assert_eq!(connect("/usr/bin:/bin"), format!("{address} reached\n"));
-        assert_eq!(connect("/none"), "");
+    fn run(script: &str, path: &str, port: u16) -> String {
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", script, "test", &format!("127.0.0.1/{port}")]).env_clear().env("PATH", path);
+        String::from_utf8(command.output().unwrap().stdout).unwrap()
+    }
+
+    fn reach(script: &str, port: u16) -> Option<Reach> {
+        Some(parse_result(run(script, PATH, port).trim())?.1)
+    }
+
+    #[test]
+    fn scripts_tell_a_listener_from_a_refusal_and_send_nothing() {
+        let without_telnet = WITH_CURL.replace("*' telnet'*", "never");
+        for script in [WITH_CURL, &without_telnet, WITH_BASH] {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let port = listener.local_addr().unwrap().port();
+            if run(script, PATH, port).trim() == NO_CURL {
+                continue;
+            }
+
+            assert_eq!(reach(script, port), Some(Reach::Accepted));
+            assert_eq!(listener.accept().unwrap().0.read(&mut [0]).unwrap(), 0);
+            drop(listener);
+            assert_eq!(reach(script, port), Some(Reach::Refused));
+        }
+    }
+
+    #[test]
+    fn missing_program_gives_no_result() {
+        assert_eq!(run(WITH_CURL, "/none", 1).trim(), NO_CURL);
+        assert_eq!(run(WITH_BASH, "/none", 1), "");
+    }
+
+    #[test]
+    fn timeout_of_busybox_is_unreachable() {
+        assert_eq!(reach(&format!("timeout() {{ return 143; }}\n{WITH_BASH}"), 1), Some(Reach::Unreachable));
     }
 }

@@ -1,10 +1,10 @@
 //! Finds addresses in the pod network. Rows omit them, because every pod has another.
 
 use super::Cluster;
-use super::request::ApiRequest;
+use super::request::{ApiRequest, core_path};
 use crate::Result;
 use pitstop_domain::NodeName;
-use pitstop_domain::cluster::pod_network::PodAddress;
+use pitstop_domain::cluster::pod_network::{PodAddress, ServiceAddress};
 use serde_json::Value;
 use std::net::{IpAddr, SocketAddr};
 
@@ -25,22 +25,50 @@ impl Cluster {
         Ok(pods)
     }
 
-    /// Returns the address of the cluster DNS Service, if there is one.
-    pub async fn fetch_dns_address(&self) -> Result<Option<SocketAddr>> {
+    /// Finds the Service of cluster DNS, if there is one.
+    pub async fn fetch_dns_service(&self) -> Result<Option<ServiceAddress>> {
         for labels in super::survey::DNS_SELECTORS {
             let request = ApiRequest::get("find the cluster DNS Service", "", "/api/v1/services".into());
             let services: Vec<Value> = self.fetch_items(&request.query("labelSelector", labels)).await?;
 
             let serves_dns =
                 |service: &&Value| tcp_ports(&service["spec"], "port").any(|port| port == DNS_PORT);
-            if let Some(ip) =
-                services.iter().filter(serves_dns).find_map(|it| parse_ip(&it["spec"]["clusterIP"]))
+            if let Some(found) =
+                services.iter().filter(serves_dns).find_map(|it| service_address(it, DNS_PORT))
             {
-                return Ok(Some(SocketAddr::new(ip, DNS_PORT)));
+                return Ok(Some(found));
             }
         }
         Ok(None)
     }
+
+    /// Finds the `kubernetes` Service, if there is one.
+    pub async fn fetch_api_service(&self) -> Result<Option<ServiceAddress>> {
+        let url = core_path("default", &["services", "kubernetes"]);
+        let service: Option<Value> = self.get_opt("read Service", "default/kubernetes", url).await?;
+        Ok(service.and_then(|it| service_address(&it, tcp_ports(&it["spec"], "port").next()?)))
+    }
+
+    /// Returns whether `service` has a ready endpoint on `node`.
+    pub async fn has_endpoint_on(&self, service: &ServiceAddress, node: &NodeName) -> Result<bool> {
+        let ready = self.list_ready_endpoints(&service.namespace).await?;
+        Ok(ready.get(&service.name).into_iter().flatten().any(|endpoint| endpoint.node == *node))
+    }
+}
+
+/// Returns `None` for a headless Service.
+fn service_address(object: &Value, port: u16) -> Option<ServiceAddress> {
+    let spec = &object["spec"];
+    Some(ServiceAddress {
+        namespace: object["metadata"]["namespace"].as_str()?.to_owned(),
+        name: object["metadata"]["name"].as_str()?.to_owned(),
+        addresses: addresses(&spec["clusterIP"], &spec["clusterIPs"][1], port)?,
+    })
+}
+
+fn addresses(first: &Value, second: &Value, port: u16) -> Option<Vec<SocketAddr>> {
+    let ips = std::iter::once(parse_ip(first)?).chain(parse_ip(second));
+    Some(ips.map(|ip| SocketAddr::new(ip, port)).collect())
 }
 
 fn pod_address(object: &Value) -> Option<PodAddress> {
@@ -52,11 +80,12 @@ fn pod_address(object: &Value) -> Option<PodAddress> {
 
     let containers = object["spec"]["containers"].as_array()?;
     let port = containers.iter().find_map(|container| tcp_ports(container, "containerPort").next());
+    let status = &object["status"];
     Some(PodAddress {
         node: row.node.clone()?,
         workload: format!("{}/{}", row.key.namespace, row.application()),
         is_daemon: row.is_daemon(),
-        address: SocketAddr::new(parse_ip(&object["status"]["podIP"])?, port.unwrap_or(UNUSED_PORT)),
+        addresses: addresses(&status["podIP"], &status["podIPs"][1]["ip"], port.unwrap_or(UNUSED_PORT))?,
     })
 }
 

@@ -8,6 +8,7 @@ pub mod drain_findings;
 pub mod drift;
 pub mod finding;
 pub mod gate;
+pub mod network_loss;
 pub mod probe;
 pub mod record;
 pub mod restore;

@@ -7,7 +7,7 @@ use crate::store::copier::Copier;
 use crate::store::lock::LeaseRenewer;
 use parking_lot::Mutex;
 use pitstop_domain::cluster::apps::{AppBefore, Application};
-use pitstop_domain::cluster::pod_network::PodPath;
+use pitstop_domain::cluster::pod_network::WorkingPath;
 use pitstop_domain::run::policy::WrapUp;
 use pitstop_domain::{Baseline, NodeName, RunId, Stamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +35,7 @@ pub struct RollState {
     pub(crate) workers: std::sync::OnceLock<usize>,
     pub(crate) nodes: std::sync::OnceLock<BTreeSet<NodeName>>,
     /// See [`Checkpoint::untested_networks`].
-    untested_networks: Mutex<BTreeMap<NodeName, Vec<PodPath>>>,
+    untested_networks: Mutex<BTreeMap<NodeName, Vec<WorkingPath>>>,
     awaited_owners: Mutex<Vec<AwaitedOwner>>,
     /// See [`Checkpoint::known_owners`].
     known_owners: Mutex<BTreeSet<String>>,
@@ -162,11 +162,11 @@ impl RollState {
         self.has_unsaved_checks.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn untested_networks(&self) -> BTreeMap<NodeName, Vec<PodPath>> {
+    pub(crate) fn untested_networks(&self) -> BTreeMap<NodeName, Vec<WorkingPath>> {
         self.untested_networks.lock().clone()
     }
 
-    pub(crate) fn defer_network_test(&self, node: &NodeName, paths: Vec<PodPath>) {
+    pub(crate) fn defer_network_test(&self, node: &NodeName, paths: Vec<WorkingPath>) {
         let mut untested = self.untested_networks.lock();
         if untested.len() >= MAX_UNTESTED_NETWORKS {
             untested.pop_first();

@@ -8,7 +8,7 @@ use crate::step::{
     patch, pod_wait, power, predict, preflight, reboot, recheck, replace, residual, restore, settle,
     stale_marks, taint, upgrade, verify, workload_recovery,
 };
-use crate::step::{endpoint_outage, health, needed, operator_wait, resolve};
+use crate::step::{endpoint_outage, health, needed, operator_wait, pod_network, resolve};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pitstop_domain::{GateId, Kind, StepKind};
@@ -78,7 +78,10 @@ fn dispatch(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
             operator_wait::before_drain(ctx).boxed().await?;
             predict::predict(ctx).boxed().await
         }),
-        StepKind::Cordon => cordon::cordon(ctx).boxed(),
+        StepKind::Cordon => Box::pin(async move {
+            pod_network::refresh(ctx).boxed().await?;
+            cordon::cordon(ctx).boxed().await
+        }),
         StepKind::WaitForPods => pod_wait::wait_for_pods(ctx).boxed(),
         StepKind::MoveLeader => leader::move_leader(ctx).boxed(),
         StepKind::Drain => drain::drain(ctx).boxed(),

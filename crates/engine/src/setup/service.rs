@@ -43,6 +43,8 @@ pub struct ServiceOptions {
     pub program: Vec<String>,
     /// The command to run on the host before its reboot, if any.
     pub patch: Option<CommandSpec>,
+    /// Whether a reboot opens connections from hosts to test the pod network.
+    pub tests_network: bool,
     /// Commands that a roll can run instead of a reboot, by name.
     pub commands: BTreeMap<String, CommandSpec>,
     /// The names of the commands that are declared to reboot their node.
@@ -98,6 +100,7 @@ impl Default for ServiceOptions {
             command_timeout: Duration::from_mins(2),
             program: vec!["pitstop".to_owned()],
             patch: None,
+            tests_network: true,
             commands: BTreeMap::new(),
             rebooting_commands: BTreeSet::new(),
             guards: BTreeMap::new(),

@@ -4,7 +4,7 @@ use super::journal::LARGE_RUN;
 use pitstop_domain::cluster::apps::AppBefore;
 use pitstop_domain::cluster::node::baseline::NodeBaseline;
 use pitstop_domain::cluster::owner_status::OwnerStatements;
-use pitstop_domain::cluster::pod_network::{NetworkBaseline, PodPath};
+use pitstop_domain::cluster::pod_network::{NetworkBaseline, WorkingPath};
 use pitstop_domain::observe::block_log::BlockLog;
 use pitstop_domain::observe::impact::Impact;
 use pitstop_domain::run::change::RecordedChanges;
@@ -138,7 +138,7 @@ pub struct Checkpoint {
     pub pod_network: Option<NetworkBaseline>,
     /// A roll's finished nodes that had no pod to connect to, with the paths to them that had worked.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub untested_networks: BTreeMap<NodeName, Vec<PodPath>>,
+    pub untested_networks: BTreeMap<NodeName, Vec<WorkingPath>>,
     /// Those of the run's node or, in a roll, all that have yet to recover.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub awaited_owners: Vec<AwaitedOwner>,

@@ -95,6 +95,12 @@ pub struct HostFaults {
     pub forwarding: Forwarding,
     /// Other nodes cannot connect to the host's own address.
     pub firewalled: bool,
+    /// The host cannot connect to the address of any Service, as without kube-proxy.
+    pub lacks_service_rules: bool,
+    /// A cache on the host answers at the address of the DNS Service.
+    pub caches_dns: bool,
+    /// The host has neither curl nor bash to test a connection with.
+    pub lacks_tcp_client: bool,
     /// A kexec kernel is loaded, so a reboot would use kexec.
     pub kexec_loaded: bool,
     /// `/run/nextroot` exists, so a reboot would be a soft reboot.

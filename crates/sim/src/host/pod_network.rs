@@ -1,9 +1,13 @@
 //! Answers the connections with which pitstop tests the pod network.
 
-use super::Host;
 use super::commands::{Output, join_lines};
-use crate::store::resources::PODS;
+use super::{Host, Infrastructure};
+use crate::store::resources::{PODS, SERVICES};
 use serde::Deserialize;
+use serde_json::Value;
+use std::sync::Arc;
+
+const DNS_PORT: u64 = 53;
 
 /// Whether a host forwards packets between its pods and other nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -13,31 +17,100 @@ pub enum Forwarding {
     Works,
     DropsAfterBoot,
     Drops,
+    /// A firewall refuses the connections, as a closed port does.
+    Rejects,
+}
+
+/// From worst to best.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Answer {
+    Unreachable,
+    Refused,
+    Accepted,
 }
 
 impl Host {
+    /// Answers for each `IP/PORT`.
     pub(super) fn connect(&self, addresses: &[&str]) -> Output {
+        let Some(infra) = &self.inner.infra else { return Output::text(String::new()) };
+        if self.faults().lacks_tcp_client {
+            return Output::text(String::new());
+        }
+
+        let pods = infra.store.list(&PODS, None);
         let result = |address: &&str| {
-            let ip = address.split('/').next().unwrap_or_default();
-            format!("{address} {}", if self.reaches(ip) { "reached" } else { "unreached" })
+            let (ip, port) = address.split_once('/').unwrap_or_default();
+            let word = match self.answer_at(infra, &pods, ip, port.parse().unwrap_or_default()) {
+                Answer::Accepted => "accepted",
+                Answer::Refused => "refused",
+                Answer::Unreachable => "unreachable",
+            };
+            format!("{address} {word}")
         };
         Output::text(join_lines(addresses.iter().map(result)))
     }
 
-    fn reaches(&self, ip: &str) -> bool {
-        let Some(infra) = &self.inner.infra else { return false };
-        let pods = infra.store.list(&PODS, None);
-        // Any other address is that of a Service.
-        let Some(pod) = pods.iter().find(|pod| pod["status"]["podIP"] == ip) else { return true };
+    fn answer_at(&self, infra: &Infrastructure, pods: &[Arc<Value>], ip: &str, port: u64) -> Answer {
+        if let Some(pod) = pods.iter().find(|pod| pod["status"]["hostIP"] == ip) {
+            let node = node_of(pod);
+            let is_open = is_up(infra, node) && !infra.faults.host_faults(node).lock().firewalled;
+            return if is_open { Answer::Accepted } else { Answer::Unreachable };
+        }
+        if let Some(pod) = pods.iter().find(|pod| pod["status"]["podIP"] == ip) {
+            let listener = if declares(pod, port) { Answer::Accepted } else { Answer::Refused };
+            return self.path_to(infra, pod).min(listener);
+        }
 
-        let node = pod["spec"]["nodeName"].as_str().unwrap_or_default();
-        let is_up = infra.machine(node).is_some_and(crate::Machine::is_on);
-        let faults = infra.faults.host_faults(node);
-        let is_dropped = if pod["status"]["hostIP"] == ip {
-            faults.lock().firewalled
-        } else {
-            faults.lock().forwarding == Forwarding::Drops
+        let faults = self.faults();
+        if faults.caches_dns && port == DNS_PORT {
+            return Answer::Accepted;
+        }
+        if faults.lacks_service_rules {
+            return Answer::Unreachable;
+        }
+
+        // The Service of the API servers has no selector.
+        let services = infra.store.list(&SERVICES, None);
+        let service = services.iter().find(|service| service["spec"]["clusterIP"] == ip);
+        let Some(selector) = service.and_then(|it| it["spec"]["selector"].as_object()) else {
+            return Answer::Accepted;
         };
-        is_up && !is_dropped
+        let is_selected = |pod: &&Arc<Value>| {
+            let has_labels = selector.iter().all(|(key, value)| pod["metadata"]["labels"][key] == *value);
+            has_labels && pod["status"]["podIP"].is_string() && pod["metadata"]["deletionTimestamp"].is_null()
+        };
+        pods.iter().filter(is_selected).map(|pod| self.path_to(infra, pod)).max().unwrap_or(Answer::Refused)
     }
+
+    /// Returns the answer that a listener in `pod` would get through to this host.
+    fn path_to(&self, infra: &Infrastructure, pod: &Value) -> Answer {
+        let node = node_of(pod);
+        if node == self.inner.machine.name() {
+            return Answer::Accepted;
+        }
+        if !is_up(infra, node) {
+            return Answer::Unreachable;
+        }
+
+        let forwarding = infra.faults.host_faults(node).lock().forwarding;
+        match forwarding {
+            Forwarding::Works | Forwarding::DropsAfterBoot => Answer::Accepted,
+            Forwarding::Rejects => Answer::Refused,
+            Forwarding::Drops => Answer::Unreachable,
+        }
+    }
+}
+
+fn node_of(pod: &Value) -> &str {
+    pod["spec"]["nodeName"].as_str().unwrap_or_default()
+}
+
+fn is_up(infra: &Infrastructure, node: &str) -> bool {
+    infra.machine(node).is_some_and(crate::Machine::is_on)
+}
+
+fn declares(pod: &Value, port: u64) -> bool {
+    let containers = pod["spec"]["containers"].as_array().into_iter().flatten();
+    let mut ports = containers.flat_map(|container| container["ports"].as_array().into_iter().flatten());
+    ports.any(|declared| declared["containerPort"] == port)
 }

@@ -20,7 +20,7 @@ pub fn create_base_objects(context: &Context) {
     }
     let port = json!({ "name": "https", "port": 443, "protocol": "TCP", "targetPort": 6443 });
     let spec = json!({ "type": "ClusterIP", "clusterIP": "127.96.0.1", "ports": [port] });
-    create_service(context, "default", "kubernetes", &spec);
+    create_service(context, &json!({ "name": "kubernetes", "namespace": "default" }), &spec);
     create_kubeadm_config(context);
 }
 
@@ -66,7 +66,9 @@ fn create_coredns(context: &Context) {
         "type": "ClusterIP", "clusterIP": "127.96.0.10", "selector": { "k8s-app": "kube-dns" },
         "ports": [{ "name": "dns", "port": 53, "protocol": "TCP", "targetPort": 53 }],
     });
-    create_service(context, KUBE_SYSTEM, "kube-dns", &spec);
+    let metadata =
+        json!({ "name": "kube-dns", "namespace": KUBE_SYSTEM, "labels": { "k8s-app": "kube-dns" } });
+    create_service(context, &metadata, &spec);
 }
 
 /// Creates a DaemonSet that tolerates all taints.
@@ -83,8 +85,7 @@ fn create_daemon_set(context: &Context, namespace: &str, name: &str, image: &str
     });
 }
 
-fn create_service(context: &Context, namespace: &str, name: &str, spec: &Value) {
-    let metadata = json!({ "name": name, "namespace": namespace });
+fn create_service(context: &Context, metadata: &Value, spec: &Value) {
     context
         .create(&SERVICES, json!({ "metadata": metadata, "spec": spec, "status": { "loadBalancer": {} } }));
 }

@@ -11,6 +11,7 @@
 
 mod node;
 mod owner;
+mod path;
 mod readings;
 mod service;
 #[cfg(test)]
@@ -25,6 +26,7 @@ pub use workload::WorkloadHealth;
 use crate::base::ids::NodeName;
 use crate::cluster::apps::Application;
 use crate::cluster::owner_status::OwnerStatements;
+use crate::cluster::pod_network::{Connection, PodPath};
 use crate::cluster::temporary_change::ObjectKey;
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +38,7 @@ pub struct HealthRecord {
     pub workloads: Readings<Application, WorkloadHealth>,
     pub services: Readings<ServiceKey, ServiceHealth>,
     pub owners: Readings<ObjectKey, OwnerStatements>,
+    pub paths: Readings<PodPath, Connection>,
 }
 
 /// One thing whose health is recorded.
@@ -45,6 +48,7 @@ pub enum Subject {
     Workload(Application),
     Service(ServiceKey),
     Owner(ObjectKey),
+    Path(PodPath),
 }
 
 impl std::fmt::Display for Subject {
@@ -54,6 +58,7 @@ impl std::fmt::Display for Subject {
             Self::Workload(app) => write!(f, "{app}"),
             Self::Service(service) => write!(f, "Service {service}"),
             Self::Owner(key) => write!(f, "{} {}/{}", key.kind, key.namespace, key.name),
+            Self::Path(path) => write!(f, "{path}"),
         }
     }
 }
@@ -109,6 +114,7 @@ pub fn compare(before: &HealthRecord, after: &HealthRecord) -> Vec<HealthChange>
     changes.extend(compare_each(&before.workloads, &after.workloads, Subject::Workload));
     changes.extend(compare_each(&before.services, &after.services, Subject::Service));
     changes.extend(compare_each(&before.owners, &after.owners, Subject::Owner));
+    changes.extend(compare_each(&before.paths, &after.paths, Subject::Path));
     changes
 }
 

@@ -1,61 +1,22 @@
 //! Tests the pod network before and after a node's maintenance. Ready agents do not show that packets arrive.
 //!
-//! Only a path that has worked before can fail, so a NetworkPolicy or a missing program fails nothing.
+//! Only a path that has worked before can fail, so an earlier NetworkPolicy or a missing program fails nothing.
 
+mod baseline;
 mod prober;
 mod retest;
+
+pub(crate) use baseline::{record, refresh};
 
 use super::gates::{POST_CHANGE_GRACE, checks_failure};
 use super::recheck::Patience;
 use crate::check::gate::GateInput;
 use crate::context::StepContext;
-use pitstop_domain::cluster::pod_network::{Direction, NetworkBaseline, PodPath};
-use pitstop_domain::{Failure, Gate, Kind, NodeName, Table, Verdict};
-use prober::{Probe, Prober};
+use pitstop_backend::clock::now;
+use pitstop_domain::cluster::pod_network::{Direction, NetworkBaseline};
+use pitstop_domain::{Failure, Gate, GateId, Kind, NodeName, Table, Verdict};
+use prober::Prober;
 use retest::Retest;
-
-/// How many of a node's DaemonSets are tested, and how many of its other workloads. Each result is journaled.
-const MAX_WORKLOADS: usize = 3;
-
-/// Records which paths work. This precedes the drain, which takes most pods away, and any patch.
-pub(super) async fn record(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
-    let is_due = ctx.shared.plan.kind == Kind::Reboot && ctx.checkpoint().node_uid.is_none();
-    let Some(row) = input.target().filter(|_| is_due && ctx.backends().hosts.is_some()) else {
-        return Ok(());
-    };
-    let node = &row.name;
-    let mut prober = Prober::new(ctx, input.cluster.nodes.clone());
-    let (own, elsewhere, dns) = futures::join!(
-        prober.pods_on([node.clone()].into()),
-        prober.pods_on(prober.neighbors(node)),
-        ctx.cluster().fetch_dns_address()
-    );
-
-    let mut probes =
-        Vec::from_iter(dns.ok().flatten().map(|address| Probe::new(PodPath::to_dns(node), address)));
-    for pods in elsewhere.unwrap_or_default().chunk_by(|first, second| first.node == second.node) {
-        probes.extend(pods.iter().take(2).map(|pod| Probe::of_pod(node, pod)));
-    }
-    let was_empty = own.as_ref().is_some_and(Vec::is_empty);
-    for pods in own.unwrap_or_default().chunk_by(|first, second| first.is_daemon == second.is_daemon) {
-        for peer in prober.peers(node) {
-            probes.extend(pods.iter().take(MAX_WORKLOADS).map(|pod| Probe::of_pod(&peer, pod)));
-        }
-    }
-    if let Some(address) = prober.kubelet_address(node) {
-        let peers = prober.peers(node);
-        probes.extend(peers.iter().map(|peer| Probe::new(PodPath::to_kubelet(peer, node), address)));
-    }
-
-    probes.retain(|probe| prober.is_steady(&probe.path.from));
-    prober.run(&mut probes).await;
-    prober.release().await;
-
-    let failed = probes.iter().filter(|it| it.is_reached == Some(false));
-    let failing = failed.map(|it| it.path.direction(node)).collect();
-    let working = probes.into_iter().filter(|it| it.is_reached == Some(true)).map(|it| it.path).collect();
-    ctx.save(|checkpoint| checkpoint.pod_network = Some(NetworkBaseline { working, failing, was_empty }))
-}
 
 /// The `pod-network` check of one node, over the readings of a step.
 pub(super) struct NetworkCheck<'a> {
@@ -71,7 +32,10 @@ impl<'a> NetworkCheck<'a> {
     /// Evaluates and publishes the check of the step's node. Returns `None` if its machine is a new one.
     pub(super) async fn verify(&mut self, input: &GateInput) -> Option<Gate> {
         let ctx = self.prober.ctx;
-        let node = input.node.as_ref().filter(|_| ctx.shared.plan.kind == Kind::Reboot)?;
+        if ctx.shared.plan.kind != Kind::Reboot {
+            return None;
+        }
+        let node = input.node.as_ref()?;
         self.prober.nodes = input.cluster.nodes.clone();
         let has_dns = matches!(input.dns, Ok(Some((1.., _))));
 
@@ -82,12 +46,12 @@ impl<'a> NetworkCheck<'a> {
     }
 
     async fn evaluate(&mut self, node: &NodeName, baseline: &NetworkBaseline, has_dns: bool) -> Gate {
-        let retest = Box::pin(Retest::run(&mut self.prober, node, baseline, has_dns)).await;
-        // A test that could not run does not end a failure.
-        let retest =
-            self.latest.take().filter(|earlier| retest.has_missed_loss_of(earlier)).unwrap_or(retest);
-
         let ctx = self.prober.ctx;
+        if !ctx.settings().service.tests_network {
+            return turned_off();
+        }
+
+        let retest = Box::pin(Retest::run(&mut self.prober, node, baseline, has_dns)).await;
         ctx.shared.accepted.apply(self.latest.insert(retest).gate(), ctx.step.kind)
     }
 
@@ -96,6 +60,9 @@ impl<'a> NetworkCheck<'a> {
         self.prober.release().await;
         let ctx = self.prober.ctx;
         let node = ctx.step.node.as_ref()?;
+        if ctx.shared.plan.kind == Kind::Reboot && !ctx.settings().service.tests_network {
+            return Some(describe(&turned_off()));
+        }
         let latest = self.latest.as_ref()?;
         let gate = latest.gate();
 
@@ -112,8 +79,15 @@ impl<'a> NetworkCheck<'a> {
     }
 }
 
+fn turned_off() -> Gate {
+    GateId::PodNetwork.gate(Verdict::NotApplicable, "was not tested (reboot.test_network is false)", now())
+}
+
 pub(crate) fn describe(gate: &Gate) -> String {
-    if gate.offenders.is_empty() { format!("network {}", gate.evidence) } else { gate.evidence.clone() }
+    match gate.verdict {
+        Verdict::Passed | Verdict::NotApplicable => format!("network {}", gate.evidence),
+        Verdict::Failed | Verdict::Unknown | Verdict::Accepted(_) => gate.evidence.clone(),
+    }
 }
 
 /// Tests the pods that have arrived on the roll's earlier nodes, which had none when they were verified.
@@ -125,9 +99,15 @@ pub(super) async fn test_earlier_nodes(ctx: &StepContext) -> Result<(), Failure>
         // This node's workloads may have moved there. Only a host that has reached that node is expected to.
         let mut moved = own.clone();
         moved.retain(|it| {
-            it.from != node && (paths.is_empty() || paths.iter().any(|path| path.from == it.from))
+            let from = &it.path.from;
+            *from != node && (paths.is_empty() || paths.iter().any(|known| known.path.from == *from))
         });
-        paths.extend(moved.into_iter().map(|path| PodPath { to: Some(node.clone()), ..path }));
+        for mut working in moved {
+            working.path.to = Some(node.clone());
+            if paths.iter().all(|known| known.path != working.path) {
+                paths.push(working);
+            }
+        }
 
         let mut check = NetworkCheck::new(ctx);
         let baseline = NetworkBaseline { working: paths, ..NetworkBaseline::default() };
@@ -152,7 +132,7 @@ async fn wait_for_earlier_node(
     baseline: &NetworkBaseline,
 ) -> Result<Verdict, Failure> {
     let ctx = check.prober.ctx;
-    let mut patience = Patience::new(ctx, POST_CHANGE_GRACE);
+    let mut patience = None;
     let mut is_published = false;
     loop {
         let nodes = ctx.retry("listing nodes", || ctx.cluster().list_node_objects()).await?;
@@ -166,6 +146,10 @@ async fn wait_for_earlier_node(
         }
         let Some(failure) = checks_failure(&gates) else { return Ok(gates[0].verdict.clone()) };
         let cause = format!("{node} had no pod to test after its maintenance, and is schedulable again");
-        patience.wait(failure.with_cause(cause)).await?;
+
+        // A pod without a readiness probe is Ready before it listens.
+        let may_be_starting = check.latest.as_ref().is_some_and(Retest::has_refusal);
+        let grace = if may_be_starting { ctx.settings().timing.verify_timeout } else { POST_CHANGE_GRACE };
+        patience.get_or_insert_with(|| Patience::new(ctx, grace)).wait(failure.with_cause(cause)).await?;
     }
 }

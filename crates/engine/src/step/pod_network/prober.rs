@@ -4,7 +4,8 @@ use crate::context::StepContext;
 use crate::context::host_access::{hold_within, is_held, release_briefly};
 use futures::FutureExt;
 use futures::future::join_all;
-use pitstop_domain::cluster::pod_network::{PodAddress, PodPath};
+use pitstop_backend::Error;
+use pitstop_domain::cluster::pod_network::{PodAddress, Probe, Reach};
 use pitstop_domain::{NodeName, NodeRow, Table};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -17,25 +18,6 @@ const HOST_TIMEOUT: Duration = Duration::from_secs(8);
 const HOST_POD_TIMEOUT: Duration = Duration::from_secs(20);
 
 const KUBELET_PORT: u16 = 10250;
-
-/// One connection along a path.
-#[derive(Clone)]
-pub(super) struct Probe {
-    pub path: PodPath,
-    pub address: SocketAddr,
-    /// `None` until it is tested, and if it cannot be.
-    pub is_reached: Option<bool>,
-}
-
-impl Probe {
-    pub(super) fn new(path: PodPath, address: SocketAddr) -> Self {
-        Self { path, address, is_reached: None }
-    }
-
-    pub(super) fn of_pod(from: &NodeName, pod: &PodAddress) -> Self {
-        Self::new(PodPath::to_pod(from, pod), pod.address)
-    }
-}
 
 pub(super) struct Prober<'a> {
     pub ctx: &'a StepContext,
@@ -80,11 +62,11 @@ impl<'a> Prober<'a> {
     }
 
     /// Lists the pods of each node, or fails if one list does.
-    pub(super) async fn pods_on(&self, nodes: BTreeSet<NodeName>) -> Option<Vec<PodAddress>> {
+    pub(super) async fn pods_on(&self, nodes: BTreeSet<NodeName>) -> Result<Vec<PodAddress>, Error> {
         let lists: Vec<_> =
             nodes.iter().map(|node| self.ctx.cluster().list_pod_addresses(node).boxed()).collect();
         let lists: Result<Vec<_>, _> = join_all(lists).await.into_iter().collect();
-        Some(lists.ok()?.concat())
+        Ok(lists?.concat())
     }
 
     /// Returns a few other nodes that are likely to have pods.
@@ -107,8 +89,7 @@ impl<'a> Prober<'a> {
         let results = join_all(attempts).await;
         let results: BTreeMap<_, _> = by_host.keys().zip(results).collect();
         for probe in probes {
-            probe.is_reached =
-                results[&probe.path.from].as_ref().and_then(|it| it.get(&probe.address).copied());
+            probe.reach = results[&probe.path.from].as_ref().and_then(|it| it.get(&probe.address).copied());
         }
     }
 
@@ -116,7 +97,7 @@ impl<'a> Prober<'a> {
         &self,
         node: &NodeName,
         addresses: &BTreeSet<SocketAddr>,
-    ) -> Option<BTreeMap<SocketAddr, bool>> {
+    ) -> Option<BTreeMap<SocketAddr, Reach>> {
         let row = self.nodes.get(node)?;
         let hosts = self.ctx.backends().hosts_of(row)?;
         hold_within(self.ctx, node, HOST_POD_TIMEOUT).await.ok()?;

@@ -1,28 +1,50 @@
-//! Tests again the paths that worked before a node's maintenance, and judges whether the node has lost one.
+//! Tests again the paths that worked before a node's maintenance, and reports what has become of them.
 
-use super::prober::{Probe, Prober};
+use super::prober::Prober;
+use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::{join, prefixed};
-use pitstop_domain::cluster::pod_network::{Direction, NetworkBaseline, PodPath};
+use pitstop_domain::cluster::pod_network::{
+    Direction, NetworkBaseline, PodAddress, PodPath, Probe, Reach, WorkingPath,
+};
+use pitstop_domain::health::network_loss::{PathsNow, SecondTest};
 use pitstop_domain::{Gate, GateId, NodeName, Offender, Verdict};
-use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+/// How many pods of each other node show whether the pod network works at all.
+const MAX_WITNESSES: usize = 3;
 
 /// What a test shows about one direction.
-#[derive(Clone, PartialEq, Eq)]
-pub(super) enum Finding {
+enum Finding {
     Works,
-    Lost(Box<Offender>),
+    Lost(Box<Probe>),
+    /// It was tested before, and now the API or the host does not allow that.
+    Unknown,
     /// A NetworkPolicy and an older fault look alike.
     FailedBefore,
-    NoBaseline,
-    NoPod,
     /// The workload is not reached between other nodes either, as with a new NetworkPolicy.
     FailsElsewhere,
-    /// The pods could not be listed, or no host could open a connection.
-    Unknown,
+    /// There was no path to test, or its other end has moved.
+    NotTested,
 }
 
-pub(super) struct Retest(Vec<(Direction, Finding)>);
+impl Finding {
+    /// Of the findings for two IP families, the one with the higher rank counts.
+    fn rank(&self) -> u8 {
+        match self {
+            Self::NotTested | Self::FailedBefore => 0,
+            Self::Works => 1,
+            Self::FailsElsewhere => 2,
+            Self::Unknown => 3,
+            Self::Lost(_) => 4,
+        }
+    }
+}
+
+pub(super) struct Retest {
+    node: NodeName,
+    findings: Vec<(Direction, Finding)>,
+}
 
 impl Retest {
     pub(super) async fn run(
@@ -31,149 +53,178 @@ impl Retest {
         baseline: &NetworkBaseline,
         has_dns: bool,
     ) -> Self {
-        let Some(mut probes) = resolve(prober, &baseline.working, has_dns).await else {
-            return Self(Direction::ALL.map(|direction| (direction, Finding::Unknown)).into());
-        };
-        prober.run(&mut probes).await;
+        let mut test = resolve(prober, &baseline.working, has_dns).await;
+        prober.run(&mut test.probes).await;
+        if baseline.may_have_used_own_dns(node) {
+            discount_moved_dns(prober, node, &mut test).await;
+        }
 
         let mut findings = Vec::new();
         for direction in Direction::ALL {
-            let own: Vec<Probe> =
-                probes.iter().filter(|it| it.path.direction(node) == direction).cloned().collect();
-            let finding = if !baseline.paths(node, direction).is_empty() {
-                judge(prober, node, own).await
-            } else if baseline.failing.contains(&direction) {
-                Finding::FailedBefore
-            } else if direction == Direction::Inbound && baseline.was_empty {
-                Finding::NoPod
-            } else {
-                Finding::NoBaseline
-            };
+            let has_failed = baseline.failing.contains(&direction);
+            let paths = baseline.paths(node, direction);
+            let mut finding =
+                if paths.is_empty() && has_failed { Finding::FailedBefore } else { Finding::NotTested };
+
+            let (second, first): (Vec<_>, Vec<_>) =
+                paths.into_iter().partition(|it| it.path.is_second_family);
+            for family in [first, second] {
+                let of_family = judge(prober, node, &test, &family).await;
+                if of_family.rank() > finding.rank() {
+                    finding = of_family;
+                }
+            }
             findings.push((direction, finding));
         }
-        Self(findings)
+        Self { node: node.clone(), findings }
     }
 
-    pub(super) fn works(&self, direction: Direction) -> bool {
-        self.0.contains(&(direction, Finding::Works))
+    pub(super) fn works(&self, wanted: Direction) -> bool {
+        self.findings
+            .iter()
+            .any(|(direction, finding)| *direction == wanted && matches!(finding, Finding::Works))
     }
 
-    /// Returns whether a direction that `earlier` found lost could not be tested this time.
-    pub(super) fn has_missed_loss_of(&self, earlier: &Self) -> bool {
-        let mut lost = earlier.0.iter().filter(|(_, finding)| matches!(finding, Finding::Lost(_)));
-        lost.any(|(direction, _)| self.0.contains(&(*direction, Finding::Unknown)))
+    /// Returns whether a lost connection was refused, as it also is while a program starts.
+    pub(super) fn has_refusal(&self) -> bool {
+        let is_refused =
+            |finding: &Finding| matches!(finding, Finding::Lost(it) if it.reach == Some(Reach::Refused));
+        self.findings.iter().any(|(_, finding)| is_refused(finding))
     }
 
     pub(super) fn gate(&self) -> Gate {
         let mut offenders = Vec::new();
         let mut reached = Vec::new();
-        let mut untested: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for (direction, finding) in &self.0 {
-            let list = match finding {
-                // A Service needs the path to its pods, so that path is the cause.
-                Finding::Lost(_) if *direction == Direction::Dns && !offenders.is_empty() => continue,
-                Finding::Lost(offender) => {
-                    offenders.push(Offender::clone(offender));
-                    continue;
-                }
-                Finding::Works => &mut reached,
-                Finding::FailedBefore => {
-                    untested.entry("already unreachable before: a policy or a fault").or_default()
-                }
-                Finding::NoBaseline => untested.entry("no test before the maintenance").or_default(),
-                Finding::NoPod => untested.entry("no pod or other node to test with").or_default(),
-                Finding::FailsElsewhere => untested.entry("it also fails between other nodes").or_default(),
-                Finding::Unknown => untested.entry("the test could not run").or_default(),
-            };
-            list.push(direction.destination());
+        let mut unknown = Vec::new();
+        let mut untested = Vec::new();
+        for (direction, finding) in &self.findings {
+            let destination = direction.destination();
+            match finding {
+                // A Service needs the path to its pods, so an earlier loss is the likely cause.
+                Finding::Lost(probe) if probe.path.to.is_none() && !offenders.is_empty() => {}
+                Finding::Lost(probe) => offenders.push(offender(&self.node, probe)),
+                Finding::Works => reached.push(destination),
+                Finding::Unknown => unknown.push(destination),
+                Finding::FailedBefore => untested.push(format!("{destination} (already unreachable)")),
+                Finding::FailsElsewhere => untested.push(format!("{destination} (fails on other nodes too)")),
+                Finding::NotTested => untested.push(destination.to_owned()),
+            }
         }
+
         if !offenders.is_empty() {
             return GateId::PodNetwork.failed(offenders, now());
         }
+        if !unknown.is_empty() {
+            let evidence = format!(
+                "the network of {} can no longer be tested to {}; restore the access to the API and the hosts, \
+                 or add --accept {}=\"REASON\"",
+                self.node,
+                unknown.join(", "),
+                GateId::PodNetwork
+            );
+            return GateId::PodNetwork.gate(Verdict::Unknown, evidence, now());
+        }
 
-        let mut parts = Vec::from_iter(
-            (!reached.is_empty()).then(|| format!("works from hosts to {}", reached.join(", "))),
-        );
-        let gaps = untested.iter().map(|(why, what)| format!("to {} ({why})", what.join(", ")));
-        parts.extend((!untested.is_empty()).then(|| format!("was not tested {}", join(gaps, " or "))));
-        let verdict = if reached.is_empty() { Verdict::NotApplicable } else { Verdict::Passed };
-        GateId::PodNetwork.gate(verdict, parts.join(", but "), now())
+        let untested = join(untested, ", ");
+        if reached.is_empty() {
+            return GateId::PodNetwork.gate(
+                Verdict::NotApplicable,
+                format!("was not tested to {untested}"),
+                now(),
+            );
+        }
+        let gaps = prefixed("; not tested to ", Some(untested).filter(|list| !list.is_empty()));
+        GateId::PodNetwork.gate(
+            Verdict::Passed,
+            format!("works from hosts to {}{gaps}", reached.join(", ")),
+            now(),
+        )
     }
 }
 
 /// Finds today's address for each path that still has a Ready pod and two working nodes.
-async fn resolve(prober: &Prober<'_>, paths: &[PodPath], has_dns: bool) -> Option<Vec<Probe>> {
-    let mut paths = paths.to_vec();
-    paths.retain(|path| {
-        prober.is_steady(&path.from) && path.to.as_ref().map_or(has_dns, |to| prober.is_steady(to))
-    });
-    let nodes = paths.iter().filter_map(|path| path.to.clone()).collect();
-    let pods = prober.pods_on(nodes).await?;
+async fn resolve(prober: &Prober<'_>, paths: &[WorkingPath], has_dns: bool) -> SecondTest {
+    let has_both_ends = |path: &PodPath| {
+        prober.is_steady(&path.from)
+            && path.to.as_ref().map_or(has_dns || path.is_api, |to| prober.is_steady(to))
+    };
+    let (paths, moved): (Vec<PodPath>, Vec<PodPath>) =
+        paths.iter().map(|it| it.path.clone()).partition(has_both_ends);
+    let nodes = paths.iter().filter(|path| !path.is_kubelet).filter_map(|path| path.to.clone()).collect();
+    let pods = prober.pods_on(nodes).await;
 
-    let mut probes = Vec::new();
+    let mut test = SecondTest { probes: Vec::new(), moved };
     for path in paths {
-        let address = match &path.to {
-            Some(to) if path.is_kubelet => prober.kubelet_address(to),
-            Some(to) => {
-                pods.iter().find(|it| it.node == *to && it.workload == path.workload).map(|it| it.address)
+        let address = match (&path.to, &pods) {
+            (Some(to), _) if path.is_kubelet => prober.kubelet_address(to),
+            (Some(to), Ok(pods)) => {
+                let pod = pods.iter().find(|pod| pod.node == *to && pod.workload == path.workload);
+                pod.and_then(|pod| path.select(&pod.addresses))
             }
-            None => prober.ctx.cluster().fetch_dns_address().await.ok()?,
+            // A path without a probe is unknown.
+            (Some(_), Err(_)) => continue,
+            (None, _) => match service_address(prober, &path).await {
+                Ok(address) => address,
+                Err(_) => continue,
+            },
         };
-        probes.extend(address.map(|address| Probe::new(path, address)));
+
+        match address {
+            Some(address) => test.probes.push(Probe::new(path, address)),
+            None => test.moved.push(path),
+        }
     }
-    Some(probes)
+    test
 }
 
-/// One connection proves a direction. A failure counts unless it also occurs without the node.
-async fn judge(prober: &mut Prober<'_>, node: &NodeName, mut probes: Vec<Probe>) -> Finding {
-    if probes.is_empty() {
-        return Finding::NoPod;
-    }
-    if probes.iter().any(|probe| probe.is_reached == Some(true)) {
-        return Finding::Works;
-    }
-    probes.retain(|probe| probe.is_reached == Some(false));
-    if probes.is_empty() {
-        return Finding::Unknown;
+async fn service_address(prober: &Prober<'_>, path: &PodPath) -> Result<Option<SocketAddr>, Error> {
+    let cluster = prober.ctx.cluster();
+    let service =
+        if path.is_api { cluster.fetch_api_service().await? } else { cluster.fetch_dns_service().await? };
+    Ok(service.and_then(|service| path.select(&service.addresses)))
+}
+
+/// If the node's own DNS pod has left, a connection takes another path than before, so its failure shows nothing.
+async fn discount_moved_dns(prober: &Prober<'_>, node: &NodeName, test: &mut SecondTest) {
+    let has_failed = |probe: &&Probe| {
+        probe.path.direction(node) == Direction::Dns && probe.reach.is_some_and(|it| it != Reach::Accepted)
+    };
+    let failed: Vec<PodPath> =
+        test.probes.iter().filter(has_failed).map(|probe| probe.path.clone()).collect();
+    if failed.is_empty() {
+        return;
     }
 
-    let mut controls = controls_for(prober, node, &probes).await;
+    let cluster = prober.ctx.cluster();
+    if let Ok(Some(service)) = cluster.fetch_dns_service().await
+        && matches!(cluster.has_endpoint_on(&service, node).await, Ok(false))
+    {
+        test.moved.extend(failed);
+    }
+}
+
+async fn judge(
+    prober: &mut Prober<'_>,
+    node: &NodeName,
+    test: &SecondTest,
+    paths: &[WorkingPath],
+) -> Finding {
+    let failed = match test.judge(paths) {
+        PathsNow::Work => return Finding::Works,
+        PathsNow::Unknown => return Finding::Unknown,
+        PathsNow::Moved => return Finding::NotTested,
+        PathsNow::Fail(failed) => failed,
+    };
+
+    let mut controls = controls_for(prober, node, &failed).await;
     prober.run(&mut controls).await;
-    let fails_elsewhere = |probe: &Probe| {
-        let same_workload = controls.iter().filter(|control| control.path.workload == probe.path.workload);
-        same_workload.filter_map(|control| control.is_reached).max() == Some(false)
-    };
-    let Some(Probe { path, address, .. }) = probes.iter().find(|probe| !fails_elsewhere(probe)) else {
-        return Finding::FailsElsewhere;
-    };
-
-    let what = format!(
-        "can no longer connect to {}{} ({address})",
-        path.workload,
-        prefixed(" on ", path.to.as_ref())
-    );
-    let hint = if path.direction(node) == Direction::Dns {
-        format!(
-            "this is a Service address, so read the log of kube-proxy or its replacement on {node}; to find \
-             the pod, run {}",
-            pitstop_domain::cmd!("kubectl get pods -A --field-selector spec.nodeName={}", node)
-        )
-    } else if path.is_kubelet {
-        format!(
-            "logs, exec and metrics need this port; check the firewall of {node}: iptables-save; nft list ruleset"
-        )
-    } else {
-        format!(
-            "read the log of the network agent on {node}, and compare with another node: ip route; \
-             sysctl net.ipv4.ip_forward; iptables-save; nft list ruleset"
-        )
-    };
-    Finding::Lost(Box::new(
-        Offender::new("PodNetwork", path.from.as_str(), what).hint(hint).on_node(Some(node)),
-    ))
+    match failed.into_iter().find(|loss| !test.excuses(loss, &controls)) {
+        Some(loss) => Finding::Lost(Box::new(loss)),
+        None => Finding::FailsElsewhere,
+    }
 }
 
-/// Returns the same connections with another node in the place of `node`.
+/// Returns the same connections with another node in the place of `node`, and some to other workloads.
 async fn controls_for(prober: &Prober<'_>, node: &NodeName, failed: &[Probe]) -> Vec<Probe> {
     let elsewhere = prober.pods_on(prober.neighbors(node)).await.unwrap_or_default();
     let mut controls = Vec::new();
@@ -183,11 +234,39 @@ async fn controls_for(prober: &Prober<'_>, node: &NodeName, failed: &[Probe]) ->
             controls.extend(peers.map(|from| Probe::new(PodPath { from, ..path.clone() }, *address)));
         } else {
             let siblings = elsewhere.iter().filter(|pod| pod.workload == path.workload);
-            controls.extend(siblings.map(|pod| Probe::of_pod(&path.from, pod)));
+            controls.extend(siblings.flat_map(|pod| Probe::to_pod(&path.from, pod)));
         }
     }
 
-    // A host reaches its own pods without the network, and despite any policy.
+    // A witness must not be taken for one of the connections above.
+    let is_other = |pod: &&PodAddress| failed.iter().all(|loss| loss.path.workload != pod.workload);
+    for pods in elsewhere.chunk_by(|first, second| first.node == second.node) {
+        let witnesses = pods.iter().filter(is_other).take(MAX_WITNESSES);
+        controls.extend(witnesses.flat_map(|pod| Probe::to_pod(node, pod)));
+    }
+
     controls.retain(|control| control.path.to.as_ref() != Some(&control.path.from));
     controls
+}
+
+fn offender(node: &NodeName, Probe { path, address, reach }: &Probe) -> Offender {
+    let refusal = if *reach == Some(Reach::Refused) { ", refused" } else { "" };
+    let place = prefixed(" on ", path.to.as_ref());
+    let what = format!("can no longer connect to {}{place} ({address}{refusal})", path.workload);
+
+    let hint = match path.direction(node) {
+        Direction::Dns | Direction::Services => format!(
+            "this is a Service address, so read the log of kube-proxy or its replacement on {node}; to find \
+             the pod, run {}",
+            pitstop_domain::cmd!("kubectl get pods -A --field-selector spec.nodeName={}", node)
+        ),
+        Direction::Kubelet => format!(
+            "logs, exec and metrics need this port; check the firewall of {node}: iptables-save; nft list ruleset"
+        ),
+        Direction::Inbound | Direction::Outbound => format!(
+            "read the log of the network agent on {node}, and compare with another node: ip route; \
+             sysctl net.ipv4.ip_forward; iptables-save; nft list ruleset"
+        ),
+    };
+    Offender::new("PodNetwork", path.from.as_str(), what).hint(hint).on_node(Some(node))
 }

@@ -45,6 +45,7 @@ fn options(plan: &Plan, spec: &RunSpec) -> Vec<String> {
         (plan.lock == LockChoice::Adopt, "--adopt-lock".to_owned()),
         (plan.lock == LockChoice::Without, "--unlocked".to_owned()),
         (spec.manual_reboot && plan.kind.rules().reboots, "manual reboot".to_owned()),
+        (spec.skips_network_test && plan.kind.rules().reboots, "no network test".to_owned()),
         (roll.is_some_and(|roll| roll.keep_going), "--keep-going".to_owned()),
         (roll.is_some_and(|roll| !roll.canary), "no canary".to_owned()),
     ];

@@ -43,6 +43,8 @@ pub struct RunSpec {
     /// Commands and destinations. A slot that is absent was not configured or is not used by this run.
     pub(crate) values: BTreeMap<SpecSlot, SpecValue>,
     pub(crate) manual_reboot: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) skips_network_test: bool,
     /// The commands that were declared to reboot their node, which decides the steps of a node run.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) rebooting_commands: BTreeSet<String>,
@@ -114,6 +116,7 @@ impl RunSpec {
             request: request_of(plan),
             values: SpecSlot::used_by(plan).filter_map(value).collect(),
             manual_reboot: settings.service.reboot_method == RebootMethod::Manual,
+            skips_network_test: !settings.service.tests_network,
             rebooting_commands: settings.service.rebooting_commands.clone(),
             hosts: Some(HostAccess { is_forced: false, ..settings.service.hosts.clone() }),
             bmc_nodes: plan.nodes.iter().filter(has_bmc).cloned().collect(),
@@ -139,6 +142,7 @@ impl RunSpec {
     pub(crate) fn has_options_of(&self, settings: &Settings) -> bool {
         let timing = &settings.timing;
         self.components == settings.components
+            && !(self.skips_network_test && settings.service.tests_network)
             && self.settle == timing.settle
             && self.settle_control_plane == timing.settle_control_plane
             && self.load_balancer_delay.is_none_or(|delay| delay == timing.load_balancer_delay)
@@ -149,6 +153,8 @@ impl RunSpec {
         if self.manual_reboot {
             settings.service.reboot_method = RebootMethod::Manual;
         }
+        // The test also stays off if this machine has turned it off since.
+        settings.service.tests_network &= !self.skips_network_test;
         settings.service.rebooting_commands = self.rebooting_commands.clone();
         settings.components = self.components.clone();
         settings.backup.max_age = settings.backup.max_age.or(self.backup_max_age);

@@ -52,6 +52,13 @@ impl RunSpec {
         if self.manual_reboot {
             all.push(Safeguard::new("manual reboot", "[cluster.CONTEXT.reboot] executor", "manual"));
         }
+        if self.skips_network_test {
+            all.push(Safeguard::new(
+                "setting for the network test",
+                "[cluster.CONTEXT.reboot] test_network",
+                "false",
+            ));
+        }
 
         let key = "[cluster.CONTEXT] maintenance_namespace";
         all.push(Safeguard::new("namespace of the lock", key, &self.lease_namespace));
