@@ -147,7 +147,7 @@ async fn volume_fails_a_drain_only_if_it_is_still_attached_at_the_end_and_not_ac
     ] {
         let env = TestEnv::new(&format!(
             "size = {{ control_planes = 1, workers = 3 }}\ntimings = {{ detach = '{detach}' }}\n\
-             workload = [{{ kind = 'StatefulSet', namespace = 'shop', name = 'db', replicas = 3, claim = true }}]"
+             workload = [{{ kind = 'StatefulSet', namespace = 'shop', name = 'db', replicas = 3, claim = true, start = '100s' }}]"
         ));
         let mut request = accepting(accepted, drain());
         request.drain.wait_for_replacements = waits;
