@@ -75,7 +75,7 @@ fn past_update(context: &str, update: &WatchedUpdate) -> Option<PastRun> {
 
     Some(PastRun {
         run: update.id()?,
-        title: format!("watched update{}", prefixed(" by ", update.driver.as_ref())),
+        title: format!("watched update{}", prefixed(" by ", update.driver())),
         context: context.to_owned(),
         state,
         at: began,

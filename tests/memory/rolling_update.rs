@@ -106,7 +106,7 @@ fn tracks_kops_update_to_completion() {
         );
         assert_eq!(rolling_update.progress(), (12, 12));
         assert_eq!(rolling_update.aim, UpdateTarget::Version("v1.35.1".to_owned()));
-        assert_eq!(rolling_update.driver.as_deref(), Some("kops"));
+        assert_eq!(rolling_update.driver(), Some("kops"));
 
         let report = rolling_update.final_report().expect("it is over");
         assert!(report.nodes.iter().all(|node| node.took.is_some() && node.replaces.is_some()));
@@ -148,7 +148,7 @@ fn tracks_kured_and_manual_updates_to_completion() {
         );
         assert_eq!(rolling_update.progress(), (9, 9), "{scenario}");
 
-        let detected = rolling_update.driver.clone().unwrap_or_default();
+        let detected = rolling_update.driver().map(str::to_owned).unwrap_or_default();
         assert!(detected.contains(driver), "{scenario}: {detected}");
         assert!(
             matches!(rolling_update.aim, UpdateTarget::Kernel(_)),
@@ -232,7 +232,7 @@ fn timeline_survives_console_restart() {
         })
         .await;
         let rolling_update = &model.watch.update;
-        assert_eq!(rolling_update.samples().len(), 3, "what was measured before counts");
+        assert_eq!(rolling_update.timings.samples.len(), 3, "what was measured before counts");
 
         let start_events =
             rolling_update.timeline.iter().filter(|entry| entry.event == TimelineEvent::Began).count();

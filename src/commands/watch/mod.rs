@@ -257,7 +257,7 @@ impl Watcher {
 
     /// Applies an observation. Returns `true` if the roll should be re-evaluated immediately.
     fn apply(&mut self, observation: Observation) -> Result<bool, Failure> {
-        if self.rolling_update.would_miss_change(&self.cluster, &observation) {
+        if self.rolling_update.batching(&self.cluster).would_miss_change(&observation) {
             self.rolling_update.observe(now(), &self.cluster);
         }
 
@@ -280,7 +280,7 @@ impl Watcher {
 
         let is_workload_change = matches!(observation, Observation::Pods(_) | Observation::Budgets(_));
         self.rollouts.observe(&observation);
-        let is_deferred = self.rolling_update.can_defer(&self.cluster, &observation);
+        let is_deferred = self.rolling_update.batching(&self.cluster).can_defer(&observation);
         let changed = self.cluster.observe(observation) && !is_deferred;
         Ok(changed && (!is_workload_change || !self.rolling_update.active_nodes().is_empty()))
     }
@@ -496,7 +496,8 @@ impl Watcher {
             }
             UpdatePace::Blind(since) => format!("status unknown for {}; ", format_duration(at.since(since))),
             UpdatePace::Quiet(message)
-                if !self.rolling_update.unwell.is_empty() || self.rolling_update.idle_for(at).is_some() =>
+                if !self.rolling_update.census.unready_critical.is_empty()
+                    || self.rolling_update.idle_for(at).is_some() =>
             {
                 format!("{message}; ")
             }
@@ -533,7 +534,7 @@ impl Watcher {
             return Ok(());
         }
         let (done, total) = self.rolling_update.progress();
-        let interval = self.rolling_update.interval(None).map(|(median, _)| median);
+        let interval = self.rolling_update.timings.interval(None).map(|(median, _)| median);
         let Some(longer) =
             interval.and_then(|interval| suggest_longer_interval(interval, total.saturating_sub(done)))
         else {

@@ -93,7 +93,7 @@ impl UpdateWatch {
             self.update.stage == UpdateStage::Idle && !self.has_pending_changes && cluster.is_live();
         let interval = if is_idle {
             IDLE_INTERVAL
-        } else if self.update.is_batched(cluster) {
+        } else if self.update.batching(cluster).is_active() {
             BATCH_INTERVAL
         } else {
             Duration::ZERO
@@ -180,7 +180,7 @@ impl UpdateWatch {
     pub fn headline(&self, now: Stamp) -> Option<String> {
         let update = &self.update;
         let mut subject = "rolling update".to_owned();
-        if let Some(driver) = &update.driver {
+        if let Some(driver) = update.driver() {
             subject.push_str(&format!(" by {driver}"));
         }
 

@@ -34,7 +34,7 @@ pub(super) fn facts(model: &Model, name: &NodeName) -> Option<Vec<Fact>> {
     facts.extend(track.took.map(|took| Fact::plain("duration", format_duration(took))));
 
     let typical = |phase: NodePhase| {
-        let typical = rolling_update.phase_duration(phase);
+        let typical = rolling_update.timings.phase_duration(phase);
         typical
             .map(|(median, slow)| {
                 format!(", typically {}, slow {}", format_duration(median), format_duration(slow))

@@ -16,7 +16,7 @@ use pitstop_domain::{
 
 /// Evaluates the deferred changes if applying the observation would erase one of them.
 pub(super) fn refresh_before(model: &mut Model, observation: &Observation) -> Vec<Effect> {
-    let is_needed = model.watch.update.would_miss_change(&model.known.cluster, observation);
+    let is_needed = model.watch.update.batching(&model.known.cluster).would_miss_change(observation);
     if is_needed { refresh(model) } else { Vec::new() }
 }
 
@@ -24,7 +24,7 @@ pub(super) fn refresh_before(model: &mut Model, observation: &Observation) -> Ve
 /// next tick, and so do pod and PDB changes unless a node is being updated.
 pub(super) fn needs_immediate_refresh(model: &Model, observation: &Observation) -> bool {
     match observation {
-        _ if model.watch.update.can_defer(&model.known.cluster, observation) => false,
+        _ if model.watch.update.batching(&model.known.cluster).can_defer(observation) => false,
         Observation::Nodes(_) | Observation::Lock(_) => !model.known.cluster.is_heartbeat(observation),
         Observation::Pods(_) | Observation::Budgets(_) => {
             let rolling_update = &model.watch.update;

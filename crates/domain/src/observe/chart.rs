@@ -179,7 +179,7 @@ impl WatchedUpdate {
                 row.push(BarKind::Other, track.entered.unwrap_or(now), track.done_at.unwrap_or(now));
             }
             if row.state == RowState::Active {
-                row.push(BarKind::Expected, now, self.expected_end(track, now).unwrap_or(now));
+                row.push(BarKind::Expected, now, self.timings.expected_end(track, now).unwrap_or(now));
             }
 
             row.note = match row.state {

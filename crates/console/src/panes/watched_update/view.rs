@@ -122,9 +122,7 @@ fn title<'a>(style: &FrameStyle, model: &Model) -> Title<'a> {
 
     if rolling_update.is_recognized() {
         after.push(style.span(Tone::Text, rolling_update.aim.describe()));
-        after.extend(
-            rolling_update.driver.iter().map(|driver| style.span(Tone::Text, format!("by {driver}"))),
-        );
+        after.extend(rolling_update.driver().map(|driver| style.span(Tone::Text, format!("by {driver}"))));
     }
 
     let mut right = Vec::new();
@@ -212,7 +210,9 @@ fn summary<'a>(
         rolling_update.describe_eta(now),
     );
 
-    if let (Some(before), Some(pods), true) = (&rolling_update.before, &rolling_update.pods, with_pods) {
+    if let (Some(before), Some(pods), true) =
+        (&rolling_update.census.before, &rolling_update.census.current, with_pods)
+    {
         let worse = pods.pending > before.pending || pods.failed > before.failed;
         let tone = if worse { Tone::Warn } else { Tone::Text };
         let example = match pods.troubled.first() {

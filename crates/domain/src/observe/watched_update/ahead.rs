@@ -1,7 +1,10 @@
 //! Predicts what will go wrong at the nodes that a rolling update has not reached yet.
 
+use super::fleet::Fleet;
 use super::node_forecasts::NodeForecasts;
-use super::timeline::{TimelineEntry, TimelineEvent};
+use super::queue::pending_nodes;
+use super::timeline::{Entries, TimelineEntry, TimelineEvent};
+use super::timings::Timings;
 use super::{ExpectedLoss, NodeTracker, WatchedUpdate};
 use crate::base::ids::{BudgetKey, NodeName};
 use crate::base::text::{abbreviate, prefixed};
@@ -10,7 +13,6 @@ use crate::cluster::apps::Application;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::observe::timing::{BLIP, QUIET};
-use crate::remedy::PendingNodes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -55,11 +57,11 @@ impl ExpectedBlock {
 /// The blocks that are expected, and those that have not lasted long enough yet.
 #[derive(Debug, Clone, Default, Eq, Serialize, Deserialize)]
 pub(super) struct Outlook {
-    blocks: Vec<ExpectedBlock>,
+    pub blocks: Vec<ExpectedBlock>,
     suspects: Vec<(BudgetKey, Stamp)>,
     computed: Option<Stamp>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    losses: Vec<ExpectedLoss>,
+    pub losses: Vec<ExpectedLoss>,
     /// The losses that the timeline has reported.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     reported_losses: Vec<ExpectedLoss>,
@@ -125,75 +127,51 @@ impl Outlook {
         }
         news
     }
-}
-
-impl WatchedUpdate {
-    /// Returns the PDBs that will block pending nodes, earliest first.
-    pub fn expected_blocks(&self) -> &[ExpectedBlock] {
-        if self.is_rolling() { &self.outlook.blocks } else { &[] }
-    }
-
-    /// Returns the applications that the remaining drains will harm, lasting losses first.
-    pub fn expected_losses(&self) -> &[ExpectedLoss] {
-        if self.is_rolling() { &self.outlook.losses } else { &[] }
-    }
-
-    /// Returns the first PDB that will block `node`.
-    pub fn expected_block_at(&self, node: &NodeName) -> Option<&ExpectedBlock> {
-        self.expected_blocks().iter().find(|block| block.nodes.contains(node))
-    }
-
-    /// Returns all nodes that the update has yet to finish if `budget` will block one of them, and none
-    /// otherwise.
-    pub fn nodes_ahead_of(&self, budget: &BudgetKey) -> PendingNodes {
-        if !self.expected_blocks().iter().any(|block| block.budget == *budget) {
-            return PendingNodes::default();
-        }
-        let is_ahead = |track: &&NodeTracker| track.is_pending() || track.may_be_draining();
-        let tracks = self.counted_nodes().filter(is_ahead);
-        PendingNodes::new(
-            tracks.map(|track| (&track.name, track.now.version.as_str(), track.now.boot_id.as_str())),
-        )
-    }
 
     /// Updates the expected blocks, and adds a timeline entry for each that appears or clears.
-    pub(super) fn update_outlook(&mut self, now: Stamp, cluster: &ClusterState) {
+    pub(super) fn refresh(
+        &mut self,
+        update: &WatchedUpdate,
+        now: Stamp,
+        cluster: &ClusterState,
+        entries: &mut Entries,
+    ) {
         // One drain by hand may be the first of many.
         let is_drained =
             |track: &NodeTracker| track.has_evidence && !track.is_single && !track.may_be_scaled_down();
-        if !self.is_rolling() || !(self.is_recognized() || self.touched_nodes().any(is_drained)) {
-            self.outlook = Outlook::default();
+        if !update.is_rolling() || !(update.is_recognized() || update.fleet.touched().any(is_drained)) {
+            *self = Self::default();
             return;
         }
 
-        let interval = self.scan_interval(cluster);
-        let is_due = self.outlook.computed.is_none_or(|at| now.since(at) >= interval);
+        let interval = update.batching(cluster).scan_interval();
+        let is_due = self.computed.is_none_or(|at| now.since(at) >= interval);
         if !is_due || !cluster.has_pods_and_budgets() {
             return;
         }
 
-        let before = std::mem::take(&mut self.outlook);
+        let before = std::mem::take(self);
         // A pod that has waited for its node is still Pending just after the uncordon.
-        let is_at_rest = self.active_nodes().is_empty() && !self.has_harmed_applications();
-        let is_settled = (before.computed.is_none() && self.is_recognized()) || is_at_rest;
+        let is_at_rest = update.fleet.active().is_empty() && !update.has_harmed_applications();
+        let is_settled = (before.computed.is_none() && update.is_recognized()) || is_at_rest;
         let was_expected = |budget: &BudgetKey| before.blocks.iter().any(|block| block.budget == *budget);
 
-        let mut outlook = Outlook {
+        let mut outlook = Self {
             computed: Some(now),
             inspected: before.inspected,
             forecasts: before.forecasts,
             losses: before.losses,
             reported_losses: before.reported_losses,
             losses_since: before.losses_since,
-            ..Outlook::default()
+            ..Self::default()
         };
 
-        let condition = if self.is_recognized() { "" } else { "if the other nodes follow: " };
-        let (blocks, losses) = self.look_ahead(now, cluster, &mut outlook.forecasts);
+        let condition = if update.is_recognized() { "" } else { "if the other nodes follow: " };
+        let (blocks, losses) = look_ahead(update, now, cluster, &mut outlook.forecasts);
         for loss in outlook.update_losses(losses, is_at_rest, now) {
             let event = if loss.is_brief { TimelineEvent::WillInterrupt } else { TimelineEvent::WillStrand };
             let entry = TimelineEntry::new(now, event, format!("{condition}{loss}"));
-            self.timeline.push(TimelineEntry { node: Some(loss.node), ..entry });
+            entries.push(TimelineEntry { node: Some(loss.node), ..entry });
         }
 
         for block in blocks {
@@ -203,7 +181,7 @@ impl WatchedUpdate {
                 outlook.blocks.push(block);
             } else if is_settled || now.since(since) >= BLIP {
                 let text = format!("{condition}{} ({})", block.describe(now), block.why);
-                self.timeline.push(TimelineEntry::new(now, TimelineEvent::WillBlock, text));
+                entries.push(TimelineEntry::new(now, TimelineEvent::WillBlock, text));
                 outlook.blocks.push(block);
             } else {
                 outlook.suspects.push((block.budget, since));
@@ -214,57 +192,63 @@ impl WatchedUpdate {
             before.blocks.iter().filter(|old| outlook.blocks.iter().all(|new| new.budget != old.budget))
         {
             // A block that the update has run into has its own entry.
-            if gone.nodes.iter().all(|node| self.track(node).is_some_and(NodeTracker::is_pending)) {
+            if gone.nodes.iter().all(|node| update.track(node).is_some_and(NodeTracker::is_pending)) {
                 let text = format!("PDB {} no longer blocks any pending node", gone.budget);
-                self.timeline.push(TimelineEntry::new(now, TimelineEvent::WillNotBlock, text));
+                entries.push(TimelineEntry::new(now, TimelineEvent::WillNotBlock, text));
             }
         }
-        self.outlook = outlook;
-    }
-
-    fn look_ahead(
-        &self,
-        now: Stamp,
-        cluster: &ClusterState,
-        forecasts: &mut NodeForecasts,
-    ) -> (Vec<ExpectedBlock>, Vec<ExpectedLoss>) {
-        let queue = self.queue(now);
-        let pending: Vec<&NodeName> = queue.iter().map(|turn| &turn.track.name).collect();
-        let mut held = forecasts.update(cluster, &pending, &self.active_nodes(), self, now);
-        let losses = pending.iter().flat_map(|node| forecasts.losses_at(node)).cloned().collect();
-
-        let mut blocks: Vec<ExpectedBlock> = Vec::new();
-        let mut positions = BTreeMap::new();
-        for turn in &queue {
-            for (budget, why) in held.remove(&turn.track.name).unwrap_or_default() {
-                let position = *positions.entry(budget.clone()).or_insert(blocks.len());
-                if position == blocks.len() {
-                    blocks.push(ExpectedBlock {
-                        budget,
-                        nodes: Vec::new(),
-                        why,
-                        at: turn.expected.map(|(start, _)| start),
-                    });
-                }
-                blocks[position].nodes.push(turn.track.name.clone());
-            }
-        }
-        (blocks, losses)
+        *self = outlook;
     }
 
     /// Returns the protected pods of the next nodes if it is time to inspect them. The result belongs in
     /// [`ClusterState::inspection`].
-    pub fn take_due_inspection(&mut self, now: Stamp, cluster: &ClusterState) -> Option<Vec<PodRow>> {
-        let is_recent = self.outlook.inspected.is_some_and(|at| now.since(at) < QUIET);
-        if self.outlook.computed.is_none() || is_recent {
+    pub(super) fn take_due_inspection(
+        &mut self,
+        fleet: &Fleet,
+        timings: &Timings,
+        now: Stamp,
+        cluster: &ClusterState,
+    ) -> Option<Vec<PodRow>> {
+        let is_recent = self.inspected.is_some_and(|at| now.since(at) < QUIET);
+        if self.computed.is_none() || is_recent {
             return None;
         }
-        self.outlook.inspected = Some(now);
-        let queue = self.queue(now);
+        self.inspected = Some(now);
+        let queue = pending_nodes(fleet, timings, now);
         let pods =
             queue.iter().take(MAX_INSPECTED_NODES).flat_map(|turn| cluster.pods().on_node(&turn.track.name));
         let protected =
             pods.filter(|pod| pod.needs_eviction() && cluster.budgets_covering(pod).next().is_some());
         Some(protected.map(|pod| PodRow::clone(pod)).collect())
     }
+}
+
+fn look_ahead(
+    update: &WatchedUpdate,
+    now: Stamp,
+    cluster: &ClusterState,
+    forecasts: &mut NodeForecasts,
+) -> (Vec<ExpectedBlock>, Vec<ExpectedLoss>) {
+    let queue = update.queue(now);
+    let pending: Vec<&NodeName> = queue.iter().map(|turn| &turn.track.name).collect();
+    let mut held = forecasts.update(cluster, &pending, &update.fleet.active(), update, now);
+    let losses = pending.iter().flat_map(|node| forecasts.losses_at(node)).cloned().collect();
+
+    let mut blocks: Vec<ExpectedBlock> = Vec::new();
+    let mut positions = BTreeMap::new();
+    for turn in &queue {
+        for (budget, why) in held.remove(&turn.track.name).unwrap_or_default() {
+            let position = *positions.entry(budget.clone()).or_insert(blocks.len());
+            if position == blocks.len() {
+                blocks.push(ExpectedBlock {
+                    budget,
+                    nodes: Vec::new(),
+                    why,
+                    at: turn.expected.map(|(start, _)| start),
+                });
+            }
+            blocks[position].nodes.push(turn.track.name.clone());
+        }
+    }
+    (blocks, losses)
 }

@@ -1,11 +1,11 @@
 //! Keeps the record of what a rolling update does to the applications, and reports it in the timeline.
 
 use super::blame::UpdateWork;
-use super::{TimelineEntry, TimelineEvent, UpdateStage, WatchedUpdate};
+use super::{TimelineEntry, TimelineEvent};
 use crate::base::ids::Text;
 use crate::base::shared::Unstored;
 use crate::base::table::Table;
-use crate::base::text::{abbreviate, prefixed};
+use crate::base::text::prefixed;
 use crate::base::time::Stamp;
 use crate::cluster::apps::{Application, unready_since};
 use crate::cluster::feed::TableKind;
@@ -58,9 +58,9 @@ struct Working {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Applications {
-    record: AppRecord,
+    pub record: AppRecord,
     /// Whether the pods could not be read at the last observation.
-    is_unobserved: bool,
+    pub is_unobserved: bool,
     announced: Vec<Announced>,
     /// The UIDs of the DaemonSets that had a failing pod before the update.
     broken_daemon_sets: BTreeSet<Text>,
@@ -79,7 +79,68 @@ impl Applications {
         *self = Self { working: Unstored(Working { recent, ..Working::default() }), ..Self::default() };
     }
 
-    fn observe(&mut self, work: &UpdateWork<'_>, now: Stamp) {
+    /// Remembers the pods for an update that is about to begin.
+    pub(super) fn remember(&mut self, now: Stamp, cluster: &ClusterState) {
+        let recent = &mut self.working.recent;
+        if recent.last().is_none_or(|(at, _)| now.since(*at) >= LOOKBACK) {
+            recent.drain(..recent.len().saturating_sub(1));
+            recent.push((now, cluster.pods().rows().clone()));
+        }
+    }
+
+    pub(super) fn take_queries(&mut self, now: Stamp) -> Vec<AppQuery> {
+        self.working.tracker.take_queries(now)
+    }
+
+    pub(super) fn apply_reading(&mut self, reading: &AppReading) {
+        self.working.tracker.apply_reading(reading);
+    }
+
+    /// Returns whether moved applications still have time to recover.
+    pub(super) fn is_settling(&self, last_completion: Option<Stamp>, now: Stamp) -> bool {
+        let working = &self.working;
+        let ended = working.last_busy.max(last_completion.unwrap_or_default());
+        working.has_starting_daemons && !self.is_unobserved || working.tracker.is_settling(ended, now)
+    }
+
+    /// Returns whether the update is why a pod of a system component is not Ready.
+    pub(super) fn is_responsible_for(&self, work: &UpdateWork<'_>, pod: &PodRow) -> bool {
+        if pod.mirror {
+            // Static pods are also upgraded without a visible change of their node.
+            let node = pod.node.as_ref().and_then(|node| work.update.track(node));
+            return node.is_some_and(|track| !track.is_skipped) && unready_since(pod) >= work.update.began();
+        }
+        self.daemon_failure(work, pod).is_some()
+            || self.working.tracker.displaced().any(|key| key == Some(&pod.key))
+    }
+
+    /// Brings the record up to date, and returns the timeline's entries for what has changed.
+    pub(super) fn observe(&mut self, work: &UpdateWork<'_>, now: Stamp) -> Vec<TimelineEntry> {
+        let is_readable = work.cluster.is_available(TableKind::Pods);
+        if work.update.is_rolling() {
+            self.is_unobserved = !is_readable;
+        }
+        if !work.update.coverage.is_live || !is_readable {
+            return Vec::new();
+        }
+
+        let known_unmanaged = self.record.unmanaged.len();
+        let known_jobs = self.record.failed_jobs.len();
+        self.follow_pods(work, now);
+
+        let mut entries = self.announce(now);
+        for pod in &self.record.unmanaged[known_unmanaged..] {
+            let text = format!("{pod} was removed, and has no controller to recreate it");
+            entries.push(TimelineEntry::new(now, TimelineEvent::PodLost, text));
+        }
+        for job in &self.record.failed_jobs[known_jobs..] {
+            let entry = TimelineEntry::new(now, TimelineEvent::JobFailed, job.to_string());
+            entries.push(TimelineEntry { node: Some(job.node.clone()), ..entry });
+        }
+        entries
+    }
+
+    fn follow_pods(&mut self, work: &UpdateWork<'_>, now: Stamp) {
         let is_rolling = work.update.is_rolling();
         self.working.tracker.set_closed(!is_rolling);
         if !self.working.tracker.has_started() {
@@ -95,7 +156,7 @@ impl Applications {
 
         self.working.tracker.observe(work.cluster.pods().rows(), now, work, &mut self.record);
         self.record.surplus.clear();
-        if !work.update.active_nodes().is_empty() {
+        if !work.update.fleet.active().is_empty() {
             self.working.last_busy = now;
         }
     }
@@ -238,105 +299,4 @@ fn describe_state(outage: &AppOutage) -> String {
 
 fn entry_about(outage: &AppOutage, at: Stamp, event: TimelineEvent, text: String) -> TimelineEntry {
     TimelineEntry { at, event, node: outage.node.clone(), text, application: Some(Box::new(outage.clone())) }
-}
-
-impl WatchedUpdate {
-    /// Returns what the update has done to the applications.
-    pub fn applications(&self) -> &AppRecord {
-        &self.apps.record
-    }
-
-    /// Returns whether the pods cannot be read, so that [`Self::applications`] proves nothing.
-    pub fn are_applications_unknown(&self) -> bool {
-        self.apps.is_unobserved
-    }
-
-    /// Remembers the pods for an update that is about to begin. A caller that observes an idle cluster only
-    /// rarely calls this every second.
-    pub fn remember_pods(&mut self, now: Stamp, cluster: &ClusterState) {
-        if self.is_rolling() || !cluster.is_available(TableKind::Pods) {
-            return;
-        }
-        let recent = &mut self.apps.working.recent;
-        if recent.last().is_none_or(|(at, _)| now.since(*at) >= LOOKBACK) {
-            recent.drain(..recent.len().saturating_sub(1));
-            recent.push((now, cluster.pods().rows().clone()));
-        }
-    }
-
-    pub(super) fn observe_applications(&mut self, now: Stamp, cluster: &ClusterState) {
-        if self.is_rolling() {
-            self.apps.is_unobserved = !cluster.is_available(TableKind::Pods);
-        }
-        if !self.is_live || !cluster.is_available(TableKind::Pods) {
-            return;
-        }
-
-        let mut apps = std::mem::take(&mut self.apps);
-        let known_unmanaged = apps.record.unmanaged.len();
-        let known_jobs = apps.record.failed_jobs.len();
-        apps.observe(&UpdateWork { update: self, cluster }, now);
-
-        for entry in apps.announce(now) {
-            self.timeline.push(entry);
-        }
-        for pod in &apps.record.unmanaged[known_unmanaged..] {
-            let text = format!("{pod} was removed, and has no controller to recreate it");
-            self.timeline.push(TimelineEntry::new(now, TimelineEvent::PodLost, text));
-        }
-        for job in &apps.record.failed_jobs[known_jobs..] {
-            let entry = TimelineEntry::new(now, TimelineEvent::JobFailed, job.to_string());
-            self.timeline.push(TimelineEntry { node: Some(job.node.clone()), ..entry });
-        }
-        self.apps = apps;
-    }
-
-    /// Returns the applications that should be read now. Pass each answer to [`Self::apply_reading`].
-    pub fn take_queries(&mut self, now: Stamp) -> Vec<AppQuery> {
-        self.apps.working.tracker.take_queries(now)
-    }
-
-    pub fn apply_reading(&mut self, reading: &AppReading) {
-        self.apps.working.tracker.apply_reading(reading);
-    }
-
-    /// Returns whether moved applications still have time to recover.
-    pub(super) fn awaits_applications(&self, now: Stamp) -> bool {
-        let working = &self.apps.working;
-        let ended = working.last_busy.max(self.totals().last_completion.unwrap_or_default());
-        working.has_starting_daemons && !self.apps.is_unobserved || working.tracker.is_settling(ended, now)
-    }
-
-    /// Returns whether an application is down or degraded because of the update.
-    pub fn has_harmed_applications(&self) -> bool {
-        self.apps.record.caused().any(|outage| !outage.is_over)
-    }
-
-    /// Returns the worst current outage that is more than the ordinary effect of a drain.
-    pub fn worst_outage(&self) -> Option<&AppOutage> {
-        let has_ended = matches!(self.stage, UpdateStage::Ended { .. });
-        self.apps.record.current().into_iter().find(|outage| outage.is_notable() || has_ended)
-    }
-
-    /// Lists the applications that have not recovered, such as `data/ledger down, shop/web degraded`.
-    pub fn describe_harm(&self) -> Option<String> {
-        let record = &self.apps.record;
-        let current = if self.worst_outage().is_some() { record.current() } else { Vec::new() };
-        let mut harms: Vec<String> =
-            current.iter().map(|it| format!("{} {}", it.app.path(), it.state())).collect();
-        harms.extend(record.failed_jobs.iter().map(|job| format!("{} failed", job.app)));
-        (!harms.is_empty()).then(|| abbreviate(harms, 3))
-    }
-
-    /// Returns whether the update is why a pod of a system component is not Ready.
-    pub fn is_responsible_for(&self, pod: &PodRow, cluster: &ClusterState) -> bool {
-        let work = UpdateWork { update: self, cluster };
-        if pod.mirror {
-            // Static pods are also upgraded without a visible change of their node.
-            let node = pod.node.as_ref().and_then(|node| self.tracks.get(node));
-            return node.is_some_and(|track| !track.is_skipped) && unready_since(pod) >= self.began();
-        }
-        self.apps.daemon_failure(&work, pod).is_some()
-            || self.apps.working.tracker.displaced().any(|key| key == Some(&pod.key))
-    }
 }

@@ -19,7 +19,7 @@ pub(super) struct UpdateWork<'a> {
 
 impl UpdateWork<'_> {
     fn track(&self, node: &NodeName) -> Option<&NodeTracker> {
-        let tracks = &self.update.tracks;
+        let tracks = &self.update.fleet.tracks;
         tracks.get(node).or_else(|| tracks.values().find(|track| track.replaces.as_ref() == Some(node)))
     }
 
@@ -33,12 +33,12 @@ impl UpdateWork<'_> {
         if !is_removed && !track.start.has_same_software(&track.now) {
             return true;
         }
-        (is_removed || track.start.differs_from(&track.now)) && !self.update.totals().has_cordon
+        (is_removed || track.start.differs_from(&track.now)) && !self.update.fleet.totals().has_cordon
     }
 
     /// Returns since when the node has been Ready, if the update has serviced or added it.
     pub fn returned_at(&self, node: &NodeName) -> Option<Stamp> {
-        let track = self.update.tracks.get(node).filter(|track| track.readiness == Readiness::Ready)?;
+        let track = self.update.fleet.tracks.get(node).filter(|track| track.readiness == Readiness::Ready)?;
         match track.phase {
             NodePhase::Ready if self.is_serviced(track) => Some(track.since),
             NodePhase::Done | NodePhase::Waiting if track.updates > 0 && self.is_serviced(track) => {
@@ -92,7 +92,7 @@ impl Maintenance for UpdateWork<'_> {
         if !pod.ready
             && pod.container_error().is_none()
             && let Some(track) =
-                self.update.tracks.unfinished().filter(was_draining).max_by_key(|track| track.entered)
+                self.update.fleet.tracks.unfinished().filter(was_draining).max_by_key(|track| track.entered)
         {
             return Some(track.name.clone());
         }
@@ -109,7 +109,7 @@ impl Maintenance for UpdateWork<'_> {
     }
 
     fn may_have_moved(&self, pod: &PodRow) -> bool {
-        self.update.missed.is_some_and(|missed| missed.may_have_moved(pod, self.cluster))
+        self.update.coverage.missed.is_some_and(|missed| missed.may_have_moved(pod, self.cluster))
     }
 
     fn cluster(&self) -> Option<&ClusterState> {

@@ -44,7 +44,7 @@ impl WatchedUpdate {
 
     /// Describes the recent updates, such as `2 nodes were recently rebooted`.
     pub fn describe_recent_activity(&self) -> String {
-        let number = self.totals().touched;
+        let number = self.fleet.totals().touched;
         let were = if number == 1 { "was" } else { "were" };
         let verb = match self.aim {
             UpdateTarget::Rebooted => "rebooted",
@@ -53,6 +53,21 @@ impl WatchedUpdate {
             _ => "updated",
         };
         format!("{} {were} recently {verb}", pluralize(number, "node"))
+    }
+
+    /// Lists the applications that have not recovered, such as `data/ledger down, shop/web degraded`.
+    pub fn describe_harm(&self) -> Option<String> {
+        let record = &self.apps.record;
+        let current = if self.worst_outage().is_some() { record.current() } else { Vec::new() };
+        let mut harms: Vec<String> =
+            current.iter().map(|it| format!("{} {}", it.app.path(), it.state())).collect();
+        harms.extend(record.failed_jobs.iter().map(|job| format!("{} failed", job.app)));
+        (!harms.is_empty()).then(|| abbreviate(harms, 3))
+    }
+
+    /// Describes how the update ended, such as `complete: 12 of 12 nodes in 42m (12 rebooted)`.
+    pub fn describe_outcome(&self) -> String {
+        super::outcome::describe(self)
     }
 
     /// Formats the progress by role, such as `control plane 3/3, workers 1/9`.
@@ -91,7 +106,8 @@ impl WatchedUpdate {
     /// Describes the node versions, cordons and drains while no update is running.
     pub fn describe_idle(&self) -> String {
         // Without an update, every node counts, whichever role rebooted first.
-        let mut members: Vec<&NodeTracker> = self.tracks.values().filter(|track| !track.is_gone).collect();
+        let mut members: Vec<&NodeTracker> =
+            self.fleet.tracks.values().filter(|track| !track.is_gone).collect();
         members.sort_by_key(|track| track.role);
 
         let nodes = pluralize(members.len(), "node");
@@ -119,7 +135,7 @@ impl WatchedUpdate {
     /// Formats a suffix that lists the nodes in progress, such as `; cp-1, cp-2 cordoned`.
     fn describe_individual_nodes(&self) -> String {
         let mut by_state: BTreeMap<String, Vec<&NodeName>> = BTreeMap::new();
-        for track in self.counted_nodes().filter(|track| track.phase.is_unfinished()) {
+        for track in self.fleet.counted().filter(|track| track.phase.is_unfinished()) {
             let state = match track.phase {
                 _ if track.is_gone => "removed".to_owned(),
                 _ if track.is_only_cordoned() => "cordoned".to_owned(),
@@ -207,7 +223,7 @@ impl WatchedUpdate {
             _ => String::new(),
         };
 
-        let suffix = match self.phase_duration(NodePhase::Down) {
+        let suffix = match self.timings.phase_duration(NodePhase::Down) {
             Some((median, _)) if track.is_gone => {
                 format!("; replacement typically takes {}", format_duration(median))
             }
@@ -220,7 +236,10 @@ impl WatchedUpdate {
     /// Formats a suffix such as `, typically 45s`.
     fn typical_duration_suffix(&self, track: &NodeTracker) -> String {
         let phase = if track.phase == NodePhase::Failed { NodePhase::Down } else { track.phase };
-        prefixed(", typically ", self.phase_duration(phase).map(|(median, _)| format_duration(median)))
+        prefixed(
+            ", typically ",
+            self.timings.phase_duration(phase).map(|(median, _)| format_duration(median)),
+        )
     }
 }
 

@@ -54,7 +54,8 @@ pub(super) struct Difference {
     pub text: String,
 }
 
-pub(super) struct Comparison<'a> {
+/// The nodes with which one is compared.
+pub(super) struct Peers<'a> {
     pub references: Vec<ReadNode<'a>>,
     /// What the references are, such as `finished nodes`.
     pub label: &'static str,
@@ -62,9 +63,9 @@ pub(super) struct Comparison<'a> {
     pub since: Stamp,
 }
 
-impl Comparison<'_> {
+impl Peers<'_> {
     /// Returns the node's taints, conditions, recent Events and annotations, as far as they set it apart.
-    pub fn of(&self, node: ReadNode<'_>) -> Vec<Difference> {
+    pub fn differences_of(&self, node: ReadNode<'_>) -> Vec<Difference> {
         let label = self.label;
         let mut found = Vec::new();
         let mut add = |topic: &str, text: String| {

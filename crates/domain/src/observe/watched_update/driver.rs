@@ -1,11 +1,12 @@
 //! Identifies the tool or user that drives a rolling update from the markers and objects that it creates.
 
-use super::WatchedUpdate;
+use super::ObserveContext;
 use super::timeline::{Entries, TimelineEntry, TimelineEvent};
+use super::trackers::Trackers;
 use crate::base::ids::NodeName;
-use crate::base::time::Stamp;
+use crate::base::shared::Unstored;
 use crate::cluster::actor::Actor;
-use crate::cluster::state::ClusterState;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// Returns whether the tool goes through the nodes, as opposed to servicing one on request.
@@ -13,24 +14,55 @@ pub(super) fn is_rolling_tool(actor: &Actor) -> bool {
     matches!(actor.tool.as_str(), "kured" | "system-upgrade-controller" | "Cluster API")
 }
 
-impl WatchedUpdate {
+/// Who drives the update.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Driver {
+    /// The tools or users, if known.
+    #[serde(rename = "driver")]
+    pub name: Option<String>,
+    /// Whether a pitstop roll holds the maintenance lock.
+    #[serde(rename = "is_led")]
+    pub is_own_roll: bool,
+    /// Whether pitstop or another update tool is known to be active.
+    pub has_actor: bool,
+    /// Whether `name` is that of a tool, rather than of whoever cordoned a node.
+    #[serde(default, rename = "is_driver_a_tool", skip_serializing_if = "std::ops::Not::not")]
+    is_tool: bool,
+    /// A tool's claim on a node that no longer exists.
+    #[serde(skip)]
+    pub orphaned_claim: Unstored<Option<Box<Actor>>>,
+}
+
+impl Driver {
+    pub fn includes(&self, tool: &str) -> bool {
+        self.name.as_deref().is_some_and(|name| name.contains(tool))
+    }
+
     /// Updates the driver from the holder of pitstop's lock and from the markers and objects of other tools.
     /// Falls back to whoever cordoned the nodes.
-    pub(super) fn update_driver(&mut self, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
+    pub fn observe(
+        &mut self,
+        ctx: &ObserveContext<'_>,
+        tracks: &Trackers,
+        has_selector: bool,
+        entries: &mut Entries,
+    ) {
+        let ObserveContext { cluster, now, .. } = *ctx;
         let lease =
             cluster.lock.as_ref().filter(|lease| !lease.is_stale(now) && lease.failure_note.is_none());
         let is_roll_id = |run: &str| run.starts_with("roll-");
         let run = lease.and_then(|lease| lease.run.as_ref()).filter(|run| is_roll_id(run.as_str()));
 
         // With a selector, ignore the work on other nodes.
-        let is_watched = |node: &NodeName| self.selector.is_none() || self.tracks.contains_key(node);
+        let is_watched = |node: &NodeName| !has_selector || tracks.contains_key(node);
         let actors: Vec<&Actor> =
             cluster.actors.iter().filter(|actor| actor.node.as_ref().is_none_or(is_watched)).collect();
-        let run = run
-            .filter(|_| self.selector.is_none() || self.tracks.values().any(|track| track.marks.is_listed));
+        let is_roll_watched = !has_selector || tracks.values().any(|track| track.marks.is_listed);
+        let run = if is_roll_watched { run } else { None };
+
         // A lease that cannot be read may still be held.
-        self.is_led = run.is_some() || (self.is_led && !self.is_live);
-        self.has_actor = self.is_led || actors.iter().any(|actor| is_rolling_tool(actor));
+        self.is_own_roll = run.is_some() || (self.is_own_roll && !ctx.is_live);
+        self.has_actor = self.is_own_roll || actors.iter().any(|actor| is_rolling_tool(actor));
         let is_orphaned = |actor: &&&Actor| {
             is_rolling_tool(actor)
                 && actor.node.as_ref().is_some_and(|node| !cluster.nodes.contains_key(node))
@@ -43,14 +75,13 @@ impl WatchedUpdate {
         }
         names.extend(actors.iter().map(|actor| actor.tool.clone()));
 
-        let tracks = || self.tracks.values();
-        let tools = tracks().filter_map(|track| track.marks.tool());
+        let tools = tracks.values().filter_map(|track| track.marks.tool());
         names.extend(tools.filter(|tool| *tool != "pitstop" || run.is_none()).map(str::to_owned));
 
         // A tool's lock or mark can appear later than its cordon, which names only a client library.
-        self.is_driver_a_tool = !names.is_empty() || (self.is_driver_a_tool && self.is_rolling());
-        if !self.is_driver_a_tool {
-            let updating = tracks().filter(|track| track.phase.is_unfinished());
+        self.is_tool = !names.is_empty() || (self.is_tool && ctx.is_rolling);
+        if !self.is_tool {
+            let updating = tracks.values().filter(|track| track.phase.is_unfinished());
             names.extend(updating.filter_map(|track| track.holder.clone()));
         }
         if names.is_empty() {
@@ -59,17 +90,17 @@ impl WatchedUpdate {
 
         let name = names.into_iter().collect::<Vec<_>>().join(", ");
         let should_replace =
-            self.driver.as_ref().is_none_or(|current| *current != name) && !self.has_driver(&name);
+            self.name.as_ref().is_none_or(|current| *current != name) && !self.has_part(&name);
         if should_replace {
             // The user behind a tool may become known slightly later.
-            let is_reported = self.driver.as_ref().is_some_and(|current| name.starts_with(current.as_str()));
+            let is_reported = self.name.as_ref().is_some_and(|current| name.starts_with(current.as_str()));
             let entry = TimelineEntry::new(now, TimelineEvent::Driver, format!("run by {name}"));
             entries.extend((!is_reported).then_some(entry));
-            self.driver = Some(name);
+            self.name = Some(name);
         }
     }
 
-    fn has_driver(&self, name: &str) -> bool {
-        self.driver.as_ref().is_some_and(|current| current.split(", ").any(|part| part == name))
+    fn has_part(&self, name: &str) -> bool {
+        self.name.as_ref().is_some_and(|current| current.split(", ").any(|part| part == name))
     }
 }

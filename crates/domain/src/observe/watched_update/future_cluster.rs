@@ -16,7 +16,8 @@ pub(super) struct FutureCluster<'a> {
 
 impl<'a> FutureCluster<'a> {
     pub fn new(update: &'a WatchedUpdate, now: &'a ClusterState, active: &[&NodeTracker]) -> Self {
-        let mut future = Self { update, now, fate: update.node_fate(), later: now.clone() };
+        let mut future =
+            Self { update, now, fate: NodeFate::of(&update.fleet, &update.driver), later: now.clone() };
         for track in active {
             if track.is_gone {
                 if let Some(row) = future.successor_of(track) {
@@ -52,7 +53,8 @@ impl<'a> FutureCluster<'a> {
 
     /// Returns an empty node like those that the update has added to the pool, or else like the old one.
     fn successor_of(&self, old: &NodeTracker) -> Option<NodeRow> {
-        let pool = || self.update.tracks.values().filter(|it| (it.role, &it.pool) == (old.role, &old.pool));
+        let pool =
+            || self.update.fleet.tracks.values().filter(|it| (it.role, &it.pool) == (old.role, &old.pool));
         let row_of = |track: &NodeTracker| self.now.nodes.get(&track.name);
         // Karpenter chooses each machine for its pods.
         let is_typical = |row: &&NodeRow| !row.labels.contains_key("karpenter.sh/nodepool");

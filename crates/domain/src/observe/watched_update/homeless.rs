@@ -1,6 +1,8 @@
 //! Turns the findings of a pending node's drain forecast into warnings about applications.
 
-use super::{NodeTracker, WatchedUpdate};
+use super::NodeTracker;
+use super::driver::Driver;
+use super::fleet::Fleet;
 use crate::base::ids::NodeName;
 use crate::cluster::apps::Application;
 use crate::cluster::pod::PodRow;
@@ -40,23 +42,23 @@ pub(super) enum NodeFate {
     Surged,
 }
 
-impl WatchedUpdate {
-    pub(super) fn node_fate(&self) -> NodeFate {
-        let any = |test: fn(&NodeTracker) -> bool| self.tracks.values().any(test);
+impl NodeFate {
+    pub(super) fn of(fleet: &Fleet, driver: &Driver) -> Self {
+        let any = |test: fn(&NodeTracker) -> bool| fleet.tracks.values().any(test);
         if any(|track| track.replaces.is_some() && track.arrival.is_some() || track.is_disrupted) {
-            NodeFate::Surged
+            Self::Surged
         } else if any(|track| {
             track.updates > 0 && track.replaces.is_none() && !track.is_retired && track.had_cordon
         }) {
-            NodeFate::Returns
-        } else if self.has_surge_evidence {
-            NodeFate::Surged
+            Self::Returns
+        } else if fleet.has_surge_evidence {
+            Self::Surged
         } else if any(|track| track.is_gone || track.replaces.is_some())
-            || REPLACING_TOOLS.iter().any(|tool| self.is_driven_by(tool))
+            || REPLACING_TOOLS.iter().any(|tool| driver.includes(tool))
         {
-            NodeFate::Replaced
+            Self::Replaced
         } else {
-            NodeFate::Unknown
+            Self::Unknown
         }
     }
 }

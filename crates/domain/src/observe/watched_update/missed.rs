@@ -1,6 +1,7 @@
 //! The part of an update that preceded the watch, as far as the nodes' timestamps show it.
 
-use super::{NodeTracker, WatchedUpdate};
+use super::trackers::Trackers;
+use super::{NodeTracker, WatchArgs};
 use crate::base::text::natural_cmp;
 use crate::base::time::Stamp;
 use crate::cluster::apps::unready_since;
@@ -20,25 +21,14 @@ pub(super) struct MissedPeriod {
 }
 
 impl MissedPeriod {
-    fn contains(self, at: Option<Stamp>) -> bool {
-        at.is_some_and(|at| self.from <= at && at <= self.until)
-    }
-
-    /// Returns whether the pod may be a replacement from that time, or may have gone down with its node.
-    pub(super) fn may_have_moved(self, pod: &PodRow, cluster: &ClusterState) -> bool {
-        let node = pod.node.as_ref().and_then(|node| cluster.nodes.get(node));
-        let has_returned = node.is_some_and(|row| row.is_ready() && self.contains(row.ready_since));
-        if pod.is_daemon() && !has_returned {
-            return false;
-        }
-        self.contains(pod.created) || (has_returned && !pod.ready && self.contains(unready_since(pod)))
-    }
-}
-
-impl WatchedUpdate {
     /// Returns what was missed if, at the first observation, the nodes show that an update has begun.
-    pub(super) fn find_missed_start(&self, now: Stamp, cluster: &ClusterState) -> Option<MissedPeriod> {
-        let nodes = || cluster.nodes.values().filter_map(|row| Some((row, self.tracks.get(&row.name)?)));
+    pub(super) fn find(
+        tracks: &Trackers,
+        args: &WatchArgs,
+        now: Stamp,
+        cluster: &ClusterState,
+    ) -> Option<Self> {
+        let nodes = || cluster.nodes.values().filter_map(|row| Some((row, tracks.get(&row.name)?)));
         let returned = |row: &NodeRow| row.created.max(row.ready_since);
         let is_in_progress = |(row, track): (&NodeRow, &NodeTracker)| {
             let is_active = |meaning| matches!(meaning, Meaning::AtWork | Meaning::ToCome | Meaning::Failed);
@@ -59,7 +49,7 @@ impl WatchedUpdate {
 
         // The nodes that the cluster began with are no trace. Without other evidence, neither is a scale-up.
         let founded = nodes().filter_map(|(row, _)| returned(row)).min().map(|at| at.plus(QUIET));
-        let mut traces = Vec::from_iter(self.args.since.filter(|_| is_under_way));
+        let mut traces = Vec::from_iter(args.since.filter(|_| is_under_way));
         for (row, track) in nodes() {
             let is_upgraded = oldest_versions.get(&(track.role, &track.pool)) != Some(&&row.version);
             let is_rebooted = row.is_ready() && row.ready_since > row.created.map(|at| at.plus(NODE_PHASE));
@@ -86,6 +76,20 @@ impl WatchedUpdate {
 
         // A node is drained before it leaves a trace.
         let lead = i64::try_from(NODE_UPDATE.as_millis()).unwrap_or(0);
-        Some(MissedPeriod { from: Stamp(earliest?.0.saturating_sub(lead)), until: now })
+        Some(Self { from: Stamp(earliest?.0.saturating_sub(lead)), until: now })
+    }
+
+    fn contains(self, at: Option<Stamp>) -> bool {
+        at.is_some_and(|at| self.from <= at && at <= self.until)
+    }
+
+    /// Returns whether the pod may be a replacement from that time, or may have gone down with its node.
+    pub(super) fn may_have_moved(self, pod: &PodRow, cluster: &ClusterState) -> bool {
+        let node = pod.node.as_ref().and_then(|node| cluster.nodes.get(node));
+        let has_returned = node.is_some_and(|row| row.is_ready() && self.contains(row.ready_since));
+        if pod.is_daemon() && !has_returned {
+            return false;
+        }
+        self.contains(pod.created) || (has_returned && !pod.ready && self.contains(unready_since(pod)))
     }
 }

@@ -13,12 +13,26 @@
 //!
 //! The update ends when no node is in progress or pending. If the pending nodes are unknown, as when only
 //! some nodes are rebooted, it ends after a period of inactivity.
+//!
+//! | Part | Job |
+//! | --- | --- |
+//! | `Fleet` | The nodes, and which of them the update includes |
+//! | `Driver` | Who drives it |
+//! | `Coverage` | When it was observed |
+//! | `Timings` | How long its nodes took |
+//! | `Applications`, `PodCensus` | What it did to the pods |
+//! | `Outlook` | What will go wrong at the pending nodes |
+//! | `Quotes` | What the nodes report while it stands still |
+//!
+//! `observe` advances the parts. `StallFinder`, `Estimator` and `Ending` judge them without changing them.
 
 mod ahead;
 mod applications;
 mod batching;
 mod blame;
+mod change;
 mod configs;
+mod coverage;
 mod describe;
 mod differences;
 mod drain;
@@ -26,6 +40,8 @@ mod driver;
 mod ending;
 mod estimate;
 mod evidence;
+mod facts;
+mod fleet;
 mod future_cluster;
 mod gaps;
 mod homeless;
@@ -34,6 +50,7 @@ mod markers;
 mod missed;
 mod node_forecasts;
 mod observe;
+mod outcome;
 mod pace;
 mod phase;
 mod pod_counts;
@@ -41,43 +58,62 @@ mod queue;
 mod quotes;
 mod replacement;
 mod report;
+mod requests;
 mod scope;
+mod stall;
 mod surge;
 mod target;
 mod timeline;
+mod timings;
 mod tool_pod;
 mod totals;
 mod tracker;
 mod trackers;
 
 pub use ahead::ExpectedBlock;
+pub use batching::Batching;
+pub use change::NodeChange;
 pub use describe::format_hour_minute;
 pub use drain::{BlockingBudget, DrainProgress};
-pub use ending::NodeChange;
-pub use estimate::{Estimate, UpdateSample};
+pub use estimate::Estimate;
 pub use homeless::ExpectedLoss;
 pub use identity::{IdentityChange, NodeIdentity};
 pub use markers::UpdateMarkers;
-pub use pace::{Stall, UpdatePace};
+pub use pace::UpdatePace;
 pub use phase::{NodePhase, Role};
-pub use pod_counts::PodCounts;
+pub use pod_counts::{PodCensus, PodCounts};
 pub use queue::Turn;
 pub use quotes::Quote;
 pub use report::{NodeReport, RoleCount, WatchReport, WatchStatus};
+pub use stall::Stall;
 pub use target::{UpdateTarget, WatchArgs};
 pub use timeline::{Timeline, TimelineEntry, TimelineEvent};
+pub use timings::{Timings, UpdateSample};
 pub use tool_pod::FailingToolPod;
 pub use tracker::NodeTracker;
 
 use super::block_log::BlockLog;
-use crate::base::ids::{NodeName, RunId, Text};
+use crate::base::ids::{BudgetKey, NodeName, RunId};
 use crate::base::selector::Selector;
+use crate::base::shared::Unstored;
 use crate::base::table::Table;
 use crate::base::time::Stamp;
 use crate::cluster::node::NodeRow;
+use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::observe::impact::{AppOutage, AppRecord};
+use crate::remedy::PendingNodes;
+use ahead::Outlook;
+use applications::Applications;
+use coverage::Coverage;
+use driver::Driver;
+use estimate::Estimator;
+use facts::Facts;
+use fleet::Fleet;
+use quotes::Quotes;
+use scope::Scope;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use stall::{ReportedStall, StallFinder};
 use std::time::Duration;
 
 /// The start of the ID of every watched update. No kind of run has this name.
@@ -113,6 +149,19 @@ pub enum UpdateStage {
     },
 }
 
+impl UpdateStage {
+    fn is_rolling(self) -> bool {
+        matches!(self, Self::Rolling { .. })
+    }
+
+    fn began(self) -> Option<Stamp> {
+        match self {
+            Self::Idle => None,
+            Self::Rolling { began } | Self::Ended { began, .. } => Some(began),
+        }
+    }
+}
+
 /// The update-wide state that decides a node's next phase.
 pub(crate) struct ObserveContext<'a> {
     cluster: &'a ClusterState,
@@ -126,7 +175,7 @@ pub(crate) struct ObserveContext<'a> {
     gaps: &'a gaps::ObservationGaps,
 }
 
-/// The observed state of a rolling update and of each node in it.
+/// The observed state of a rolling update and of each node in it. Its parts are stored side by side.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct WatchedUpdate {
     #[serde(rename = "wish")]
@@ -136,67 +185,27 @@ pub struct WatchedUpdate {
     pub selector: Option<Selector>,
     pub stage: UpdateStage,
     pub aim: UpdateTarget,
-    /// The tool or user that drives the update, if known.
-    pub driver: Option<String>,
-    /// The pod counts at the start of the update.
-    pub before: Option<PodCounts>,
-    /// The current pod counts.
-    pub pods: Option<PodCounts>,
-    /// Unready system-critical pods on nodes that are not being updated.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub unwell: Vec<String>,
     pub timeline: Timeline,
     #[serde(default, skip_serializing_if = "BlockLog::is_empty")]
     pub blocks: BlockLog,
-    tracks: trackers::Trackers,
-    samples: Vec<UpdateSample>,
-    /// The idle times between node updates, each with the role of the preceding node.
-    intervals: Vec<(Role, Duration)>,
-    /// The role of each started node and the number of nodes in progress at that time.
-    together: Vec<(Role, usize)>,
-    /// The time of the last observation.
-    seen: Option<Stamp>,
-    /// The time of the last observation with current data from the API server.
-    live: Option<Stamp>,
-    is_live: bool,
-    #[serde(default)]
-    sight: gaps::ObservationGaps,
-    /// When the pods were last counted.
-    tallied: Option<Stamp>,
-    /// Whether a pitstop roll holds the maintenance lock.
-    is_led: bool,
-    /// Whether pitstop or another update tool is known to be active.
-    has_actor: bool,
-    /// A tool's claim on a node that no longer exists.
+    #[serde(flatten)]
+    pub census: PodCensus,
+    #[serde(flatten)]
+    pub timings: Timings,
+    #[serde(flatten)]
+    driver: Driver,
+    #[serde(flatten)]
+    fleet: Fleet,
+    #[serde(flatten)]
+    coverage: Coverage,
+    #[serde(default, rename = "told")]
+    reported_stall: ReportedStall,
     #[serde(skip)]
-    orphaned_claim: crate::base::shared::Unstored<Option<Box<crate::cluster::actor::Actor>>>,
-    /// Whether the driver marked its nodes, in which case other nodes do not count.
-    is_listed: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    is_driver_a_tool: bool,
-    was_mixed: bool,
-    #[serde(skip)]
-    quotes: crate::base::shared::Unstored<quotes::Quotes>,
-    /// The stated configurations that a node was seen to leave.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    outdated_configs: BTreeSet<Text>,
-    /// Whether the next observation is the first after that of an earlier process.
-    #[serde(skip)]
-    is_restored: crate::base::shared::Unstored<bool>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    missed: Option<missed::MissedPeriod>,
-    /// Whether a node was cordoned while its pool had a surge node with another version.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    has_surge_evidence: bool,
-    /// The stall that was last reported in the timeline.
-    #[serde(rename = "told")]
-    reported_stall: Option<pace::StallKey>,
-    /// When the first observation started to wait for the pod list.
-    awaits_pods: Option<Stamp>,
-    #[serde(default, skip_serializing_if = "ahead::Outlook::is_empty")]
-    outlook: ahead::Outlook,
-    #[serde(default, skip_serializing_if = "applications::Applications::is_empty")]
-    apps: applications::Applications,
+    quotes: Unstored<Quotes>,
+    #[serde(default, skip_serializing_if = "Outlook::is_empty")]
+    outlook: Outlook,
+    #[serde(default, skip_serializing_if = "Applications::is_empty")]
+    apps: Applications,
 }
 
 impl WatchedUpdate {
@@ -207,72 +216,107 @@ impl WatchedUpdate {
     /// Returns the nodes that are part of the update, sorted by role and name. Excludes surge nodes, skipped
     /// roles and pools and, if the driver marked its nodes, all others.
     pub fn members(&self) -> Vec<&NodeTracker> {
-        self.sorted_nodes().collect()
-    }
-
-    /// Returns the nodes that are part of the update, in no particular order.
-    pub fn counted_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
-        self.tracks.values().filter(|track| self.counts_node(track))
-    }
-
-    fn counts_node(&self, track: &NodeTracker) -> bool {
-        !track.is_extra && !track.is_skipped && (!self.is_listed || track.was_listed || track.is_touched())
-    }
-
-    /// Returns the counted nodes, sorted by role and name.
-    pub fn sorted_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
-        self.tracks.sorted().filter(|track| self.counts_node(track))
-    }
-
-    /// Returns the counted nodes that are being updated or have failed.
-    fn unfinished_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
-        self.tracks.unfinished().filter(|track| self.counts_node(track))
-    }
-
-    fn is_driven_by(&self, tool: &str) -> bool {
-        self.driver.as_deref().is_some_and(|driver| driver.contains(tool))
-    }
-
-    /// Returns the added nodes that have not replaced a node yet.
-    pub fn surge_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
-        self.tracks.values().filter(|track| track.is_extra)
-    }
-
-    /// Returns the surge nodes that are being drained for their removal.
-    fn leaving_surge_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
-        let is_leaving =
-            |track: &&NodeTracker| track.phase.is_active() && track.had_cordon && !track.is_disrupted;
-        self.tracks.unfinished().filter(|track| track.is_extra).filter(is_leaving)
+        self.fleet.sorted().collect()
     }
 
     /// Returns the tracked state of `node`.
     pub fn track(&self, node: &NodeName) -> Option<&NodeTracker> {
-        self.tracks.get(node)
+        self.fleet.tracks.get(node)
+    }
+
+    /// Returns the nodes that are part of the update, in no particular order.
+    pub fn counted_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
+        self.fleet.counted()
+    }
+
+    /// Returns the counted nodes, sorted by role and name.
+    pub fn sorted_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
+        self.fleet.sorted()
+    }
+
+    /// Returns the added nodes that have not replaced a node yet.
+    pub fn surge_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
+        self.fleet.surge_nodes()
     }
 
     /// Returns the nodes that have been updated or are being updated.
     pub fn touched_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
-        self.counted_nodes().filter(|track| track.is_touched())
+        self.fleet.touched()
+    }
+
+    /// Returns the nodes that the update has passed by and that do not match its target.
+    pub fn skipped_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
+        self.scope().skipped_nodes()
+    }
+
+    /// Returns the nodes in `phase`, sorted by role and name.
+    pub fn in_phase(&self, phase: NodePhase) -> Vec<&NodeTracker> {
+        self.fleet.in_phase(phase)
+    }
+
+    /// Returns the nodes being updated and the surge nodes being drained, longest-running first.
+    pub fn active_nodes(&self) -> Vec<&NodeTracker> {
+        self.fleet.active()
+    }
+
+    /// Returns the pending nodes, next first.
+    pub fn queue(&self, now: Stamp) -> Vec<Turn<'_>> {
+        queue::pending_nodes(&self.fleet, &self.timings, now)
+    }
+
+    /// Returns the completed and total node counts for each role that has nodes.
+    pub fn counts(&self) -> Vec<RoleCount> {
+        self.fleet.totals().by_role()
+    }
+
+    /// Returns the numbers of completed and total nodes.
+    pub fn progress(&self) -> (usize, usize) {
+        let totals = self.fleet.totals();
+        (totals.done(), totals.nodes())
+    }
+
+    /// Returns whether the user's selector, if any, matches the node.
+    pub fn selects(&self, row: &NodeRow) -> bool {
+        self.facts().selects(row)
+    }
+
+    /// Returns the tool or user that drives the update, if known.
+    pub fn driver(&self) -> Option<&str> {
+        self.driver.name.as_deref()
+    }
+
+    /// Returns whether the activity amounts to a rolling update rather than cordons, scaling or the
+    /// maintenance of a single node.
+    pub fn is_recognized(&self) -> bool {
+        self.facts().is_recognized(&self.fleet)
+    }
+
+    /// Returns whether nothing but cordons has been observed.
+    pub fn has_only_cordons(&self) -> bool {
+        self.facts().has_only_cordons(&self.fleet)
+    }
+
+    /// Returns whether the pending nodes are known, either from the target or because the driving tool marked
+    /// them.
+    pub fn knows_pending_nodes(&self) -> bool {
+        self.aim.identifies_pending_nodes() || self.fleet.is_listed || self.fleet.totals().has_marked
     }
 
     /// Returns whether the evidence is weak: fewer than three nodes were updated, none is in progress, and
     /// nothing indicates that more follow.
     pub fn is_tentative(&self) -> bool {
-        let is_explicit = self.args.is_explicit() || self.has_actor || self.knows_pending_nodes();
-        !is_explicit && self.active_nodes().is_empty() && self.totals().touched < 3
+        let is_explicit = self.args.is_explicit() || self.driver.has_actor || self.knows_pending_nodes();
+        !is_explicit && self.fleet.active().is_empty() && self.fleet.totals().touched < 3
     }
 
     /// Returns whether the update has started and not yet ended.
     pub fn is_rolling(&self) -> bool {
-        matches!(self.stage, UpdateStage::Rolling { .. })
+        self.stage.is_rolling()
     }
 
     /// Returns the start time, or `None` if no update is being tracked.
     pub fn began(&self) -> Option<Stamp> {
-        match self.stage {
-            UpdateStage::Idle => None,
-            UpdateStage::Rolling { began } | UpdateStage::Ended { began, .. } => Some(began),
-        }
+        self.stage.began()
     }
 
     /// Returns the ID under which the update's report is found, such as `update-20261120-031244`.
@@ -281,44 +325,142 @@ impl WatchedUpdate {
         Some(RunId(format!("{UPDATE_ID_PREFIX}{}", began.strftime("-%Y%m%d-%H%M%S"))))
     }
 
-    /// Returns the nodes in `phase`, sorted by role and name.
-    pub fn in_phase(&self, phase: NodePhase) -> Vec<&NodeTracker> {
-        self.sorted_nodes().filter(|track| track.phase == phase).collect()
-    }
-
-    /// Returns the nodes being updated and the surge nodes being drained, longest-running first.
-    pub fn active_nodes(&self) -> Vec<&NodeTracker> {
-        let mut all: Vec<&NodeTracker> = self
-            .unfinished_nodes()
-            .filter(|track| track.phase.is_active())
-            .chain(self.leaving_surge_nodes())
-            .collect();
-        all.sort_by_key(|track| track.entered);
-        all
-    }
-
-    /// Returns the timings of the completed node updates.
-    pub fn samples(&self) -> &[UpdateSample] {
-        &self.samples
-    }
-
     /// Returns the time of the last observation.
     pub fn last_observed(&self) -> Option<Stamp> {
-        self.seen
+        self.coverage.seen
     }
 
     /// Returns whether a copy from `saved`, when the timeline had that many `entries`, is outdated. A lasting
     /// outage adds no entries, but its report grows.
     pub fn has_changed_since(&self, entries: u64, saved: Stamp) -> bool {
-        let is_old = self.seen.is_some_and(|seen| seen.since(saved) >= Duration::from_secs(10));
+        let is_old = self.coverage.seen.is_some_and(|seen| seen.since(saved) >= Duration::from_secs(10));
         self.timeline.next_index() != entries || is_old && self.worst_outage().is_some()
     }
 
     /// Returns whether this state belongs to the cluster of `nodes`, meaning that at least one Node object
     /// matches.
     pub fn is_same_cluster(&self, nodes: &Table<NodeRow>) -> bool {
-        let mut known = nodes.values().filter_map(|row| Some((row, self.tracks.get(&row.name)?)));
+        let mut known = nodes.values().filter_map(|row| Some((row, self.fleet.tracks.get(&row.name)?)));
         known.any(|(row, track)| track.now.uid == row.uid && track.created == row.created)
+    }
+
+    pub fn has_succeeded(&self) -> bool {
+        matches!(self.stage, UpdateStage::Ended { how: UpdateEnd::Complete, .. })
+    }
+
+    /// Returns the timeline's entries, oldest first. Those that describe a rolling update as a whole are
+    /// omitted until the activity is one.
+    pub fn visible_timeline(&self) -> impl DoubleEndedIterator<Item = &TimelineEntry> {
+        use TimelineEvent as E;
+        let is_roll = self.is_recognized();
+        let is_visible =
+            move |entry: &&TimelineEntry| is_roll || !matches!(entry.event, E::Began | E::Target | E::Driver);
+        self.timeline.iter().filter(is_visible)
+    }
+
+    /// Returns the pace of the update at `now`.
+    pub fn pace(&self, now: Stamp) -> UpdatePace {
+        pace::pace(self, now)
+    }
+
+    /// Returns for how long nodes have been pending with none in progress, if that is more than a short pause.
+    pub fn idle_for(&self, now: Stamp) -> Option<Duration> {
+        pace::idle_for(self, now)
+    }
+
+    /// Returns all stalls, worst first.
+    pub fn stalls(&self, now: Stamp) -> Vec<Stall> {
+        StallFinder::new(self).find_all(now)
+    }
+
+    /// Estimates the end of the update, or returns the reason why there is no estimate.
+    pub fn estimate(&self, now: Stamp) -> Result<Estimate, String> {
+        Estimator::new(self).estimate(now)
+    }
+
+    /// Returns what the nodes reported when they were last read, unless the update has moved since.
+    pub fn quotes(&self) -> &[Quote] {
+        &self.quotes.current
+    }
+
+    /// Returns the PDBs that will block pending nodes, earliest first.
+    pub fn expected_blocks(&self) -> &[ExpectedBlock] {
+        if self.is_rolling() { &self.outlook.blocks } else { &[] }
+    }
+
+    /// Returns the applications that the remaining drains will harm, lasting losses first.
+    pub fn expected_losses(&self) -> &[ExpectedLoss] {
+        if self.is_rolling() { &self.outlook.losses } else { &[] }
+    }
+
+    /// Returns the first PDB that will block `node`.
+    pub fn expected_block_at(&self, node: &NodeName) -> Option<&ExpectedBlock> {
+        self.expected_blocks().iter().find(|block| block.nodes.contains(node))
+    }
+
+    /// Returns all nodes that the update has yet to finish if `budget` will block one of them, and none
+    /// otherwise.
+    pub fn nodes_ahead_of(&self, budget: &BudgetKey) -> PendingNodes {
+        if !self.expected_blocks().iter().any(|block| block.budget == *budget) {
+            return PendingNodes::default();
+        }
+        let is_ahead = |track: &&NodeTracker| track.is_pending() || track.may_be_draining();
+        let tracks = self.fleet.counted().filter(is_ahead);
+        PendingNodes::new(
+            tracks.map(|track| (&track.name, track.now.version.as_str(), track.now.boot_id.as_str())),
+        )
+    }
+
+    /// Returns what the update has done to the applications.
+    pub fn applications(&self) -> &AppRecord {
+        &self.apps.record
+    }
+
+    /// Returns whether the pods cannot be read, so that [`Self::applications`] proves nothing.
+    pub fn are_applications_unknown(&self) -> bool {
+        self.apps.is_unobserved
+    }
+
+    /// Returns whether an application is down or degraded because of the update.
+    pub fn has_harmed_applications(&self) -> bool {
+        self.apps.record.caused().any(|outage| !outage.is_over)
+    }
+
+    /// Returns the worst current outage that is more than the ordinary effect of a drain.
+    pub fn worst_outage(&self) -> Option<&AppOutage> {
+        let has_ended = matches!(self.stage, UpdateStage::Ended { .. });
+        self.apps.record.current().into_iter().find(|outage| outage.is_notable() || has_ended)
+    }
+
+    /// Returns whether moved applications still have time to recover.
+    fn awaits_applications(&self, now: Stamp) -> bool {
+        self.apps.is_settling(self.fleet.last_completion(), now)
+    }
+
+    /// Returns whether the update is why a pod of a system component is not Ready.
+    pub fn is_responsible_for(&self, pod: &PodRow, cluster: &ClusterState) -> bool {
+        self.apps.is_responsible_for(&blame::UpdateWork { update: self, cluster }, pod)
+    }
+
+    /// Returns how long nothing has happened to the nodes of the update.
+    fn idle_time(&self, began: Stamp, now: Stamp) -> Duration {
+        let surges = self
+            .fleet
+            .surge_nodes()
+            .filter(|track| !track.is_skipped)
+            .map(|track| track.moved.max(track.since));
+        self.coverage
+            .gaps
+            .observed_time(surges.chain(self.fleet.totals().changed).fold(began, Stamp::max), now)
+    }
+
+    fn facts(&self) -> Facts<'_> {
+        let Self { args, selector, stage, aim, driver, .. } = self;
+        Facts { args, selector: selector.as_ref(), stage: *stage, aim, driver }
+    }
+
+    fn scope(&self) -> Scope<'_> {
+        Scope { facts: self.facts(), fleet: &self.fleet }
     }
 }
 

@@ -75,7 +75,7 @@ impl NodeForecasts {
         due.sort_by_key(|node| self.outlooks.get(*node).map(|outlook| outlook.at));
         due.truncate(limit);
 
-        let changed = if update.is_batched(cluster) { now } else { self.last_change(cluster, now) };
+        let changed = if update.batching(cluster).is_active() { now } else { self.last_change(cluster, now) };
         due.retain(|node| {
             self.outlooks.get(*node).is_none_or(|it| it.at < changed || now.since(it.at) >= BLIP)
         });

@@ -1,71 +1,55 @@
 //! Advances the state of a rolling update by comparing each observation of the cluster with the previous one.
 
+use super::blame::UpdateWork;
 use super::configs::ConfigState;
-use super::estimate::UpdateSample;
+use super::ending::Ending;
+use super::facts::Facts;
+use super::fleet::Fleet;
 use super::missed::MissedPeriod;
 use super::phase::NodePhase;
+use super::replacement::NodeSync;
+use super::stall::{self, ReportedStall};
 use super::timeline::{Entries, TimelineEntry, TimelineEvent};
+use super::timings::Timings;
 use super::tracker::NodeTracker;
-use super::{ObserveContext, PodCounts, UpdateEnd, UpdateStage, UpdateTarget, WatchedUpdate};
+use super::{ObserveContext, UpdateEnd, UpdateStage, UpdateTarget, WatchedUpdate, scope, surge};
 use crate::base::ids::NodeName;
 use crate::base::text::pluralize;
 use crate::base::time::{Stamp, format_duration};
 use crate::cluster::node::Readiness;
-use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
-use crate::observe::timing::{NODE_UPDATE, TOOL_PERIOD, WATCH_LAG};
+use crate::observe::timing::TOOL_PERIOD;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The maximum number of unready critical pods to list.
-const MAX_UNREADY_PODS: usize = 3;
-/// A longer gap between observations counts as missing data.
-const MAX_OBSERVATION_GAP: Duration = Duration::from_mins(2);
 /// How long activity that never became a rolling update is remembered.
 pub(super) const FORGET_AFTER: Duration = Duration::from_mins(30);
 
 impl WatchedUpdate {
     /// Updates the state from the current cluster state. Call this only after the nodes have been listed.
     pub fn observe(&mut self, now: Stamp, cluster: &ClusterState) {
-        let is_first = self.seen.is_none();
-        if is_first
-            && !cluster.has_pods_and_budgets()
-            && now.since(*self.awaits_pods.get_or_insert(now)) < WATCH_LAG
-        {
+        if self.coverage.waits_for_pods(now, cluster) {
             return;
         }
 
-        let last = self.seen.unwrap_or(Stamp(0));
+        let is_first = self.coverage.seen.is_none();
+        let last = self.coverage.seen.unwrap_or(Stamp(0));
         let now = now.max(last);
         let mut entries = Vec::new();
-        self.record_gaps(now, cluster, &mut entries);
-        self.seen = Some(now);
+        self.coverage.observe(now, cluster, &mut entries);
         if is_first {
             self.initialize(now, cluster);
-            self.missed = self.find_missed_start(now, cluster);
+            self.coverage.missed = MissedPeriod::find(&self.fleet.tracks, &self.args, now, cluster);
         } else if let (UpdateStage::Rolling { began }, true) =
-            (self.stage, std::mem::take(&mut *self.is_restored))
+            (self.stage, std::mem::take(&mut *self.coverage.is_restored))
         {
             // Which pods an earlier process saw moving is not stored.
-            self.missed = Some(MissedPeriod { from: self.missed.map_or(began, |it| it.from), until: now });
+            let from = self.coverage.missed.map_or(began, |missed| missed.from);
+            self.coverage.missed = Some(MissedPeriod { from, until: now });
         }
 
-        let is_rolling = self.is_rolling();
-        let down_timeout = self.down_timeout();
-        let before: BTreeSet<NodeName> = self.updating_node_names();
-        self.sync_nodes(now, cluster, &mut entries);
-
-        self.read_configs(cluster);
-
-        let is_live = self.is_live;
-        let gaps = &self.sight;
-        let ctx = ObserveContext { cluster, last, now, is_rolling, down_timeout, is_live, gaps };
-        for track in self.tracks.values_mut() {
-            track.observe(&ctx, &mut entries);
-        }
-        self.promote_surge_nodes(now);
-        self.update_driver(now, cluster, &mut entries);
-        self.is_listed = self.tracks.values().any(|track| track.was_listed);
+        let before = self.fleet.updating_node_names();
+        self.observe_nodes(last, now, cluster, &mut entries);
 
         let has_activity = self.has_update_activity(&before);
         let mut is_new_update = false;
@@ -74,10 +58,11 @@ impl WatchedUpdate {
             is_new_update = self.begin(began.min(now), is_first, &before);
         }
 
-        self.note_surge_evidence();
+        surge::note_surge_evidence(&mut self.fleet);
         self.record_samples(now, &before);
         self.evaluate_nodes(now, &mut entries);
-        self.update_scope(cluster);
+        let (facts, fleet, _) = self.parts();
+        scope::update_scope(fleet, facts, cluster);
         if is_new_update {
             self.report_start(is_first, &entries);
         }
@@ -86,17 +71,105 @@ impl WatchedUpdate {
             self.refresh_baseline();
             self.apps.reset();
         } else {
-            entries.drain(..).for_each(|entry| self.timeline.push(entry));
+            self.timeline.extend(entries);
             self.observe_applications(now, cluster);
             self.report_stalls(now, cluster);
-            self.report_quotes(now);
+            let entries = self.with_quotes(|quotes, update| quotes.report(update, now));
+            self.timeline.extend(entries);
             self.end_if_finished(now);
             self.forget_if_idle(now, cluster);
         }
 
         self.remember_pods(now, cluster);
         self.update_outlook(now, cluster);
-        self.count_pods(now, cluster);
+        if cluster.has_pods_and_budgets() && self.census.is_due(now, self.batching(cluster).scan_interval()) {
+            self.census.count(now, cluster, &self.fleet.tracks, self.stage);
+        }
+    }
+
+    /// Brings the nodes and the driver up to date. `last` is the time of the previous observation.
+    fn observe_nodes(&mut self, last: Stamp, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
+        let down_timeout = self.timings.down_timeout();
+        let has_more_pending_pods = self.census.has_more_pending();
+        let (facts, fleet, timings) = self.parts();
+        NodeSync { fleet, timings, facts, has_more_pending_pods }.run(now, cluster, entries);
+        self.fleet.outdated_configs.read(&mut self.fleet.tracks, self.stage, cluster);
+
+        let is_rolling = self.is_rolling();
+        let is_live = self.coverage.is_live;
+        let gaps = &self.coverage.gaps;
+        let ctx = ObserveContext { cluster, last, now, is_rolling, down_timeout, is_live, gaps };
+        for track in self.fleet.tracks.values_mut() {
+            track.observe(&ctx, entries);
+        }
+
+        let facts = Facts {
+            args: &self.args,
+            selector: self.selector.as_ref(),
+            stage: self.stage,
+            aim: &self.aim,
+            driver: &self.driver,
+        };
+        surge::promote_surge_nodes(&mut self.fleet, facts, now);
+        self.driver.observe(&ctx, &self.fleet.tracks, self.selector.is_some(), entries);
+        self.fleet.is_listed = self.fleet.tracks.values().any(|track| track.was_listed);
+    }
+
+    /// Borrows what changes with the nodes, beside the facts that decide how.
+    fn parts(&mut self) -> (Facts<'_>, &mut Fleet, &mut Timings) {
+        let Self { args, selector, stage, aim, driver, fleet, timings, .. } = self;
+        (Facts { args, selector: selector.as_ref(), stage: *stage, aim, driver }, fleet, timings)
+    }
+
+    fn observe_applications(&mut self, now: Stamp, cluster: &ClusterState) {
+        let mut apps = std::mem::take(&mut self.apps);
+        let entries = apps.observe(&UpdateWork { update: self, cluster }, now);
+        self.timeline.extend(entries);
+        self.apps = apps;
+    }
+
+    fn update_outlook(&mut self, now: Stamp, cluster: &ClusterState) {
+        let mut outlook = std::mem::take(&mut self.outlook);
+        let mut entries = Vec::new();
+        outlook.refresh(self, now, cluster, &mut entries);
+        self.timeline.extend(entries);
+        self.outlook = outlook;
+    }
+
+    /// Adds timeline entries for new blocks and for stalls that started or cleared.
+    fn report_stalls(&mut self, now: Stamp, cluster: &ClusterState) {
+        if !self.coverage.is_live {
+            return;
+        }
+
+        stall::report_blocks(&mut self.fleet.tracks, now, &mut self.blocks, &mut self.timeline);
+        let stalls = self.stalls(now);
+        stall::mark_stuck_nodes(&mut self.fleet.tracks, &stalls, cluster);
+        self.reported_stall.update(
+            stalls.into_iter().next(),
+            self.stage.is_rolling(),
+            now,
+            &mut self.timeline,
+        );
+    }
+
+    fn end_if_finished(&mut self, now: Stamp) {
+        match self.stage {
+            UpdateStage::Rolling { began } => {
+                let Some(how) = Ending::new(self).due_end(began, now) else { return };
+                let last_node = self.fleet.counted().filter_map(|track| track.done_at).max();
+                self.stage =
+                    UpdateStage::Ended { began, at: last_node.filter(|at| *at >= began).unwrap_or(now), how };
+                self.timeline.push(TimelineEntry::new(now, TimelineEvent::Ended, self.describe_outcome()));
+            }
+            // A failed node or application can still recover.
+            UpdateStage::Ended { began, at, how: UpdateEnd::Failed | UpdateEnd::Unknown }
+                if self.fleet.active().is_empty() =>
+            {
+                self.stage = UpdateStage::Ended { began, at, how: Ending::new(self).result() };
+            }
+            UpdateStage::Idle | UpdateStage::Ended { .. } => {}
+        }
     }
 
     /// Restores the state saved by an earlier process, keeping any explicit watch arguments. The next
@@ -104,28 +177,9 @@ impl WatchedUpdate {
     pub fn restore(&mut self, saved: Self) {
         let args = std::mem::take(&mut self.args);
         *self = saved;
-        *self.is_restored = true;
+        *self.coverage.is_restored = true;
         if args.is_explicit() {
             self.args = args;
-        }
-    }
-
-    fn record_gaps(&mut self, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
-        let was_live = self.is_live || self.live.is_none();
-        let is_live = self.sight.update_liveness(cluster.is_live(), was_live, now);
-        if let Some(last) =
-            self.live.filter(|last| !is_live || !was_live || now.since(*last) > MAX_OBSERVATION_GAP)
-        {
-            self.sight.record_gap(last, now);
-        }
-        if let Some(last) = self.live.filter(|last| is_live && now.since(*last) > MAX_OBSERVATION_GAP) {
-            let text = format!("no data for {}", format_duration(now.since(last)));
-            entries.push(TimelineEntry::new(now, TimelineEvent::Unwatched, text));
-        }
-
-        self.is_live = is_live;
-        if is_live {
-            self.live = Some(now);
         }
     }
 
@@ -133,12 +187,12 @@ impl WatchedUpdate {
     fn initialize(&mut self, now: Stamp, cluster: &ClusterState) {
         for row in cluster.nodes.values() {
             if self.selects(row) {
-                self.tracks.insert(row.name.clone(), NodeTracker::new(row, now));
+                self.fleet.tracks.insert(row.name.clone(), NodeTracker::new(row, now));
             }
         }
 
-        let is_mixed = self.has_mixed_versions();
-        let is_marked = self.tracks.values().any(|track| track.is_marked());
+        let is_mixed = self.fleet.has_mixed_versions();
+        let is_marked = self.fleet.tracks.values().any(|track| track.is_marked());
         // Pools can differ in version for a long time, so only a difference within a pool explains its old
         // cordons.
         let pooled = cluster.nodes.values().filter_map(|row| Some((row.pool()?, row.version.as_str())));
@@ -147,7 +201,7 @@ impl WatchedUpdate {
         let args = self.args.since;
 
         for row in cluster.nodes.values() {
-            let Some(track) = self.tracks.get_mut(&row.name) else { continue };
+            let Some(track) = self.fleet.tracks.get_mut(&row.name) else { continue };
             let is_evident = is_marked || (row.cordoned && row.pool().map_or(is_mixed, is_pool_mixed));
             track.classify_initial_state(row, now, is_evident);
             let stamps = [row.created, row.ready_since].into_iter().flatten();
@@ -155,25 +209,7 @@ impl WatchedUpdate {
             track.done_at = latest;
             track.was_updated = args.is_some_and(|since| latest.is_some_and(|at| at >= since));
         }
-        self.presume_surge_nodes(now, cluster);
-    }
-
-    /// Returns whether the nodes run different kubelet versions.
-    pub(super) fn has_mixed_versions(&self) -> bool {
-        let versions = self.tracks.values().map(|track| track.now.version.as_str());
-        versions.filter(|version| !version.is_empty()).collect::<BTreeSet<_>>().len() > 1
-    }
-
-    fn updating_node_names(&self) -> BTreeSet<NodeName> {
-        let updating = self.tracks.values().filter(|track| track.phase.is_unfinished());
-        updating.map(|track| track.name.clone()).collect()
-    }
-
-    pub(super) fn down_timeout(&self) -> Duration {
-        match self.phase_duration(NodePhase::Down) {
-            Some((_, p90)) => (p90 * 5).max(Duration::from_mins(1)),
-            None => NODE_UPDATE,
-        }
+        surge::presume_surge_nodes(&mut self.fleet, now, cluster);
     }
 
     /// Returns whether there is activity that may turn out to be a rolling update.
@@ -183,13 +219,13 @@ impl WatchedUpdate {
             is_updating && !track.is_extra && !before.contains(&track.name)
         };
         let has_ended = matches!(self.stage, UpdateStage::Ended { .. });
-        let is_marked = !has_ended && self.tracks.values().any(|track| track.is_marked());
+        let is_marked = !has_ended && self.fleet.tracks.values().any(|track| track.is_marked());
         let has_pending_nodes = || {
-            let target = UpdateTarget::infer(&self.args, self.tracks.values(), false);
-            self.tracks.values().any(|track| !target.is_met(track))
+            let target = UpdateTarget::infer(&self.args, self.fleet.tracks.values(), false);
+            self.fleet.tracks.values().any(|track| !target.is_met(track))
         };
         let is_explicit = self.stage == UpdateStage::Idle && self.args.is_explicit();
-        self.tracks.values().any(began) || is_marked || (is_explicit && has_pending_nodes())
+        self.fleet.tracks.values().any(began) || is_marked || (is_explicit && has_pending_nodes())
     }
 
     /// Starts tracking an update. Returns `false` if a stopped update resumes instead.
@@ -200,29 +236,28 @@ impl WatchedUpdate {
         }
 
         let is_first_update = self.stage == UpdateStage::Idle;
-        self.missed = self.missed.filter(|it| is_first_update && began.since(it.until) <= TOOL_PERIOD);
-        self.was_mixed = self.has_mixed_versions();
+        self.coverage.missed =
+            self.coverage.missed.filter(|it| is_first_update && began.since(it.until) <= TOOL_PERIOD);
+        self.fleet.was_mixed = self.fleet.has_mixed_versions();
         let began = self.args.since.filter(|_| is_first).unwrap_or(began);
         self.stage = UpdateStage::Rolling { began };
-        self.before.clone_from(&self.pods);
+        self.census.before.clone_from(&self.census.current);
         self.timeline = super::Timeline::default();
         self.apps.reset();
         self.blocks = crate::observe::block_log::BlockLog::default();
         self.aim = UpdateTarget::Unknown;
 
-        self.samples = Vec::new();
-        self.intervals = Vec::new();
-        self.together = Vec::new();
-        self.reported_stall = None;
+        self.timings = Timings::default();
+        self.reported_stall = ReportedStall::default();
         *self.quotes = super::quotes::Quotes::default();
-        self.has_surge_evidence = false;
-        self.tracks.retain(|_, track| !track.is_retired);
+        self.fleet.has_surge_evidence = false;
+        self.fleet.tracks.retain(|_, track| !track.is_retired);
 
-        for track in self.tracks.values_mut() {
+        for track in self.fleet.tracks.values_mut() {
             let is_new = track.just_ended || (track.phase.is_unfinished() && !before.contains(&track.name));
             track.was_listed = track.marks.is_listed;
             track.config = match track.config {
-                _ if self.outdated_configs.is_empty() => None,
+                _ if self.fleet.outdated_configs.is_empty() => None,
                 Some(ConfigState::Applied) => Some(ConfigState::Current),
                 other => other,
             };
@@ -255,7 +290,7 @@ impl WatchedUpdate {
     fn report_start(&mut self, is_first: bool, entries: &[TimelineEntry]) {
         let Some(began) = self.began() else { return };
         let nodes = pluralize(self.progress().1, "node");
-        let is_updating = self.tracks.values().any(|track| track.phase.is_unfinished());
+        let is_updating = self.fleet.tracks.values().any(|track| track.phase.is_unfinished());
         let is_explicit = self.args.is_explicit();
         let text = match (is_first, is_updating) {
             (true, false) if is_explicit => format!(
@@ -264,51 +299,31 @@ impl WatchedUpdate {
             (true, _) => format!("rolling update detected: {nodes}"),
             // pitstop taints the nodes of a roll one at a time, so the first taint does not show how many
             // there are.
-            (false, _) if self.is_listed => "rolling update started".to_owned(),
+            (false, _) if self.fleet.is_listed => "rolling update started".to_owned(),
             (false, _) => format!("rolling update started: {nodes}"),
         };
         self.timeline.push(TimelineEntry::new(began, TimelineEvent::Began, text));
 
-        let surges = self.tracks.values().filter(|track| track.is_extra).map(NodeTracker::joined_entry);
+        let surges = self.fleet.tracks.values().filter(|track| track.is_extra).map(NodeTracker::joined_entry);
         for entry in surges.filter(|entry| !entries.contains(entry)) {
             self.timeline.push(entry);
         }
     }
 
+    /// Counts and times the node updates that have just started or ended.
     fn record_samples(&mut self, now: Stamp, before: &BTreeSet<NodeName>) {
-        let active = || self.tracks.values().filter(|track| track.phase.is_active() && !track.is_extra);
-        let started = active().filter(|track| !before.contains(&track.name));
-        let started: Vec<_> = started.filter_map(|track| Some((track.role, track.entered?))).collect();
-        let busy = active().count();
-        if let (Some((_, at)), true) = (started.first(), busy == started.len()) {
-            let ended = self.tracks.values().filter(|track| track.took.is_some());
-            if let Some(track) = ended.max_by_key(|track| track.done_at)
-                && let Some(done) = track.done_at
-            {
-                self.intervals.push((track.role, at.since(done)));
-            }
-        }
-        self.together.extend(started.iter().map(|(role, _)| (*role, busy)));
+        self.timings.record_starts(&self.fleet.tracks, before);
 
-        let is_roll = self.tracks.values().any(|track| track.just_ended) && self.is_recognized();
-        for track in self.tracks.values_mut().filter(|track| track.just_ended) {
+        let is_roll = self.fleet.tracks.values().any(|track| track.just_ended) && self.is_recognized();
+        for track in self.fleet.tracks.values_mut().filter(|track| track.just_ended) {
+            track.done_at = Some(if track.since.0 == 0 { now } else { track.since });
+
             // Outside a rolling update, nothing suggests that an empty node was serviced while it was
             // cordoned.
             let is_empty = (is_roll || track.was_listed) && track.load.is_known && track.load.left == 0;
-            let is_updating = !track.changed.is_empty() || is_empty || track.has_drained;
-            track.updates += u32::from(is_updating);
-            track.done_at = Some(if track.since.0 == 0 { now } else { track.since });
-
-            let took = track.took.filter(|took| !took.is_zero());
-            if let (true, Some(entered), Some(took)) = (is_updating, track.entered, took) {
-                self.samples.push(UpdateSample {
-                    node: track.name.clone(),
-                    role: track.role,
-                    entered,
-                    took,
-                    blocked: track.blocked.min(took),
-                    spent: track.spent.clone(),
-                });
+            if !track.changed.is_empty() || is_empty || track.has_drained {
+                track.updates += 1;
+                self.timings.record_end(track);
             }
         }
     }
@@ -317,8 +332,8 @@ impl WatchedUpdate {
     fn evaluate_nodes(&mut self, now: Stamp, entries: &mut Entries) {
         let is_rolling = self.is_rolling();
         // A surge node shows the new version, but what happens to it is not part of the update.
-        let members = self.tracks.values().filter(|track| !track.is_extra || track.updates == 0);
-        let target = if self.is_rolled_back() {
+        let members = self.fleet.tracks.values().filter(|track| !track.is_extra || track.updates == 0);
+        let target = if self.fleet.is_rolled_back() {
             self.aim.clone()
         } else {
             UpdateTarget::infer(&self.args, members, is_rolling)
@@ -332,7 +347,7 @@ impl WatchedUpdate {
             self.aim = target;
         }
 
-        for track in self.tracks.values_mut() {
+        for track in self.fleet.tracks.values_mut() {
             let has_ended = std::mem::take(&mut track.just_ended);
             if track.phase.is_unfinished() {
                 continue;
@@ -370,7 +385,7 @@ impl WatchedUpdate {
     }
 
     fn refresh_baseline(&mut self) {
-        for track in self.tracks.values_mut() {
+        for track in self.fleet.tracks.values_mut() {
             if track.readiness == Readiness::Ready && track.start != track.now {
                 track.start = track.now.clone();
             }
@@ -381,50 +396,24 @@ impl WatchedUpdate {
     /// update, which does not wait for them to be lifted.
     fn forget_if_idle(&mut self, now: Stamp, cluster: &ClusterState) {
         let UpdateStage::Rolling { began } = self.stage else { return };
-        if !self.is_live || self.is_recognized() {
+        if !self.coverage.is_live || self.is_recognized() {
             return;
         }
 
-        if !self.tracks.values().any(NodeTracker::is_touched) && !self.has_harmed_applications() {
+        if !self.fleet.tracks.values().any(NodeTracker::is_touched) && !self.has_harmed_applications() {
             // Every cordon was lifted again, or its node was scaled down.
             self.stage = UpdateStage::Idle;
-            self.driver = None;
+            self.driver.name = None;
         } else if self.idle_time(began, now) > FORGET_AFTER
-            && self.active_nodes().iter().all(|track| track.is_only_cordoned())
+            && self.fleet.active().iter().all(|track| track.is_only_cordoned())
         {
             let args = self.args.clone();
             let selector = self.selector.take();
-            *self =
-                Self { args, selector, seen: self.seen, live: self.live, is_live: true, ..Self::default() };
+            *self = Self { args, selector, coverage: self.coverage.restarted(), ..Self::default() };
             self.initialize(now, cluster);
-            for track in self.tracks.values_mut() {
+            for track in self.fleet.tracks.values_mut() {
                 track.was_cordoned = track.is_unschedulable;
                 track.midway = false;
-            }
-        }
-    }
-
-    /// Describes the unready system-critical pods that may delay the update. kops, for example, starts no
-    /// further node while one is unready.
-    fn unready_critical_pods(&self, cluster: &ClusterState) -> Vec<String> {
-        let is_updating =
-            |node: &NodeName| self.tracks.get(node).is_some_and(|track| track.phase.is_unfinished());
-        let critical = cluster.pods().unready().filter(|pod| pod.priority_class.starts_with("system-"));
-        let unexpected = critical.filter(|pod| !pod.node.as_ref().is_some_and(is_updating));
-        let describe =
-            |pod: &PodRow| format!("{} ({})", pod.key, pod.waiting.as_deref().unwrap_or("not Ready"));
-        unexpected.take(MAX_UNREADY_PODS).map(describe).collect()
-    }
-
-    fn count_pods(&mut self, now: Stamp, cluster: &ClusterState) {
-        let interval = self.scan_interval(cluster);
-        let is_due = self.tallied.is_none_or(|at| now.since(at) >= interval);
-        if cluster.has_pods_and_budgets() && is_due {
-            self.tallied = Some(now);
-            self.pods = Some(PodCounts::from_pods(cluster.pods().rows()));
-            self.unwell = self.unready_critical_pods(cluster);
-            if self.before.is_none() && self.stage != UpdateStage::Idle {
-                self.before.clone_from(&self.pods);
             }
         }
     }

@@ -1,10 +1,68 @@
 //! Counts the cluster's pods by state, to compare them before and after a rolling update.
 
+use super::UpdateStage;
+use super::trackers::Trackers;
+use crate::base::ids::NodeName;
 use crate::base::table::Table;
+use crate::base::time::Stamp;
 use crate::cluster::pod::{PodPhase, PodRow};
+use crate::cluster::state::ClusterState;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 const MAX_LISTED_PODS: usize = 5;
+const MAX_UNREADY_PODS: usize = 3;
+
+/// The pod counts at the start of the update and now.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PodCensus {
+    pub before: Option<PodCounts>,
+    #[serde(rename = "pods")]
+    pub current: Option<PodCounts>,
+    /// Unready system-critical pods on nodes that are not being updated.
+    #[serde(default, rename = "unwell", skip_serializing_if = "Vec::is_empty")]
+    pub unready_critical: Vec<String>,
+    #[serde(rename = "tallied")]
+    counted_at: Option<Stamp>,
+}
+
+impl PodCensus {
+    pub(super) fn is_due(&self, now: Stamp, interval: Duration) -> bool {
+        self.counted_at.is_none_or(|at| now.since(at) >= interval)
+    }
+
+    pub(super) fn count(
+        &mut self,
+        now: Stamp,
+        cluster: &ClusterState,
+        tracks: &Trackers,
+        stage: UpdateStage,
+    ) {
+        self.counted_at = Some(now);
+        self.current = Some(PodCounts::from_pods(cluster.pods().rows()));
+        self.unready_critical = unready_critical_pods(tracks, cluster);
+        if self.before.is_none() && stage != UpdateStage::Idle {
+            self.before.clone_from(&self.current);
+        }
+    }
+
+    pub(super) fn has_more_pending(&self) -> bool {
+        self.before
+            .as_ref()
+            .zip(self.current.as_ref())
+            .is_some_and(|(before, now)| now.pending > before.pending)
+    }
+}
+
+/// Describes the unready system-critical pods that may delay the update. kops, for example, starts no
+/// further node while one is unready.
+fn unready_critical_pods(tracks: &Trackers, cluster: &ClusterState) -> Vec<String> {
+    let is_updating = |node: &NodeName| tracks.get(node).is_some_and(|track| track.phase.is_unfinished());
+    let critical = cluster.pods().unready().filter(|pod| pod.priority_class.starts_with("system-"));
+    let unexpected = critical.filter(|pod| !pod.node.as_ref().is_some_and(is_updating));
+    let describe = |pod: &PodRow| format!("{} ({})", pod.key, pod.waiting.as_deref().unwrap_or("not Ready"));
+    unexpected.take(MAX_UNREADY_PODS).map(describe).collect()
+}
 
 /// The number of pods in each state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

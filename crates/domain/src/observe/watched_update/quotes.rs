@@ -1,6 +1,6 @@
 //! Quotes what the active, new and next nodes report while an update stands still.
 
-use super::differences::{Comparison, Difference, ReadNode};
+use super::differences::{Difference, Peers, ReadNode};
 use super::{NodePhase, NodeTracker, TimelineEntry, TimelineEvent, WatchedUpdate};
 use crate::base::ids::NodeName;
 use crate::base::time::Stamp;
@@ -9,10 +9,11 @@ use crate::cluster::state::ClusterState;
 use crate::observe::timing::{NODE_PHASE, POD_MOVE, QUIET};
 use crate::remedy::budgets_blocking;
 use serde::Serialize;
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-/// How many nodes of each part are read.
-const PER_PART: usize = 2;
+/// How many nodes of each purpose are read.
+const PER_PURPOSE: usize = 2;
 /// How many of the next nodes are searched for a blocked one.
 const MAX_SEARCHED: usize = 200;
 
@@ -28,171 +29,209 @@ pub struct Quote {
 
 /// Why a node is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum Purpose {
+    /// It has joined and not replaced a node yet.
     New,
     Active,
     Next,
+    /// It shows what is usual, and is not quoted itself.
     Finished,
 }
 
+#[derive(Debug, Clone)]
+struct Subject {
+    node: NodeName,
+    purpose: Purpose,
+}
+
+/// The cycle of a quote: [`Quotes::take_due_nodes`] selects the nodes, the caller reads them,
+/// [`Quotes::apply`] finds what sets them apart, and [`Quotes::report`] adds that to the timeline.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Quotes {
-    requested: Vec<(NodeName, Part)>,
+    requested: Vec<Subject>,
     requested_at: Option<Stamp>,
-    current: Vec<Quote>,
+    pub current: Vec<Quote>,
     /// The topics that the timeline has.
     reported: BTreeSet<(NodeName, String)>,
 }
 
-impl WatchedUpdate {
-    /// Returns what the nodes reported when they were last read, unless the update has moved since.
-    pub fn quotes(&self) -> &[Quote] {
-        &self.quotes.current
-    }
-
-    fn is_standing_still(&self, now: Stamp) -> bool {
-        let is_quiet = self.totals().moved.is_some_and(|at| now.since(at) >= QUIET);
-        self.is_rolling() && !self.has_only_cordons() && (is_quiet || !self.stalls(now).is_empty())
-    }
-
-    /// Returns the nodes to describe, if that is due. Pass the answer to [`Self::apply_node_details`].
-    pub fn take_due_nodes(&mut self, now: Stamp, cluster: &ClusterState) -> Option<Vec<NodeName>> {
+impl Quotes {
+    /// Returns the nodes to read, if that is due.
+    pub fn take_due_nodes(
+        &mut self,
+        update: &WatchedUpdate,
+        now: Stamp,
+        cluster: &ClusterState,
+    ) -> Option<Vec<NodeName>> {
         // Listing a node's Events makes the API server read all of them.
-        let is_long_idle = self.idle_for(now).is_some_and(|idle| idle > NODE_PHASE);
+        let is_long_idle = update.idle_for(now).is_some_and(|idle| idle > NODE_PHASE);
         let interval = if is_long_idle { NODE_PHASE } else { POD_MOVE };
-        let is_recent = self.quotes.requested_at.is_some_and(|at| now.since(at) < interval);
-        if is_recent || !self.is_live || !self.is_standing_still(now) {
+        let is_recent = self.requested_at.is_some_and(|at| now.since(at) < interval);
+        if is_recent || !update.coverage.is_live || !is_standing_still(update, now) {
             return None;
         }
+
         // A node that reboots on time needs no explanation.
-        if self.active_nodes().iter().any(|track| track.phase == NodePhase::Down)
-            && self.stalls(now).is_empty()
-        {
+        let is_rebooting = update.fleet.active().iter().any(|track| track.phase == NodePhase::Down);
+        if is_rebooting && update.stalls(now).is_empty() {
             return None;
         }
 
-        self.quotes.requested = self.nodes_to_read(now, cluster);
-        self.quotes.requested_at = Some(now);
-        let has_subjects = self.quotes.requested.iter().any(|(_, part)| *part != Part::Finished);
-        has_subjects.then(|| self.quotes.requested.iter().map(|(node, _)| node.clone()).collect())
+        self.requested = select_subjects(update, now, cluster);
+        self.requested_at = Some(now);
+        if self.requested.iter().all(|subject| subject.purpose == Purpose::Finished) {
+            return None;
+        }
+        Some(self.requested.iter().map(|subject| subject.node.clone()).collect())
     }
 
-    fn nodes_to_read(&self, now: Stamp, cluster: &ClusterState) -> Vec<(NodeName, Part)> {
-        let stalled: Vec<NodeName> = self.stalls(now).into_iter().filter_map(|stall| stall.node).collect();
-        let mut active: Vec<&NodeTracker> = self.unfinished_nodes().collect();
-        active.sort_by_key(|track| !stalled.contains(&track.name));
-
-        let mut finished = self.in_phase(NodePhase::Done);
-        finished.sort_by_key(|track| std::cmp::Reverse((track.role, track.done_at)));
-        let mut new: Vec<&NodeTracker> = self.surge_nodes().collect();
-        new.sort_by_key(|track| std::cmp::Reverse(track.created));
-        // Between two nodes, a tool may still be validating the last one.
-        if active.is_empty()
-            && self.totals().pending() > 0
-            && finished.first().is_some_and(|it| it.updates > 0)
-        {
-            active.push(finished.remove(0));
+    /// Replaces the quotes. Events before `since` are ignored. Returns the next nodes that are held back.
+    pub fn apply(&mut self, details: &NodeDetails, since: Stamp, cluster: &ClusterState) -> Vec<NodeName> {
+        let Some(at) = self.requested_at else { return Vec::new() };
+        let mut read = Vec::new();
+        for subject in &self.requested {
+            if let (Some(row), Some(Ok(detail))) =
+                (cluster.nodes.get(&subject.node), details.get(&subject.node))
+            {
+                read.push((subject.purpose, ReadNode { row, detail }));
+            }
         }
+        let all: Vec<ReadNode<'_>> = read.iter().map(|(_, node)| *node).collect();
 
-        let pools: BTreeSet<_> = self.touched_nodes().map(|track| &track.pool).collect();
-        let passed = self.skipped_nodes().filter(|track| pools.contains(&track.pool));
-        let mut next: Vec<&NodeTracker> =
-            self.sorted_nodes().filter(|it| it.is_pending()).chain(passed).take(MAX_SEARCHED).collect();
-        next.sort_by_cached_key(|track| {
-            let has_marked_pod =
-                cluster.pods().on_node(&track.name).iter().any(|pod| pod.do_not_disrupt.is_some());
-            !has_marked_pod && budgets_blocking(cluster, &track.name).is_empty()
-        });
-
-        let mut nodes = Vec::new();
-        for (tracks, part) in
-            [(new, Part::New), (active, Part::Active), (next, Part::Next), (finished, Part::Finished)]
-        {
-            let existing = tracks.into_iter().filter(|track| !track.is_gone).take(PER_PART);
-            nodes.extend(existing.map(|track| (track.name.clone(), part)));
-        }
-        nodes
-    }
-
-    pub fn apply_node_details(&mut self, details: &NodeDetails, cluster: &ClusterState) {
-        let (Some(at), Some(began)) = (self.quotes.requested_at, self.began()) else { return };
-        let since = self.missed.map_or(began, |missed| missed.from);
-        let requested = self.quotes.requested.clone();
-        let read = |name: &NodeName| {
-            Some(ReadNode { row: cluster.nodes.get(name)?, detail: details.get(name)?.as_ref().ok()? })
-        };
-        let all: Vec<ReadNode<'_>> = requested.iter().filter_map(|(name, _)| read(name)).collect();
-
-        self.quotes.current.clear();
-        for (name, part) in &requested {
-            let subject = match part {
-                Part::New => format!("the new node {name}"),
-                Part::Active => name.to_string(),
-                Part::Next => format!("the waiting node {name}"),
-                Part::Finished => continue,
+        self.current.clear();
+        let mut held_back = Vec::new();
+        for Subject { node: name, purpose } in &self.requested {
+            let title = match purpose {
+                Purpose::New => format!("the new node {name}"),
+                Purpose::Active => name.to_string(),
+                Purpose::Next => format!("the waiting node {name}"),
+                Purpose::Finished => continue,
             };
-            let quote = |it: Difference| Quote {
-                node: name.clone(),
-                text: format!("{subject} {}", it.text),
-                at,
-                topic: it.topic,
-            };
+
+            let mut differences = Vec::new();
             if let Some(Err(error)) = details.get(name) {
-                self.quotes.current.push(quote(Difference {
-                    topic: String::new(),
-                    text: format!("cannot be read: {error}"),
-                }));
+                differences
+                    .push(Difference { topic: String::new(), text: format!("cannot be read: {error}") });
+            } else if let Some(&node) = all.iter().find(|node| node.row.name == *name) {
+                let (references, label) = references_for(node, *purpose, &read);
+                differences = Peers { references, label, all: &all, since }.differences_of(node);
+                if *purpose == Purpose::Next && is_held_back(node, since, cluster) {
+                    held_back.push(name.clone());
+                }
             }
-            let Some(node) = read(name) else { continue };
 
-            // Before any node is finished, the old ones show what is usual.
-            let peers = |wanted: &[Part]| -> Vec<ReadNode<'_>> {
-                let others = requested.iter().filter(|(other, part)| other != name && wanted.contains(part));
-                others
-                    .filter_map(|(other, _)| read(other))
-                    .filter(|it| it.row.is_control_plane() == node.row.is_control_plane())
-                    .collect()
-            };
-            let (references, label) = match peers(&[Part::Finished]) {
-                finished if !finished.is_empty() => (finished, "finished nodes"),
-                _ if *part == Part::Active => (peers(&[Part::Next]), "other nodes"),
-                _ => (peers(&[Part::Next, Part::Active]), "other nodes"),
-            };
-            self.quotes
-                .current
-                .extend(Comparison { references, label, all: &all, since }.of(node).into_iter().map(quote));
-
-            if let Some(track) = self.tracks.get_mut(name).filter(|_| *part == Part::Next) {
-                track.is_held_back |= is_held_back(node, since, cluster);
+            for Difference { topic, text } in differences {
+                self.current.push(Quote { node: name.clone(), text: format!("{title} {text}"), at, topic });
             }
         }
+        held_back
     }
 
-    /// Drops the quotes once the update moves, and adds new ones to the timeline if nothing else explains it.
-    pub(super) fn report_quotes(&mut self, now: Stamp) {
-        if self.quotes.current.is_empty() || !self.is_rolling() {
-            return;
+    /// Drops the quotes once the update moves. Returns entries for new ones if nothing else explains it.
+    pub fn report(&mut self, update: &WatchedUpdate, now: Stamp) -> Vec<TimelineEntry> {
+        if self.current.is_empty() || !update.is_rolling() {
+            return Vec::new();
         }
-        if !self.is_standing_still(now) {
-            self.quotes.current.clear();
-            self.quotes.requested_at = None;
-            return;
+        if !is_standing_still(update, now) {
+            self.current.clear();
+            self.requested_at = None;
+            return Vec::new();
         }
 
-        let is_unexplained = match self.stalls(now).first() {
+        let is_unexplained = match update.stalls(now).first() {
             Some(stall) => stall.budget.is_none(),
-            None => self.totals().moved.is_some_and(|at| now.since(at) >= POD_MOVE * 2),
+            None => update.fleet.totals().moved.is_some_and(|at| now.since(at) >= POD_MOVE * 2),
         };
-        let Quotes { current, reported, .. } = &mut *self.quotes;
-        for quote in current {
-            let is_due =
-                is_unexplained || self.tracks.get(&quote.node).is_some_and(|track| track.is_held_back);
-            if is_due && reported.insert((quote.node.clone(), quote.topic.clone())) {
+
+        let mut entries = Vec::new();
+        for quote in &self.current {
+            let is_due = is_unexplained || update.track(&quote.node).is_some_and(|track| track.is_held_back);
+            if is_due && self.reported.insert((quote.node.clone(), quote.topic.clone())) {
                 let entry = TimelineEntry::new(now, TimelineEvent::Evidence, quote.text.clone());
-                self.timeline.push(TimelineEntry { node: Some(quote.node.clone()), ..entry });
+                entries.push(TimelineEntry { node: Some(quote.node.clone()), ..entry });
             }
         }
+        entries
     }
+}
+
+fn is_standing_still(update: &WatchedUpdate, now: Stamp) -> bool {
+    let is_quiet = update.fleet.totals().moved.is_some_and(|at| now.since(at) >= QUIET);
+    update.is_rolling() && !update.has_only_cordons() && (is_quiet || !update.stalls(now).is_empty())
+}
+
+/// Selects the few nodes that are most likely to explain a standstill.
+fn select_subjects(update: &WatchedUpdate, now: Stamp, cluster: &ClusterState) -> Vec<Subject> {
+    let fleet = &update.fleet;
+    let mut new: Vec<&NodeTracker> = fleet.surge_nodes().collect();
+    new.sort_by_key(|track| Reverse(track.created));
+
+    let mut finished = fleet.in_phase(NodePhase::Done);
+    finished.sort_by_key(|track| Reverse((track.role, track.done_at)));
+
+    let stalled: Vec<NodeName> = update.stalls(now).into_iter().filter_map(|stall| stall.node).collect();
+    let mut active: Vec<&NodeTracker> = fleet.unfinished().collect();
+    active.sort_by_key(|track| !stalled.contains(&track.name));
+
+    // Between two nodes, a tool may still be validating the last one.
+    let is_between_nodes = active.is_empty() && fleet.totals().pending() > 0;
+    if is_between_nodes && finished.first().is_some_and(|track| track.updates > 0) {
+        active.push(finished.remove(0));
+    }
+
+    let next = next_nodes(update, cluster);
+    let mut subjects = Vec::new();
+    for (tracks, purpose) in
+        [(new, Purpose::New), (active, Purpose::Active), (next, Purpose::Next), (finished, Purpose::Finished)]
+    {
+        let existing = tracks.into_iter().filter(|track| !track.is_gone).take(PER_PURPOSE);
+        subjects.extend(existing.map(|track| Subject { node: track.name.clone(), purpose }));
+    }
+    subjects
+}
+
+/// Returns the nodes that the update has not reached, first those whose drain a pod or a PDB would block.
+fn next_nodes<'a>(update: &'a WatchedUpdate, cluster: &ClusterState) -> Vec<&'a NodeTracker> {
+    // A tool may have passed by a node of its pool only because it cannot drain it.
+    let pools: BTreeSet<_> = update.fleet.touched().map(|track| &track.pool).collect();
+    let passed = update.skipped_nodes().filter(|track| pools.contains(&track.pool));
+    let pending = update.fleet.sorted().filter(|track| track.is_pending());
+
+    let mut next: Vec<&NodeTracker> = pending.chain(passed).take(MAX_SEARCHED).collect();
+    next.sort_by_cached_key(|track| {
+        let has_marked_pod =
+            cluster.pods().on_node(&track.name).iter().any(|pod| pod.do_not_disrupt.is_some());
+        !has_marked_pod && budgets_blocking(cluster, &track.name).is_empty()
+    });
+    next
+}
+
+/// Returns the nodes that show what is usual for `node`, and what to call them.
+fn references_for<'a>(
+    node: ReadNode<'_>,
+    purpose: Purpose,
+    read: &[(Purpose, ReadNode<'a>)],
+) -> (Vec<ReadNode<'a>>, &'static str) {
+    let is_peer = |other: &ReadNode<'_>| {
+        other.row.name != node.row.name && other.row.is_control_plane() == node.row.is_control_plane()
+    };
+    let peers = |wanted: &[Purpose]| -> Vec<ReadNode<'a>> {
+        let matching = read.iter().filter(|(purpose, other)| wanted.contains(purpose) && is_peer(other));
+        matching.map(|(_, other)| *other).collect()
+    };
+
+    let finished = peers(&[Purpose::Finished]);
+    if !finished.is_empty() {
+        return (finished, "finished nodes");
+    }
+
+    // Before any node is finished, the old ones show what is usual.
+    let old = if purpose == Purpose::Active {
+        peers(&[Purpose::Next])
+    } else {
+        peers(&[Purpose::Next, Purpose::Active])
+    };
+    (old, "other nodes")
 }
 
 /// Returns whether an Event reports that work on the node is blocked, and names one of its pods or their PDB.

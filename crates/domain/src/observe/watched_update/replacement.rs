@@ -4,9 +4,12 @@
 //! node*, a removed node is kept as *gone*, and [`Matcher`] pairs them. A node that returns under its own
 //! name undoes its pairing.
 
+use super::facts::Facts;
+use super::fleet::Fleet;
 use super::surge::{Arrival, SurgeVersions};
 use super::timeline::{Entries, TimelineEntry, TimelineEvent};
-use super::{NodePhase, NodeTracker, Role, UpdateTarget, WatchedUpdate};
+use super::timings::Timings;
+use super::{NodePhase, NodeTracker, Role, UpdateTarget};
 use crate::base::ids::NodeName;
 use crate::base::text::prefixed;
 use crate::base::time::Stamp;
@@ -50,7 +53,7 @@ impl Rank {
 
 /// What the update has shown so far about how it replaces nodes.
 struct Matcher<'a> {
-    update: &'a WatchedUpdate,
+    sync: &'a NodeSync<'a>,
     cluster: &'a ClusterState,
     now: Stamp,
     /// The nodes that joined in this observation.
@@ -66,7 +69,7 @@ struct Matcher<'a> {
 
 impl<'a> Matcher<'a> {
     fn new(
-        update: &'a WatchedUpdate,
+        sync: &'a NodeSync<'a>,
         cluster: &'a ClusterState,
         added: &'a BTreeSet<NodeName>,
         now: Stamp,
@@ -75,7 +78,7 @@ impl<'a> Matcher<'a> {
         let mut reimaged = BTreeSet::new();
         let mut renamed = BTreeSet::new();
         let mut has_surged = false;
-        for track in update.tracks.values().filter(|track| !track.is_extra) {
+        for track in sync.fleet.tracks.values().filter(|track| !track.is_extra) {
             established.insert(group(track));
             if track.replaces.is_some() {
                 renamed.insert(group(track));
@@ -86,16 +89,16 @@ impl<'a> Matcher<'a> {
         }
 
         reimaged.retain(|group| !renamed.contains(group));
-        let down_timeout = update.down_timeout();
-        Self { update, cluster, now, added, established, reimaged, has_surged, down_timeout }
+        let down_timeout = sync.timings.down_timeout();
+        Self { sync, cluster, now, added, established, reimaged, has_surged, down_timeout }
     }
 
     /// Returns the names of removed nodes with those of their replacements, earliest removal first within a
     /// zone.
     fn pairs(&self) -> Vec<(NodeName, NodeName)> {
         let mut spares: Vec<&NodeTracker> =
-            self.update.surge_nodes().filter(|track| track.is_spare()).collect();
-        let mut unmatched: Vec<&NodeTracker> = self.update.awaiting_replacement().collect();
+            self.sync.fleet.surge_nodes().filter(|track| track.is_spare()).collect();
+        let mut unmatched: Vec<&NodeTracker> = self.sync.awaiting_replacement().collect();
         unmatched.sort_by_key(|track| track.since);
 
         let mut pairs = Vec::new();
@@ -154,26 +157,35 @@ impl<'a> Matcher<'a> {
         if old.is_disrupted {
             return false;
         }
-        let aim = &self.update.aim;
+        let aim = self.sync.facts.aim;
         let is_scale_up = matches!(aim, UpdateTarget::Version(_))
             && !aim.is_met(new)
             && old.now.has_same_software(&new.now);
         // It may replace a node in its own zone that was removed before the watch started.
-        let is_late = new.arrival.is_none_or(|arrival| Some(arrival.at) >= self.update.began());
+        let is_late = new.arrival.is_none_or(|arrival| Some(arrival.at) >= self.sync.facts.stage.began());
         let is_stray = is_late && old.zone.is_some() && new.zone.is_some() && old.zone != new.zone;
         is_scale_up || (is_stray && !self.has_surged)
     }
 }
 
-impl WatchedUpdate {
+/// Adds, removes and pairs the trackers of a fleet.
+pub(super) struct NodeSync<'a> {
+    pub fleet: &'a mut Fleet,
+    pub timings: &'a mut Timings,
+    pub facts: Facts<'a>,
+    /// Whether more pods are pending than before the update.
+    pub has_more_pending_pods: bool,
+}
+
+impl NodeSync<'_> {
     /// Brings the set of tracked nodes in line with the cluster.
-    pub(super) fn sync_nodes(&mut self, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
+    pub(super) fn run(&mut self, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
         let is_gone = |track: &&NodeTracker| !track.is_gone && !cluster.nodes.contains_key(&track.name);
         let removed: Vec<NodeName> =
-            self.tracks.values().filter(is_gone).map(|track| track.name.clone()).collect();
+            self.fleet.tracks.values().filter(is_gone).map(|track| track.name.clone()).collect();
         if !removed.is_empty() {
-            let is_updating = self.is_rolling() && !self.has_only_cordons();
-            let surges = self.surge_versions();
+            let is_updating = self.facts.stage.is_rolling() && !self.facts.has_only_cordons(self.fleet);
+            let surges = SurgeVersions::of(self.fleet);
             for name in &removed {
                 self.handle_removed(name, is_updating, &surges, now, entries);
             }
@@ -181,10 +193,10 @@ impl WatchedUpdate {
 
         let mut added: BTreeSet<NodeName> = BTreeSet::new();
         for row in cluster.nodes.values() {
-            if let Some(track) = self.tracks.get_mut(&row.name).filter(|track| !track.is_retired) {
+            if let Some(track) = self.fleet.tracks.get_mut(&row.name).filter(|track| !track.is_retired) {
                 // A node with the same name may have been created again.
                 track.is_gone = false;
-            } else if self.selects(row) && !self.reclaim(row, now, cluster, entries) {
+            } else if self.facts.selects(row) && !self.reclaim(row, now, cluster, entries) {
                 self.add_surge_node(row, Some(Arrival { at: now, is_observed: true }), now);
                 added.insert(row.name.clone());
             }
@@ -198,11 +210,11 @@ impl WatchedUpdate {
             self.retire_scaled_down_nodes(now, entries);
             self.forget_nodes_of_other_pools(now, entries);
         }
-        entries.extend(added.iter().filter_map(|name| Some(self.tracks.get(name)?.joined_entry())));
+        entries.extend(added.iter().filter_map(|name| Some(self.fleet.tracks.get(name)?.joined_entry())));
     }
 
     fn awaiting_replacement(&self) -> impl Iterator<Item = &NodeTracker> {
-        self.tracks.values().filter(|track| track.is_gone && !track.is_retired)
+        self.fleet.tracks.values().filter(|track| track.is_gone && !track.is_retired)
     }
 
     /// Keeps a removed node as gone if the update has removed it, so that a replacement is expected.
@@ -215,7 +227,7 @@ impl WatchedUpdate {
         now: Stamp,
         entries: &mut Entries,
     ) {
-        let Some(track) = self.tracks.get_mut(name) else { return };
+        let Some(track) = self.fleet.tracks.get_mut(name) else { return };
         let is_included = !track.is_skipped || track.role != Role::Worker;
         let is_part_of_update = if track.phase.is_unfinished() {
             is_included || track.had_cordon
@@ -232,7 +244,7 @@ impl WatchedUpdate {
         }
 
         entries.push(track.removed_entry(now));
-        self.tracks.remove(name);
+        self.fleet.tracks.remove(name);
     }
 
     fn add_surge_node(&mut self, row: &NodeRow, arrival: Option<Arrival>, now: Stamp) {
@@ -241,12 +253,13 @@ impl WatchedUpdate {
         track.arrival = arrival;
         track.was_ill = !row.is_ready();
         track.was_cordoned = row.cordoned;
-        self.tracks.insert(row.name.clone(), track);
+        self.fleet.tracks.insert(row.name.clone(), track);
     }
 
     /// Continues the update of the removed node `old` under the name `new`.
     fn replace(&mut self, old: &NodeName, new: &NodeName, is_new: bool, now: Stamp, entries: &mut Entries) {
-        let (Some(mut track), Some(surge)) = (self.tracks.remove(old), self.tracks.remove(new)) else {
+        let (Some(mut track), Some(surge)) = (self.fleet.tracks.remove(old), self.fleet.tracks.remove(new))
+        else {
             return;
         };
         track.replaces.get_or_insert_with(|| old.clone());
@@ -255,13 +268,13 @@ impl WatchedUpdate {
         track.is_gone = false;
         track.was_cordoned = false;
         entries.push(track.timeline_entry(now, TimelineEvent::Added, format!("{new} replaced {old}")));
-        self.tracks.insert(new.clone(), track);
+        self.fleet.tracks.insert(new.clone(), track);
     }
 
     /// Hands an update back to a removed node that has returned under its own name. Its supposed replacement
     /// is a surge node again. Returns whether `row` is such a node.
     fn reclaim(&mut self, row: &NodeRow, now: Stamp, cluster: &ClusterState, entries: &mut Entries) -> bool {
-        if !self.is_rolling() {
+        if !self.facts.stage.is_rolling() {
             return false;
         }
 
@@ -270,14 +283,14 @@ impl WatchedUpdate {
                 && track.updates + u32::from(track.phase.is_unfinished()) <= 1
         };
         let Some(surge) =
-            self.tracks.values().find(stands_in).and_then(|track| cluster.nodes.get(&track.name))
+            self.fleet.tracks.values().find(stands_in).and_then(|track| cluster.nodes.get(&track.name))
         else {
             return false;
         };
-        let Some(mut track) = self.tracks.remove(&surge.name) else { return false };
+        let Some(mut track) = self.fleet.tracks.remove(&surge.name) else { return false };
 
         self.add_surge_node(surge, track.arrival.take(), now);
-        self.samples.retain(|sample| sample.node != surge.name);
+        self.timings.samples.retain(|sample| sample.node != surge.name);
         track.name = row.name.clone();
         track.replaces = None;
 
@@ -290,7 +303,7 @@ impl WatchedUpdate {
 
         let text = format!("{} joined again; {} is a surge node", row.name, surge.name);
         entries.push(track.timeline_entry(now, TimelineEvent::Added, text));
-        self.tracks.insert(row.name.clone(), track);
+        self.fleet.tracks.insert(row.name.clone(), track);
         true
     }
 
@@ -301,7 +314,7 @@ impl WatchedUpdate {
         let due: Vec<NodeName> =
             self.awaiting_replacement().filter(|it| is_due(it)).map(|it| it.name.clone()).collect();
         for name in due {
-            entries.extend(self.tracks.remove(&name).map(|track| track.removed_entry(now)));
+            entries.extend(self.fleet.tracks.remove(&name).map(|track| track.removed_entry(now)));
         }
     }
 
@@ -316,17 +329,14 @@ impl WatchedUpdate {
             return;
         }
 
-        let is_roll = self.is_recognized();
+        let is_roll = self.facts.is_recognized(self.fleet);
         // Pending pods mean that the autoscaler will still add a node.
-        if is_roll
-            && let (Some(before), Some(pods)) = (&self.before, &self.pods)
-            && pods.pending > before.pending
-        {
+        if is_roll && self.has_more_pending_pods {
             return;
         }
 
         for name in &due {
-            let Some(mut track) = self.tracks.remove(name) else { continue };
+            let Some(mut track) = self.fleet.tracks.remove(name) else { continue };
             entries.push(track.removed_entry(now));
             if is_roll {
                 track.is_retired = true;
@@ -334,7 +344,7 @@ impl WatchedUpdate {
                 track.done_at = Some(track.since);
                 track.took = track.entered.map(|entered| track.since.since(entered));
                 track.updates += 1;
-                self.tracks.insert(name.clone(), track);
+                self.fleet.tracks.insert(name.clone(), track);
             }
         }
     }

@@ -166,25 +166,30 @@ impl WatchedUpdate {
         WatchStatus {
             is_roll: self.is_recognized(),
             aim: self.aim.clone(),
-            driver: self.driver.clone(),
+            driver: self.driver.name.clone(),
             counts: self.counts(),
             done,
             total,
-            now: reports(self.active_nodes()),
-            next: self.in_phase(NodePhase::Waiting).into_iter().map(|track| track.name.clone()).collect(),
-            failed: reports(self.in_phase(NodePhase::Failed)),
-            surge: self.surge_nodes().map(|track| track.name.clone()).collect(),
+            now: reports(self.fleet.active()),
+            next: self
+                .fleet
+                .in_phase(NodePhase::Waiting)
+                .into_iter()
+                .map(|track| track.name.clone())
+                .collect(),
+            failed: reports(self.fleet.in_phase(NodePhase::Failed)),
+            surge: self.fleet.surge_nodes().map(|track| track.name.clone()).collect(),
             pace: self.pace(now),
             evidence: self.quotes().to_vec(),
             will_block: self.expected_blocks().to_vec(),
             will_strand,
             will_interrupt,
             affected: self.applications().current().into_iter().cloned().collect(),
-            unwell: self.unwell.clone(),
+            unwell: self.census.unready_critical.clone(),
             estimate: estimate.ok(),
             no_estimate,
-            pods_before: self.before.clone(),
-            pods: self.pods.clone(),
+            pods_before: self.census.before.clone(),
+            pods: self.census.current.clone(),
         }
     }
 
@@ -200,15 +205,15 @@ impl WatchedUpdate {
             evidence: if how == UpdateEnd::Stopped { self.quotes().to_vec() } else { Vec::new() },
             took: at.since(began),
             aim: self.aim.clone(),
-            driver: self.driver.clone(),
+            driver: self.driver.name.clone(),
             counts: self.counts(),
-            turn: self.update_duration().map(secs),
-            interval: self.interval(None).map(secs),
+            turn: self.timings.update_duration().map(secs),
+            interval: self.timings.interval(None).map(secs),
             nodes: self.members().into_iter().map(|track| self.node_report(track, at)).collect(),
             applications: (!self.are_applications_unknown()).then(|| self.applications().clone()),
             skipped: self.skipped_nodes().map(|track| track.name.clone()).collect(),
-            pods_before: self.before.clone(),
-            pods: self.pods.clone(),
+            pods_before: self.census.before.clone(),
+            pods: self.census.current.clone(),
         })
     }
 }

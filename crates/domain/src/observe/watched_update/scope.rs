@@ -3,14 +3,12 @@
 //! Tools process roles in order and node pools one at a time, so a role or pool that an update passes by is
 //! not waited for. It is included as soon as the update reaches it.
 
-use super::{NodePhase, NodeTracker, Role, UpdateStage, UpdateTarget, WatchedUpdate};
+use super::facts::Facts;
+use super::fleet::Fleet;
+use super::{NodePhase, NodeTracker, Role, UpdateStage, UpdateTarget};
 use crate::base::text::{abbreviate, pluralize};
-use crate::base::time::Stamp;
-use crate::cluster::node::NodeRow;
 use crate::cluster::state::ClusterState;
-use crate::observe::timing::{NODE_PHASE, POD_MOVE};
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 impl NodeTracker {
     /// Returns whether someone is working on the node, as opposed to it being unexpectedly down.
@@ -35,63 +33,65 @@ impl NodeTracker {
     }
 }
 
-impl WatchedUpdate {
-    /// Returns whether the user's selector, if any, matches the node.
-    pub fn selects(&self, row: &NodeRow) -> bool {
-        self.selector.as_ref().is_none_or(|selector| selector.matches(&row.labels))
+/// Marks the nodes that the update has passed by. Once it has ended, no further pool is included.
+pub(super) fn update_scope(fleet: &mut Fleet, facts: Facts<'_>, cluster: &ClusterState) {
+    let has_ended = matches!(facts.stage, UpdateStage::Ended { .. });
+    // kured reboots any node that needs it, in any order.
+    let includes_all = facts.args.is_explicit() || facts.selector.is_some() || facts.driver.includes("kured");
+    let scope = Scope { facts, fleet };
+    let first_role = scope.first_role();
+
+    // A tool that runs on each node that it updates cannot reach the others.
+    let has_agent = |track: &NodeTracker| {
+        cluster
+            .pods()
+            .on_node(&track.name)
+            .iter()
+            .any(|pod| pod.is_daemon() && pod.application().contains("kured"))
+    };
+    let needs_agent =
+        facts.driver.includes("kured") && !facts.args.is_explicit() && fleet.tracks.values().any(has_agent);
+
+    let pools = scope.pools();
+    let is_open_ended = scope.is_open_ended();
+    for track in fleet.tracks.values_mut() {
+        let is_included = track.phase == NodePhase::Done
+            || track.is_marked()
+            || track.is_being_serviced()
+            || track.is_held_back;
+        let is_other_pool = track.role == Role::Worker && !pools.is_empty() && !pools.contains(&track.pool);
+        let is_passed =
+            if has_ended { track.is_skipped } else { !is_included && (is_other_pool || is_open_ended) };
+        track.is_in_other_pool = is_other_pool && !includes_all && !track.is_disrupted;
+        let is_leaving = track.marks.is_interrupted && track.phase != NodePhase::Done;
+        let is_out_of_reach =
+            needs_agent && track.phase == NodePhase::Waiting && !is_included && !has_agent(track);
+        track.is_skipped =
+            is_leaving || is_out_of_reach || ((is_passed || track.role < first_role) && !includes_all);
     }
+}
 
-    /// Marks the nodes that the update has passed by. Once it has ended, no further pool is included.
-    pub(super) fn update_scope(&mut self, cluster: &ClusterState) {
-        let has_ended = matches!(self.stage, UpdateStage::Ended { .. });
-        // kured reboots any node that needs it, in any order.
-        let includes_all = self.args.is_explicit() || self.selector.is_some() || self.is_driven_by("kured");
-        let first_role = self.first_role();
+/// The roles and pools that the update has reached or passed by.
+#[derive(Clone, Copy)]
+pub(super) struct Scope<'a> {
+    pub facts: Facts<'a>,
+    pub fleet: &'a Fleet,
+}
 
-        // A tool that runs on each node that it updates cannot reach the others.
-        let has_agent = |track: &NodeTracker| {
-            cluster
-                .pods()
-                .on_node(&track.name)
-                .iter()
-                .any(|pod| pod.is_daemon() && pod.application().contains("kured"))
-        };
-        let needs_agent =
-            self.is_driven_by("kured") && !self.args.is_explicit() && self.tracks.values().any(has_agent);
-
-        let pools = self.pools();
-        let is_open_ended = self.is_open_ended();
-        for track in self.tracks.values_mut() {
-            let is_included = track.phase == NodePhase::Done
-                || track.is_marked()
-                || track.is_being_serviced()
-                || track.is_held_back;
-            let is_other_pool =
-                track.role == Role::Worker && !pools.is_empty() && !pools.contains(&track.pool);
-            let is_passed =
-                if has_ended { track.is_skipped } else { !is_included && (is_other_pool || is_open_ended) };
-            track.is_in_other_pool = is_other_pool && !includes_all && !track.is_disrupted;
-            let is_leaving = track.marks.is_interrupted && track.phase != NodePhase::Done;
-            let is_out_of_reach =
-                needs_agent && track.phase == NodePhase::Waiting && !is_included && !has_agent(track);
-            track.is_skipped =
-                is_leaving || is_out_of_reach || ((is_passed || track.role < first_role) && !includes_all);
-        }
-    }
-
+impl<'a> Scope<'a> {
     /// Returns the first role in which a node is not merely waiting.
-    fn first_role(&self) -> Role {
+    fn first_role(self) -> Role {
         let is_involved = |track: &&NodeTracker| {
             track.phase != NodePhase::Waiting || track.updates > 0 || track.is_marked()
         };
-        let involved = self.tracks.values().filter(|track| !track.is_extra).filter(is_involved);
+        let involved = self.fleet.tracks.values().filter(|track| !track.is_extra).filter(is_involved);
         involved.map(|track| track.role).min().unwrap_or(Role::ControlPlane)
     }
 
     /// Returns the worker pools that the update has reached. `None` stands for the nodes without a pool
     /// label.
-    fn pools(&self) -> BTreeSet<Option<String>> {
-        let workers = || self.tracks.values().filter(|track| track.role == Role::Worker);
+    fn pools(self) -> BTreeSet<Option<String>> {
+        let workers = || self.fleet.tracks.values().filter(|track| track.role == Role::Worker);
         // Until the update has shown where it works, its first drain is the only clue.
         let has_proof =
             workers().any(|track| track.is_marked() || (track.proves_pool() && track.updates > 0));
@@ -101,16 +101,16 @@ impl WatchedUpdate {
         let mut pools: BTreeSet<&Option<String>> = BTreeSet::new();
         pools.extend(involved.map(|track| &track.pool));
         // A surge node with the target version announces the next pool.
-        if !pools.is_empty() && matches!(self.aim, UpdateTarget::Version(_)) {
-            let surges = workers().filter(|track| track.is_extra && self.aim.is_met(track));
+        if !pools.is_empty() && matches!(self.facts.aim, UpdateTarget::Version(_)) {
+            let surges = workers().filter(|track| track.is_extra && self.facts.aim.is_met(track));
             pools.extend(surges.map(|track| &track.pool));
         }
         pools.into_iter().cloned().collect()
     }
 
     /// Returns whether only Karpenter is active, and nothing shows which other nodes it will replace.
-    fn is_open_ended(&self) -> bool {
-        let touched = || self.tracks.values().filter(|track| !track.is_extra && track.is_touched());
+    fn is_open_ended(self) -> bool {
+        let touched = || self.fleet.tracks.values().filter(|track| !track.is_extra && track.is_touched());
         let has_new_software = |track: &NodeTracker| {
             track.updates > 0 && track.changed.iter().any(|change| change.is_software())
         };
@@ -119,17 +119,17 @@ impl WatchedUpdate {
     }
 
     /// Returns the nodes that the update has passed by and that do not match its target.
-    pub fn skipped_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
-        let skipped = self.tracks.values().filter(|track| track.is_skipped && !track.is_extra);
+    pub fn skipped_nodes(self) -> impl Iterator<Item = &'a NodeTracker> {
+        let skipped = self.fleet.tracks.values().filter(|track| track.is_skipped && !track.is_extra);
         // Other tools update the control plane separately, or cannot reach it.
-        let covers_all_roles = self.is_driven_by("kured");
+        let covers_all_roles = self.facts.driver.includes("kured");
         skipped.filter(move |track| {
             (covers_all_roles || track.role == Role::Worker) && track.phase != NodePhase::Done
         })
     }
 
     /// Describes the skipped nodes, such as `2 nodes in pool batch`.
-    pub(super) fn describe_skipped(&self) -> Option<String> {
+    pub(super) fn describe_skipped(self) -> Option<String> {
         let count = self.skipped_nodes().count();
         let pools: BTreeSet<&str> = self.skipped_nodes().filter_map(|track| track.pool.as_deref()).collect();
         let place = match pools.len() {
@@ -144,20 +144,12 @@ impl WatchedUpdate {
     }
 
     /// Describes what may still follow although every included node is done, if anything.
-    pub(super) fn describe_final_wait(&self) -> Option<String> {
-        if let Some(skipped) = self.describe_skipped().filter(|_| !self.is_driven_by("kured")) {
+    pub(super) fn describe_final_wait(self) -> Option<String> {
+        if let Some(skipped) = self.describe_skipped().filter(|_| !self.facts.driver.includes("kured")) {
             return Some(format!("waiting briefly in case the update continues with {skipped}"));
         }
         let is_presumed = |track: &NodeTracker| track.arrival.is_some_and(|arrival| !arrival.is_observed);
-        let has_surge = self.tracks.values().any(|track| track.is_extra || is_presumed(track));
+        let has_surge = self.fleet.tracks.values().any(|track| track.is_extra || is_presumed(track));
         has_surge.then(|| "waiting briefly for the number of nodes to settle".to_owned())
-    }
-
-    /// Returns whether to keep watching for a while although every included node is done.
-    pub(super) fn is_in_final_wait(&self, now: Stamp) -> bool {
-        let wait = self.interval(None).map_or(Duration::ZERO, |(_, p90)| p90 * 2);
-        let finished = self.touched_nodes().map(|track| track.moved.max(track.since)).max();
-        self.describe_final_wait().is_some()
-            && self.sight.observed_time(finished.unwrap_or_default(), now) < wait.clamp(POD_MOVE, NODE_PHASE)
     }
 }

@@ -3,8 +3,10 @@
 //! A new node may just as well come from a scale-up, so it is no evidence of an update and does not count as
 //! progress. It stays apart until it replaces a node, is removed again or turns out to be an ordinary node.
 
+use super::facts::Facts;
+use super::fleet::Fleet;
 use super::observe::FORGET_AFTER;
-use super::{IdentityChange, NodeTracker, Role, UpdateStage, UpdateTarget, WatchedUpdate};
+use super::{IdentityChange, NodeTracker, Role, UpdateStage, UpdateTarget};
 use crate::base::ids::{NodeName, Text};
 use crate::base::time::Stamp;
 use crate::cluster::state::ClusterState;
@@ -30,6 +32,11 @@ pub(super) struct Arrival {
 pub(super) struct SurgeVersions(BTreeSet<(Role, Option<String>, Text)>);
 
 impl SurgeVersions {
+    pub(super) fn of(fleet: &Fleet) -> Self {
+        let known = fleet.surge_nodes().filter(|track| !track.now.version.is_empty());
+        Self(known.map(|track| (track.role, track.pool.clone(), track.now.version.clone())).collect())
+    }
+
     /// Returns whether a surge node in the pool of `track` runs another version, which a scale-up would not
     /// cause.
     pub(super) fn differ_from(&self, track: &NodeTracker) -> bool {
@@ -41,125 +48,102 @@ impl SurgeVersions {
     }
 }
 
-impl WatchedUpdate {
-    pub(super) fn surge_versions(&self) -> SurgeVersions {
-        let known = self.surge_nodes().filter(|track| !track.now.version.is_empty());
-        SurgeVersions(
-            known.map(|track| (track.role, track.pool.clone(), track.now.version.clone())).collect(),
-        )
+/// Presumes at the first observation that the newest nodes of each pool are surge nodes, if they have
+/// just joined.
+pub(super) fn presume_surge_nodes(fleet: &mut Fleet, now: Stamp, cluster: &ClusterState) {
+    // kops usually removes a node first, so a new node has already replaced one.
+    if fleet.tracks.values().any(|track| track.marks.tool() == Some("kops")) {
+        return;
+    }
+    let Some(oldest) = fleet.tracks.values().filter_map(|track| track.created).min() else { return };
+
+    let mut pools: BTreeMap<(Role, Option<&str>), Vec<&NodeTracker>> = BTreeMap::new();
+    for track in fleet.tracks.values() {
+        pools.entry((track.role, track.pool.as_deref())).or_default().push(track);
     }
 
-    /// Presumes at the first observation that the newest nodes of each pool are surge nodes, if they have
-    /// just joined.
-    pub(super) fn presume_surge_nodes(&mut self, now: Stamp, cluster: &ClusterState) {
-        // kops usually removes a node first, so a new node has already replaced one.
-        if self.tracks.values().any(|track| track.marks.tool() == Some("kops")) {
-            return;
-        }
-        let Some(oldest) = self.tracks.values().filter_map(|track| track.created).min() else { return };
+    let mut surges: Vec<(NodeName, Stamp)> = Vec::new();
+    for tracks in pools.values() {
+        let updating = || tracks.iter().filter(|track| track.midway);
+        let cordons = updating().filter_map(|track| cluster.nodes.get(&track.name)?.cordon.as_ref()?.since);
+        let started = cordons.min().unwrap_or(now);
+        let idle = tracks.iter().filter(|track| !track.midway && track.marks.to_come.is_none());
+        let mut recent: Vec<(&NodeName, Stamp)> =
+            idle.filter_map(|track| Some((&track.name, track.created?))).collect();
+        recent.retain(|(_, at)| started.since(*at) < NODE_UPDATE && at.since(oldest) > NODE_UPDATE);
+        recent.sort_by_key(|(_, at)| Reverse(*at));
 
-        let mut pools: BTreeMap<(Role, Option<&str>), Vec<&NodeTracker>> = BTreeMap::new();
-        for track in self.tracks.values() {
-            pools.entry((track.role, track.pool.as_deref())).or_default().push(track);
-        }
-
-        let mut surges: Vec<(NodeName, Stamp)> = Vec::new();
-        for tracks in pools.values() {
-            let updating = || tracks.iter().filter(|track| track.midway);
-            let cordons =
-                updating().filter_map(|track| cluster.nodes.get(&track.name)?.cordon.as_ref()?.since);
-            let started = cordons.min().unwrap_or(now);
-            let idle = tracks.iter().filter(|track| !track.midway && track.marks.to_come.is_none());
-            let mut recent: Vec<(&NodeName, Stamp)> =
-                idle.filter_map(|track| Some((&track.name, track.created?))).collect();
-            recent.retain(|(_, at)| started.since(*at) < NODE_UPDATE && at.since(oldest) > NODE_UPDATE);
-            recent.sort_by_key(|(_, at)| Reverse(*at));
-
-            let newest = recent.first().map_or(now, |(_, at)| *at);
-            let together = recent.iter().filter(|(_, at)| newest.since(*at) < SURGE_SPREAD).count();
-            recent.truncate(together.max(updating().count()));
-            surges.extend(recent.into_iter().map(|(name, at)| (name.clone(), at)));
-        }
-
-        for (name, at) in surges {
-            if let Some(track) = self.tracks.get_mut(&name) {
-                track.is_extra = true;
-                track.arrival = Some(Arrival { at, is_observed: false });
-            }
-        }
+        let newest = recent.first().map_or(now, |(_, at)| *at);
+        let together = recent.iter().filter(|(_, at)| newest.since(*at) < SURGE_SPREAD).count();
+        recent.truncate(together.max(updating().count()));
+        surges.extend(recent.into_iter().map(|(name, at)| (name.clone(), at)));
     }
 
-    /// Turns the surge nodes that prove to be ordinary nodes into members.
-    pub(super) fn promote_surge_nodes(&mut self, now: Stamp) {
-        if self.surge_nodes().next().is_none() {
-            return;
-        }
-
-        let members = || self.tracks.values().filter(|track| !track.is_extra);
-        let is_quiet = !(members().any(|track| track.phase.is_unfinished())
-            || (self.is_rolling() && self.is_recognized()));
-        let has_updates = members().any(|track| track.updates > 0);
-        let outdated = self.outdated_versions();
-        for track in self.tracks.values_mut().filter(|track| track.is_extra) {
-            let joined = track.arrival.map_or(track.since, |arrival| arrival.at);
-            // A surge node is drained before its removal, which happens after the other nodes are done or in
-            // a rollback.
-            let (may_be_temporary, idle_since) = match self.stage {
-                UpdateStage::Idle => (false, joined),
-                UpdateStage::Rolling { .. } => (has_updates || self.has_surge_evidence, joined),
-                UpdateStage::Ended { at, .. } => (joined <= at, joined.max(at)),
-            };
-
-            let is_ordinary = if track.phase.is_unfinished() {
-                track.is_single || (track.had_cordon && !may_be_temporary)
-            } else {
-                (track.just_ended && !track.has_crashed())
-                    || (is_quiet && now.since(idle_since) > FORGET_AFTER)
-            };
-
-            if is_ordinary || track.marks.to_come.is_some() || outdated.contains(&track.now.version) {
-                track.is_extra = false;
-                track.arrival = None;
-            }
+    for (name, at) in surges {
+        if let Some(track) = fleet.tracks.get_mut(&name) {
+            track.is_extra = true;
+            track.arrival = Some(Arrival { at, is_observed: false });
         }
     }
+}
 
-    /// Returns whether the surge nodes with the new version were removed again before any node was changed or
-    /// replaced.
-    pub(super) fn is_rolled_back(&self) -> bool {
-        let is_as_before = |track: &NodeTracker| {
-            !track.is_extra
-                && !track.is_gone
-                && track.replaces.is_none()
-                && !track.start.differs_from(&track.now)
+/// Turns the surge nodes that prove to be ordinary nodes into members.
+pub(super) fn promote_surge_nodes(fleet: &mut Fleet, facts: Facts<'_>, now: Stamp) {
+    if fleet.surge_nodes().next().is_none() {
+        return;
+    }
+
+    let members = || fleet.tracks.values().filter(|track| !track.is_extra);
+    let is_quiet = !(members().any(|track| track.phase.is_unfinished())
+        || (facts.stage.is_rolling() && facts.is_recognized(fleet)));
+    let has_updates = members().any(|track| track.updates > 0);
+    let outdated = outdated_versions(fleet, facts);
+    for track in fleet.tracks.values_mut().filter(|track| track.is_extra) {
+        let joined = track.arrival.map_or(track.since, |arrival| arrival.at);
+        // A surge node is drained before its removal, which happens after the other nodes are done or in
+        // a rollback.
+        let (may_be_temporary, idle_since) = match facts.stage {
+            UpdateStage::Idle => (false, joined),
+            UpdateStage::Rolling { .. } => (has_updates || fleet.has_surge_evidence, joined),
+            UpdateStage::Ended { at, .. } => (joined <= at, joined.max(at)),
         };
-        self.has_surge_evidence && self.tracks.values().all(is_as_before)
-    }
 
-    /// Returns the kubelet versions that the update is known to replace.
-    fn outdated_versions(&self) -> BTreeSet<Text> {
-        let has_upgraded =
-            |track: &NodeTracker| track.updates > 0 && track.changed.contains(&IdentityChange::Version);
-        let outdated: BTreeSet<&Text> = if let Some(version) = &self.args.to_version {
-            let target = UpdateTarget::Version(version.clone());
-            self.surge_nodes().filter(|track| !target.is_met(track)).map(|track| &track.now.version).collect()
-        } else if self.is_rolling() {
-            let upgraded = self.tracks.values().filter(|track| has_upgraded(track));
-            let is_target = |version: &Text| matches!(&self.aim, UpdateTarget::Version(to) if version == to);
-            upgraded.map(|track| &track.start.version).filter(|version| !is_target(version)).collect()
+        let is_ordinary = if track.phase.is_unfinished() {
+            track.is_single || (track.had_cordon && !may_be_temporary)
         } else {
-            BTreeSet::new()
+            (track.just_ended && !track.has_crashed()) || (is_quiet && now.since(idle_since) > FORGET_AFTER)
         };
-        outdated.into_iter().filter(|version| !version.is_empty()).cloned().collect()
-    }
 
-    /// Counts a cordon as evidence of an update if a surge node with another version is waiting to take over.
-    pub(super) fn note_surge_evidence(&mut self) {
-        let versions = self.surge_versions();
-        let is_cordoned = |track: &&NodeTracker| {
-            track.phase.is_active() && track.had_cordon && !track.is_single && !track.marks.is_surplus
-        };
-        let mut cordoned = self.tracks.values().filter(|track| !track.is_extra).filter(is_cordoned);
-        self.has_surge_evidence |= cordoned.any(|track| versions.differ_from(track));
+        if is_ordinary || track.marks.to_come.is_some() || outdated.contains(&track.now.version) {
+            track.is_extra = false;
+            track.arrival = None;
+        }
     }
+}
+
+/// Returns the kubelet versions that the update is known to replace.
+fn outdated_versions(fleet: &Fleet, facts: Facts<'_>) -> BTreeSet<Text> {
+    let has_upgraded =
+        |track: &NodeTracker| track.updates > 0 && track.changed.contains(&IdentityChange::Version);
+    let outdated: BTreeSet<&Text> = if let Some(version) = &facts.args.to_version {
+        let target = UpdateTarget::Version(version.clone());
+        fleet.surge_nodes().filter(|track| !target.is_met(track)).map(|track| &track.now.version).collect()
+    } else if facts.stage.is_rolling() {
+        let upgraded = fleet.tracks.values().filter(|track| has_upgraded(track));
+        let is_target = |version: &Text| matches!(facts.aim, UpdateTarget::Version(to) if version == to);
+        upgraded.map(|track| &track.start.version).filter(|version| !is_target(version)).collect()
+    } else {
+        BTreeSet::new()
+    };
+    outdated.into_iter().filter(|version| !version.is_empty()).cloned().collect()
+}
+
+/// Counts a cordon as evidence of an update if a surge node with another version is waiting to take over.
+pub(super) fn note_surge_evidence(fleet: &mut Fleet) {
+    let versions = SurgeVersions::of(fleet);
+    let is_cordoned = |track: &&NodeTracker| {
+        track.phase.is_active() && track.had_cordon && !track.is_single && !track.marks.is_surplus
+    };
+    let mut cordoned = fleet.tracks.values().filter(|track| !track.is_extra).filter(is_cordoned);
+    fleet.has_surge_evidence |= cordoned.any(|track| versions.differ_from(track));
 }

@@ -1,6 +1,5 @@
 //! Determines the target state of a rolling update, from user input or from the changes observed so far.
 
-use super::WatchedUpdate;
 use super::configs::ConfigState;
 use super::identity::{IdentityChange, NodeIdentity};
 use super::tracker::NodeTracker;
@@ -158,14 +157,6 @@ impl UpdateTarget {
             Self::Rebooted => is_new || has(IdentityChange::Boot) || was_updated,
             Self::Turned | Self::Unknown => track.updates > 0 || track.was_updated,
         }
-    }
-}
-
-impl WatchedUpdate {
-    /// Returns whether the pending nodes are known, either from the target or because the driving tool marked
-    /// them.
-    pub fn knows_pending_nodes(&self) -> bool {
-        self.aim.identifies_pending_nodes() || self.is_listed || self.totals().has_marked
     }
 }
 

@@ -119,6 +119,12 @@ impl Timeline {
         self.lines.push_back(entry);
     }
 
+    pub(super) fn extend(&mut self, entries: Entries) {
+        for entry in entries {
+            self.push(entry);
+        }
+    }
+
     /// Returns the retained entries, oldest first.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &TimelineEntry> + ExactSizeIterator {
         self.lines.iter()

@@ -1,13 +1,13 @@
 //! Sums up the counted nodes in one pass. A frame of the console asks for these figures dozens of times.
 
-use super::{NodePhase, NodeTracker, Role, RoleCount, WatchedUpdate};
+use super::{NodePhase, NodeTracker, Role, RoleCount};
 use crate::base::time::Stamp;
 
 /// The state outside the trackers on which their totals depend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Basis {
-    is_listed: bool,
-    was_mixed: bool,
+    pub is_listed: bool,
+    pub was_mixed: bool,
 }
 
 /// The figures of the nodes that are part of the update.
@@ -40,7 +40,7 @@ struct RoleTotals {
 }
 
 impl Totals {
-    fn add(&mut self, track: &NodeTracker, was_mixed: bool) {
+    pub(super) fn add(&mut self, track: &NodeTracker, was_mixed: bool) {
         let role = &mut self.roles[track.role as usize];
         role.total += 1;
         role.done += usize::from(track.phase == NodePhase::Done);
@@ -72,34 +72,21 @@ impl Totals {
         self.roles.iter().map(|role| role.total).sum()
     }
 
+    pub(super) fn done(&self) -> usize {
+        self.roles.iter().map(|role| role.done).sum()
+    }
+
+    /// Returns the completed and total node counts for each role that has nodes.
+    pub(super) fn by_role(&self) -> Vec<RoleCount> {
+        let roles = Role::ALL.into_iter().zip(self.roles).filter(|(_, nodes)| nodes.total > 0);
+        roles.map(|(role, RoleTotals { done, total, .. })| RoleCount { role, done, total }).collect()
+    }
+
     pub(super) fn pending(&self) -> usize {
         self.roles.iter().map(|role| role.pending).sum()
     }
 
     pub(super) fn pending_with(&self, role: Role) -> usize {
         self.roles[role as usize].pending
-    }
-}
-
-impl WatchedUpdate {
-    pub(super) fn totals(&self) -> Totals {
-        let basis = Basis { is_listed: self.is_listed, was_mixed: self.was_mixed };
-        self.tracks.totals(basis, || {
-            let mut totals = Totals::default();
-            self.counted_nodes().for_each(|track| totals.add(track, self.was_mixed));
-            totals
-        })
-    }
-
-    /// Returns the completed and total node counts for each role that has nodes.
-    pub fn counts(&self) -> Vec<RoleCount> {
-        let roles = Role::ALL.into_iter().zip(self.totals().roles).filter(|(_, nodes)| nodes.total > 0);
-        roles.map(|(role, RoleTotals { done, total, .. })| RoleCount { role, done, total }).collect()
-    }
-
-    /// Returns the numbers of completed and total nodes.
-    pub fn progress(&self) -> (usize, usize) {
-        let totals = self.totals();
-        (totals.roles.iter().map(|role| role.done).sum(), totals.nodes())
     }
 }

@@ -61,7 +61,7 @@ impl UpdateReport {
         Some(Self {
             id: update.id()?,
             context: context.to_owned(),
-            driver: update.driver.clone(),
+            driver: update.driver().map(str::to_owned),
             target: update.aim.describe(),
             how,
             result,
@@ -131,7 +131,7 @@ impl UpdateReport {
 }
 
 fn summarize(update: &WatchedUpdate, remedies: &[RemedyReport]) -> Summary {
-    let pods = update.before.as_ref().zip(update.pods.as_ref());
+    let pods = update.census.before.as_ref().zip(update.census.current.as_ref());
     let mut impact =
         Vec::from_iter(pods.map(|(before, after)| format!("pods: {}", before.describe_changes(after))));
     let is_notable =

@@ -24,7 +24,7 @@ fn tracks_sequential_kured_reboots() {
     sim.advance(20);
     sim.reboot("worker-3", "kured");
     assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
-    assert_eq!(sim.rolling_update.driver.as_deref(), Some("kured"));
+    assert_eq!(sim.rolling_update.driver(), Some("kured"));
 
     let report = sim.rolling_update.final_report().unwrap();
     assert_eq!(report.turn.map(|(median, _)| median.0.as_secs()), Some(50));
@@ -66,7 +66,7 @@ fn tracks_manual_kubeadm_upgrade_without_reboot() {
 
     sim.cordon("worker-2", "kubectl-cordon");
     assert!(sim.rolling_update.is_recognized());
-    assert_eq!(sim.rolling_update.driver.as_deref(), Some("kubectl-cordon"));
+    assert_eq!(sim.rolling_update.driver(), Some("kubectl-cordon"));
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn tracks_kops_replacement_with_new_name() {
         sim.update_node(name, |row| row.foreign_locks = vec!["kops: scheduled for update".into()]);
     }
     assert!(sim.rolling_update.is_recognized(), "the markers alone identify a roll");
-    assert_eq!(sim.rolling_update.driver.as_deref(), Some("kops"));
+    assert_eq!(sim.rolling_update.driver(), Some("kops"));
 
     sim.cordon("worker-1", "kops");
     sim.drain("worker-1", 10);
@@ -181,7 +181,7 @@ fn brief_unreachability_is_not_an_update() {
     sim.set_ready("worker-1");
     assert_eq!(sim.phase("worker-1"), NodePhase::Done);
     assert!(sim.status_detail("worker-1").starts_with("flapped once"), "{}", sim.status_detail("worker-1"));
-    assert_eq!(sim.rolling_update.samples().len(), 1);
+    assert_eq!(sim.rolling_update.timings.samples.len(), 1);
 }
 
 #[test]
@@ -249,8 +249,8 @@ fn compares_pod_counts_before_and_after() {
     sim.cordon("worker-1", "ann");
     sim.drain("worker-1", 3);
     sim.advance(2);
-    let before = sim.rolling_update.before.clone().unwrap();
-    let now = sim.rolling_update.pods.clone().unwrap();
+    let before = sim.rolling_update.census.before.clone().unwrap();
+    let now = sim.rolling_update.census.current.clone().unwrap();
     assert_eq!(before.describe_changes(&now), "Running 6 → 3, Pending 0, restarts 0");
 }
 
@@ -282,7 +282,7 @@ fn pitstop_roll_counts_only_tainted_nodes() {
     for name in ["worker-1", "worker-2"] {
         sim.update_node(name, |row| row.taints = vec!["pitstop.dev/scheduled:PreferNoSchedule".into()]);
     }
-    assert_eq!(sim.rolling_update.driver.as_deref(), Some("pitstop"));
+    assert_eq!(sim.rolling_update.driver(), Some("pitstop"));
     assert_eq!(sim.rolling_update.progress(), (0, 2));
     for name in ["worker-1", "worker-2"] {
         sim.reboot(name, "ann");

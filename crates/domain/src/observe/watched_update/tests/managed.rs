@@ -128,7 +128,7 @@ fn temporary_surge_node_is_neither_a_replacement_nor_a_failure() {
 
         sim.remove("web-9");
         sim.assert_complete(3);
-        assert_eq!(sim.rolling_update.samples().len(), 3);
+        assert_eq!(sim.rolling_update.timings.samples.len(), 3);
     }
 }
 
@@ -167,7 +167,7 @@ fn eks_taint_lists_the_nodes_and_its_scale_down_is_no_failure() {
     for name in names {
         sim.update_node(name, |row| row.taints = vec![format!("{LABEL}=unschedulable:NoSchedule")]);
     }
-    assert_eq!(sim.rolling_update.driver.as_deref(), Some("EKS"));
+    assert_eq!(sim.rolling_update.driver(), Some("EKS"));
 
     for (name, new) in names.into_iter().zip(["web-11", "web-12", "web-13"]) {
         sim.advance(200);
@@ -248,7 +248,7 @@ fn karpenter_drain_reports_its_blocking_pdb() {
     sim.set_budget(3, 3, 0);
     sim.mark("worker-1", KARPENTER);
     assert!(sim.rolling_update.is_recognized());
-    assert_eq!(sim.rolling_update.driver.as_deref(), Some("Karpenter"));
+    assert_eq!(sim.rolling_update.driver(), Some("Karpenter"));
 
     let stalls = sim.rolling_update.stalls(sim.now);
     assert_eq!(stalls[0].why, "worker-1 is draining, blocked by shop/web (requires 3, has 3)");
@@ -388,13 +388,13 @@ fn large_cluster_defers_changes_without_losing_them() {
     let cordoned = NodeRow { cordoned: true, ..node("worker-1") };
     let cordon = Observation::Nodes(Delta::Upsert(cordoned.clone()));
     let removal = Observation::Nodes(Delta::Remove(cordoned));
-    assert!(sim.rolling_update.can_defer(&sim.cluster, &cordon));
-    assert!(!sim.rolling_update.would_miss_change(&sim.cluster, &cordon));
+    assert!(sim.rolling_update.batching(&sim.cluster).can_defer(&cordon));
+    assert!(!sim.rolling_update.batching(&sim.cluster).would_miss_change(&cordon));
     sim.cluster.observe(cordon.clone());
-    assert!(!sim.rolling_update.would_miss_change(&sim.cluster, &cordon));
-    assert!(sim.rolling_update.would_miss_change(&sim.cluster, &removal));
+    assert!(!sim.rolling_update.batching(&sim.cluster).would_miss_change(&cordon));
+    assert!(sim.rolling_update.batching(&sim.cluster).would_miss_change(&removal));
     sim.observe();
-    assert!(!sim.rolling_update.would_miss_change(&sim.cluster, &removal));
+    assert!(!sim.rolling_update.batching(&sim.cluster).would_miss_change(&removal));
 }
 
 #[test]

@@ -289,5 +289,5 @@ fn restores_state_after_watcher_restart() {
     let missed: Vec<TimelineEvent> =
         sim.rolling_update.timeline.since(next_index).map(|entry| entry.event).collect();
     assert_eq!(missed, [E::Unwatched, E::Done]);
-    assert_eq!(sim.rolling_update.samples().len(), 3);
+    assert_eq!(sim.rolling_update.timings.samples.len(), 3);
 }
