@@ -1,7 +1,7 @@
 //! Converts Jobs to rows.
 
 use crate::{Meta, Wire, WireCondition, nullable, sanitize_owned};
-use pitstop_domain::cluster::job::{FailureAction, FailureMatch, FailureRule, JobRow};
+use pitstop_domain::cluster::job::{CronRun, FailureAction, FailureMatch, FailureRule, JobRow};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -133,7 +133,10 @@ impl Wire for JobWire {
             matches!(it.kind.as_str(), "Failed" | "FailureTarget") && it.status == "True"
         };
         let failure = self.status.conditions.iter().find(is_failure);
+        let cron_job = self.metadata.owner_references.into_iter().find(|owner| owner.kind == "CronJob");
+        let cron_run = cron_job.zip(self.metadata.creation_timestamp);
         Some(JobRow {
+            cron_run: cron_run.map(|(owner, created)| CronRun { cron_job: sanitize_owned(owner.uid), created }),
             failure: failure.map(|it| sanitize_owned(it.reason.to_string())),
             uid: sanitize_owned(self.metadata.uid),
             // These match the API server's defaults.
@@ -149,6 +152,14 @@ impl Wire for JobWire {
 mod tests {
     use super::*;
     use serde_json::{Value, json};
+
+    #[test]
+    fn reads_the_cron_job_of_a_run() {
+        let owners = json!([{"kind": "CronJob", "uid": "nightly"}]);
+        let object = json!({"metadata": {"creationTimestamp": "2026-01-01T00:00:00Z", "ownerReferences": owners}});
+        let row = serde_json::from_value::<JobWire>(object).unwrap().into_row().unwrap();
+        assert_eq!(row.cron_run.unwrap().cron_job, "nightly");
+    }
 
     #[test]
     fn keeps_rules_that_can_match_a_stopped_pod_in_order() {

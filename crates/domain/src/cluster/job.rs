@@ -5,6 +5,7 @@
 //! `podFailurePolicy` can change that.
 
 use crate::base::ids::Text;
+use crate::base::time::Stamp;
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// The exit codes of a container that is stopped: 143 after SIGTERM, or 137 if it is killed after its grace
@@ -71,6 +72,22 @@ pub struct JobRow {
     /// The rules of `spec.podFailurePolicy`, in order.
     #[serde(skip_serializing_if = "Vec::is_empty", alias = "on_eviction", deserialize_with = "stored_rules")]
     pub rules: Vec<FailureRule>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cron_run: Option<CronRun>,
+}
+
+/// The place of a Job among the runs of its CronJob.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CronRun {
+    /// The UID of the CronJob.
+    pub cron_job: Text,
+    pub created: Stamp,
+}
+
+impl CronRun {
+    pub fn follows(&self, earlier: &Self) -> bool {
+        self.cron_job == earlier.cron_job && self.created > earlier.created
+    }
 }
 
 /// Reads a Job's rules. Recordings up to 0.3.0 hold only the action for an evicted pod.

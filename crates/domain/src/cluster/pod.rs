@@ -79,6 +79,9 @@ pub struct PodRow {
     pub claims: Vec<String>,
     pub labels: Shared<Labels>,
     pub restarts: u32,
+    /// Why its most often restarted container last terminated, such as `OOMKilled`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_termination: Option<Text>,
     /// The earliest `startedAt` of its running containers, by the node's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<Stamp>,

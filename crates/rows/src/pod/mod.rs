@@ -163,6 +163,21 @@ struct ContainerStatusWire {
     restart_count: u32,
     #[serde(deserialize_with = "nullable")]
     state: ContainerState,
+    #[serde(deserialize_with = "nullable")]
+    last_state: LastState,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct LastState {
+    terminated: Option<TerminatedState>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct TerminatedState {
+    #[serde(deserialize_with = "nullable")]
+    reason: Text,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -237,6 +252,7 @@ impl Wire for PodWire {
             mirror: metadata.annotations.mirror.is_some(),
             claims: sanitize_all(spec.volumes.iter().filter_map(|volume| volume.claim_name(&metadata.name))),
             restarts: status.containers().map(|container| container.restart_count).sum(),
+            last_termination: status.last_termination(),
             started: status.containers().filter_map(|one| one.state.running.as_ref()?.started_at).min(),
             waiting: status.waiting_reason(),
             labels: sanitize_labels(metadata.labels).into(),
@@ -403,6 +419,12 @@ impl PodWireStatus {
             return parse_amounts(actual);
         }
         max_amounts(parse_amounts(desired), parse_amounts(actual))
+    }
+
+    fn last_termination(&self) -> Option<Text> {
+        let container = self.containers().max_by_key(|container| container.restart_count)?;
+        let reason = &container.last_state.terminated.as_ref()?.reason;
+        (!reason.is_empty()).then(|| sanitize_owned(reason.clone()))
     }
 
     fn waiting_reason(&self) -> Option<String> {

@@ -122,6 +122,14 @@ fn counts_sidecar_ports_resizes_and_pod_level_huge_pages() {
 }
 
 #[test]
+fn last_termination_is_that_of_the_container_with_most_restarts() {
+    let container = |restarts: u32, reason: &str| json!({"restartCount": restarts, "lastState": {"terminated": {"reason": reason}}});
+    let mut pod = typical_pod();
+    pod["status"]["containerStatuses"] = json!([container(3, "OOMKilled"), container(1, "Error")]);
+    assert_eq!(parse_row(pod).last_termination.as_deref(), Some("OOMKilled"));
+}
+
+#[test]
 fn pods_with_same_owner_share_data() {
     let first = parse_row(typical_pod());
     let mut second = parse_row(typical_pod());
