@@ -1,49 +1,25 @@
 //! Keeps the record of what a rolling update does to the applications, and reports it in the timeline.
 
+use super::announcements::Announcements;
 use super::blame::UpdateWork;
 use super::{TimelineEntry, TimelineEvent};
 use crate::base::ids::Text;
 use crate::base::shared::Unstored;
 use crate::base::table::Table;
-use crate::base::text::prefixed;
 use crate::base::time::Stamp;
-use crate::cluster::apps::{Application, unready_since};
+use crate::cluster::apps::unready_since;
 use crate::cluster::feed::TableKind;
 use crate::cluster::node::NodeRow;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
-use crate::observe::impact::{
-    AppOutage, AppQuery, AppReading, AppRecord, ImpactTracker, Prospect, whole_seconds,
-};
-use crate::observe::timing::{BLIP, NODE_UPDATE, POD_MOVE};
+use crate::observe::impact::{AppQuery, AppReading, AppRecord, ImpactTracker};
+use crate::observe::timing::{NODE_UPDATE, POD_MOVE};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The first evictions can be seen before their cordon, so an update starts from pods that are this old.
 const LOOKBACK: Duration = Duration::from_secs(2);
-
-/// What the timeline has last said about an application.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Announced {
-    app: Application,
-    event: TimelineEvent,
-    prospect: Prospect,
-    #[serde(default)]
-    why: Option<String>,
-    #[serde(default)]
-    at: Stamp,
-}
-
-impl Announced {
-    /// A new reason is announced less and less often, because those of a failing pod alternate.
-    fn is_current(&self, outage: &AppOutage, now: Stamp) -> bool {
-        let is_recent = now.since(self.at) < BLIP.max(outage.duration() / 2);
-        self.event == event_of(outage)
-            && self.prospect >= outage.prospect
-            && (self.why == outage.why || is_recent)
-    }
-}
 
 #[derive(Debug, Clone, Default)]
 struct Working {
@@ -61,7 +37,7 @@ pub(super) struct Applications {
     pub record: AppRecord,
     /// Whether the pods could not be read at the last observation.
     pub is_unobserved: bool,
-    announced: Vec<Announced>,
+    announced: Announcements,
     /// The UIDs of the DaemonSets that had a failing pod before the update.
     broken_daemon_sets: BTreeSet<Text>,
     #[serde(skip)]
@@ -128,7 +104,7 @@ impl Applications {
         let known_jobs = self.record.failed_jobs.len();
         self.follow_pods(work, now);
 
-        let mut entries = self.announce(now);
+        let mut entries = self.announced.update(&self.record, now);
         for pod in &self.record.unmanaged[known_unmanaged..] {
             let text = format!("{pod} was removed, and has no controller to recreate it");
             entries.push(TimelineEntry::new(now, TimelineEvent::PodLost, text));
@@ -204,99 +180,4 @@ impl Applications {
             }
         }
     }
-
-    /// Returns an entry for each application whose state differs from what was last announced.
-    fn announce(&mut self, now: Stamp) -> Vec<TimelineEntry> {
-        let mut current = self.record.current();
-        let is_news = |outage: &&AppOutage| {
-            outage.is_suspected || (outage.is_down() && !outage.is_earlier && outage.duration() >= BLIP)
-        };
-        current.extend(self.record.current_unrelated().into_iter().filter(is_news));
-
-        let mut earlier = std::mem::take(&mut self.announced);
-        let mut entries = Vec::new();
-        for outage in current {
-            let previous =
-                earlier.iter().position(|it| it.app == outage.app).map(|index| earlier.swap_remove(index));
-            if previous.is_none() && !outage.is_notable() {
-                continue;
-            }
-            if let Some(previous) = previous.filter(|it| it.is_current(outage, now)) {
-                self.announced.push(previous);
-                continue;
-            }
-
-            let event = event_of(outage);
-            entries.push(entry_about(outage, now, event, describe_state(outage)));
-            self.announced.push(Announced {
-                app: outage.app.clone(),
-                event,
-                prospect: outage.prospect,
-                why: outage.why.clone(),
-                at: now,
-            });
-        }
-
-        for ended in earlier {
-            let periods = self.record.caused().chain(&self.record.unrelated).filter(|it| it.app == ended.app);
-            let periods: Vec<&AppOutage> = periods.collect();
-            let Some(last) = periods.iter().filter(|it| it.is_over).max_by_key(|it| it.until) else {
-                continue;
-            };
-
-            let text = match periods.iter().find(|it| !it.is_over) {
-                Some(rest) => format!(
-                    "{} has {}/{} Ready; none is missing because of the update",
-                    last.app.path(),
-                    rest.ready,
-                    rest.desired
-                ),
-                None if let Some(down) =
-                    periods.iter().find(|it| it.is_down() && it.until == last.from && !last.is_down()) =>
-                {
-                    format!(
-                        "{} has recovered; it was down for {}",
-                        last.app.path(),
-                        whole_seconds(down.duration())
-                    )
-                }
-                None => format!(
-                    "{} is no longer {} after {}",
-                    last.app.path(),
-                    last.state(),
-                    whole_seconds(last.duration())
-                ),
-            };
-            entries.push(entry_about(last, now, TimelineEvent::AppRecovered, text));
-        }
-        entries
-    }
-}
-
-fn event_of(outage: &AppOutage) -> TimelineEvent {
-    match outage.node {
-        Some(_) if outage.is_down() => TimelineEvent::AppDown,
-        Some(_) => TimelineEvent::AppDegraded,
-        None => TimelineEvent::AppUnrelated,
-    }
-}
-
-fn describe_state(outage: &AppOutage) -> String {
-    let cause = match &outage.node {
-        Some(node) => format!("maintenance of {node}"),
-        None if outage.is_suspected => "the update may have moved it before this watch".to_owned(),
-        None => "not attributed to the update".to_owned(),
-    };
-    let why = prefixed(": ", outage.why.as_ref());
-    format!(
-        "{} is {} ({}/{} Ready; {cause}){why}",
-        outage.app.path(),
-        outage.state(),
-        outage.ready,
-        outage.desired
-    )
-}
-
-fn entry_about(outage: &AppOutage, at: Stamp, event: TimelineEvent, text: String) -> TimelineEntry {
-    TimelineEntry { at, event, node: outage.node.clone(), text, application: Some(Box::new(outage.clone())) }
 }

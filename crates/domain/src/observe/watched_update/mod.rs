@@ -27,6 +27,7 @@
 //! `observe` advances the parts. `StallFinder`, `Estimator` and `Ending` judge them without changing them.
 
 mod ahead;
+mod announcements;
 mod applications;
 mod batching;
 mod blame;
