@@ -41,6 +41,20 @@ pub struct HealthRecord {
     pub paths: Readings<PodPath, Connection>,
 }
 
+impl HealthRecord {
+    /// Returns the readings of the subjects that `other` lists, in order to compare only those.
+    #[must_use]
+    pub fn limited_to(&self, other: &Self) -> Self {
+        Self {
+            nodes: self.nodes.limited_to(&other.nodes),
+            workloads: self.workloads.limited_to(&other.workloads),
+            services: self.services.limited_to(&other.services),
+            owners: self.owners.limited_to(&other.owners),
+            paths: self.paths.limited_to(&other.paths),
+        }
+    }
+}
+
 /// One thing whose health is recorded.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {

@@ -64,6 +64,15 @@ impl<K: Ord, V> Readings<K, V> {
         self.listed.get(key).unwrap_or(&self.others)
     }
 
+    pub(super) fn limited_to(&self, other: &Self) -> Self
+    where
+        K: Clone,
+        V: Clone,
+    {
+        let listed = other.keys().map(|key| (key.clone(), self.get(key).clone())).collect();
+        Self { listed, others: self.others.clone() }
+    }
+
     pub fn lists(&self, key: &K) -> bool {
         self.listed.contains_key(key)
     }

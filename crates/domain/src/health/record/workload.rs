@@ -34,8 +34,9 @@ impl WorkloadHealth {
     /// Returns how many Ready pods the workload needs to be no worse than `before`.
     pub fn required_ready(&self, before: &Self) -> usize {
         match (before.desired, self.desired) {
-            // Each added node needs a pod too, whereas a Deployment that grows has lost nothing.
-            (Some(earlier), Some(desired)) if self.is_per_node => {
+            // Each added node needs a pod too, whereas a Deployment that grows has lost nothing. One that
+            // worked on no node is not expected to work on another.
+            (Some(earlier), Some(desired)) if self.is_per_node && before.ready > 0 => {
                 desired.saturating_sub(earlier.saturating_sub(before.ready))
             }
             (_, desired) => required_ready(before.ready, desired),
