@@ -58,7 +58,7 @@ pub async fn play(recording: Recording, options: ReplayOptions) -> Result<(), Fa
     let guard = terminal::TerminalGuard::enter(&Setup::default()).map_err(terminal_failure)?;
     let backend = CrosstermBackend::new(BufWriter::with_capacity(1 << 16, io::stdout()));
     let mut screen = Terminal::new(backend).map_err(terminal_failure)?;
-    let result = run_event_loop(&mut screen, recording, options, input::events()).await;
+    let result = Box::pin(run_event_loop(&mut screen, recording, options, input::events())).await;
     drop(guard);
     result.map_err(terminal_failure)
 }

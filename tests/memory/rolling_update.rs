@@ -5,6 +5,8 @@ use crate::screens;
 use futures::FutureExt;
 use pitstop::backend::clock::now;
 use pitstop::backend::kube::observe;
+use pitstop::commands::watch::watch;
+use pitstop::domain::Exit;
 use pitstop::domain::base::ids::Generation;
 use pitstop::domain::base::time::Stamp;
 use pitstop::domain::cluster::feed::TableKind;
@@ -13,6 +15,8 @@ use pitstop::domain::observe::watched_update::{
     NodePhase, TimelineEvent, UpdateEnd, UpdatePace, UpdateStage as State, UpdateTarget, WatchArgs,
     WatchedUpdate,
 };
+use pitstop::output::Format;
+use pitstop::output::embedding::{Embedder, embed};
 use pitstop::tui::ConnectBackends;
 use pitstop_testkit::console;
 use pitstop_testkit::env::TestEnv;
@@ -301,4 +305,63 @@ fn block_that_is_resolved_ahead_never_stalls_the_update() {
 
     let web = model.known.cluster.budgets().values().find(|budget| budget.key.name == "web").expect("a PDB");
     assert_eq!(web.expected, 3, "the surge is reverted");
+}
+
+/// Keeps what `pitstop watch` prints.
+#[derive(Default)]
+struct Terminal {
+    lines: parking_lot::Mutex<Vec<String>>,
+    interrupts: tokio::sync::Notify,
+}
+
+impl Embedder for Terminal {
+    fn print(&self, line: &str) {
+        self.lines.lock().push(line.to_owned());
+    }
+
+    fn observe(&self, _: &pitstop::domain::RunEvent) {}
+
+    fn interrupts(&self) -> &tokio::sync::Notify {
+        &self.interrupts
+    }
+}
+
+/// Runs `pitstop watch` for at most `timeout`. Returns its exit, if it has ended, and its output.
+fn run_watch(scenario: &str, to_version: &str, timeout: Duration) -> (Option<Exit>, String) {
+    console::block_on_paused(async {
+        let env = TestEnv::new(scenario);
+        let terminal = Arc::new(Terminal::default());
+        let args = WatchArgs { to_version: Some(to_version.to_owned()), since: None };
+        let command = Box::pin(watch(&env.backends, args, None, None, Format::Text));
+
+        let exit = tokio::time::timeout(timeout, embed(terminal.clone(), command)).await;
+        let output = terminal.lines.lock().join("\n");
+        (exit.ok().map(|exit| exit.expect("a result")), output)
+    })
+}
+
+#[test]
+fn watch_fails_if_a_node_at_the_target_is_cordoned_and_dead() {
+    let scenario = "size = { control_planes = 1, workers = 2 }\nnode = [{ name = 'worker-2', cordoned = true, lost = '14m' }]";
+    let (exit, output) = run_watch(scenario, "v1.34.2", HOUR);
+    assert_eq!(exit, Some(Exit::Findings), "{output}");
+}
+
+#[test]
+fn watch_has_no_result_without_access_to_pods() {
+    let scenario = "size = { control_planes = 1, workers = 0 }\n\
+        actor = [{ kind = 'hand', at = '20s', pause = '3s', work = 'upgrade', version = 'v1.34.3' }]\n\
+        [[event]]\nat = '0s'\n\
+        action = { do = 'api-fault', effect = 'forbid', matching = { resource = 'pods', verbs = ['list', 'watch'] } }";
+    let (exit, output) = run_watch(scenario, "v1.34.3", HOUR);
+    assert_eq!(exit, Some(Exit::Error), "{output}");
+}
+
+#[test]
+fn watch_prints_why_a_drain_stands_still() {
+    let scenario = "size = { control_planes = 1, workers = 1 }\n\
+        workload = [{ kind = 'Deployment', namespace = 'shop', name = 'cache', empty_dir = true }]\n\
+        event = [{ at = '10s', action = { do = 'cordon', node = 'worker-1' } }]";
+    let (exit, output) = run_watch(scenario, "v1.34.3", Duration::from_mins(1));
+    assert!(exit.is_none() && output.contains("--delete-emptydir-data"), "{output}");
 }

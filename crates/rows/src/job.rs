@@ -136,7 +136,8 @@ impl Wire for JobWire {
         let cron_job = self.metadata.owner_references.into_iter().find(|owner| owner.kind == "CronJob");
         let cron_run = cron_job.zip(self.metadata.creation_timestamp);
         Some(JobRow {
-            cron_run: cron_run.map(|(owner, created)| CronRun { cron_job: sanitize_owned(owner.uid), created }),
+            cron_run: cron_run
+                .map(|(owner, created)| CronRun { cron_job: sanitize_owned(owner.uid), created }),
             failure: failure.map(|it| sanitize_owned(it.reason.to_string())),
             uid: sanitize_owned(self.metadata.uid),
             // These match the API server's defaults.
@@ -156,7 +157,8 @@ mod tests {
     #[test]
     fn reads_the_cron_job_of_a_run() {
         let owners = json!([{"kind": "CronJob", "uid": "nightly"}]);
-        let object = json!({"metadata": {"creationTimestamp": "2026-01-01T00:00:00Z", "ownerReferences": owners}});
+        let object =
+            json!({"metadata": {"creationTimestamp": "2026-01-01T00:00:00Z", "ownerReferences": owners}});
         let row = serde_json::from_value::<JobWire>(object).unwrap().into_row().unwrap();
         assert_eq!(row.cron_run.unwrap().cron_job, "nightly");
     }

@@ -16,7 +16,6 @@
 //! - `components`, with `text`: some components are incomplete at the end.
 //! - `account`: the last line, with the fields of `WatchReport`. Node durations are in seconds.
 
-mod already_down;
 mod ending;
 mod probes;
 mod selection;
@@ -28,24 +27,24 @@ use crate::backend::Cluster;
 use crate::backend::clock::{self, now};
 use crate::backend::kube::observe;
 use crate::cli::{GlobalFlags, Output, StartTime};
+use crate::domain::base::text::join;
 use crate::domain::base::time::format_duration;
 use crate::domain::cluster::workload_rollout::WorkloadRollouts;
-use crate::domain::health::checklist::ComponentSpec;
 use crate::domain::health::probe::suggest_longer_interval;
-use crate::domain::observe::timing::{NODE_PHASE, POD_MOVE, WATCH_LAG};
+use crate::domain::observe::timing::{NODE_PHASE, WATCH_LAG};
 use crate::domain::observe::watched_update::{
-    ExpectedBlock, TimelineEntry, TimelineEvent, WatchArgs, WatchStatus, format_hour_minute,
+    ExpectedBlock, FaultKind, TimelineEntry, TimelineEvent, WatchArgs, WatchStatus,
+    describe_down_applications, format_hour_minute,
 };
 use crate::domain::{
-    Actor, ClusterState, Exit, ExpectedComponent, Failure, Generation, Liveness, Observation, Stamp,
-    TableKind, UpdateEnd, UpdatePace, UpdateStage, WatchedUpdate,
+    Actor, ClusterState, Exit, Failure, Generation, Liveness, Observation, Stamp, TableKind, UpdateEnd,
+    UpdatePace, WatchedUpdate,
 };
 use crate::engine::{Backends, watched_updates};
 use crate::output::text::format_time;
 use crate::output::{Format, is_stdout_closed, print_json, print_line, print_notice};
 use crate::setup::Environment;
 use crate::signals::Signals;
-use ending::IncompleteComponents;
 use probes::Probes;
 use serde::Serialize;
 use std::path::PathBuf;
@@ -58,6 +57,7 @@ const TICK: Duration = Duration::from_secs(1);
 const ACTOR_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The minimum interval between saves of the watch state for a later process.
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
+const MAX_LISTED_APPS: usize = 5;
 
 /// Implements `pitstop watch`.
 pub(super) async fn execute(
@@ -196,9 +196,6 @@ struct Watcher {
     probes: Option<Probes>,
     has_suggested: bool,
     has_listed_outages: bool,
-    components: Vec<ComponentSpec>,
-    /// The components whose pods did not all exist while there was no roll.
-    incomplete_before: Option<Vec<ExpectedComponent>>,
     /// The timeline length and the time of the last save.
     last_save: (u64, Stamp),
     save_failed: bool,
@@ -230,6 +227,7 @@ impl Watcher {
         let has_default_args = !args.is_explicit() && selection.is_none();
         let mut rolling_update = WatchedUpdate::new(args);
         rolling_update.selector = selection.as_ref().map(|selection| selection.selector.clone());
+        *rolling_update.components = backends.settings.components.clone();
 
         let saved = if has_default_args { watched_updates::load(&state_dir, &context, now()) } else { None };
         Self {
@@ -242,14 +240,12 @@ impl Watcher {
             saved_update: saved.filter(WatchedUpdate::is_rolling),
             cursor: (None, 0),
             impact_cursor: 0,
-            incomplete_before: None,
             last_status: String::new(),
             last_idle_message: String::new(),
             is_unreachable: false,
             probes,
             has_suggested: false,
             has_listed_outages: false,
-            components: backends.settings.components.clone(),
             last_save: (0, Stamp(0)),
             save_failed: false,
         }
@@ -319,22 +315,10 @@ impl Watcher {
             self.impact_cursor = 0;
         }
 
-        if began.is_none() && self.incomplete_before.is_none() && self.cluster.was_listed(TableKind::Pods) {
-            self.incomplete_before =
-                Some(ending::count_incomplete(&self.components, &self.cluster, &self.rolling_update, |_| {
-                    true
-                }));
-        }
-
-        let idle_exit = self.report_idle(at)?;
+        self.report_idle(at)?;
         if self.cluster.was_listed(TableKind::Pods) && !std::mem::replace(&mut self.has_listed_outages, true)
         {
-            for line in already_down::describe(&self.cluster, at) {
-                self.emit_at(at, "already_down", &line)?;
-            }
-        }
-        if idle_exit.is_some() {
-            return Ok(idle_exit);
+            self.list_down_applications(at)?;
         }
 
         self.emit_timeline(at)?;
@@ -343,12 +327,23 @@ impl Watcher {
             self.suggest_longer_pause(at)?;
         }
         self.save(false);
-        match self.rolling_update.stage {
-            UpdateStage::Ended { at: ended, how, .. } if self.rolling_update.is_recognized() => {
-                self.finish(how, ended, at)
-            }
-            _ => Ok(None),
+
+        let Some(result) = self.rolling_update.result() else { return Ok(None) };
+        self.print_result(at)?;
+        Ok(Some(match result {
+            UpdateEnd::Complete => Exit::Done,
+            UpdateEnd::Unknown => Exit::Error,
+            UpdateEnd::Failed | UpdateEnd::Stopped => Exit::Findings,
+        }))
+    }
+
+    fn list_down_applications(&self, at: Stamp) -> Result<(), Failure> {
+        let mut lines = describe_down_applications(&self.cluster, at);
+        if lines.len() > MAX_LISTED_APPS {
+            let more = lines.split_off(MAX_LISTED_APPS).len();
+            lines.push(format!("{more} more; for all, run {}", crate::cmd!("pitstop check")));
         }
+        lines.iter().try_for_each(|line| self.emit_at(at, "already_down", &format!("already down: {line}")))
     }
 
     /// Prints the new entries. The first node can take an application down before the roll is recognized.
@@ -374,67 +369,47 @@ impl Watcher {
         Ok(())
     }
 
-    /// Prints the final report and returns the exit status, unless system components may still be starting.
-    fn finish(&self, how: UpdateEnd, ended: Stamp, at: Stamp) -> Result<Option<Exit>, Failure> {
-        let earlier = self.incomplete_before.as_deref().unwrap_or_default();
-        let incomplete =
-            IncompleteComponents::find(&self.components, &self.cluster, &self.rolling_update, earlier);
-        if incomplete.is_caused && at.since(ended) < POD_MOVE {
-            return Ok(None);
-        }
-
+    /// Prints the final report, if an update has taken place.
+    fn print_result(&self, at: Stamp) -> Result<(), Failure> {
+        let Some(report) = self.rolling_update.final_report() else { return Ok(()) };
         if let Some(probes) = &self.probes {
             probes.print_summary(at, self.format)?;
         }
 
-        if !incomplete.descriptions.is_empty() {
-            let remark = if incomplete.is_caused { "" } else { " (not attributed to the update)" };
-            self.emit_at(
-                at,
-                "components",
-                &format!("missing pods: {}{remark}", incomplete.descriptions.join(", ")),
-            )?;
+        // The text of the report has them too.
+        let components: Vec<_> = report.faults.iter().filter(|it| it.kind == FaultKind::Component).collect();
+        if !components.is_empty() && self.format == Format::Json {
+            self.emit_at(at, "components", &format!("missing pods: {}", join(components, ", ")))?;
         }
 
-        if let Some(report) = self.rolling_update.final_report() {
-            ending::print_report(at, &report, self.format)?;
+        ending::print_report(at, &report, &self.rolling_update.remarks(), self.format)?;
+        match self.rolling_update.id() {
+            Some(id) if self.writer.is_some() && self.format == Format::Text => {
+                print_line(&format!("  report: {}", crate::cmd!("pitstop runs report {}", id)))
+            }
+            _ => Ok(()),
         }
-        if let Some(id) =
-            self.rolling_update.id().filter(|_| self.writer.is_some() && self.format == Format::Text)
-        {
-            print_line(&format!("  report: {}", crate::cmd!("pitstop runs report {}", id)))?;
-        }
-
-        Ok(Some(match how {
-            UpdateEnd::Complete if !incomplete.is_caused => Exit::Done,
-            UpdateEnd::Unknown if !incomplete.is_caused => Exit::Error,
-            _ => Exit::Findings,
-        }))
     }
 
-    /// Prints the idle status while there is no roll. Returns `Exit::Done` if every node already matches the
-    /// requested target.
-    fn report_idle(&mut self, at: Stamp) -> Result<Option<Exit>, Failure> {
-        if self.rolling_update.is_recognized() {
-            return Ok(None);
-        }
-
-        let (done, total) = self.rolling_update.progress();
-        if self.rolling_update.args.is_explicit() && done == total && total > 0 {
-            let message = format!("nothing to watch: {}", self.rolling_update.describe_idle());
-            self.emit_at(at, "waiting", &message)?;
-            return Ok(Some(Exit::Done));
-        }
-
-        let message = format!("{}; waiting for a rolling update", self.rolling_update.describe_idle());
+    /// Prints the state of the nodes whenever it changes, while there is no rolling update.
+    fn report_idle(&mut self, at: Stamp) -> Result<(), Failure> {
+        let update = &self.rolling_update;
         // A tool's marks disappear between two nodes.
-        let is_between_nodes =
-            self.rolling_update.is_rolling() && !self.last_status.is_empty() && done < total;
-        if message != self.last_idle_message && !is_between_nodes {
+        let (done, total) = update.progress();
+        let is_between_nodes = update.is_rolling() && !self.last_status.is_empty() && done < total;
+        if update.is_recognized() || is_between_nodes {
+            return Ok(());
+        }
+
+        let message = match update.result() {
+            Some(_) => format!("nothing to watch: {}", update.describe_idle()),
+            None => format!("{}; waiting for a rolling update", update.describe_idle()),
+        };
+        if message != self.last_idle_message {
             self.emit_at(at, "waiting", &message)?;
             self.last_idle_message = message;
         }
-        Ok(None)
+        Ok(())
     }
 
     fn emit(&self, event: &str, message: &str) -> Result<(), Failure> {
@@ -469,7 +444,13 @@ impl Watcher {
 
         // A silence is reported when it begins, and then at intervals.
         let silence = self.rolling_update.idle_for(at).map(|idle| idle.as_secs() / NODE_PHASE.as_secs());
-        let key = format!("{} {silence:?}", status_key(&status, self.format, at));
+        let standstill = match status.pace {
+            UpdatePace::Quiet(_) => {
+                self.rolling_update.standstill_duration(at).map(|span| span.as_secs() / 60)
+            }
+            _ => None,
+        };
+        let key = format!("{} {silence:?} {standstill:?}", status_key(&status, self.format, at));
         if key == self.last_status {
             return Ok(());
         }
@@ -495,12 +476,7 @@ impl Watcher {
                 );
             }
             UpdatePace::Blind(since) => format!("status unknown for {}; ", format_duration(at.since(since))),
-            UpdatePace::Quiet(message)
-                if !self.rolling_update.census.unready_critical.is_empty()
-                    || self.rolling_update.idle_for(at).is_some() =>
-            {
-                format!("{message}; ")
-            }
+            UpdatePace::Quiet(message) => format!("{message}; "),
             _ => String::new(),
         };
 
@@ -574,7 +550,7 @@ fn status_key(status: &WatchStatus, format: Format, at: Stamp) -> String {
             format!("{:?} {:?} {}", stall.node, stall.budget, at.since(stall.since).as_secs() / 60)
         }
         UpdatePace::Blind(_) => "blind".to_owned(),
-        UpdatePace::Quiet(_) => status.unwell.join(" "),
+        UpdatePace::Quiet(_) => format!("quiet {}", status.unwell.join(" ")),
         _ => String::new(),
     };
 

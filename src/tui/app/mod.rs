@@ -221,8 +221,13 @@ where
                 if let Ok(backends) = &connected {
                     self.set_read_only(self.is_always_read_only || backends.cluster.is_read_only());
                 }
+                let components =
+                    connected.as_ref().map(|it| it.settings.components.clone()).unwrap_or_default();
                 let msg = self.executor.handle_connected(connected, &self.model);
                 self.dispatch(msg);
+                if !components.is_empty() {
+                    self.dispatch(Msg::Components(components));
+                }
             }
             TaskResult::Launched(op, taken) => {
                 if let Some(msg) = self.executor.handle_launch(op, taken) {

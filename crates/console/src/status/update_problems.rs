@@ -3,7 +3,7 @@
 use crate::model::Model;
 use pitstop_domain::base::time::format_age;
 use pitstop_domain::health::assessment::{Problem, ProblemKind, Urgency};
-use pitstop_domain::observe::impact::AppOutage;
+use pitstop_domain::observe::impact::{AppOutage, UnstableApp};
 use pitstop_domain::{BudgetKey, Offender, PodKey, UpdatePace, UpdateStage};
 
 const MAX_OF_A_KIND: usize = 5;
@@ -19,7 +19,8 @@ pub fn problems(model: &Model) -> Vec<Problem> {
     let outages =
         record.current().into_iter().filter(|it| it.is_notable()).chain(record.current_unexplained());
     problems.extend(outages.take(MAX_OF_A_KIND).map(outage_problem));
-    problems.extend(record.failed_jobs.iter().take(MAX_OF_A_KIND).map(|job| warning(job.to_string())));
+    problems.extend(record.unstable.iter().take(MAX_OF_A_KIND).map(unstable_problem));
+    problems.extend(record.lasting_job_failures().take(MAX_OF_A_KIND).map(|job| warning(job.to_string())));
     let exists = |pod: &PodKey| {
         model.known.cluster.pods().in_namespace(&pod.namespace).any(|it| it.key.name == pod.name)
     };
@@ -84,6 +85,16 @@ fn of_budget(mut problem: Problem, budget: Option<&BudgetKey>) -> Problem {
         );
     }
     problem
+}
+
+fn unstable_problem(unstable: &UnstableApp) -> Problem {
+    let app = &unstable.app;
+    let offender = Offender::new(app.kind.as_str(), app.name.as_str(), "").in_namespace(&app.namespace);
+    Problem {
+        details: vec![unstable.to_string()],
+        offender: Some(Offender { pod: Some(unstable.pod.name.to_string()), ..offender }),
+        ..Problem::new(ProblemKind::Other, Urgency::Warning, unstable.summary())
+    }
 }
 
 fn outage_problem(outage: &AppOutage) -> Problem {

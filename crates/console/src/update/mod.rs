@@ -63,6 +63,7 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
         Msg::Actors(generation, actors, report) => {
             when_current(model, generation, |model| watch::handle_actors(model, actors, report))
         }
+        Msg::Components(specs) => watch::handle_components(model, specs),
         Msg::UpdateLoaded(context, saved) => watch::handle_loaded(model, &context, saved),
         Msg::Etcd(generation, view) => {
             when_current(model, generation, |model| feeds::apply_etcd_status(model, view))

@@ -111,6 +111,8 @@ pub enum Msg {
     /// A kubeconfig was loaded, starting a new connection to the given context.
     #[serde(rename = "joined")]
     Connected(Generation, String),
+    /// The components that the configuration declares for the context. It follows `Connected`.
+    Components(Vec<pitstop_domain::health::checklist::ComponentSpec>),
     #[serde(rename = "seen")]
     Observed(Generation, Observation),
     Etcd(Generation, EtcdView),

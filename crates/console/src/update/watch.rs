@@ -7,6 +7,7 @@ use crate::model::{Model, Pane};
 use pitstop_domain::base::secret::redact;
 use pitstop_domain::base::text::sanitize;
 use pitstop_domain::cluster::detail::NodeDetails;
+use pitstop_domain::health::checklist::ComponentSpec;
 use pitstop_domain::observe::impact::AppReading;
 use pitstop_domain::observe::watched_update::TimelineEvent;
 use pitstop_domain::run::notice::Cause;
@@ -69,6 +70,11 @@ pub(super) fn handle_actors(model: &mut Model, actors: Vec<Actor>, failure: Opti
     refresh(model)
 }
 
+pub(super) fn handle_components(model: &mut Model, specs: Vec<ComponentSpec>) -> Vec<Effect> {
+    *model.watch.update.components = specs;
+    Vec::new()
+}
+
 /// Handles a rolling update saved by an earlier process. It is only adopted if it matches the current nodes.
 pub(super) fn handle_loaded(model: &mut Model, context: &str, saved: Box<WatchedUpdate>) -> Vec<Effect> {
     if context != model.setup.policy.context {
@@ -98,6 +104,8 @@ fn log_timeline(model: &mut Model) {
             | TimelineEvent::WillStrand
             | TimelineEvent::AppDown
             | TimelineEvent::AppDegraded
+            | TimelineEvent::AppUnstable
+            | TimelineEvent::ForcedDeletion
             | TimelineEvent::PodLost
             | TimelineEvent::JobFailed
             | TimelineEvent::Stuck

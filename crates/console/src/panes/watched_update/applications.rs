@@ -5,7 +5,7 @@ use crate::model::{Model, Pane};
 use crate::update::msg::Effect;
 use crate::widgets::cell::Tone;
 use crate::widgets::style::FrameStyle;
-use pitstop_domain::base::text::abbreviate;
+use pitstop_domain::base::text::{abbreviate, and_more};
 use pitstop_domain::observe::impact::AppOutage;
 use ratatui::text::Line;
 
@@ -47,9 +47,17 @@ pub(super) fn lines<'a>(style: &FrameStyle, model: &Model, limit: usize, max_wid
         lines.push(line(Tone::Muted, &format!("  and {} more", current.len() - limit)));
     }
 
-    if let [job, others @ ..] = &update.applications().failed_jobs[..] {
-        let more = pitstop_domain::base::text::and_more(others.len());
-        lines.push(line(Tone::Bad, &format!("{} {job}{more}", glyphs.bad)));
+    let record = update.applications();
+    if let [app, others @ ..] = &record.unstable[..] {
+        lines.push(line(Tone::Bad, &format!("{} {}{}", glyphs.bad, app.summary(), and_more(others.len()))));
+    }
+    if let Some(job) = record.lasting_job_failures().next().or(record.failed_jobs.first()) {
+        let (glyph, tone) =
+            if job.has_later_run { (glyphs.warn, Tone::Warn) } else { (glyphs.bad, Tone::Bad) };
+        lines.push(line(tone, &format!("{glyph} {job}{}", and_more(record.failed_jobs.len() - 1))));
+    }
+    if let [deletion, others @ ..] = &record.forced_deletions[..] {
+        lines.push(line(Tone::Warn, &format!("{} {deletion}{}", glyphs.warn, and_more(others.len()))));
     }
     let lost = &update.applications().unmanaged;
     if !lost.is_empty() {
@@ -73,6 +81,13 @@ pub(super) fn lines<'a>(style: &FrameStyle, model: &Model, limit: usize, max_wid
             Tone::Muted,
             &format!("other  not attributed to the update: {}", abbreviate(names, 2)),
         ));
+    }
+
+    // While the update lasts, the chart and the events show these.
+    if !update.is_rolling()
+        && let [remark, others @ ..] = &update.remarks()[..]
+    {
+        lines.push(line(Tone::Muted, &format!("also   {remark}{}", and_more(others.len()))));
     }
     lines
 }

@@ -9,7 +9,7 @@ use crate::panes::{TRACKS, chart, listing, visible_tracks};
 use crate::status::phase::source_state;
 use crate::widgets::cell::Tone;
 use crate::widgets::style::FrameStyle;
-use crate::widgets::text::saturating_u16;
+use crate::widgets::text::{saturating_u16, wrap};
 use crate::widgets::{labels, source};
 use pitstop_domain::base::time::format_age;
 use pitstop_domain::cluster::feed::SourceState;
@@ -37,8 +37,10 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
     }
 
     if rolling_update.stage == UpdateStage::Idle {
-        let (first, below) = split_top(body, 2);
-        frame::draw_empty(style, buf, first, Tone::Text, &rolling_update.describe_idle());
+        let state = rolling_update.describe_idle();
+        let height = wrap(&state, usize::from(inset(body, 1).width)).len() + 1;
+        let (first, below) = split_top(body, saturating_u16(height));
+        frame::draw_empty(style, buf, first, Tone::Text, &state);
         let text = "Rolling updates appear here, whichever user or tool starts them.";
         frame::draw_empty(style, buf, below, Tone::Muted, text);
         return;
@@ -310,6 +312,8 @@ fn timeline_line<'a>(style: &FrameStyle, line: &TimelineEntry) -> Line<'a> {
         | TimelineEvent::WillStrand
         | TimelineEvent::JobFailed
         | TimelineEvent::AppDegraded
+        | TimelineEvent::AppUnstable
+        | TimelineEvent::ForcedDeletion
         | TimelineEvent::PodLost
         | TimelineEvent::Stuck
         | TimelineEvent::Unwatched

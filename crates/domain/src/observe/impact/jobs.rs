@@ -4,6 +4,7 @@ use super::AppRecord;
 use super::tracker::workload_of;
 use crate::base::ids::{NodeName, Text};
 use crate::cluster::apps::Application;
+use crate::cluster::job::CronRun;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use serde::{Deserialize, Serialize};
@@ -15,9 +16,21 @@ pub struct FailedJob {
     pub node: NodeName,
     /// The reason in the Job's condition.
     pub why: Text,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cron_run: Option<CronRun>,
+    /// Whether its CronJob has started another run since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_later_run: bool,
 }
 
-impl_display!(FailedJob, |it| "{} has failed (maintenance of {}): {}", it.app, it.node, it.why);
+impl_display!(
+    FailedJob,
+    |it| "{} has failed (maintenance of {}): {}{}",
+    it.app,
+    it.node,
+    it.why,
+    if it.has_later_run { "; a later run has started" } else { "" }
+);
 
 /// The Jobs that have lost a pod to the maintenance and have not started another, by UID.
 #[derive(Debug, Clone, Default)]
@@ -42,9 +55,21 @@ impl StoppedJobs {
             let Some(job) = cluster.jobs.get(uid) else { return false };
             let Some(why) = job.failure.clone() else { return true };
             if record.failed_jobs.iter().all(|known| known.app != *app) {
-                record.failed_jobs.push(FailedJob { app: app.clone(), node: node.clone(), why });
+                record.failed_jobs.push(FailedJob {
+                    app: app.clone(),
+                    node: node.clone(),
+                    why,
+                    cron_run: job.cron_run.clone(),
+                    has_later_run: false,
+                });
             }
             false
         });
+
+        for failed in record.failed_jobs.iter_mut().filter(|job| !job.has_later_run) {
+            let Some(run) = &failed.cron_run else { continue };
+            let mut runs = cluster.jobs.values().filter_map(|job| job.cron_run.as_ref());
+            failed.has_later_run = runs.any(|other| other.follows(run));
+        }
     }
 }

@@ -4,6 +4,7 @@
 //! such replica until its pod or a successor is Ready, and a [`Maintenance`] says whether it caused the loss.
 
 mod bystanders;
+mod incidents;
 mod inquiry;
 mod jobs;
 mod merge;
@@ -22,6 +23,7 @@ mod tests;
 mod tracker;
 
 pub use bystanders::Source;
+pub use incidents::{ForcedDeletion, UnstableApp};
 pub use jobs::FailedJob;
 pub use merge::merge_records;
 pub use nodes::{NodeOutage, NodeOutageTracker, NodeReadiness, describe_node_outages};
@@ -29,7 +31,7 @@ pub use outage::{AppOutage, AppRecord, Prospect, whole_seconds};
 pub use report::{OutageReport, Unobserved, describe_unobserved};
 pub use run::{RunImpactTracker, RunScope};
 pub use statuses::WorkloadStatus;
-pub use tracker::{ImpactTracker, workload_of};
+pub use tracker::{ImpactTracker, pods_of, workload_of};
 
 use crate::base::ids::{NodeName, PodKey, Text};
 use crate::base::time::Stamp;

@@ -137,6 +137,10 @@ pub struct AppRecord {
     pub unmanaged: Vec<PodKey>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failed_jobs: Vec<super::FailedJob>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unstable: Vec<super::UnstableApp>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub forced_deletions: Vec<super::ForcedDeletion>,
     /// The removed pods whose application turned out not to need a replacement.
     #[serde(skip)]
     pub surplus: Unstored<BTreeSet<PodKey>>,
@@ -155,6 +159,11 @@ impl AppRecord {
     /// Returns what the maintenance has caused and has not recovered, worst first.
     pub fn current(&self) -> Vec<&AppOutage> {
         worst_first(self.caused().filter(|outage| !outage.is_over))
+    }
+
+    /// Returns the failed Jobs whose work no later run has taken over.
+    pub fn lasting_job_failures(&self) -> impl Iterator<Item = &super::FailedJob> {
+        self.failed_jobs.iter().filter(|job| !job.has_later_run)
     }
 
     /// Returns what is broken for another reason, worst first.
@@ -177,7 +186,9 @@ impl AppRecord {
 
     /// Returns one statement per notable period, worst first. Many short ones of an application become one.
     pub fn statements(&self) -> Vec<String> {
-        let mut statements = condense(&self.notable());
+        let mut statements: Vec<String> = self.unstable.iter().map(ToString::to_string).collect();
+        statements.extend(condense(&self.notable()));
+        statements.extend(self.forced_deletions.iter().map(ToString::to_string));
         statements.extend(self.failed_jobs.iter().map(ToString::to_string));
         if !self.unmanaged.is_empty() {
             let pods = abbreviate(&self.unmanaged, MAX_LISTED);

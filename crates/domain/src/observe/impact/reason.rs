@@ -23,8 +23,14 @@ pub(super) fn explain(
     let Some(node) = &pod.node else {
         return (Prospect::Starting, pod.waiting.clone().unwrap_or_else(|| "not scheduled yet".to_owned()));
     };
-    if cluster.is_some_and(|cluster| cluster.nodes.get(node).is_none_or(|row| !row.is_ready())) {
-        return (Prospect::Failing, format!("its node {node} is not Ready"));
+    if let Some(cluster) = cluster {
+        match cluster.nodes.get(node) {
+            None => return (Prospect::Failing, format!("its node {node} was deleted")),
+            Some(row) if !row.is_ready() => {
+                return (Prospect::Failing, format!("its node {node} is not Ready"));
+            }
+            Some(_) => {}
+        }
     }
 
     let prospect = match PodOutlook::of(pod, Surroundings::default(), now) {

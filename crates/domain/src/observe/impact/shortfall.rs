@@ -208,8 +208,11 @@ impl Shortfall {
 
     /// The watch of the nodes or volumes can deliver the cause after that of the pods has delivered the loss.
     fn find_causes(&mut self, sample: &Sample<'_>) {
+        // The pod of a DaemonSet that has failed independently is not affected by a later reboot.
+        let is_per_node = self.app.kind == "DaemonSet";
         for replica in &mut self.lost {
             let cause = match replica.blame {
+                Blame::Unexplained if is_per_node => None,
                 Blame::Unexplained => sample.cause_of(replica),
                 Blame::Suspected => {
                     replica.original.as_ref().and_then(|pod| sample.maintenance.origin_of(pod))

@@ -59,6 +59,7 @@ pub struct ImpactTracker {
     evaluated_at: Stamp,
     queried_at: Stamp,
     is_closed: bool,
+    has_news: bool,
 }
 
 impl ImpactTracker {
@@ -83,7 +84,9 @@ impl ImpactTracker {
         sample.preemptor =
             displaced.filter_map(|it| Some((it.original.as_ref()?.priority, it.node()?.clone()))).max();
 
-        let is_due = previous.is_none() || now.since(self.evaluated_at) >= INTERVAL;
+        let is_due = std::mem::take(&mut self.has_news)
+            || previous.is_none()
+            || now.since(self.evaluated_at) >= INTERVAL;
         if is_due {
             self.evaluated_at = now;
         }
@@ -184,8 +187,12 @@ impl ImpactTracker {
                 recovery.blame.clone()
             }
             History::Moved(node) => Blame::Node(sample.cause_of(&replica).unwrap_or_else(|| node.clone())),
-            // The pod of a DaemonSet is expected to go down with its node.
-            History::Unobserved | History::Flapping | History::Steady if old.is_daemon() => return,
+            // The pod of a DaemonSet is expected to go down with its node, and to be replaced in a release.
+            History::Unobserved | History::Flapping | History::Steady
+                if old.is_daemon() && (loss != Loss::Failed || is_out_of_service(&replica, sample)) =>
+            {
+                return;
+            }
             History::Unobserved => sample.cause_of(&replica).map_or(Blame::Suspected, Blame::Node),
             History::Flapping => Blame::Earlier,
             History::Steady => sample.cause_of(&replica).map_or(Blame::Unexplained, Blame::Node),
@@ -233,15 +240,42 @@ impl ImpactTracker {
         }
     }
 
-    /// Records that the pod of a DaemonSet has not come back with its node, which returned at `since`.
-    pub fn add_failed_daemon(&mut self, pod: &PodRow, since: Stamp) {
-        if let (Some(app), Some(node), None) = (workload_of(pod), &pod.node, self.replica_of(pod)) {
-            let replica = LostReplica::new(pod, Loss::Failed, since, Blame::Node(node.clone()));
-            self.apps
-                .entry(app.clone())
-                .or_insert_with(|| Shortfall::new(app, Some(pod)))
-                .add(replica, since);
+    /// Records that `pod` has been unable to start on `node` since `since`, because of its maintenance.
+    pub fn add_unstarted(&mut self, pod: &PodRow, node: &NodeName, since: Stamp) {
+        let Some(app) = workload_of(pod) else { return };
+        let shortfall = self.apps.entry(app.clone()).or_insert_with(|| Shortfall::new(app, Some(pod)));
+        let blame = Blame::Node(node.clone());
+        match shortfall.lost.iter_mut().find(|replica| replica.pod() == Some(&pod.key)) {
+            Some(replica) if replica.node().is_some() => return,
+            Some(replica) => replica.blame = blame,
+            None => shortfall.add(LostReplica::new(pod, Loss::Failed, since, blame), since),
         }
+        self.has_news = true;
+    }
+
+    /// Records that `count` pods of `app` have not been created since the maintenance of `node`.
+    pub fn add_uncreated(&mut self, app: &Application, count: usize, node: &NodeName, since: Stamp) {
+        let shortfall = self.apps.entry(app.clone()).or_insert_with(|| Shortfall::new(app.clone(), None));
+        let known = shortfall.lost.iter().filter(|replica| replica.pod().is_none()).count();
+        for _ in known..count {
+            shortfall.add(LostReplica::inherited(since, Blame::Node(node.clone())), since);
+            self.has_news = true;
+        }
+    }
+
+    /// Records that `app` lacks no more pods than it did before the maintenance.
+    pub fn excuse(&mut self, app: &Application) {
+        for replica in self.apps.get_mut(app).into_iter().flat_map(|shortfall| &mut shortfall.lost) {
+            if replica.node().is_some() {
+                replica.blame = Blame::Earlier;
+                self.has_news = true;
+            }
+        }
+    }
+
+    /// Returns the node whose maintenance has moved or restarted `pod`.
+    pub fn origin_of(&self, pod: &PodRow) -> Option<&NodeName> {
+        self.moved.get(&pod.key.uid).or_else(|| self.replica_of(pod)?.node())
     }
 
     fn recovery_of(&self, pod: &PodRow) -> Option<&Recovery> {
@@ -254,6 +288,11 @@ impl ImpactTracker {
 
     fn replica_of(&self, pod: &PodRow) -> Option<&LostReplica> {
         self.apps.get(&workload_of(pod)?)?.replica_of(&pod.key)
+    }
+
+    /// Returns whether a replica was added or blamed since the last observation.
+    pub fn has_news(&self) -> bool {
+        self.has_news
     }
 
     /// Sets whether the maintenance is over. From then on, its record can only improve.
@@ -324,10 +363,22 @@ fn already_lost(pod: &PodRow, sample: &Sample<'_>) -> Option<LostReplica> {
     Some(replica)
 }
 
+/// Returns whether the node of the lost pod is cordoned, down or being serviced.
+fn is_out_of_service(replica: &LostReplica, sample: &Sample<'_>) -> bool {
+    let node = replica.original.as_ref().and_then(|pod| pod.node.as_ref());
+    let row = sample.maintenance.cluster().zip(node).and_then(|(cluster, node)| cluster.nodes.get(node));
+    row.is_none_or(|row| row.cordoned || !row.is_ready()) || sample.cause_of(replica).is_some()
+}
+
+/// Returns all pods of the workload of `pod`.
+pub fn pods_of<'p>(pod: &PodRow, all: &'p Table<PodRow>) -> Vec<&'p PodRow> {
+    workload_of(pod).map(|app| Shortfall::new(app, Some(pod)).pods(all)).unwrap_or_default()
+}
+
 fn has_newer_revision(pod: &PodRow, sample: &Sample<'_>) -> bool {
-    let Some(app) = workload_of(pod) else { return false };
-    let pods = Shortfall::new(app, Some(pod)).pods(sample.pods);
-    pods.iter().any(|other| other.created > pod.created && other.template_hash() != pod.template_hash())
+    pods_of(pod, sample.pods)
+        .iter()
+        .any(|other| other.created > pod.created && other.template_hash() != pod.template_hash())
 }
 
 /// Returns when the deletion of a terminating pod was requested.

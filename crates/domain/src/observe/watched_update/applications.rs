@@ -1,21 +1,27 @@
-//! Keeps the record of what a rolling update does to the applications, and reports it in the timeline.
+//! Keeps the record of what a rolling update does to the applications.
+//!
+//! The [`ImpactTracker`] follows the pods that are lost. The comparisons with the [`Baseline`] add what it cannot
+//! see: pods that never start, restarts, and system components.
 
 use super::announcements::Announcements;
+use super::baseline::Baseline;
 use super::blame::UpdateWork;
+use super::components::Components;
+use super::fault::{Fault, FaultKind, Link};
+use super::restarts::{self, RestartCounter};
+use super::workloads::{self, WorkloadComparison};
 use super::{TimelineEntry, TimelineEvent};
-use crate::base::ids::Text;
 use crate::base::shared::Unstored;
 use crate::base::table::Table;
 use crate::base::time::Stamp;
 use crate::cluster::apps::unready_since;
 use crate::cluster::feed::TableKind;
-use crate::cluster::node::NodeRow;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::health::record::HealthRecord;
 use crate::observe::impact::{AppQuery, AppReading, AppRecord, ImpactTracker};
-use crate::observe::timing::{NODE_UPDATE, POD_MOVE};
+use crate::observe::timing::{BLIP, NODE_PHASE, POD_MOVE};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The first evictions can be seen before their cordon, so an update starts from pods that are this old.
@@ -24,11 +30,15 @@ const LOOKBACK: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Default)]
 struct Working {
     tracker: ImpactTracker,
+    workloads: WorkloadComparison,
+    restarts: RestartCounter,
     /// The pods at two recent times while no update is in progress, oldest first.
     recent: Vec<(Stamp, Table<PodRow>)>,
     /// When a node was last in progress.
     last_busy: Stamp,
-    has_starting_daemons: bool,
+    compared_at: Stamp,
+    /// When the last node had been completed at that comparison.
+    compared_completion: Option<Stamp>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,25 +48,35 @@ pub(super) struct Applications {
     /// Whether the pods could not be read at the last observation.
     pub is_unobserved: bool,
     announced: Announcements,
-    /// The UIDs of the DaemonSets that had a failing pod before the update.
-    broken_daemon_sets: BTreeSet<Text>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    baseline: Option<Baseline>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    components_before: Option<HealthRecord>,
+    /// The workloads and components that are unhealthy now, and that `record` does not cover.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub faults: Vec<Fault>,
     #[serde(skip)]
     working: Unstored<Working>,
 }
 
 impl Applications {
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
+    /// Returns whether the pods have been readable at some time during the update.
+    pub fn has_baseline(&self) -> bool {
+        self.baseline.is_some()
+    }
+
     /// Discards the record of the previous update.
-    pub(super) fn reset(&mut self) {
+    pub fn reset(&mut self) {
         let recent = std::mem::take(&mut self.working.recent);
         *self = Self { working: Unstored(Working { recent, ..Working::default() }), ..Self::default() };
     }
 
     /// Remembers the pods for an update that is about to begin.
-    pub(super) fn remember(&mut self, now: Stamp, cluster: &ClusterState) {
+    pub fn remember(&mut self, now: Stamp, cluster: &ClusterState) {
         let recent = &mut self.working.recent;
         if recent.last().is_none_or(|(at, _)| now.since(*at) >= LOOKBACK) {
             recent.drain(..recent.len().saturating_sub(1));
@@ -64,44 +84,54 @@ impl Applications {
         }
     }
 
-    pub(super) fn take_queries(&mut self, now: Stamp) -> Vec<AppQuery> {
-        self.working.tracker.take_queries(now)
+    pub fn take_queries(&mut self, now: Stamp) -> Vec<AppQuery> {
+        let mut queries = self.working.tracker.take_queries(now);
+        queries.extend(self.working.workloads.take_queries(now));
+        queries
     }
 
-    pub(super) fn apply_reading(&mut self, reading: &AppReading) {
+    pub fn apply_reading(&mut self, reading: &AppReading) {
         self.working.tracker.apply_reading(reading);
+        self.working.workloads.apply_reading(reading);
     }
 
-    /// Returns whether moved applications still have time to recover.
-    pub(super) fn is_settling(&self, last_completion: Option<Stamp>, now: Stamp) -> bool {
+    /// Returns whether it is too early to judge the applications.
+    pub fn is_settling(&self, last_completion: Option<Stamp>, now: Stamp) -> bool {
         let working = &self.working;
         let ended = working.last_busy.max(last_completion.unwrap_or_default());
-        working.has_starting_daemons && !self.is_unobserved || working.tracker.is_settling(ended, now)
-    }
-
-    /// Returns whether the update is why a pod of a system component is not Ready.
-    pub(super) fn is_responsible_for(&self, work: &UpdateWork<'_>, pod: &PodRow) -> bool {
-        if pod.mirror {
-            // Static pods are also upgraded without a visible change of their node.
-            let node = pod.node.as_ref().and_then(|node| work.update.track(node));
-            return node.is_some_and(|track| !track.is_skipped) && unready_since(pod) >= work.update.began();
+        let waited = now.since(ended);
+        if self.is_unobserved {
+            // Pods that were readable may be so again.
+            return self.has_baseline() && waited < NODE_PHASE;
         }
-        self.daemon_failure(work, pod).is_some()
-            || self.working.tracker.displaced().any(|key| key == Some(&pod.key))
+
+        let awaits_component =
+            self.faults.iter().any(|it| it.kind == FaultKind::Component && it.link == Link::Update);
+        let awaits_cron_job = self.record.lasting_job_failures().any(|job| job.cron_run.is_some());
+        (awaits_component && waited < POD_MOVE)
+            || (awaits_cron_job && waited < POD_MOVE + BLIP)
+            || (working.workloads.is_settling && waited < NODE_PHASE)
+            || working.restarts.is_settling(ended, now)
+            || working.tracker.is_settling(ended, now)
     }
 
     /// Brings the record up to date, and returns the timeline's entries for what has changed.
-    pub(super) fn observe(&mut self, work: &UpdateWork<'_>, now: Stamp) -> Vec<TimelineEntry> {
+    pub fn observe(&mut self, work: &UpdateWork<'_>, now: Stamp) -> Vec<TimelineEntry> {
+        let update = work.update;
         let is_readable = work.cluster.is_available(TableKind::Pods);
-        if work.update.is_rolling() {
+        if update.is_rolling() {
             self.is_unobserved = !is_readable;
         }
-        if !work.update.coverage.is_live || !is_readable {
+        if !update.fleet.active().is_empty() {
+            self.working.last_busy = now;
+        }
+        if !update.coverage.is_live || !is_readable {
             return Vec::new();
         }
 
         let known_unmanaged = self.record.unmanaged.len();
         let known_jobs = self.record.failed_jobs.len();
+        let known_unstable: Vec<_> = self.record.unstable.iter().map(|it| it.app.clone()).collect();
         self.follow_pods(work, now);
 
         let mut entries = self.announced.update(&self.record, now);
@@ -113,71 +143,107 @@ impl Applications {
             let entry = TimelineEntry::new(now, TimelineEvent::JobFailed, job.to_string());
             entries.push(TimelineEntry { node: Some(job.node.clone()), ..entry });
         }
+        for unstable in self.record.unstable.iter().filter(|it| !known_unstable.contains(&it.app)) {
+            let entry = TimelineEntry::new(now, TimelineEvent::AppUnstable, unstable.to_string());
+            entries.push(TimelineEntry { node: unstable.node.clone(), ..entry });
+        }
         entries
     }
 
     fn follow_pods(&mut self, work: &UpdateWork<'_>, now: Stamp) {
         let is_rolling = work.update.is_rolling();
+        let pods = work.deleted.correct(work.cluster);
         self.working.tracker.set_closed(!is_rolling);
         if !self.working.tracker.has_started() {
-            self.note_broken_daemon_sets(work);
-            let recent = std::mem::take(&mut self.working.recent);
-            if let Some((at, pods)) = recent.first() {
-                self.working.tracker.observe(pods, *at, work, &mut self.record);
-            }
+            self.start(work, &pods, now);
         } else if is_rolling {
             self.working.recent.clear();
-            self.find_failed_daemons(work, now);
         }
 
-        self.working.tracker.observe(work.cluster.pods().rows(), now, work, &mut self.record);
+        self.working.tracker.observe(&pods, now, work, &mut self.record);
+        if let Some(baseline) = &mut self.baseline {
+            let Working { restarts, tracker, .. } = &mut *self.working;
+            let unstable = &mut self.record.unstable;
+            restarts.observe(&pods, &mut restarts::Round { work, tracker, baseline, unstable, now });
+        }
+
+        if self.is_comparison_due(work, now) {
+            self.compare(work, &pods, now);
+        }
+        // The result may be read at once, so the record must have what the comparison has found.
+        if self.working.tracker.has_news() {
+            self.working.tracker.observe(&pods, now, work, &mut self.record);
+        }
         self.record.surplus.clear();
-        if !work.update.fleet.active().is_empty() {
-            self.working.last_busy = now;
+    }
+
+    fn start(&mut self, work: &UpdateWork<'_>, pods: &Table<PodRow>, now: Stamp) {
+        let recent = std::mem::take(&mut self.working.recent);
+        if work.update.is_rolling() && self.baseline.is_none() {
+            let before = recent.first().map_or(pods, |(_, pods)| pods);
+            self.baseline = Some(Baseline::record(before, work, now));
+            self.components_before = Some(components(work).record());
+        }
+        if let Some((at, before)) = recent.first() {
+            self.working.tracker.observe(before, *at, work, &mut self.record);
         }
     }
 
-    fn note_broken_daemon_sets(&mut self, work: &UpdateWork<'_>) {
-        // A surge adds its first nodes before anything shows that an update has begun.
-        let oldest = work.cluster.nodes.values().filter_map(|row| row.created).min();
-        let is_surge = |row: &NodeRow| {
-            row.created > oldest.map(|at| at.plus(LOOKBACK))
-                && row.created.map(|at| at.plus(NODE_UPDATE)) > work.update.began()
+    fn is_comparison_due(&self, work: &UpdateWork<'_>, now: Stamp) -> bool {
+        let update = work.update;
+        // After the end, only a component's recovery can still change the result.
+        if !update.is_rolling() && self.faults.iter().all(|fault| fault.link != Link::Update) {
+            return false;
+        }
+
+        let working = &self.working;
+        let has_node_ended = working.compared_completion != update.fleet.last_completion();
+        let may_end = update.fleet.totals().pending() == 0 && update.fleet.active().is_empty();
+        let interval = update.batching(work.cluster).scan_interval();
+        (has_node_ended && may_end) || now.since(working.compared_at) >= interval
+    }
+
+    fn compare(&mut self, work: &UpdateWork<'_>, pods: &Table<PodRow>, now: Stamp) {
+        let (Some(baseline), Some(components_before)) = (&self.baseline, &self.components_before) else {
+            return;
         };
+        let update = work.update;
+        let working = &mut *self.working;
+        working.compared_at = now;
+        working.compared_completion = update.fleet.last_completion();
 
-        for pod in work.cluster.pods().unready().filter(|pod| pod.is_daemon()) {
-            let node = pod.node.as_ref().and_then(|node| work.cluster.nodes.get(node));
-            let is_old = unready_since(pod).map(|at| at.plus(POD_MOVE)) < work.update.began();
-            let is_broken = is_old || pod.container_error().is_some();
-            if is_broken
-                && node.is_some_and(|row| {
-                    row.is_ready() && !is_surge(row) && work.returned_at(&row.name).is_none()
-                })
-            {
-                self.broken_daemon_sets.extend(pod.owner.as_ref().map(|owner| owner.uid.clone()));
-            }
+        if update.is_rolling() {
+            let tracker = &mut working.tracker;
+            let mut round = workloads::Round { work, baseline, pods, record: &self.record, tracker, now };
+            self.faults = working.workloads.run(&mut round);
+        } else {
+            self.faults.retain(|fault| fault.kind != FaultKind::Component);
+        }
+
+        // The components of a node in progress are expected to be down, and counting them reads every pod.
+        if update.fleet.active().is_empty() && update.fleet.totals().pending() == 0 {
+            let is_responsible = |pod: &PodRow| is_responsible_for(pod, work, &working.tracker);
+            self.faults.extend(components(work).find_faults(components_before, is_responsible));
         }
     }
 
-    /// Returns when the node of a DaemonSet's pod returned, if the update is why the pod is not Ready.
-    fn daemon_failure(&self, work: &UpdateWork<'_>, pod: &PodRow) -> Option<Stamp> {
-        pod.owner
-            .as_ref()
-            .filter(|owner| pod.is_daemon() && !self.broken_daemon_sets.contains(&owner.uid))?;
-        work.failed_to_return(pod)
+    /// Stops reading for an update that has ended.
+    pub fn close(&mut self) {
+        self.working.workloads.close();
+    }
+}
+
+fn components<'a>(work: &UpdateWork<'a>) -> Components<'a> {
+    Components { specs: &work.update.components, update: work.update, cluster: work.cluster }
+}
+
+/// Returns whether the update is why a pod of a system component is not Ready.
+fn is_responsible_for(pod: &PodRow, work: &UpdateWork<'_>, tracker: &ImpactTracker) -> bool {
+    if !pod.mirror {
+        return tracker.displaced().any(|key| key == Some(&pod.key));
     }
 
-    fn find_failed_daemons(&mut self, work: &UpdateWork<'_>, now: Stamp) {
-        self.working.has_starting_daemons = false;
-        for pod in work.cluster.pods().unready() {
-            let Some(returned) = self.daemon_failure(work, pod) else { continue };
-            // Agents often crash once or twice while the node's network comes up.
-            let grace = if pod.container_error().is_some() { POD_MOVE / 2 } else { POD_MOVE };
-            if now.since(returned) >= grace {
-                self.working.tracker.add_failed_daemon(pod, returned);
-            } else {
-                self.working.has_starting_daemons = true;
-            }
-        }
-    }
+    // Static pods are also upgraded without a visible change of their node.
+    let node = pod.node.as_ref().and_then(|node| work.update.track(node));
+    node.is_some_and(|track| !track.is_skipped) && unready_since(pod) >= work.update.began()
 }

@@ -1,23 +1,25 @@
 //! Decides which losses of pods a rolling update has caused, from what it was doing to their nodes.
 
+use super::deleted_nodes::DeletedNodes;
 use super::{NodePhase, NodeTracker, WatchedUpdate};
 use crate::base::ids::NodeName;
 use crate::base::time::Stamp;
-use crate::cluster::apps::{Application, unready_since};
-use crate::cluster::node::Readiness;
+use crate::cluster::apps::Application;
+use crate::cluster::node::{NodeRow, Readiness};
 use crate::cluster::pod::PodRow;
 use crate::cluster::scheduling::pinned_host;
 use crate::cluster::state::ClusterState;
 use crate::observe::impact::{Loss, Maintenance};
-use crate::observe::timing::{POD_MOVE, QUIET, WATCH_LAG};
+use crate::observe::timing::{QUIET, WATCH_LAG};
 use std::time::Duration;
 
 pub(super) struct UpdateWork<'a> {
     pub update: &'a WatchedUpdate,
     pub cluster: &'a ClusterState,
+    pub deleted: &'a DeletedNodes,
 }
 
-impl UpdateWork<'_> {
+impl<'a> UpdateWork<'a> {
     fn track(&self, node: &NodeName) -> Option<&NodeTracker> {
         let tracks = &self.update.fleet.tracks;
         tracks.get(node).or_else(|| tracks.values().find(|track| track.replaces.as_ref() == Some(node)))
@@ -44,14 +46,43 @@ impl UpdateWork<'_> {
             NodePhase::Done | NodePhase::Waiting if track.updates > 0 && self.is_serviced(track) => {
                 track.done_at
             }
+            // Only its version distinguishes a surge node from a scale-up.
+            NodePhase::Done
+                if track.is_extra && self.update.aim.identifies_pending_nodes() && !track.is_skipped =>
+            {
+                self.cluster.nodes.get(node)?.ready_since.max(Some(track.arrival?.at))
+            }
             _ => None,
         }
     }
 
-    /// Returns when the node of an unready DaemonSet pod or static pod returned, if the pod failed to follow.
-    pub fn failed_to_return(&self, pod: &PodRow) -> Option<Stamp> {
-        let returned = self.returned_at(pod.node.as_ref()?)?;
-        (unready_since(pod)? <= returned.plus(POD_MOVE)).then_some(returned)
+    /// Returns the node that the update has most recently returned or added, and when.
+    pub fn last_return(&self) -> Option<(&'a NodeName, Stamp)> {
+        let nodes = self.update.fleet.tracks.keys();
+        nodes.filter_map(|node| Some((node, self.returned_at(node)?))).max_by_key(|(_, at)| *at)
+    }
+
+    /// Returns the node that runs the pod or, for an unscheduled pod of a DaemonSet, that it was created for.
+    pub fn node_of(&self, pod: &PodRow) -> Option<&'a NodeRow> {
+        match &pod.node {
+            Some(node) => self.cluster.nodes.get(node),
+            None if pod.is_daemon() => {
+                let host = pinned_host(pod.rules.as_ref()?.node_terms.as_ref()?)?;
+                self.cluster.nodes.get(&NodeName::from(host))
+            }
+            None => None,
+        }
+    }
+
+    /// Returns whether the pod's node has been up for long enough that no reboot explains a restart.
+    pub fn is_node_steady(&self, pod: &PodRow, now: Stamp) -> bool {
+        let Some(row) = self.node_of(pod).filter(|row| row.is_ready()) else { return false };
+        // A quick reboot passes without the node ever being reported as down.
+        let (is_updating, returned) = match self.update.track(&row.name) {
+            Some(track) => (track.phase.is_unfinished(), track.done_at),
+            None => (false, None),
+        };
+        !is_updating && row.ready_since.max(returned).is_none_or(|at| now.since(at) >= QUIET)
     }
 }
 
@@ -61,6 +92,10 @@ impl Maintenance for UpdateWork<'_> {
     }
 
     fn explains(&self, node: &NodeName, loss: Loss, at: Stamp) -> bool {
+        if matches!(loss, Loss::Removed | Loss::Failed) && self.deleted.explains(node, at) {
+            return true;
+        }
+
         let Some(track) = self.track(node).filter(|track| self.is_serviced(track)) else { return false };
         let Some(entered) = track.entered else { return false };
         let is_before_end =

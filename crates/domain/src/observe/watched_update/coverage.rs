@@ -5,6 +5,7 @@ use super::missed::MissedPeriod;
 use super::timeline::{Entries, TimelineEntry, TimelineEvent};
 use crate::base::shared::Unstored;
 use crate::base::time::{Stamp, format_duration};
+use crate::cluster::feed::TableKind;
 use crate::cluster::state::ClusterState;
 use crate::observe::timing::WATCH_LAG;
 use serde::{Deserialize, Serialize};
@@ -12,6 +13,38 @@ use std::time::Duration;
 
 /// A longer gap between observations counts as missing data.
 const MAX_OBSERVATION_GAP: Duration = Duration::from_mins(2);
+
+/// What could not be observed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Unseen {
+    Cluster,
+    Pods,
+    /// The update may have been in progress before the watch began.
+    Start,
+}
+
+/// A period about which the result proves nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct UnobservedPeriod {
+    pub what: Unseen,
+    pub from: Stamp,
+    pub until: Stamp,
+}
+
+impl std::fmt::Display for UnobservedPeriod {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let span = format_duration(self.until.since(self.from));
+        let from = self.from.time_of_day();
+        match self.what {
+            Unseen::Cluster => write!(f, "the cluster was not observed for {span} from {from}Z"),
+            Unseen::Pods => write!(f, "pods could not be read for {span} from {from}Z"),
+            Unseen::Start => {
+                write!(f, "the update may have run unobserved before {}Z", self.until.time_of_day())
+            }
+        }
+    }
+}
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Coverage {
@@ -22,8 +55,14 @@ pub(super) struct Coverage {
     pub is_live: bool,
     #[serde(default, rename = "sight")]
     pub gaps: ObservationGaps,
+    /// The periods in which the nodes could be read, and the pods could not.
+    #[serde(default, skip_serializing_if = "ObservationGaps::is_empty")]
+    pod_gaps: ObservationGaps,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missed: Option<MissedPeriod>,
+    /// When the update was found to have ended, which is later than its last node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub judged_at: Option<Stamp>,
     /// When the first observation started to wait for the pod list.
     awaits_pods: Option<Stamp>,
     /// Whether the next observation is the first after that of an earlier process.
@@ -41,7 +80,24 @@ impl Coverage {
 
     pub fn observe(&mut self, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
         self.record_gaps(now, cluster, entries);
+        if self.is_live && !cluster.is_available(TableKind::Pods) {
+            self.pod_gaps.record_gap(self.seen.unwrap_or(now), now);
+        }
         self.seen = Some(now);
+    }
+
+    /// Returns what was not observed between `began` and `until`, in order. A brief gap hides no outage.
+    pub fn unobserved(&self, began: Stamp, until: Stamp) -> Vec<UnobservedPeriod> {
+        let mut periods = Vec::new();
+        for (what, gaps) in [(Unseen::Cluster, &self.gaps), (Unseen::Pods, &self.pod_gaps)] {
+            let long = gaps.within(began, until).filter(|(from, until)| until.since(*from) >= WATCH_LAG);
+            periods.extend(long.map(|(from, until)| UnobservedPeriod { what, from, until }));
+        }
+        if let Some(MissedPeriod { from, until }) = self.missed {
+            periods.push(UnobservedPeriod { what: Unseen::Start, from, until });
+        }
+        periods.sort_by_key(|period| period.from);
+        periods
     }
 
     /// Returns the coverage of a watch that starts over, without the gaps so far.

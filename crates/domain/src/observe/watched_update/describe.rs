@@ -6,6 +6,7 @@ use crate::base::ids::NodeName;
 use crate::base::text::{abbreviate, join, pluralize, prefixed};
 use crate::base::time::{Stamp, format_duration};
 use crate::cluster::node::Readiness;
+use crate::observe::impact::UnstableApp;
 use crate::observe::timing::QUIET;
 use std::collections::BTreeMap;
 
@@ -61,13 +62,20 @@ impl WatchedUpdate {
         let current = if self.worst_outage().is_some() { record.current() } else { Vec::new() };
         let mut harms: Vec<String> =
             current.iter().map(|it| format!("{} {}", it.app.path(), it.state())).collect();
-        harms.extend(record.failed_jobs.iter().map(|job| format!("{} failed", job.app)));
+        let unstable = record.unstable.iter().filter(|it| it.node.is_some());
+        harms.extend(unstable.map(UnstableApp::summary));
+        harms.extend(record.lasting_job_failures().map(|job| format!("{} failed", job.app)));
         (!harms.is_empty()).then(|| abbreviate(harms, 3))
     }
 
     /// Describes how the update ended, such as `complete: 12 of 12 nodes in 42m (12 rebooted)`.
     pub fn describe_outcome(&self) -> String {
         super::outcome::describe(self)
+    }
+
+    /// Describes the unplanned outages of nodes, the lesser faults and the periods that were not observed.
+    pub fn remarks(&self) -> Vec<String> {
+        super::outcome::remarks(self)
     }
 
     /// Formats the progress by role, such as `control plane 3/3, workers 1/9`.
@@ -119,15 +127,20 @@ impl WatchedUpdate {
             }
         }
 
-        let activity = self.describe_individual_nodes();
+        let activity = self.describe_individual_nodes() + &self.describe_unready_nodes();
+        // A new node that does not become Ready may be an update that has failed before its first drain.
+        let has_unready_surge = self.fleet.surge_nodes().any(|track| track.readiness != Readiness::Ready);
+        let may_have_failed = has_unready_surge && self.fleet.touched().next().is_none();
+        let state = if may_have_failed { "no node has been drained" } else { "no update in progress" };
         match versions.as_slice() {
             [] => "no nodes found yet".to_owned(),
+            [(version, _)] if may_have_failed => format!("{nodes}, all at {version}; {state}{activity}"),
             [(version, _)] => {
                 format!("no rolling update: {nodes}, all at {version}{activity}")
             }
             mixed => {
                 let mixed = mixed.iter().map(|(version, number)| format!("{number} at {version}"));
-                format!("mixed versions ({}); no update in progress{activity}", join(mixed, ", "))
+                format!("mixed versions ({}); {state}{activity}", join(mixed, ", "))
             }
         }
     }
@@ -138,14 +151,33 @@ impl WatchedUpdate {
         for track in self.fleet.counted().filter(|track| track.phase.is_unfinished()) {
             let state = match track.phase {
                 _ if track.is_gone => "removed".to_owned(),
+                _ if let Some(standstill) = track.standstill.as_ref().filter(|it| it.is_blocked) => {
+                    format!("{} ({})", track.phase, standstill.reason)
+                }
                 _ if track.is_only_cordoned() => "cordoned".to_owned(),
                 NodePhase::Draining => {
                     let by = prefixed(" by ", track.marks.tool());
                     let block = track.load.blocking().filter(|_| track.is_block_reported);
                     format!("being drained{by}{}", prefixed(", ", block.map(BlockingBudget::describe)))
                 }
-                phase => phase.to_string(),
+                phase if track.readiness == Readiness::Ready => phase.to_string(),
+                phase => format!("{phase}{}", prefixed(": ", track.ready_message.as_ref())),
             };
+            by_state.entry(state).or_default().push(&track.name);
+        }
+        by_state.into_iter().map(|(state, names)| format!("; {} {state}", abbreviate(names, 5))).collect()
+    }
+
+    /// Formats a suffix that lists the other nodes that are not Ready, such as `; new-1 not Ready: no CNI`.
+    pub fn describe_unready_nodes(&self) -> String {
+        let mut by_state: BTreeMap<String, Vec<&NodeName>> = BTreeMap::new();
+        for track in self.fleet.tracks.sorted() {
+            let is_in_progress = track.phase.is_unfinished() && self.fleet.counts_node(track);
+            if track.readiness == Readiness::Ready || track.is_gone || is_in_progress {
+                continue;
+            }
+            let new = if track.is_extra { "new and " } else { "" };
+            let state = format!("{new}not Ready{}", prefixed(": ", track.ready_message.as_ref()));
             by_state.entry(state).or_default().push(&track.name);
         }
         by_state.into_iter().map(|(state, names)| format!("; {} {state}", abbreviate(names, 5))).collect()
@@ -156,8 +188,11 @@ impl WatchedUpdate {
         match track.phase {
             _ if track.is_retired => "removed without a replacement".to_owned(),
             NodePhase::Waiting | NodePhase::Done if track.is_extra => {
-                let suffix = if track.readiness == Readiness::Ready { "" } else { ", not Ready" };
-                format!("new{suffix}; has not replaced a node")
+                match (track.readiness, &*track.ready_message) {
+                    (Readiness::Ready, _) => "new; has not replaced a node".to_owned(),
+                    (_, Some(message)) => format!("new, not Ready: {message}"),
+                    (_, None) => "new, not Ready; has not replaced a node".to_owned(),
+                }
             }
             NodePhase::Waiting | NodePhase::Cordoned | NodePhase::Draining
                 if let Some(pod) = &track.tool_pod =>
@@ -190,6 +225,9 @@ impl WatchedUpdate {
                 let mut text = track.start.describe_changes(&track.now);
                 if track.change() == Some(super::NodeChange::Drained) {
                     text += "drained, not rebooted";
+                }
+                if track.has_earlier_cordon {
+                    text += "; still cordoned, as before the update";
                 }
                 if track.flaps > 0 {
                     text = format!("flapped {}; {text}", format_times(track.flaps));
@@ -250,6 +288,9 @@ pub(super) fn describe_flapping(track: &NodeTracker) -> String {
 }
 
 fn describe_waiting(track: &NodeTracker) -> String {
+    if track.is_out_of_service() {
+        return "cordoned and not Ready".to_owned();
+    }
     if track.was_ill {
         return "was not Ready before the roll".to_owned();
     }
@@ -274,6 +315,12 @@ fn describe_drain(track: &NodeTracker, now: Stamp) -> String {
     }
 
     let pods = |number: u64| pluralize(usize::try_from(number).unwrap_or(usize::MAX), "pod");
+    // A plain cordon needs no explanation, unless a drain cannot succeed.
+    if let Some(standstill) = &*track.standstill
+        && (standstill.is_blocked || (load.block.is_none() && track.phase == NodePhase::Draining))
+    {
+        return format!("{} to evict; {}", pods(load.left), standstill.reason);
+    }
     if let Some(block) = &load.block {
         let is_fully_blocked = load.free == 0 && load.leaving == 0;
         let span = now.since(block.since);

@@ -3,8 +3,9 @@
 use crate::base::text::prefixed;
 use crate::base::time::Stamp;
 use crate::cluster::detail::{ANNOTATIONS, ObjectDetail, ObjectEvent};
-use crate::cluster::node::NodeRow;
+use crate::cluster::node::{NodeRow, annotation};
 
+const OWN_PREFIX: &str = "pitstop.dev/";
 const MAX_EVENTS: usize = 2;
 const MAX_ANNOTATIONS: usize = 4;
 const MAX_CHARS: usize = 240;
@@ -20,6 +21,12 @@ impl<'a> ReadNode<'a> {
         let lines =
             self.detail.fields.iter().filter(|(label, _)| label == ANNOTATIONS).flat_map(|(_, lines)| lines);
         lines.filter_map(|line| line.split_once('='))
+    }
+
+    /// Returns whether pitstop has set the annotation, which then explains nothing about another tool.
+    fn is_own_annotation(self, key: &str) -> bool {
+        let guards = self.annotation(annotation::KEPT_FROM_AUTOSCALERS).unwrap_or_default();
+        key.starts_with(OWN_PREFIX) || guards.split(',').any(|guard| guard == key)
     }
 
     fn annotation(self, key: &str) -> Option<&'a str> {
@@ -76,7 +83,10 @@ impl Peers<'_> {
         };
 
         // These taints repeat the cordon and the conditions.
-        for taint in node.row.taints.iter().filter(|taint| !taint.starts_with("node.kubernetes.io/")) {
+        let is_routine = |taint: &str| taint.starts_with("node.kubernetes.io/");
+        for taint in
+            node.row.taints.iter().filter(|taint| !is_routine(taint) && !taint.starts_with(OWN_PREFIX))
+        {
             if none_has(&|other| other.row.taints.contains(taint)) {
                 add(taint, format!("has a taint that {label} lack: {taint}"));
             }
@@ -86,6 +96,9 @@ impl Peers<'_> {
         for condition in
             node.detail.conditions.iter().filter(|it| it.kind == "Ready" || it.reason != "NodeStatusUnknown")
         {
+            if node.row.conditions.iter().any(|it| it.kind == condition.kind && it.is_own()) {
+                continue;
+            }
             if none_has(&|other| {
                 other
                     .detail
@@ -111,8 +124,10 @@ impl Peers<'_> {
             );
         }
 
-        let mut annotations: Vec<_> =
-            node.annotations().filter(|(key, value)| self.is_telling(key, value)).collect();
+        let mut annotations: Vec<_> = node
+            .annotations()
+            .filter(|(key, value)| !node.is_own_annotation(key) && self.is_telling(key, value))
+            .collect();
         // A sentence explains more than a hash.
         annotations.sort_by_key(|(_, value)| !value.contains(' '));
         for (key, value) in annotations.into_iter().take(MAX_ANNOTATIONS) {

@@ -11,7 +11,16 @@ use std::collections::BTreeSet;
 
 /// Returns whether the tool goes through the nodes, as opposed to servicing one on request.
 pub(super) fn is_rolling_tool(actor: &Actor) -> bool {
-    matches!(actor.tool.as_str(), "kured" | "system-upgrade-controller" | "Cluster API")
+    is_rolling_tool_name(&actor.tool)
+}
+
+pub(super) fn is_rolling_tool_name(tool: &str) -> bool {
+    matches!(tool, "kured" | "system-upgrade-controller" | "Cluster API")
+}
+
+/// Returns who has cordoned a node. The Python client, which Ansible uses, identifies only its generator.
+pub(super) fn describe_holder(holder: &str) -> &str {
+    if holder == "OpenAPI-Generator" { "Ansible or a Python client" } else { holder }
 }
 
 /// Who drives the update.
@@ -27,7 +36,7 @@ pub(super) struct Driver {
     pub has_actor: bool,
     /// Whether `name` is that of a tool, rather than of whoever cordoned a node.
     #[serde(default, rename = "is_driver_a_tool", skip_serializing_if = "std::ops::Not::not")]
-    is_tool: bool,
+    pub is_tool: bool,
     /// A tool's claim on a node that no longer exists.
     #[serde(skip)]
     pub orphaned_claim: Unstored<Option<Box<Actor>>>,

@@ -1,7 +1,8 @@
-//! Decides when a rolling update has ended, and compares the cluster with its state before.
+//! Decides when a rolling update has ended, and with which result. Every exit of `pitstop watch` comes from here.
 
 use super::change::count_changes;
 use super::configs::ConfigState;
+use super::fault::Link;
 use super::fleet::Fleet;
 use super::{NodeChange, NodeTracker, UpdateEnd, WatchedUpdate};
 use crate::base::time::Stamp;
@@ -18,58 +19,121 @@ impl<'a> Ending<'a> {
         Self { update, fleet: &update.fleet }
     }
 
+    /// Returns how the update has ended, or `None` if it has not.
     pub fn due_end(&self, began: Stamp, now: Stamp) -> Option<UpdateEnd> {
-        if self.update.driver.is_own_roll || !self.update.coverage.is_live || !self.update.is_recognized() {
+        let update = self.update;
+        // A pitstop roll ends when it releases its lock, and nothing ends on outdated data.
+        if update.driver.is_own_roll || !update.coverage.is_live || !update.is_recognized() {
             return None;
         }
 
-        let idle = self.update.idle_time(began, now);
-        let active = self.fleet.active();
-        if !active.is_empty() {
-            // A cordon outlasts the tool that set it.
-            let is_worked_on = |track: &&NodeTracker| track.marks.at_work.is_some() || track.load.leaving > 0;
-            let is_abandoned =
-                idle > TOOL_PERIOD && !self.update.driver.has_actor && !active.iter().any(is_worked_on);
-            return is_abandoned.then_some(UpdateEnd::Stopped);
+        let idle = update.idle_time(began, now);
+        if !self.fleet.active().is_empty() {
+            return self.is_abandoned(idle).then_some(UpdateEnd::Stopped);
         }
 
-        if self.update.awaits_applications(now) {
+        if update.awaits_applications(now) {
             return None;
         }
         if self.fleet.is_rolled_back() {
             return Some(UpdateEnd::Stopped);
         }
 
-        let has_failed = self.fleet.unfinished().next().is_some();
-        let has_updates = has_failed
-            || self
-                .fleet
-                .counted()
-                .any(|it| it.updates > 0 || it.was_updated || it.config == Some(ConfigState::Applied));
-        if self.fleet.totals().pending() == 0 {
-            return (has_updates && (has_failed || !self.is_in_final_wait(now))).then(|| self.result());
+        if self.fleet.totals().pending() > 0 {
+            let has_stopped = self.has_begun() && idle > self.patience();
+            return has_stopped.then_some(UpdateEnd::Stopped);
+        }
+        self.is_finished(now).then(|| self.result())
+    }
+
+    /// Judges an update that has no pending nodes. Only what is linked to it counts.
+    pub fn result(&self) -> UpdateEnd {
+        let update = self.update;
+        let record = update.applications();
+        let has_fault = |link: Link| update.faults().any(|fault| fault.link == link);
+
+        let has_harmed_applications = update.has_harmed_applications()
+            || record.unstable.iter().any(|app| app.node.is_some())
+            || record.lasting_job_failures().next().is_some();
+        if self.has_failed_node()
+            || self.has_missed_reboot()
+            || has_harmed_applications
+            || has_fault(Link::Update)
+        {
+            return UpdateEnd::Failed;
         }
 
-        // A watch that was started ahead of the update waits for as long as it takes.
-        let has_begun = has_updates
-            || (!self.update.args.is_explicit()
-                && (self.update.coverage.missed.is_some() || self.has_given_up()));
-        (has_begun && idle > self.patience(has_failed)).then_some(UpdateEnd::Stopped)
+        let may_have_harmed_applications = update.are_applications_unknown()
+            || record.unstable.iter().any(|app| app.node.is_none())
+            || record.current_unexplained().iter().any(|outage| outage.is_suspected);
+        if may_have_harmed_applications || has_fault(Link::Suspected) {
+            return UpdateEnd::Unknown;
+        }
+        UpdateEnd::Complete
+    }
+
+    /// Returns whether the tool has left the nodes in progress. A cordon outlasts the tool that set it.
+    fn is_abandoned(&self, idle: Duration) -> bool {
+        let is_worked_on = |track: &&NodeTracker| track.marks.at_work.is_some() || track.load.leaving > 0;
+        idle > TOOL_PERIOD && !self.update.driver.has_actor && !self.fleet.active().iter().any(is_worked_on)
+    }
+
+    /// Returns whether an update without pending or active nodes has nothing left to wait for.
+    fn is_finished(&self, now: Stamp) -> bool {
+        if self.has_failed_node() {
+            return true;
+        }
+
+        // If the user has named the target, it does not matter whether a node was seen to reach it.
+        let is_evident = self.has_updated_node() || self.update.args.is_explicit();
+        is_evident && !self.update.node_health.is_settling(now) && !self.may_continue(now)
+    }
+
+    /// Returns whether another pool or the removal of a surge node may still follow.
+    fn may_continue(&self, now: Stamp) -> bool {
+        if self.update.scope().describe_final_wait().is_none() {
+            return false;
+        }
+
+        let usual_pause = self.update.timings.interval(None).map_or(Duration::ZERO, |(_, p90)| p90);
+        let finished = self.fleet.touched().map(|track| track.moved.max(track.since)).max();
+        let waited = self.update.coverage.gaps.observed_time(finished.unwrap_or_default(), now);
+        waited < (usual_pause * 2).clamp(POD_MOVE, NODE_PHASE)
+    }
+
+    /// Returns whether an idle update can count as stopped. A watch that was started ahead of the update waits
+    /// for as long as it takes.
+    fn has_begun(&self) -> bool {
+        if self.has_updated_node() || self.has_failed_node() {
+            return true;
+        }
+        !self.update.args.is_explicit() && (self.update.coverage.missed.is_some() || self.has_given_up())
     }
 
     /// Returns how long an update with pending nodes may be idle. Earlier pauses say nothing about the next.
-    fn patience(&self, has_failed: bool) -> Duration {
+    fn patience(&self) -> Duration {
+        let driver = &self.update.driver;
         // kured leaves no mark between two nodes.
-        let shows_work = self.fleet.totals().has_marked
-            || self.update.driver.has_actor
-            || self.update.driver.includes("kured");
-        if shows_work && !has_failed {
+        let shows_work = self.fleet.totals().has_marked || driver.has_actor || driver.includes("kured");
+        if self.has_failed_node() {
+            NODE_PHASE
+        } else if shows_work {
             TOOL_PERIOD
-        } else if has_failed || self.has_given_up() {
+        } else if self.has_given_up() {
             NODE_PHASE
         } else {
             NODE_UPDATE
         }
+    }
+
+    fn has_failed_node(&self) -> bool {
+        self.fleet.unfinished().any(|track| !track.phase.is_active())
+    }
+
+    fn has_updated_node(&self) -> bool {
+        self.fleet
+            .counted()
+            .any(|it| it.updates > 0 || it.was_updated || it.config == Some(ConfigState::Applied))
     }
 
     /// Returns whether the last node returned to service without its update.
@@ -78,32 +142,9 @@ impl<'a> Ending<'a> {
         returned.max_by_key(|track| track.done_at).is_some_and(NodeTracker::is_pending)
     }
 
-    /// Judges an update that has reached all its nodes.
-    pub fn result(&self) -> UpdateEnd {
-        let record = self.update.applications();
-        // A reboot is all that kured drains a node for.
-        let has_missed_reboot = self.update.driver.includes("kured")
-            && count_changes(self.fleet.counted()).contains_key(&NodeChange::Drained);
-
-        if self.fleet.unfinished().next().is_some()
-            || self.update.has_harmed_applications()
-            || !record.failed_jobs.is_empty()
-            || has_missed_reboot
-        {
-            UpdateEnd::Failed
-        } else if record.current_unexplained().iter().any(|outage| outage.is_suspected) {
-            UpdateEnd::Unknown
-        } else {
-            UpdateEnd::Complete
-        }
-    }
-
-    /// Returns whether to keep watching for a while although every included node is done.
-    fn is_in_final_wait(&self, now: Stamp) -> bool {
-        let wait = self.update.timings.interval(None).map_or(Duration::ZERO, |(_, p90)| p90 * 2);
-        let finished = self.fleet.touched().map(|track| track.moved.max(track.since)).max();
-        self.update.scope().describe_final_wait().is_some()
-            && self.update.coverage.gaps.observed_time(finished.unwrap_or_default(), now)
-                < wait.clamp(POD_MOVE, NODE_PHASE)
+    /// A reboot is all that kured drains a node for.
+    fn has_missed_reboot(&self) -> bool {
+        self.update.driver.includes("kured")
+            && count_changes(self.fleet.counted()).contains_key(&NodeChange::Drained)
     }
 }

@@ -10,7 +10,7 @@ use super::phase::{NodePhase, Role};
 use super::timings::{MIN_SAMPLES, Timings, median_and_p90};
 use super::{NodeTracker, WatchedUpdate};
 use crate::base::ids::BudgetKey;
-use crate::base::text::pluralize;
+use crate::base::text::{abbreviate, pluralize};
 use crate::base::time::{Stamp, format_duration};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -62,6 +62,10 @@ impl<'a> Estimator<'a> {
 
         let measured = self.timings.samples.len();
         let busy: Vec<&NodeTracker> = self.fleet.active();
+        if busy.is_empty() && self.fleet.totals().pending() == 0 && self.update.node_health.is_settling(now) {
+            let awaited = self.update.node_health.faults.iter().filter(|fault| fault.is_prominent());
+            return Err(format!("waiting because {}", abbreviate(awaited.map(|fault| &fault.text), 2)));
+        }
         if busy.is_empty()
             && self.fleet.totals().pending() == 0
             && !self.fleet.unfinished().any(|track| track.phase == NodePhase::Failed)

@@ -29,7 +29,7 @@ impl Fleet {
         self.tracks.values().filter(|track| self.counts_node(track))
     }
 
-    fn counts_node(&self, track: &NodeTracker) -> bool {
+    pub fn counts_node(&self, track: &NodeTracker) -> bool {
         !track.is_extra && !track.is_skipped && (!self.is_listed || track.was_listed || track.is_touched())
     }
 

@@ -37,6 +37,16 @@ impl ObservationGaps {
         self.blind.drain(..excess);
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.blind.is_empty()
+    }
+
+    /// Returns the parts of the gaps that lie between `from` and `to`.
+    pub(super) fn within(&self, from: Stamp, to: Stamp) -> impl Iterator<Item = (Stamp, Stamp)> {
+        let clipped = self.blind.iter().map(move |(begin, end)| ((*begin).max(from), (*end).min(to)));
+        clipped.filter(|(begin, end)| begin < end)
+    }
+
     /// Returns whether what is seen now may have happened during a gap.
     pub(super) fn has_just_ended(&self, now: Stamp) -> bool {
         self.blind.last().is_some_and(|(_, end)| now.since(*end) <= BLIP)

@@ -1,5 +1,6 @@
 //! The part of an update that preceded the watch, as far as the nodes' timestamps show it.
 
+use super::target::same_version;
 use super::trackers::Trackers;
 use super::{NodeTracker, WatchArgs};
 use crate::base::text::natural_cmp;
@@ -53,7 +54,9 @@ impl MissedPeriod {
         for (row, track) in nodes() {
             let is_upgraded = oldest_versions.get(&(track.role, &track.pool)) != Some(&&row.version);
             let is_rebooted = row.is_ready() && row.ready_since > row.created.map(|at| at.plus(NODE_PHASE));
-            if returned(row) > founded && (is_under_way || is_upgraded || is_rebooted) {
+            let has_target =
+                args.to_version.as_ref().is_some_and(|version| same_version(&row.version, version));
+            if returned(row) > founded && (is_under_way || is_upgraded || is_rebooted || has_target) {
                 traces.extend(returned(row));
             } else if is_upgraded {
                 // An upgrade in place leaves no timestamp.
@@ -79,7 +82,7 @@ impl MissedPeriod {
         Some(Self { from: Stamp(earliest?.0.saturating_sub(lead)), until: now })
     }
 
-    fn contains(self, at: Option<Stamp>) -> bool {
+    pub(super) fn contains(self, at: Option<Stamp>) -> bool {
         at.is_some_and(|at| self.from <= at && at <= self.until)
     }
 

@@ -21,6 +21,7 @@
 //! | `Coverage` | When it was observed |
 //! | `Timings` | How long its nodes took |
 //! | `Applications`, `PodCensus` | What it did to the pods |
+//! | `NodeHealthLog` | Which nodes failed meanwhile |
 //! | `Outlook` | What will go wrong at the pending nodes |
 //! | `Quotes` | What the nodes report while it stands still |
 //!
@@ -29,19 +30,24 @@
 mod ahead;
 mod announcements;
 mod applications;
+mod baseline;
 mod batching;
 mod blame;
 mod change;
+mod components;
 mod configs;
 mod coverage;
+mod deleted_nodes;
 mod describe;
 mod differences;
 mod drain;
 mod driver;
+mod earlier_cordons;
 mod ending;
 mod estimate;
 mod evidence;
 mod facts;
+mod fault;
 mod fleet;
 mod future_cluster;
 mod gaps;
@@ -50,6 +56,7 @@ mod identity;
 mod markers;
 mod missed;
 mod node_forecasts;
+mod node_health;
 mod observe;
 mod outcome;
 mod pace;
@@ -60,8 +67,10 @@ mod quotes;
 mod replacement;
 mod report;
 mod requests;
+mod restarts;
 mod scope;
 mod stall;
+mod standstill;
 mod surge;
 mod target;
 mod timeline;
@@ -70,13 +79,17 @@ mod tool_pod;
 mod totals;
 mod tracker;
 mod trackers;
+mod workloads;
 
 pub use ahead::ExpectedBlock;
+pub use baseline::describe_down_applications;
 pub use batching::Batching;
 pub use change::NodeChange;
+pub use coverage::{UnobservedPeriod, Unseen};
 pub use describe::format_hour_minute;
 pub use drain::{BlockingBudget, DrainProgress};
 pub use estimate::Estimate;
+pub use fault::{Fault, FaultKind, Link};
 pub use homeless::ExpectedLoss;
 pub use identity::{IdentityChange, NodeIdentity};
 pub use markers::UpdateMarkers;
@@ -100,17 +113,20 @@ use crate::base::shared::Unstored;
 use crate::base::table::Table;
 use crate::base::time::Stamp;
 use crate::cluster::node::NodeRow;
-use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
-use crate::observe::impact::{AppOutage, AppRecord};
+use crate::health::checklist::ComponentSpec;
+use crate::observe::impact::{AppOutage, AppRecord, NodeOutage};
 use crate::remedy::PendingNodes;
 use ahead::Outlook;
 use applications::Applications;
 use coverage::Coverage;
+use deleted_nodes::DeletedNodes;
 use driver::Driver;
+use ending::Ending;
 use estimate::Estimator;
 use facts::Facts;
 use fleet::Fleet;
+use node_health::NodeHealthLog;
 use quotes::Quotes;
 use scope::Scope;
 use serde::{Deserialize, Serialize};
@@ -129,7 +145,7 @@ pub enum UpdateEnd {
     Failed,
     /// There was no activity for a long time, although nodes are or may be pending.
     Stopped,
-    /// Every node is done, but the update may have broken an application before it was observed.
+    /// No node is pending, but the update may have broken something that was not observed.
     Unknown,
 }
 
@@ -184,6 +200,9 @@ pub struct WatchedUpdate {
     /// The nodes to watch, if not all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selector: Option<Selector>,
+    /// The components that the configuration adds to the built-in ones.
+    #[serde(skip)]
+    pub components: Unstored<Vec<ComponentSpec>>,
     pub stage: UpdateStage,
     pub aim: UpdateTarget,
     pub timeline: Timeline,
@@ -207,6 +226,10 @@ pub struct WatchedUpdate {
     outlook: Outlook,
     #[serde(default, skip_serializing_if = "Applications::is_empty")]
     apps: Applications,
+    #[serde(default, skip_serializing_if = "NodeHealthLog::is_empty")]
+    node_health: NodeHealthLog,
+    #[serde(skip)]
+    deleted: Unstored<DeletedNodes>,
 }
 
 impl WatchedUpdate {
@@ -438,9 +461,42 @@ impl WatchedUpdate {
         self.apps.is_settling(self.fleet.last_completion(), now)
     }
 
-    /// Returns whether the update is why a pod of a system component is not Ready.
-    pub fn is_responsible_for(&self, pod: &PodRow, cluster: &ClusterState) -> bool {
-        self.apps.is_responsible_for(&blame::UpdateWork { update: self, cluster }, pod)
+    /// Returns what is unhealthy now, besides the outages in [`Self::applications`].
+    pub fn faults(&self) -> impl Iterator<Item = &Fault> {
+        self.node_health.faults.iter().chain(&self.apps.faults)
+    }
+
+    /// Returns the periods in which nodes were not Ready, except for their own updates.
+    pub fn node_outages(&self) -> impl Iterator<Item = &NodeOutage> {
+        self.node_health.unplanned_outages()
+    }
+
+    pub fn unobserved_periods(&self) -> Vec<UnobservedPeriod> {
+        let (began, until) = match self.stage {
+            UpdateStage::Idle => return Vec::new(),
+            UpdateStage::Rolling { began } => (began, self.coverage.seen.unwrap_or(began)),
+            UpdateStage::Ended { began, at, .. } => (began, self.coverage.judged_at.unwrap_or(at)),
+        };
+        self.coverage.unobserved(began, until)
+    }
+
+    /// Returns the result once there is nothing left to watch. That includes a cluster that had the user's
+    /// target all along.
+    pub fn result(&self) -> Option<UpdateEnd> {
+        let (done, total) = self.progress();
+        match self.stage {
+            UpdateStage::Ended { how, .. } if self.is_recognized() => Some(how),
+            UpdateStage::Idle if self.args.is_explicit() && done == total && total > 0 => {
+                Some(Ending::new(self).result())
+            }
+            UpdateStage::Idle | UpdateStage::Rolling { .. } | UpdateStage::Ended { .. } => None,
+        }
+    }
+
+    /// Returns for how long no drain has moved, if one has pods left and nothing else explains that.
+    pub fn standstill_duration(&self, now: Stamp) -> Option<Duration> {
+        let track = self.fleet.active().into_iter().find(|track| track.standstill.is_some())?;
+        Some(now.since(track.moved))
     }
 
     /// Returns how long nothing has happened to the nodes of the update.

@@ -12,10 +12,14 @@ use super::stall::{self, ReportedStall};
 use super::timeline::{Entries, TimelineEntry, TimelineEvent};
 use super::timings::Timings;
 use super::tracker::NodeTracker;
-use super::{ObserveContext, UpdateEnd, UpdateStage, UpdateTarget, WatchedUpdate, scope, surge};
+use super::{
+    ObserveContext, UpdateEnd, UpdateStage, UpdateTarget, WatchedUpdate, earlier_cordons, scope, standstill,
+    surge,
+};
 use crate::base::ids::NodeName;
 use crate::base::text::pluralize;
 use crate::base::time::{Stamp, format_duration};
+use crate::cluster::feed::TableKind;
 use crate::cluster::node::Readiness;
 use crate::cluster::state::ClusterState;
 use crate::observe::timing::TOOL_PERIOD;
@@ -48,6 +52,7 @@ impl WatchedUpdate {
             self.coverage.missed = Some(MissedPeriod { from, until: now });
         }
 
+        self.separate_earlier_cordons(now, cluster);
         let before = self.fleet.updating_node_names();
         self.observe_nodes(last, now, cluster, &mut entries);
 
@@ -61,18 +66,22 @@ impl WatchedUpdate {
         surge::note_surge_evidence(&mut self.fleet);
         self.record_samples(now, &before);
         self.evaluate_nodes(now, &mut entries);
-        let (facts, fleet, _) = self.parts();
+        let (facts, fleet) = self.facts_and_fleet();
         scope::update_scope(fleet, facts, cluster);
         if is_new_update {
             self.report_start(is_first, &entries);
         }
 
+        self.observe_node_health(now, cluster);
+        self.deleted.prune(now, cluster);
         if self.stage == UpdateStage::Idle {
             self.refresh_baseline();
             self.apps.reset();
+            self.node_health.reset();
         } else {
             self.timeline.extend(entries);
             self.observe_applications(now, cluster);
+            standstill::explain(&mut self.fleet, now, cluster);
             self.report_stalls(now, cluster);
             let entries = self.with_quotes(|quotes, update| quotes.report(update, now));
             self.timeline.extend(entries);
@@ -91,8 +100,9 @@ impl WatchedUpdate {
     fn observe_nodes(&mut self, last: Stamp, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
         let down_timeout = self.timings.down_timeout();
         let has_more_pending_pods = self.census.has_more_pending();
-        let (facts, fleet, timings) = self.parts();
-        NodeSync { fleet, timings, facts, has_more_pending_pods }.run(now, cluster, entries);
+        let Self { args, selector, stage, aim, driver, fleet, timings, deleted, .. } = self;
+        let facts = Facts { args, selector: selector.as_ref(), stage: *stage, aim, driver };
+        NodeSync { fleet, timings, deleted, facts, has_more_pending_pods }.run(now, cluster, entries);
         self.fleet.outdated_configs.read(&mut self.fleet.tracks, self.stage, cluster);
 
         let is_rolling = self.is_rolling();
@@ -115,17 +125,62 @@ impl WatchedUpdate {
         self.fleet.is_listed = self.fleet.tracks.values().any(|track| track.was_listed);
     }
 
-    /// Borrows what changes with the nodes, beside the facts that decide how.
-    fn parts(&mut self) -> (Facts<'_>, &mut Fleet, &mut Timings) {
-        let Self { args, selector, stage, aim, driver, fleet, timings, .. } = self;
-        (Facts { args, selector: selector.as_ref(), stage: *stage, aim, driver }, fleet, timings)
+    fn facts_and_fleet(&mut self) -> (Facts<'_>, &mut Fleet) {
+        let Self { args, selector, stage, aim, driver, fleet, .. } = self;
+        (Facts { args, selector: selector.as_ref(), stage: *stage, aim, driver }, fleet)
+    }
+
+    /// Starts over if all that has been tracked turns out to precede the tool that has now arrived.
+    fn separate_earlier_cordons(&mut self, now: Stamp, cluster: &ClusterState) {
+        let has_reset = earlier_cordons::separate(&mut self.fleet, self.driver.is_tool, now, cluster);
+        if has_reset && self.is_rolling() && !self.args.is_explicit() && self.fleet.touched().next().is_none()
+        {
+            self.stage = UpdateStage::Idle;
+            self.driver.name = None;
+            self.coverage.missed = None;
+        }
+    }
+
+    fn observe_node_health(&mut self, now: Stamp, cluster: &ClusterState) {
+        if cluster.is_live() {
+            let mut log = std::mem::take(&mut self.node_health);
+            log.observe(self, now, cluster);
+            self.node_health = log;
+        }
     }
 
     fn observe_applications(&mut self, now: Stamp, cluster: &ClusterState) {
+        if self.is_rolling() && cluster.is_available(TableKind::Pods) {
+            if !self.apps.has_baseline() {
+                self.note_late_baseline(now, cluster);
+            }
+            for deletion in self.deleted.take_forced(cluster) {
+                let entry = TimelineEntry::new(now, TimelineEvent::ForcedDeletion, deletion.to_string());
+                self.timeline.push(TimelineEntry { node: Some(deletion.node.clone()), ..entry });
+                self.apps.record.forced_deletions.push(deletion);
+            }
+        }
+
         let mut apps = std::mem::take(&mut self.apps);
-        let entries = apps.observe(&UpdateWork { update: self, cluster }, now);
+        let entries = apps.observe(&UpdateWork { update: self, cluster, deleted: &self.deleted }, now);
         self.timeline.extend(entries);
         self.apps = apps;
+    }
+
+    /// Notes what may have happened to the pods before they are first read.
+    fn note_late_baseline(&mut self, now: Stamp, cluster: &ClusterState) {
+        if let (true, Some(began)) = (self.apps.is_unobserved, self.began()) {
+            let from = self.coverage.missed.map_or(began, |missed| missed.from);
+            self.coverage.missed = Some(MissedPeriod { from, until: now });
+        }
+
+        // Pods outlive their Node by a minute at most, so an update in progress has deleted it.
+        if self.coverage.missed.is_some() {
+            let nodes = cluster.pods().all().filter(|pod| pod.ready).filter_map(|pod| pod.node.as_ref());
+            for node in nodes.filter(|node| !cluster.nodes.contains_key(node)) {
+                self.deleted.add(node.clone(), now, true);
+            }
+        }
     }
 
     fn update_outlook(&mut self, now: Stamp, cluster: &ClusterState) {
@@ -160,6 +215,8 @@ impl WatchedUpdate {
                 let last_node = self.fleet.counted().filter_map(|track| track.done_at).max();
                 self.stage =
                     UpdateStage::Ended { began, at: last_node.filter(|at| *at >= began).unwrap_or(now), how };
+                self.coverage.judged_at = Some(now);
+                self.apps.close();
                 self.timeline.push(TimelineEntry::new(now, TimelineEvent::Ended, self.describe_outcome()));
             }
             // A failed node or application can still recover.
@@ -176,7 +233,8 @@ impl WatchedUpdate {
     /// observation reports what was missed.
     pub fn restore(&mut self, saved: Self) {
         let args = std::mem::take(&mut self.args);
-        *self = saved;
+        let components = std::mem::take(&mut self.components);
+        *self = Self { components, ..saved };
         *self.coverage.is_restored = true;
         if args.is_explicit() {
             self.args = args;
@@ -225,7 +283,13 @@ impl WatchedUpdate {
             self.fleet.tracks.values().any(|track| !target.is_met(track))
         };
         let is_explicit = self.stage == UpdateStage::Idle && self.args.is_explicit();
-        self.fleet.tracks.values().any(began) || is_marked || (is_explicit && has_pending_nodes())
+        // An update that has only just reached its target still needs a result.
+        let is_unjudged = || {
+            self.coverage.missed.is_some() || self.fleet.tracks.values().any(NodeTracker::is_out_of_service)
+        };
+        self.fleet.tracks.values().any(began)
+            || is_marked
+            || (is_explicit && (has_pending_nodes() || is_unjudged()))
     }
 
     /// Starts tracking an update. Returns `false` if a stopped update resumes instead.
@@ -244,6 +308,7 @@ impl WatchedUpdate {
         self.census.before.clone_from(&self.census.current);
         self.timeline = super::Timeline::default();
         self.apps.reset();
+        self.node_health.reset();
         self.blocks = crate::observe::block_log::BlockLog::default();
         self.aim = UpdateTarget::Unknown;
 
@@ -293,6 +358,9 @@ impl WatchedUpdate {
         let is_updating = self.fleet.tracks.values().any(|track| track.phase.is_unfinished());
         let is_explicit = self.args.is_explicit();
         let text = match (is_first, is_updating) {
+            (true, false) if is_explicit && self.fleet.totals().pending() == 0 => {
+                format!("watching {nodes}, none of which is waiting for an update")
+            }
             (true, false) if is_explicit => format!(
                 "watching {nodes}, no update in progress; manually replace any that do not match the target"
             ),
@@ -353,7 +421,7 @@ impl WatchedUpdate {
                 continue;
             }
 
-            let is_met = self.aim.is_met(track);
+            let is_met = self.aim.is_met(track) && !track.is_out_of_service();
             let phase = if is_met { NodePhase::Done } else { NodePhase::Waiting };
             if has_ended {
                 let changes = track.baseline.describe_changes(&track.now);
@@ -365,6 +433,9 @@ impl WatchedUpdate {
                     }
                     (true, true) => format!("{name} done in {took}"),
                     (true, false) => format!("{name} done in {took}: {changes}"),
+                    (false, true) if track.is_unschedulable => {
+                        format!("{name} is unchanged, and cordoned as before")
+                    }
                     (false, true) => format!("{name} is schedulable again, unchanged"),
                     (false, false) => {
                         format!("{name} is back after {took} ({changes}) but does not match the target yet")
@@ -409,7 +480,13 @@ impl WatchedUpdate {
         {
             let args = self.args.clone();
             let selector = self.selector.take();
-            *self = Self { args, selector, coverage: self.coverage.restarted(), ..Self::default() };
+            *self = Self {
+                args,
+                selector,
+                components: self.components.clone(),
+                coverage: self.coverage.restarted(),
+                ..Self::default()
+            };
             self.initialize(now, cluster);
             for track in self.fleet.tracks.values_mut() {
                 track.was_cordoned = track.is_unschedulable;

@@ -55,9 +55,9 @@ pub(super) fn pace(update: &WatchedUpdate, now: Stamp) -> UpdatePace {
     let typically = |stats: Option<(Duration, Duration)>| {
         stats.map(|(median, _)| format!(" (typically {})", format_duration(median))).unwrap_or_default()
     };
-    let activity = match busy.first() {
+    let activity = match busy.iter().find(|track| track.standstill.is_some()).or(busy.first()) {
         None => format!("between nodes{}{}", typically(update.timings.interval(None)), delay_suffix(update)),
-        Some(track) if track.load.leaving > 0 => {
+        Some(track) if track.load.leaving > 0 || track.standstill.is_some() => {
             format!("{} has {}", track.name, update.status_detail(track, now))
         }
         Some(track) if track.phase == NodePhase::Back => {

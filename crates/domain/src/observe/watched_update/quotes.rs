@@ -193,8 +193,8 @@ fn select_subjects(update: &WatchedUpdate, now: Stamp, cluster: &ClusterState) -
 /// Returns the nodes that the update has not reached, first those whose drain a pod or a PDB would block.
 fn next_nodes<'a>(update: &'a WatchedUpdate, cluster: &ClusterState) -> Vec<&'a NodeTracker> {
     // A tool may have passed by a node of its pool only because it cannot drain it.
-    let pools: BTreeSet<_> = update.fleet.touched().map(|track| &track.pool).collect();
-    let passed = update.skipped_nodes().filter(|track| pools.contains(&track.pool));
+    let pools: BTreeSet<_> = update.fleet.touched().map(|track| (track.role, &track.pool)).collect();
+    let passed = update.skipped_nodes().filter(|track| pools.contains(&(track.role, &track.pool)));
     let pending = update.fleet.sorted().filter(|track| track.is_pending());
 
     let mut next: Vec<&NodeTracker> = pending.chain(passed).take(MAX_SEARCHED).collect();

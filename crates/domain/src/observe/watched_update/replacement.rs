@@ -4,6 +4,7 @@
 //! node*, a removed node is kept as *gone*, and [`Matcher`] pairs them. A node that returns under its own
 //! name undoes its pairing.
 
+use super::deleted_nodes::DeletedNodes;
 use super::facts::Facts;
 use super::fleet::Fleet;
 use super::surge::{Arrival, SurgeVersions};
@@ -172,6 +173,7 @@ impl<'a> Matcher<'a> {
 pub(super) struct NodeSync<'a> {
     pub fleet: &'a mut Fleet,
     pub timings: &'a mut Timings,
+    pub deleted: &'a mut DeletedNodes,
     pub facts: Facts<'a>,
     /// Whether more pods are pending than before the update.
     pub has_more_pending_pods: bool,
@@ -238,8 +240,15 @@ impl NodeSync<'_> {
             (is_updating && is_included) || surges.differ_from(track)
         };
 
+        // A provider deletes the Node of a lost machine only once it is not Ready.
+        let is_deliberate =
+            track.readiness == Readiness::Ready && !track.is_in_other_pool && !track.marks.is_surplus;
+        let is_drained = track.phase.is_unfinished() && track.had_cordon;
+        self.deleted.add(name.clone(), now, is_part_of_update && (is_drained || is_deliberate));
+
         if is_part_of_update && !track.is_extra {
             track.is_gone = true;
+            track.abandon_drain(now);
             return;
         }
 
@@ -267,6 +276,7 @@ impl NodeSync<'_> {
         track.arrival = surge.arrival.filter(|_| !is_new);
         track.is_gone = false;
         track.was_cordoned = false;
+        track.has_earlier_cordon = false;
         entries.push(track.timeline_entry(now, TimelineEvent::Added, format!("{new} replaced {old}")));
         self.fleet.tracks.insert(new.clone(), track);
     }

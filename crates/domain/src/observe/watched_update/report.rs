@@ -7,7 +7,7 @@ use super::{
 };
 use crate::base::ids::NodeName;
 use crate::base::time::{Stamp, seconds};
-use crate::observe::impact::{AppOutage, AppRecord};
+use crate::observe::impact::{AppOutage, AppRecord, NodeOutage};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -121,6 +121,11 @@ pub struct WatchReport {
     pub skipped: Vec<NodeName>,
     /// `None` if the pods could not be read.
     pub applications: Option<AppRecord>,
+    /// The periods in which nodes were not Ready, except for their own updates, which `nodes` has.
+    pub node_outages: Vec<NodeOutage>,
+    /// What is unhealthy at the end, besides `applications`.
+    pub faults: Vec<super::Fault>,
+    pub unobserved: Vec<super::UnobservedPeriod>,
     pub pods_before: Option<PodCounts>,
     pub pods: Option<PodCounts>,
 }
@@ -211,6 +216,9 @@ impl WatchedUpdate {
             interval: self.timings.interval(None).map(secs),
             nodes: self.members().into_iter().map(|track| self.node_report(track, at)).collect(),
             applications: (!self.are_applications_unknown()).then(|| self.applications().clone()),
+            node_outages: self.node_outages().cloned().collect(),
+            faults: self.faults().cloned().collect(),
+            unobserved: self.unobserved_periods(),
             skipped: self.skipped_nodes().map(|track| track.name.clone()).collect(),
             pods_before: self.census.before.clone(),
             pods: self.census.current.clone(),

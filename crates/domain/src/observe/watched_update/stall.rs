@@ -210,11 +210,12 @@ impl<'a> StallFinder<'a> {
         let activity = self.update.status_detail(track, now);
         let note = if track.phase == NodePhase::Draining { " without progress" } else { "" };
         // The cluster does not record refused evictions, and a watch sends no dry run.
-        let is_unexplained = track.phase == NodePhase::Draining && track.load.free > 0;
-        let next = prefixed(
-            "; cause unknown, try: ",
-            is_unexplained.then(|| crate::cmd!("pitstop plan drain {}", name)),
-        );
+        let command = crate::cmd!("pitstop plan drain {}", name);
+        let next = match &*track.standstill {
+            Some(standstill) if standstill.is_blocked => format!("; for details, run: {command}"),
+            _ if may_drain && track.load.free > 0 => format!("; cause unknown, try: {command}"),
+            _ => String::new(),
+        };
         Some(stall(since, format!("{name} is {}{note}: {activity}{next}", track.phase)))
     }
 
@@ -261,7 +262,11 @@ impl<'a> StallFinder<'a> {
             .fleet
             .surge_nodes()
             .find(|it| it.was_ill && self.update.coverage.gaps.observed_time(it.since, now) > NODE_PHASE)?;
-        let why = format!("the new node {} has not become Ready", track.name);
+        let why = format!(
+            "the new node {} has not become Ready{}",
+            track.name,
+            prefixed(": ", track.ready_message.as_ref())
+        );
         Some(Stall { since: track.since, node: Some(track.name.clone()), budget: None, why, never: None })
     }
 

@@ -161,6 +161,6 @@ impl UpdateTarget {
 }
 
 /// Compares two versions, ignoring a leading `v`.
-fn same_version(a: &str, b: &str) -> bool {
+pub(super) fn same_version(a: &str, b: &str) -> bool {
     a.trim_start_matches('v') == b.trim_start_matches('v')
 }

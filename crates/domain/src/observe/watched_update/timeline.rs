@@ -44,10 +44,14 @@ pub enum TimelineEvent {
     AppDown,
     AppDegraded,
     AppRecovered,
+    /// A pod that the update has moved or restarted keeps crashing.
+    AppUnstable,
     /// An application is down, although the update has not moved its pods.
     AppUnrelated,
     /// A pod without a controller was removed.
     PodLost,
+    /// A Node was deleted with pods that had not been evicted.
+    ForcedDeletion,
     JobFailed,
     Stuck,
     /// What a node reports while the update stands still.
@@ -71,6 +75,8 @@ impl TimelineEvent {
                 | Self::AppDown
                 | Self::AppDegraded
                 | Self::AppRecovered
+                | Self::AppUnstable
+                | Self::ForcedDeletion
                 | Self::AppUnrelated
                 | Self::PodLost
                 | Self::JobFailed

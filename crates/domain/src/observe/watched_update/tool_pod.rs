@@ -49,7 +49,12 @@ impl NodeTracker {
         let is_here = |actor: &&Actor| actor.node.as_ref() == Some(&self.name) && is_rolling_tool(actor);
         let actors: Vec<&Actor> = cluster.actors.iter().filter(is_here).collect();
         self.tool_pod = actors.iter().find_map(|actor| FailingToolPod::find(actor, cluster)).map(Box::new);
-        let is_explained = self.was_cordoned && !actors.is_empty();
+
+        // Claims are polled, so one can outlast the update that it belongs to.
+        let finished = if self.updates > 0 { self.done_at } else { None };
+        self.is_claimed = actors.iter().any(|actor| actor.since.is_none() || actor.since >= finished);
+
+        let is_explained = self.was_cordoned && self.is_claimed && !self.has_earlier_cordon;
         if is_explained {
             self.was_cordoned = false;
             self.was_ill = false;

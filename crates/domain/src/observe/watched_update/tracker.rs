@@ -3,9 +3,11 @@
 use super::ObserveContext;
 use super::describe::format_times;
 use super::drain::DrainProgress;
+use super::driver::describe_holder;
 use super::identity::{IdentityChange, NodeIdentity};
 use super::markers::UpdateMarkers;
 use super::phase::{NodePhase, Role};
+use super::standstill::Standstill;
 use super::surge::Arrival;
 use super::timeline::{Entries, TimelineEntry, TimelineEvent};
 use super::tool_pod::FailingToolPod;
@@ -14,6 +16,7 @@ use crate::base::text::{pluralize, prefixed};
 use crate::base::time::{Stamp, format_duration};
 use crate::cluster::node::{NodeRow, Readiness, ZONE_LABEL};
 use crate::cluster::state::ClusterState;
+use crate::observe::timing::POD_MOVE;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -78,6 +81,15 @@ pub struct NodeTracker {
     pub ready_message: crate::base::shared::Unstored<Option<String>>,
     /// Whether the node was cordoned before the rolling update began.
     pub was_cordoned: bool,
+    /// Whether that cordon is known not to be the tool's, which may therefore leave it in place.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_earlier_cordon: bool,
+    /// Whether a tool's lock or object names the node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_claimed: bool,
+    /// What the drain forecast finds, while the node's drain stands still.
+    #[serde(skip)]
+    pub(super) standstill: crate::base::shared::Unstored<Option<Box<Standstill>>>,
     /// Whether the node was not Ready before the rolling update began.
     pub was_ill: bool,
     /// Whether the node was created or became Ready after the start time that the user specified.
@@ -238,12 +250,20 @@ impl NodeTracker {
 
         let row = cluster.nodes.get(&self.name);
         if let Some(row) = row {
+            let was_marked = self.marks.to_come.is_some();
             self.read_row(row);
+            // kured removes its annotation as it lets go, which is seen sooner than the end of its claim.
+            if was_marked && self.marks.to_come.is_none() && self.phase == NodePhase::Ready {
+                self.is_claimed = false;
+            }
+
             self.was_listed |= self.marks.is_listed;
             self.was_cordoned &= row.cordoned && !self.marks.blocks_scheduling;
+            self.has_earlier_cordon &= row.cordoned && !self.marks.blocks_scheduling;
             self.was_ill &= !row.is_ready();
-            self.holder = row.cordon.as_ref().map(|note| note.holder.clone());
+            self.holder = row.cordon.as_ref().map(|note| describe_holder(&note.holder).to_owned());
             self.update_drain(now, cluster, entries);
+            self.was_cordoned |= self.has_earlier_cordon && (self.is_claimed || self.seems_released(now));
         }
 
         // Its cordon may have come first, and was taken for the start of an update.
@@ -267,8 +287,29 @@ impl NodeTracker {
         }
 
         let run = row.and_then(|row| row.cordon.as_ref()?.run.as_ref());
-        self.is_single |= self.phase.is_unfinished() && run.is_some() && !self.was_listed;
+        self.is_single |=
+            self.phase.is_unfinished() && run.is_some() && !self.was_listed && !self.has_earlier_cordon;
         self.note_evidence();
+    }
+
+    /// Returns whether a tool that leaves no claim has had time to uncordon the node since its return.
+    fn seems_released(&self, now: Stamp) -> bool {
+        let is_marked = self.marks.at_work.is_some() || self.marks.is_listed;
+        self.phase == NodePhase::Ready && !is_marked && self.time_in_phase(now) >= POD_MOVE
+    }
+
+    /// Returns whether the node is cordoned and not Ready. It is then not done, whatever it runs.
+    pub(super) fn is_out_of_service(&self) -> bool {
+        self.is_unschedulable && self.readiness != Readiness::Ready && !self.is_retired
+    }
+
+    /// Ends the drain of a deleted node. Its remaining pods were not evicted, and its block did not clear.
+    pub(super) fn abandon_drain(&mut self, now: Stamp) {
+        if self.load.left > self.load.leaving {
+            self.blocked = self.blocked_duration(now);
+            self.is_block_reported = false;
+            self.load = DrainProgress::default();
+        }
     }
 
     fn update_drain(&mut self, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
@@ -289,7 +330,11 @@ impl NodeTracker {
         }
 
         // Someone has started to drain a node that was cordoned long ago.
-        self.was_cordoned &= progress.leaving == 0;
+        if self.was_cordoned && progress.leaving > 0 {
+            self.was_cordoned = false;
+            self.has_earlier_cordon = true;
+        }
+
         if self.is_block_reported && progress.blocking().is_none() {
             self.is_block_reported = false;
             self.moved = now;
@@ -337,7 +382,8 @@ impl NodeTracker {
         }
 
         let has_changed = self.baseline.differs_from(&self.now);
-        let is_cordoned = self.is_unschedulable && !self.was_cordoned;
+        // An earlier cordon counts only while a tool holds the node.
+        let is_cordoned = self.is_unschedulable && (!self.was_cordoned || self.is_claimed);
         if self.marks.failed.is_some() && (is_updating || is_cordoned || is_changing(row)) {
             return P::Failed;
         }
@@ -425,7 +471,8 @@ impl NodeTracker {
         self.spent.clear();
         self.emptied_after = None;
         self.blocked = Duration::ZERO;
-        self.had_cordon = false;
+        // A tool that finds the node cordoned has no need to cordon it.
+        self.had_cordon = self.was_cordoned && self.marks.tool().is_some();
         self.has_drained = false;
         self.is_block_reported = false;
         self.is_single = false;
@@ -490,6 +537,9 @@ impl NodeTracker {
         };
 
         match self.phase {
+            NodePhase::Cordoned if self.has_earlier_cordon => {
+                (TimelineEvent::Cordoned, format!("updating {name}, which was already cordoned; {pods}"))
+            }
             NodePhase::Cordoned if self.marks.blocks_scheduling && self.holder.is_none() => {
                 let by = prefixed(" by ", self.marks.tool());
                 (TimelineEvent::Cordoned, format!("{name} tainted{by}; {pods}"))

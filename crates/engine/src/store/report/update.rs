@@ -11,7 +11,10 @@ use pitstop_domain::base::text::{pluralize, prefixed};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::observe::block_log::BlockLog;
 use pitstop_domain::observe::chart::ChartRow;
-use pitstop_domain::observe::watched_update::{NodePhase, NodeReport, TimelineEntry, TimelineEvent};
+use pitstop_domain::observe::impact::NodeOutage;
+use pitstop_domain::observe::watched_update::{
+    Fault, NodePhase, NodeReport, TimelineEntry, TimelineEvent, UnobservedPeriod,
+};
 use pitstop_domain::{NodeName, RunId, Stamp, UpdateEnd, UpdateStage, WatchedUpdate};
 use serde::Serialize;
 
@@ -33,6 +36,9 @@ pub struct UpdateReport {
     pub remedies: Vec<RemedyReport>,
     pub blocks: BlockLog,
     pub applications: pitstop_domain::observe::impact::AppRecord,
+    pub node_outages: Vec<NodeOutage>,
+    pub faults: Vec<Fault>,
+    pub unobserved: Vec<UnobservedPeriod>,
     pub nodes: Vec<NodeReport>,
     pub timeline: Vec<TimelineEntry>,
     #[serde(skip)]
@@ -73,6 +79,9 @@ impl UpdateReport {
             nodes: members.iter().map(|track| update.node_report(track, ended)).collect(),
             timeline: update.visible_timeline().cloned().collect(),
             applications: update.applications().clone(),
+            node_outages: update.node_outages().cloned().collect(),
+            faults: update.faults().cloned().collect(),
+            unobserved: update.unobserved_periods(),
             chart: [update.chart(ended), update.applications().chart(MAX_CHARTED_APPS)].concat(),
         })
     }
@@ -134,12 +143,11 @@ fn summarize(update: &WatchedUpdate, remedies: &[RemedyReport]) -> Summary {
     let pods = update.census.before.as_ref().zip(update.census.current.as_ref());
     let mut impact =
         Vec::from_iter(pods.map(|(before, after)| format!("pods: {}", before.describe_changes(after))));
-    let is_notable =
-        |entry: &&TimelineEntry| matches!(entry.event, TimelineEvent::WillBlock | TimelineEvent::Unwatched);
-    for entry in update.timeline.iter().filter(is_notable) {
-        let label = if entry.event == TimelineEvent::WillBlock { "predicted" } else { "gap" };
-        impact.push(format!("{label} at {}: {}", entry.at.time_of_day(), entry.text));
+    for entry in update.timeline.iter().filter(|entry| entry.event == TimelineEvent::WillBlock) {
+        impact.push(format!("predicted at {}: {}", entry.at.time_of_day(), entry.text));
     }
+    impact.extend(update.remarks());
+
     let unfinished = update.active_nodes().into_iter().chain(update.in_phase(NodePhase::Failed));
     let unfinished = unfinished.map(|track| format!("{} is {}", track.name, track.phase));
 

@@ -24,10 +24,9 @@ impl Simulation {
 
     /// Returns a crashing pod of the DaemonSet `agent`.
     fn crashing_agent(&self, node: &str) -> PodRow {
-        let mut pod = sample_of("logs", "agent", &format!("agent-{node}"));
-        pod.owner.as_mut().unwrap().kind = "DaemonSet".into();
+        let pod = super::comparison::agent(node);
         let waiting = Some("CrashLoopBackOff".to_owned());
-        PodRow { node: Some(node.into()), ready: false, ready_changed: Some(self.now), waiting, ..pod }
+        PodRow { ready: false, ready_changed: Some(self.now), waiting, ..pod }
     }
 }
 
@@ -70,9 +69,10 @@ fn update_whose_new_nodes_never_join_is_stuck() {
 #[test]
 fn agent_that_crashes_on_updated_nodes_counts_unless_it_did_before() {
     for was_broken in [false, true] {
-        let mut sim = Simulation::new(0, 3);
+        let mut sim = Simulation::with_agents(3);
         if was_broken {
-            sim.put(sim.crashing_agent("worker-3"));
+            sim.put(sim.crashing_agent("worker-1"));
+            sim.advance(5);
         }
         sim.reboot("worker-1", "kubectl");
         sim.put(sim.crashing_agent("worker-1"));
@@ -125,11 +125,12 @@ fn timeline_corrects_a_reason_that_has_changed() {
 
 #[test]
 fn agent_that_crashes_on_the_first_surge_node_was_not_broken_before() {
-    let mut sim = Simulation::new(0, 3);
+    let mut sim = Simulation::with_agents(3);
     let now = sim.now;
     sim.update_node("worker-1", |row| row.created = Some(Stamp(now.0 - 86_400_000)));
     sim.update_node("worker-3", |row| row.created = Some(now));
     sim.put(sim.crashing_agent("worker-3"));
+    sim.advance(5);
 
     sim.reboot("worker-1", "kubectl");
     sim.put(sim.crashing_agent("worker-1"));

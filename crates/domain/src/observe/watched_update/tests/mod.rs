@@ -2,7 +2,9 @@
 
 mod ahead;
 mod applications;
+mod comparison;
 mod drivers;
+mod earlier;
 mod late;
 mod managed;
 mod outages;
@@ -32,6 +34,8 @@ pub(super) struct Simulation {
     boots: u32,
     /// The replicas of `shop/web`.
     pub(super) desired: Option<usize>,
+    /// The replicas of other applications, by name.
+    pub(super) sizes: BTreeMap<&'static str, usize>,
 }
 
 pub(super) fn node(name: &str) -> NodeRow {
@@ -80,6 +84,7 @@ impl Simulation {
             now: START,
             boots: 0,
             desired: None,
+            sizes: BTreeMap::new(),
         };
 
         for row in &nodes {
@@ -115,7 +120,7 @@ impl Simulation {
                         && pod.key.namespace == query.app.namespace
                 })
                 .count();
-            let desired = self.desired.or(Some(active));
+            let desired = self.sizes.get(query.app.name.as_str()).copied().or(self.desired).or(Some(active));
             self.rolling_update.apply_reading(&AppReading { query, desired, failure: None, event: None });
         }
 

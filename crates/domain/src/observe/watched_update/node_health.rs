@@ -1,0 +1,178 @@
+//! Compares the nodes with their state before the update, and keeps the outages that it did not plan.
+
+use super::fault::{Fault, FaultKind, Link};
+use super::fleet::Fleet;
+use super::{NodePhase, NodeTracker, UpdateStage, WatchedUpdate};
+use crate::base::ids::NodeName;
+use crate::base::shared::Unstored;
+use crate::base::time::Stamp;
+use crate::cluster::node::NodeRow;
+use crate::cluster::state::ClusterState;
+use crate::health::record::{HealthRecord, NodeHealth, Reading, Readings, Subject, Trend, compare};
+use crate::observe::impact::{NodeOutage, NodeOutageTracker, NodeReadiness};
+use crate::observe::timing::{NODE_PHASE, NODE_UPDATE};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct NodeHealthLog {
+    before: Option<HealthRecord>,
+    outages: Vec<NodeOutage>,
+    /// The nodes whose current outage is their update. Their trackers report it.
+    planned: BTreeSet<NodeName>,
+    /// The nodes that are not Ready now, except those in progress.
+    pub faults: Vec<Fault>,
+    #[serde(skip)]
+    awaited_until: Unstored<Stamp>,
+    #[serde(skip)]
+    tracker: Unstored<NodeOutageTracker>,
+}
+
+impl NodeHealthLog {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Discards the record of the previous update. A node that is down at the moment stays in it.
+    pub fn reset(&mut self) {
+        self.before = None;
+        self.faults.clear();
+        self.outages.retain(|outage| !outage.is_over);
+    }
+
+    pub fn unplanned_outages(&self) -> impl Iterator<Item = &NodeOutage> {
+        self.outages.iter().filter(|outage| outage.is_over || !self.planned.contains(&outage.node))
+    }
+
+    /// Returns whether a node on which the result depends still has time to become Ready.
+    pub fn is_settling(&self, now: Stamp) -> bool {
+        now < *self.awaited_until
+    }
+
+    pub fn observe(&mut self, update: &WatchedUpdate, now: Stamp, cluster: &ClusterState) {
+        self.follow_outages(update, now, cluster);
+        if update.stage != UpdateStage::Idle {
+            self.find_faults(update, now, cluster);
+        }
+    }
+
+    fn follow_outages(&mut self, update: &WatchedUpdate, now: Stamp, cluster: &ClusterState) {
+        let known = self.outages.len();
+        self.tracker.observe_all(cluster.nodes.values().map(NodeReadiness::of), now, &mut self.outages);
+        if matches!(update.stage, UpdateStage::Ended { .. }) {
+            self.outages.truncate(known);
+        }
+
+        for outage in self.outages.iter().filter(|outage| !outage.is_over) {
+            if update.track(&outage.node).is_some_and(|track| is_planned_down(track, &update.fleet)) {
+                self.planned.insert(outage.node.clone());
+            }
+        }
+
+        // From the end, because only the latest outage of a node can be the planned one.
+        for index in (0..self.outages.len()).rev() {
+            let NodeOutage { node, is_over, .. } = &self.outages[index];
+            let is_latest = || self.outages[index + 1..].iter().all(|later| later.node != *node);
+            if *is_over && self.planned.contains(node) && is_latest() {
+                self.planned.remove(node);
+                self.outages.remove(index);
+            }
+        }
+    }
+
+    fn find_faults(&mut self, update: &WatchedUpdate, now: Stamp, cluster: &ClusterState) {
+        let before = self.before.get_or_insert_with(|| record_before(update, cluster));
+        let mut after = HealthRecord::default();
+        for row in cluster.nodes.values().filter(|row| !row.is_ready()) {
+            after.nodes.insert(row.name.clone(), Reading::Known(NodeHealth::of(row)));
+        }
+
+        let earlier = std::mem::take(&mut self.faults);
+        *self.awaited_until = Stamp::default();
+        for change in compare(&before.limited_to(&after), &after) {
+            let Subject::Node(name) = &change.subject else { continue };
+            let Some(row) = cluster.nodes.get(name) else { continue };
+            let (state, unlinked) = match change.trend {
+                Trend::Worse(state) => (state, Link::Unrelated),
+                Trend::NoWorse { earlier_fault: Some(state) } => (state, Link::Earlier),
+                _ => continue,
+            };
+
+            let since = row.ready_since.or(row.created).unwrap_or(now);
+            let (link, timeout) = match update.track(name).map(|track| stake_of(track, row, update)) {
+                Some(Stake::InProgress) => continue,
+                Some(Stake::Added) => (Link::Update, NODE_PHASE),
+                Some(Stake::NotDone) => (Link::Update, NODE_UPDATE),
+                Some(Stake::Unobserved) => (Link::Suspected, NODE_UPDATE),
+                Some(Stake::None) | None => (unlinked, std::time::Duration::ZERO),
+            };
+
+            // A node's clock can be ahead, and a node without timestamps must not be awaited forever.
+            let began = update.began().unwrap_or(now);
+            let latest = update.track(name).map_or(began, |track| track.since.max(began));
+            *self.awaited_until = (*self.awaited_until).max(since.min(latest).plus(timeout));
+
+            let cordon = if row.cordoned { ", which is cordoned," } else { "" };
+            self.faults.push(Fault { kind: FaultKind::Node, link, text: format!("{name}{cordon} {state}") });
+        }
+
+        // After the end, the result can only improve.
+        if !update.is_rolling() && earlier.len() < self.faults.len() {
+            self.faults = earlier;
+        }
+    }
+}
+
+/// Why the result depends on a node that is not Ready.
+enum Stake {
+    /// The node's phase decides.
+    InProgress,
+    Added,
+    /// It is cordoned, or lacks the version that the user asked for.
+    NotDone,
+    /// It went down in a part of the update that was not observed.
+    Unobserved,
+    None,
+}
+
+fn stake_of(track: &NodeTracker, row: &NodeRow, update: &WatchedUpdate) -> Stake {
+    let fleet = &update.fleet;
+    // A pitstop roll adds no nodes, and an autoscaler's removal is no part of an update.
+    if track.is_extra && !track.is_skipped && !fleet.is_listed && !track.marks.is_surplus {
+        return Stake::Added;
+    }
+    if !fleet.counts_node(track) {
+        return Stake::None;
+    }
+    if track.phase.is_unfinished() {
+        return Stake::InProgress;
+    }
+
+    let lacks_version = update.args.to_version.is_some() && track.phase == NodePhase::Waiting;
+    if track.marks.is_surplus {
+        Stake::None
+    } else if track.is_out_of_service() || lacks_version {
+        Stake::NotDone
+    } else if update.coverage.missed.is_some_and(|missed| missed.contains(row.ready_since.max(row.created))) {
+        Stake::Unobserved
+    } else {
+        Stake::None
+    }
+}
+
+/// A node that fails again after its return is not down as planned.
+fn is_planned_down(track: &NodeTracker, fleet: &Fleet) -> bool {
+    let is_taken = track.had_cordon || track.marks.at_work.is_some();
+    track.phase.is_unfinished()
+        && is_taken
+        && track.lapses == 0
+        && (track.is_extra || fleet.counts_node(track))
+}
+
+/// A surge adds its first nodes before anything shows that an update has begun, so they count as new.
+fn record_before(update: &WatchedUpdate, cluster: &ClusterState) -> HealthRecord {
+    let is_old = |row: &&NodeRow| update.track(&row.name).is_none_or(|track| !track.is_extra);
+    let nodes = cluster.nodes.values().filter(is_old).map(|row| (row.name.clone(), NodeHealth::of(row)));
+    HealthRecord { nodes: Readings::complete(nodes), ..HealthRecord::default() }
+}

@@ -1,0 +1,203 @@
+//! Compares the workloads with their baseline, and links those that are worse to the nodes of the update.
+//!
+//! The [`ImpactTracker`] sees only pods that were Ready and are lost. This finds the pods that cannot start on
+//! an updated or added node, or are never created, and hands them to the tracker.
+
+use super::baseline::{Baseline, health_of};
+use super::blame::UpdateWork;
+use super::fault::{Fault, FaultKind, Link};
+use crate::base::ids::NodeName;
+use crate::base::table::Table;
+use crate::base::time::Stamp;
+use crate::cluster::apps::{AppPods, Application, group_by_app, unready_since};
+use crate::cluster::pod::{PodPhase, PodRow};
+use crate::health::record::{Trend, WorkloadHealth};
+use crate::observe::impact::{AppQuery, AppReading, AppRecord, ImpactTracker, pods_of};
+use crate::observe::timing::{BLIP, POD_MOVE, QUIET};
+use std::collections::BTreeMap;
+
+/// Beyond this many, further workloads are compared only if they are DaemonSets.
+const MAX_COMPARED: usize = 500;
+
+/// The desired size of a DaemonSet that has fewer pods than before.
+#[derive(Debug, Clone, Default)]
+struct Size {
+    /// Since when it is needed. An earlier answer is outdated.
+    needed_since: Stamp,
+    requested_at: Option<Stamp>,
+    /// The number of pods at that time.
+    existing: usize,
+    answer: Option<AppReading>,
+}
+
+impl Size {
+    fn desired(&self) -> Option<usize> {
+        self.answer.as_ref()?.desired
+    }
+
+    fn is_due(&self, now: Stamp) -> bool {
+        // The status of a DaemonSet follows its nodes with a delay, so a shortage is read again.
+        let is_short = self.desired().is_some_and(|desired| desired > self.existing);
+        self.requested_at.is_none_or(|at| is_short && now.since(at) >= BLIP)
+    }
+}
+
+/// What one comparison works on.
+pub(super) struct Round<'a> {
+    pub work: &'a UpdateWork<'a>,
+    pub baseline: &'a Baseline,
+    pub pods: &'a Table<PodRow>,
+    pub record: &'a AppRecord,
+    pub tracker: &'a mut ImpactTracker,
+    pub now: Stamp,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct WorkloadComparison {
+    sizes: BTreeMap<Application, Size>,
+    /// Whether a workload is worse, and it is too early to blame the update.
+    pub is_settling: bool,
+}
+
+impl WorkloadComparison {
+    /// Returns the workloads that are worse without a link to the update, and that the record lacks.
+    pub fn run(&mut self, round: &mut Round<'_>) -> Vec<Fault> {
+        self.is_settling = false;
+        let mut faults = self.compare_unready(round);
+        // While a node is replaced, its DaemonSets rightly lack a pod.
+        if round.work.update.fleet.active().is_empty() {
+            faults.extend(self.compare_shrunk_daemon_sets(round));
+        }
+        faults
+    }
+
+    fn compare_unready(&mut self, round: &mut Round<'_>) -> Vec<Fault> {
+        let mut examples: BTreeMap<Application, &PodRow> = BTreeMap::new();
+        for pod in round.work.cluster.pods().unready().filter(|pod| !pod.is_placeholder()) {
+            if examples.len() < MAX_COMPARED || pod.is_daemon() {
+                examples.extend(Application::from_pod(pod).map(|app| (app, pod)));
+            }
+        }
+
+        let mut faults = Vec::new();
+        for (app, pods) in group_by_app(examples.values().flat_map(|pod| pods_of(pod, round.pods))) {
+            let health = health_of(&app, &pods);
+            match round.baseline.trend_of(&app, health) {
+                Trend::Worse(state) => {
+                    let is_linked = self.link_unstarted(round, &pods);
+                    if !is_linked && is_lasting(&pods, round) {
+                        faults.extend(unrelated(&app, &state, round.record));
+                    }
+                }
+                // During a surge, the broken pods of an old node and of its successor add up for a while.
+                Trend::NoWorse { earlier_fault: Some(_) } if health.is_per_node => round.tracker.excuse(&app),
+                _ => {}
+            }
+        }
+        faults
+    }
+
+    /// Hands the pods that cannot start on a node of the update to the tracker. Returns whether there are any.
+    fn link_unstarted(&mut self, round: &mut Round<'_>, pods: &AppPods<'_>) -> bool {
+        let mut is_linked = false;
+        for pod in &pods.unready {
+            let Some((node, since)) = unstarted_since(pod, round) else { continue };
+            is_linked = true;
+
+            // Agents often crash once or twice while the node's network comes up.
+            let grace = if pod.container_error().is_some() { POD_MOVE / 2 } else { POD_MOVE };
+            if round.now.since(since) >= grace {
+                round.tracker.add_unstarted(pod, node, since);
+            } else {
+                self.is_settling = true;
+            }
+        }
+        is_linked
+    }
+
+    fn compare_shrunk_daemon_sets(&mut self, round: &mut Round<'_>) -> Vec<Fault> {
+        let Some((node, returned)) = round.work.last_return() else { return Vec::new() };
+        let daemons = group_by_app(round.pods.values().filter(|pod| pod.is_daemon()));
+        let mut earlier = std::mem::take(&mut self.sizes);
+
+        let mut faults = Vec::new();
+        for app in round.baseline.daemon_sets() {
+            let pods = daemons.get(app).cloned().unwrap_or_default();
+            let existing = pods.ready.len() + pods.unready.len();
+            let had = round.baseline.get(app).map_or(0, |before| before.ready);
+            if existing >= had {
+                continue;
+            }
+
+            let size = match earlier.remove(app) {
+                Some(size) if size.existing == existing && size.needed_since >= returned => size,
+                _ => Size { needed_since: round.now, existing, ..Size::default() },
+            };
+            let waited = round.now.since(size.needed_since);
+            self.is_settling |= size.answer.is_none() && waited < BLIP;
+
+            let desired = size.desired().unwrap_or(existing);
+            let health = WorkloadHealth { desired: Some(desired), ..health_of(app, &pods) };
+            let is_worse = desired > existing && round.baseline.trend_of(app, health).holds_linked_work();
+            if is_worse && waited >= QUIET {
+                round.tracker.add_uncreated(app, desired - existing, node, size.needed_since);
+            } else if is_worse {
+                self.is_settling = true;
+            } else if existing == 0 {
+                // It was deleted, or its selector matches none of the new nodes.
+                faults.extend(unrelated(app, &format!("has no pods, and had {had}"), round.record));
+            }
+            self.sizes.insert(app.clone(), size);
+        }
+        faults
+    }
+
+    pub fn take_queries(&mut self, now: Stamp) -> Vec<AppQuery> {
+        let mut queries = Vec::new();
+        for (app, size) in self.sizes.iter_mut().filter(|(_, size)| size.is_due(now)) {
+            size.requested_at = Some(now);
+            queries.push(AppQuery { app: app.clone(), api_version: None, pod: None, at: now });
+        }
+        queries
+    }
+
+    pub fn close(&mut self) {
+        self.sizes.clear();
+    }
+
+    pub fn apply_reading(&mut self, reading: &AppReading) {
+        if let Some(size) = self.sizes.get_mut(&reading.query.app)
+            && reading.query.at >= size.needed_since
+        {
+            size.answer = Some(reading.clone());
+        }
+    }
+}
+
+/// Returns the updated or added node on which an unready pod fails to start, and since when.
+fn unstarted_since<'a>(pod: &PodRow, round: &Round<'a>) -> Option<(&'a NodeName, Stamp)> {
+    let node = &round.work.node_of(pod)?.name;
+    let returned = round.work.returned_at(node)?;
+    let since = unready_since(pod)?;
+
+    let has_missed_return = pod.is_daemon() && since <= returned.plus(POD_MOVE);
+    // A later crash can have any cause, and so can a release that does not start.
+    let has_never_started = pod.phase == PodPhase::Pending && !round.baseline.is_new_release(pod);
+    (has_missed_return || has_never_started).then_some((node, since.max(returned).min(round.now)))
+}
+
+/// Returns whether a pod on a node in service has been unready for longer than a move takes.
+fn is_lasting(pods: &AppPods<'_>, round: &Round<'_>) -> bool {
+    pods.unready.iter().any(|pod| {
+        let is_node_down = round.work.node_of(pod).is_some_and(|row| !row.is_ready());
+        !is_node_down && unready_since(pod).is_some_and(|at| round.now.since(at) >= POD_MOVE)
+    })
+}
+
+fn unrelated(app: &Application, state: &str, record: &AppRecord) -> Option<Fault> {
+    let mut periods = record.caused().chain(&record.unrelated);
+    if periods.any(|period| !period.is_over && period.app == *app) {
+        return None;
+    }
+    Some(Fault { kind: FaultKind::Workload, link: Link::Unrelated, text: format!("{app} {state}") })
+}
