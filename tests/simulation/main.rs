@@ -30,6 +30,7 @@ mod remedies;
 mod shrink;
 mod twin;
 mod update_course;
+mod update_nodes;
 mod updates;
 mod world;
 
@@ -52,7 +53,7 @@ const REPEATED_SEEDS: u64 = 20;
 /// How many cases it plays through both `--yes` and a Job at the full size.
 const COMPARED_CASES: usize = 20;
 /// How many updates by other tools it watches.
-const WATCHED_UPDATES: u64 = 8;
+const WATCHED_UPDATES: u64 = update_course::Course::ALL.len() as u64;
 /// How many months of scheduled Jobs it plays at the full size, besides the fixed ones.
 const DEFAULT_MONTHS: u64 = 2;
 /// Months that have found bugs: a stale copy showed an uncordon by another user, a reboot was only presumed,

@@ -4,7 +4,8 @@
 use crate::availability::{Availability, Period};
 use crate::dice::Dice;
 use crate::play::in_virtual_time;
-use crate::update_course::{Course, boots};
+use crate::update_course::{Course, Damage, boots};
+use crate::update_nodes::NodeHistory;
 use pitstop::backend::clock::now;
 use pitstop::commands::watch::watch;
 use pitstop::domain::observe::watched_update::WatchArgs;
@@ -43,7 +44,7 @@ impl Embedder for Terminal {
 fn scenario(dice: &mut Dice, course: Course) -> String {
     let mut text = "size = { control_planes = 1, workers = 4 }\n".to_owned();
     for (number, pool) in [(1, "main"), (2, "main"), (3, "main"), (4, "side"), (5, "side")] {
-        if number == 5 && course != Course::LosesSpotNode {
+        if number == 5 && !matches!(course, Course::LosesSpotNode | Course::NeighborsFail) {
             break;
         }
         text += &format!(
@@ -51,6 +52,23 @@ fn scenario(dice: &mut Dice, course: Course) -> String {
         );
     }
 
+    // A late watch cannot distinguish an old cordon from one of the update.
+    if course != Course::JoinedLate && dice.chance(30) {
+        text += "[[node]]\nname = 'cp-1'\ncordoned = true\n";
+    }
+    text += "[[workload]]\nkind = 'DaemonSet'\nnamespace = 'ops'\nname = 'agent'\ncpu = '1'\n";
+    if course != Course::JoinedLate && dice.chance(30) {
+        text += "[[workload]]\nkind = 'DaemonSet'\nnamespace = 'ops'\nname = 'broken'\ncrash = true\n";
+    }
+
+    let db = if course == Course::DeletesNodeWithPod {
+        dice.pick(&[
+            "budget = { min_available = 1 }",
+            "budget = { min_available = 1 }\nclaim = true\nlocal = true",
+        ])
+    } else {
+        dice.pick(&["claim = true", "claim = true\nlocal = true", "replicas = 2"])
+    };
     let workloads = [
         ("Deployment", "solo", "main", ""),
         (
@@ -61,12 +79,7 @@ fn scenario(dice: &mut Dice, course: Course) -> String {
         ),
         ("Deployment", "batch", "main", "replicas = 2"),
         ("Deployment", "broken", "main", "crash = true"),
-        (
-            "StatefulSet",
-            "db",
-            "main",
-            dice.pick(&["claim = true", "claim = true\nlocal = true", "replicas = 2"]),
-        ),
+        ("StatefulSet", "db", "main", db),
         ("Deployment", "other", "side", ""),
     ];
 
@@ -96,7 +109,11 @@ fn scenario(dice: &mut Dice, course: Course) -> String {
     ];
     for _ in 0..dice.up_to(3) {
         let at = 15 + dice.up_to(150);
-        text += &format!("[[event]]\nat = '{at}s'\naction = {{ {} }}\n", dice.pick(&events));
+        let event = dice.pick(&events);
+        // The history shows the loss of a deleted node's pod only if the pod is still needed later.
+        if course != Course::DeletesNodeWithPod || !event.contains("'db'") {
+            text += &format!("[[event]]\nat = '{at}s'\naction = {{ {event} }}\n");
+        }
     }
 
     // The tools wait for every node to be Ready.
@@ -118,6 +135,16 @@ fn reported(account: &Value, list: &str) -> Vec<Period> {
     entries.filter(|entry| entry["app"]["namespace"] == "shop").map(period).collect()
 }
 
+/// The API shows the pod of a deleted Node as Ready until it is collected, but it is lost at once.
+fn date_from_deletions(actual: &mut [Period], deletions: &[(String, i64)]) {
+    for (app, deleted) in deletions {
+        if let Some(period) = actual.iter_mut().find(|it| it.app == *app && it.from >= *deleted) {
+            // The update deletes the node of `db`, and a provider that of `other`.
+            (period.from, period.follows_eviction) = (*deleted, app == "db");
+        }
+    }
+}
+
 fn is_same(first: &Period, second: &Period) -> bool {
     first.app == second.app
         && first.is_down == second.is_down
@@ -126,8 +153,16 @@ fn is_same(first: &Period, second: &Period) -> bool {
         && (first.until - second.until).abs() <= TOLERANCE
 }
 
-fn compare(actual: &[Period], account: &Value) -> Vec<String> {
-    let stated = ["outages", "degraded", "unrelated"].map(|list| reported(account, list)).concat();
+fn compare(actual: &[Period], account: &Value, course: Course) -> Vec<String> {
+    let mut stated = ["outages", "degraded", "unrelated"].map(|list| reported(account, list)).concat();
+    let mut actual = actual.to_vec();
+    // The history does not follow a pod beyond its first recovery, so it cannot attribute a late crash.
+    if course == Course::CrashesLate {
+        for period in stated.iter_mut().chain(&mut actual).filter(|period| period.app == "web") {
+            period.follows_eviction = true;
+        }
+    }
+
     let is_long = |period: &&Period| period.until - period.from > TOLERANCE;
     let mut violations = Vec::new();
 
@@ -160,18 +195,25 @@ fn compare(actual: &[Period], account: &Value) -> Vec<String> {
     violations
 }
 
-fn is_right_exit(exit: Exit, course: Course, actual: &[Period], has_old_nodes: bool) -> bool {
+fn is_right_exit(
+    exit: Exit,
+    course: Course,
+    actual: &[Period],
+    has_old_nodes: bool,
+    has_lasting_damage: bool,
+) -> bool {
     if has_old_nodes {
         return course == Course::Abandoned && exit == Exit::Findings;
     }
 
     // Only a lost volume and a crash last. Any other pod needs less time than the watch has to allow.
     let lasting = || actual.iter().filter(|period| !period.is_over);
-    let is_harmed = lasting().any(|period| match period.app.as_str() {
-        "db" => period.follows_eviction,
-        "web" => course == Course::CrashesLate,
-        _ => false,
-    });
+    let is_harmed = has_lasting_damage
+        || lasting().any(|period| match period.app.as_str() {
+            "db" => period.follows_eviction,
+            "web" => course == Course::CrashesLate,
+            _ => false,
+        });
     match exit {
         Exit::Done => !is_harmed,
         Exit::Findings => is_harmed,
@@ -193,16 +235,21 @@ pub fn play(seed: u64, prints_history: bool) -> Vec<String> {
     let played = in_virtual_time(seed, || async {
         let env = TestEnv::new(&scenario);
         let mut availability = Availability::new(env.sim.store());
+        let mut nodes = NodeHistory::new(env.sim.store());
+        let damage = Damage::default();
+        let watched_from = std::cell::Cell::new(0);
         let terminal = Arc::new(Terminal::default());
         let first_boots = boots(&env);
         let command = Box::pin(async {
             course.before_watch(&env, prefix).await;
+            watched_from.set(now().0);
             watch(&env.backends, WatchArgs::default(), None, None, Format::Json).await
         });
 
         let exit = tokio::select! {
             exit = embed(terminal.clone(), command) => exit.expect("a result"),
-            () = course.during_watch(&env, prefix) => unreachable!(),
+            () = course.during_watch(&env, prefix, &damage) => unreachable!(),
+            () = nodes.follow() => panic!("the history is incomplete"),
             () = availability.follow() => panic!("the history is incomplete"),
             () = tokio::time::sleep(Duration::from_hours(1)) => {
                 return vec![format!("watch/exit: none after {}", terminal.last_line.lock())];
@@ -210,15 +257,28 @@ pub fn play(seed: u64, prints_history: bool) -> Vec<String> {
         };
 
         let account: Value = serde_json::from_str(&terminal.last_line.lock()).expect("an event");
-        let actual = availability.periods(now().0);
+        let mut actual = availability.periods(now().0);
+        date_from_deletions(&mut actual, &damage.deletions.borrow());
         if prints_history {
-            println!("{scenario}\n{actual:?}\n{}", account["applications"]);
+            println!("{scenario}\n{actual:?}\n{account}");
         }
 
-        // The history does not follow a pod beyond its first recovery, and knows nothing of a missed start.
-        let is_comparable = !matches!(course, Course::JoinedLate | Course::CrashesLate);
-        let mut violations = if is_comparable { compare(&actual, &account) } else { Vec::new() };
-        if !is_right_exit(exit, course, &actual, !first_boots.is_disjoint(&boots(&env))) {
+        let mut violations = nodes.compare(&account, watched_from.get() + TOLERANCE, TOLERANCE);
+        // The history knows nothing of a missed start.
+        if course != Course::JoinedLate {
+            violations.extend(compare(&actual, &account, course));
+        }
+        if course == Course::NeighborsFail && !nodes.has_long_outage() {
+            violations.push("watch/coverage: no node was down".to_owned());
+        }
+
+        let text = account["text"].as_str().unwrap_or_default();
+        if let Some(word) = damage.lasting.get().filter(|word| !text.contains(word)) {
+            violations.push(format!("watch/missed: {word} in {text}"));
+        }
+
+        let has_old_nodes = !first_boots.is_disjoint(&boots(&env));
+        if !is_right_exit(exit, course, &actual, has_old_nodes, damage.lasting.get().is_some()) {
             violations.push(format!("watch/exit: {exit:?} after {}", account["text"]));
         }
         violations
