@@ -8,6 +8,9 @@ const STATE_NAMES: [&str; 4] = ["health", "status", "state", "phase"];
 const GOOD_IF_TRUE: [&str; 6] =
     ["Ready", "Available", "Healthy", "ClusterReady", "ClusterAvailable", "AllReplicasReady"];
 const BAD_IF_TRUE: [&str; 6] = ["Degraded", "NotReady", "Failed", "Failure", "Error", "Stalled"];
+/// The last word of any other flag that is true for a fault.
+const FAULT_FLAGS: [&str; 7] =
+    ["degraded", "failed", "failure", "error", "stalled", "unhealthy", "unavailable"];
 /// A name with one of these is about the past, an intention or other work than serving.
 const OTHER_TOPICS: [&str; 12] = [
     "last",
@@ -169,7 +172,7 @@ pub(super) fn read_flag(name: &str, value: &str) -> Option<(Scope, Level)> {
         [.., "not", "ready" | "available" | "healthy"] => false,
         [.., "no" | "not", _] => return None,
         [.., "ready" | "available" | "healthy"] => true,
-        [.., "degraded" | "failed" | "failure" | "error" | "stalled" | "unhealthy" | "unavailable"] => false,
+        [.., last] if FAULT_FLAGS.contains(&last) => false,
         // A printer column may be in one case throughout.
         _ if is_system => GOOD_IF_TRUE.iter().any(|known| known.eq_ignore_ascii_case(name)),
         _ => return None,
