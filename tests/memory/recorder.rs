@@ -85,7 +85,7 @@ fn assert_player_reaches_end(text: &str) {
             keys.send(Ok(Event::Key(KeyEvent::new(code, KeyModifiers::NONE)))).await.expect("capacity");
         }
         let options = ReplayOptions { speed: 1.0, start_paused: true };
-        run_event_loop(&mut screen, recording, options, ReceiverStream::new(input))
+        Box::pin(run_event_loop(&mut screen, recording, options, ReceiverStream::new(input)))
             .await
             .expect("it is played");
         let last = lines(screen.backend().buffer()).pop().expect("a line");

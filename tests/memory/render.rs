@@ -147,7 +147,9 @@ fn styles_match_snapshots() {
     settings.set_prepend_module_to_snapshot(false);
     settings.set_omit_expression(true);
     settings.bind(|| {
-        for (name, model) in [("connected", cluster::connected()), ("run_waiting", runs::waiting())] {
+        for (name, model) in
+            [("connected", Box::new(cluster::connected())), ("run_waiting", Box::new(runs::waiting()))]
+        {
             for (theme, theme_name) in [(Theme::Dark, "dark"), (Theme::Light, "light"), (Theme::Mono, "mono")]
             {
                 let model = with_appearance(&model, theme, false);

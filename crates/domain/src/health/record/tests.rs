@@ -1,3 +1,5 @@
+//! Tests for comparing two records of health.
+
 use super::*;
 use Reading::{Absent, Known, Unreadable};
 
