@@ -86,6 +86,7 @@ fn is_calm(case: &Case, played: &Played) -> bool {
         && has_spare
         && cluster.mess.is_none()
         && !cluster.is_busy
+        && cluster.owner.is_none()
         && cluster.distribution == Distribution::Kubeadm
         && !played.history.iter().any(is_cut_short)
 }

@@ -42,6 +42,11 @@ pub struct Cluster {
     /// Whether applications are released, scaled and crash meanwhile. The last worker then takes no part in a run.
     #[serde(skip_serializing_if = "is_default")]
     pub is_busy: bool,
+    /// Whether hosts reach only their own pods, as under a default-deny policy.
+    #[serde(skip_serializing_if = "is_default")]
+    pub isolates_pods: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub owner: Option<OwnerStart>,
     /// How long the patch command runs. If 0, there is none.
     #[serde(skip_serializing_if = "is_default")]
     pub patch_seconds: u64,
@@ -55,6 +60,16 @@ pub struct Cluster {
     pub command: CommandEffect,
     #[serde(skip_serializing_if = "is_default")]
     pub mess: Option<Mess>,
+}
+
+/// What the operator of a database reports before the run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum OwnerStart {
+    Healthy,
+    /// Its counters keep changing.
+    ChronicWarning,
+    UnfamiliarWord,
 }
 
 /// What the command of a roll does to its node.

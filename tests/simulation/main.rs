@@ -23,6 +23,7 @@ mod meanwhile;
 mod network;
 mod nights;
 mod outages;
+mod owner;
 mod play;
 mod process;
 mod programs;

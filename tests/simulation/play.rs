@@ -6,6 +6,7 @@ use crate::availability::{Availability, Period};
 use crate::case::{Case, FrontEnd, Invocation, Meanwhile, Mess, Trigger, User};
 use crate::front_end::{self, job_run_id};
 use crate::outages::Truth;
+use crate::owner::Owner;
 use crate::process::Process;
 use crate::twin;
 use crate::world::World;
@@ -123,10 +124,12 @@ pub fn play(case: &Case) -> Played {
         }
 
         let mut availability = Availability::new(world.sim.store());
+        let mut owner = Owner::new(&world);
         let mut stage = Stage { case, world, commands: Vec::new(), processes: Vec::new() };
         tokio::select! {
             biased;
             () = availability.follow() => panic!("the store has stopped"),
+            () = owner.operate(case.seed) => panic!("the operator has stopped"),
             () = Box::pin(stage.play_and_recover()) => {}
         }
         if case.cluster.has_twin {
@@ -138,7 +141,8 @@ pub fn play(case: &Case) -> Played {
         let mut reached = stage.world.reached.lock().clone();
         reached.extend(verdict.compared.iter().map(|invariant| format!("compared {invariant}")));
         let periods = availability.periods(backend::clock::now().0);
-        let of_results = stage.check_results(&history, &periods, &mut reached);
+        let mut of_results = stage.check_results(&history, &periods, &mut reached);
+        of_results.extend(owner.check(case, &history, &mut reached));
 
         let mut played =
             Played { violations: verdict.violations, history, reached, trace: stage.processes[0].trace() };

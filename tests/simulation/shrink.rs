@@ -43,7 +43,9 @@ fn simplifications(case: &Case) -> Vec<Case> {
         }
     }
 
-    let options: [fn(&mut Cluster); 10] = [
+    let options: [fn(&mut Cluster); 12] = [
+        |cluster| cluster.owner = None,
+        |cluster| cluster.isolates_pods = false,
         |cluster| cluster.is_busy = false,
         |cluster| cluster.has_twin = false,
         |cluster| cluster.distribution = Distribution::Kubeadm,

@@ -74,15 +74,21 @@ fn scenario(spec: &Cluster, has_blocker: bool) -> Scenario {
         text += &crate::beside::workloads(*workers);
     }
 
+    if spec.owner.is_some() {
+        text += crate::owner::SCENARIO;
+    }
+
     if has_blocker || spec.mess == Some(Mess::TightBudget) {
         text += "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'ledger'\nreplicas = 2\n\
                  budget = { min_available = 2 }\n";
     }
 
+    let forwarding = if spec.isolates_pods { "drops" } else { "works" };
     for (prefix, count) in [("cp", control_planes), ("worker", workers)] {
         for number in 1..=*count {
             text += &format!(
-                "[[node]]\nname = '{prefix}-{number}'\nhost = {{ stop_job = {shutdown_seconds}, reboot_required = true }}\n"
+                "[[node]]\nname = '{prefix}-{number}'\n\
+                 host = {{ stop_job = {shutdown_seconds}, reboot_required = true, forwarding = '{forwarding}' }}\n"
             );
             if spec.distribution != Distribution::Kubeadm {
                 text += "without = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler']\n";
