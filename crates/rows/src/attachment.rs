@@ -2,7 +2,7 @@
 
 use crate::{Meta, Wire, nullable, sanitize_owned};
 use pitstop_domain::base::ids::NodeName;
-use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::secret::clean;
 use pitstop_domain::base::table::Row;
 use serde::Deserialize;
 
@@ -76,7 +76,7 @@ impl Wire for AttachmentWire {
         Some(Attachment {
             volume: if volume.is_empty() { name.clone() } else { volume },
             node: sanitize_owned(self.spec.node_name),
-            detach_error: self.status.detach_error.map(|error| sanitize_owned(redact(&error.message))),
+            detach_error: self.status.detach_error.map(|error| clean(&error.message)),
             name,
         })
     }

@@ -4,8 +4,7 @@
 use super::Job;
 use crate::cli::GlobalFlags;
 use crate::commands::connect;
-use crate::domain::base::secret::redact;
-use crate::domain::base::text::sanitize;
+use crate::domain::base::secret::clean;
 use crate::domain::{Exit, Failure, Notice};
 use crate::engine::session::job::watchdog::Watchdog;
 use crate::output::print_notice;
@@ -30,7 +29,7 @@ pub(super) async fn run(global: &GlobalFlags) -> Result<Exit, Failure> {
 
     let mut result = Ok(Exit::Done);
     for alarm in alarms {
-        let text = redact(&sanitize(&format!("{}: {}", policy.context, alarm.notice.text)));
+        let text = clean(&format!("{}: {}", policy.context, alarm.notice.text));
         print_notice(&text);
         let notice = Notice { cause: alarm.notice.cause, text };
         let deliver = async {

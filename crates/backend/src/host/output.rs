@@ -1,13 +1,12 @@
 //! Turns the output of a long-running host command into log lines.
 
-use pitstop_domain::base::secret::redact;
-use pitstop_domain::base::text::sanitize;
+use pitstop_domain::base::secret::clean;
 
 /// Returns a line as a terminal would finally show it, sanitized and without secrets.
 ///
 /// Progress indicators overwrite themselves with carriage returns; only their last state is kept.
 pub(super) fn display_line(raw: &str) -> String {
-    redact(&sanitize(raw.trim_end().rsplit('\r').next().unwrap_or_default()))
+    clean(raw.trim_end().rsplit('\r').next().unwrap_or_default())
 }
 
 /// Splits periodically polled output into lines, without holding back a prompt that has no line break.

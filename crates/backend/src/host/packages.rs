@@ -10,7 +10,7 @@
 use super::readiness::{blocker, successful_stdout, warning};
 use super::{CommandOutput, HostTarget, Hosts};
 use crate::Result;
-use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::secret::clean;
 use pitstop_domain::base::text::sanitize;
 use pitstop_domain::{HostFinding, NodeRow};
 
@@ -111,7 +111,7 @@ fn inconclusive_finding(subject: &str, output: &CommandOutput) -> HostFinding {
 }
 
 fn process_finding(line: &str) -> HostFinding {
-    update_finding(&redact(line).chars().take(MAX_COMMAND_CHARS).collect::<String>())
+    update_finding(&clean(line).chars().take(MAX_COMMAND_CHARS).collect::<String>())
 }
 
 /// Returns the arguments from a `pgrep -a` line if its program is kubeadm.

@@ -38,7 +38,7 @@ fn log_stderr(stderr: ChildStderr) {
     tokio::spawn(async move {
         let mut lines = BufReader::new(stderr).lines();
         while let Ok(Some(line)) = lines.next_line().await {
-            tracing::info!(line = pitstop_domain::base::secret::redact(&line), "ProxyCommand");
+            tracing::info!(line = pitstop_domain::base::secret::clean(&line), "ProxyCommand");
         }
     });
 }

@@ -2,7 +2,7 @@
 
 use super::{CommandOutput, HostTarget, Hosts};
 use crate::{Error, Result};
-use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::secret::clean;
 use pitstop_domain::base::text::sanitize;
 use pitstop_domain::health::upgrade::removed_flags::{KUBEADM_FLAGS_FILE, KubeletFlag};
 use pitstop_domain::health::upgrade::{
@@ -135,7 +135,7 @@ impl Hosts {
         let images = Image::parse_list(&clean_lines(&output.stdout));
         if images.is_empty() {
             let reason = output.stderr.lines().next_back().unwrap_or("none were listed");
-            return Err(error(FailureKind::Refused, &redact(&sanitize(reason))));
+            return Err(error(FailureKind::Refused, &clean(reason)));
         }
         Ok(images)
     }

@@ -7,6 +7,7 @@ use super::transport::retry_delay;
 use crate::Error;
 use crate::error::{affix, error_chain, root_cause};
 use pitstop_domain::FailureKind;
+use pitstop_domain::base::secret::clean_lines;
 use pitstop_domain::base::text::sanitize;
 use serde::Deserialize;
 use std::error::Error as StdError;
@@ -46,10 +47,17 @@ impl ApiStatus {
     /// load-shedding message, is truncated and used as the message.
     pub(super) fn from_body(body: &[u8]) -> Self {
         let parsed: Option<Self> = serde_json::from_slice(body).ok();
-        parsed.filter(|status| status.code != 0 || !status.message.is_empty()).unwrap_or_else(|| {
+        let Some(mut status) = parsed.filter(|status| status.code != 0 || !status.message.is_empty()) else {
             let text: String = String::from_utf8_lossy(body).chars().take(300).collect();
-            Self { message: text.trim().to_owned(), ..Self::default() }
-        })
+            return Self { message: clean_lines(text.trim()), ..Self::default() };
+        };
+
+        // A webhook writes its own message, which can quote its credentials.
+        status.message = clean_lines(&status.message);
+        for cause in status.details.iter_mut().flat_map(|details| details.causes.iter_mut().flatten()) {
+            cause.message = clean_lines(&cause.message);
+        }
+        status
     }
 
     pub(super) fn causes(&self) -> &[StatusCause] {

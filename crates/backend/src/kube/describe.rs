@@ -6,7 +6,7 @@ use super::Cluster;
 use super::request::{ApiRequest, core_path, node_path, path};
 use super::rows::EventWire;
 use crate::{Error, Result};
-use pitstop_domain::base::secret::{REDACTED, is_secret_name, redact};
+use pitstop_domain::base::secret::{REDACTED, clean, clean_lines, is_secret_name};
 use pitstop_domain::base::text::{is_unprintable, sanitize};
 use pitstop_domain::cluster::detail::{
     ANNOTATIONS, Condition, NodeDetails, ObjectDetail, ObjectEvent, ObjectRef,
@@ -133,7 +133,7 @@ impl Cluster {
         let convert = |event: &EventWire| ObjectEvent {
             at: event.last_seen(),
             is_warning: event.is_warning(),
-            text: redact(&sanitize(&format!("{}{}", event.reason, event.message_suffix()))),
+            text: clean(&format!("{}{}", event.reason, event.message_suffix())),
         };
         Ok(events.iter().take(MAX_EVENTS).map(convert).collect())
     }
@@ -155,7 +155,7 @@ fn redact_value(key: &str, value: &mut Value) {
                 redact_value("", &mut nested);
                 *text = nested.to_string();
             } else {
-                *text = redact(text);
+                *text = clean_lines(text);
             }
         }
         Value::Array(items) => {
@@ -246,7 +246,7 @@ mod tests {
         assert!(!yaml.chars().any(|ch| ch != '\n' && is_unprintable(ch)), "{yaml:?}");
         let parsed: Value = serde_saphyr::from_str(&yaml).unwrap();
         let annotations = &parsed["metadata"]["annotations"];
-        assert_eq!(annotations["note"], "a\u{1b}]0;title\u{7}\u{202e}\u{9b}b\nc", "{yaml}");
+        assert_eq!(annotations["note"], "a]0;title\nc", "{yaml}");
         assert_eq!(annotations["enabled"], "true");
         assert_eq!(parsed["spec"]["containers"][0]["args"][5], "80");
         assert_eq!(parsed["spec"]["volumes"][0]["secret"]["secretName"], "db-login");

@@ -5,8 +5,7 @@ use super::Cluster;
 use super::request::{ApiRequest, core_path};
 use super::rows::{EventWire, Wire as _};
 use crate::Result;
-use pitstop_domain::base::secret::redact;
-use pitstop_domain::base::text::sanitize;
+use pitstop_domain::base::secret::clean;
 use pitstop_domain::{Level, LogLine, PodPhase, PodRow};
 use std::time::Duration;
 
@@ -17,7 +16,7 @@ const MAX_LINE_CHARS: usize = 200;
 /// Drops the middle of a long chain of errors, whose cause is at its end.
 fn without_wrappers(event: &str) -> String {
     const MAX_LENGTH: usize = 130;
-    let redacted = redact(&sanitize(event));
+    let redacted = clean(event);
     let mut parts: Vec<&str> = redacted.split(": ").collect();
     while parts.len() > 3 && parts.concat().len() > MAX_LENGTH {
         parts.remove(1);
@@ -139,7 +138,7 @@ fn last_line(body: &[u8]) -> Option<String> {
 }
 
 fn redact_and_truncate(line: &str) -> String {
-    let line = redact(&sanitize(line.trim()));
+    let line = clean(line.trim());
     let mut chars = line.chars();
     let short: String = chars.by_ref().take(MAX_LINE_CHARS).collect();
     if chars.next().is_some() { format!("{short}…") } else { short }

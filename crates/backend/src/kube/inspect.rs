@@ -161,8 +161,8 @@ impl Cluster {
             .query("previous", &previous.to_string());
 
         let body = self.inner.execute(&request).await?.body;
-        let text = pitstop_domain::base::secret::redact(&String::from_utf8_lossy(&body));
-        Ok(text.lines().map(sanitize).collect())
+        let text = pitstop_domain::base::secret::clean_lines(&String::from_utf8_lossy(&body));
+        Ok(text.lines().map(str::to_owned).collect())
     }
 }
 

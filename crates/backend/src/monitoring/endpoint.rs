@@ -7,7 +7,7 @@ use crate::kube::MAX_SERVICE_BYTES;
 use crate::{Cluster, Error, Result};
 use http::{HeaderValue, Method, Request, header};
 use http_body_util::{BodyExt as _, Limited};
-use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::secret::clean;
 use pitstop_domain::{FailureKind, ProbeTarget};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -189,7 +189,7 @@ fn error_text(body: &[u8]) -> Option<String> {
     let plain = String::from_utf8_lossy(body);
     let text = [&json["error"], &json["message"], &json].into_iter().find_map(Value::as_str);
     let line = text.unwrap_or(&plain).lines().next().filter(|line| !line.starts_with('<'))?;
-    Some(redact(line).chars().take(MAX_ERROR_CHARS).collect())
+    Some(clean(line).chars().take(MAX_ERROR_CHARS).collect())
 }
 
 #[cfg(test)]

@@ -4,8 +4,7 @@ use super::feeds::push_log;
 use super::msg::Effect;
 use crate::model::watch::Announcement;
 use crate::model::{Model, Pane};
-use pitstop_domain::base::secret::redact;
-use pitstop_domain::base::text::sanitize;
+use pitstop_domain::base::secret::clean;
 use pitstop_domain::cluster::detail::NodeDetails;
 use pitstop_domain::health::checklist::ComponentSpec;
 use pitstop_domain::observe::impact::AppReading;
@@ -166,7 +165,7 @@ fn announce(model: &mut Model) -> Vec<Effect> {
     }
 
     let message = model.watch.headline(model.now).unwrap_or_default();
-    let text = redact(&sanitize(&format!("{}: {message}", model.setup.policy.context)));
+    let text = clean(&format!("{}: {message}", model.setup.policy.context));
     vec![Effect::Notify(Notice { cause, text })]
 }
 

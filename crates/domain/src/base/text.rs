@@ -7,11 +7,16 @@ use std::fmt::Display;
 /// This covers control characters (C0, DEL, C1), line and paragraph separators and bidirectional overrides.
 /// Tabs and line breaks become one space. The input is truncated after 4,096 characters.
 pub fn sanitize(raw: &str) -> String {
-    let mut out = String::with_capacity(raw.len().min(4096));
+    sanitize_up_to(raw, 4096)
+}
+
+/// Like [`sanitize`], but truncates after `limit` characters.
+pub(super) fn sanitize_up_to(raw: &str, limit: usize) -> String {
+    let mut out = String::with_capacity(raw.len().min(limit));
     let mut chars = raw.chars();
     let mut taken = 0;
     while let Some(ch) = chars.next() {
-        if taken >= 4096 {
+        if taken >= limit {
             out.push('…');
             break;
         }

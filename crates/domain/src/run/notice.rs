@@ -6,7 +6,7 @@
 use super::plan::StepKind;
 use super::progress::{RunChange, RunState, RunView};
 use super::result::RunResult;
-use crate::base::secret::redact;
+use crate::base::secret::clean;
 use crate::base::text::{abbreviate, prefixed, sanitize};
 use serde::{Deserialize, Serialize};
 
@@ -41,12 +41,12 @@ pub struct Notice {
 
 /// Formats the warnings about a run's configuration as sentences to append to a notification.
 pub fn warning_sentences(warnings: &[String]) -> String {
-    warnings.iter().map(|warning| format!(". Warning: {}", redact(&sanitize(warning)))).collect()
+    warnings.iter().map(|warning| format!(". Warning: {}", clean(warning))).collect()
 }
 
 impl Notice {
     pub fn about(run: &RunView, context: &str, cause: Cause, text: &str) -> Self {
-        Self { cause, text: redact(&sanitize(&format!("{context}: {text} (run {})", run.id))) }
+        Self { cause, text: clean(&format!("{context}: {text} (run {})", run.id)) }
     }
 
     /// Adds the warnings about the configuration to a result. A prompt stays short.

@@ -3,8 +3,8 @@
 use super::attach_hint;
 use super::tracker::Tracker;
 use crate::backend::notifier::Notifier;
-use crate::domain::base::secret::redact;
-use crate::domain::base::text::{abbreviate, join, sanitize};
+use crate::domain::base::secret::clean;
+use crate::domain::base::text::{abbreviate, join};
 use crate::domain::run::attention::Alert;
 use crate::domain::run::notice::{Cause, shorten, warning_sentences};
 use crate::domain::{Attendance, Exit, Notice, RunChange, RunEvent};
@@ -81,7 +81,7 @@ impl Notices {
     }
 
     fn send(&mut self, cause: Cause, text: &str, delay: Duration) {
-        let text = redact(&sanitize(&format!("{}: {text}", self.context)));
+        let text = clean(&format!("{}: {text}", self.context));
         self.sender.send(Notice { cause, text }, delay);
     }
 }

@@ -14,7 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use kube::config::{AuthInfo, ExecConfig, ExecInteractiveMode};
 use parking_lot::Mutex;
 use pitstop_domain::FailureKind;
-use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::secret::clean;
 use pitstop_domain::base::text::sanitize;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -285,7 +285,7 @@ fn extract_message(output: &[u8]) -> Option<String> {
     let text = String::from_utf8_lossy(output);
     let line = text.lines().map(str::trim).find(|line| !line.is_empty())?;
     let is_prose = line.split_whitespace().count() >= 3 && !line.contains(['{', '"', '=']);
-    is_prose.then(|| redact(&sanitize(line)).chars().take(200).collect())
+    is_prose.then(|| clean(line).chars().take(200).collect())
 }
 
 fn parse_credential(output: &[u8]) -> Result<Credential, &'static str> {

@@ -6,8 +6,6 @@ use crate::error::ignore_permanent;
 use crate::kube::request::{ApiRequest, core_path};
 use crate::kube::{Cluster, RefusalClass};
 use futures::future::join_all;
-use pitstop_domain::base::secret::redact;
-use pitstop_domain::base::text::sanitize;
 use pitstop_domain::cluster::inspection::{EvictionAnswer, EvictionAnswers};
 use pitstop_domain::{FailureKind, PodKey};
 use serde_json::json;
@@ -91,13 +89,13 @@ impl Cluster {
                 Err(format!("webhook {name} does not support dry runs"))
             }
             Some(RefusalClass::Webhook { name, message }) => {
-                Ok(Some(EvictionAnswer::of_refusal(&format!("webhook {name}"), &redact(message))))
+                Ok(Some(EvictionAnswer::of_refusal(&format!("webhook {name}"), message)))
             }
             Some(RefusalClass::Policy { name, message }) => {
-                Ok(Some(EvictionAnswer::of_refusal(name, &redact(message))))
+                Ok(Some(EvictionAnswer::of_refusal(name, message)))
             }
             Some(RefusalClass::WebhookUnavailable(name)) => {
-                let cause = redact(&sanitize(error.message.rsplit(": ").next().unwrap_or_default()));
+                let cause = error.message.rsplit(": ").next().unwrap_or_default();
                 Ok(Some(EvictionAnswer::Refused(format!(
                     "webhook {name} must allow it, but is unavailable: {cause}"
                 ))))

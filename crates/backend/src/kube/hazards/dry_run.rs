@@ -6,7 +6,6 @@ use super::{Inspector, NO_PERMISSION, Scope};
 use crate::kube::denial::Denial;
 use crate::kube::request::{ApiRequest, core_path};
 use pitstop_domain::FailureKind;
-use pitstop_domain::base::secret::redact;
 use pitstop_domain::base::text::sanitize;
 use pitstop_domain::cluster::inspection::Hazard;
 use pitstop_rows::parse_exact_milli;
@@ -68,7 +67,7 @@ impl Inspector<'_> {
     async fn interpret(&self, error: &crate::Error, template: &Template) -> Option<Hazard> {
         // The body of a validation error can quote the pod, so only its field and admission messages are
         // shown.
-        let reason = match (Denial::parse(&redact(&error.message)), error.kind) {
+        let reason = match (Denial::parse(&error.message), error.kind) {
             (Some(Denial::Webhook { name, message }), _) if message.contains("does not support dry run") => {
                 format!("webhook {name} does not support dry runs")
             }

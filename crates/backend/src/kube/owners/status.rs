@@ -4,8 +4,7 @@ use super::{object_path, owner_key, parse_budget_detail, string_or_empty};
 use crate::error::{ignore_not_found, ignore_permanent};
 use crate::kube::request::{ApiRequest, path};
 use crate::{Cluster, Result};
-use pitstop_domain::base::secret::redact;
-use pitstop_domain::base::text::sanitize;
+use pitstop_domain::base::secret::clean;
 use pitstop_domain::cluster::apps::Application;
 use pitstop_domain::cluster::owner_status::OwnerReport;
 use pitstop_domain::cluster::pod::Owner;
@@ -93,8 +92,7 @@ impl Cluster {
             // A broken conversion webhook can last, so the caller decides how long to retry.
             Err(error) => {
                 let is_transient = error.kind.is_transient() || error.code.is_some_and(|code| code >= 500);
-                let cause: String =
-                    redact(&sanitize(&error.to_string())).chars().take(MAX_ERROR_CHARS).collect();
+                let cause: String = clean(&error.to_string()).chars().take(MAX_ERROR_CHARS).collect();
                 OwnerReport::unreadable(key, format!("cannot be read: {cause}"), is_transient)
             }
         };

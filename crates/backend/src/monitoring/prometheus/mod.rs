@@ -9,7 +9,7 @@ use crate::{Cluster, Error, Result};
 use futures::{FutureExt, StreamExt};
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use pitstop_domain::base::secret::redact;
+use pitstop_domain::base::secret::clean;
 use pitstop_domain::base::time::format_age;
 use pitstop_domain::{FailureKind, Stamp};
 use rules::{Rule, RuleGroups, RuleState};
@@ -130,7 +130,7 @@ impl Prometheus<'_> {
             return Ok(data);
         }
         let cause =
-            warning.map(|warning| redact(&warning).chars().take(MAX_WARNING_CHARS).collect::<String>());
+            warning.map(|warning| clean(&warning).chars().take(MAX_WARNING_CHARS).collect::<String>());
         let error = Error::unexpected(op, &self.endpoint.address, "the response is incomplete");
         Err(cause.into_iter().fold(error, Error::because))
     }

@@ -5,8 +5,7 @@
 
 use crate::process::{self, ProcessError};
 use object_store::CredentialProvider;
-use pitstop_domain::base::secret::redact;
-use pitstop_domain::base::text::sanitize;
+use pitstop_domain::base::secret::clean;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,7 +75,7 @@ impl<C> CommandProvider<C> {
             let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
             let line =
                 stderr.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("failed with no error output");
-            return Err(CredentialsError(format!("{command_line}: {}", sanitize(&redact(line.trim())))));
+            return Err(CredentialsError(format!("{command_line}: {}", clean(line.trim()))));
         }
         (self.parse)(&text).ok_or_else(|| CredentialsError(format!("{command_line} returned no credentials")))
     }

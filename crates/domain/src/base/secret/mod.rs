@@ -9,6 +9,8 @@ mod output;
 
 pub use output::OutputFilter;
 
+use super::text::{sanitize, sanitize_up_to};
+
 /// The placeholder that replaces a secret.
 pub const REDACTED: &str = "[removed]";
 
@@ -78,7 +80,21 @@ enum ScanState {
     ExpectValue,
 }
 
-/// Replaces each secret in `text` with `REDACTED`.
+/// Turns text from outside into one printable line without secrets.
+///
+/// The order matters: a color code between a name and its value would hide the secret from [`redact`], and
+/// so would a cut in the middle of a URL.
+pub fn clean(text: &str) -> String {
+    sanitize(&redact(&sanitize_up_to(text, usize::MAX)))
+}
+
+/// Like [`clean`], but keeps the lines at their full length. A secret may span several.
+pub fn clean_lines(text: &str) -> String {
+    let lines = text.split('\n').map(|line| sanitize_up_to(line.trim_end_matches('\r'), usize::MAX));
+    redact(&lines.collect::<Vec<_>>().join("\n"))
+}
+
+/// Replaces each secret in `text` with `REDACTED`. For text from outside, use [`clean`].
 pub fn redact(text: &str) -> String {
     let text = redact_pem(text);
     let mut out = String::with_capacity(text.len());
@@ -262,6 +278,14 @@ mod tests {
 
         for (text, expected) in cases {
             assert_eq!(redact(text), expected);
+        }
+    }
+
+    #[test]
+    fn color_codes_hide_no_secret() {
+        for text in ["\u{1b}[36mtoken\u{1b}[0m=hunter2", "token=\u{1b}[1;31mhunter2\u{1b}[0m"] {
+            assert_eq!(clean(text), "token=[removed]");
+            assert_eq!(clean_lines(&format!("a\r\n  {text}")), "a\n  token=[removed]");
         }
     }
 

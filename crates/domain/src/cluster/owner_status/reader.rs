@@ -2,8 +2,8 @@
 
 use super::vocabulary::{is_code, is_other_topic, level_of_state, names_fault, read_flag, scope_of_state};
 use super::{Level, OwnerContent, OwnerHealth, OwnerReport, OwnerStatements, OwnerStatus, Scope, Statement};
-use crate::base::secret::redact;
-use crate::base::text::{abbreviate, join, prefixed, sanitize};
+use crate::base::secret::clean;
+use crate::base::text::{abbreviate, join, prefixed};
 use crate::cluster::temporary_change::ObjectKey;
 use serde_json::Value;
 
@@ -46,7 +46,7 @@ impl Found {
 
     /// Reads a printer column, or a field of the status.
     fn of_column(name: &str, cell: &Value) -> Option<Self> {
-        let name = clean(name);
+        let name = shorten(name);
         let value = scalar(cell);
         let quote = format!("{}: {value}", name.to_lowercase());
 
@@ -76,7 +76,7 @@ impl Found {
     }
 
     fn of_detail(path: &str, level: Level, value: &str) -> Self {
-        Self::new(clean(path), Scope::Detail, level, value, String::new())
+        Self::new(shorten(path), Scope::Detail, level, value, String::new())
     }
 
     /// An outdated fault still counts, but outdated health does not.
@@ -138,7 +138,7 @@ fn find_statements(table: &Value, object: &Value) -> Vec<Found> {
         if found.iter().any(|it| it.effect == field.effect && it.statement.value == field.statement.value) {
             field.effect = None;
         }
-        found.push(Found { name: format!("status.{}", clean(name)), ..field });
+        found.push(Found { name: format!("status.{}", shorten(name)), ..field });
     }
 
     for condition in items(&status["conditions"]) {
@@ -198,10 +198,10 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-fn clean(text: &str) -> String {
-    redact(&sanitize(text)).chars().take(MAX_QUOTE_CHARS).collect()
+fn shorten(text: &str) -> String {
+    clean(text).chars().take(MAX_QUOTE_CHARS).collect()
 }
 
 fn scalar(value: &Value) -> String {
-    value.as_bool().map_or_else(|| clean(value.as_str().unwrap_or_default()), |flag| flag.to_string())
+    value.as_bool().map_or_else(|| shorten(value.as_str().unwrap_or_default()), |flag| flag.to_string())
 }

@@ -1,6 +1,6 @@
 //! Holds the lines of a host's log, which only the operator's screen may show.
 
-use crate::base::secret::redact;
+use crate::base::secret::clean_lines;
 use crate::base::text::sanitize;
 use std::fmt;
 
@@ -24,11 +24,11 @@ pub struct HostLogLines {
 impl HostLogLines {
     /// Splits `text` into printable lines of a limited length, without the secrets that are recognized.
     pub fn new(source: &str, text: &str) -> Self {
-        let redacted = redact(text);
-        let lines = redacted.lines().filter(|line| !line.trim().is_empty());
+        let cleaned = clean_lines(text);
+        let lines = cleaned.lines().filter(|line| !line.trim().is_empty());
         Self {
             source: sanitize(source),
-            lines: lines.map(|line| sanitize(&shorten(line, HEAD_CHARS, TAIL_CHARS))).collect(),
+            lines: lines.map(|line| shorten(line, HEAD_CHARS, TAIL_CHARS)).collect(),
         }
     }
 
