@@ -282,6 +282,9 @@ where
             let warnings = self.executor.warnings_for(&msg);
             let is_tick = matches!(msg, Msg::Tick(_));
             let effects = update(&mut self.model, msg);
+            if self.model.dialogs.is_empty() {
+                self.executor.dry_runs.forget();
+            }
             if is_node_update {
                 self.executor.nodes_changed(&self.model);
             }

@@ -11,6 +11,7 @@ use super::timeline_store::TimelineStore;
 use super::{ConnectBackends, ConsoleOptions};
 use crate::backend::Hosts;
 use crate::backend::clock::now;
+use crate::backend::kube::SentDryRuns;
 use crate::console::dialogs::confirm::preflight::PreflightResult;
 use crate::console::{Effect, Model, Msg};
 use crate::domain::remedy::Targets;
@@ -82,6 +83,8 @@ pub(super) struct Executor {
     timeline_store: TimelineStore,
     pod_reader: PodReader,
     preflight: Option<AbortOnDropHandle<()>>,
+    /// Those of the open dialogs.
+    pub(super) dry_runs: SentDryRuns,
 }
 
 impl Executor {
@@ -106,6 +109,7 @@ impl Executor {
             timeline_store: TimelineStore::new(options.state_dir.clone()),
             pod_reader: PodReader::default(),
             preflight: None,
+            dry_runs: SentDryRuns::default(),
         };
         executor.reconnect(Duration::ZERO);
         executor
@@ -364,7 +368,9 @@ impl Executor {
         };
         let policy = model.setup.policy.clone();
         let cluster = model.known.cluster.clone();
-        let work = super::preflight::run(connection.backends.clone(), policy, (*request).clone(), cluster);
+        let mut backends = connection.backends.clone();
+        backends.cluster = backends.cluster.without_repeating(&self.dry_runs);
+        let work = super::preflight::run(backends, policy, (*request).clone(), cluster);
         let tx = self.tx.clone();
         let generation = self.generation;
         self.preflight = Some(AbortOnDropHandle::new(tokio::spawn(async move {
@@ -381,7 +387,8 @@ impl Executor {
         let node = crate::console::status::blocks::blocked_node(model, &budget);
         let Some(connection) = &self.connection else { return };
 
-        let backends = connection.backends.clone();
+        let mut backends = connection.backends.clone();
+        backends.cluster = backends.cluster.without_repeating(&self.dry_runs);
         let tx = self.tx.clone();
         let generation = self.generation;
         tokio::spawn(async move {

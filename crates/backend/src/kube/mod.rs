@@ -88,6 +88,7 @@ pub use connect::{
 };
 pub(crate) use connect::{TokenRelay, read_kubeconfig_document};
 pub use endpoints::ServerReadiness;
+pub use evict::SentDryRuns;
 pub(crate) use exec::{ExecFrame, ExecStream};
 pub use hazards::MAX_INSPECTED_OWNERS;
 pub use host_pod::{HostPodIdentity, HostPodOptions, HostPodStatus};
@@ -179,6 +180,7 @@ pub struct Cluster {
     target: Arc<CommandTarget>,
     /// Weak, so that a handle that outlives its run keeps no credentials on disk.
     run_kubeconfig: Weak<RunKubeconfig>,
+    sent_dry_runs: Option<SentDryRuns>,
     address: Arc<address::ClusterAddress>,
     /// The UID of `kube-system` as it was last read, or empty if that is not permitted.
     uid: Arc<parking_lot::Mutex<Option<String>>>,
@@ -274,6 +276,7 @@ impl Cluster {
             maintenance_namespace: options.maintenance_namespace.as_deref().unwrap_or("kube-system").into(),
             target: CommandTarget::current(),
             run_kubeconfig: Weak::new(),
+            sent_dry_runs: None,
             address: route.cluster_address().into(),
             uid: Arc::default(),
             inner: ClusterInner::new(

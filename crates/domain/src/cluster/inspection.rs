@@ -25,27 +25,16 @@ pub enum Hazard {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EvictionAnswer {
     Admitted,
-    /// An operator refuses the eviction, and moves the pod in response to it.
-    Moving(String),
+    /// A webhook responds with 429, which asks for a retry. Its operator may move the pod meanwhile.
+    Deferred(String),
     Refused(String),
 }
 
 impl EvictionAnswer {
-    /// No status code distinguishes the two kinds of refusal.
-    pub fn of_refusal(source: &str, message: &str) -> Self {
-        const MOVING: [&str; 3] = ["triggered evacuation", "evacuation in progress", "will be rolled"];
-        let lowercase = message.to_lowercase();
-        if MOVING.iter().any(|phrase| lowercase.contains(phrase)) {
-            Self::Moving(format!("{source} moves it instead (dry run: {message})"))
-        } else {
-            Self::Refused(format!("{source} refuses it: {message}"))
-        }
-    }
-
     pub fn refusal(&self) -> Option<&str> {
         match self {
             Self::Admitted => None,
-            Self::Moving(text) | Self::Refused(text) => Some(text),
+            Self::Deferred(text) | Self::Refused(text) => Some(text),
         }
     }
 }

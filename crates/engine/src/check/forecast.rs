@@ -98,14 +98,35 @@ pub async fn forecast_in_waves(
     waves: &[Vec<NodeName>],
     options: &DrainOptions,
 ) -> Result<DrainForecast, Error> {
-    Box::pin(forecast_inspecting(cluster, waves, &waves.concat(), options)).await
+    let nodes = waves.concat();
+    let depth = Depth { inspected: &nodes, next: nodes.first() };
+    Box::pin(forecast_inspecting(cluster, waves, depth, options)).await
 }
 
-/// Like `forecast_in_waves`, but checks references and admission only for the pods on the `inspected` nodes.
+/// What a forecast asks the API server about the pods, besides listing them.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Depth<'a> {
+    /// The nodes for whose pods references and admission are checked.
+    pub inspected: &'a [NodeName],
+    /// The node that is drained next. Only its evictions get a dry run, which some webhooks count as real.
+    pub next: Option<&'a NodeName>,
+}
+
+/// Like [`forecast`], for a node whose drain is not next.
+pub(crate) async fn forecast_later(
+    cluster: &Cluster,
+    node: &NodeName,
+    options: &DrainOptions,
+) -> Result<DrainForecast, Error> {
+    let depth = Depth { inspected: std::slice::from_ref(node), next: None };
+    Box::pin(forecast_inspecting(cluster, &[vec![node.clone()]], depth, options)).await
+}
+
+/// Like `forecast_in_waves`, to the given depth.
 pub(crate) async fn forecast_inspecting(
     cluster: &Cluster,
     waves: &[Vec<NodeName>],
-    inspected: &[NodeName],
+    Depth { inspected, next }: Depth<'_>,
     options: &DrainOptions,
 ) -> Result<DrainForecast, Error> {
     let targets: Vec<NodeName> = waves.concat();
@@ -151,8 +172,10 @@ pub(crate) async fn forecast_inspecting(
         _ => inspect(cluster, &pods, inspected, options).await?,
     };
     cluster.inspect_namespaces(&mut inspection, &pods).boxed().await?;
-    if admission.covers_evictions {
-        inspection.evictions = try_evictions(cluster, &pods, inspected, options).boxed().await?;
+    if let Some(node) = next
+        && admission.covers_evictions
+    {
+        inspection.evictions = try_evictions(cluster, &pods, node, options).boxed().await?;
     }
     notes.extend(inspection.notes.iter().chain(&inspection.evictions.note).cloned());
 
@@ -212,13 +235,13 @@ pub(crate) async fn inspect(
 pub(crate) async fn try_evictions(
     cluster: &Cluster,
     pods: &Pods,
-    nodes: &[NodeName],
+    node: &NodeName,
     options: &DrainOptions,
 ) -> Result<EvictionAnswers, pitstop_backend::Error> {
     if options.disable_eviction {
         return Ok(EvictionAnswers::default());
     }
-    let rows = pods_to_inspect(pods, nodes, options);
+    let rows = pods_to_inspect(pods, std::slice::from_ref(node), options);
     let evicted: Vec<_> = rows.into_iter().filter(PodRow::is_active).map(|pod| pod.key).collect();
     cluster.try_evictions(&evicted).await
 }

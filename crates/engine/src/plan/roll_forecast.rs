@@ -1,7 +1,7 @@
 //! Forecasts a whole roll: its drains in order, grouped by the nodes that are down together, and its
 //! duration.
 
-use crate::check::forecast::DrainForecast;
+use crate::check::forecast::{Depth, DrainForecast};
 use crate::check::forecast::{forecast_in_waves, forecast_inspecting, format_pod_line, summarize_pods};
 use crate::context::{StepContext, StepResult};
 use crate::plan::estimate::{RollEstimate, estimate_roll};
@@ -72,7 +72,8 @@ pub(crate) async fn estimate_plan(
     let roll = without_skipped(backends, plan, roll).await?;
     let waves = group_into_waves(&roll);
     if !plan.drain.skip
-        && let Ok(forecast) = Box::pin(forecast_inspecting(&backends.cluster, &waves, &[], &plan.drain)).await
+        && let Ok(forecast) =
+            Box::pin(forecast_inspecting(&backends.cluster, &waves, Depth::default(), &plan.drain)).await
     {
         return Ok(Box::pin(estimate_from(backends, plan, &roll, &forecast)).await);
     }

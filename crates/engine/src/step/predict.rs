@@ -1,7 +1,7 @@
 //! The step that forecasts a drain before anything is changed.
 
 use crate::check::forecast::{
-    DrainForecast, describe_pod, forecast_inspecting, format_pod_line, summarize_pods,
+    Depth, DrainForecast, describe_pod, forecast_inspecting, format_pod_line, summarize_pods,
 };
 use crate::context::{StepContext, StepResult};
 use pitstop_domain::base::text::{abbreviate, pluralize};
@@ -83,9 +83,11 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     let targets = if is_drain { plan.nodes.as_slice() } else { std::slice::from_ref(node) };
     let deadline = Instant::now() + BUDGET_RECOVERY_GRACE;
     let waves = [targets.to_vec()];
+    let next = (targets.first() == Some(node)).then_some(node);
+    let depth = Depth { inspected: std::slice::from_ref(node), next };
     let mut lag = StatusLag::new();
     let prediction = loop {
-        let read = || Box::pin(forecast_inspecting(cluster, &waves, std::slice::from_ref(node), options));
+        let read = || Box::pin(forecast_inspecting(cluster, &waves, depth, options));
         let mut prediction = ctx.retry("reading nodes, pods and PDBs", read).await?;
         prediction.nodes.retain(|entry| entry.node == *node);
         if lag.wait(&prediction).await {

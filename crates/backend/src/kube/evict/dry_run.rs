@@ -6,10 +6,12 @@ use crate::error::ignore_permanent;
 use crate::kube::request::{ApiRequest, core_path};
 use crate::kube::{Cluster, RefusalClass};
 use futures::future::join_all;
+use parking_lot::Mutex;
 use pitstop_domain::cluster::inspection::{EvictionAnswer, EvictionAnswers};
 use pitstop_domain::{FailureKind, PodKey};
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// More than a node usually runs. A roll forecasts each node again before its drain.
@@ -19,8 +21,28 @@ const MAX_CONCURRENT_REQUESTS: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(12);
 const NO_PERMISSION: &str = "no RBAC permission to evict";
 
+/// The answer to one dry run: `None` if it is about the pod or its PDB, and an error if it shows nothing.
+type Attempt = std::result::Result<Option<EvictionAnswer>, String>;
+
+/// The dry runs that an open screen has sent. Some webhooks count each as an eviction, so a refresh sends none.
+#[derive(Clone, Default)]
+pub struct SentDryRuns(Arc<Mutex<BTreeMap<PodKey, Attempt>>>);
+
+impl SentDryRuns {
+    pub fn forget(&self) {
+        self.0.lock().clear();
+    }
+}
+
 impl Cluster {
+    /// Returns a client that takes its answers from `sent`, and adds new ones there.
+    #[must_use]
+    pub fn without_repeating(&self, sent: &SentDryRuns) -> Self {
+        Self { sent_dry_runs: Some(sent.clone()), ..self.clone() }
+    }
+
     /// Makes a dry run of each eviction if a webhook covers evictions, and the user could evict the pod.
+    /// Pass only pods whose node is drained next.
     pub async fn try_evictions(&self, pods: &[PodKey]) -> Result<EvictionAnswers> {
         let mut answers = EvictionAnswers::default();
         if pods.is_empty()
@@ -54,7 +76,7 @@ impl Cluster {
                 answers.note = note("the dry runs are too slow");
                 break;
             }
-            let requests: Vec<_> = batch.iter().map(|pod| self.try_eviction(pod)).collect();
+            let requests: Vec<_> = batch.iter().map(|pod| self.recall_or_try(pod)).collect();
             for (pod, result) in batch.iter().zip(join_all(requests).await) {
                 match result {
                     Ok(answer) => answers.pods.extend(answer.map(|answer| (PodKey::clone(pod), answer))),
@@ -69,8 +91,19 @@ impl Cluster {
         matches!(self.review_access("create", "", "pods", "eviction", namespace).await, Ok(Some(_)))
     }
 
-    /// Returns `None` if the response is about the pod or its PDB, and an error if it shows nothing.
-    async fn try_eviction(&self, pod: &PodKey) -> std::result::Result<Option<EvictionAnswer>, String> {
+    async fn recall_or_try(&self, pod: &PodKey) -> Attempt {
+        let Some(SentDryRuns(sent)) = &self.sent_dry_runs else { return self.try_eviction(pod).await };
+        let earlier = sent.lock().get(pod).cloned();
+        if let Some(attempt) = earlier {
+            return attempt;
+        }
+
+        let attempt = self.try_eviction(pod).await;
+        sent.lock().insert(pod.clone(), attempt.clone());
+        attempt
+    }
+
+    async fn try_eviction(&self, pod: &PodKey) -> Attempt {
         // Either option prevents the eviction, but a webhook or a proxy may honor only one of them.
         let mut body = eviction_body(pod, None);
         body["deleteOptions"]["dryRun"] = json!(["All"]);
@@ -88,11 +121,14 @@ impl Cluster {
             Some(RefusalClass::Webhook { name, message }) if message.contains("does not support dry run") => {
                 Err(format!("webhook {name} does not support dry runs"))
             }
+            Some(RefusalClass::Webhook { name, message }) if error.code == Some(429) => {
+                Ok(Some(EvictionAnswer::Deferred(format!("webhook {name} asks to wait: {message}"))))
+            }
             Some(RefusalClass::Webhook { name, message }) => {
-                Ok(Some(EvictionAnswer::of_refusal(&format!("webhook {name}"), message)))
+                Ok(Some(EvictionAnswer::Refused(format!("webhook {name} refuses it: {message}"))))
             }
             Some(RefusalClass::Policy { name, message }) => {
-                Ok(Some(EvictionAnswer::of_refusal(name, message)))
+                Ok(Some(EvictionAnswer::Refused(format!("{name} refuses it: {message}"))))
             }
             Some(RefusalClass::WebhookUnavailable(name)) => {
                 let cause = error.message.rsplit(": ").next().unwrap_or_default();

@@ -2,6 +2,8 @@
 
 mod dry_run;
 
+pub use dry_run::SentDryRuns;
+
 use super::request::{ApiRequest, WRITE_HEDGE_DELAY, core_path};
 use super::shapes::KubeObject;
 use super::{Cluster, Eviction, RefusalClass};

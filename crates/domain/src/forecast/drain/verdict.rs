@@ -80,7 +80,7 @@ impl DrainVerdict {
     pub fn describe(&self) -> String {
         match self {
             Self::Finishes => "will finish".to_owned(),
-            Self::Waits { on } if on.is_empty() => "will finish after waiting for an operator".to_owned(),
+            Self::Waits { on } if on.is_empty() => "waits for an operator, for an unknown time".to_owned(),
             Self::Waits { on } => format!("will finish after waiting for {}", join(on, ", ")),
             Self::Blocked { by } => format!("will not finish: {}", summarize_blocks(by)),
             Self::Unclear { why } => format!("unknown: {}", why.join("; ")),
@@ -221,7 +221,7 @@ pub(super) fn merge<'a>(
 fn with_answer(expectation: Expectation, answer: Option<&EvictionAnswer>) -> Expectation {
     match (answer, expectation) {
         (None | Some(EvictionAnswer::Admitted), expectation) => expectation,
-        (Some(EvictionAnswer::Moving(why)), _) => Expectation::Waits { budget: None, why: why.clone() },
+        (Some(EvictionAnswer::Deferred(why)), _) => Expectation::Waits { budget: None, why: why.clone() },
         (Some(EvictionAnswer::Refused(refusal)), Expectation::Blocked { budget, why, helps }) => {
             Expectation::Blocked { budget, why: format!("{why}; also, {refusal}"), helps }
         }

@@ -188,7 +188,8 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
 
 fn detect_webhook(facts: &BudgetFacts) -> Option<BlockFinding> {
     let answer = facts.interception()?;
-    let waiting = if matches!(answer, EvictionAnswer::Moving(_)) { Waiting::Helps } else { Waiting::MayHelp };
+    let is_deferred = matches!(answer, EvictionAnswer::Deferred(_));
+    let waiting = if is_deferred { Waiting::Helps } else { Waiting::MayHelp };
     finding(BlockClass::Webhook, waiting, "refused by a webhook", vec![answer.refusal()?.to_owned()])
 }
 

@@ -185,7 +185,9 @@ async fn inspect_watched(
     let plan = &prepared.plan;
     let pods = prepared.facts.cluster.pods();
     let inspection = inspect(&backends.cluster, pods, &plan.nodes, &plan.drain).await?;
-    prepared.evictions = try_evictions(&backends.cluster, pods, &plan.nodes, &plan.drain).boxed().await?;
+    if let Some(next) = plan.nodes.first() {
+        prepared.evictions = try_evictions(&backends.cluster, pods, next, &plan.drain).boxed().await?;
+    }
     prepared.warnings.extend(prepared.evictions.note.clone());
 
     let mut unstartable = Vec::new();

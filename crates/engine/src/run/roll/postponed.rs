@@ -4,7 +4,7 @@
 use super::Roll;
 use super::remaining::describe_blocks;
 use super::state::NodeRun;
-use crate::check::forecast::forecast;
+use crate::check::forecast::forecast_later;
 use pitstop_domain::run::roll::schedule::Deferral;
 use pitstop_domain::{BudgetRow, DrainVerdict, NodeRunView, Outcome, Stamp, StepKind, StepState, StepView};
 use std::collections::{BTreeMap, BTreeSet};
@@ -106,8 +106,7 @@ impl Roll<'_> {
         let mut block_reason = None;
         let mut is_cacheable = true;
         for node_run in blocked {
-            let prediction =
-                forecast(cluster, std::slice::from_ref(&node_run.node), &self.shared.plan.drain).await;
+            let prediction = forecast_later(cluster, &node_run.node, &self.shared.plan.drain).await;
             let blocker =
                 match prediction.map(|prediction| (prediction.verdict(), prediction.first_blocker())) {
                     Ok((DrainVerdict::Blocked { by }, _)) => Some(describe_blocks(&by)),

@@ -1,6 +1,6 @@
 //! Reports which nodes a roll did not finish, and why.
 
-use crate::check::forecast::forecast;
+use crate::check::forecast::forecast_later;
 use crate::context::RunContext;
 use pitstop_domain::base::text::join;
 use pitstop_domain::forecast::drain::DrainBlock;
@@ -35,7 +35,7 @@ async fn describe_remaining_nodes(shared: &RunContext, roll: &Roll) -> Vec<Strin
     let mut reasons: BTreeMap<NodeName, String> =
         open.map(|excluded| (excluded.node.clone(), excluded.why.clone())).collect();
     for node in shared.events.with_view(unfinished_nodes).unwrap_or_default() {
-        let prediction = forecast(cluster, std::slice::from_ref(&node), &shared.plan.drain).await;
+        let prediction = forecast_later(cluster, &node, &shared.plan.drain).await;
         if let Ok(DrainVerdict::Blocked { by: blocks }) = prediction.map(|drain| drain.verdict()) {
             reasons.insert(node, describe_blocks(&blocks));
         }

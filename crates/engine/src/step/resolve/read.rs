@@ -78,7 +78,8 @@ pub async fn fetch_budget_facts(
 async fn try_evictions(cluster: &Cluster, facts: &mut BudgetFacts, targets: &Targets) -> Result<(), Error> {
     let is_candidate = |pod: &&CoveredPod| {
         let is_cordoned = facts.node_of(&pod.row).is_some_and(|node| node.cordoned);
-        let may_leave = pod.is_target || (is_cordoned && *targets == Targets::Inferred);
+        // Without a named node or pod, only a cordon shows which node is next.
+        let may_leave = if *targets == Targets::Inferred { is_cordoned } else { pod.is_target };
         may_leave && pod.row.is_active() && facts.dead_node_of(&pod.row).is_none()
     };
     let pods: Vec<_> = facts.pods.iter().filter(is_candidate).map(|pod| pod.row.key.clone()).collect();
