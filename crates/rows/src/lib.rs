@@ -34,6 +34,7 @@ pub use page::{PageMeta, ParsedPage};
 pub use pod::{PodWire, SharedPodWire};
 pub use quantity::parse_exact_milli;
 pub use rules::{AffinityWire, TolerationWire, daemon_placement};
+pub use selector::{SelectorWire, parse_selector};
 pub use usage::UsageWire;
 pub use volume::VolumeWire;
 

@@ -6,14 +6,17 @@ use super::request::{core_path, path};
 use super::shapes::{ConfigurationWire, Items, KubeObject, WebhookRule, WebhookWire};
 use crate::{Error, Result};
 use futures::future::try_join_all;
-use pitstop_domain::WebhookBackends;
 use pitstop_domain::base::text::sanitize;
+use pitstop_domain::forecast::pod_webhook::PodWebhook;
+use pitstop_domain::{Labels, WebhookBackends};
+use pitstop_rows::parse_selector;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
 /// The namespace and name of a Service.
 type WebhookService = (String, String);
+type Selectors = BTreeMap<WebhookService, BTreeMap<String, String>>;
 
 impl Cluster {
     /// Fetches the selectors of the Services behind admission webhooks. The result is cached for 20 seconds.
@@ -29,22 +32,23 @@ impl Cluster {
         )?;
         webhooks.extend(mutating);
         let covers_evictions = webhooks.iter().flat_map(|webhook| &webhook.rules).any(matches_evictions);
-        let services = webhooks.into_iter().filter_map(|webhook| webhook.client_config.service);
-        let services: BTreeSet<WebhookService> =
-            services.map(|service| (service.namespace, service.name)).collect();
+        let services: BTreeSet<WebhookService> = webhooks.iter().filter_map(service_of).collect();
 
         let selectors = services.iter().map(|(namespace, name)| async move {
             let target = format!("{namespace}/{name}");
             let url = core_path(namespace, &["services", name]);
             let service =
                 self.get_opt::<KubeObject<ServiceSpec>>("read webhook Service", target, url).await?;
-            Ok::<_, Error>(
-                service.map(|service| (sanitize(namespace), service.spec.selector.unwrap_or_default())),
-            )
+            let selector = service.and_then(|service| service.spec.selector).unwrap_or_default();
+            Ok::<_, Error>(((namespace.clone(), name.clone()), selector))
         });
+        let selectors: Selectors = try_join_all(selectors).await?.into_iter().collect();
 
-        let mut admission = WebhookBackends::new(try_join_all(selectors).await?.into_iter().flatten());
+        let backends = selectors.iter().map(|((namespace, _), labels)| (sanitize(namespace), labels.clone()));
+        let mut admission = WebhookBackends::new(backends);
         admission.covers_evictions = covers_evictions;
+        admission.required_for_pods =
+            webhooks.into_iter().filter_map(|webhook| to_pod_webhook(webhook, &selectors)).collect();
         self.inner.cache.admission.set(started, Some(admission.clone()));
         Ok(admission)
     }
@@ -55,6 +59,45 @@ impl Cluster {
         // If the API is not served, there are no webhooks.
         Ok(list.into_iter().flat_map(|list| list.items).flat_map(|item| item.webhooks).collect())
     }
+}
+
+fn service_of(webhook: &WebhookWire) -> Option<WebhookService> {
+    let service = webhook.client_config.service.as_ref()?;
+    Some((service.namespace.clone(), service.name.clone()))
+}
+
+/// Returns `None` if pods can be created without the webhook, or if its own pods are unknown.
+fn to_pod_webhook(webhook: WebhookWire, selectors: &Selectors) -> Option<PodWebhook> {
+    if webhook.failure_policy.as_deref() == Some("Ignore") || !webhook.rules.iter().any(matches_new_pods) {
+        return None;
+    }
+
+    let service = service_of(&webhook)?;
+    let mut backends = Labels::default();
+    for (key, value) in selectors.get(&service)? {
+        backends.insert(key.clone(), value.clone());
+    }
+
+    // A webhook without a selector covers everything.
+    Some(PodWebhook {
+        name: sanitize(&webhook.name),
+        namespace: sanitize(&service.0),
+        backends,
+        namespace_selector: parse_selector(Some(webhook.namespace_selector.unwrap_or_default())),
+        object_selector: parse_selector(Some(webhook.object_selector.unwrap_or_default())),
+        has_conditions: !webhook.match_conditions.is_empty(),
+    })
+}
+
+fn matches_new_pods(rule: &WebhookRule) -> bool {
+    let has = |values: &[String], wanted: &str| values.iter().any(|value| value == wanted || value == "*");
+    // The wildcard for subresources also matches the resource itself.
+    let is_pod = |resource: &String| matches!(resource.trim_end_matches("/*"), "pods" | "*");
+    has(&rule.operations, "CREATE")
+        && has(&rule.api_groups, "")
+        && has(&rule.api_versions, "v1")
+        && rule.resources.iter().any(is_pod)
+        && rule.scope.as_deref() != Some("Cluster")
 }
 
 fn matches_evictions(rule: &WebhookRule) -> bool {

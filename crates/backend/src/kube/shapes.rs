@@ -5,7 +5,9 @@
 //! `pitstop_rows`. Strings are not sanitized. Nothing here implements `Debug`, because arguments and
 //! environment variables can contain secrets.
 
-use super::rows::{AffinityWire, Meta, PageMeta, TolerationWire, WireCondition, nullable, time};
+use super::rows::{
+    AffinityWire, Meta, PageMeta, SelectorWire, TolerationWire, WireCondition, nullable, time,
+};
 use pitstop_domain::{Labels, Stamp};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -169,6 +171,12 @@ pub(super) struct ConfigurationWire {
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct WebhookWire {
+    pub name: String,
+    pub failure_policy: Option<String>,
+    pub namespace_selector: Option<SelectorWire>,
+    pub object_selector: Option<SelectorWire>,
+    #[serde(deserialize_with = "nullable")]
+    pub match_conditions: Vec<IgnoredAny>,
     #[serde(deserialize_with = "nullable")]
     pub client_config: ClientConfig,
     pub match_policy: Option<String>,
@@ -191,6 +199,9 @@ pub(super) struct ServiceName {
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct WebhookRule {
+    #[serde(deserialize_with = "nullable")]
+    pub operations: Vec<String>,
+    pub scope: Option<String>,
     #[serde(deserialize_with = "nullable")]
     pub api_versions: Vec<String>,
     #[serde(deserialize_with = "nullable")]

@@ -13,6 +13,8 @@ pub enum Hazard {
     DataLoss(String),
     /// The replacement needs an object that is missing, or would not be admitted.
     CannotStart(String),
+    /// The pod serves the webhook that must admit its replacement. While it runs, another pod can start.
+    LastBackend(String),
     /// No replacement can be created now, but waiting should resolve that: an admission webhook is
     /// unavailable, or the pod is about to be deleted with its namespace or owner.
     Transient(String),
@@ -103,11 +105,19 @@ impl Inspection {
         }
     }
 
-    /// Returns why the pod's replacement would not start, if that is established.
+    /// Returns why no replacement would be admitted once the pod is gone, although one would be now.
+    pub fn lockout(&self, pod: &PodKey) -> Option<&String> {
+        match self.hazards.get(pod)? {
+            Hazard::LastBackend(why) => Some(why),
+            _ => None,
+        }
+    }
+
+    /// Returns why another pod like this one would not start now, if that is established.
     pub fn start_failure(&self, pod: &PodKey) -> Option<&String> {
         match self.hazards.get(pod)? {
             Hazard::CannotStart(why) | Hazard::Transient(why) => Some(why),
-            Hazard::DataLoss(_) | Hazard::Inconclusive(_) => None,
+            Hazard::DataLoss(_) | Hazard::LastBackend(_) | Hazard::Inconclusive(_) => None,
         }
     }
 }

@@ -7,4 +7,5 @@ pub mod options;
 pub mod placement;
 pub mod pod_class;
 pub mod pod_wait;
+pub mod pod_webhook;
 pub mod wave;

@@ -4,6 +4,7 @@
 //! because pod creation can fail while they are down. Cluster DNS goes last because terminating pods still
 //! need it.
 
+use super::pod_webhook::PodWebhook;
 use crate::cluster::pod::PodRow;
 use std::collections::BTreeMap;
 
@@ -13,6 +14,7 @@ pub struct WebhookBackends {
     services: Vec<(String, BTreeMap<String, String>)>,
     /// Whether a webhook is called for evictions.
     pub covers_evictions: bool,
+    pub required_for_pods: Vec<PodWebhook>,
 }
 
 impl WebhookBackends {
@@ -21,6 +23,7 @@ impl WebhookBackends {
         Self {
             services: services.into_iter().filter(|(_, labels)| !labels.is_empty()).collect(),
             covers_evictions: false,
+            required_for_pods: Vec::new(),
         }
     }
 

@@ -2,8 +2,8 @@
 //! stored.
 //!
 //! `template` builds the pod that the owner would create, `references` checks the objects that it needs, and
-//! `dry_run` submits it for admission. `claims` checks the volumes of the running pod. Each owner and object
-//! is read once.
+//! `dry_run` submits it for admission. `claims` checks the volumes of the running pod, and `webhooks` what
+//! depends on it. Each owner and object is read once.
 
 mod claims;
 mod dry_run;
@@ -11,6 +11,7 @@ mod new_pod;
 mod quotas;
 mod references;
 mod template;
+mod webhooks;
 
 use super::Cluster;
 use crate::clock::now;
@@ -50,12 +51,15 @@ impl Cluster {
     /// Finds the hazards of evicting `pods`. Whatever the user may not read is reported in the notes.
     pub async fn inspect_pods(&self, pods: &[PodRow]) -> Result<Inspection> {
         let inspector = Inspector::new(self);
-        let (claims, replacements) =
-            futures::join!(inspector.check_claims(pods).boxed(), inspector.check_replacements(pods).boxed());
+        let (claims, replacements, backends) = futures::join!(
+            inspector.check_claims(pods).boxed(),
+            inspector.check_replacements(pods).boxed(),
+            inspector.check_webhooks(pods).boxed()
+        );
         let mut inspection = replacements?;
         inspection.single_node_claims = inspector.single_node_claims.into_inner();
 
-        for (pod, hazard) in claims? {
+        for (pod, hazard) in claims?.into_iter().chain(backends?) {
             inspection.add(&pod, hazard);
         }
         for (reason, subjects) in inspector.unchecked.into_inner() {

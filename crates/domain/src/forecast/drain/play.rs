@@ -199,6 +199,7 @@ impl<'a> Play<'a> {
         let origin = usize::MAX - self.created.len();
         self.created.push((origin, row));
         let simulation = &mut self.simulation;
+        simulation.has_extra_pods = true;
         if let Some(why) = simulation.input.inspection.start_failure(&row.key) {
             simulation.replacement_outcomes.insert(origin, Replacement::CannotStart { why: why.clone() });
         } else {

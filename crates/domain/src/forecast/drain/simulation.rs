@@ -85,6 +85,8 @@ pub(super) struct DrainSimulation<'a> {
     /// The number of pods that each PDB expects but that do not exist.
     pub(super) missing: BTreeMap<&'a BudgetKey, i32>,
     has_settled: bool,
+    /// Whether a remedy has added pods before it removes any.
+    pub(super) has_extra_pods: bool,
     /// Whether any result depended on the recovery assumption.
     pub(super) is_uncertain: bool,
     pub(super) unschedulable: UnschedulableCache<'a>,
@@ -168,6 +170,7 @@ impl<'a> DrainSimulation<'a> {
             replacements: BTreeMap::new(),
             stopped: BTreeMap::new(),
             has_settled: false,
+            has_extra_pods: false,
             is_uncertain: false,
             unschedulable: UnschedulableCache::default(),
         }
@@ -280,7 +283,9 @@ impl<'a> DrainSimulation<'a> {
             },
             Some(_) => {
                 let job_failure = self.record_job_disruption(row).map(|why| Replacement::FailsJob { why });
-                let start_failure = self.input.inspection.start_failure(&row.key).cloned();
+                let inspection = &self.input.inspection;
+                let lockout = if self.has_extra_pods { None } else { inspection.lockout(&row.key) };
+                let start_failure = inspection.start_failure(&row.key).or(lockout).cloned();
                 let Some(failure) = job_failure.or(start_failure.map(|why| Replacement::CannotStart { why }))
                 else {
                     // A terminating pod is no longer Ready, even if it was before.

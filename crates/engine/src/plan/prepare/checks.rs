@@ -194,7 +194,9 @@ async fn inspect_watched(
     for (pod, hazard) in &inspection.hazards {
         match hazard {
             Hazard::DataLoss(why) => prepared.refusals.push(failure!(Denied, "cannot evict {pod}: {why}")),
-            Hazard::CannotStart(why) | Hazard::Transient(why) => unstartable.push(format!("{pod} ({why})")),
+            Hazard::CannotStart(why) | Hazard::LastBackend(why) | Hazard::Transient(why) => {
+                unstartable.push(format!("{pod} ({why})"))
+            }
             Hazard::Inconclusive(why) => prepared.warnings.push(format!("{pod} may not start again: {why}")),
         }
     }

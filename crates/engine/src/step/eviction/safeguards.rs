@@ -238,7 +238,7 @@ impl<'a> Safeguards<'a> {
         let is_accepted = self.is_accepted(&GateId::CannotStart) || self.is_unstartable(&entry.row);
         match last.and_then(|(_, hazard)| hazard.as_ref()) {
             Some(Hazard::DataLoss(why)) => Some(Hold::blocked(why.clone(), None)),
-            Some(Hazard::CannotStart(why)) if !is_accepted => Some(Hold::blocked(
+            Some(Hazard::CannotStart(why) | Hazard::LastBackend(why)) if !is_accepted => Some(Hold::blocked(
                 format!("its replacement would not start: {why}"),
                 Some(GateId::CannotStart),
             )),
