@@ -187,7 +187,7 @@ impl PodJson {
             Replacement::CannotStart { why: reason } => ("nowhere", Some(reason), None),
             Replacement::Lost => ("lost", None, None),
             Replacement::FailsJob { why: reason } => ("lost", Some(reason), None),
-            Replacement::Returns { why: reason } => ("returns", Some(reason), None),
+            Replacement::Returns { why: reason, .. } => ("returns", Some(reason), None),
         };
 
         Self {

@@ -135,6 +135,7 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
         .await?;
     record_unstartable(ctx, &prediction)?;
     record_pinned(ctx, &prediction)?;
+    record_naming_node(ctx, &prediction)?;
     evaluate_forecast(ctx, &prediction).await
 }
 
@@ -158,6 +159,26 @@ fn record_pinned(ctx: &StepContext, prediction: &DrainForecast) -> Result<(), Fa
         return Ok(());
     }
     ctx.save(|checkpoint| checkpoint.pinned = pinned)
+}
+
+/// Saves the owners whose template sets `nodeName`, so that the drain evicts their pods only once.
+fn record_naming_node(ctx: &StepContext, prediction: &DrainForecast) -> Result<(), Failure> {
+    let mut owners = ctx.checkpoint().naming_node;
+    for (key, new_pod) in &prediction.inspection.new_pods {
+        let Some(owner) = prediction.cluster.pods().rows().get(key).and_then(|row| row.owner.as_ref()) else {
+            continue;
+        };
+        if new_pod.names_node {
+            owners.insert(owner.uid.clone());
+        } else {
+            owners.remove(&owner.uid);
+        }
+    }
+
+    if owners == ctx.checkpoint().naming_node {
+        return Ok(());
+    }
+    ctx.save(|checkpoint| checkpoint.naming_node = owners)
 }
 
 /// Saves the owners of the pods that are reported as unable to start again. If the operator confirms the next

@@ -131,6 +131,8 @@ enum StayReason {
     Unselected,
     /// The pod tolerates the cordon and was scheduled onto the node again.
     ToleratesCordon,
+    /// The pod was created on the node again, because its template sets `nodeName`.
+    NamesNode,
     /// The pod was evicted and its grace period is over, but the node's kubelet is not there to remove it.
     Stranded,
 }
@@ -141,6 +143,7 @@ impl StayReason {
             Self::Skipped => "skipped by user",
             Self::Stranded => "evicted (the reboot ends it)",
             Self::Unselected => "excluded by the pod selector",
+            Self::NamesNode => "recreated (its template sets nodeName)",
             Self::ToleratesCordon => "recreated (tolerates the cordon)",
         }
     }
@@ -161,11 +164,18 @@ fn stay_reason(ctx: &StepContext, skipped: &BTreeSet<PodKey>, pod: &PodRow) -> O
 
     let is_selected = selector::parse(&ctx.shared.plan.drain.pod_selector)
         .is_ok_and(|selector| selector.matches(&pod.labels));
-    match pod.tolerates_cordon {
-        _ if !is_selected => Some(StayReason::Unselected),
-        true if pod.deleting.is_none() => Some(StayReason::ToleratesCordon),
-        _ => None,
+    if !is_selected {
+        return Some(StayReason::Unselected);
     }
+    if pod.deleting.is_some() {
+        return None;
+    }
+    if pod.tolerates_cordon {
+        return Some(StayReason::ToleratesCordon);
+    }
+    let names_node =
+        pod.owner.as_ref().is_some_and(|owner| ctx.checkpoint().naming_node.contains(&owner.uid));
+    names_node.then_some(StayReason::NamesNode)
 }
 
 /// Summarizes what remains on the node. The flag is false if any pod was skipped or excluded by the selector.
@@ -194,7 +204,7 @@ fn summarize_remaining<'a>(
     }
 
     let is_expected =
-        reasons.keys().all(|reason| matches!(reason, StayReason::ToleratesCordon | StayReason::Stranded));
+        !reasons.contains_key(&StayReason::Skipped) && !reasons.contains_key(&StayReason::Unselected);
     let leftover =
         reasons.into_iter().map(|(reason, pods)| format!("{}: {}; ", reason.label(), pods.join(", ")));
     (leftover.collect::<String>() + &summary, is_expected)

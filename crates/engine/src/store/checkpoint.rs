@@ -174,6 +174,9 @@ pub struct Checkpoint {
     /// UIDs of the owners whose pods the forecast reported as unable to start again.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unstartable: BTreeSet<pitstop_domain::Text>,
+    /// UIDs of the owners whose template sets `nodeName`, so that their pods return to a drained node.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub naming_node: BTreeSet<pitstop_domain::Text>,
     /// UIDs of the owners whose pods the forecast found pinned to the node that is drained.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub pinned: BTreeSet<pitstop_domain::Text>,

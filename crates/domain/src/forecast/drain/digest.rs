@@ -68,6 +68,17 @@ pub fn digest(
     let degraded = pods.iter().filter(|pod| !is_down(pod) && stays_down(pod));
     add("Degraded", first_and_count(degraded.map(|pod| format!("{}{}", pod.pod, duration(pod))).collect()));
 
+    let names_node =
+        |pod: &Forecast| matches!(pod.replacement, Replacement::Returns { names_node: true, .. });
+    let returning: Vec<_> = pods.iter().filter(|pod| names_node(pod)).map(|pod| &pod.pod).collect();
+    if !returning.is_empty() {
+        let text = format!(
+            "{} (nodeName in its template); a drain then fails unless you add --accept pods-left=\"REASON\"",
+            abbreviate(returning, MAX_DESCRIBED)
+        );
+        add("Returns", vec![text]);
+    }
+
     for (kind, label, text) in COUNTED {
         let affected: Vec<_> =
             pods.iter().filter(|pod| pod.warning(kind).is_some()).map(|pod| &pod.pod).collect();
@@ -90,7 +101,9 @@ pub fn digest(
 
     let mut minor = Vec::new();
     for kind in MINOR {
-        let others = pods.iter().filter(|pod| kind != WarningKind::Replacement || !stays_down(pod));
+        let others = pods
+            .iter()
+            .filter(|pod| kind != WarningKind::Replacement || !(stays_down(pod) || names_node(pod)));
         minor.extend(others.filter_map(|pod| Some(format!("{}: {}", pod.pod, pod.warning(kind)?))));
     }
     add("Warning", first_and_count(minor));

@@ -153,7 +153,12 @@ pub enum Replacement {
     /// An earlier pod of the StatefulSet is stuck, which may keep the replacement from starting.
     Behind { why: String },
     /// The replacement may be scheduled on the drained node again.
-    Returns { why: String },
+    Returns {
+        why: String,
+        /// Whether its template names the node, so that it cannot run anywhere else.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        names_node: bool,
+    },
 }
 
 /// The forecast for one pod.
@@ -194,7 +199,7 @@ impl Replacement {
             | Self::Untested { why }
             | Self::FailsJob { why }
             | Self::Behind { why }
-            | Self::Returns { why } => Some(why),
+            | Self::Returns { why, .. } => Some(why),
             Self::None | Self::Elsewhere | Self::Lost => None,
         }
     }
@@ -222,7 +227,8 @@ impl Replacement {
             Self::Unclear { why } => format!("may be down until its node is back: {why}"),
             Self::FailsJob { why } => why.clone(),
             Self::Behind { why } | Self::Untested { why } => format!("may not restart: {why}"),
-            Self::Returns { why } => format!("may be rescheduled to this node and stay there: {why}"),
+            Self::Returns { why, names_node: true } => format!("returns to this node: {why}"),
+            Self::Returns { why, .. } => format!("may be rescheduled to this node and stay there: {why}"),
             Self::None | Self::Elsewhere | Self::Lost => return None,
         })
     }

@@ -161,7 +161,8 @@ impl<'a> DrainSimulation<'a> {
         }
 
         if self.input.inspection.new_pods.get(&row.key).is_some_and(|new| new.names_node) {
-            self.return_to_node(pending, "its template sets nodeName, which a cordon does not affect");
+            let why = "its template sets nodeName, which a cordon does not affect".to_owned();
+            self.return_to_node(pending, Replacement::Returns { why, names_node: true });
             return Ok(());
         }
 
@@ -169,7 +170,8 @@ impl<'a> DrainSimulation<'a> {
         let target = self.space.select_node(row, self.assumptions.preference, &self.targets);
         self.is_uncertain |= returns && target.is_some();
         if returns && (target.is_none() || !self.assumptions.recovers) {
-            self.return_to_node(pending, "it tolerates the cordon and may be rescheduled to this node");
+            let why = "it tolerates the cordon and may be rescheduled to this node".to_owned();
+            self.return_to_node(pending, Replacement::Returns { why, names_node: false });
             return Ok(());
         }
 
@@ -182,10 +184,10 @@ impl<'a> DrainSimulation<'a> {
         Ok(())
     }
 
-    fn return_to_node(&mut self, pending: &PendingPod<'a>, why: &str) {
+    fn return_to_node(&mut self, pending: &PendingPod<'a>, outcome: Replacement) {
         let own = pending.row.node.as_ref().and_then(|node| self.space.node_index(node));
         if let Some(index) = own {
-            self.bind(pending, index, Replacement::Returns { why: why.to_owned() });
+            self.bind(pending, index, outcome);
         }
     }
 

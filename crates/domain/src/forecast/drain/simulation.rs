@@ -280,6 +280,7 @@ impl<'a> DrainSimulation<'a> {
             Some("DaemonSet") if row.is_daemon() => Replacement::Lost,
             Some("DaemonSet") => Replacement::Returns {
                 why: "its controller runs a pod on every node, even if cordoned".to_owned(),
+                names_node: false,
             },
             Some(_) => {
                 let job_failure = self.record_job_disruption(row).map(|why| Replacement::FailsJob { why });

@@ -140,7 +140,11 @@ impl Reader<'_> {
             return Ok(deviation);
         }
 
-        let pods = self.backends.cluster.list_pods_on_node(name).await?;
+        let mut pods = self.backends.cluster.list_pods_on_node(name).await?;
+        // Like a pod that tolerates the cordon, one that names its node restarts with it.
+        if plan.kind == Kind::Reboot {
+            pods.retain(|pod| pod.owner.as_ref().is_none_or(|it| !checkpoint.naming_node.contains(&it.uid)));
+        }
         Ok(judge_pods(name, &pods, &plan.drain, &checkpoint.excused, now()))
     }
 

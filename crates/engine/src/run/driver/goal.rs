@@ -62,7 +62,10 @@ impl Driver {
             deviations = Box::pin(read) => deviations,
             () = interrupted => return None,
         };
-        Some(deviations.map_or_else(|error| self.report_unknown(&error), report))
+        Some(match deviations {
+            Ok(deviations) => report(deviations, !checkpoint.naming_node.is_empty()),
+            Err(error) => self.report_unknown(&error),
+        })
     }
 
     fn report_unknown(&self, error: &Failure) -> GoalReport {
@@ -74,7 +77,7 @@ impl Driver {
     }
 }
 
-fn report(deviations: BTreeSet<Deviation>) -> GoalReport {
+fn report(deviations: BTreeSet<Deviation>, has_returning_pods: bool) -> GoalReport {
     let mut unmet = Vec::new();
     let mut remarks = Vec::new();
     for deviation in deviations {
@@ -85,10 +88,11 @@ fn report(deviations: BTreeSet<Deviation>) -> GoalReport {
     }
 
     let failure = (!unmet.is_empty()).then(|| {
-        let hint = format!(
-            "look for the cause with {}; to do the work again, start a new run",
-            cmd!("pitstop check")
-        );
+        let hint = if has_returning_pods {
+            "a pod whose template sets nodeName always returns; to leave it, add --accept pods-left=\"REASON\"".to_owned()
+        } else {
+            format!("look for the cause with {}; to do the work again, start a new run", cmd!("pitstop check"))
+        };
         Failure::new(FailureKind::Denied, shortened(unmet).join("; ")).with_hint(hint)
     });
     GoalReport { failure, remarks: shortened(remarks) }

@@ -18,7 +18,8 @@ use pitstop_domain::base::text::pluralize;
 use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::forecast::wave::Wave;
 use pitstop_domain::{
-    BudgetKey, Delta, DrainOptions, Failure, NodeName, PodClass, PodKey, PodRow, Text, WebhookBackends,
+    BudgetKey, Delta, DrainOptions, Failure, GateId, NodeName, PodClass, PodKey, PodRow, Text,
+    WebhookBackends,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -52,6 +53,10 @@ pub(super) struct NodeDrain {
     /// Names of pods seen on the node, used with `owners` to recognize a pod that comes back.
     names: BTreeSet<(Text, Text)>,
     owners: BTreeSet<Text>,
+    /// The owners whose template sets `nodeName`.
+    pub(super) naming_node: BTreeSet<Text>,
+    /// Whether their pods may stay, because they restart with the node or the user has accepted that.
+    pub(super) may_leave_pods: bool,
     /// Pods that arrived after the drain began and are left alone, each with the reason and whether its
     /// arrival is expected.
     late_arrivals: BTreeMap<PodKey, (String, bool)>,
@@ -95,6 +100,8 @@ impl NodeDrain {
             is_listed: false,
             names: BTreeSet::new(),
             owners: BTreeSet::new(),
+            naming_node: BTreeSet::new(),
+            may_leave_pods: false,
             late_arrivals: BTreeMap::new(),
             skipped: BTreeSet::new(),
             in_flight: BTreeMap::new(),
@@ -195,6 +202,14 @@ impl NodeDrain {
             let reason =
                 format!("was recreated on {node} because its owner's pods tolerate the cordon; ignoring it");
             return Some((reason, true));
+        }
+
+        if row.owner.as_ref().is_some_and(|owner| self.naming_node.contains(&owner.uid)) {
+            let mut reason = format!("was recreated on {node} because its template sets nodeName");
+            if !self.may_leave_pods {
+                reason += &format!("; to leave it there, add --accept {}=\"REASON\"", GateId::PodsLeft);
+            }
+            return Some((reason, self.may_leave_pods));
         }
 
         if self.names.contains(&(row.key.namespace.clone(), row.key.name.clone())) {

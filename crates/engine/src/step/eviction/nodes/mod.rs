@@ -25,7 +25,9 @@ use pitstop_backend::kube::Eviction;
 use pitstop_domain::base::text::{join, pluralize};
 use pitstop_domain::base::time::{format_duration, millis};
 use pitstop_domain::run::undo::describe_deleted_pods;
-use pitstop_domain::{Caveat, Change, DrainOptions, Failure, NodeName, Outcome, PodKey, Progress, RunChange};
+use pitstop_domain::{
+    Caveat, Change, DrainOptions, Failure, GateId, Kind, NodeName, Outcome, PodKey, Progress, RunChange,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -90,6 +92,9 @@ impl<'a> Drain<'a> {
             let mut drain =
                 NodeDrain::new(node.clone(), options.clone(), std::mem::take(&mut previously_moved));
             checkpoint.excused.iter().for_each(|pod| drain.skip_pod(pod));
+            drain.naming_node = checkpoint.naming_node.clone();
+            drain.may_leave_pods = ctx.shared.plan.kind != Kind::Drain
+                || ctx.shared.accepted.contains(&GateId::PodsLeft, ctx.step.kind);
             drain
         };
 
