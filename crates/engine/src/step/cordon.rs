@@ -1,8 +1,8 @@
 //! Cordons a node, and uncordons it again if this run was the one that cordoned it.
 
+use super::inherited_cordon::{is_inherited, record_replaced_run};
 use super::own_node;
 use crate::context::{StepContext, StepResult};
-use crate::store::journal;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_domain::cluster::node::CordonNote;
@@ -65,25 +65,6 @@ fn is_own_node_run(ctx: &StepContext, run: &RunId) -> bool {
     ctx.shared.events.with_roll(has_run) == Some(true)
 }
 
-/// Returns whether a schedulable node was cordoned by the run whose lock this run took over. If so, this run
-/// must uncordon it.
-fn is_inherited(ctx: &StepContext, row: &NodeRow) -> bool {
-    let note = row.cordon.as_ref().filter(|note| note.prior_cordoned == Some(false));
-    let Some(owner) = note.and_then(|note| note.run.as_ref()) else { return false };
-    let of_roll = ctx.shared.siblings.as_ref().and_then(|roll| roll.took_over.lock().clone());
-    let Some(previous) = ctx.checkpoint().took_over.or(of_roll) else { return false };
-    if *owner == previous {
-        return true;
-    }
-
-    // A roll cordons through its node runs. One that is done has left its cordon on purpose.
-    let node_run =
-        journal::read_node_run(&journal::directory(&ctx.settings().state_dir), owner).ok().flatten();
-    node_run.is_some_and(|run| {
-        run.header.parent == Some(previous) && run.state() != pitstop_domain::RunState::Done
-    })
-}
-
 /// Describes who cordoned the node and why, as a phrase starting with "by".
 pub(super) fn describe_cordon_owner(row: &NodeRow) -> String {
     let Some(note) = &row.cordon else { return "by an unknown user or tool".to_owned() };
@@ -120,7 +101,7 @@ pub(crate) async fn cordon(ctx: &StepContext) -> StepResult {
 /// Whose cordon a node has.
 enum Cordoned {
     ByThisRun,
-    /// That of the run whose lock this run took over.
+    /// That of an earlier run, which this one has taken over.
     Inherited,
     /// That of another user or tool, with a description.
     ByAnother(String),
@@ -146,6 +127,9 @@ async fn ensure_cordoned(ctx: &StepContext) -> Result<Cordoned, Failure> {
         super::workload_recovery::record_app_baseline(ctx, node, pods.all()).await?;
     }
 
+    if row.cordoned {
+        record_replaced_run(ctx, &row)?;
+    }
     let is_inherited = is_inherited(ctx, &row);
     if row.cordoned && !owns_cordon(ctx, &row) && !is_inherited {
         let message =

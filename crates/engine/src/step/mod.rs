@@ -20,6 +20,7 @@ pub mod eviction;
 pub(crate) mod gates;
 pub mod health;
 pub(crate) mod hooks;
+mod inherited_cordon;
 pub(crate) mod leader;
 pub(crate) mod load_balancer;
 pub(crate) mod lock;

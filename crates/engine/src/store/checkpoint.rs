@@ -83,6 +83,9 @@ pub struct Checkpoint {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub excluded_at: BTreeMap<NodeName, Stamp>,
     pub took_over: Option<RunId>,
+    /// The stopped runs whose work this run repeats and whose cordons it takes, with their node runs.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub replaced: BTreeSet<RunId>,
     /// When the process that wrote this checkpoint acquired the maintenance lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locked: Option<Stamp>,

@@ -129,12 +129,14 @@ impl Entry {
         event.event == "finished" && (event.state == RunState::Done || is_undone)
     }
 
-    /// Reads this run if it took over the lock of `run`.
+    /// Reads this run if it took over the lock or a cordon of `run`.
     pub(super) fn read_if_heir_of(&self, run: &RunId) -> Option<Record> {
         input_file::read_text(&self.path(), input_file::JOURNAL)
             .ok()
             .filter(|text| text.contains(run.as_str()))?;
-        self.skim().filter(|record| record.checkpoint.took_over.as_ref() == Some(run))
+        self.skim().filter(|record| {
+            record.checkpoint.took_over.as_ref() == Some(run) || record.checkpoint.replaced.contains(run)
+        })
     }
 }
 

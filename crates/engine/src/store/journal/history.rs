@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 /// How many of the newest runs estimates and completions are based on.
 const RECENT: usize = 1000;
-/// How many later runs in a context are searched for the one that took over a run's lock. It is the next that
-/// needs the lock.
+/// How many later runs in a context are searched for those that took over a run's lock or cordons. They
+/// usually follow it closely.
 const MAX_HEIRS: usize = 50;
 
 /// The runs of one machine, newest first.
@@ -76,13 +76,16 @@ impl History {
         let mut record = entry.read()?;
         if !record.is_alive && !matches!(record.state(), RunState::Done | RunState::Aborted) {
             let later = self.since(record.last_header().at).take(RECENT);
-            let later = later.filter(|other| other.is_in(&record.header.context) && self.is_top_level(other));
-            let heir = later.take(MAX_HEIRS).find_map(|other| other.read_if_heir_of(&record.header.run));
+            let (whole, node_runs): (Vec<&Entry>, Vec<&Entry>) = later
+                .filter(|other| other.is_in(&record.header.context))
+                .partition(|other| self.is_top_level(other));
+            let candidates = whole.into_iter().take(MAX_HEIRS).chain(node_runs.into_iter().take(MAX_HEIRS));
+            let mut heirs: Vec<Record> =
+                candidates.filter_map(|other| other.read_if_heir_of(&record.header.run)).collect();
+
             // A run that was resumed since then has taken its lock back.
-            record.succession = heir
-                .filter(|heir| heir.last_activity() >= record.last_header().at)
-                .as_ref()
-                .map(Succession::of);
+            heirs.retain(|heir| heir.last_activity() >= record.last_header().at);
+            record.succession = Succession::of(&record.header.run, &heirs);
         }
         Ok(record)
     }

@@ -1,21 +1,28 @@
 //! What a later run has taken over from an unfinished one, which no longer counts as left behind by that.
 
 use super::{Record, read_node_runs};
-use pitstop_domain::{Change, Leftover, NodeName, TemporaryChange};
+use pitstop_domain::{Change, Leftover, NodeName, RunId, TemporaryChange};
 use std::collections::BTreeSet;
 
-/// The lock, and the marks that the run which took it has made its own.
+/// The lock, and the marks that later runs have made their own.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Succession {
+    has_lock: bool,
     cordons: BTreeSet<NodeName>,
     taints: BTreeSet<NodeName>,
 }
 
 impl Succession {
-    pub(super) fn of(heir: &Record) -> Self {
-        let mut succession = Self::default();
-        let node_runs = read_node_runs(heir);
-        let changes = std::iter::once(heir).chain(&node_runs).flat_map(|record| &record.changes);
+    /// Returns `None` if `run` has no heirs.
+    pub(super) fn of(run: &RunId, heirs: &[Record]) -> Option<Self> {
+        if heirs.is_empty() {
+            return None;
+        }
+
+        let has_lock = heirs.iter().any(|heir| heir.checkpoint.took_over.as_ref() == Some(run));
+        let mut succession = Self { has_lock, ..Self::default() };
+        let node_runs: Vec<Record> = heirs.iter().flat_map(read_node_runs).collect();
+        let changes = heirs.iter().chain(&node_runs).flat_map(|record| &record.changes);
         for announced in changes.filter(|announced| matches!(announced.result, Some((_, true, _)))) {
             match &announced.change {
                 Change::Cordon(node) | Change::DeleteNode(node) => succession.cordons.insert(node.clone()),
@@ -23,7 +30,7 @@ impl Succession {
                 _ => continue,
             };
         }
-        succession
+        Some(succession)
     }
 
     pub(super) fn remove_from(&self, leftovers: &mut Vec<Leftover>) {
@@ -38,7 +45,7 @@ impl Succession {
         match change {
             // A run deletes the host pods of its predecessor, and one that defragments handles the alarm.
             Change::TakeLock | Change::Borrow(TemporaryChange::HostPod { .. }) | Change::Defragment(_) => {
-                true
+                self.has_lock
             }
             Change::Cordon(node) | Change::Exclude(node) | Change::Tidy(node) => self.cordons.contains(node),
             Change::Borrow(TemporaryChange::NodesMarked { nodes }) => {
