@@ -14,6 +14,7 @@ use crate::engine::outage::describe_outage;
 use crate::engine::{Backends, DrainForecast, Prepared, Settings, journal, safeguards};
 
 const MAX_NAMED_NODES: usize = 4;
+const MAX_NAMED_OWNERS: usize = 8;
 const MAX_PAST_RUNS: usize = 50;
 
 /// A title and a list of labeled rows.
@@ -48,6 +49,7 @@ impl Summary {
             ));
         }
 
+        summary.rows.extend(prepared.owners.rows(plan.roll.is_some(), MAX_NAMED_OWNERS));
         summary.add("Checks", count_checks(prepared));
         summary.add("Next boot", prepared.next_boots.notes());
         summary.add("Safeguards", safeguards::describe(backends, plan));

@@ -5,6 +5,7 @@ use crate::domain::{ClusterState, GateId, Policy, Request, Verdict};
 use crate::engine::gate::failed_gates;
 use crate::engine::{Backends, Caller, Prepared, prepare};
 
+const MAX_OWNERS: usize = 3;
 const STOPS_BEFORE_CHANGE: &str = "The run stops before any change. You can then override this with a reason";
 
 /// Prepares `request` and reduces the result to what the dialog shows.
@@ -37,6 +38,12 @@ fn report(prepared: &Prepared) -> CheckReport {
         boot_warnings: prepared.next_boots.warnings(),
         boot_notes: prepared.next_boots.notes(),
         is_boot_partial: boots().any(|boot| boot.lacks_root || boot.checked.is_empty()),
+        owners: prepared
+            .owners
+            .rows(prepared.plan.roll.is_some(), MAX_OWNERS)
+            .into_iter()
+            .map(|(label, text)| (label.to_lowercase(), text))
+            .collect(),
         changed: boots().flat_map(|boot| boot.changed.clone()).collect(),
     }
 }

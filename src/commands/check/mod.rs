@@ -22,6 +22,7 @@ use crate::domain::health::assessment::{Problem, group_findings};
 use crate::domain::health::finding::{Finding, collect_findings};
 use crate::domain::health::gate::explain_hint;
 use crate::domain::{ClusterState, Exit, Failure, Gate, GateId, Stamp, Verdict};
+use crate::engine::check::owners;
 use crate::engine::gate::{evaluate_checks, host_access};
 use crate::engine::host_access::preview;
 use crate::engine::node_cache::diagnose_api_failure;
@@ -101,7 +102,12 @@ pub async fn evaluate(
 
     let mut gates = evaluate_checks(&input);
     gates.extend(backends.settings.service.check_defects(input.at));
-    gates.extend(check_version_skew(backends).await);
+    let (skew, owners) = futures::join!(
+        Box::pin(check_version_skew(backends)),
+        Box::pin(owners::of_cluster(&backends.cluster, &input.cluster))
+    );
+    gates.extend(skew);
+    gates.extend(owners.check_gate(input.at));
     gates.extend(Box::pin(health::check_cluster(backends, &input.cluster)).await);
 
     if with_hosts || backends.host_pods().is_some() {
@@ -144,7 +150,14 @@ pub async fn check(backends: &Backends, hosts: HostDetail, format: Format) -> Re
     let exit = exit_status(&gates);
     let problems = Box::pin(causes::assess_with_hosts(backends, &input, &mut all_findings)).await;
     let context = backends.settings.context.as_str();
-    let warnings = &[&backends.settings.service.warnings[..], &input.next_boots.warnings()].concat();
+    let of_owners =
+        gates.iter().find(|gate| gate.name == GateId::OperatorHealth).map(|gate| &gate.warnings[..]);
+    let warnings = &[
+        &backends.settings.service.warnings[..],
+        of_owners.unwrap_or_default(),
+        &input.next_boots.warnings(),
+    ]
+    .concat();
     if format == Format::Text {
         for warning in warnings {
             print_notice(&format!("warning: {warning}"));
@@ -214,9 +227,6 @@ pub async fn check(backends: &Backends, hosts: HostDetail, format: Format) -> Re
     }
 
     for message in platform::describe_cluster(&input.cluster, &backends.settings.service) {
-        print_notice(&message);
-    }
-    if let Some(message) = Box::pin(health::unverified_replication(backends, &input.cluster, &[])).await {
         print_notice(&message);
     }
     if let Some(message) = backends.cluster.stall_warning() {

@@ -7,6 +7,7 @@ use super::r#move::move_request;
 use super::run::request::{RunFlags, no_resources_found, parse_node_names};
 use super::{connect, resolve, upgrade};
 use crate::cli::{Action, GlobalFlags, PlanArgs};
+use crate::domain::cluster::owner_status::OwnerStatus;
 use crate::domain::health::checklist::summary;
 use crate::domain::health::gate::explain_hint;
 use crate::domain::{
@@ -49,6 +50,10 @@ struct PlanJson<'a> {
     not_checked: &'a [GateId],
     /// Every check that was evaluated.
     gates: &'a [Gate],
+    /// Risks that stop nothing.
+    warnings: &'a [String],
+    /// The custom resources that the pods on the nodes belong to.
+    owners: Vec<OwnerJson<'a>>,
     /// The run kind, such as `cordon`, `drain` or `reboot`.
     kind: Kind,
     nodes: &'a [NodeName],
@@ -67,6 +72,20 @@ struct PlanJson<'a> {
     confirm: Option<&'a ConfirmLevel>,
     denied: Option<&'a Failure>,
     plan: &'a Plan,
+}
+
+#[derive(Debug, Serialize)]
+struct OwnerJson<'a> {
+    #[serde(flatten)]
+    status: &'a OwnerStatus,
+    /// Whether the run waits for it after moving a member.
+    is_awaited: bool,
+}
+
+fn owners_json(prepared: &Prepared) -> Vec<OwnerJson<'_>> {
+    let is_roll = prepared.plan.roll.is_some();
+    let systems = prepared.owners.systems.iter();
+    systems.map(|it| OwnerJson { status: it.status(), is_awaited: is_roll && it.is_awaited() }).collect()
 }
 
 /// Implements `pitstop plan`.
@@ -164,6 +183,8 @@ pub(crate) async fn print_prepared(
             limits: &prepared.limits,
             not_checked: &prepared.unchecked,
             gates: &prepared.checks,
+            warnings: &prepared.warnings,
+            owners: owners_json(&prepared),
             upgrade: prepared.upgrade.as_ref(),
             selection: &prepared.selection,
             kind: request.kind,

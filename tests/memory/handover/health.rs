@@ -173,16 +173,3 @@ async fn accepting_a_drained_node_does_not_waive_later_checks() {
         (RunState::Failed, [1, 0])
     );
 }
-
-#[tokio::test(start_paused = true)]
-async fn plan_warns_about_storage_without_a_check() {
-    let volume = "[[object]]\nkind = 'longhorn.io/v1beta2 Volume'\nnamespace = 'default'\nname = 'books'\n";
-    let mut env = TestEnv::new(&format!("{CLUSTER}{volume}"));
-    let request = roll(RollAction::Reboot, &["worker-1"]);
-    for is_expected in [true, false] {
-        let prepared = prepare(&env.backends, &Policy::default(), &request, &Caller::Unattended).await;
-        let warnings = prepared.expect("a plan").warnings.concat();
-        assert_eq!(warnings.contains("replication is not verified for Longhorn"), is_expected, "{warnings}");
-        env.backends.settings.service.health.checks.push(HealthCheck::default());
-    }
-}

@@ -9,6 +9,7 @@ pub mod drift;
 pub mod finding;
 pub mod gate;
 pub mod network_loss;
+pub mod owners;
 pub mod probe;
 pub mod record;
 pub mod restore;

@@ -5,4 +5,5 @@ pub mod checklist;
 pub mod forecast;
 pub mod gate;
 pub(crate) mod goal;
+pub mod owners;
 pub(crate) mod step_checks;

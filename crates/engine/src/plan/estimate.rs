@@ -3,9 +3,11 @@
 use super::node_cost::{PodDelays, REQUESTS, default_of, default_service, final_wait, pod_delays};
 use crate::check::forecast::DrainForecast;
 use crate::setup::settings::Settings;
+use crate::step::operator_wait::STEADY_FOR;
 use crate::store::journal::{self, Record};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::base::time::format_duration;
+use pitstop_domain::health::owners::OwnerSurvey;
 use pitstop_domain::run::roll::PauseRole;
 use pitstop_domain::run::window::Windows;
 use pitstop_domain::{
@@ -154,12 +156,13 @@ pub(crate) fn estimate_next_run(
 
 /// Estimates the total duration of `roll`, including pauses, and checks it against the maintenance window.
 ///
-/// The drains of the `balanced` nodes wait for load balancers.
+/// The drains of the `balanced` nodes wait for load balancers, and the nodes with `owners` for their status.
 pub fn estimate_roll(
     settings: &Settings,
     roll: &Roll,
     forecast: Option<&DrainForecast>,
     balanced: &BTreeSet<NodeName>,
+    owners: &OwnerSurvey,
     now: Stamp,
 ) -> RollEstimate {
     let (past_control_planes, past_workers) = past_runs(settings, roll);
@@ -167,6 +170,9 @@ pub fn estimate_roll(
     let mut delays = forecast.map(|forecast| pod_delays(roll, forecast)).unwrap_or_default();
     for (_, delays) in delays.iter_mut().filter(|(node, _)| balanced.contains(*node)) {
         delays.drain += settings.timing.load_balancer_delay;
+    }
+    for node in owners.awaited_nodes() {
+        delays.entry(node).or_default().owners = STEADY_FOR;
     }
 
     let average = |past: &PastRuns, is_control_plane: bool| {

@@ -62,6 +62,8 @@ pub(crate) fn final_wait(timing: &Timing, action: &RollAction, is_control_plane:
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct PodDelays {
     pub drain: Duration,
+    /// The wait for the status of operators, which follows the recovery of the pods.
+    pub owners: Duration,
     /// The longest startup of a replacement on another node, which runs while the node is serviced.
     elsewhere: Duration,
     /// The longest startup of a replacement that waits for the node to return.
@@ -73,13 +75,13 @@ pub(crate) struct PodDelays {
 impl PodDelays {
     /// Returns whether the drain has nothing to wait for.
     pub fn is_empty(self) -> bool {
-        self.drain.is_zero()
+        self.drain.is_zero() && self.owners.is_zero()
     }
 
     /// Returns the time for the drain and for the applications to recover, if servicing the node takes
     /// `service`.
     pub fn total(self, service: Duration) -> Duration {
-        self.drain + self.on_return.max(self.elsewhere.saturating_sub(service))
+        self.drain + self.on_return.max(self.elsewhere.saturating_sub(service)) + self.owners
     }
 }
 

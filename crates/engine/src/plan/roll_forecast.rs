@@ -3,6 +3,7 @@
 
 use crate::check::forecast::{Depth, DrainForecast};
 use crate::check::forecast::{forecast_in_waves, forecast_inspecting, format_pod_line, summarize_pods};
+use crate::check::owners;
 use crate::context::{StepContext, StepResult};
 use crate::plan::estimate::{RollEstimate, estimate_roll};
 use crate::setup::pending::pending_nodes;
@@ -12,6 +13,7 @@ use crate::step::predict::{StatusLag, emit_forecast, ensure_pods_movable, findin
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::and_more;
+use pitstop_domain::health::owners::OwnerSurvey;
 use pitstop_domain::{
     Expectation, Forecast, GateId, NodeName, Outcome, Plan, Progress, Roll, RollAction, RollGroup,
 };
@@ -28,6 +30,7 @@ pub struct RollForecast {
     /// The drain forecast for each node, in roll order.
     pub forecast: DrainForecast,
     pub estimate: RollEstimate,
+    pub owners: OwnerSurvey,
 }
 
 /// Groups the nodes of `roll` into batches that are unavailable at the same time.
@@ -58,8 +61,8 @@ pub async fn forecast_roll(backends: &Backends, plan: &Plan) -> Result<Option<Ro
     let Some(roll) = &plan.roll else { return Ok(None) };
     let roll = without_skipped(backends, plan, roll).await?;
     let forecast = forecast_in_waves(&backends.cluster, &group_into_waves(&roll), &plan.drain).await?;
-    let estimate = Box::pin(estimate_from(backends, plan, &roll, &forecast)).await;
-    Ok(Some(RollForecast { forecast, estimate }))
+    let (estimate, owners) = Box::pin(estimate_from(backends, plan, &roll, Some(&forecast))).await;
+    Ok(Some(RollForecast { forecast, estimate, owners }))
 }
 
 /// Estimates a roll whose drains have not been forecast yet. The run's own forecast reports a failure to read
@@ -68,27 +71,35 @@ pub(crate) async fn estimate_plan(
     backends: &Backends,
     plan: &Plan,
     roll: &Roll,
-) -> Result<RollEstimate, Error> {
+) -> Result<(RollEstimate, OwnerSurvey), Error> {
     let roll = without_skipped(backends, plan, roll).await?;
     let waves = group_into_waves(&roll);
-    if !plan.drain.skip
-        && let Ok(forecast) =
-            Box::pin(forecast_inspecting(&backends.cluster, &waves, Depth::default(), &plan.drain)).await
-    {
-        return Ok(Box::pin(estimate_from(backends, plan, &roll, &forecast)).await);
+    let mut forecast = None;
+    if !plan.drain.skip {
+        forecast = Box::pin(forecast_inspecting(&backends.cluster, &waves, Depth::default(), &plan.drain))
+            .await
+            .ok();
     }
-    Ok(estimate_roll(&backends.settings, &roll, None, &BTreeSet::new(), now()))
+    Ok(Box::pin(estimate_from(backends, plan, &roll, forecast.as_ref())).await)
 }
 
+/// Also returns the owners for which the estimate counts a wait.
 async fn estimate_from(
     backends: &Backends,
     plan: &Plan,
     roll: &Roll,
-    forecast: &DrainForecast,
-) -> RollEstimate {
-    let rows: Vec<_> = forecast.cluster.nodes.values().collect();
-    let balanced = delayed_nodes(backends, plan, &rows).await;
-    estimate_roll(&backends.settings, roll, Some(forecast), &balanced, now())
+    forecast: Option<&DrainForecast>,
+) -> (RollEstimate, OwnerSurvey) {
+    let state = forecast.map(|forecast| &*forecast.cluster);
+    let mut balanced = BTreeSet::new();
+    if let Some(state) = state {
+        let rows: Vec<_> = state.nodes.values().collect();
+        balanced = delayed_nodes(backends, plan, &rows).await;
+    }
+
+    let nodes: Vec<NodeName> = roll.nodes.iter().map(|entry| entry.node.clone()).collect();
+    let owners = owners::of_nodes(&backends.cluster, &nodes, state).await;
+    (estimate_roll(&backends.settings, roll, forecast, &balanced, &owners, now()), owners)
 }
 
 /// Returns `roll` without the nodes that an upgrade will skip.
@@ -106,7 +117,7 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     ctx.set_status("reading nodes, pods and PDBs");
     let read = || forecast_roll(ctx.backends(), &ctx.shared.plan);
     let mut lag = StatusLag::new();
-    let RollForecast { forecast, estimate } = loop {
+    let RollForecast { forecast, estimate, .. } = loop {
         let Some(roll) = ctx.retry("reading nodes, pods and PDBs", read).await? else {
             return Ok(Outcome::not_needed("not a roll"));
         };

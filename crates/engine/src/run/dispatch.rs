@@ -75,10 +75,14 @@ fn dispatch(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
             crate::plan::roll_forecast::predict(ctx).boxed()
         }
         StepKind::Predict => Box::pin(async move {
-            operator_wait::before_drain(ctx).boxed().await?;
+            operator_wait::before_cordon(ctx).boxed().await?;
             predict::predict(ctx).boxed().await
         }),
         StepKind::Cordon => Box::pin(async move {
+            // Without a drain, there was no forecast.
+            if ctx.shared.plan.drain.skip {
+                operator_wait::before_cordon(ctx).boxed().await?;
+            }
             pod_network::refresh(ctx).boxed().await?;
             cordon::cordon(ctx).boxed().await
         }),

@@ -4,6 +4,7 @@
 
 use parking_lot::Mutex;
 use pitstop_domain::health::gate::Unacceptable;
+use pitstop_domain::health::owners::OwnerSurvey;
 use pitstop_domain::{Gate, GateId, Offender, StepKind, Verdict};
 use std::collections::BTreeMap;
 
@@ -48,6 +49,12 @@ impl Overrides {
     /// Returns whether the check is overridden for steps of this kind.
     pub fn contains(&self, gate: &GateId, kind: StepKind) -> bool {
         self.reasons.lock().contains_key(&(gate.clone(), kind.is_after_reboot()))
+    }
+
+    /// Returns the `operator-health` check of `survey`, with the owners that the user has accepted.
+    pub fn judge_owners(&self, survey: &OwnerSurvey, kind: StepKind) -> Vec<Gate> {
+        let gates = survey.gates(|owner| self.contains(owner, kind), pitstop_backend::clock::now());
+        gates.into_iter().map(|gate| self.apply(gate, kind)).collect()
     }
 
     /// Leaves the verdict of `gate` as it is. If the user has tried to accept it, its hints explain why that

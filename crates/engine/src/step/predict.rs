@@ -3,6 +3,7 @@
 use crate::check::forecast::{
     Depth, DrainForecast, describe_pod, forecast_inspecting, format_pod_line, summarize_pods,
 };
+use crate::check::owners;
 use crate::context::{StepContext, StepResult};
 use pitstop_domain::base::text::{abbreviate, pluralize};
 use pitstop_domain::cluster::inspection::Hazard;
@@ -116,6 +117,12 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     let pods: Vec<&Forecast> = prediction.nodes.iter().flat_map(|node| &node.pods).collect();
     for text in &prediction.notes {
         ctx.warn(text.clone()).await;
+    }
+    if plan.kind == Kind::Drain && plan.parent.is_none() {
+        let survey = owners::of_nodes(cluster, std::slice::from_ref(node), Some(&prediction.cluster)).await;
+        for system in survey.faulty() {
+            ctx.warn(system.status().to_string()).await;
+        }
     }
     for pod in &pods {
         for warning in &pod.warnings {

@@ -77,6 +77,23 @@ pub struct CheckReport {
     pub is_boot_partial: bool,
     /// All that has changed since the boot.
     pub changed: Vec<String>,
+    /// What the operators of the pods report, each with a label.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub owners: Vec<(String, String)>,
+}
+
+impl CheckReport {
+    fn facts(&self) -> Vec<Fact> {
+        let mut facts = Vec::new();
+        for rows in self.owners.chunk_by(|first, second| first.0 == second.0) {
+            facts.extend(labeled_list(
+                FactTone::Plain,
+                &rows[0].0,
+                rows.iter().map(|(_, text)| text.clone()),
+            ));
+        }
+        facts
+    }
 }
 
 /// The preflight of the request in the open confirmation dialog.
@@ -172,10 +189,15 @@ pub fn annotate(model: &Model, confirm: &ConfirmDialog, suspected: Option<String
         return;
     }
 
-    if let Some(answers) = super::reboot::Answers::new(model, confirm) {
-        return answers.annotate(suspected, facts);
+    match super::reboot::Answers::new(model, confirm) {
+        Some(answers) => answers.annotate(suspected, facts),
+        None => add_result(model, confirm, suspected, facts),
     }
+    let report = of(model, confirm).and_then(|preflight| preflight.report.as_ref());
+    facts.extend(report.into_iter().flat_map(CheckReport::facts));
+}
 
+fn add_result(model: &Model, confirm: &ConfirmDialog, suspected: Option<String>, facts: &mut Vec<Fact>) {
     let preflight = of(model, confirm);
     let (tone, text, hint) = match (preflight.and_then(|preflight| preflight.result.as_ref()), suspected) {
         (Some(PreflightResult::Passed { checks, warnings, block, intercepted, hosts }), _) => {

@@ -117,7 +117,7 @@ gate_ids! {
     EtcdHash = "etcd-hash", Check, Stops, Never(Unacceptable::Quorum), Transient: "all etcd members have the same keys";
     EtcdBackup = "etcd-backup", Check, StopsYes, Always, Lasting: "a recent scheduled etcd backup exists";
     HealthCheck = "health-check", Check, StopsYes, Always, Transient: "the configured health check passes";
-    OperatorHealth = "operator-health", Check, StopsYes, Always, Transient: "the operators of the moved stateful pods report nothing worse than before";
+    OperatorHealth = "operator-health", Check, StopsYes, Always, Transient: "the operators of the node's stateful pods report no failure, and afterward nothing worse than before";
     Alerts = "alerts", Check, StopsYes, Always, Transient: "no alert that blocks maintenance is firing";
     AlreadyDisrupted = "already-disrupted", Check, StopsYes, Always, Transient: "the health checks pass although the node is already down or drained";
     HostAccess = "host-access", Check, StopsYes, Always, Transient: "every host is reachable over SSH, is the expected machine, and can be rebooted";

@@ -53,6 +53,7 @@ pub(super) async fn admit(
         next_boots: crate::check::gate::NextBoots::default(),
         load_balancers: None,
         checks: Vec::new(),
+        owners: pitstop_domain::health::owners::OwnerSurvey::default(),
         forecast: None,
         estimate: None,
         upgrade: None,

@@ -4,6 +4,7 @@ use super::limits::Unreached;
 use super::{Caller, Prepared};
 use crate::check::forecast::{DrainForecast, forecast, inspect, try_evictions};
 use crate::check::gate::{DetailCache, patch_access};
+use crate::check::owners;
 use crate::check::step_checks::{StepChecks, before_change};
 use crate::context::host_access::preview;
 use crate::plan::estimate::RollEstimate;
@@ -18,6 +19,7 @@ use pitstop_backend::clock::now;
 use pitstop_domain::base::text::join;
 use pitstop_domain::cluster::inspection::Hazard;
 use pitstop_domain::health::drain_findings::{describe_unstartable, findings};
+use pitstop_domain::health::owners::OwnerSurvey;
 use pitstop_domain::{
     Failure, FailureKind, Gate, GateId, Kind, NodeName, Plan, RollAction, Severity, StepKind, Verdict,
 };
@@ -33,7 +35,7 @@ pub(super) async fn evaluate(
     let plan = prepared.plan.clone();
     let accepted = Overrides::from_reasons(&plan.accept);
     let is_live = matches!(caller, Caller::Console(_)) && plan.roll.is_none();
-    let predicted = async { if is_live { Ok((None, None)) } else { predict(backends, &plan).await } };
+    let predicted = async { if is_live { Ok(Predicted::default()) } else { predict(backends, &plan).await } };
 
     let nodes = prepared.facts.cluster.nodes.clone();
     let nodes: Vec<_> = nodes.values().collect();
@@ -51,7 +53,7 @@ pub(super) async fn evaluate(
         let attachments = backends.cluster.list_attachments(&plan.nodes).await;
         crate::check::attachments::note_stuck(attachments, false, &mut prepared.warnings);
     }
-    if let Ok((Some(forecast), _)) = &predicted {
+    if let Ok(Predicted { forecast: Some(forecast), .. }) = &predicted {
         record_findings(prepared, forecast, &accepted);
     }
 
@@ -63,14 +65,54 @@ pub(super) async fn evaluate(
     };
 
     match checked.and(predicted) {
-        Ok(predicted) => (prepared.forecast, prepared.estimate) = predicted,
+        Ok(Predicted { forecast, estimate, owners }) => {
+            (prepared.forecast, prepared.estimate, prepared.owners) = (forecast, estimate, owners);
+        }
         // a missing permission also breaks these reads, and is the more useful message
         Err(_) if prepared.has_obstacle() => {}
         // Without the caller's limits, the run must not look ready.
         Err(failure) if !prepared.refusals.is_empty() => prepared.refusals.push(failure),
         Err(failure) => return Err(failure),
     }
+
+    // The estimate of a roll depends on its owners, and reads them.
+    if matches!(plan.kind, Kind::Drain | Kind::Reboot) {
+        let state = prepared.forecast.as_ref().map_or(&prepared.facts.cluster, |forecast| &*forecast.cluster);
+        let state = (is_live || prepared.forecast.is_some()).then_some(state);
+        prepared.owners = owners::of_nodes(&backends.cluster, &plan.nodes, state).boxed().await;
+    }
     Ok(())
+}
+
+/// Adds the `operator-health` check. An owner's failure stops the run, and any other fault is quoted.
+pub(super) fn record_owners(prepared: &mut Prepared) {
+    let Prepared { plan, owners, checks, stops, warnings, .. } = prepared;
+    let protects_members = owners::protects_members(plan);
+    let gates = if protects_members {
+        Overrides::from_reasons(&plan.accept).judge_owners(owners, StepKind::Predict)
+    } else {
+        Vec::from_iter(owners.advisory_gate(now()))
+    };
+
+    let failing = gates.iter().filter(|gate| !gate.verdict.allows_progress());
+    for offender in failing.flat_map(|gate| &gate.offenders) {
+        stops.push(Failure {
+            hint: offender.hint.clone(),
+            ..Failure::new(FailureKind::Denied, offender.describe())
+        });
+    }
+    checks.extend(gates);
+
+    let quoted = owners.faulty().filter(|system| !(protects_members && system.is_at_risk()));
+    warnings.extend(quoted.map(|system| system.status().to_string()));
+}
+
+#[derive(Default)]
+struct Predicted {
+    forecast: Option<DrainForecast>,
+    estimate: Option<RollEstimate>,
+    /// Those of a roll.
+    owners: OwnerSurvey,
 }
 
 async fn run_checks(
@@ -209,24 +251,21 @@ async fn inspect_watched(
     Ok(())
 }
 
-async fn predict(
-    backends: &Backends,
-    plan: &Plan,
-) -> Result<(Option<DrainForecast>, Option<RollEstimate>), Failure> {
+async fn predict(backends: &Backends, plan: &Plan) -> Result<Predicted, Failure> {
     if !is_drained(plan) {
-        return Ok((None, None));
+        return Ok(Predicted::default());
     }
 
-    let (mut forecast, estimate) = match forecast_roll(backends, plan).await? {
-        Some(roll) => (roll.forecast, Some(roll.estimate)),
-        None => (forecast(&backends.cluster, &plan.nodes, &plan.drain).await?, None),
+    let (mut forecast, estimate, owners) = match forecast_roll(backends, plan).await? {
+        Some(roll) => (roll.forecast, Some(roll.estimate), roll.owners),
+        None => (forecast(&backends.cluster, &plan.nodes, &plan.drain).await?, None, OwnerSurvey::default()),
     };
     if forecast.pods().any(|pod| pod.warning(pitstop_domain::forecast::drain::WarningKind::Outage).is_some())
     {
         // They affect only the order in which outages are listed.
         forecast.balanced = backends.cluster.list_load_balancers().await.unwrap_or_default();
     }
-    Ok((Some(forecast), estimate))
+    Ok(Predicted { forecast: Some(forecast), estimate, owners })
 }
 
 /// Applies the rules of the forecast step: pods that need another flag refuse the run, and other findings

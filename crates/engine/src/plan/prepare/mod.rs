@@ -20,13 +20,12 @@ pub use detached::find_later_obstacles;
 use super::estimate::RollEstimate;
 use super::roll_forecast::estimate_plan;
 use crate::check::forecast::DrainForecast;
-use crate::setup::health_options;
 use crate::setup::plan_input::PlanInput;
 use crate::setup::settings::Backends;
-use crate::step::health;
 use crate::step::upgrade::UpgradePlan;
 use futures::FutureExt;
 use pitstop_domain::cluster::node::unknown::unknown_node;
+use pitstop_domain::health::owners::OwnerSurvey;
 use pitstop_domain::run::guard::required_level;
 use pitstop_domain::{
     ClusterState, ConfirmLevel, DrainVerdict, Failure, Gate, GateId, GuardInput, NodeScope, Plan, Policy,
@@ -105,6 +104,8 @@ pub struct Prepared {
     pub stops: Vec<Failure>,
     /// Risks that the operator should read before confirming.
     pub warnings: Vec<String>,
+    /// What the operators of the pods on the nodes report.
+    pub owners: OwnerSurvey,
     pub next_boots: crate::check::gate::NextBoots,
     /// What the run does about external load balancers, if anything.
     pub load_balancers: Option<String>,
@@ -182,12 +183,6 @@ pub async fn prepare(
         checks::evaluate(backends, &mut prepared, caller).boxed().await?;
         note_unsteady_quorum(&mut prepared);
     }
-    if health_options::disrupts_nodes(&prepared.plan) {
-        let cluster =
-            prepared.forecast.as_ref().map_or(&prepared.facts.cluster, |forecast| &*forecast.cluster);
-        let warning = health::unverified_replication(backends, cluster, &request.nodes).boxed().await;
-        prepared.warnings.extend(warning);
-    }
 
     if prepared.confirmation.is_some() {
         // a blocked drain needs a stronger confirmation
@@ -196,8 +191,10 @@ pub async fn prepare(
     if let (Some(roll), None, true) = (&prepared.plan.roll, &prepared.estimate, prepared.refusals.is_empty())
         && !is_query
     {
-        prepared.estimate = Some(estimate_plan(backends, &prepared.plan, roll).boxed().await?);
+        let (estimate, owners) = estimate_plan(backends, &prepared.plan, roll).boxed().await?;
+        (prepared.estimate, prepared.owners) = (Some(estimate), owners);
     }
+    checks::record_owners(&mut prepared);
     Ok(prepared)
 }
 

@@ -4,7 +4,8 @@
 use super::Roll;
 use super::remaining::describe_blocks;
 use super::state::NodeRun;
-use crate::check::forecast::forecast_later;
+use crate::check::forecast::{DrainForecast, forecast_later};
+use crate::check::owners;
 use pitstop_domain::run::roll::schedule::Deferral;
 use pitstop_domain::{BudgetRow, DrainVerdict, NodeRunView, Outcome, Stamp, StepKind, StepState, StepView};
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,8 +108,13 @@ impl Roll<'_> {
         let mut is_cacheable = true;
         for node_run in blocked {
             let prediction = forecast_later(cluster, &node_run.node, &self.shared.plan.drain).await;
+            let failing_owner = match &prediction {
+                Ok(prediction) => self.describe_failing_owner(node_run, prediction).await,
+                Err(_) => None,
+            };
+            let first_blocker = |it: &DrainForecast| it.first_blocker().or(failing_owner);
             let blocker =
-                match prediction.map(|prediction| (prediction.verdict(), prediction.first_blocker())) {
+                match prediction.map(|prediction| (prediction.verdict(), first_blocker(&prediction))) {
                     Ok((DrainVerdict::Blocked { by }, _)) => Some(describe_blocks(&by)),
                     Ok((DrainVerdict::Unclear { why: unclear }, _)) => Some(unclear.join("; ")),
                     Ok((_, Some(finding))) => {
@@ -129,5 +135,21 @@ impl Roll<'_> {
         self.runs.postponed.cache_key = is_cacheable.then_some(cache_key);
         self.runs.postponed.drainable.clone_from(&drainable);
         drainable
+    }
+
+    async fn describe_failing_owner(
+        &self,
+        node_run: &NodeRunView,
+        prediction: &DrainForecast,
+    ) -> Option<String> {
+        let shared = &self.shared;
+        if !owners::protects_members(&shared.plan) {
+            return None;
+        }
+
+        let nodes = std::slice::from_ref(&node_run.node);
+        let survey = owners::of_nodes(&shared.backends.cluster, nodes, Some(&prediction.cluster)).await;
+        let gates = shared.accepted.judge_owners(&survey, StepKind::Predict);
+        gates.into_iter().find(|gate| !gate.verdict.allows_progress()).map(|gate| gate.evidence)
     }
 }

@@ -5,14 +5,12 @@
 
 mod evaluate;
 mod hooks;
-mod replication;
 mod silence;
 mod steps;
 pub(crate) mod unplanned;
 mod wait;
 
 pub use evaluate::{check_alerts, check_cluster, sample_alerts};
-pub use replication::unverified_replication;
 
 pub(crate) use evaluate::preview;
 pub(crate) use hooks::run_hook;

@@ -1,29 +1,29 @@
-//! Records what the custom resources of a node's stateful pods state before its drain.
+//! Reads and records what the custom resources of a node's stateful pods state before its cordon.
 
-use super::members::{self, Membership};
 use super::{TIMEOUT, is_waived, list_members, pause, timeout_hint};
+use crate::check::owners;
 use crate::context::StepContext;
-use crate::context::roll_context::RollState;
 use crate::store::checkpoint::AwaitedOwner;
+use futures::FutureExt;
 use pitstop_domain::Failure;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::owner_status::{OwnerContent, OwnerHealth, OwnerStatements};
+use pitstop_domain::health::owners::{MemberKind, OwnedSystem, OwnerSurvey};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a transient error is retried for a resource that the roll has never read.
+/// How long a transient error is retried for a resource that the run has never read.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// Returns the owners that the node must wait for after its drain.
-pub(super) async fn record(ctx: &StepContext, roll: &RollState) -> Result<Vec<AwaitedOwner>, Failure> {
-    // Another node may start or end its wait during the reading.
-    let mut disturbed = roll.awaited_owners();
-    let found = read(ctx, roll).await?;
-    disturbed.extend(roll.awaited_owners());
-
+/// Returns the owners that the node must wait for after its drain. Other nodes have `disturbed` some already.
+pub(super) async fn record(
+    ctx: &StepContext,
+    survey: &OwnerSurvey,
+    disturbed: &[AwaitedOwner],
+) -> Result<Vec<AwaitedOwner>, Failure> {
     let mut awaited = ctx.checkpoint().awaited_owners;
-    for membership in found {
-        let key = membership.report.status.key.clone();
+    for system in &survey.systems {
+        let key = system.status().key.clone();
         if awaited.iter().any(|known| known.key == key) {
             continue;
         }
@@ -31,7 +31,7 @@ pub(super) async fn record(ctx: &StepContext, roll: &RollState) -> Result<Vec<Aw
         // What the roll itself has caused is no earlier fault.
         let before = match disturbed.iter().find(|other| other.key == key) {
             Some(other) => other.before.clone(),
-            None => match announce(ctx, &membership).await {
+            None => match announce(ctx, system).await {
                 Some(statements) => statements,
                 None => continue,
             },
@@ -39,8 +39,8 @@ pub(super) async fn record(ctx: &StepContext, roll: &RollState) -> Result<Vec<Aw
 
         let node = ctx.node()?.clone();
         let mut owner =
-            AwaitedOwner { key, node, controllers: membership.controllers, before, pods_before: None };
-        if membership.may_be_work {
+            AwaitedOwner { key, node, controllers: system.controllers.clone(), before, pods_before: None };
+        if system.kind == MemberKind::Work {
             owner.pods_before = Some(list_members(ctx, &owner).await?.len());
         }
         awaited.push(owner);
@@ -49,15 +49,17 @@ pub(super) async fn record(ctx: &StepContext, roll: &RollState) -> Result<Vec<Aw
 }
 
 /// Finds the owners, and retries those that should be readable.
-async fn read(ctx: &StepContext, roll: &RollState) -> Result<Vec<Membership>, Failure> {
+pub(super) async fn read(ctx: &StepContext) -> Result<OwnerSurvey, Failure> {
+    let nodes = std::slice::from_ref(ctx.node()?);
     let started = Instant::now();
     loop {
         let round = Instant::now();
-        let found = members::find(ctx).await?;
-        let known = roll.known_owners();
+        let survey = || owners::list_and_survey(ctx.cluster(), nodes).boxed();
+        let survey = ctx.retry("reading the owners of the node's pods", survey).await?;
+        let known = ctx.shared.siblings.as_ref().map(|roll| roll.known_owners()).unwrap_or_default();
 
         let mut pending = None;
-        for Membership { report, .. } in &found {
+        for OwnedSystem { report, .. } in &survey.systems {
             let OwnerContent::Unreadable { is_transient } = report.content else { continue };
             let status = &report.status;
             if is_waived(ctx, &status.key) {
@@ -75,32 +77,25 @@ async fn read(ctx: &StepContext, roll: &RollState) -> Result<Vec<Membership>, Fa
             }
         }
 
-        let Some(status) = pending else { return Ok(found) };
+        let Some(status) = pending else { return Ok(survey) };
         ctx.set_status(format!("{status}; retrying"));
         pause(ctx, round).await;
     }
 }
 
 /// Returns the statements to compare with, if there are any. Logs an earlier fault, or that there are none.
-async fn announce(ctx: &StepContext, membership: &Membership) -> Option<OwnerStatements> {
-    let report = &membership.report;
-    let status = &report.status;
-    match &report.content {
+async fn announce(ctx: &StepContext, system: &OwnedSystem) -> Option<OwnerStatements> {
+    let status = system.status();
+    match &system.report.content {
         OwnerContent::Deleted => None,
-        OwnerContent::Stated(statements) if !report.is_blank() => {
+        OwnerContent::Stated(statements) if system.is_comparable() => {
             if status.health == OwnerHealth::Unhealthy {
                 ctx.warn(format!("{status}, so the roll will wait only until that is no worse")).await;
             }
             Some(statements.clone())
         }
         OwnerContent::Stated(_) | OwnerContent::Unreadable { .. } => {
-            let text = format!("{status}, so it is not checked; see {}", status.command());
-            // The owner of a PDB may be a mere policy, which is no reason for a warning.
-            if membership.is_indirect {
-                ctx.note(text).await;
-            } else {
-                ctx.warn(text).await;
-            }
+            ctx.note(format!("{status}, so it is not checked; see {}", status.command())).await;
             None
         }
     }

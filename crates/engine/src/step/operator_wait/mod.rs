@@ -1,11 +1,13 @@
-//! Holds a roll until the operators whose members it has moved report nothing worse than before.
+//! Keeps a reboot from taking a member of a failing system, and holds a roll until the operators whose members
+//! it has moved report nothing worse than before.
 //!
 //! A Ready pod may still be catching up, so the next drain could take the last current copy of some data.
 
 mod baseline;
-mod members;
 mod round;
 
+use crate::check::owners::protects_members;
+use crate::context::roll_context::RollState;
 use crate::context::{StepContext, StepResult};
 use crate::store::checkpoint::AwaitedOwner;
 use pitstop_backend::clock::now;
@@ -13,6 +15,7 @@ use pitstop_domain::base::shell;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::owner_status::OwnerStatus;
 use pitstop_domain::cluster::temporary_change::ObjectKey;
+use pitstop_domain::health::owners::OwnerSurvey;
 use pitstop_domain::health::record::Trend;
 use pitstop_domain::{Failure, GateId, Outcome, PodRow};
 use round::{Compared, Round};
@@ -20,22 +23,69 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A status lags, so it can still be that from before the drain.
-const STEADY_FOR: Duration = Duration::from_mins(1);
+pub(crate) const STEADY_FOR: Duration = Duration::from_mins(1);
 /// The default of a configured health check.
 const TIMEOUT: Duration = Duration::from_mins(10);
 /// How long a node waits for another one of its roll that moves a member of the same system.
 const TURN_TIMEOUT: Duration = Duration::from_hours(1);
 const POLL_FACTOR: u32 = 3;
 
-/// Records the owners of the node's stateful pods, and waits for any that the roll has disturbed.
-pub(crate) async fn before_drain(ctx: &StepContext) -> Result<(), Failure> {
-    let Some(roll) = &ctx.shared.siblings else { return Ok(()) };
-    let node = ctx.node()?;
-    let awaited = Box::pin(baseline::record(ctx, roll)).await?;
+/// Stops for an owner that reports a failure. In a roll, also records the owners of the node's stateful pods,
+/// and waits for any that the roll has disturbed.
+pub(crate) async fn before_cordon(ctx: &StepContext) -> Result<(), Failure> {
+    let Some(roll) = &ctx.shared.siblings else {
+        if is_check_due(ctx) {
+            let survey = Box::pin(baseline::read(ctx)).await?;
+            ensure_none_at_risk(ctx, &survey).await?;
+            for system in survey.faulty() {
+                ctx.warn(system.status().to_string()).await;
+            }
+        }
+        return Ok(());
+    };
+
+    // Another node may start or end its wait during the reading.
+    let mut disturbed = roll.awaited_owners();
+    let survey = Box::pin(baseline::read(ctx)).await?;
+    disturbed.extend(roll.awaited_owners());
+
+    // A system that the roll has disturbed is judged once it has recovered.
+    let mut undisturbed = survey.clone();
+    undisturbed.systems.retain(|system| disturbed.iter().all(|other| other.key != system.status().key));
+    ensure_none_at_risk(ctx, &undisturbed).await?;
+
+    let awaited = Box::pin(baseline::record(ctx, &survey, &disturbed)).await?;
     if awaited.is_empty() {
         return Ok(());
     }
+    Box::pin(take_turn(ctx, roll, awaited)).await?;
 
+    if undisturbed != survey && is_check_due(ctx) {
+        ensure_none_at_risk(ctx, &Box::pin(baseline::read(ctx)).await?).await?;
+    }
+    Ok(())
+}
+
+/// After the cordon, a failure may be the run's own doing, and stopping would only keep the node out of service.
+fn is_check_due(ctx: &StepContext) -> bool {
+    protects_members(&ctx.shared.plan) && !ctx.checkpoint().has_cordoned
+}
+
+async fn ensure_none_at_risk(ctx: &StepContext, survey: &OwnerSurvey) -> Result<(), Failure> {
+    if !is_check_due(ctx) {
+        return Ok(());
+    }
+
+    let gates = ctx.shared.accepted.judge_owners(survey, ctx.step.kind);
+    for gate in &gates {
+        ctx.emit_gate(gate.clone()).await;
+    }
+    super::gates::checks_failure(&gates).map_or(Ok(()), Err)
+}
+
+/// Claims the owners for this node, once no other node is moving a member of theirs.
+async fn take_turn(ctx: &StepContext, roll: &RollState, awaited: Vec<AwaitedOwner>) -> Result<(), Failure> {
+    let node = ctx.node()?;
     let started = Instant::now();
     while let Err(earlier) = roll.claim_owners(node, &awaited) {
         if is_waived(ctx, &earlier.key) || !roll.active_nodes().contains(&earlier.node) {

@@ -1,0 +1,247 @@
+//! Finds the custom resources that pods belong to, and reads their status.
+
+use futures::FutureExt;
+use futures::future::try_join_all;
+use pitstop_backend::{Cluster, Error};
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::cluster::owner_status::OwnerReport;
+use pitstop_domain::cluster::pod::Owner;
+use pitstop_domain::health::owners::{MemberKind, OwnedSystem, OwnerSurvey};
+use pitstop_domain::{BudgetRow, ClusterState, NodeName, Plan, PodRow, RollAction, TableKind, Text};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// More workloads than a node usually runs. A roll reads those of each node again before its cordon.
+const MAX_WORKLOADS: usize = 128;
+const MAX_CONCURRENT_REQUESTS: usize = 16;
+/// For more nodes, one list of all pods is cheaper.
+const MAX_LISTED_NODES: usize = 5;
+
+/// The pods of one controller.
+struct Workload<'a> {
+    namespace: &'a Text,
+    controller: &'a Owner,
+    pods: Vec<&'a PodRow>,
+}
+
+impl Workload<'_> {
+    fn kind(&self) -> MemberKind {
+        if !self.pods.iter().any(|pod| pod.may_hold_data()) {
+            MemberKind::Copy
+        } else if self.pods.iter().all(|pod| pod.runs_to_completion()) {
+            MemberKind::Work
+        } else {
+            MemberKind::Data
+        }
+    }
+}
+
+/// The PDBs that have an owner, by namespace.
+type BudgetOwners<'a> = BTreeMap<&'a Text, Vec<(BudgetRow, Owner)>>;
+
+/// Returns whether `plan` stops for an owner's failure. A drain is the user's own decision about the pods.
+pub(crate) fn protects_members(plan: &Plan) -> bool {
+    plan.kind.rules().reboots && plan.roll_action() != Some(&RollAction::DrainOnly)
+}
+
+/// Surveys the stateful pods of a whole cluster. What cannot be read is a gap.
+pub async fn of_cluster(cluster: &Cluster, state: &ClusterState) -> OwnerSurvey {
+    let pods = state.pods().all().filter(|pod| pod.needs_eviction() && pod.may_hold_data());
+    survey(cluster, pods.collect(), Some(state)).boxed().await.unwrap_or_else(unread)
+}
+
+/// Surveys the pods that leave `nodes`, taken from `state` if that has pods. What cannot be read is a gap.
+pub(crate) async fn of_nodes(
+    cluster: &Cluster,
+    nodes: &[NodeName],
+    state: Option<&ClusterState>,
+) -> OwnerSurvey {
+    let Some(state) = state.filter(|state| state.was_listed(TableKind::Pods)) else {
+        return list_and_survey(cluster, nodes).boxed().await.unwrap_or_else(unread);
+    };
+
+    // A remedy quotes the owner of a PDB whatever its pods are, so a plan does too.
+    let is_relevant = |pod: &&PodRow| {
+        pod.needs_eviction() && (pod.may_hold_data() || state.budgets_covering(pod).next().is_some())
+    };
+    let pods = nodes.iter().flat_map(|node| state.pods().on_node(node)).map(|pod| &**pod).filter(is_relevant);
+    survey(cluster, pods.collect(), Some(state)).boxed().await.unwrap_or_else(unread)
+}
+
+fn unread(error: Error) -> OwnerSurvey {
+    OwnerSurvey {
+        gap: Some(format!("not checked: the operators' status ({error})")),
+        ..OwnerSurvey::default()
+    }
+}
+
+/// Lists the stateful pods on `nodes`, and surveys them.
+pub(crate) async fn list_and_survey(cluster: &Cluster, nodes: &[NodeName]) -> Result<OwnerSurvey, Error> {
+    let is_member = |pod: &PodRow| pod.needs_eviction() && pod.may_hold_data();
+    let mut pods: Vec<PodRow> = Vec::new();
+    if nodes.len() > MAX_LISTED_NODES {
+        let all = cluster.list_pods().await?;
+        let on_nodes = nodes.iter().flat_map(|node| all.on_node(node)).map(|pod| &**pod);
+        pods.extend(on_nodes.filter(|pod| is_member(pod)).cloned());
+    } else {
+        for node in nodes {
+            pods.extend(cluster.list_pods_on_node(node).await?.into_iter().filter(is_member));
+        }
+    }
+    survey(cluster, pods.iter().collect(), None).boxed().await
+}
+
+async fn survey(
+    cluster: &Cluster,
+    pods: Vec<&PodRow>,
+    state: Option<&ClusterState>,
+) -> Result<OwnerSurvey, Error> {
+    let mut survey = find_systems(cluster, pods, state).boxed().await?;
+    for system in survey.systems.iter_mut().filter(|system| system.is_at_risk()) {
+        system.is_single = !has_several_members(cluster, system).boxed().await?;
+    }
+    Ok(survey)
+}
+
+async fn find_systems(
+    cluster: &Cluster,
+    pods: Vec<&PodRow>,
+    state: Option<&ClusterState>,
+) -> Result<OwnerSurvey, Error> {
+    let mut survey = OwnerSurvey::default();
+    let mut workloads = group_by_controller(pods);
+    let omitted = workloads.split_off(MAX_WORKLOADS.min(workloads.len()));
+    let stateful = omitted.iter().filter(|workload| workload.kind() != MemberKind::Copy).count();
+    if stateful > 0 {
+        let count = pluralize(stateful, "more stateful workload");
+        survey.gap = Some(format!("not checked until a reboot of their nodes: the operators of {count}"));
+    }
+
+    let budgets = list_budget_owners(cluster, &workloads, state).boxed().await?;
+    for batch in workloads.chunks(MAX_CONCURRENT_REQUESTS) {
+        let reads: Vec<_> =
+            batch.iter().map(|workload| read_chains(cluster, workload, &budgets).boxed()).collect();
+        for (workload, reports) in batch.iter().zip(try_join_all(reads).await?) {
+            let first = workload.pods[0];
+            if reports.is_empty() && (first.owner_kind() == "StatefulSet" || first.operator().is_some()) {
+                survey.unowned.extend(Application::from_pod(first));
+            }
+            for report in reports {
+                add(&mut survey.systems, report, workload);
+            }
+        }
+    }
+    Ok(survey)
+}
+
+/// Keeps the order of appearance, except that mere copies come last.
+fn group_by_controller(pods: Vec<&PodRow>) -> Vec<Workload<'_>> {
+    let mut workloads: Vec<Workload<'_>> = Vec::new();
+    let mut positions = BTreeMap::new();
+    for pod in pods {
+        let Some(controller) = pod.owner.as_deref() else { continue };
+        let position = *positions.entry(&controller.uid).or_insert(workloads.len());
+        match workloads.get_mut(position) {
+            Some(workload) => workload.pods.push(pod),
+            None => workloads.push(Workload { namespace: &pod.key.namespace, controller, pods: vec![pod] }),
+        }
+    }
+    workloads.sort_by_cached_key(|workload| workload.kind() == MemberKind::Copy);
+    workloads
+}
+
+async fn list_budget_owners<'a>(
+    cluster: &Cluster,
+    workloads: &[Workload<'a>],
+    state: Option<&ClusterState>,
+) -> Result<BudgetOwners<'a>, Error> {
+    let known = state.filter(|state| state.was_listed(TableKind::Budgets));
+    let may_have_budget =
+        |it: &&Workload<'a>| known.is_none_or(|state| state.budgets_covering(it.pods[0]).next().is_some());
+    let namespaces: BTreeSet<&Text> =
+        workloads.iter().filter(may_have_budget).map(|it| it.namespace).collect();
+
+    let mut owners = BudgetOwners::new();
+    for batch in Vec::from_iter(namespaces).chunks(MAX_CONCURRENT_REQUESTS) {
+        let lists: Vec<_> =
+            batch.iter().map(|namespace| cluster.list_budget_owners(namespace).boxed()).collect();
+        let lists = try_join_all(lists).await?;
+        owners.extend(batch.iter().copied().zip(lists));
+    }
+    Ok(owners)
+}
+
+/// Reads the resources above a controller, and above the PDBs of its pods.
+async fn read_chains(
+    cluster: &Cluster,
+    workload: &Workload<'_>,
+    budgets: &BudgetOwners<'_>,
+) -> Result<Vec<OwnerReport>, Error> {
+    let mut owners = Vec::new();
+    if workload.kind() != MemberKind::Copy {
+        owners.push(workload.controller);
+    }
+    for (budget, owner) in budgets.get(workload.namespace).into_iter().flatten() {
+        if workload.pods.iter().any(|pod| budget.covers(pod)) {
+            owners.push(owner);
+        }
+    }
+
+    let mut reports = Vec::new();
+    for owner in owners {
+        reports.extend(cluster.find_owner(workload.namespace, owner).boxed().await?);
+    }
+
+    // A resource without statements yields to one that has some.
+    if reports.iter().any(|report| !report.is_blank() && report.reading().known().is_some()) {
+        reports.retain(|report| !report.is_blank());
+    }
+    Ok(reports)
+}
+
+fn add(systems: &mut Vec<OwnedSystem>, report: OwnerReport, workload: &Workload<'_>) {
+    let kind = workload.kind();
+    let position = systems.iter().position(|known| known.status().key == report.status.key);
+    let position = position.unwrap_or_else(|| {
+        systems.push(OwnedSystem {
+            report,
+            kind,
+            controllers: Vec::new(),
+            nodes: BTreeSet::new(),
+            ready_on: BTreeSet::new(),
+            is_single: false,
+        });
+        systems.len() - 1
+    });
+    if kind == MemberKind::Copy {
+        return;
+    }
+
+    let system = &mut systems[position];
+    system.kind = system.kind.max(kind);
+    if !system.controllers.contains(&workload.controller.uid) {
+        system.controllers.push(workload.controller.uid.clone());
+    }
+    for pod in &workload.pods {
+        system.nodes.extend(pod.node.clone());
+        if kind == MemberKind::Data && pod.ready && pod.is_active() {
+            system.ready_on.extend(pod.node.clone());
+        }
+    }
+}
+
+/// Each member can have a controller of its own, so this may have to follow every other one in the namespace.
+async fn has_several_members(cluster: &Cluster, system: &OwnedSystem) -> Result<bool, Error> {
+    let key = &system.status().key;
+    let pods = cluster.list_pods_in_namespace(&key.namespace).await?;
+    let is_known = |pod: &&PodRow| pod.owner.as_ref().is_some_and(|it| system.controllers.contains(&it.uid));
+    let (known, others): (Vec<&PodRow>, Vec<&PodRow>) =
+        pods.iter().filter(|pod| pod.needs_eviction() && pod.may_hold_data()).partition(is_known);
+    if known.len() > 1 {
+        return Ok(true);
+    }
+
+    let others = find_systems(cluster, others, None).boxed().await?;
+    let is_same = |other: &OwnedSystem| other.status().key == *key && other.kind == MemberKind::Data;
+    Ok(others.gap.is_some() || others.systems.iter().any(is_same))
+}
