@@ -97,6 +97,7 @@ impl Summary {
         }
 
         summary.add("Warning", prepared.warnings.clone());
+        summary.add("Note", prepared.gaps.clone());
         summary
     }
 

@@ -1,5 +1,6 @@
 //! Reads the cluster and judges it, without changing a node. A new check belongs in `gate`.
 
+pub(crate) mod api_dependents;
 pub(crate) mod attachments;
 pub mod checklist;
 pub mod forecast;

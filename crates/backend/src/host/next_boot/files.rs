@@ -165,6 +165,10 @@ fn current<'v>(config: &'v Value, list: &str, field: &str) -> &'v Value {
     entry.map_or(&Value::Null, |entry| &entry[field])
 }
 
+pub(super) fn server_of(kubeconfig: &Value) -> &str {
+    current(kubeconfig, "clusters", "cluster")["server"].as_str().unwrap_or_default()
+}
+
 fn compare_kubeconfig(out: &mut Comparison<'_>, component: &Component, path: &str, file: File<'_>) {
     let Some(config) = parse(out, component, path, file) else { return };
     let user = current(&config, "users", "user");
@@ -184,8 +188,7 @@ fn compare_kubeconfig(out: &mut Comparison<'_>, component: &Component, path: &st
         }
     }
 
-    let server = current(&config, "clusters", "cluster")["server"].as_str().unwrap_or_default();
-    if compare_server(out, component, path, file, server).is_none() {
+    if compare_server(out, component, path, file, server_of(&config)).is_none() {
         out.skip(&format!("the server in {path}"));
     }
 }

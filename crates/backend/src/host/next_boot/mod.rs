@@ -11,6 +11,7 @@ mod component;
 mod files;
 mod kernel;
 mod kubelet;
+mod kubelet_server;
 mod last_boot;
 mod mounts;
 mod reading;

@@ -10,6 +10,7 @@ use crate::step;
 use pitstop_backend::Etcd;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::time::format_duration;
+use pitstop_domain::health::owners::OwnerSurvey;
 use pitstop_domain::run::access;
 use pitstop_domain::run::guard::required_level;
 use pitstop_domain::{
@@ -53,7 +54,8 @@ pub(super) async fn admit(
         next_boots: crate::check::gate::NextBoots::default(),
         load_balancers: None,
         checks: Vec::new(),
-        owners: pitstop_domain::health::owners::OwnerSurvey::default(),
+        gaps: Vec::new(),
+        owners: OwnerSurvey::default(),
         forecast: None,
         estimate: None,
         upgrade: None,

@@ -2,6 +2,7 @@
 
 use super::limits::Unreached;
 use super::{Caller, Prepared};
+use crate::check::api_dependents::{self, ApiDependents};
 use crate::check::forecast::{DrainForecast, forecast, inspect, try_evictions};
 use crate::check::gate::{DetailCache, patch_access};
 use crate::check::owners;
@@ -37,16 +38,28 @@ pub(super) async fn evaluate(
     let is_live = matches!(caller, Caller::Console(_)) && plan.roll.is_none();
     let predicted = async { if is_live { Ok(Predicted::default()) } else { predict(backends, &plan).await } };
 
-    let nodes = prepared.facts.cluster.nodes.clone();
-    let nodes: Vec<_> = nodes.values().collect();
+    let cluster = prepared.facts.cluster.clone();
+    let nodes: Vec<_> = cluster.nodes.values().collect();
+    let dependents = async {
+        match caller {
+            // This machine may have no access to the hosts.
+            Caller::Detached => ApiDependents::default(),
+            _ => api_dependents::find(backends, &plan, &cluster).await,
+        }
+    };
     let checked = match caller {
         Caller::Detached => super::detached::run_checks(backends, prepared, &accepted).boxed(),
         _ => run_checks(backends, prepared, &accepted).boxed(),
     };
-    let (checked, predicted, (load_balancers, warnings)) =
-        futures::join!(checked, predicted.boxed(), load_balancer::preview(backends, &plan, &nodes).boxed());
+    let (checked, predicted, (load_balancers, warnings), dependents) = futures::join!(
+        checked,
+        predicted.boxed(),
+        load_balancer::preview(backends, &plan, &nodes).boxed(),
+        dependents.boxed()
+    );
     prepared.load_balancers = load_balancers;
-    prepared.warnings.extend(warnings);
+    prepared.warnings.extend(warnings.into_iter().chain(dependents.warnings));
+    prepared.gaps.extend(dependents.gap);
 
     if is_live && plan.kind.rules().drains && !plan.drain.skip {
         // The console does not watch VolumeAttachments.

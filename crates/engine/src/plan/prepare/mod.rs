@@ -104,6 +104,8 @@ pub struct Prepared {
     pub stops: Vec<Failure>,
     /// Risks that the operator should read before confirming.
     pub warnings: Vec<String>,
+    /// One sentence for each thing that was not checked, apart from the forecast's. None is a sign of trouble.
+    pub gaps: Vec<String>,
     /// What the operators of the pods on the nodes report.
     pub owners: OwnerSurvey,
     pub next_boots: crate::check::gate::NextBoots,
