@@ -100,7 +100,7 @@ impl ForecastJson {
         Self {
             verdict: VerdictJson::new(&forecast.verdict()),
             nodes: forecast.nodes.iter().map(NodeJson::new).collect(),
-            notes: forecast.notes.clone(),
+            notes: forecast.notes(),
         }
     }
 }
@@ -220,7 +220,7 @@ pub(crate) fn format_forecast(label: &str, forecast: &DrainForecast, is_verbose:
     };
 
     let mut lines = wrap_labeled(label, &verdict, width());
-    for note in &forecast.notes {
+    for note in &forecast.notes() {
         lines.extend(wrap_labeled("note: ", note, width()));
     }
     if !is_verbose {

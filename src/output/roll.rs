@@ -57,7 +57,7 @@ pub(crate) fn format_roll(plan: &Plan, forecast: &DrainForecast, is_verbose: boo
     if is_verbose {
         lines.extend(impact(forecast));
     }
-    lines.extend(forecast.notes.iter().flat_map(|note| wrap_labeled("  ", note, width())));
+    lines.extend(forecast.notes().iter().flat_map(|note| wrap_labeled("  ", note, width())));
 
     let rollback = match &roll.options.action {
         RollAction::Reboot => "none; a reboot cannot be undone",

@@ -131,7 +131,8 @@ impl Summary {
             .iter()
             .filter(|gate| gate.name != GateId::DrainBlocked && !gate.verdict.allows_progress());
         self.add("Warning", findings.map(|gate| gate.evidence.clone()));
-        self.add("Warning", prepared.forecast.iter().flat_map(|forecast| forecast.notes.clone()));
+        self.add("Warning", prepared.forecast.iter().flat_map(|forecast| forecast.warnings.clone()));
+        self.add("Note", prepared.forecast.iter().flat_map(|forecast| forecast.gaps.clone()));
         self
     }
 
@@ -145,11 +146,12 @@ impl Summary {
         self.rows.retain(|(own, _)| *own != label);
     }
 
-    /// Formats the summary for the given line width.
+    /// Formats the summary for the given line width, with the notes last.
     pub(crate) fn lines(&self, width: usize) -> Vec<String> {
         let mut lines = wrap_labeled("", &self.title, width);
         let mut previous = "";
-        for (label, text) in &self.rows {
+        let (notes, others): (Vec<_>, Vec<_>) = self.rows.iter().partition(|(label, _)| *label == "Note");
+        for (label, text) in others.into_iter().chain(notes) {
             let shown = if std::mem::replace(&mut previous, label) == *label { "" } else { label };
             lines.extend(wrap_labeled(&format!("  {shown:<10} "), text, width));
         }

@@ -44,6 +44,8 @@ fn report(prepared: &Prepared) -> CheckReport {
             .into_iter()
             .map(|(label, text)| (label.to_lowercase(), text))
             .collect(),
+        gaps: prepared.gaps.iter().chain(prepared.forecast.iter().flat_map(|it| &it.gaps)).cloned().collect(),
+        traffic: prepared.load_balancers.clone(),
         changed: boots().flat_map(|boot| boot.changed.clone()).collect(),
     }
 }
@@ -94,7 +96,6 @@ fn judge(prepared: Prepared, request: &Request) -> PreflightResult {
                 .map(|stop| stop.message)
                 .filter(|message| Some(message) != block.as_ref())
                 .chain(prepared.warnings)
-                .chain(prepared.load_balancers)
                 .collect(),
             block,
             intercepted: prepared

@@ -404,7 +404,7 @@ async fn attachment_that_already_fails_to_detach_is_named_and_not_awaited() {
             "status": {"attached": true, "detachError": {"message": "no such disk"}},
         });
         env.sim.store().create(&VOLUME_ATTACHMENTS, attachment).expect("an attachment");
-        let notes = predict(&env, &DrainOptions::default()).await.notes.concat();
+        let notes = predict(&env, &DrainOptions::default()).await.notes().concat();
         for text in ["pv-old", "no such disk", "describe volumeattachment csi-0f3a"] {
             assert!(notes.contains(text), "{notes}");
         }

@@ -52,6 +52,8 @@ struct PlanJson<'a> {
     gates: &'a [Gate],
     /// Risks that stop nothing.
     warnings: &'a [String],
+    /// What was not checked, apart from the forecast's notes.
+    notes: &'a [String],
     /// The custom resources that the pods on the nodes belong to.
     owners: Vec<OwnerJson<'a>>,
     /// The run kind, such as `cordon`, `drain` or `reboot`.
@@ -184,6 +186,7 @@ pub(crate) async fn print_prepared(
             not_checked: &prepared.unchecked,
             gates: &prepared.checks,
             warnings: &prepared.warnings,
+            notes: &prepared.gaps,
             owners: owners_json(&prepared),
             upgrade: prepared.upgrade.as_ref(),
             selection: &prepared.selection,

@@ -265,7 +265,7 @@ async fn warns_about_a_missing_image_pull_secret() {
 async fn reports_missing_permissions_in_one_line() {
     let env = ledger_as(Some("operator")).await;
     need_secret(&env, false);
-    let notes = plan(&env, &Caller::Plan).await.forecast.unwrap().notes;
+    let notes = plan(&env, &Caller::Plan).await.forecast.unwrap().notes();
     assert!(
         matches!(&notes[..], [note] if note.contains("admission, secrets (no RBAC permission")),
         "{notes:?}"
@@ -281,7 +281,7 @@ async fn sends_one_dry_run_per_owner() {
         "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'web'\nreplicas = 20",
     )
     .await;
-    assert_eq!(plan(&env, &Caller::Plan).await.forecast.unwrap().notes, [""; 0]);
+    assert_eq!(plan(&env, &Caller::Plan).await.forecast.unwrap().notes(), [""; 0]);
     let counts = env.sim.request_counts();
     let dry_runs = counts.iter().filter(|count| count.verb == "create" && count.resource == "pods");
     assert!((1..=2).contains(&dry_runs.map(|count| count.count).sum::<u64>()), "web and CoreDNS: {counts:?}");

@@ -33,8 +33,10 @@ type EarlyInspection = (Vec<PodRow>, Inspection);
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct DrainForecast {
     pub nodes: Vec<NodeForecast>,
-    /// One sentence for each piece of data that could not be read, and for each volume that fails to detach.
-    pub notes: Vec<String>,
+    /// One sentence for each piece of data that could not be read.
+    pub gaps: Vec<String>,
+    /// One sentence for each volume that fails to detach.
+    pub warnings: Vec<String>,
     /// The names of the nodes' VolumeAttachments that fail to detach.
     pub stuck_attachments: BTreeSet<String>,
     pub cluster: Box<ClusterState>,
@@ -55,6 +57,11 @@ impl DrainForecast {
         let mut budgets =
             blocks.iter().filter_map(|block| self.cluster.budgets().get(block.budget.as_ref()?));
         budgets.any(|budget| uncounted_ready_pods(&self.cluster, budget).is_some())
+    }
+
+    /// Returns the warnings and the gaps.
+    pub fn notes(&self) -> Vec<String> {
+        [&self.warnings[..], &self.gaps].concat()
     }
 
     /// Iterates over the forecasts of all pods.
@@ -151,7 +158,9 @@ pub(crate) async fn forecast_inspecting(
     let has_claims = target_pods.iter().any(|pod| !pod.claims.is_empty());
     let note = "could not check volume node affinity";
     let volumes = fetch_optional(has_claims, cluster.list_volumes(), note, &mut notes).await?;
-    let stuck_attachments = crate::check::attachments::note_stuck(attachments, has_claims, &mut notes);
+    let mut warnings = Vec::new();
+    let sentences = if attachments.is_ok() { &mut warnings } else { &mut notes };
+    let stuck_attachments = crate::check::attachments::note_stuck(attachments, has_claims, sentences);
     let has_jobs = target_pods.iter().any(|pod| pod.owner.as_ref().is_some_and(|owner| owner.kind == "Job"));
     let note = "could not check Job retry limits";
     let jobs = fetch_optional(has_jobs, cluster.list_jobs(), note, &mut notes).await?;
@@ -212,7 +221,8 @@ pub(crate) async fn forecast_inspecting(
     let inspection = input.inspection;
     Ok(DrainForecast {
         nodes,
-        notes,
+        gaps: notes,
+        warnings,
         stuck_attachments,
         cluster: Box::new(state),
         inspection,

@@ -9,7 +9,7 @@ use crate::plan::estimate::{RollEstimate, estimate_roll};
 use crate::setup::pending::pending_nodes;
 use crate::setup::settings::Backends;
 use crate::step::load_balancer::delayed_nodes;
-use crate::step::predict::{StatusLag, emit_forecast, ensure_pods_movable, findings_outcome};
+use crate::step::predict::{StatusLag, emit_forecast, ensure_pods_movable, findings_outcome, log_notes};
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::and_more;
@@ -126,9 +126,7 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
         }
     };
 
-    for text in &forecast.notes {
-        ctx.warn(text.clone()).await;
-    }
+    log_notes(ctx, &forecast).await;
     let notable: Vec<&Forecast> = forecast.pods().filter(|pod| is_notable(pod)).take(MAX_RECORDED).collect();
     emit_forecast(ctx, notable.into_iter()).await;
     ensure_pods_movable(forecast.pods())?;

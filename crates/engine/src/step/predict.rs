@@ -115,9 +115,7 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     };
 
     let pods: Vec<&Forecast> = prediction.nodes.iter().flat_map(|node| &node.pods).collect();
-    for text in &prediction.notes {
-        ctx.warn(text.clone()).await;
-    }
+    log_notes(ctx, &prediction).await;
     if plan.kind == Kind::Drain && plan.parent.is_none() {
         let survey = owners::of_nodes(cluster, std::slice::from_ref(node), Some(&prediction.cluster)).await;
         for system in survey.faulty() {
@@ -144,6 +142,15 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     record_pinned(ctx, &prediction)?;
     record_naming_node(ctx, &prediction)?;
     evaluate_forecast(ctx, &prediction).await
+}
+
+pub(crate) async fn log_notes(ctx: &StepContext, prediction: &DrainForecast) {
+    for text in &prediction.warnings {
+        ctx.warn(text.clone()).await;
+    }
+    for text in &prediction.gaps {
+        ctx.note(text.clone()).await;
+    }
 }
 
 /// Saves the owners all of whose pods on the node are pinned to it, so that the drain does not wait for their

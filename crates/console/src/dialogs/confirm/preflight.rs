@@ -19,8 +19,7 @@ const REFRESH_WHILE_BLOCKED: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PreflightResult {
-    /// The run can start. `warnings` are findings that stop automatic mode, and risks that could not be
-    /// checked.
+    /// The run can start. `warnings` are findings that stop automatic mode, and other risks.
     Passed {
         checks: usize,
         warnings: Vec<String>,
@@ -80,11 +79,17 @@ pub struct CheckReport {
     /// What the operators of the pods report, each with a label.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub owners: Vec<(String, String)>,
+    /// What the run does about load balancers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub traffic: Option<String>,
+    /// What could not be checked this time, unlike the standing limits in `not_checked`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gaps: Vec<String>,
 }
 
 impl CheckReport {
     fn facts(&self) -> Vec<Fact> {
-        let mut facts = Vec::new();
+        let mut facts = labeled_list(FactTone::Plain, "traffic", self.traffic.clone());
         for rows in self.owners.chunk_by(|first, second| first.0 == second.0) {
             facts.extend(labeled_list(
                 FactTone::Plain,
@@ -92,6 +97,7 @@ impl CheckReport {
                 rows.iter().map(|(_, text)| text.clone()),
             ));
         }
+        facts.extend(labeled_list(FactTone::Dim, "note", self.gaps.clone()));
         facts
     }
 }
@@ -230,7 +236,7 @@ fn add_result(model: &Model, confirm: &ConfirmDialog, suspected: Option<String>,
         }
         (None, Some(reason)) => (FactTone::Bad, format!("Preflight failed: {reason}"), None),
         (None, None) if confirm.request.kind.rules().confirms_each_step => {
-            (FactTone::Attention, "Running preflight checks".to_owned(), None)
+            (FactTone::Plain, "Running preflight checks".to_owned(), None)
         }
         (None, None) => return,
     };

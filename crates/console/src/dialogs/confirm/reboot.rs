@@ -1,4 +1,4 @@
-//! The three answers that lead the dialog of a reboot, worst first: does quorum hold, will the node come
+//! The three answers that lead the dialog of a reboot, worst first and unknown last: does quorum hold, will the node come
 //! back, and will the drain finish? A plain tone marks a question that nothing has answered.
 
 use super::ConfirmDialog;
@@ -69,8 +69,8 @@ impl<'a> Answers<'a> {
         answers.sort_by_key(|answer| match answer.tone {
             FactTone::Bad => 0,
             FactTone::Attention => 1,
-            FactTone::Plain | FactTone::Dim => 2,
-            FactTone::Good => 3,
+            FactTone::Good => 2,
+            FactTone::Plain | FactTone::Dim => 3,
         });
         facts.splice(0..0, answers);
     }
@@ -111,7 +111,10 @@ impl<'a> Answers<'a> {
             let healthy = quorum.healthy_without(member);
             let counts = format!("{healthy} of {} members, {} needed", quorum.voters, quorum.needed());
             if let Some(peer) = etcd.unreliable_peer(node) {
-                return answer(FactTone::Bad, format!("Quorum is at risk: {peer}"));
+                if etcd.has_faulty_peer(node) {
+                    return answer(FactTone::Bad, format!("Quorum is at risk: {peer}"));
+                }
+                return answer(FactTone::Plain, format!("Quorum: checking ({peer})"));
             }
             if healthy < quorum.needed() {
                 return answer(FactTone::Bad, format!("Quorum is lost until {node} is back ({counts})"));

@@ -140,6 +140,14 @@ impl EtcdView {
         })
     }
 
+    /// Returns whether a voter outside `node` was seen to be down recently, and is not merely unobserved.
+    pub fn has_faulty_peer(&self, node: &NodeName) -> bool {
+        self.peers_of(node).any(|member| {
+            let is_down = !member.health.is_healthy() && member.access_failure().is_none();
+            is_down || self.recent_return(member).is_some()
+        })
+    }
+
     /// Describes a voter outside `node` that is unhealthy or unsettled, if there is one.
     pub fn unreliable_peer(&self, node: &NodeName) -> Option<String> {
         match self.peers_of(node).find(|member| !member.health.is_healthy()) {

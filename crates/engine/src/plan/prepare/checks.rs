@@ -89,7 +89,7 @@ pub(super) async fn evaluate(
     }
 
     // The estimate of a roll depends on its owners, and reads them.
-    if matches!(plan.kind, Kind::Drain | Kind::Reboot) {
+    if plan.kind.rules().drains && plan.roll_action().is_none() {
         let state = prepared.forecast.as_ref().map_or(&prepared.facts.cluster, |forecast| &*forecast.cluster);
         let state = (is_live || prepared.forecast.is_some()).then_some(state);
         prepared.owners = owners::of_nodes(&backends.cluster, &plan.nodes, state).boxed().await;
@@ -99,7 +99,8 @@ pub(super) async fn evaluate(
 
 /// Adds the `operator-health` check. An owner's failure stops the run, and any other fault is quoted.
 pub(super) fn record_owners(prepared: &mut Prepared) {
-    let Prepared { plan, owners, checks, stops, warnings, .. } = prepared;
+    let Prepared { plan, owners, checks, stops, warnings, gaps, .. } = prepared;
+    gaps.extend(owners.gap.clone());
     let protects_members = owners::protects_members(plan);
     let gates = if protects_members {
         Overrides::from_reasons(&plan.accept).judge_owners(owners, StepKind::Predict)
@@ -142,7 +143,7 @@ async fn run_checks(
             (StepKind::Preflight, _) if plan.kind == Kind::Defrag => {
                 let mut gates = defragment::checks(backends, &plan.nodes).boxed().await;
                 let unchecked = gates.iter().filter(|gate| gate.verdict == Verdict::NotApplicable);
-                prepared.warnings.extend(unchecked.map(|gate| gate.evidence.clone()));
+                prepared.gaps.extend(unchecked.map(|gate| gate.evidence.clone()));
                 deferred.extend(preview::defer_checks(backends, None, &mut gates).await);
                 unreached = Unreached::find(backends, prepared, None).await;
                 record_checks(prepared, gates, unreached);
@@ -192,7 +193,7 @@ async fn run_checks(
 
     if !deferred.is_empty() {
         let names = join(deferred, ", ");
-        prepared.warnings.push(format!(
+        prepared.gaps.push(format!(
             "not checked until the run has started a host pod, before any other change: {names}"
         ));
     }
@@ -243,14 +244,14 @@ async fn inspect_watched(
     if let Some(next) = plan.nodes.first() {
         prepared.evictions = try_evictions(&backends.cluster, pods, next, &plan.drain).boxed().await?;
     }
-    prepared.warnings.extend(prepared.evictions.note.clone());
+    prepared.gaps.extend(prepared.evictions.note.clone());
 
     let mut unstartable = Vec::new();
     for (pod, hazard) in &inspection.hazards {
         match hazard {
             Hazard::DataLoss(why) => prepared.refusals.push(failure!(Denied, "cannot evict {pod}: {why}")),
             Hazard::CannotStart(why) | Hazard::LastBackend(why) | Hazard::Transient(why) => {
-                unstartable.push(format!("{pod} ({why})"))
+                unstartable.push(format!("{pod} ({why})"));
             }
             Hazard::Inconclusive(why) => prepared.warnings.push(format!("{pod} may not start again: {why}")),
         }
@@ -260,7 +261,7 @@ async fn inspect_watched(
         prepared.request.blocked = true;
         record_stop(prepared, &GateId::CannotStart, describe_unstartable(&unstartable), accepted);
     }
-    prepared.warnings.extend(inspection.notes);
+    prepared.gaps.extend(inspection.notes);
     Ok(())
 }
 
