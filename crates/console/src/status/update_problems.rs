@@ -10,7 +10,7 @@ const MAX_OF_A_KIND: usize = 5;
 
 pub fn problems(model: &Model) -> Vec<Problem> {
     let update = &model.watch.update;
-    if update.stage == UpdateStage::Idle || update.has_only_cordons() {
+    if update.stage == UpdateStage::Idle || update.is_incidental() {
         return Vec::from_iter(model.watch.outage().map(outage_problem));
     }
 

@@ -177,7 +177,7 @@ pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner
     let message = model.watch.banner(model.now).filter(|_| !is_open);
     let hints = [(Command::Focus(Pane::WatchedUpdate), "open"), (Command::Back, "hide")];
     if (is_open || message.is_some())
-        && !roll.has_only_cordons()
+        && !roll.is_incidental()
         && let UpdatePace::Stuck(stall) = roll.pace(model.now)
     {
         let detail = if is_open {

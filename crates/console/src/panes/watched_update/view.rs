@@ -154,7 +154,7 @@ fn summary<'a>(
     if !rolling_update.is_recognized() {
         let mut lines = vec![Line::from(vec![label("now"), style.span(Tone::Text, current_activity(model))])];
         if let UpdatePace::Stuck(stall) = rolling_update.pace(now)
-            && !rolling_update.has_only_cordons()
+            && !rolling_update.is_incidental()
         {
             lines.push(Line::from(vec![label("stuck"), style.span(Tone::Bad, stall_summary(model, &stall))]));
         }

@@ -2,7 +2,7 @@
 
 use super::driver::Driver;
 use super::fleet::Fleet;
-use super::{UpdateStage, UpdateTarget, WatchArgs};
+use super::{NodeTracker, UpdateStage, UpdateTarget, WatchArgs};
 use crate::base::selector::Selector;
 use crate::cluster::node::NodeRow;
 
@@ -35,8 +35,8 @@ impl Facts<'_> {
         totals.has_marked || totals.has_stuck || totals.is_evident && (is_several || is_sole_target)
     }
 
-    pub fn has_only_cordons(self, fleet: &Fleet) -> bool {
-        !self.is_recognized(fleet)
-            && fleet.touched().all(|track| track.is_only_cordoned() && !track.shows_update())
+    pub fn is_incidental(self, fleet: &Fleet) -> bool {
+        let is_bare_cordon = |track: &NodeTracker| track.is_only_cordoned() && !track.shows_update();
+        !self.is_recognized(fleet) && fleet.touched().all(|track| track.is_single || is_bare_cordon(track))
     }
 }

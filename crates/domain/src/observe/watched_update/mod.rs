@@ -315,9 +315,9 @@ impl WatchedUpdate {
         self.facts().is_recognized(&self.fleet)
     }
 
-    /// Returns whether nothing but cordons has been observed.
-    pub fn has_only_cordons(&self) -> bool {
-        self.facts().has_only_cordons(&self.fleet)
+    /// Returns whether nothing but cordons and pitstop's own runs on single nodes has been observed.
+    pub fn is_incidental(&self) -> bool {
+        self.facts().is_incidental(&self.fleet)
     }
 
     /// Returns whether the pending nodes are known, either from the target or because the driving tool marked

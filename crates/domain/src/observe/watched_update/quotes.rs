@@ -157,7 +157,7 @@ impl Quotes {
 
 fn is_standing_still(update: &WatchedUpdate, now: Stamp) -> bool {
     let is_quiet = update.fleet.totals().moved.is_some_and(|at| now.since(at) >= QUIET);
-    update.is_rolling() && !update.has_only_cordons() && (is_quiet || !update.stalls(now).is_empty())
+    update.is_rolling() && !update.is_incidental() && (is_quiet || !update.stalls(now).is_empty())
 }
 
 /// Selects the few nodes that are most likely to explain a standstill.

@@ -186,7 +186,7 @@ impl NodeSync<'_> {
         let removed: Vec<NodeName> =
             self.fleet.tracks.values().filter(is_gone).map(|track| track.name.clone()).collect();
         if !removed.is_empty() {
-            let is_updating = self.facts.stage.is_rolling() && !self.facts.has_only_cordons(self.fleet);
+            let is_updating = self.facts.stage.is_rolling() && !self.facts.is_incidental(self.fleet);
             let surges = SurgeVersions::of(self.fleet);
             for name in &removed {
                 self.handle_removed(name, is_updating, &surges, now, entries);

@@ -338,7 +338,7 @@ fn cordons_are_reported_as_cordons_until_a_node_is_drained() {
     sim.advance(600);
 
     let update = &sim.rolling_update;
-    assert!(update.has_only_cordons() && update.headline(sim.now).is_none());
+    assert!(update.is_incidental() && update.headline(sim.now).is_none());
     assert!(update.describe_idle().ends_with("; worker-1, worker-2 cordoned"), "{}", update.describe_idle());
     assert_eq!(update.stalls(sim.now), []);
     assert!(update.visible_timeline().all(|entry| entry.node.is_some()));
