@@ -4,7 +4,7 @@ use super::service::{colleagues_run, with_node_runs};
 use crate::model::Model;
 use pitstop_domain::health::assessment::{Problem, ProblemKind, Urgency};
 use pitstop_domain::health::gate::STARTUP_GRACE;
-use pitstop_domain::{Gate, GateId, RunState, RunView, Verdict};
+use pitstop_domain::{Gate, GateId, OffenderKind, RunState, RunView, Verdict};
 
 pub fn problems(model: &Model) -> impl Iterator<Item = Problem> {
     model.live_runs().chain(colleagues_run(model)).flat_map(|run| problems_of(model, run))
@@ -29,8 +29,15 @@ pub fn problems_of(model: &Model, run: &RunView) -> Vec<Problem> {
             let urgency = if is_fault { Urgency::Warning } else { Urgency::Pending };
             let age = pitstop_domain::base::time::format_rounded(model.now.since(gate.at));
 
+            // A pod has Events and a log, which the problem's keys then open.
+            let of_pod = gate.offenders.iter().find(|it| it.pod.is_some() || it.kind == OffenderKind::Pod);
+            let mut details =
+                Vec::from_iter(of_pod.and_then(|it| Some(format!("last Event: {}", it.event.as_ref()?))));
+            details.push(format!("the {} checked {} {age} ago", run.operation_name(), gate.name));
+
             problems.push(Problem {
-                details: vec![format!("the {} checked {} {age} ago", run.operation_name(), gate.name)],
+                details,
+                offender: of_pod.cloned(),
                 next_steps: Vec::from_iter(gate.offenders.iter().find_map(|offender| offender.hint.clone())),
                 ..Problem::new(ProblemKind::Other, urgency, gate.evidence.clone())
             });
