@@ -14,9 +14,9 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 const DEBIAN_MARKER: &str = "/run/reboot-required";
-const OSTREE_MARKER: &str = "/run/ostree/staged-deployment";
+pub(super) const OSTREE_MARKER: &str = "/run/ostree/staged-deployment";
 /// While this exists, a reboot discards the staged deployment.
-const OSTREE_LOCK: &str = "/run/ostree/staged-deployment-locked";
+pub(super) const OSTREE_LOCK: &str = "/run/ostree/staged-deployment-locked";
 const MARKERS: [&str; 4] =
     [DEBIAN_MARKER, "/run/reboot-needed", OSTREE_MARKER, "/run/smart-restart/reboot-hint-marker"];
 /// Prints the birth time, modification time and name of each file that exists.

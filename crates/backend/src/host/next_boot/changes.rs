@@ -2,6 +2,7 @@
 
 use super::comparison::Comparison;
 use super::last_boot::Change;
+use crate::host::reboot_required::{OSTREE_LOCK, OSTREE_MARKER};
 use pitstop_domain::base::text::natural_cmp;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -47,6 +48,10 @@ pub(super) fn list(out: &mut Comparison<'_>) {
         (rank, Reverse(change.time), change.path)
     });
 
+    if has_staged_image(out, &changes) {
+        out.note_changed("the OS image (an update is staged)");
+        out.skip("the staged OS image");
+    }
     if let Some(kernel) = next_kernel(out, &changes) {
         out.note_changed(&kernel);
     }
@@ -54,6 +59,19 @@ pub(super) fn list(out: &mut Comparison<'_>) {
     for change in changes.iter().filter(|change| listed.insert(change.path)) {
         out.note_changed(&format!("{}{}", change.path, if change.is_directory { "/" } else { "" }));
     }
+}
+
+/// An image replaces the programs and files that were checked, and is installed only at the shutdown.
+fn has_staged_image(out: &Comparison<'_>, changes: &[Change<'_>]) -> bool {
+    // A reboot discards a locked deployment.
+    let is_staged = out.host.stat(OSTREE_MARKER).found().is_some();
+    let is_locked = out.host.stat(OSTREE_LOCK).found().is_some();
+    let has_written_slot = kernel_names(changes).any(|name| matches!(name, "a" | "b"));
+    (is_staged && !is_locked) || has_written_slot
+}
+
+fn kernel_names<'a>(changes: &'a [Change<'_>]) -> impl Iterator<Item = &'a str> {
+    changes.iter().filter_map(|change| Some(change.path.rsplit_once("/vmlinuz-")?.1))
 }
 
 /// Without an answer from the boot loader, this is the newest kernel, which is its usual choice.
@@ -64,7 +82,7 @@ fn next_kernel(out: &Comparison<'_>, changes: &[Change<'_>]) -> Option<String> {
         return (version != running).then(|| format!("the kernel ({version} is the default)"));
     }
 
-    let installed = changes.iter().filter_map(|change| Some(change.path.rsplit_once("/vmlinuz-")?.1));
+    let installed = kernel_names(changes).filter(|name| name.starts_with(|it: char| it.is_ascii_digit()));
     let newest = installed.max_by(|first, second| natural_cmp(first, second))?;
     natural_cmp(newest, running).is_gt().then(|| format!("the kernel ({newest} is the newest)"))
 }
