@@ -5,6 +5,7 @@ use pitstop::domain::{
     run::result::Departure,
 };
 use pitstop::sim::Action;
+use pitstop::sim::store::DeleteOptions;
 use pitstop_testkit::env::TestEnv;
 use pitstop_testkit::{RunDriver, User};
 use serde_json::{Value, json};
@@ -117,6 +118,18 @@ async fn drain_does_not_wait_for_a_daemon_set_that_it_has_not_touched() {
     let (exit, outages) = finish(&mut run).await;
     assert_eq!(exit, Exit::Done, "{:?}", run.outcome(StepKind::WorkloadRecovery));
     assert_eq!(listed(&outages["applications"], "/app/name"), ["agent"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn application_that_is_deleted_while_its_pod_moves_was_not_down() {
+    let env = TestEnv::new(&[CLUSTER, SLOW].concat());
+    let mut run = begin(&env, Kind::Drain, &["worker-1"]).await;
+    run.wait_for_step(StepKind::Drain).await;
+    run.follow_for(Duration::from_secs(10)).await;
+    let deployments = &pitstop::sim::store::resources::DEPLOYMENTS;
+    env.sim.store().delete(deployments, "shop", "api", &DeleteOptions::default()).unwrap();
+
+    assert_eq!(finish(&mut run).await, (Exit::Done, Value::Null));
 }
 
 #[tokio::test(start_paused = true)]

@@ -324,6 +324,16 @@ impl Shortfall {
     }
 
     fn record(&mut self, ready: usize, pods: &[&PodRow], sample: &Sample<'_>, record: &mut AppRecord) {
+        // The last pods may have gone with their application, which the awaited size will show.
+        let may_be_surplus =
+            |it: &LostReplica| !it.is_wanted && it.node().is_none() && it.loss == Loss::Removed;
+        if ready == 0
+            && self.inquiry.size(sample.now) == Size::Awaited
+            && self.lost.iter().any(may_be_surplus)
+        {
+            return;
+        }
+
         let period = Moment { shortfall: self, pods, ready, sample }.period();
         if let Some(period) = &period {
             let is_scheduled = |key: &PodKey| sample.pods.get(key).is_some_and(|pod| pod.node.is_some());
