@@ -1,8 +1,8 @@
 //! A run's result lists everything that went down, and the run waits only for what it has touched.
 
 use pitstop::domain::{
-    Attendance, DrainOptions, Exit, Kind, Outcome, Request, RollOptions, RunResult, RunState, StepKind,
-    run::result::Departure,
+    Attendance, Caveat, DrainOptions, Exit, Kind, Outcome, Request, RollOptions, RunResult, RunState,
+    StepKind, run::result::Departure,
 };
 use pitstop::sim::Action;
 use pitstop::sim::store::DeleteOptions;
@@ -130,6 +130,18 @@ async fn application_that_is_deleted_while_its_pod_moves_was_not_down() {
     env.sim.store().delete(deployments, "shop", "api", &DeleteOptions::default()).unwrap();
 
     assert_eq!(finish(&mut run).await, (Exit::Done, Value::Null));
+}
+
+#[tokio::test(start_paused = true)]
+async fn drain_counts_the_missing_replacements_after_its_wait_for_volumes() {
+    let db =
+        "[[workload]]\nkind = 'StatefulSet'\nnamespace = 'shop'\nname = 'db'\nreplicas = 3\nclaim = true\n";
+    let env = TestEnv::new(&[&CLUSTER.replace("boot = \"150s\"", "detach = \"60s\""), SLOW, db].concat());
+    let mut run = User::new(&env.backends).begin(&Request::new(Kind::Drain, vec!["worker-1".into()])).await;
+    finish(&mut run).await;
+
+    let caveat = run.view().steps.iter().find_map(|step| step.caveat.clone());
+    assert!(matches!(caveat, None | Some(Caveat::ReplacementsNotReady { count: 1, .. })), "{caveat:?}");
 }
 
 #[tokio::test(start_paused = true)]

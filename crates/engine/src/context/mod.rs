@@ -337,6 +337,10 @@ impl StepContext {
         *self.caveat.lock() = caveat;
     }
 
+    pub fn caveat(&self) -> Option<Caveat> {
+        self.caveat.lock().clone()
+    }
+
     /// Returns the time added to the step's timeout so far.
     pub fn extra_time(&self) -> Duration {
         *self.extension.lock()

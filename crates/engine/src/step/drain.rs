@@ -2,7 +2,12 @@
 
 use crate::context::{StepContext, StepResult};
 use pitstop_domain::base::text::join;
-use pitstop_domain::{DrainOptions, GateId, Kind, NodeName, Outcome, Step, StepKind, cmd};
+use pitstop_domain::{Caveat, DrainOptions, GateId, Kind, NodeName, Outcome, Step, StepKind, cmd};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// After a longer wait for volumes, the replacements are counted again.
+const MAX_COUNT_AGE: Duration = Duration::from_secs(5);
 
 /// Plans the drain of `node`.
 pub(crate) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
@@ -57,5 +62,22 @@ pub(crate) async fn drain(ctx: &StepContext) -> StepResult {
     if ctx.shared.plan.kind != Kind::Drain {
         return Ok(outcome);
     }
-    Box::pin(super::volumes::wait_for_detach(ctx, outcome)).await
+
+    let evicted = Instant::now();
+    let mut outcome = Box::pin(super::volumes::wait_for_detach(ctx, outcome)).await?;
+    if evicted.elapsed() >= MAX_COUNT_AGE && ctx.caveat().is_some() {
+        ctx.set_caveat(count_missing_replacements(ctx));
+    }
+    if let (Outcome::Done(message) | Outcome::Warned(message), Some(caveat)) = (&mut outcome, ctx.caveat()) {
+        *message += &format!("; {caveat}");
+    }
+    Ok(outcome)
+}
+
+fn count_missing_replacements(ctx: &StepContext) -> Option<Caveat> {
+    ctx.shared.with_impact(|impact| {
+        let lacking = impact.apps.current();
+        let first = lacking.first().map(|worst| format!("{} {}", worst.app.path(), worst.status()))?;
+        Some(Caveat::ReplacementsNotReady { count: lacking.iter().map(|it| it.displaced).sum(), first })
+    })
 }

@@ -514,7 +514,10 @@ impl<'a> Drain<'a> {
         pending.retain(|line| !line.is_settled);
         if let Some(first) = pending.first() {
             let caveat = Caveat::ReplacementsNotReady { count: pending.len(), first: first.text.clone() };
-            message.push_str(&format!("; {caveat}"));
+            // A drain of its own first waits for the volumes.
+            if self.ctx.shared.plan.kind != Kind::Drain {
+                message.push_str(&format!("; {caveat}"));
+            }
             self.ctx.set_caveat(Some(caveat));
         }
         for arrival in self.drains.iter().flat_map(|drain| drain.describe_late_arrivals(true)) {
