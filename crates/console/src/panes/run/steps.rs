@@ -134,6 +134,9 @@ pub fn result_lines<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_wi
         ));
     }
 
+    for text in pitstop_domain::run::progress::text::describe_outages(run) {
+        lines.extend(labeled_lines(style, Tone::Text, "  ", &text, max_width));
+    }
     lines.extend(pending_replacements(style, model, run, max_width));
     for item in run.compared.iter().filter(|item| !item.is_unchanged()) {
         lines.extend(labeled_lines(style, Tone::Text, "changed: ", &item.describe(), max_width));

@@ -390,7 +390,7 @@ fn finished_entry(run: &RunView, state: RunState, leftovers: &[String]) -> LogEn
 }
 
 /// Lists what went down. A roll does that for its node runs.
-fn describe_outages(run: &RunView) -> Vec<String> {
+pub fn describe_outages(run: &RunView) -> Vec<String> {
     const MAX_LISTED: usize = 8;
     let Some(outages) = &run.outages else { return Vec::new() };
     if run.parent.is_some() {
