@@ -1,7 +1,9 @@
 //! What went down during a run, as its result lists it.
 
 use super::bystanders::keep_longest;
-use super::{AppOutage, AppRecord, Impact, NodeOutage, describe_node_outages, merge_records, whole_seconds};
+use super::{
+    AppOutage, AppRecord, Impact, NodeOutage, Prospect, describe_node_outages, merge_records, whole_seconds,
+};
 use crate::base::text::{abbreviate, prefixed};
 use crate::base::time::Stamp;
 use crate::observe::timing::{BLIP, WATCH_LAG};
@@ -83,6 +85,16 @@ impl OutageReport {
         let (outages, unrelated) = self.applications.iter().cloned().partition(|it| it.node.is_some());
         let record = AppRecord { outages, unrelated, ..AppRecord::default() };
         [describe_node_outages(&self.nodes), record.unrelated_statements(), record.statements()].concat()
+    }
+
+    /// Names the applications that stay down because the run's evicted pods have nowhere to run.
+    pub fn stranded(&self) -> Option<String> {
+        let is_stranded =
+            |it: &&AppOutage| it.node.is_some() && !it.is_over && it.prospect == Prospect::Stranded;
+        let down = self.applications.iter().filter(is_stranded).filter(|it| it.is_down());
+        let apps: BTreeSet<String> = down.map(|outage| outage.app.path()).collect();
+        let verb = if apps.len() == 1 { "is" } else { "are" };
+        (!apps.is_empty()).then(|| format!("{} {verb} still down", abbreviate(&apps, MAX_NAMED)))
     }
 
     /// Names what went down although no forecast could have announced it.

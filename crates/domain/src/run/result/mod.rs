@@ -142,6 +142,13 @@ impl RunResult {
         warnings.extend(remarks.map(|text| RunWarning { source: WarningSource::LaterChange, text }));
         let outage = view.outages.as_ref().and_then(|outages| outages.warning());
         warnings.extend(outage.map(|text| RunWarning { source: WarningSource::Outage, text }));
+        // Without that step, the drain's caveat states it. A step that has timed out does so itself.
+        if warnings.iter().all(|it| it.source == WarningSource::Outage)
+            && view.has_completed(StepKind::WorkloadRecovery)
+        {
+            let stranded = view.outages.as_ref().and_then(|outages| outages.stranded());
+            warnings.extend(stranded.map(|text| RunWarning { source: WarningSource::Outage, text }));
+        }
         warnings.extend(caveats(view));
 
         Self {
