@@ -14,7 +14,7 @@ use super::{TimelineEntry, TimelineEvent};
 use crate::base::shared::Unstored;
 use crate::base::table::Table;
 use crate::base::time::Stamp;
-use crate::cluster::apps::unready_since;
+use crate::cluster::apps::{Application, unready_since};
 use crate::cluster::feed::TableKind;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
@@ -67,6 +67,22 @@ impl Applications {
     /// Returns whether the pods have been readable at some time during the update.
     pub fn has_baseline(&self) -> bool {
         self.baseline.is_some()
+    }
+
+    /// Returns whether `app` has fewer Ready pods than before the update.
+    pub fn is_short(&self, app: &Application, cluster: &ClusterState) -> bool {
+        let is_serving = |pod: &PodRow| {
+            pod.ready
+                && pod.is_active()
+                && pod.key.namespace == app.namespace
+                && Application::from_pod(pod).as_ref() == Some(app)
+        };
+        let before = match (&self.baseline, self.working.recent.first()) {
+            (Some(baseline), _) => baseline.get(app).map_or(0, |health| health.ready),
+            (None, Some((_, pods))) => pods.values().filter(|pod| is_serving(pod)).count(),
+            (None, None) => 0,
+        };
+        cluster.pods().in_namespace(&app.namespace).filter(|pod| is_serving(pod)).count() < before
     }
 
     /// Discards the record of the previous update.

@@ -6,6 +6,7 @@ use super::{NodeTracker, WatchedUpdate};
 use crate::base::ids::{BudgetKey, NodeName};
 use crate::base::shared::Unstored;
 use crate::base::time::Stamp;
+use crate::cluster::apps::Application;
 use crate::cluster::budget::BudgetRow;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
@@ -142,7 +143,11 @@ impl NodeForecasts {
             }
 
             // A last replica has company again once the pods of the active nodes are back.
-            losses.retain(|loss| !loss.is_brief || !recovering.contains(&loss.app));
+            // Right after an eviction, neither the pod nor its replacement may be listed.
+            let is_recovering = |app: &Application| {
+                recovering.contains(app) || !active.is_empty() && update.apps.is_short(app, cluster)
+            };
+            losses.retain(|loss| !loss.is_brief || !is_recovering(&loss.app));
             self.outlooks.insert((*node).clone(), NodeOutlook { at: now, blocks: found, losses });
         }
     }
