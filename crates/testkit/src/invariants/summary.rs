@@ -17,6 +17,7 @@ struct Happened {
     evicted: BTreeSet<String>,
     /// The pods that have left the run's nodes.
     left: Vec<String>,
+    has_worked: BTreeSet<String>,
     down_since: BTreeMap<String, Duration>,
     downtime: BTreeMap<String, Duration>,
     rebooted: BTreeSet<String>,
@@ -56,8 +57,14 @@ impl Happened {
             Fact::Wrote { write: Write::Evict { pod, .. } | Write::DeletePod(pod), .. } => {
                 self.evicted.insert(pod);
             }
-            Fact::Application { name, ready: 0, .. } => drop(self.down_since.entry(name).or_insert(at)),
-            Fact::Application { name, .. } => self.end_outage(name, at),
+            // An application that has never worked cannot go down.
+            Fact::Application { name, ready: 0, .. } if self.has_worked.contains(&name) => {
+                self.down_since.entry(name).or_insert(at);
+            }
+            Fact::Application { name, ready: 1.., .. } => {
+                self.has_worked.insert(name.clone());
+                self.end_outage(name, at);
+            }
             Fact::Machine { name, state } if state.reboots > 0 => drop(self.rebooted.insert(name)),
             Fact::Node { name, state } if state.is_cordoned => drop(self.cordoned.insert(name)),
             Fact::Node { name, .. } => drop(self.cordoned.remove(&name)),
