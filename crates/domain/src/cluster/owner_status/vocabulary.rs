@@ -168,9 +168,8 @@ pub(super) fn read_flag(name: &str, value: &str) -> Option<(Scope, Level)> {
     }
 
     let is_good_if_true = match words[..] {
-        [.., "update" | "updates" | "version", "available"] => return None,
         [.., "not", "ready" | "available" | "healthy"] => false,
-        [.., "no" | "not", _] => return None,
+        [.., "update" | "updates" | "version", "available"] | [.., "no" | "not", _] => return None,
         [.., "ready" | "available" | "healthy"] => true,
         [.., last] if FAULT_FLAGS.contains(&last) => false,
         // A printer column may be in one case throughout.
