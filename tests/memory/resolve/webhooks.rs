@@ -1,18 +1,21 @@
 //! A forecast and a diagnosis quote the webhook that would refuse an eviction, and evict nothing.
 
 use super::fixture::{APP, Fixture};
-use pitstop::domain::{DrainOptions, DrainVerdict, Remedy};
+use pitstop::backend::kube::SentDryRuns;
+use pitstop::domain::{DrainOptions, DrainVerdict, Kind, Policy, Remedy, Request};
 use pitstop::engine::check::forecast::forecast;
+use pitstop::engine::{Caller, prepare};
 use pitstop_testkit::env::TestEnv;
 
-const MOVING: &str = "Eviction triggered evacuation of VMI shop/app";
+const MOVING: &str = "moving the pod, please retry";
 const REFUSED: &str = "the machine is not live-migratable";
 
 fn intercepted(fields: &str, message: &str, app: &str) -> (Fixture, String) {
+    let code = if message == MOVING { 429 } else { 403 };
     let env = TestEnv::new(&format!(
         "size = {{ control_planes = 1, workers = 3 }}\n\
          workload = [{{ kind = 'StatefulSet', namespace = 'shop', name = 'app', replicas = 2, {fields} }}]\n\
-         webhook = [{{ name = 'example.net', message = '{message}', labels = {{ app = '{app}' }} }}]"
+         webhook = [{{ name = 'example.net', code = {code}, message = '{message}', labels = {{ app = '{app}' }} }}]"
     ));
     let fixture = Fixture { env };
     let node = fixture.cordon_node_of("shop", "app");
@@ -39,7 +42,7 @@ async fn forecast_follows_the_dry_run_unless_it_is_read_only() {
         let unasked =
             forecast(&cluster.read_only(), &nodes, &DrainOptions::default()).await.expect("a forecast");
         assert_eq!(unasked.verdict(), DrainVerdict::Finishes);
-        assert_eq!(unasked.notes.len(), asked.notes.len() + 1);
+        assert_eq!(unasked.gaps.len(), asked.gaps.len() + 1);
     }
 }
 
@@ -74,4 +77,32 @@ fn drain_dialog_promises_nothing_that_a_webhook_refuses() {
         assert!(screen.contains("example.net") && !screen.contains("will finish"), "{screen}");
         console.hang_up();
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn plan_asks_only_about_the_next_node_and_a_refresh_asks_nothing() {
+    let env = TestEnv::new(
+        "size = { control_planes = 1, workers = 3 }\n\
+         workload = [{ kind = 'StatefulSet', namespace = 'shop', name = 'app', replicas = 3, spread = true }]\n\
+         webhook = [{ name = 'example.net', message = 'no', labels = { app = 'app' }, times = 2 }]",
+    );
+    let nodes = ["worker-1", "worker-2", "worker-3"].map(Into::into).to_vec();
+    let request = Request { roll: Some(Box::default()), ..Request::new(Kind::Roll, nodes) };
+    let sent = SentDryRuns::default();
+    let mut backends = env.backends.clone();
+    backends.cluster = backends.cluster.without_repeating(&sent);
+
+    // The webhook refuses two requests, so its answers count them.
+    let count_refusals = async || {
+        let prepared = prepare(&backends, &Policy::default(), &request, &Caller::Plan).await.unwrap();
+        let answers = prepared.forecast.unwrap().inspection.evictions.pods;
+        answers.values().filter(|answer| answer.refusal().is_some()).count()
+    };
+    for _ in 0..3 {
+        assert_eq!(count_refusals().await, 1);
+    }
+    for expected in [1, 0] {
+        sent.forget();
+        assert_eq!(count_refusals().await, expected);
+    }
 }
