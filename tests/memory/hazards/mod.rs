@@ -1,6 +1,8 @@
 //! Tests that a drain neither destroys data nor evicts a pod whose replacement could not start.
 
+mod pinned;
 mod replicas;
+mod webhooks;
 
 use crate::captured::capture_to_string;
 use pitstop::domain::run::config::Policy;
