@@ -168,3 +168,29 @@ fn console_offers_the_resume_first() {
         .await;
     });
 }
+
+#[tokio::test(start_paused = true)]
+async fn repeated_drain_takes_over_the_cordons_of_its_own_nodes_without_a_lock() {
+    let mut env = TestEnv::new(
+        "size = { control_planes = 1, workers = 4 }\n\
+         workload = [{ kind = 'Deployment', namespace = 'shop', name = 'web', replicas = 4, budget = { min_available = 4 } }]",
+    );
+    env.auditor = None;
+    let state = env.backends.settings.state_dir.clone();
+    let mut blocked = Request::new(Kind::Drain, vec!["worker-1".into(), "worker-2".into()]);
+    blocked.drain.timeout = Duration::from_secs(3);
+    blocked.accept.insert("drain-blocked".to_owned(), "agreed".to_owned());
+    assert_ne!(with_yes(&env.backends, blocked).await, Exit::Done);
+    let first = journal::find(&state, None).unwrap().header.run;
+
+    env.sim.store().remove(&pitstop::sim::store::resources::POD_DISRUPTION_BUDGETS, "shop", "web").unwrap();
+    for (node, remaining) in [("worker-1", &["worker-2"][..]), ("worker-2", &[])] {
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(with_yes(&env.backends, Request::new(Kind::Drain, vec![node.into()])).await, Exit::Done);
+
+        let leftovers = journal::find(&state, Some(first.as_str())).unwrap().leftovers();
+        let cordons: Vec<Change> = leftovers.into_iter().filter_map(|it| it.change).collect();
+        assert_eq!(cordons, remaining.iter().map(|node| Change::Cordon((*node).into())).collect::<Vec<_>>());
+    }
+    assert!(pitstop::engine::leftovers::list(&env.backends, drop).await.is_empty());
+}
