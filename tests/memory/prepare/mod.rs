@@ -1,6 +1,7 @@
 //! The plan, the confirmation dialog and the run agree on whether a run can start.
 
 mod agreement;
+mod hosts;
 mod platforms;
 mod setup;
 

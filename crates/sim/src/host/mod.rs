@@ -128,6 +128,10 @@ pub struct HostFaults {
     pub deleted_file: Option<Box<str>>,
     /// A file that was edited an hour before the simulation started.
     pub edited_file: Option<Box<str>>,
+    /// The host name or address in the kubelet's kubeconfig, instead of the load balancer's.
+    pub api_server: Option<Box<str>>,
+    /// Whether ostree has staged an image for the next boot.
+    pub staged_image: bool,
     /// How many seconds a login takes.
     pub slow_login: u64,
     /// `/boot` is full.

@@ -12,6 +12,7 @@ default_runtime_name = "runc"
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
 runtime_type = "io.containerd.runc.v2"
 status 0"#;
+const API_HOST: &str = "api.pitstop-sim.internal";
 const NOT_FOUND: &str = "No such file or directory";
 
 impl Host {
@@ -51,7 +52,11 @@ impl Host {
                 path.map(|path| format!("f {} {path}", self.edit_time())).unwrap_or_default()
             }
             ("stat", path) => self.describe_file(path, false, caller),
-            ("certificates" | "yaml" | "kubelet-config" | "kubeconfig" | "manifest", path) => {
+            ("kubeconfig", path) => {
+                let content = self.describe_file(path, true, caller);
+                content.replace(API_HOST, self.faults().api_server.as_deref().unwrap_or(API_HOST))
+            }
+            ("certificates" | "yaml" | "kubelet-config" | "manifest", path) => {
                 self.describe_file(path, true, caller)
             }
             ("service", unit) => {
@@ -109,9 +114,10 @@ impl Host {
         let is_swap = |line: &str| line.starts_with(&format!("{path} ")) && line.contains(" swap ");
         let is_installed =
             [UNIT_DIRECTORY, "/usr/bin/", "/var/lib/etcd"].iter().any(|it| path.starts_with(it));
+        let is_staged = faults.staged_image && path == "/run/ostree/staged-deployment";
         let content = if faults.deleted_file.as_deref() == Some(path) {
             Err(NOT_FOUND)
-        } else if is_installed || faults.fstab.lines().any(is_swap) {
+        } else if is_installed || is_staged || faults.fstab.lines().any(is_swap) {
             Ok(Vec::new())
         } else {
             self.read_file(path, caller)
