@@ -1,9 +1,12 @@
 //! Advice and rolls follow what an operator reports, although all of its pods are Ready.
 
+use crate::repeated::with_yes;
+use pitstop::commands::check::evaluate;
 use pitstop::domain::remedy::Targets;
-use pitstop::domain::{BudgetKey, Kind, Remedy, Request, RollOptions, RunState};
-use pitstop::engine::journal;
+use pitstop::domain::{BudgetKey, Exit, GateId, Kind, Policy, Remedy, Request, RollOptions, RunState};
+use pitstop::engine::prepare::Readiness;
 use pitstop::engine::resolve::diagnose_budget;
+use pitstop::engine::{Caller, Prepared, journal, prepare};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::{POD_DISRUPTION_BUDGETS, PODS, STATEFUL_SETS};
 use pitstop_testkit::env::TestEnv;
@@ -128,7 +131,7 @@ async fn roll_stops_only_if_the_owner_is_worse_than_before() {
     let warning = |key: &str| json!({"health": "HEALTH_WARN", "store": {"details": {key: {}}}});
     let mut wrong = Vec::new();
     for (before, after, is_done) in [
-        (json!({"health": "red"}), json!({"health": "red"}), true),
+        (json!({"health": "yellow"}), json!({"health": "yellow"}), true),
         (warning("RECENT_CRASH"), warning("PG_DEGRADED"), false),
         (json!({"status": "Completed"}), json!({"status": "Aborted"}), false),
     ] {
@@ -274,4 +277,80 @@ async fn roll_without_a_stored_baseline_keeps_waiting_until_a_resume_waives_the_
         driver.abandon();
         assert_eq!(finishes(&env, driver).await, is_done);
     }
+}
+
+async fn plan(env: &TestEnv, request: &Request) -> Prepared {
+    prepare(&env.backends, &Policy::default(), request, &Caller::Plan).await.expect("a plan")
+}
+
+fn on_first_worker(kind: Kind) -> Request {
+    Request::new(kind, vec!["worker-1".into()])
+}
+
+#[tokio::test(start_paused = true)]
+async fn failure_stops_the_plan_and_the_run_before_a_cordon_unless_it_is_accepted() {
+    let mut undrained = on_first_worker(Kind::Reboot);
+    undrained.drain.skip = true;
+    for mut request in [on_first_worker(Kind::Reboot), undrained, roll("1")] {
+        let mut env = cluster("red", "port = 80");
+        // The history would lack the confirmations of the commands.
+        env.auditor = None;
+        assert_eq!(plan(&env, &request).await.readiness(), Readiness::Stops);
+        assert_eq!(with_yes(&env.backends, request.clone()).await, Exit::Findings);
+        assert_eq!(reboots(&env), 0);
+        assert!(env.nodes().iter().all(|node| node["spec"]["unschedulable"] != true));
+
+        request.accept.insert("operator-health:data/db".to_owned(), "known".to_owned());
+        assert_eq!(plan(&env, &request).await.readiness(), Readiness::Ready);
+        assert_eq!(with_yes(&env.backends, request).await, Exit::Done);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn any_other_status_and_any_status_in_a_drain_or_a_check_is_only_quoted() {
+    for (health, kind) in [("yellow", Kind::Reboot), ("mauve", Kind::Reboot), ("red", Kind::Drain)] {
+        let env = cluster(health, "port = 80");
+        let prepared = plan(&env, &on_first_worker(kind)).await;
+        assert_eq!(prepared.readiness(), Readiness::Ready);
+        assert_eq!(prepared.warnings.concat().contains(health), health != "mauve");
+
+        let (_, gates) = evaluate(&env.backends, false, None).await.unwrap();
+        let gate = gates.iter().find(|gate| gate.name == GateId::OperatorHealth).expect("the check");
+        assert!(gate.verdict.allows_progress() && gate.evidence.contains(health), "{gate:?}");
+    }
+
+    let env = cluster("red", "port = 80");
+    forbid_reading(&env);
+    let prepared = plan(&env, &on_first_worker(Kind::Reboot)).await;
+    assert_eq!((prepared.readiness(), prepared.warnings.len()), (Readiness::Ready, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn failure_stops_no_reboot_of_the_only_member_or_of_one_that_is_down() {
+    let env = cluster("red", "port = 80");
+    let pods = env.sim.store().list(&PODS, Some("data"));
+    let member = pods.iter().find(|pod| pod["spec"]["nodeName"] == "worker-1").expect("a member");
+    let name = member["metadata"]["name"].as_str().unwrap().to_owned();
+    env.sim.act(pitstop::sim::Action::Crash { namespace: "data".to_owned(), name }).await;
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    assert!(
+        plan(&env, &on_first_worker(Kind::Reboot)).await.owners.systems.iter().all(|it| !it.is_at_risk())
+    );
+
+    let env = cluster("red", "port = 80");
+    env.sim.store().modify(&STATEFUL_SETS, "data", "db", |set| set["spec"]["replicas"] = 1.into()).unwrap();
+    tokio::time::sleep(Duration::from_mins(2)).await;
+    let node =
+        env.sim.store().get(&PODS, "data", "db-0").unwrap()["spec"]["nodeName"].as_str().unwrap().into();
+    let prepared = plan(&env, &Request::new(Kind::Reboot, vec![node])).await;
+    assert_eq!((prepared.readiness(), prepared.warnings.len()), (Readiness::Ready, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn estimate_counts_the_wait_for_a_readable_owner() {
+    let env = cluster("green", "port = 80");
+    let waiting = plan(&env, &roll("1")).await.estimate.unwrap().total;
+    forbid_reading(&env);
+    let plain = plan(&env, &roll("1")).await.estimate.unwrap().total;
+    assert_eq!(waiting, plain + Duration::from_mins(2));
 }
