@@ -49,7 +49,7 @@ pub fn policy() -> Policy {
     Policy { context: "sim".into(), ..Policy::default() }
 }
 
-fn options() -> RunOptions {
+pub fn options() -> RunOptions {
     RunOptions {
         is_confirmed: true,
         context: Some("sim".into()),

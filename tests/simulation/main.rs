@@ -7,6 +7,7 @@
 #![expect(clippy::print_stdout, reason = "tests/simulate prints its results")]
 
 mod admission;
+mod agreement;
 mod aim;
 mod availability;
 mod beside;
@@ -38,6 +39,7 @@ mod world;
 use aim::aim;
 use case::Case;
 use generate::generate;
+use pitstop::domain::Exit;
 use pitstop_testkit::history;
 use pitstop_testkit::history::Fact;
 use pitstop_testkit::sized;
@@ -53,6 +55,8 @@ const REDUCED_SEEDS: u64 = 50;
 const REPEATED_SEEDS: u64 = 20;
 /// How many cases it plays through both `--yes` and a Job at the full size.
 const COMPARED_CASES: usize = 20;
+/// On how many clusters it compares the plan with the dialog and the run.
+const COMPARED_PLANS: u64 = 30;
 /// How many updates by other tools it watches.
 const WATCHED_UPDATES: u64 = update_course::Course::ALL.len() as u64;
 /// How many months of scheduled Jobs it plays at the full size, besides the fixed ones.
@@ -217,6 +221,21 @@ fn watched_outages_match_the_history() {
     let violations =
         in_parallel(&seeds, |seed| updates::play(*seed, option("HISTORY") == Some(true))).concat();
     assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+#[test]
+fn plan_dialog_and_run_agree() {
+    let first = option("SEED").unwrap_or(0);
+    let seeds: Vec<u64> = (first..first + option("SEEDS").unwrap_or(COMPARED_PLANS)).collect();
+    let results = in_parallel(&seeds, |seed| agreement::play(*seed));
+    let violations: Vec<String> = results.iter().flat_map(|it| it.violations.clone()).collect();
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+
+    let count = |exit: Exit| results.iter().filter(|it| it.exit == exit).count();
+    let owners = results.iter().filter(|it| it.has_owner).count();
+    println!("{} plans passed, {} stopped, {owners} had an owner", count(Exit::Done), count(Exit::Findings));
+    let least = count(Exit::Done).min(count(Exit::Findings)).min(owners);
+    assert!(least >= seeds.len() / 10, "adjust the generator");
 }
 
 #[test]
