@@ -122,8 +122,8 @@ source("ResourceQuotas", "v1", "ResourceQuota").keep("spec(hard(pods count/pods 
         .keep(WEBHOOK_FIELDS),
 ];
 
-const WEBHOOK_FIELDS: &str = "webhooks(name rules failurePolicy namespaceSelector objectSelector timeoutSeconds sideEffects \
-                        admissionReviewVersions clientConfig(service(namespace name port)))";
+const WEBHOOK_FIELDS: &str = "webhooks(name rules failurePolicy namespaceSelector objectSelector matchConditions(name) \
+                        timeoutSeconds sideEffects admissionReviewVersions clientConfig(service(namespace name port)))";
 
 /// The annotations that scheduling and maintenance use. An entry that ends in `/` is a prefix.
 const ALLOWED_ANNOTATIONS: [&str; 32] = [
