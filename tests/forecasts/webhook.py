@@ -15,6 +15,7 @@ from .operators import OPERATORS, Check, grant, load
 from .product import Pitstop
 
 CONFIGURATIONS = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations"
+MOVING = "moving the pod, please retry"
 
 
 class Webhook(BaseHTTPRequestHandler):
@@ -25,7 +26,8 @@ class Webhook(BaseHTTPRequestHandler):
         review = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         request = review.pop("request")
         self.requests.append(request)
-        review["response"] = {"uid": request["uid"], "allowed": not self.refusal, "status": {"code": 429, "message": self.refusal}}
+        status = {"code": 429 if self.refusal == MOVING else 403, "message": self.refusal}
+        review["response"] = {"uid": request["uid"], "allowed": not self.refusal, "status": status}
 
         body = json.dumps(review).encode()
         self.send_response(200)
@@ -71,7 +73,7 @@ def check_dry_runs(cluster: Cluster, pitstop: Pitstop) -> Iterator[Check]:
             pitstop.query("plan", "drain", host, *flags)
             yield f"{' '.join(flags)} sent {len(Webhook.requests)} evictions", not Webhook.requests
 
-        for refusal, verdict in [("", "finishes"), ("Eviction triggered evacuation", "waits"), ("not migratable", "unclear")]:
+        for refusal, verdict in [("", "finishes"), (MOVING, "waits"), ("not migratable", "unclear")]:
             Webhook.refusal = refusal
             forecast = pitstop.query("plan", "drain", host)["forecast"]
             summary = pitstop.query("resolve", "data/db", "--node", host)["summary"]
