@@ -323,12 +323,11 @@ async fn unreadable_endpoints_are_not_reported_as_recovered() {
         recovery_after(&env, || env.sim.faults().add(Rule::always(slices.clone(), effect.clone()))).await
     };
 
-    let outcome = with(Effect::Fail(500)).await;
-    assert!(matches!(outcome, Outcome::Warned(_)), "{outcome:?}");
-
-    // The permission is optional.
-    let outcome = with(Effect::Forbid).await;
-    assert!(matches!(&outcome, Outcome::Done(text) if text.contains("not checked")), "{outcome:?}");
+    // They were readable before the drain.
+    for effect in [Effect::Fail(500), Effect::Forbid] {
+        let outcome = with(effect).await;
+        assert!(matches!(outcome, Outcome::Warned(_)), "{outcome:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -115,7 +115,7 @@ async fn new_process_records_outages_with_another_cause() {
     roll.follow_for(Duration::from_secs(20)).await;
 
     let impact = interrupt(&env, roll).await.checkpoint.impact;
-    let apps: Vec<&str> = impact.apps.unrelated.iter().map(|outage| outage.app.name.as_str()).collect();
+    let apps: Vec<&str> = impact.bystanders.iter().map(|outage| outage.app.name.as_str()).collect();
     assert_eq!(apps, ["cart"]);
     assert!(impact.has_gap, "nothing observed the applications between the two processes");
 }
