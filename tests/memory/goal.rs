@@ -1,5 +1,7 @@
 //! A run succeeds only if the cluster shows its result.
 
+use pitstop::domain::run::progress::uncordon_reminder;
+use pitstop::domain::run::result::RunResult;
 use pitstop::domain::{Kind, Request, RunState, StepKind};
 use pitstop::engine::{Record, journal};
 use pitstop::sim::Action;
@@ -94,6 +96,18 @@ async fn resumed_reboot_fails_if_its_node_has_gone_down_since() {
     let (view, _) =
         User::new(&env.backends).accepting(&["applications"]).resume(&record).await.unwrap().finish().await;
     assert_eq!(view.state, RunState::Failed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn result_does_not_claim_the_state_of_a_deleted_node() {
+    let env = slow_cluster();
+    let mut driver = User::new(&env.backends).begin(&drain()).await;
+    driver.wait_for_step(StepKind::WorkloadRecovery).await;
+    env.sim.act(Action::DeleteNode { node: "worker-1".to_owned() }).await;
+
+    let view = driver.finish().await.0;
+    assert_eq!(RunResult::of(&view).summary(), "the drain of worker-1 is done");
+    assert_eq!(uncordon_reminder(&view), None);
 }
 
 #[tokio::test(start_paused = true)]

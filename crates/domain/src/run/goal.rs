@@ -24,6 +24,9 @@ pub struct GoalReport {
     /// What others have done since to the nodes that the run had finished.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
+    /// Those of these nodes that are deleted or down.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub lost: BTreeSet<NodeName>,
 }
 
 /// A way in which the cluster differs from what a step has left.
@@ -36,6 +39,8 @@ pub enum Deviation {
     Superseded(String),
     /// The result still counts.
     Remark(String),
+    /// Like `Remark`, for a node that is deleted or down, whose state the result must not claim.
+    Lost(NodeName, String),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,8 +77,9 @@ impl NodeGoal<'_> {
     /// Compares `claim` with the Node object. For its pods, see [`Self::needs_pods`].
     pub fn judge(&self, claim: &NodeClaim, row: Option<&NodeRow>) -> Option<Deviation> {
         let name = self.name;
+        let lost = |text: &str| Some(Deviation::Lost(name.clone(), format!("{name} {text}")));
         // An autoscaler removes an empty node.
-        let Some(row) = row else { return Some(Deviation::Remark(format!("{name} has since been deleted"))) };
+        let Some(row) = row else { return lost("has since been deleted") };
         if self.uid.is_some_and(|uid| uid != row.uid) {
             let text = format!("{name} has been replaced by a new node with the same name");
             return Some(if self.is_finished_by_roll {
@@ -97,7 +103,7 @@ impl NodeGoal<'_> {
             NodeClaim::Released if row.cordoned && !self.was_cordoned() => {
                 remark("has since been cordoned by another user or tool")
             }
-            NodeClaim::Ready if !row.is_ready() && self.is_finished_by_roll => remark("is not Ready now"),
+            NodeClaim::Ready if !row.is_ready() && self.is_finished_by_roll => lost("is not Ready now"),
             NodeClaim::Ready if !row.is_ready() => unmet("is not Ready"),
             NodeClaim::BootedSince(boot) if row.boot_id == *boot => unmet("still has its old boot ID"),
             NodeClaim::Runs(target)

@@ -32,12 +32,19 @@ pub(crate) fn summarize(run: &RunView, is_cordoned: impl Fn(&NodeName) -> Option
     };
 
     let kind = if is_drain(run) { Kind::Drain } else { run.kind };
-    let nodes = serviced_nodes(run);
+    let serviced = serviced_nodes(run);
+    let nodes = without_lost(run, &serviced);
     let cordoned: Vec<Option<bool>> = nodes.iter().map(is_cordoned).collect();
     let is_tainted = run.steps.iter().any(|step| matches!(step.caveat, Some(Caveat::Tainted { .. })));
     let outcome = NodesOutcome { is_tainted, suffix, ..nodes_outcome(&nodes, &cordoned) };
-    let message = (kind.rules().result)(&outcome) + &describe_persistent_needs(run);
-    match run.nodes.len() - nodes.len() {
+
+    let result = if nodes.is_empty() && !serviced.is_empty() {
+        format!("the {kind} of {} is done", abbreviate(&serviced, 3))
+    } else {
+        (kind.rules().result)(&outcome)
+    };
+    let message = result + &describe_persistent_needs(run);
+    match run.nodes.len() - serviced.len() {
         0 => message,
         skipped => format!("{message}; {} skipped", pluralize(skipped, "node")),
     }
@@ -72,6 +79,11 @@ fn serviced_nodes(run: &RunView) -> Vec<NodeName> {
     done.map(|node_run| node_run.node.clone()).collect()
 }
 
+fn without_lost(run: &RunView, nodes: &[NodeName]) -> Vec<NodeName> {
+    let is_lost = |node: &NodeName| run.goal.as_ref().is_some_and(|goal| goal.lost.contains(node));
+    nodes.iter().filter(|node| !is_lost(node)).cloned().collect()
+}
+
 fn is_drain(run: &RunView) -> bool {
     let action = run.roll.as_ref().map(|roll| &roll.options.action);
     run.kind == Kind::Drain || action == Some(&RollAction::DrainOnly)
@@ -79,7 +91,7 @@ fn is_drain(run: &RunView) -> bool {
 
 /// Returns the uncordon command to run later if the run intentionally leaves its nodes cordoned.
 pub fn uncordon_reminder(run: &RunView) -> Option<String> {
-    let nodes = serviced_nodes(run);
+    let nodes = without_lost(run, &serviced_nodes(run));
     let leaves_cordoned = (run.kind.rules().leaves_cordoned || is_drain(run)) && !nodes.is_empty();
     leaves_cordoned
         .then(|| format!("when you are done, run {}", crate::cmd!("pitstop uncordon {}", ..&nodes)))

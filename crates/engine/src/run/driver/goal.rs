@@ -73,17 +73,22 @@ impl Driver {
         let failure = Failure::new(error.kind, "the result of the run could not be read")
             .with_cause(error.to_line())
             .with_hint(format!("to read it again without repeating a finished step, run {resume}"));
-        GoalReport { failure: Some(failure), remarks: Vec::new() }
+        GoalReport { failure: Some(failure), ..GoalReport::default() }
     }
 }
 
 fn report(deviations: BTreeSet<Deviation>, has_returning_pods: bool) -> GoalReport {
     let mut unmet = Vec::new();
     let mut remarks = Vec::new();
+    let mut lost = BTreeSet::new();
     for deviation in deviations {
         match deviation {
             Deviation::Unmet(text) => unmet.push(text),
             Deviation::Superseded(text) | Deviation::Remark(text) => remarks.push(text),
+            Deviation::Lost(node, text) => {
+                lost.insert(node);
+                remarks.push(text);
+            }
         }
     }
 
@@ -95,7 +100,7 @@ fn report(deviations: BTreeSet<Deviation>, has_returning_pods: bool) -> GoalRepo
         };
         Failure::new(FailureKind::Denied, shortened(unmet).join("; ")).with_hint(hint)
     });
-    GoalReport { failure, remarks: shortened(remarks) }
+    GoalReport { failure, remarks: shortened(remarks), lost }
 }
 
 fn shortened(mut lines: Vec<String>) -> Vec<String> {
