@@ -1,8 +1,8 @@
 //! A run succeeds only if the cluster shows its result.
 
 use pitstop::domain::run::progress::uncordon_reminder;
-use pitstop::domain::run::result::RunResult;
-use pitstop::domain::{Kind, Request, RunState, StepKind};
+use pitstop::domain::run::result::{Departure, RunResult, WarningSource};
+use pitstop::domain::{Attendance, Exit, Kind, Request, RunState, StepKind};
 use pitstop::engine::{Record, journal};
 use pitstop::sim::Action;
 use pitstop::sim::store::resources::{DEPLOYMENTS, NODES, PODS};
@@ -118,7 +118,9 @@ async fn another_tool_may_cordon_a_node_that_a_roll_has_finished() {
     driver.wait_for_step(StepKind::Components).await;
     set_cordon(&env, "worker-1", true);
 
-    assert_eq!(driver.finish().await.0.state, RunState::Done);
+    let result = RunResult::of(&driver.finish().await.0);
+    assert_eq!(result.exit(Attendance::Flag, Departure::Ended), Exit::Done);
+    assert!(result.warnings.iter().any(|warning| warning.source == WarningSource::LaterChange));
 }
 
 fn accepting(name: Option<&str>, request: Request) -> Request {

@@ -186,8 +186,13 @@ pub(super) fn check_cordons(input: &GateInput) -> RuleResult {
     let nodes = input.nodes()?;
     let in_baseline =
         |row: &NodeRow| input.baseline().is_some_and(|baseline| baseline.cordoned.contains(&row.name));
-    let cordoned = nodes.values().filter(|row| row.cordoned && !in_baseline(row)).map(cordon_offender);
-    let mut evidence = format!("{} schedulable", nodes.len());
+    // A roll answers only for its own cordons. Its result names another on a node that it has finished.
+    let is_end_of_roll = matches!(input.purpose, CheckPurpose::Between { .. });
+    let is_tolerated =
+        |row: &NodeRow| in_baseline(row) || is_end_of_roll && !row.is_cordoned_for_maintenance();
+    let cordoned = nodes.values().filter(|row| row.cordoned && !is_tolerated(row)).map(cordon_offender);
+
+    let mut evidence = format!("{} schedulable", nodes.values().filter(|row| !row.cordoned).count());
     let marked: Vec<&NodeName> =
         nodes.values().filter(|row| row.has_stale_marks).map(|row| &row.name).collect();
     if !marked.is_empty() {
