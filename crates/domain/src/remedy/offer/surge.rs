@@ -187,7 +187,11 @@ pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     if let Some(operator) = workload.ownership.operator() {
         let owner = format!("{} {}", operator.kind, operator.name);
         offer.reverted_by = Some(owner.clone());
-        offer.conditions.push(Condition::new("no operator manages the pod template", Met::Unknown, owner));
+        offer.conditions.push(Condition::new(
+            "its operator will accept the restart",
+            Met::Unknown,
+            format!("{owner} manages the workload"),
+        ));
     }
     Some(offer.with_undo("a rollout that does not complete is rolled back"))
 }
