@@ -60,6 +60,9 @@ fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
     };
 
     let effect = match operator.release {
+        Release::AfterCordon if diagnosis.standbys().is_empty() => {
+            "DOWNTIME: the operator restarts its only instance on another node"
+        }
         Release::AfterCordon | Release::ToReplica { .. } => "Brief interruption; another pod takes over",
         other if other.is_automatic() => "No downtime; the operator waits until it is safe",
         _ => "One member is down until it restarts",

@@ -11,7 +11,7 @@ pub(super) static RULES: KindRules = KindRules {
     prompt: "Cordon",
     verb: "cordon",
     done: "cordoned",
-    consequence: "Blocks new pods; existing pods keep running",
+    consequence: "Blocks new pods; evicts none, but some operators then move theirs",
     command: "kubectl cordon",
     result: |on| {
         let is_open = on.has_cordon_state(Some(false));
