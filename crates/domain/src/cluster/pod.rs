@@ -177,7 +177,9 @@ impl PodRow {
     /// The pods of some operators, such as virtual machines and Longhorn's instance managers, are never
     /// restarted either, but they are services.
     pub fn runs_to_completion(&self) -> bool {
-        let is_service = || self.owner_kind() == "VirtualMachineInstance" || self.operator().is_some();
+        let is_service = || {
+            matches!(self.owner_kind(), "VirtualMachineInstance" | "GameServer") || self.operator().is_some()
+        };
         self.owner_kind() == "Job" || self.may_exit && !is_service()
     }
 

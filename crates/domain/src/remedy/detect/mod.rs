@@ -471,7 +471,13 @@ fn detect_non_pdb_block(facts: &BudgetFacts) -> Option<BlockFinding> {
 
 fn detect_wide_selector(facts: &BudgetFacts) -> Option<BlockFinding> {
     // An operator may give each member a workload of its own, and covers them together by design.
-    if known_operator(facts).is_some() || facts.ownership.operator().is_some() {
+    let is_own_workload = |pod: &CoveredPod| {
+        pod.row.owner.as_ref().is_some_and(|owner| !owner.is_builtin() && owner.name == pod.row.key.name)
+    };
+    if known_operator(facts).is_some()
+        || facts.ownership.operator().is_some()
+        || facts.pods.iter().all(is_own_workload)
+    {
         return None;
     }
 

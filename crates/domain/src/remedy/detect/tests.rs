@@ -31,6 +31,24 @@ fn no_findings_when_disruptions_are_allowed() {
 }
 
 #[test]
+fn game_servers_neither_finish_nor_make_a_selector_too_broad() {
+    let mut facts = facts(MaxUnavailable(Pods(0)), 2);
+    facts.workloads = Err("not read".into());
+    for pod in &mut facts.pods {
+        let name = pod.row.key.name.clone();
+        let owner = pod.row.owner.as_mut().unwrap();
+        owner.api_version = "agones.dev/v1".into();
+        owner.kind = "GameServer".into();
+        owner.name = name.as_str().into();
+        pod.row.may_exit = true;
+    }
+
+    let classes = classes(&facts);
+    assert!(!classes.contains(&BlockClass::RunningJob) && !classes.contains(&BlockClass::WideSelector));
+    assert_ne!(waiting(&facts, classes[0]), Waiting::Helps);
+}
+
+#[test]
 fn detects_structural_zero() {
     for (demand, replicas, expected) in [
         (MinAvailable(Pods(1)), 1, "minAvailable 1 requires 1 of 1 pods"),
