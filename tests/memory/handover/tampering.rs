@@ -137,7 +137,7 @@ async fn assert_alterations_are_harmless(request: &Request) {
 
 #[tokio::test(start_paused = true)]
 async fn altering_any_field_of_a_reboot_runs_nothing_unapproved() {
-    assert_alterations_are_harmless(&request(Kind::Reboot, &["worker-1"])).await;
+    Box::pin(assert_alterations_are_harmless(&request(Kind::Reboot, &["worker-1"]))).await;
 }
 
 fn command_roll() -> Request {
@@ -146,7 +146,7 @@ fn command_roll() -> Request {
 
 #[tokio::test(start_paused = true)]
 async fn altering_any_field_of_a_roll_runs_nothing_unapproved() {
-    assert_alterations_are_harmless(&command_roll()).await;
+    Box::pin(assert_alterations_are_harmless(&command_roll())).await;
 }
 
 /// Returns the last line with this event, or of this type.
