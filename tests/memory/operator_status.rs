@@ -296,7 +296,9 @@ async fn failure_stops_the_plan_and_the_run_before_a_cordon_unless_it_is_accepte
         // The history would lack the confirmations of the commands.
         env.auditor = None;
         assert_eq!(plan(&env, &request).await.readiness(), Readiness::Stops);
+        let started = tokio::time::Instant::now();
         assert_eq!(with_yes(&env.backends, request.clone()).await, Exit::Findings);
+        assert!(started.elapsed() < Duration::from_mins(2), "only a scheduled Job postpones the node");
         assert_eq!(reboots(&env), 0);
         assert!(env.nodes().iter().all(|node| node["spec"]["unschedulable"] != true));
 

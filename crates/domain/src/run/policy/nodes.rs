@@ -1,6 +1,7 @@
 //! Decides what a roll does about a node run that stops, and when the roll stops starting nodes.
 
 use super::{Abandoned, Attendance};
+use crate::health::gate::GateId;
 use crate::run::plan::StepKind;
 use crate::run::progress::{RunState, RunView};
 use crate::run::roll::{NodeRunView, RollAction, RollGroup, RollView};
@@ -65,13 +66,24 @@ impl RollView {
     }
 
     /// Returns whether the roll postpones the node if its run stops and no user is there. It does so once.
-    pub fn may_postpone(&self, node_run: &NodeRunView, who: Attendance) -> bool {
+    pub fn may_postpone(&self, node_run: &NodeRunView, run: Option<&RunView>, who: Attendance) -> bool {
+        // A failing data system needs a person. Only a schedule continues without one.
+        let is_scheduled = who == Attendance::Job { is_scheduled: true };
+        if !is_scheduled && run.is_some_and(RunView::is_stopped_by_owner) {
+            return false;
+        }
         node_run.postponed == 0
             && (node_run.group != RollGroup::ControlPlane || self.passes_postponed_nodes(who))
     }
 }
 
 impl RunView {
+    fn is_stopped_by_owner(&self) -> bool {
+        let mut gates = self.steps.iter().flat_map(|step| &step.gates);
+        !self.has_completed(StepKind::Cordon)
+            && gates.any(|gate| gate.name == GateId::OperatorHealth && !gate.verdict.allows_progress())
+    }
+
     /// Returns whether an undo would return the node of this run to service, and the run has not started to
     /// check the cluster. A failure of that check concerns all nodes.
     pub fn can_be_postponed(&self) -> bool {
@@ -79,8 +91,7 @@ impl RunView {
         // lacks.
         let preflight = self.steps.iter().filter(|step| step.step.kind == StepKind::Preflight);
         let mut gates = preflight.flat_map(|step| &step.gates);
-        let is_down = gates
-            .any(|gate| gate.name == crate::health::gate::GateId::Node && !gate.verdict.allows_progress());
+        let is_down = gates.any(|gate| gate.name == GateId::Node && !gate.verdict.allows_progress());
         if is_down && self.has_completed(StepKind::Cordon) {
             return false;
         }

@@ -59,9 +59,11 @@ impl Roll<'_> {
             is_window_closed || self.driver.is_alarmed() || self.driver.control.is_paused();
         let keeps_going = self.keeps_going();
         let who = self.shared.attendance;
-        let may_postpone =
-            self.shared.events.with_roll(|roll| Some(roll.may_postpone(roll.node_run(step)?, who)));
         let Some(child) = self.runs.active.get_mut(&step) else { return };
+        let may_postpone = self
+            .shared
+            .events
+            .with_roll(|roll| Some(roll.may_postpone(roll.node_run(step)?, child.view.as_ref(), who)));
 
         let stop = NodeStop {
             who,
