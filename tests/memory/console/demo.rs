@@ -115,7 +115,7 @@ fn reboot_dialog_has_the_worst_answer_first_and_lists_its_checks() {
         ("", ["✓ Quorum holds", "✓ Next boot: no fault found", "✓ This drain will finish"]),
         (
             "node = [{ name = 'cp-1', control_plane = true, host = { disabled = 'kubelet' } }]",
-            ["✗ cp-1 would not come back", "? Drain", "✓ Quorum holds"],
+            ["✗ cp-1 would not come back", "✓ Quorum holds", "? Drain: no PDB"],
         ),
         (
             "node = [{ name = 'cp-3', control_plane = true, etcd = { lag = 6000 } }]",
