@@ -210,7 +210,12 @@ impl PodJson {
 
 /// Formats a forecast: the verdict and, with `is_verbose`, every pod.
 pub(crate) fn format_forecast(label: &str, forecast: &DrainForecast, is_verbose: bool) -> Vec<String> {
+    let has_unstartable =
+        forecast.pods().any(|pod| matches!(pod.replacement, Replacement::CannotStart { .. }));
     let verdict = match forecast.verdict() {
+        DrainVerdict::Finishes if has_unstartable => {
+            "will finish only if cannot-start is resolved or accepted".to_owned()
+        }
         // The summary has the details.
         DrainVerdict::Waits { on } if !is_verbose && on.len() > 1 => {
             format!("will finish after waiting for {} PDBs", on.len())

@@ -61,8 +61,9 @@ fn judge(prepared: Prepared, request: &Request) -> PreflightResult {
     };
     let may_override = (!failing.is_empty() || prepared.pod_refusal.is_some())
         && failing.iter().all(|gate| is_acceptable(&gate.name));
-    let block =
-        failing.iter().find(|gate| gate.name == GateId::DrainBlocked).map(|gate| gate.evidence.clone());
+    let evidence_of =
+        |name: GateId| failing.iter().find(|gate| gate.name == name).map(|gate| gate.evidence.clone());
+    let block = evidence_of(GateId::DrainBlocked).or_else(|| evidence_of(GateId::CannotStart));
     let (notes, details) = (prepared.next_boots.notes(), prepared.next_boots.details());
     let hosts = match prepared.next_boots.summary() {
         Some(summary) => HostNotes { lines: vec![summary], details: [notes, details].concat() },

@@ -208,6 +208,9 @@ fn add_result(model: &Model, confirm: &ConfirmDialog, suspected: Option<String>,
     let (tone, text, hint) = match (preflight.and_then(|preflight| preflight.result.as_ref()), suspected) {
         (Some(PreflightResult::Passed { checks, warnings, block, intercepted, hosts }), _) => {
             correct_by_webhooks(intercepted, facts);
+            if block.is_some() {
+                facts.retain(|fact| fact.label != VERDICT || fact.tone != FactTone::Plain);
+            }
             let shows_block = facts.iter().any(|fact| fact.label == VERDICT && fact.tone == FactTone::Bad);
             let warnings = block.iter().filter(|_| !shows_block).chain(warnings);
             facts.extend(warnings.map(|warning| Fact::with_tone(FactTone::Attention, VERDICT, warning)));
