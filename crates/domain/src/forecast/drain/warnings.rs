@@ -176,6 +176,7 @@ fn owner_warning(input: &ForecastInput<'_>, row: &PodRow, siblings: &OwnerCounts
 
     let is_replicated = matches!(owner.kind.as_str(), "ReplicaSet" | "StatefulSet" | "ReplicationController");
     let is_only = siblings.get(owner.uid.as_str()).copied().unwrap_or(0) <= 1;
+    let is_broken = !row.ready && row.container_error().is_some();
     // During a rollout, an application has several owners.
     let has_other_revision = || {
         let mut others = input.cluster.pods().in_namespace(&row.key.namespace);
@@ -187,7 +188,7 @@ fn owner_warning(input: &ForecastInput<'_>, row: &PodRow, siblings: &OwnerCounts
                 && other.owner_kind() == row.owner_kind()
         })
     };
-    (is_replicated && is_only && !has_other_revision()).then(|| {
+    (is_replicated && is_only && !is_broken && !has_other_revision()).then(|| {
         WarningKind::Outage.with("single replica, so it is down until its replacement is Ready".to_owned())
     })
 }
