@@ -63,9 +63,11 @@ async fn only_a_webhook_that_covers_its_own_pod_stops_a_drain() {
 
         let prepared = plan(&env, &Caller::Plan).await;
         assert_eq!(prepared.readiness(), expected, "{field}: {value}");
-        let has_doubt =
-            prepared.forecast.unwrap().pods().any(|pod| pod.warning(WarningKind::Doubt).is_some());
-        assert_eq!(has_doubt, field == "matchConditions");
+        let forecast = prepared.forecast.unwrap();
+        let warns = |kind| forecast.pods().any(|pod| pod.warning(kind).is_some());
+        assert_eq!(warns(WarningKind::Doubt), field == "matchConditions");
+        let is_exempt = field.ends_with("Selector") && expected == Readiness::Ready;
+        assert_eq!(warns(WarningKind::Dependents), is_exempt, "{field}: {value}");
     }
 }
 

@@ -21,6 +21,8 @@ pub enum Hazard {
     /// The dry run was denied but the pod's controller may be treated differently, or an image pull secret is
     /// missing.
     Inconclusive(String),
+    /// The replacement would start, but until then no pod in the scope of its webhook can be created.
+    BlocksOthers(String),
 }
 
 /// The response of admission control to the dry run of an eviction, in its own words.
@@ -117,7 +119,10 @@ impl Inspection {
     pub fn start_failure(&self, pod: &PodKey) -> Option<&String> {
         match self.hazards.get(pod)? {
             Hazard::CannotStart(why) | Hazard::Transient(why) => Some(why),
-            Hazard::DataLoss(_) | Hazard::LastBackend(_) | Hazard::Inconclusive(_) => None,
+            Hazard::DataLoss(_)
+            | Hazard::LastBackend(_)
+            | Hazard::Inconclusive(_)
+            | Hazard::BlocksOthers(_) => None,
         }
     }
 }

@@ -47,13 +47,22 @@ impl PodWebhook {
     ) -> Option<Hazard> {
         let is_other_backend = |it: &&PodRow| it.key != pod.key && it.is_active() && self.is_served_by(it);
         let others: Vec<&PodRow> = neighbors.iter().filter(is_other_backend).collect();
-        if others.iter().any(|other| other.ready) || !self.object_selector.matches(&pod.labels) {
+        if others.iter().any(|other| other.ready) {
             return None;
         }
 
         let role = format!("it is the last Ready backend of webhook {}", self.name);
+        let blocks_others = || {
+            Some(Hazard::BlocksOthers(format!(
+                "{role}; until it is back, no pod in its scope can be created"
+            )))
+        };
+        if !self.object_selector.matches(&pod.labels) {
+            return blocks_others();
+        }
+
         let doubt = match self.covers_own_namespace(namespace_labels) {
-            NamespaceScope::Exempt => return None,
+            NamespaceScope::Exempt => return blocks_others(),
             NamespaceScope::Unknown => Some("the labels of its namespace cannot be read"),
             NamespaceScope::Covered => {
                 self.has_conditions.then_some("its matchConditions were not evaluated")

@@ -64,6 +64,9 @@ pub fn digest(
     }
 
     add("Downtime", downtime(&pods, cluster, balanced));
+    let at_risk =
+        pods.iter().filter_map(|pod| Some(format!("{}: {}", pod.pod, pod.warning(WarningKind::Dependents)?)));
+    add("At risk", shorten(at_risk.collect(), MAX_DESCRIBED));
     let is_down = |pod: &Forecast| pod.warning(WarningKind::Outage).is_some();
     let degraded = pods.iter().filter(|pod| !is_down(pod) && stays_down(pod));
     add("Degraded", first_and_count(degraded.map(|pod| format!("{}{}", pod.pod, duration(pod))).collect()));

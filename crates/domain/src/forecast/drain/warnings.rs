@@ -19,6 +19,8 @@ use std::time::Duration;
 pub enum WarningKind {
     /// The application has no other Ready pod.
     Outage,
+    /// More than the pod's own requests are at stake: a webhook's clients, or its system's quorum.
+    Dependents,
     /// The replacement may not run on another node.
     Replacement,
     /// A check of the replacement was inconclusive.
@@ -104,8 +106,12 @@ pub(super) fn for_pod(
     warnings.extend(grace_period_warning(options, row).map(|text| WarningKind::Slow.with(text)));
     warnings.extend(owner_warning(input, row, siblings));
     warnings.extend(pod.replacement.warning().map(|text| WarningKind::Replacement.with(text)));
-    if let Some(Hazard::Inconclusive(why)) = input.inspection.hazards.get(&row.key) {
-        warnings.push(WarningKind::Doubt.with(format!("its replacement may not start: {why}")));
+    match input.inspection.hazards.get(&row.key) {
+        Some(Hazard::Inconclusive(why)) => {
+            warnings.push(WarningKind::Doubt.with(format!("its replacement may not start: {why}")));
+        }
+        Some(Hazard::BlocksOthers(why)) => warnings.push(WarningKind::Dependents.with(why)),
+        _ => {}
     }
 
     // This operator protects a pod only by refusing its eviction.

@@ -254,6 +254,7 @@ async fn inspect_watched(
                 unstartable.push(format!("{pod} ({why})"));
             }
             Hazard::Inconclusive(why) => prepared.warnings.push(format!("{pod} may not start again: {why}")),
+            Hazard::BlocksOthers(why) => prepared.warnings.push(format!("{pod}: {why}")),
         }
     }
 

@@ -222,7 +222,10 @@ impl<'a> Safeguards<'a> {
     }
 
     fn has_hazard(&self, pod: &PodRow) -> bool {
-        !matches!(self.inspected.get(&pod.key), None | Some((_, None | Some(Hazard::Inconclusive(_)))))
+        !matches!(
+            self.inspected.get(&pod.key),
+            None | Some((_, None | Some(Hazard::Inconclusive(_) | Hazard::BlocksOthers(_))))
+        )
     }
 
     fn is_unstartable(&self, pod: &PodRow) -> bool {
