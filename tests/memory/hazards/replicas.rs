@@ -1,6 +1,7 @@
 //! Tests that an application whose replicas are all on the drained nodes stays available.
 
 use super::{accepting, cluster_as, drain, plan, pods_on, run};
+use pitstop::domain::forecast::drain::WarningKind;
 use pitstop::domain::run::guard::Request;
 use pitstop::domain::run::kinds::Kind;
 use pitstop::domain::run::roll::{MaxUnavailable, RollOptions};
@@ -116,4 +117,29 @@ async fn concurrent_nodes_of_a_roll_take_turns() {
     let nodes = vec!["worker-1".into(), "worker-2".into()];
     let request = Request { roll: Some(Box::new(options)), ..Request::new(Kind::Roll, nodes) };
     assert_eq!(run_counting(&env, &request).await, (Ok(()), 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn plan_warns_if_a_short_stateful_set_would_lose_its_majority() {
+    for (replicas, is_one_down, warns) in [(3, true, true), (3, false, false), (5, true, false)] {
+        let env = TestEnv::new(&format!(
+            "size = {{ control_planes = 1, workers = 5 }}\n\
+             workload = [{{ kind = 'StatefulSet', namespace = 'data', name = 'zk', replicas = {replicas}, spread = true }}]"
+        ));
+        let node_of = |name| {
+            let pod = env.sim.store().get(&PODS, "data", name).unwrap();
+            pod["spec"]["nodeName"].as_str().unwrap().into()
+        };
+        if is_one_down {
+            let crash = pitstop::sim::Action::Crash { namespace: "data".to_owned(), name: "zk-1".to_owned() };
+            env.sim.act(crash).await;
+            tokio::time::sleep(Duration::from_secs(30)).await;
+        }
+
+        let options = pitstop::domain::DrainOptions::default();
+        let nodes = [node_of("zk-0")];
+        let forecast = pitstop::engine::forecast::forecast(&env.backends.cluster, &nodes, &options).await;
+        let has_warning = forecast.unwrap().pods().any(|pod| pod.warning(WarningKind::Dependents).is_some());
+        assert_eq!(has_warning, warns, "{replicas} {is_one_down}");
+    }
 }

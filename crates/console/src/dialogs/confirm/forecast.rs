@@ -262,7 +262,11 @@ impl DrainSummary {
         });
 
         self.victims.extend(expected.preempts);
-        self.warnings.extend(warnings.map(|text| format!("{key}: {text}")));
+        for warning in warnings {
+            // The list is cut after a few lines.
+            let position = if warning.kind == WarningKind::Dependents { 0 } else { self.warnings.len() };
+            self.warnings.insert(position, format!("{key}: {warning}"));
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use super::{ForecastInput, NodeForecast, PodWarning, Replacement, WarningKind};
 use crate::base::ids::{NodeName, PodKey, Text};
 use crate::base::text::abbreviate;
-use crate::cluster::apps::{Application, group_by_app};
+use crate::cluster::apps::{AppPods, Application, group_by_app};
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::forecast::options::DrainOptions;
@@ -19,6 +19,22 @@ pub fn replicated_app(pod: &PodRow) -> Option<Application> {
 /// Returns whether a PDB already ensures that the pod's application keeps a Ready pod.
 pub fn is_protected(cluster: &ClusterState, pod: &PodRow) -> bool {
     cluster.budgets_covering(pod).any(|budget| budget.desired > 0)
+}
+
+/// Warns if a StatefulSet is already short of members, and has no majority without one more. Whether it needs a
+/// majority is unknown, so this stops nothing.
+fn majority_warning(app: &Application, pods: &AppPods<'_>) -> Option<PodWarning> {
+    let down = pods.unready.first().filter(|pod| pod.owner_kind() == "StatefulSet")?;
+    let total = pods.ready.len() + pods.unready.len();
+    let left = pods.ready.len().saturating_sub(1);
+    if left == 0 || 2 * left > total {
+        return None;
+    }
+
+    Some(WarningKind::Dependents.with(format!(
+        "{} {} would have {left} of {total} members Ready, because {} is down already; if it needs a quorum, repair that first",
+        app.kind, app.name, down.key.name
+    )))
 }
 
 /// Adds a warning to the first pod of each application whose Ready replicas are all evicted in the same wave.
@@ -44,6 +60,11 @@ pub(super) fn warn_about_last_replicas(
     let rows = namespaces.into_iter().flat_map(|namespace| cluster.pods().in_namespace(namespace));
     let mut warnings: BTreeMap<PodKey, PodWarning> = BTreeMap::new();
     for (app, pods) in group_by_app(rows.map(|row| &**row)) {
+        let leaving = pods.ready.iter().find(|pod| evicted.contains_key(&pod.key));
+        if let Some(pod) = leaving.filter(|pod| options.disable_eviction || !is_protected(cluster, pod)) {
+            warnings.extend(majority_warning(&app, &pods).map(|warning| (pod.key.clone(), warning)));
+        }
+
         let fates: Option<Vec<(usize, bool)>> =
             pods.ready.iter().map(|pod| evicted.get(&pod.key).copied()).collect();
         let (Some(fates), Some(first)) = (fates, pods.ready.first()) else { continue };
