@@ -108,7 +108,7 @@ async fn the_leader_is_patched_backed_up_and_rebooted_under_the_shipped_roles() 
     assert_eq!(prepared.readiness(), Readiness::Ready, "{:?}", prepared.refusals);
     let quorum = prepared.checks.iter().find(|gate| gate.name == GateId::EtcdQuorum).expect("the check");
     assert_eq!(quorum.verdict, Verdict::NotApplicable, "it is left to the run, and has not passed");
-    assert!(prepared.warnings.iter().any(|text| text.contains("etcd-quorum")), "{:?}", prepared.warnings);
+    assert!(prepared.gaps.iter().any(|text| text.contains("etcd-quorum")), "{:?}", prepared.gaps);
     assert!(prepared.plan.steps.iter().all(|step| !step.command.contains("ssh ")), "{:?}", prepared.plan);
     assert!(pod_nodes(&env).is_empty(), "a plan creates no pod");
 
