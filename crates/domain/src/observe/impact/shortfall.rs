@@ -150,11 +150,20 @@ impl Shortfall {
         // One at a time, because after a gap in the observations each has its own time.
         recovered.sort_by_key(|pod| pod.ready_changed);
         for pod in recovered {
+            self.changed_at = self.recovery_time(pod, sample);
             self.recover(pod, sample.now);
-            self.changed_at = sample.date(pod.ready_changed);
             ready += 1;
             self.record(ready, &pods, sample, record);
         }
+    }
+
+    fn recovery_time(&self, pod: &PodRow, sample: &Sample<'_>) -> Stamp {
+        let at = sample.date(pod.ready_changed);
+        // A kubelet that was cut off restores the condition that it had, with the time from before the loss.
+        let is_restored = self.replica_of(&pod.key).is_some_and(|replica| {
+            at < replica.since && replica.original.as_ref().is_some_and(|original| original.key == pod.key)
+        });
+        if is_restored { sample.now } else { at }
     }
 
     /// Forgets the pods whose operator started their successor first, so that no later pod is paired with them.

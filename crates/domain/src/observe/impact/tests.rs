@@ -79,6 +79,17 @@ impl Case {
 }
 
 #[test]
+fn outage_is_kept_if_a_kubelet_restores_an_old_ready_condition() {
+    let steady = PodRow { ready_changed: Some(Stamp(0)), ..pod("web-2", "worker-2") };
+    let mut case = Case::new(&[pod("web-1", "worker-1"), steady.clone()]);
+    case.replace("web-1", unready("web-3"));
+    case.set(PodRow { ready: false, ready_changed: Some(case.now()), ..steady.clone() });
+    case.set(steady);
+
+    assert_eq!(spans(&case.impact.apps.outages), [(20, Some(30))]);
+}
+
+#[test]
 fn outage_lasts_from_the_last_ready_pod_to_the_next() {
     let mut case = Case::new(&[pod("web-1", "worker-1"), pod("web-2", "worker-1")]);
     case.replace("web-1", unready("web-3"));
