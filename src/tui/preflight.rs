@@ -45,6 +45,7 @@ fn report(prepared: &Prepared) -> CheckReport {
             .map(|(label, text)| (label.to_lowercase(), text))
             .collect(),
         gaps: prepared.gaps.iter().chain(prepared.forecast.iter().flat_map(|it| &it.gaps)).cloned().collect(),
+        deferred: prepared.evictions.deferred(),
         traffic: prepared.load_balancers.clone(),
         changed: boots().flat_map(|boot| boot.changed.clone()).collect(),
     }

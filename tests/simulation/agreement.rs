@@ -130,7 +130,9 @@ async fn findings_of_dialog(env: &TestEnv, request: &Request, state: &ClusterSta
     let failing = prepared.checks.iter().filter(|gate| !gate.verdict.allows_progress());
     let mut names: BTreeSet<String> = failing.map(|gate| gate.name.to_string()).collect();
 
-    let live = forecast(&ForecastInput::from_state(state, now()), &request.nodes, &request.drain);
+    let mut input = ForecastInput::from_state(state, now());
+    input.inspection.evictions.defer(&prepared.evictions.deferred());
+    let live = forecast(&input, &request.nodes, &request.drain);
     for (name, _) in findings(&live) {
         if name.weight() == Severity::StopsYes && !request.accept.contains_key(name.as_str()) {
             names.insert(name.to_string());

@@ -52,6 +52,22 @@ pub struct EvictionAnswers {
 }
 
 impl EvictionAnswers {
+    /// Returns the pods that must wait, with the webhook's words.
+    pub fn deferred(&self) -> Vec<(PodKey, String)> {
+        let mut deferred = Vec::new();
+        for (pod, answer) in &self.pods {
+            if let EvictionAnswer::Deferred(why) = answer {
+                deferred.push((pod.clone(), why.clone()));
+            }
+        }
+        deferred
+    }
+
+    /// Adds answers from [`Self::deferred`].
+    pub fn defer(&mut self, pods: &[(PodKey, String)]) {
+        self.pods.extend(pods.iter().map(|(pod, why)| (pod.clone(), EvictionAnswer::Deferred(why.clone()))));
+    }
+
     pub fn admit(&self, pod: &PodKey) -> bool {
         self.pods.get(pod) == Some(&EvictionAnswer::Admitted)
     }

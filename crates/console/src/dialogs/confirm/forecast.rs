@@ -325,7 +325,11 @@ fn summarize(
     }
 
     // The run's forecast step checks whether DaemonSets still exist and which pods serve webhooks.
-    let input = ForecastInput::from_state(&observed.cluster, model.now);
+    let mut input = ForecastInput::from_state(&observed.cluster, model.now);
+    if let Some(report) = model.preflight.as_ref().and_then(|preflight| preflight.report.as_ref()) {
+        input.inspection.evictions.defer(&report.deferred);
+    }
+
     let forecasts = predict(&input);
     let mut summary = DrainSummary {
         verdict: DrainVerdict::combine(forecasts.iter().map(|node| &node.verdict)),

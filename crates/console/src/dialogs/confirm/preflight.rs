@@ -6,7 +6,7 @@ use crate::model::Model;
 use crate::update::msg::Effect;
 use crate::widgets::fact::{Fact, FactTone, HINT, VERDICT, labeled_list};
 use pitstop_domain::base::text::{abbreviate, pluralize};
-use pitstop_domain::{Failure, Gate, Request, Stamp};
+use pitstop_domain::{Failure, Gate, PodKey, Request, Stamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -85,6 +85,9 @@ pub struct CheckReport {
     /// What could not be checked this time, unlike the standing limits in `not_checked`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gaps: Vec<String>,
+    /// The pods whose eviction a webhook has put off, with its words. Their PDBs do not decide when they leave.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deferred: Vec<(PodKey, String)>,
 }
 
 impl CheckReport {
