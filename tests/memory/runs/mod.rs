@@ -125,12 +125,17 @@ async fn retry_succeeds_after_cause_is_removed() {
 
 #[tokio::test(start_paused = true)]
 async fn interrupted_drain_sends_no_more_evictions() {
-    let env = TestEnv::new("default");
+    let env = TestEnv::new(
+        "size = { control_planes = 1, workers = 2 }\n\
+         workload = [{ kind = 'Deployment', namespace = 'shop', name = 'web', replicas = 6, budget = { max_unavailable = 1 } }]",
+    );
     let evictions =
         || env.sim.store().audit_log().iter().filter(|line| line.path.ends_with("/eviction")).count();
     let mut driver = start(&env.backends, Kind::Drain, "worker-1", true).await;
     driver.wait_for_step(StepKind::Drain).await;
     driver.wait_until(|change| matches!(change, RunChange::Noted { .. })).await;
+    // The requests of the first batch are already on their way.
+    tokio::time::sleep(Duration::from_millis(1)).await;
 
     let start = tokio::time::Instant::now();
     driver.run.cancel.cancel();
@@ -140,6 +145,7 @@ async fn interrupted_drain_sends_no_more_evictions() {
 
     tokio::time::sleep(Duration::from_mins(10)).await;
     assert_eq!(evictions(), at_cancel);
+    assert!(crate::goal::pods_on(&env, "worker-1") > 0);
     assert!(driver.view().left[0].contains("worker-1 is cordoned by this run"));
 }
 
