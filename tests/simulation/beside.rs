@@ -78,6 +78,8 @@ fn set_load(world: &World, pods: u32) {
     let edit =
         |it: &mut Value| it["metadata"]["annotations"]["sim.pitstop.dev/load"] = pods.to_string().into();
     world.sim.store().modify(&HORIZONTAL_POD_AUTOSCALERS, "shop", "news", edit).expect("the autoscaler");
+    // Otherwise the history would blame a remedy for the count that the autoscaler sets.
+    world.scale("news", pods);
 }
 
 /// The simulator has no controller for CronJobs.
