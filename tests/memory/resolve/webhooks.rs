@@ -80,7 +80,7 @@ fn drain_dialog_promises_nothing_that_a_webhook_refuses() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn plan_asks_only_about_the_next_node_and_a_refresh_asks_nothing() {
+async fn dry_runs_cover_only_the_next_node_and_a_refresh_sends_none() {
     let env = TestEnv::new(
         "size = { control_planes = 1, workers = 3 }\n\
          workload = [{ kind = 'StatefulSet', namespace = 'shop', name = 'app', replicas = 3, spread = true }]\n\
