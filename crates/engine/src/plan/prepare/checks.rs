@@ -68,6 +68,7 @@ pub(super) async fn evaluate(
     }
     if let Ok(Predicted { forecast: Some(forecast), .. }) = &predicted {
         record_findings(prepared, forecast, &accepted);
+        prepared.evictions = forecast.inspection.evictions.clone();
     }
 
     let checked = match checked {

@@ -98,7 +98,7 @@ pub struct Prepared {
     pub left_to_job: Vec<GateId>,
     /// The index in `refusals` of the one that lists the pods that the drain cannot move.
     pub pod_refusal: Option<usize>,
-    /// What webhooks responded to dry runs. Only set for the console, whose own forecast cannot ask them.
+    /// What webhooks responded to dry runs. The console's own forecast cannot ask them.
     pub evictions: pitstop_domain::cluster::inspection::EvictionAnswers,
     /// Failing health checks and findings of the forecast that stop `--yes` and have not been accepted.
     pub stops: Vec<Failure>,
