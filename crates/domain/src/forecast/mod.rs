@@ -8,4 +8,5 @@ pub mod placement;
 pub mod pod_class;
 pub mod pod_wait;
 pub mod pod_webhook;
+pub mod size;
 pub mod wave;

@@ -2,12 +2,12 @@
 
 use super::facts::{Autoscaler, BudgetFacts, CoveredPod, Rollout, Strategy, Workload};
 use super::managers::Ownership;
-use super::size;
 use crate::base::time::Stamp;
 use crate::cluster::budget::{Amount, BudgetConstraint, BudgetRow};
 use crate::cluster::node::NodeRow;
 use crate::cluster::pod::{PodPhase, sample};
 use crate::cluster::temporary_change::{BudgetSpec, ObjectKey};
+use crate::forecast::size;
 use std::time::Duration;
 
 /// The current time in all fixtures.

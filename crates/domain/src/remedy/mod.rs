@@ -20,7 +20,6 @@ mod offer;
 pub mod ownership;
 pub mod placement;
 mod recommend;
-pub mod size;
 
 pub use ahead::PendingNodes;
 pub use block::{Block, NodeChoice, Targets, budgets_blocking, find_blocks};

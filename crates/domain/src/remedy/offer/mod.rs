@@ -15,7 +15,7 @@ use super::detect::{is_blocking, known_operator};
 use super::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
 use super::impact::{causes_downtime, members};
 use super::managers::{DeployTool, Ownership};
-use super::{Consent, Remedy, size};
+use super::{Consent, Remedy};
 use crate::base::ids::{NodeName, PodKey};
 use crate::base::text::{abbreviate, join, prefixed};
 use crate::cluster::budget::BudgetConstraint;
@@ -23,6 +23,7 @@ use crate::cluster::operators::{Operator, Release};
 use crate::cluster::outlook::{PodOutlook, Surroundings};
 use crate::cluster::pod::PodRow;
 use crate::forecast::drain::Replacement;
+use crate::forecast::size;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -5,8 +5,9 @@ use crate::base::text::join;
 use crate::cluster::budget::{Amount, BudgetConstraint, UnhealthyPolicy};
 use crate::cluster::temporary_change::BudgetSpec;
 use crate::forecast::drain::RemedyStep;
+use crate::forecast::size;
 use crate::remedy::class::BlockClass;
-use crate::remedy::{Remedy, kubectl, size};
+use crate::remedy::{Remedy, kubectl};
 use std::collections::BTreeSet;
 
 /// The first Kubernetes minor version that enables `unhealthyPodEvictionPolicy` by default (beta).
