@@ -21,12 +21,12 @@ pub fn is_protected(cluster: &ClusterState, pod: &PodRow) -> bool {
     cluster.budgets_covering(pod).any(|budget| budget.desired > 0)
 }
 
-/// Warns if a StatefulSet is already short of members, and has no majority without one more. Whether it needs a
-/// majority is unknown, so this stops nothing.
-fn majority_warning(app: &Application, pods: &AppPods<'_>) -> Option<PodWarning> {
+/// Warns if a StatefulSet is already short of members, and has no majority without the `leaving` ones. Whether
+/// it needs a majority is unknown, so this stops nothing.
+fn majority_warning(app: &Application, pods: &AppPods<'_>, leaving: usize) -> Option<PodWarning> {
     let down = pods.unready.first().filter(|pod| pod.owner_kind() == "StatefulSet")?;
     let total = pods.ready.len() + pods.unready.len();
-    let left = pods.ready.len().saturating_sub(1);
+    let left = pods.ready.len().saturating_sub(leaving);
     if left == 0 || 2 * left > total {
         return None;
     }
@@ -60,9 +60,17 @@ pub(super) fn warn_about_last_replicas(
     let rows = namespaces.into_iter().flat_map(|namespace| cluster.pods().in_namespace(namespace));
     let mut warnings: BTreeMap<PodKey, PodWarning> = BTreeMap::new();
     for (app, pods) in group_by_app(rows.map(|row| &**row)) {
-        let leaving = pods.ready.iter().find(|pod| evicted.contains_key(&pod.key));
-        if let Some(pod) = leaving.filter(|pod| options.disable_eviction || !is_protected(cluster, pod)) {
-            warnings.extend(majority_warning(&app, &pods).map(|warning| (pod.key.clone(), warning)));
+        let mut leaving_by_wave: BTreeMap<usize, Vec<&PodRow>> = BTreeMap::new();
+        for pod in pods.ready.iter().filter(|pod| options.disable_eviction || !is_protected(cluster, pod)) {
+            if let Some((wave, _)) = evicted.get(&pod.key) {
+                leaving_by_wave.entry(*wave).or_default().push(pod);
+            }
+        }
+        for leaving in leaving_by_wave.values() {
+            if let Some(warning) = majority_warning(&app, &pods, leaving.len()) {
+                warnings.insert(leaving[0].key.clone(), warning);
+                break;
+            }
         }
 
         let fates: Option<Vec<(usize, bool)>> =

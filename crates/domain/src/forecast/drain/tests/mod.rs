@@ -529,3 +529,21 @@ fn later_wave_starts_from_earlier_results() {
     assert_eq!(gone[0].verdict, DrainVerdict::Finishes, "{gone:?}");
     assert!(gone[1].verdict.is_blocked(), "{gone:?}");
 }
+
+#[test]
+fn majority_counts_every_member_that_leaves_with_the_node() {
+    let member = |ordinal: usize, node: &str| {
+        let mut member = PodRow { node: Some(node.into()), ..pod(&format!("db-{ordinal}"), "db") };
+        member.ready = ordinal != 4;
+        member.owner.as_mut().unwrap().kind = "StatefulSet".into();
+        member
+    };
+    let is_warned = |leaving: usize| {
+        let pods: Vec<PodRow> = (0..5)
+            .map(|ordinal| member(ordinal, if ordinal < leaving { "worker-1" } else { "worker-2" }))
+            .collect();
+        let forecast = forecast_for(&pods, &[], &DrainOptions::default());
+        forecast.iter().any(|pod| pod.warning(WarningKind::Dependents).is_some())
+    };
+    assert_eq!([1, 2].map(is_warned), [false, true]);
+}
