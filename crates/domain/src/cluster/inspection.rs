@@ -4,6 +4,7 @@ use super::pod::PodRow;
 use super::scheduling::{NamespaceLabels, ResourceAmounts};
 use crate::base::ids::{PodKey, Text};
 use crate::base::selector::Selector;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The reason why evicting a pod is harmful although its PDB may allow it, most severe first.
@@ -92,6 +93,19 @@ pub struct Revision {
     pub has_ready_pod: bool,
 }
 
+/// Whether a workload may run extra pods for a while.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Scaling {
+    /// `spec.replicas`.
+    pub desired: i32,
+    /// The `maxReplicas` of its autoscaler, if it has one.
+    pub max: Option<i32>,
+    /// Why its count must not be raised.
+    pub obstacle: Option<String>,
+    /// The RBAC permission that the user lacks to raise and restore its count.
+    pub denial: Option<String>,
+}
+
 /// The result of checking pods' references and admission against the API server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Inspection {
@@ -106,6 +120,8 @@ pub struct Inspection {
     /// The ResourceQuotas of the pods' namespaces, or `None` if they were not read.
     pub quotas: Option<Vec<Quota>>,
     pub namespace_labels: NamespaceLabels,
+    /// The workloads that may need a surge, by the UID of their pods' owner.
+    pub scaling: BTreeMap<Text, Scaling>,
     /// One sentence for each reason why something was not checked.
     pub notes: Vec<String>,
 }
@@ -114,6 +130,11 @@ impl Inspection {
     /// Returns the pod that would replace `pod`, or `pod` itself if its owner was not read.
     pub(crate) fn successor<'a>(&'a self, pod: &'a PodRow) -> &'a PodRow {
         self.new_pods.get(&pod.key).map_or(pod, |new| &new.row)
+    }
+
+    /// Returns whether the template of `pod` names its node.
+    pub fn names_node(&self, pod: &PodKey) -> bool {
+        self.new_pods.get(pod).is_some_and(|new| new.names_node)
     }
 
     /// Records `hazard` unless the pod has a more severe one.

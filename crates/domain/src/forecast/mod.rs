@@ -9,4 +9,5 @@ pub mod pod_class;
 pub mod pod_wait;
 pub mod pod_webhook;
 pub mod size;
+pub mod surge;
 pub mod wave;

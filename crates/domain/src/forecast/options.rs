@@ -45,6 +45,9 @@ pub struct DrainOptions {
     /// End the drain of a single node only when the replacements are Ready (`--wait`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub wait_for_replacements: bool,
+    /// Start a successor before evicting a pod that its workload cannot spare (`--surge`).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub surge: bool,
     /// Why the node is taken out of service, which its cordon records (`--reason`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
@@ -59,9 +62,10 @@ impl DrainOptions {
     pub fn flags(&self) -> String {
         let exclude = if self.exclude_from_load_balancers { " --exclude-from-load-balancers" } else { "" };
         let wait = if self.wait_for_replacements { " --wait" } else { "" };
+        let surge = if self.surge { " --surge" } else { "" };
         let reason = crate::base::text::prefixed(" --reason=", self.reason.as_deref().map(quote));
         let pod_wait = self.wait.as_ref().map(PodWait::flags).unwrap_or_default();
-        format!("{}{exclude}{wait}{reason}{pod_wait}", self.kubectl_flags())
+        format!("{}{exclude}{wait}{surge}{reason}{pod_wait}", self.kubectl_flags())
     }
 
     /// Like `flags`, but without those that kubectl does not have.
@@ -99,6 +103,7 @@ impl Default for DrainOptions {
             wait: None,
             exclude_from_load_balancers: false,
             wait_for_replacements: false,
+            surge: false,
             reason: None,
         }
     }

@@ -32,6 +32,17 @@ pub fn required_surge(demand: BudgetConstraint, pods: i32) -> Option<i32> {
     Some(required.saturating_sub(pods).max(0))
 }
 
+/// Like [`required_surge`], but explains why no surge of up to [`MAX_SURGE`] pods is enough.
+pub fn extra_pods(demand: BudgetConstraint, pods: i32) -> Result<i32, String> {
+    match required_surge(demand, pods) {
+        Some(extra) if extra <= MAX_SURGE => Ok(extra),
+        Some(extra) => {
+            Err(format!("surge is not offered: {demand} of {pods} would require {extra} more pods"))
+        }
+        None => Err(format!("scaling up will not help: {demand} requires all pods")),
+    }
+}
+
 /// Returns the requirement that allows exactly one healthy pod to be evicted, or `None` if no pod is healthy.
 ///
 /// The result uses the same field as `demand`, so only one field has to be restored.

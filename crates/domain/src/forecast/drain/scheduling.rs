@@ -23,7 +23,7 @@ pub(super) struct PendingPod<'a> {
     pub is_admitted: bool,
     /// The ID of the evicted pod that is to blame for its preemptions.
     pub cause: usize,
-    /// Whether a remedy adds it beside the pod that it copies.
+    /// Whether a surge adds it beside the pod that it copies.
     pub is_extra: bool,
 }
 
@@ -82,6 +82,12 @@ impl<'a> ParkedPods<'a> {
         let pods = &self.pods;
         self.by_namespace.values_mut().for_each(|ids| ids.retain(|origin| pods.contains_key(origin)));
         std::mem::take(&mut self.awaiting_capacity)
+    }
+
+    /// Forgets the replacement of the pod `origin`.
+    pub(super) fn remove(&mut self, origin: usize) {
+        self.pods.remove(&origin);
+        self.awaiting_capacity.retain(|pending| pending.origin != origin);
     }
 
     /// Returns `true` if the replacement of the pod `origin` is parked.
@@ -160,7 +166,7 @@ impl<'a> DrainSimulation<'a> {
             return Ok(());
         }
 
-        if self.input.inspection.new_pods.get(&row.key).is_some_and(|new| new.names_node) {
+        if self.input.inspection.names_node(&row.key) {
             let why = "its template sets nodeName, which a cordon does not affect".to_owned();
             self.return_to_node(pending, Replacement::Returns { why, names_node: true });
             return Ok(());

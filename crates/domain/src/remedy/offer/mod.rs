@@ -497,13 +497,10 @@ fn expected_pods(facts: &BudgetFacts) -> i32 {
 /// Returns the number of replicas to add, or `None` if a surge is unnecessary, too large or ineffective. The
 /// last two cases add a note.
 fn surge_size(facts: &BudgetFacts, notes: &mut Vec<String>) -> Option<i32> {
-    let demand = facts.spec.demand;
-    let pods = expected_pods(facts);
-    notes.push(match size::required_surge(demand, pods) {
-        Some(0) => return None,
-        Some(delta) if delta <= size::MAX_SURGE => return Some(delta),
-        Some(delta) => format!("surge is not offered: {demand} of {pods} would require {delta} more pods"),
-        None => format!("scaling up will not help: {demand} requires all pods"),
-    });
+    match size::extra_pods(facts.spec.demand, expected_pods(facts)) {
+        Ok(0) => {}
+        Ok(extra) => return Some(extra),
+        Err(why) => notes.push(why),
+    }
     None
 }

@@ -31,12 +31,9 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
 
     let targets: Vec<&PodRow> = diagnosis.targets().map(|pod| &*pod.row).collect();
     let count = pluralize(usize::try_from(surged).unwrap_or(0), "replica");
+    let exclusive = workload.why_exclusive();
     offer = offer
-        .unless(
-            workload.strategy == Strategy::Recreate,
-            "its strategy is not Recreate",
-            "its strategy is Recreate",
-        )
+        .require("its strategy is not Recreate", exclusive.is_none(), exclusive.unwrap_or_default())
         .with_condition(check_rollout_complete(workload))
         .require(
             "all its pods are healthy",
@@ -110,20 +107,13 @@ fn check_single_workload(diagnosis: &Diagnosis<'_>) -> Condition {
     let description = "its pods belong to one workload that can be scaled";
     Condition::from_fetched(description, &diagnosis.workload(), |workload| match workload {
         None => (false, "they belong to none or several".to_owned()),
-        Some(workload) if workload.key.kind == "StatefulSet" => {
-            let reason = "a StatefulSet would add a new member, and scaling down removes the highest ordinal";
-            (false, format!("{}: {reason}", workload.key))
-        }
-        Some(workload) if workload.ownership.operator().is_some() => {
-            (false, format!("an operator manages {}", workload.key))
-        }
-        Some(workload) if !workload.is_scalable => {
-            (false, format!("{} has no scale subresource that you can read", workload.key))
-        }
-        Some(workload) if diagnosis.targets().any(|pod| pod.row.operator().is_some()) => {
-            (false, format!("scaling {} would change its members", workload.key))
-        }
-        Some(workload) => (true, workload.key.to_string()),
+        Some(workload) => match workload.why_unscalable() {
+            Some(why) => (false, why),
+            None if diagnosis.targets().any(|pod| pod.row.operator().is_some()) => {
+                (false, format!("scaling {} would change its members", workload.key))
+            }
+            None => (true, workload.key.to_string()),
+        },
     })
 }
 

@@ -1,0 +1,220 @@
+//! Decides whether a pod needs a successor before its eviction, and whether it may get one.
+//!
+//! The forecast applies these rules to its simulated pods, and the drain to the pods that it observes.
+
+use super::drain::persistent_claims;
+use super::options::DrainOptions;
+use super::size::extra_pods;
+use crate::base::ids::NodeName;
+use crate::cluster::apps::Application;
+use crate::cluster::inspection::Scaling;
+use crate::cluster::pod::PodRow;
+use crate::cluster::state::ClusterState;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The forecast for a pod that needs a successor.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", tag = "is")]
+pub enum Surge {
+    /// The pod leaves once a successor is Ready. With no `extra` pod, that is a replica that is starting.
+    Planned { extra: i32 },
+    /// The successor may or may not start.
+    Unclear { why: String },
+    /// The successor would not start, so the pod stays.
+    Fails { why: String },
+    /// The pod is evicted as without the option.
+    Excluded { why: String },
+    /// The user lacks a permission.
+    Forbidden { why: String },
+}
+
+impl Surge {
+    /// Returns whether the pod keeps serving until a successor does.
+    pub fn protects_pod(&self) -> bool {
+        matches!(self, Self::Planned { .. } | Self::Unclear { .. } | Self::Fails { .. })
+    }
+}
+
+/// A pod of the namespace that is neither finished nor on its way out.
+#[derive(Debug, Clone, Copy)]
+pub struct Neighbor<'a> {
+    pub row: &'a PodRow,
+    pub is_ready: bool,
+    /// Whether it is on a node that is being drained.
+    pub is_leaving: bool,
+}
+
+impl Neighbor<'_> {
+    /// Returns whether it belongs to the same workload as `pod`.
+    pub fn is_replica_of(&self, pod: &PodRow) -> bool {
+        self.row.workload() == pod.workload() && self.row.owner_kind() == pod.owner_kind()
+    }
+}
+
+/// A workload that cannot spare a pod.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Need {
+    /// The number of its Ready pods.
+    pub ready: i32,
+    /// Whether the drain would leave it with none.
+    pub is_last: bool,
+    /// How many extra pods let one leave, or why it must not or cannot get them.
+    pub extra: Result<i32, String>,
+}
+
+/// What a drain does about a [`Need`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Decision {
+    /// Raises the count by this many.
+    Add(i32),
+    /// Waits for a replica that the workload already lacks. Another would only fail alike.
+    Await,
+    Exclude(String),
+    Forbid(String),
+}
+
+impl Need {
+    /// Returns the need of the Ready `pod`, if it has one. `neighbors` include the pod. `names_node` is
+    /// whether its template sets `nodeName`.
+    pub fn of(
+        pod: &PodRow,
+        names_node: bool,
+        neighbors: &[Neighbor<'_>],
+        cluster: &ClusterState,
+        options: &DrainOptions,
+    ) -> Option<Self> {
+        if pod.owner_kind() == "DaemonSet" || Application::from_pod(pod).is_none() {
+            return None;
+        }
+
+        let ready: Vec<_> = neighbors.iter().filter(|it| it.is_ready && it.is_replica_of(pod)).collect();
+        // Of several replicas, the drain evicts the last only after the first has a Ready replacement.
+        let leave_together = ready.len() == 1 || options.disable_eviction;
+        let is_last = leave_together && ready.iter().all(|it| it.is_leaving);
+
+        let for_budget =
+            if options.disable_eviction { Ok(0) } else { pods_for_budget(pod, neighbors, cluster) };
+        if !is_last && for_budget == Ok(0) {
+            return None;
+        }
+
+        let extra = match overlap_reason(pod, names_node) {
+            Some(why) => Err(why.to_owned()),
+            None => for_budget.map(|extra| extra.max(1)),
+        };
+        Some(Self { ready: count(ready.len()), is_last, extra })
+    }
+
+    /// Decides with what was read about the workload.
+    pub fn decide(&self, scaling: &Scaling) -> Decision {
+        let extra = match &self.extra {
+            Ok(extra) => *extra,
+            Err(why) => return Decision::Exclude(why.clone()),
+        };
+        if let Some(why) = &scaling.obstacle {
+            return Decision::Exclude(why.clone());
+        }
+
+        let Scaling { desired, max, .. } = *scaling;
+        if self.ready < desired && self.is_last {
+            return Decision::Await;
+        }
+        if self.ready < desired {
+            return Decision::Exclude(format!("only {} of its {desired} replicas are Ready", self.ready));
+        }
+        if let Some(max) = max
+            && desired + extra > max
+        {
+            return Decision::Exclude(format!("its autoscaler allows at most {max}"));
+        }
+
+        match &scaling.denial {
+            Some(denial) => Decision::Forbid(denial.clone()),
+            None => Decision::Add(extra),
+        }
+    }
+}
+
+/// Returns how many extra pods the PDB of `pod` needs to allow its eviction.
+fn pods_for_budget(pod: &PodRow, neighbors: &[Neighbor<'_>], cluster: &ClusterState) -> Result<i32, String> {
+    let budgets: Vec<_> = cluster.budgets_covering(pod).collect();
+    let [budget] = budgets[..] else {
+        return if budgets.is_empty() { Ok(0) } else { Err("several PDBs cover it".to_owned()) };
+    };
+
+    let covered: Vec<_> = neighbors.iter().filter(|it| budget.covers(it.row)).collect();
+    let extra = extra_pods(budget.demand, count(covered.len()))?;
+    let is_other_down = |it: &&Neighbor<'_>| !it.is_ready && !it.is_replica_of(pod);
+    if extra > 0 && covered.iter().any(is_other_down) {
+        return Err(format!("another pod of PDB {} is not Ready", budget.key));
+    }
+    Ok(extra)
+}
+
+/// Returns why a second copy of `pod` must not run, or would not run elsewhere, as far as the pod shows.
+fn overlap_reason(pod: &PodRow, names_node: bool) -> Option<&'static str> {
+    if pod.owner_kind() == "StatefulSet" {
+        Some("it is a StatefulSet")
+    } else if !matches!(pod.owner_kind(), "ReplicaSet" | "ReplicationController")
+        || crate::cluster::operators::Operator::from_labels(&pod.labels).is_some()
+    {
+        Some("an operator manages it")
+    } else if !persistent_claims(pod).is_empty() {
+        Some("it has a persistent volume")
+    } else if pod.tolerates_cordon {
+        Some("it tolerates the cordon")
+    } else if names_node {
+        Some("its template sets nodeName")
+    } else {
+        None
+    }
+}
+
+/// Returns one pod of each workload on `nodes` whose count decides whether it surges.
+pub fn candidates<'a>(
+    cluster: &'a ClusterState,
+    nodes: &[NodeName],
+    options: &DrainOptions,
+) -> Vec<&'a PodRow> {
+    let drained: BTreeSet<&NodeName> = nodes.iter().collect();
+    // If all replicas leave, the last can need a successor once the others are gone.
+    let at_once = DrainOptions { disable_eviction: true, ..options.clone() };
+
+    let mut owners = BTreeSet::new();
+    let mut found = Vec::new();
+    for pod in nodes.iter().flat_map(|node| cluster.pods().on_node(node)) {
+        let Some(owner) = &pod.owner else { continue };
+        if !pod.ready
+            || !pod.is_active()
+            || overlap_reason(pod, false).is_some()
+            || !owners.insert(&owner.uid)
+        {
+            continue;
+        }
+
+        let active = cluster.pods().in_namespace(&pod.key.namespace).filter(|row| row.is_active());
+        let neighbors: Vec<Neighbor<'_>> = active
+            .map(|row| {
+                let is_leaving = row.node.as_ref().is_some_and(|node| drained.contains(node));
+                Neighbor { row, is_ready: row.ready, is_leaving }
+            })
+            .collect();
+        let needs =
+            |options| Need::of(pod, false, &neighbors, cluster, options).is_some_and(|it| it.extra.is_ok());
+        if needs(options) || (options.surge && needs(&at_once)) {
+            found.push(&**pod);
+        }
+        if found.len() == MAX_CANDIDATES {
+            break;
+        }
+    }
+    found
+}
+
+/// The most workloads that one forecast reads. Each node is forecast again before its drain.
+const MAX_CANDIDATES: usize = 256;
+
+fn count(pods: usize) -> i32 {
+    i32::try_from(pods).unwrap_or(i32::MAX)
+}
