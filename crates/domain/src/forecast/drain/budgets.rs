@@ -39,6 +39,8 @@ impl BlockReason {
 struct BudgetState<'a> {
     row: &'a BudgetRow,
     counts: BudgetCounts,
+    /// Whether a surge has added pods, so that a demand for all the observed ones is no longer a block.
+    is_surged: bool,
 }
 
 /// The simulated status of the PDBs that cover the pods to be evicted.
@@ -59,16 +61,14 @@ impl<'a> BudgetModel<'a> {
         assumptions: Assumption,
     ) -> Self {
         let rows = pods.into_iter().flat_map(|pod| cluster.budgets_covering(pod));
-        let states = rows.map(|row| (&row.key, BudgetState { row, counts: BudgetCounts::from_status(row) }));
+        let states = rows.map(|row| (&row.key, BudgetState::new(row)));
         Self { states: states.collect(), cluster, assumptions, is_uncertain: false }
     }
 
     /// Also models the PDBs that cover `pod`.
     pub(super) fn include(&mut self, pod: &PodRow) {
         for row in self.cluster.budgets_covering(pod) {
-            self.states
-                .entry(&row.key)
-                .or_insert_with(|| BudgetState { row, counts: BudgetCounts::from_status(row) });
+            self.states.entry(&row.key).or_insert_with(|| BudgetState::new(row));
         }
     }
 
@@ -138,6 +138,15 @@ impl<'a> BudgetModel<'a> {
         self.covering(pod).for_each(BudgetState::lose);
     }
 
+    /// Records that the workload of `pod` has `extra` more Ready pods. They allow one eviction together, because
+    /// a PDB with a percentage demands more of a larger workload.
+    pub(super) fn record_surge(&mut self, pod: &PodRow, extra: i32) {
+        for state in self.covering(pod) {
+            state.is_surged = true;
+            (1..extra).for_each(|_| state.lose());
+        }
+    }
+
     /// Simulates the controller recomputing inconsistent statuses. Returns whether any changed.
     pub(super) fn refresh(&mut self) -> bool {
         let mut has_changed = false;
@@ -165,13 +174,21 @@ impl<'a> BudgetModel<'a> {
     }
 }
 
-impl BudgetState<'_> {
+impl<'a> BudgetState<'a> {
+    fn new(row: &'a BudgetRow) -> Self {
+        Self { row, counts: BudgetCounts::from_status(row), is_surged: false }
+    }
+
     /// Simulates an eviction against this PDB. Also returns whether its status was stale.
     fn try_evict(&mut self, is_ready: bool, assumptions: Assumption) -> (Result<(), BlockReason>, bool) {
         let row = self.row;
         let counts = self.counts;
         let needs_disruption = is_ready || !eviction::allows_unready_eviction(row, counts.healthy);
-        if let Some(reason) = row.permanent_block_reason().filter(|_| needs_disruption) {
+        let has_spare = self.is_surged && row.sync_failed.is_none();
+        if needs_disruption
+            && !has_spare
+            && let Some(reason) = row.permanent_block_reason()
+        {
             return (Err(BlockReason::Never(row.key.clone(), reason)), false);
         }
 

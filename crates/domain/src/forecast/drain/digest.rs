@@ -1,7 +1,7 @@
 //! Condenses a forecast into a few rows: what blocks, what goes down and what is lost, with counts for the
 //! rest.
 
-use super::{DrainBlock, DrainVerdict, Forecast, NodeForecast, Replacement, WarningKind};
+use super::{DrainBlock, DrainVerdict, Forecast, NodeForecast, Replacement, SurgeSummary, WarningKind};
 use crate::base::text::{abbreviate, pluralize};
 use crate::cluster::node::load_balancer::BalancedService;
 use crate::cluster::pod::PodRow;
@@ -64,11 +64,17 @@ pub fn digest(
     }
 
     add("Downtime", downtime(&pods, cluster, balanced));
+    let surges = SurgeSummary::of(pods.iter().copied(), cluster);
+    add(
+        "Surge",
+        Vec::from_iter(surges.name_covered().map(|names| format!("starts a successor first for {names}"))),
+    );
+    add("No surge", surges.exclusions());
     let at_risk =
         pods.iter().filter_map(|pod| Some(format!("{}: {}", pod.pod, pod.warning(WarningKind::Dependents)?)));
     add("At risk", shorten(at_risk.collect(), MAX_DESCRIBED));
     let is_down = |pod: &Forecast| pod.warning(WarningKind::Outage).is_some();
-    let degraded = pods.iter().filter(|pod| !is_down(pod) && stays_down(pod));
+    let degraded = pods.iter().filter(|pod| !is_down(pod) && !pod.is_held_by_surge() && stays_down(pod));
     add("Degraded", first_and_count(degraded.map(|pod| format!("{}{}", pod.pod, duration(pod))).collect()));
 
     let names_node =

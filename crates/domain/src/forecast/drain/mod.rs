@@ -17,12 +17,15 @@ mod replicas;
 mod scheduling;
 mod simulation;
 mod starting;
+mod successors;
+mod surge_summary;
 pub(crate) mod verdict;
 pub(crate) mod warnings;
 
 use super::options::DrainOptions;
 use super::placement::{Preference, SchedulingModel};
 use super::pod_class::PodClass;
+use super::surge::Surge;
 use super::wave::WebhookBackends;
 use crate::base::ids::{BudgetKey, NodeName, PodKey};
 use crate::base::time::Stamp;
@@ -40,6 +43,7 @@ pub use replicas::{is_protected, replicated_app};
 use serde::{Deserialize, Serialize};
 use simulation::{Assumption, SimulatedDrain, leaving_pods, simulate};
 use std::collections::BTreeSet;
+pub use surge_summary::SurgeSummary;
 pub use verdict::uncounted_ready_pods;
 pub use verdict::{DrainBlock, DrainVerdict, permanent_block};
 pub(crate) use warnings::data_warnings;
@@ -172,9 +176,18 @@ pub struct Forecast {
     pub warnings: Vec<PodWarning>,
     /// The pods that its replacement could preempt.
     pub preempts: BTreeSet<Victim>,
+    /// Set if `--surge` is on and the pod's workload cannot spare it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub surge: Option<Surge>,
 }
 
 impl Forecast {
+    /// Returns whether the pod stays only because its successor would not start.
+    pub fn is_held_by_surge(&self) -> bool {
+        matches!(self.surge, Some(Surge::Fails { .. }))
+            && matches!(self.expectation, Expectation::Blocked { budget: None, .. })
+    }
+
     pub fn warning(&self, kind: WarningKind) -> Option<&PodWarning> {
         self.warnings.iter().find(|warning| warning.kind == kind)
     }
@@ -272,6 +285,7 @@ pub fn forecast_in_waves(
         expectation: merged.expectation,
         replacement: merged.replacement,
         preempts: merged.victims,
+        surge: merged.surge,
     };
 
     let forecast_node = |(index, node): (usize, &NodeName)| {

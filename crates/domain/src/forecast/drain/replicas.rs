@@ -8,6 +8,7 @@ use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::PodClass;
+use crate::forecast::surge::Surge;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the pod's application if a built-in controller keeps a fixed number of its pods running.
@@ -102,6 +103,8 @@ pub(super) fn warn_about_last_replicas(
     }
 
     for pod in forecasts.iter_mut().flat_map(|node| &mut node.pods) {
-        pod.warnings.extend(warnings.remove(&pod.pod));
+        if !pod.surge.as_ref().is_some_and(Surge::protects_pod) {
+            pod.warnings.extend(warnings.remove(&pod.pod));
+        }
     }
 }

@@ -6,6 +6,7 @@ use super::quota::QuotaModel;
 use super::recovery::count_missing_pods;
 use super::scheduling::{ParkedPods, PendingPod, UnschedulableCache, Unscheduled};
 use super::starting::StartingPod;
+use super::successors::Successors;
 use super::{ForecastInput, Replacement, Victim, has_daemonset};
 use crate::base::ids::{BudgetKey, NodeName, Text};
 use crate::cluster::job::JobDisruption;
@@ -15,6 +16,7 @@ use crate::forecast::options::DrainOptions;
 use crate::forecast::placement::{PlacedPod, Preference, SchedulingModel};
 use crate::forecast::pod_class::PodClass;
 use crate::forecast::pod_wait::classify_before_wait;
+use crate::forecast::surge::Surge;
 use crate::forecast::wave::Wave;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -48,6 +50,7 @@ pub(super) struct SimulatedPod<'a> {
     /// Whether the pod is itself a replacement that was scheduled during the simulation.
     pub is_replacement: bool,
     pub victims: BTreeSet<Victim>,
+    pub surge: Option<Surge>,
 }
 
 /// The simulation result for one node.
@@ -56,7 +59,7 @@ pub(super) type SimulatedDrain<'a> = Vec<SimulatedPod<'a>>;
 /// The state of a drain simulation. Pods and nodes are identified by their index in `space`.
 pub(super) struct DrainSimulation<'a> {
     pub(super) input: &'a ForecastInput<'a>,
-    options: &'a DrainOptions,
+    pub(super) options: &'a DrainOptions,
     pub(super) assumptions: Assumption,
     pub(super) space: SchedulingModel<'a>,
     pub(super) budgets: BudgetModel<'a>,
@@ -67,6 +70,7 @@ pub(super) struct DrainSimulation<'a> {
     pub(super) stuck: BTreeMap<usize, String>,
     pub(super) pending: Vec<PendingPod<'a>>,
     pub(super) starting: Vec<StartingPod<'a>>,
+    pub(super) successors: Successors<'a>,
     /// The Ready replacements that got a new node of their own.
     pub(super) on_new_nodes: Vec<&'a PodRow>,
     /// The pods that could be preempted, by the ID of the pod whose eviction leads to that.
@@ -130,12 +134,13 @@ pub(super) fn leaving_pods<'a>(
 }
 
 /// A pod on the node being drained.
-struct DrainedPod<'a> {
-    id: usize,
-    row: &'a PodRow,
-    class: PodClass,
+pub(super) struct DrainedPod<'a> {
+    pub id: usize,
+    pub row: &'a PodRow,
+    pub class: PodClass,
     blocked_by: Option<BlockReason>,
-    is_done: bool,
+    pub is_done: bool,
+    pub surge: Option<Surge>,
 }
 
 impl<'a> DrainSimulation<'a> {
@@ -160,6 +165,7 @@ impl<'a> DrainSimulation<'a> {
             stuck: BTreeMap::new(),
             pending: Vec::new(),
             starting: Vec::new(),
+            successors: Successors::default(),
             on_new_nodes: Vec::new(),
             victims: BTreeMap::new(),
             lowest_priority: OnceCell::new(),
@@ -193,23 +199,47 @@ impl<'a> DrainSimulation<'a> {
         let Some(node_index) = self.space.node_index(node) else { return Vec::new() };
         let mut targets = self.targets_on(node_index);
         loop {
-            let mut has_moved = false;
-            for target in targets.iter_mut().filter(|target| !target.is_done) {
-                match self.try_evict(target) {
-                    Ok(()) => {
-                        target.is_done = true;
-                        has_moved = true;
-                        self.remove_pod(target.id, target.row);
-                    }
-                    Err(block) => target.blocked_by = Some(block),
-                }
-            }
-
-            if !self.settle() && !has_moved {
+            // The extra pods of a surge race the other pods' replacements, and win in the favorable case.
+            let mut has_changed = self.assumptions.recovers && self.start_surges(&mut targets);
+            has_changed |= self.evict_targets(&mut targets);
+            has_changed |= self.settle();
+            has_changed |= !self.assumptions.recovers && self.start_surges(&mut targets);
+            if !has_changed {
                 break;
             }
         }
         targets.into_iter().map(|target| self.finish_pod(target)).collect()
+    }
+
+    /// Evicts the pods that can leave now. Returns whether there were any.
+    fn evict_targets(&mut self, targets: &mut [DrainedPod<'a>]) -> bool {
+        let mut has_moved = false;
+        for index in 0..targets.len() {
+            let target = &mut targets[index];
+            if target.is_done {
+                continue;
+            }
+            if self.awaits_surge(target) {
+                // The next round decides, also if the need has arisen only in this one.
+                has_moved = true;
+                continue;
+            }
+            if let Err(block) = self.try_evict(target) {
+                target.blocked_by = Some(block);
+                continue;
+            }
+
+            target.is_done = true;
+            has_moved = true;
+            let (id, row) = (target.id, target.row);
+            if matches!(target.surge, Some(Surge::Planned { .. })) {
+                let is_last = targets.iter().all(|other| other.is_done || other.row.owner != row.owner);
+                self.remove_surged_pod(id, row, is_last);
+            } else {
+                self.remove_pod(id, row);
+            }
+        }
+        has_moved
     }
 
     /// Uncordons the nodes of the finished wave and retries unscheduled replacements.
@@ -226,7 +256,7 @@ impl<'a> DrainSimulation<'a> {
                 classify_before_wait(row, self.options, has_daemonset(self.input, row), self.input.now);
             let class = super::hazards::reclassify(&self.input.inspection, &row.key, class);
             let is_done = matches!(class, PodClass::Skip(_) | PodClass::Refuse(_));
-            DrainedPod { id, row, class, blocked_by: None, is_done }
+            DrainedPod { id, row, class, blocked_by: None, is_done, surge: None }
         };
         let mut targets: Vec<DrainedPod<'a>> = self.space.pods_on(node_index).map(to_target).collect();
         targets.sort_by_cached_key(|pod| (Wave::of(pod.row, &self.input.admission), pod.row.key.clone()));
@@ -258,6 +288,11 @@ impl<'a> DrainSimulation<'a> {
 
     /// Removes a pod and queues its replacement if a controller would create one.
     pub(super) fn remove_pod(&mut self, id: usize, row: &'a PodRow) {
+        self.replace_pod(id, row, self.has_extra_pods);
+    }
+
+    /// Like [`Self::remove_pod`]. With `has_stand_in`, another pod takes over the webhooks that it serves.
+    pub(super) fn replace_pod(&mut self, id: usize, row: &'a PodRow, has_stand_in: bool) {
         let was_ready = self.is_ready(id);
         self.delete(id, row);
 
@@ -285,7 +320,7 @@ impl<'a> DrainSimulation<'a> {
             Some(_) => {
                 let job_failure = self.record_job_disruption(row).map(|why| Replacement::FailsJob { why });
                 let inspection = &self.input.inspection;
-                let lockout = if self.has_extra_pods { None } else { inspection.lockout(&row.key) };
+                let lockout = if has_stand_in { None } else { inspection.lockout(&row.key) };
                 let start_failure = inspection.start_failure(&row.key).or(lockout).cloned();
                 let Some(failure) = job_failure.or(start_failure.map(|why| Replacement::CannotStart { why }))
                 else {
@@ -367,7 +402,7 @@ impl<'a> DrainSimulation<'a> {
     }
 
     fn finish_pod(&mut self, target: DrainedPod<'a>) -> SimulatedPod<'a> {
-        let outcome = match (&target.class, target.is_done, target.blocked_by) {
+        let outcome = match (&target.class, target.is_done, target.blocked_by.clone()) {
             (PodClass::Skip(_) | PodClass::Refuse(_), ..) => PodOutcome::Stays,
             (_, false, Some(block)) => {
                 let awaited = self.awaited_pods(&block, target.row);
@@ -378,7 +413,8 @@ impl<'a> DrainSimulation<'a> {
         let replacement = self.replacement_of(target.id, target.row);
         let is_replacement = self.replacements.contains_key(&target.id);
         let victims = self.victims.remove(&target.id).unwrap_or_default();
-        SimulatedPod { row: target.row, class: target.class, outcome, replacement, is_replacement, victims }
+        let DrainedPod { row, class, surge, .. } = target;
+        SimulatedPod { row, class, outcome, replacement, is_replacement, victims, surge }
     }
 
     /// Returns what has become of the replacement of a removed pod.

@@ -13,6 +13,7 @@ use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::PodClass;
+use crate::forecast::surge::Surge;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -146,6 +147,7 @@ pub(super) struct MergedPod<'a> {
     pub expectation: Expectation,
     pub replacement: Replacement,
     pub victims: BTreeSet<super::Victim>,
+    pub surge: Option<Surge>,
 }
 
 /// Finds replacements that landed on another drained node and were unschedulable after the second eviction,
@@ -158,7 +160,8 @@ pub(super) fn stranded_replacements<'a>(
     let mut found: BTreeMap<&PodKey, (usize, String)> = BTreeMap::new();
     for simulation in simulations {
         let mut seen = BTreeSet::new();
-        for pod in simulation.iter().flatten().filter(|pod| pod.is_replacement) {
+        // A pod whose surge fails is not evicted.
+        for pod in simulation.iter().flatten().filter(|pod| pod.is_replacement && !pod.has_failed_surge()) {
             if let Replacement::Nowhere { why, .. } = &pod.replacement
                 && seen.insert(&pod.row.key)
             {
@@ -211,10 +214,34 @@ pub(super) fn merge<'a>(
                 (other, _) => other,
             };
             let expectation = with_answer(expectation, answer);
+            let surge = super::successors::merge(all.iter().map(|scenario| scenario.surge.as_ref()));
             let victims = all.into_iter().flat_map(|scenario| scenario.victims).collect();
-            MergedPod { row: pod.row, class: pod.class.clone(), expectation, replacement, victims }
+            let class = pod.class.clone();
+            MergedPod { row: pod.row, class, expectation, replacement, victims, surge }.with_surge()
         })
         .collect()
+}
+
+impl MergedPod<'_> {
+    /// Corrects the result by the surge. The simulation evicts a pod even if its surge fails, as the drain
+    /// does only once the user has accepted that.
+    fn with_surge(mut self) -> Self {
+        match &self.surge {
+            Some(Surge::Fails { why }) if !matches!(self.expectation, Expectation::Blocked { .. }) => {
+                let why = format!("its successor would not start: {why}");
+                self.expectation = Expectation::Blocked { budget: None, why, helps: None };
+            }
+            Some(Surge::Unclear { .. }) => self.replacement = Replacement::Elsewhere,
+            _ => {}
+        }
+        self
+    }
+}
+
+impl SimulatedPod<'_> {
+    fn has_failed_surge(&self) -> bool {
+        matches!(self.surge, Some(Surge::Fails { .. }))
+    }
 }
 
 /// Corrects what the PDBs predict by the dry run, because a webhook sees the eviction first.
@@ -487,7 +514,13 @@ fn blocked_replacements(scenarios: &[&SimulatedDrain<'_>]) -> BTreeSet<String> {
             let why = describe_block(block, awaited);
             Some(format!("the replacement of {}, if scheduled here: {why}", pod.row.key))
         }
-        _ => None,
+        _ => match &pod.surge {
+            Some(Surge::Fails { why }) => Some(format!(
+                "the replacement of {}, if scheduled here: its successor would not start: {why}",
+                pod.row.key
+            )),
+            _ => None,
+        },
     })
     .collect()
 }

@@ -10,6 +10,7 @@ use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::PodClass;
+use crate::forecast::surge::Surge;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -104,13 +105,19 @@ pub(super) fn for_pod(
 
     warnings.extend(data_warnings(row));
     warnings.extend(grace_period_warning(options, row).map(|text| WarningKind::Slow.with(text)));
-    warnings.extend(owner_warning(input, row, siblings));
+    let has_successor = pod.surge.as_ref().is_some_and(Surge::protects_pod);
+    if !has_successor {
+        warnings.extend(owner_warning(input, row, siblings));
+    }
+    if let Some(Surge::Unclear { why }) = &pod.surge {
+        warnings.push(WarningKind::Doubt.with(format!("stays if its successor does not start: {why}")));
+    }
     warnings.extend(pod.replacement.warning().map(|text| WarningKind::Replacement.with(text)));
     match input.inspection.hazards.get(&row.key) {
         Some(Hazard::Inconclusive(why)) => {
             warnings.push(WarningKind::Doubt.with(format!("its replacement may not start: {why}")));
         }
-        Some(Hazard::BlocksOthers(why)) => warnings.push(WarningKind::Dependents.with(why)),
+        Some(Hazard::BlocksOthers(why)) if !has_successor => warnings.push(WarningKind::Dependents.with(why)),
         _ => {}
     }
 

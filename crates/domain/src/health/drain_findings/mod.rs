@@ -7,6 +7,7 @@ use crate::base::text::{abbreviate, pluralize};
 use crate::forecast::drain::Replacement::{self, Behind, CannotStart, FailsJob, Nowhere};
 use crate::forecast::drain::{DrainVerdict, NodeForecast};
 use crate::forecast::pod_class::PodClass;
+use crate::forecast::surge::Surge;
 
 const MAX_LISTED_PODS: usize = 3;
 
@@ -40,14 +41,27 @@ pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
     let verdict = DrainVerdict::combine(nodes.iter().map(|node| &node.verdict));
     let refused: Vec<&PodKey> =
         pods().filter(|pod| matches!(pod.class, PodClass::Refuse(_))).map(|pod| &pod.pod).collect();
+    let is_held_by_surge = |key: &PodKey| pods().any(|pod| pod.pod == *key && pod.is_held_by_surge());
     match &verdict {
         _ if !refused.is_empty() => {
             found
                 .push((GateId::PodsRefused, describe_pods(&refused, "cannot be evicted with these options")));
         }
+        DrainVerdict::Blocked { by } if by.iter().all(|block| is_held_by_surge(&block.pod)) => {}
         DrainVerdict::Blocked { .. } => found.push((GateId::DrainBlocked, verdict.describe())),
         DrainVerdict::Unclear { .. } => found.push((GateId::DrainUnclear, verdict.describe())),
         DrainVerdict::Finishes | DrainVerdict::Waits { .. } => {}
+    }
+
+    let without_successor: Vec<String> = pods()
+        .filter_map(|pod| match &pod.surge {
+            Some(Surge::Fails { why }) => Some(format!("{} ({why})", pod.pod)),
+            _ => None,
+        })
+        .collect();
+    if !without_successor.is_empty() {
+        let pods = abbreviate(&without_successor, MAX_LISTED_PODS);
+        found.push((GateId::Surge, format!("no successor would start for {pods}")));
     }
 
     let unstartable: Vec<String> = pods()

@@ -1,0 +1,214 @@
+//! Simulates `--surge`: the extra pods of all workloads on a node compete for capacity and quotas together.
+
+use super::Replacement;
+use super::health::{Health, predict_health};
+use super::scheduling::PendingPod;
+use super::simulation::{DrainSimulation, DrainedPod};
+use crate::base::ids::Text;
+use crate::cluster::pod::PodRow;
+use crate::forecast::pod_class::PodClass;
+use crate::forecast::surge::{Decision, Need, Neighbor, Surge};
+use std::collections::BTreeMap;
+
+/// The extra pods of the workloads that are scaled up.
+#[derive(Default)]
+pub(super) struct Successors<'a> {
+    /// The origins of the extra pods, by the UID of their owner.
+    by_owner: BTreeMap<&'a Text, Vec<usize>>,
+    added: usize,
+}
+
+fn owner_of(row: &PodRow) -> Option<&Text> {
+    row.owner.as_ref().map(|owner| &owner.uid)
+}
+
+impl<'a> DrainSimulation<'a> {
+    /// Returns what the drain does before it evicts `target`, if that is still open.
+    fn decide_surge(&self, target: &DrainedPod<'a>) -> Option<Decision> {
+        // An exclusion can end, as when the workload's other replicas become Ready.
+        let is_open = matches!(target.surge, None | Some(Surge::Excluded { .. }));
+        let is_due = !target.is_done && target.class == PodClass::Evict && self.is_ready(target.id);
+        if !(self.options.surge && is_open && is_due) {
+            return None;
+        }
+
+        let row = target.row;
+        let placed = self.space.pods_in(&row.key.namespace).filter(|(_, pod)| pod.row.is_active());
+        let neighbors: Vec<Neighbor<'_>> = placed
+            .map(|(id, pod)| Neighbor {
+                row: pod.row,
+                is_ready: self.is_ready(id),
+                is_leaving: self.targets.contains(&pod.node_index),
+            })
+            .collect();
+
+        let inspection = &self.input.inspection;
+        let need =
+            Need::of(row, inspection.names_node(&row.key), &neighbors, self.input.cluster, self.options)?;
+        match (inspection.scaling.get(owner_of(row)?), &need.extra) {
+            (Some(scaling), _) => Some(need.decide(scaling)),
+            (None, Err(why)) => Some(Decision::Exclude(why.clone())),
+            (None, Ok(_)) => None,
+        }
+    }
+
+    /// Returns whether `target` must not be evicted before [`Self::start_surges`] has run.
+    pub(super) fn awaits_surge(&self, target: &DrainedPod<'a>) -> bool {
+        target.surge.is_none() && self.decide_surge(target).is_some()
+    }
+
+    /// Starts the surges that are due, and records how they end. Returns whether there were any.
+    pub(super) fn start_surges(&mut self, targets: &mut [DrainedPod<'a>]) -> bool {
+        if targets.iter().all(|target| self.decide_surge(target).is_none()) {
+            return false;
+        }
+        // A replacement that becomes Ready can make a surge unnecessary.
+        while self.settle() {}
+
+        let mut decisions: BTreeMap<&Text, (&'a PodRow, Decision)> = BTreeMap::new();
+        for target in &*targets {
+            let Some((owner, decision)) = owner_of(target.row).zip(self.decide_surge(target)) else {
+                continue;
+            };
+            if decisions.contains_key(owner) {
+                continue;
+            }
+            if let Decision::Add(extra) = decision {
+                self.add_successors(owner, target, extra);
+            }
+            decisions.insert(owner, (target.row, decision));
+        }
+        while self.settle() {}
+
+        let mut has_changed = false;
+        for (owner, (row, decision)) in decisions {
+            let surge = match decision {
+                Decision::Add(extra) => self.judge_successors(owner, row, extra),
+                Decision::Await => self.judge_starting_replicas(row),
+                Decision::Exclude(why) => Surge::Excluded { why },
+                Decision::Forbid(why) => Surge::Forbidden { why },
+            };
+            for target in targets.iter_mut().filter(|it| !it.is_done && owner_of(it.row) == Some(owner)) {
+                has_changed |= target.surge.as_ref() != Some(&surge);
+                target.surge = Some(surge.clone());
+            }
+        }
+        has_changed
+    }
+
+    fn add_successors(&mut self, owner: &'a Text, target: &DrainedPod<'a>, extra: i32) {
+        // The drain evicts other pods meanwhile, so their replacements may come first.
+        self.is_uncertain = true;
+
+        let inspection = &self.input.inspection;
+        for _ in 0..extra {
+            // An extra pod replaces none, so its origin is an ID that no pod has.
+            let origin = usize::MAX - self.successors.added;
+            self.successors.added += 1;
+            self.successors.by_owner.entry(owner).or_default().push(origin);
+
+            if let Some(why) = inspection.start_failure(&target.row.key) {
+                self.replacement_outcomes.insert(origin, Replacement::CannotStart { why: why.clone() });
+            } else {
+                let pod = PendingPod::new(origin, inspection.successor(target.row), true);
+                self.pending.push(PendingPod { is_extra: true, cause: target.id, ..pod });
+            }
+        }
+    }
+
+    /// Undoes the surge of `owner` unless all its extra pods are Ready on other nodes.
+    fn judge_successors(&mut self, owner: &Text, row: &'a PodRow, extra: i32) -> Surge {
+        let origins = self.successors.by_owner.get(owner).cloned().unwrap_or_default();
+        let failure = origins.iter().find_map(|origin| {
+            let replacement = self.replacement_of(*origin, row);
+            let is_ready = self.successor_id(*origin).is_some_and(|id| self.is_ready(id));
+            let why = replacement.why().unwrap_or("it may not become Ready");
+            (replacement != Replacement::Elsewhere || !(is_ready || self.has_node_of_its_own(row)))
+                .then(|| why.to_owned())
+        });
+
+        let Some(why) = failure else {
+            self.budgets.record_surge(row, extra);
+            return Surge::Planned { extra };
+        };
+
+        for origin in self.successors.by_owner.remove(owner).unwrap_or_default() {
+            if self.successor_id(origin).is_some_and(|id| self.is_ready(id)) {
+                self.budgets.record_lost(row);
+            }
+            self.remove_successor(origin, row);
+        }
+        Surge::Fails { why }
+    }
+
+    /// Predicts whether a replica that the workload of `row` lacks becomes Ready.
+    fn judge_starting_replicas(&mut self, row: &'a PodRow) -> Surge {
+        let cluster = self.input.cluster;
+        let others = cluster.pods().in_namespace(&row.key.namespace);
+        let unready = others.filter(|other| other.owner == row.owner && other.is_active() && !other.ready);
+
+        let mut why = "its other replicas do not become Ready".to_owned();
+        for other in unready {
+            let node = other.node.as_ref().and_then(|node| cluster.nodes.get(node));
+            let health = predict_health(other, node, self.input.now);
+            self.is_uncertain |= matches!(health, Health::Uncertain(_));
+            match health {
+                Health::Ready => return Surge::Planned { extra: 0 },
+                Health::Uncertain(_) if self.assumptions.recovers => return Surge::Planned { extra: 0 },
+                Health::Uncertain(state) | Health::Stuck(state) => {
+                    why = format!("{} is {state}", other.key.name);
+                }
+            }
+        }
+        Surge::Fails { why }
+    }
+
+    /// Removes a pod that has a successor. After the last one of its workload, the count is restored.
+    pub(super) fn remove_surged_pod(&mut self, id: usize, row: &'a PodRow, is_last: bool) {
+        let origins =
+            if is_last { owner_of(row).and_then(|it| self.successors.by_owner.remove(it)) } else { None };
+        let Some(origins) = origins else { return self.replace_pod(id, row, true) };
+
+        self.delete(id, row);
+        self.replacement_outcomes.insert(id, Replacement::Elsewhere);
+        for origin in origins.into_iter().skip(1) {
+            self.remove_successor(origin, row);
+        }
+    }
+
+    fn successor_id(&self, origin: usize) -> Option<usize> {
+        self.replacements.iter().find(|(_, other)| **other == origin).map(|(id, _)| *id)
+    }
+
+    fn has_node_of_its_own(&self, row: &PodRow) -> bool {
+        self.on_new_nodes.iter().any(|other| other.key == row.key)
+    }
+
+    fn remove_successor(&mut self, origin: usize, row: &'a PodRow) {
+        let row = self.input.inspection.successor(row);
+        let pending = self.pending.iter().position(|pending| pending.origin == origin);
+        let is_counted = match pending {
+            Some(index) => self.pending.remove(index).is_admitted,
+            None => self.parked.contains(origin),
+        };
+        self.parked.remove(origin);
+
+        match self.successor_id(origin) {
+            Some(id) => self.delete(id, row),
+            None if is_counted => self.quotas.release(row),
+            None => {}
+        }
+    }
+}
+
+/// Merges the results of several scenarios. If they disagree on whether the successor starts, it is unclear.
+pub(super) fn merge<'s>(scenarios: impl Iterator<Item = Option<&'s Surge>>) -> Option<Surge> {
+    let all: Vec<Option<&Surge>> = scenarios.collect();
+    let is_failure = |surge: &&Surge| matches!(surge, Surge::Fails { .. });
+    let failures: Vec<&Surge> = all.iter().copied().flatten().filter(is_failure).collect();
+    match failures.first() {
+        Some(Surge::Fails { why }) if failures.len() < all.len() => Some(Surge::Unclear { why: why.clone() }),
+        Some(failure) => Some((*failure).clone()),
+        None => all.into_iter().flatten().max_by_key(|surge| !surge.protects_pod()).cloned(),
+    }
+}

@@ -1,0 +1,64 @@
+//! Lists the workloads that `--surge` covers and excludes, for a plan, a dialog and a result.
+
+use super::{Expectation, Forecast};
+use crate::base::text::{abbreviate, join};
+use crate::cluster::state::ClusterState;
+use crate::forecast::surge::Surge;
+use std::collections::{BTreeMap, BTreeSet};
+
+const MAX_NAMED: usize = 8;
+
+/// Workloads, each as `namespace/name`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SurgeSummary {
+    /// Those whose successor starts first.
+    pub covered: BTreeSet<String>,
+    /// Those that are drained as without the option, each with the reason.
+    pub excluded: BTreeMap<String, String>,
+}
+
+impl SurgeSummary {
+    /// Summarizes a forecast. A surge that fails or does not unblock its pod is left to the verdict.
+    pub fn of<'a>(pods: impl IntoIterator<Item = &'a Forecast>, cluster: &ClusterState) -> Self {
+        let mut summary = Self::default();
+        for pod in pods {
+            let (Some(surge), Some(row)) = (&pod.surge, cluster.pods().rows().get(&pod.pod)) else {
+                continue;
+            };
+            let name = format!("{}/{}", row.key.namespace, row.workload().unwrap_or(&row.key.name));
+            let leaves = matches!(pod.expectation, Expectation::Moves | Expectation::Waits { .. });
+            match surge {
+                Surge::Planned { .. } if leaves => drop(summary.covered.insert(name)),
+                Surge::Excluded { why } => drop(summary.excluded.insert(name, why.clone())),
+                _ => {}
+            }
+        }
+        summary
+    }
+
+    /// Names the covered workloads, if there are any.
+    pub fn name_covered(&self) -> Option<String> {
+        (!self.covered.is_empty()).then(|| abbreviate(&self.covered, MAX_NAMED))
+    }
+
+    /// Returns one line for each reason, with the workloads that it excludes.
+    pub fn exclusions(&self) -> Vec<String> {
+        let mut by_reason: BTreeMap<&String, Vec<&String>> = BTreeMap::new();
+        for (name, why) in &self.excluded {
+            by_reason.entry(why).or_default().push(name);
+        }
+        by_reason
+            .into_iter()
+            .map(|(why, names)| format!("{} ({why})", abbreviate(names, MAX_NAMED)))
+            .collect()
+    }
+
+    /// Describes what a drain has done, or returns `None` if no workload needed a successor.
+    pub fn describe_result(&self) -> Option<String> {
+        let mut parts = Vec::from_iter(self.name_covered().map(|names| format!("surged {names}")));
+        if !self.excluded.is_empty() {
+            parts.push(format!("not surged: {}", join(self.exclusions(), ", ")));
+        }
+        (!parts.is_empty()).then(|| parts.join("; "))
+    }
+}
