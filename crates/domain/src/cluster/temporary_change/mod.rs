@@ -170,6 +170,11 @@ fn subject_phrase(nodes: &[NodeName]) -> String {
 }
 
 impl TemporaryChange {
+    /// Returns whether it raises a replica count, directly or through an autoscaler.
+    pub fn is_surge(&self) -> bool {
+        matches!(self, Self::OwnerScaled { .. } | Self::HpaRaised { .. })
+    }
+
     /// Returns `true` if both changes apply to the same object.
     pub fn has_same_target(&self, other: &Self) -> bool {
         match (self, other) {

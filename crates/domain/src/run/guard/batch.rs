@@ -61,6 +61,7 @@ pub fn grant_batch(
         resolve: request.resolve.clone(),
         by: Confirmation::Typed(typed.to_owned()),
         accept: request.accept.clone(),
+        surges: false,
     };
     Ok(requests.iter().map(permit).collect())
 }

@@ -29,5 +29,12 @@ pub fn grant_control(policy: &Policy, command: &RunCommand, given: Confirmation)
             "context {context} is protected; use --context {context} with --yes, or use the console"
         )));
     }
-    Ok(Permit { kind: Kind::Unlock, nodes: Vec::new(), resolve: None, by: given, accept: BTreeMap::new() })
+    Ok(Permit {
+        kind: Kind::Unlock,
+        nodes: Vec::new(),
+        resolve: None,
+        by: given,
+        accept: BTreeMap::new(),
+        surges: false,
+    })
 }

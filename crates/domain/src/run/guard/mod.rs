@@ -112,6 +112,9 @@ pub struct Permit {
     by: Confirmation,
     #[serde(skip)]
     accept: std::collections::BTreeMap<String, String>,
+    /// Whether its drains may raise replica counts.
+    #[serde(skip)]
+    surges: bool,
 }
 
 impl Permit {
@@ -132,6 +135,9 @@ impl Permit {
             // etcd's certificates may have to be read on a node that the run does not service.
             (Change::Borrow(temporary) | Change::Return(temporary), None) if temporary.is_host_pod() => {
                 self.kind.rules().uses_hosts || self.kind.rules().drains
+            }
+            (Change::Borrow(temporary) | Change::Return(temporary), None) if temporary.is_surge() => {
+                self.surges && self.kind.rules().drains
             }
             (Change::Tidy(_), _) => self.kind.rules().removes_stale_marks(),
             (_, Some(resolution)) => resolution.permits(change),
@@ -409,7 +415,15 @@ pub fn grant_for(
     if is_sufficient {
         let resolve = request.resolve.clone();
         let accept = request.accept.clone();
-        return Ok(Permit { kind: request.kind, nodes: request.nodes.clone(), resolve, by: given, accept });
+        let surges = request.drain.surge;
+        return Ok(Permit {
+            kind: request.kind,
+            nodes: request.nodes.clone(),
+            resolve,
+            by: given,
+            accept,
+            surges,
+        });
     }
 
     let failure = Failure::new(FailureKind::Denied, format!("{} was not confirmed", request.kind));

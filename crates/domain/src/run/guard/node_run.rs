@@ -36,6 +36,7 @@ impl Permit {
             resolve: None,
             by: self.by.clone(),
             accept: self.accept.clone(),
+            surges: self.surges,
         })
     }
 }

@@ -76,7 +76,13 @@ impl Request {
     #[must_use]
     pub fn with_drain(mut self, drain: &DrainOptions) -> Self {
         if self.drain.disable_eviction {
-            self.drain = DrainOptions { disable_eviction: true, parallel: 1, wait: None, ..drain.clone() };
+            self.drain = DrainOptions {
+                disable_eviction: true,
+                parallel: 1,
+                wait: None,
+                surge: false,
+                ..drain.clone()
+            };
         } else {
             self.drain.force = drain.force;
             self.drain.grace_period = drain.grace_period;

@@ -32,9 +32,7 @@ impl Resolution {
             Change::Borrow(TemporaryChange::BudgetChanged { budget, .. }) => {
                 matches!(self.remedy, Remedy::Relax | Remedy::AllowUnhealthy) && self.budget == *budget
             }
-            Change::Borrow(TemporaryChange::OwnerScaled { .. } | TemporaryChange::HpaRaised { .. }) => {
-                self.remedy == Remedy::Surge
-            }
+            Change::Borrow(temporary) if temporary.is_surge() => self.remedy == Remedy::Surge,
             Change::Borrow(TemporaryChange::Restarting { .. }) => self.remedy == Remedy::Restart,
             Change::OutOfService(_) => self.remedy == Remedy::OutOfService,
             Change::Return(_) => true,
