@@ -16,6 +16,7 @@ mod recovery;
 mod relax;
 pub mod remote;
 mod restart;
+pub(crate) mod scale;
 mod skip_node;
 mod surge;
 mod temporary;

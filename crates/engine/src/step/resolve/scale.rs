@@ -1,0 +1,78 @@
+//! Raises a workload's replica count, or its autoscaler's minimum, as a temporary change.
+
+use super::temporary::overwritten;
+use crate::context::StepContext;
+use pitstop_domain::remedy::facts::{Autoscaler, Workload};
+use pitstop_domain::{Change, Failure, TemporaryChange};
+
+/// Temporarily adds `delta` pods to the workload.
+pub(crate) async fn raise(
+    ctx: &StepContext,
+    workload: &Workload,
+    delta: i32,
+) -> Result<TemporaryChange, Failure> {
+    match &workload.autoscaler {
+        Ok(Some(autoscaler)) => raise_min_replicas(ctx, workload, autoscaler, delta).await,
+        _ => scale_up(ctx, workload, delta).await,
+    }
+}
+
+/// Temporarily adds `delta` replicas to the workload.
+async fn scale_up(ctx: &StepContext, workload: &Workload, delta: i32) -> Result<TemporaryChange, Failure> {
+    let cluster = ctx.cluster();
+    let owner = &workload.key;
+    let original = ctx.retry("reading the replica count", || cluster.fetch_scale(owner)).await?;
+    let change = TemporaryChange::OwnerScaled {
+        owner: owner.clone(),
+        before: original.replicas,
+        ours: original.replicas + delta,
+    };
+    let TemporaryChange::OwnerScaled { before, ours: surged, .. } = &change else { return Ok(change) };
+
+    let mutation = Change::Borrow(change.clone());
+    ctx.retry("scaling up", || async {
+        let current = cluster.fetch_scale(owner).await?;
+        if current.replicas == *surged {
+            return Ok(());
+        }
+        if current.replicas != *before || current.uid != owner.uid {
+            return Err(overwritten(&format!("set {owner} to {}", current.replicas)).into());
+        }
+        let request = cluster.set_scale(owner, &current, *surged, &mutation, ctx.permit());
+        ctx.apply_change(&mutation, request).await.map(drop)
+    })
+    .await?;
+    ctx.set_status(format!("{owner} scaled from {before} to {surged}"));
+    Ok(change)
+}
+
+/// Raises the autoscaler's minimum, since the autoscaler would undo a direct scale-up.
+async fn raise_min_replicas(
+    ctx: &StepContext,
+    workload: &Workload,
+    autoscaler: &Autoscaler,
+    delta: i32,
+) -> Result<TemporaryChange, Failure> {
+    let cluster = ctx.cluster();
+    let key = &autoscaler.key;
+    let replicas =
+        ctx.retry("reading the replica count", || cluster.fetch_scale(&workload.key)).await?.replicas;
+    let original = ctx.retry("reading the autoscaler", || cluster.fetch_min_replicas(key)).await?;
+    let surged = replicas + delta;
+    let change = TemporaryChange::HpaRaised { autoscaler: key.clone(), before: original.min, ours: surged };
+    let mutation = Change::Borrow(change.clone());
+    ctx.retry("raising the autoscaler's minReplicas", || async {
+        let current = cluster.fetch_min_replicas(key).await?;
+        if current.min == Some(surged) {
+            return Ok(());
+        }
+        if current.min != original.min || current.uid != key.uid {
+            return Err(overwritten(&format!("set {key} to {}", current.min.unwrap_or(1))).into());
+        }
+        let request = cluster.set_min_replicas(key, &current, Some(surged), &mutation, ctx.permit());
+        ctx.apply_change(&mutation, request).await.map(drop)
+    })
+    .await?;
+    ctx.set_status(format!("{key} minReplicas set to {surged}"));
+    Ok(change)
+}
