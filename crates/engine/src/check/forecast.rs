@@ -7,6 +7,7 @@ use pitstop_domain::cluster::feed::apply;
 use pitstop_domain::cluster::inspection::{EvictionAnswers, Inspection};
 use pitstop_domain::forecast::drain::{ForecastInput, NodeForecast, needs_inspection, uncounted_ready_pods};
 use pitstop_domain::forecast::pod_class::classify;
+use pitstop_domain::forecast::surge::Surge;
 use pitstop_domain::health::drain_findings::blocking_findings;
 use pitstop_domain::{
     BudgetRow, ClusterState, Delta, DrainOptions, DrainVerdict, Expectation, FailureKind, Forecast, NodeName,
@@ -203,6 +204,10 @@ pub(crate) async fn forecast_inspecting(
 
     if let Some(rows) = jobs {
         state.observe(Observation::Jobs(Delta::Reset(rows)));
+    }
+
+    if options.surge {
+        inspection.scaling = super::scaling::read_all(cluster, &state, inspected, options).boxed().await?;
     }
 
     let input = ForecastInput {
@@ -403,6 +408,9 @@ pub fn describe_pod(pod: &Forecast) -> String {
         (PodClass::Terminating, Expectation::Moves) => "already terminating".to_owned(),
         (PodClass::Finished, Expectation::Moves) => "finished, will be removed".to_owned(),
         (PodClass::Awaited, Expectation::Moves) => "finishes before the drain (--wait-for-pods)".to_owned(),
+        (PodClass::Evict, Expectation::Moves) if pod.surge.as_ref().is_some_and(Surge::protects_pod) => {
+            "evictable once its successor is Ready".to_owned()
+        }
         (PodClass::Evict, Expectation::Moves) => "evictable now".to_owned(),
     }
 }

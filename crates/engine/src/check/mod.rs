@@ -7,4 +7,5 @@ pub mod forecast;
 pub mod gate;
 pub(crate) mod goal;
 pub mod owners;
+pub mod scaling;
 pub(crate) mod step_checks;

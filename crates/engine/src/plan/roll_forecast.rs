@@ -3,7 +3,7 @@
 
 use crate::check::forecast::{Depth, DrainForecast};
 use crate::check::forecast::{forecast_in_waves, forecast_inspecting, format_pod_line, summarize_pods};
-use crate::check::owners;
+use crate::check::{owners, scaling};
 use crate::context::{StepContext, StepResult};
 use crate::plan::estimate::{RollEstimate, estimate_roll};
 use crate::setup::pending::pending_nodes;
@@ -130,6 +130,7 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     let notable: Vec<&Forecast> = forecast.pods().filter(|pod| is_notable(pod)).take(MAX_RECORDED).collect();
     emit_forecast(ctx, notable.into_iter()).await;
     ensure_pods_movable(forecast.pods())?;
+    scaling::ensure_permitted(forecast.pods())?;
     Ok(evaluate_forecast(ctx, &forecast, &estimate).await)
 }
 

@@ -3,7 +3,7 @@
 use crate::check::forecast::{
     Depth, DrainForecast, describe_pod, forecast_inspecting, format_pod_line, summarize_pods,
 };
-use crate::check::owners;
+use crate::check::{owners, scaling};
 use crate::context::{StepContext, StepResult};
 use pitstop_domain::base::text::{abbreviate, pluralize};
 use pitstop_domain::cluster::inspection::Hazard;
@@ -218,6 +218,7 @@ fn record_unstartable(ctx: &StepContext, prediction: &DrainForecast) -> Result<(
 async fn evaluate_forecast(ctx: &StepContext, prediction: &DrainForecast) -> StepResult {
     let pods: Vec<Forecast> = prediction.nodes.iter().flat_map(|node| node.pods.clone()).collect();
     ensure_pods_movable(&pods)?;
+    scaling::ensure_permitted(&pods)?;
 
     let mut parts = vec![format!("{} ({})", prediction.verdict().describe(), summarize_pods(&pods))];
     if let DrainVerdict::Blocked { by: blocks } = &prediction.verdict() {

@@ -49,6 +49,7 @@ pub(super) async fn admit(
         left_to_job: Vec::new(),
         pod_refusal: None,
         evictions: pitstop_domain::cluster::inspection::EvictionAnswers::default(),
+        surge: crate::check::scaling::SurgePreview::default(),
         stops: Vec::new(),
         warnings: Vec::new(),
         next_boots: crate::check::gate::NextBoots::default(),

@@ -5,8 +5,9 @@ use super::{Caller, Prepared};
 use crate::check::api_dependents::{self, ApiDependents};
 use crate::check::forecast::{DrainForecast, forecast, inspect, try_evictions};
 use crate::check::gate::{DetailCache, patch_access};
-use crate::check::owners;
+use crate::check::scaling::SurgePreview;
 use crate::check::step_checks::{StepChecks, before_change};
+use crate::check::{owners, scaling};
 use crate::context::host_access::preview;
 use crate::plan::estimate::RollEstimate;
 use crate::plan::roll_forecast::forecast_roll;
@@ -18,13 +19,18 @@ use crate::step::{command, defragment, health, load_balancer, predict};
 use futures::FutureExt;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::join;
-use pitstop_domain::cluster::inspection::Hazard;
+use pitstop_domain::cluster::inspection::{Hazard, Inspection};
+use pitstop_domain::forecast::drain::ForecastInput;
 use pitstop_domain::health::drain_findings::{describe_unstartable, findings};
 use pitstop_domain::health::owners::OwnerSurvey;
 use pitstop_domain::{
-    Failure, FailureKind, Gate, GateId, Kind, NodeName, Plan, RollAction, Severity, StepKind, Verdict,
+    ClusterState, Failure, FailureKind, Gate, GateId, Kind, NodeName, Plan, RollAction, Severity, StepKind,
+    Verdict,
 };
 use std::collections::BTreeSet;
+
+/// The hint at `--surge` takes a second forecast, which covers only this many nodes.
+const MAX_HINTED_NODES: usize = 20;
 
 /// Evaluates the plan's read-only steps and its drain forecast concurrently, and records the results in
 /// `prepared`.
@@ -35,7 +41,8 @@ pub(super) async fn evaluate(
 ) -> Result<(), Failure> {
     let plan = prepared.plan.clone();
     let accepted = Overrides::from_reasons(&plan.accept);
-    let is_live = matches!(caller, Caller::Console(_)) && plan.roll.is_none();
+    // A surge depends on quotas and owners, which the console does not watch.
+    let is_live = matches!(caller, Caller::Console(_)) && plan.roll.is_none() && !plan.drain.surge;
     let predicted = async { if is_live { Ok(Predicted::default()) } else { predict(backends, &plan).await } };
 
     let cluster = prepared.facts.cluster.clone();
@@ -69,6 +76,8 @@ pub(super) async fn evaluate(
     if let Ok(Predicted { forecast: Some(forecast), .. }) = &predicted {
         record_findings(prepared, forecast, &accepted);
         prepared.evictions = forecast.inspection.evictions.clone();
+        prepared.surge =
+            preview_surge(backends, &plan, &forecast.cluster, &forecast.inspection).boxed().await;
     }
 
     let checked = match checked {
@@ -241,11 +250,14 @@ async fn inspect_watched(
 ) -> Result<(), Failure> {
     let plan = &prepared.plan;
     let pods = prepared.facts.cluster.pods();
-    let inspection = inspect(&backends.cluster, pods, &plan.nodes, &plan.drain).await?;
+    let mut inspection = inspect(&backends.cluster, pods, &plan.nodes, &plan.drain).await?;
     if let Some(next) = plan.nodes.first() {
         prepared.evictions = try_evictions(&backends.cluster, pods, next, &plan.drain).boxed().await?;
     }
     prepared.gaps.extend(prepared.evictions.note.clone());
+    if backends.cluster.inspect_namespaces(&mut inspection, pods).await.is_ok() {
+        prepared.surge = preview_surge(backends, plan, &prepared.facts.cluster, &inspection).boxed().await;
+    }
 
     let mut unstartable = Vec::new();
     for (pod, hazard) in &inspection.hazards {
@@ -265,6 +277,25 @@ async fn inspect_watched(
     }
     prepared.gaps.extend(inspection.notes);
     Ok(())
+}
+
+/// Returns what the forecast has read for `--surge` or, without that option, whether it would help.
+async fn preview_surge(
+    backends: &Backends,
+    plan: &Plan,
+    state: &ClusterState,
+    inspection: &Inspection,
+) -> SurgePreview {
+    if plan.drain.surge {
+        return SurgePreview { scaling: inspection.scaling.clone(), would_help: None };
+    }
+
+    let nodes = &plan.nodes[..plan.nodes.len().min(MAX_HINTED_NODES)];
+    let stay_cordoned = plan.roll_action().is_none_or(|action| *action == RollAction::DrainOnly);
+    let waves: Vec<_> =
+        nodes.chunks(if stay_cordoned { MAX_HINTED_NODES } else { 1 }).map(<[_]>::to_vec).collect();
+    let input = ForecastInput { inspection: inspection.clone(), ..ForecastInput::from_state(state, now()) };
+    scaling::preview(&backends.cluster, input, &waves, &plan.drain).await
 }
 
 async fn predict(backends: &Backends, plan: &Plan) -> Result<Predicted, Failure> {
@@ -291,6 +322,9 @@ fn record_findings(prepared: &mut Prepared, forecast: &DrainForecast, accepted: 
     if let Err(failure) = predict::ensure_pods_movable(forecast.pods()) {
         prepared.pod_refusal = Some(prepared.refusals.len());
         prepared.refusals.push(failure);
+    }
+    if let Err(failure) = scaling::ensure_permitted(forecast.pods()) {
+        prepared.refuse_caller(failure);
     }
     for (name, evidence) in findings(&forecast.nodes) {
         if name.weight() == Severity::StopsYes {

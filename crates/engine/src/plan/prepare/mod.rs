@@ -100,6 +100,7 @@ pub struct Prepared {
     pub pod_refusal: Option<usize>,
     /// What webhooks responded to dry runs. The console's own forecast cannot ask them.
     pub evictions: pitstop_domain::cluster::inspection::EvictionAnswers,
+    pub surge: crate::check::scaling::SurgePreview,
     /// Failing health checks and findings of the forecast that stop `--yes` and have not been accepted.
     pub stops: Vec<Failure>,
     /// Risks that the operator should read before confirming.

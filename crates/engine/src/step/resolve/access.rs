@@ -1,6 +1,7 @@
 //! Marks the remedies that the user's RBAC permissions do not allow, so that none fails after it has started.
 
 use super::surge::target_workload;
+use crate::check::scaling::edited_object;
 use pitstop_backend::Cluster;
 use pitstop_domain::remedy::{BudgetFacts, analyze};
 use pitstop_domain::{Analysis, Remedy};
@@ -48,12 +49,8 @@ async fn required_write(cluster: &Cluster, remedy: Remedy, facts: &BudgetFacts) 
     Some(match remedy {
         Remedy::Surge => {
             let workload = target_workload(facts).ok()?;
-            if let Ok(Some(autoscaler)) = &workload.autoscaler {
-                namespaced(("patch", "autoscaling", "horizontalpodautoscalers"), &autoscaler.key.name)
-            } else {
-                let resource = cluster.scale_resource(&workload.key).await.ok()?;
-                namespaced(("patch", workload.key.group(), &resource), &workload.key.name)
-            }
+            let (group, resource, name) = edited_object(cluster, &workload).await.ok()?;
+            namespaced(("patch", &group, &resource), &name)
         }
         Remedy::Restart => {
             namespaced(("patch", "apps", "deployments"), &target_workload(facts).ok()?.key.name)

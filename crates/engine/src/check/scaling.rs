@@ -1,0 +1,148 @@
+//! Reads whether the workloads on a node may run extra pods, and whether a surge would help their drain.
+
+use futures::{StreamExt, TryStreamExt};
+use pitstop_backend::{Cluster, Error};
+use pitstop_domain::cluster::inspection::Scaling;
+use pitstop_domain::cluster::pod::Owner;
+use pitstop_domain::forecast::drain::{ForecastInput, SurgeSummary, forecast_in_waves};
+use pitstop_domain::forecast::surge::{Surge, candidates};
+use pitstop_domain::remedy::facts::Workload;
+use pitstop_domain::{ClusterState, DrainOptions, Failure, FailureKind, Forecast, NodeName, Text};
+use std::collections::{BTreeMap, BTreeSet};
+
+const MAX_CONCURRENT_READS: usize = 8;
+
+/// What a plan or a dialog knows about `--surge`.
+#[derive(Debug, Clone, Default)]
+pub struct SurgePreview {
+    /// The workloads that were read, by the UID of their pods' owner.
+    pub scaling: BTreeMap<Text, Scaling>,
+    /// Names the workloads whose downtime or block the option would avoid, if it is off.
+    pub would_help: Option<String>,
+}
+
+/// The API group, resource and name of the object that a surge of `workload` edits.
+pub(crate) async fn edited_object(
+    cluster: &Cluster,
+    workload: &Workload,
+) -> Result<(String, String, String), Error> {
+    if let Ok(Some(autoscaler)) = &workload.autoscaler {
+        return Ok((
+            "autoscaling".to_owned(),
+            "horizontalpodautoscalers".to_owned(),
+            autoscaler.key.name.clone(),
+        ));
+    }
+    let key = &workload.key;
+    Ok((key.group().to_owned(), cluster.scale_resource(key).await?, key.name.clone()))
+}
+
+/// Reads the workload of the pods of `owner`, which is `None` if it is gone or forbidden, and judges it.
+pub(crate) async fn read_one(
+    cluster: &Cluster,
+    namespace: &str,
+    owner: &Owner,
+) -> Result<(Option<Workload>, Scaling), Error> {
+    let denied = |denial: String| Scaling { denial: Some(denial), ..Scaling::default() };
+    let workload = match cluster.fetch_workload(namespace, owner).await {
+        Ok(workload) => workload,
+        Err(error) if error.kind == FailureKind::Forbidden => return Ok((None, denied(error.to_string()))),
+        Err(error) if error.kind == FailureKind::NotFound => {
+            let obstacle = Some("its owner no longer exists".to_owned());
+            return Ok((None, Scaling { obstacle, ..Scaling::default() }));
+        }
+        Err(error) => return Err(error),
+    };
+
+    let autoscaler = match &workload.autoscaler {
+        Ok(autoscaler) => autoscaler.as_ref(),
+        // An unseen autoscaler would take the extra pod away again.
+        Err(why) => {
+            let rule = ("list", "autoscaling", "horizontalpodautoscalers");
+            return match cluster.review_object_access(rule, namespace, "").await? {
+                Some(denial) => Ok((None, denied(denial))),
+                None => Err(Failure::new(FailureKind::Unreachable, why).into()),
+            };
+        }
+    };
+
+    let mut scaling = workload.scaling(autoscaler);
+    if scaling.obstacle.is_none() {
+        scaling.denial = find_denial(cluster, &workload).await?;
+    }
+    Ok((Some(workload), scaling))
+}
+
+/// Returns the first permission that the user lacks to surge `workload`.
+async fn find_denial(cluster: &Cluster, workload: &Workload) -> Result<Option<String>, Error> {
+    let key = &workload.key;
+    let scale = cluster.scale_resource(key).await?;
+    let (group, resource, name) = edited_object(cluster, workload).await?;
+    let rules = BTreeSet::from([
+        (("get", key.group(), scale.as_str()), key.name.as_str()),
+        (("get", group.as_str(), resource.as_str()), name.as_str()),
+        (("patch", group.as_str(), resource.as_str()), name.as_str()),
+        (("list", "discovery.k8s.io", "endpointslices"), ""),
+    ]);
+
+    for (rule, name) in rules {
+        if let Some(denial) = cluster.review_object_access(rule, &key.namespace, name).await? {
+            return Ok(Some(denial));
+        }
+    }
+    Ok(None)
+}
+
+/// Reads the workloads on `nodes` that may need a surge.
+pub(crate) async fn read_all(
+    cluster: &Cluster,
+    state: &ClusterState,
+    nodes: &[NodeName],
+    options: &DrainOptions,
+) -> Result<BTreeMap<Text, Scaling>, Error> {
+    let mut reads = Vec::new();
+    for pod in candidates(state, nodes, options) {
+        let Some(owner) = &pod.owner else { continue };
+        reads.push(async move {
+            let (_, scaling) = Box::pin(read_one(cluster, &pod.key.namespace, owner)).await?;
+            Ok((owner.uid.clone(), scaling))
+        });
+    }
+    futures::stream::iter(reads).buffer_unordered(MAX_CONCURRENT_READS).try_collect().await
+}
+
+/// Forecasts the drain of `waves` as if `--surge` were on. A failed read only costs the hint.
+pub(crate) async fn preview(
+    cluster: &Cluster,
+    mut input: ForecastInput<'_>,
+    waves: &[Vec<NodeName>],
+    options: &DrainOptions,
+) -> SurgePreview {
+    let scaling = read_all(cluster, input.cluster, &waves.concat(), options).await.unwrap_or_default();
+    if scaling.values().all(|it| it.obstacle.is_some() || it.denial.is_some()) {
+        return SurgePreview { scaling, would_help: None };
+    }
+
+    input.inspection.scaling = scaling;
+    let forecast = forecast_in_waves(&input, waves, &DrainOptions { surge: true, ..options.clone() });
+    let pods = forecast.iter().flat_map(|node| &node.pods);
+    let scaled_up = pods.filter(|pod| matches!(pod.surge, Some(Surge::Planned { extra: 1.. })));
+    let would_help = SurgeSummary::of(scaled_up, input.cluster).name_covered();
+    SurgePreview { scaling: input.inspection.scaling, would_help }
+}
+
+/// Fails if the user may not make a surge that the forecast has planned.
+pub(crate) fn ensure_permitted<'a>(pods: impl IntoIterator<Item = &'a Forecast>) -> Result<(), Failure> {
+    for pod in pods {
+        if let Some(Surge::Forbidden { why }) = &pod.surge {
+            return Err(forbidden(&pod.pod.to_string(), why));
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn forbidden(subject: &str, denial: &str) -> Failure {
+    failure!(Forbidden, "missing RBAC permissions for --surge of {subject}: {denial}").with_hint(
+        "bind the pitstop-oncall role (rbac.yaml), set rbac.surge in a Job's chart, or add --surge=false",
+    )
+}
