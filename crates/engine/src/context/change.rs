@@ -140,8 +140,13 @@ impl StepContext {
             && self.shared.stored_step.lock().is_none()
             && changes.iter().any(|change| matches!(change, Change::Publish(_)));
 
+        // Nothing in the cluster says who has raised a count, so a resume elsewhere has only the copy.
+        let must_be_copied = |change: &Change| {
+            change.is_irreversible()
+                || self.step.kind == StepKind::Drain && matches!(change, Change::Borrow(_))
+        };
         if publishes_first
-            || direction == Direction::Apply && (is_in_job || changes.iter().any(Change::is_irreversible))
+            || direction == Direction::Apply && (is_in_job || changes.iter().any(must_be_copied))
         {
             let stored = if is_in_job {
                 journal_copy::store_intent(self, changes).await

@@ -206,6 +206,9 @@ pub struct Checkpoint {
     pub archive: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remote_backup: Option<RemoteBackup>,
+    /// The workloads whose surge has failed, with the cause.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_surges: Vec<(pitstop_domain::cluster::apps::Application, String)>,
     /// Temporary changes that still have to be reverted, in the order they were made.
     #[serde(default, rename = "debts")]
     pub pending_reverts: Vec<TemporaryChange>,

@@ -8,8 +8,8 @@
 //!
 //! `nodes` holds the main loop and `feeds` its watches. `node_drain` and `pod_drain` track a node's pods,
 //! `ledger` tracks the PDBs, and `response` interprets refusals. `replacement` finds the pods that replace
-//! evicted ones. `safeguards` holds back harmful evictions, and `pacing` those of last replicas. `estimate`
-//! and `progress` report progress.
+//! evicted ones. `safeguards` holds back harmful evictions, `pacing` those of last replicas, and `surge` those
+//! that wait for a successor. `estimate` and `progress` report progress.
 
 mod block_times;
 mod estimate;
@@ -29,10 +29,12 @@ mod safeguards;
 mod selection;
 mod services;
 mod stop_times;
+mod surge;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use selection::{Removal, Selection};
+pub(crate) use surge::restore_counts;
 
 use crate::context::{StepContext, StepResult};
 use pitstop_domain::base::command::LazyText;
@@ -71,7 +73,9 @@ pub async fn run(ctx: &StepContext) -> StepResult {
         services::save_endpoint_counts(ctx, &nodes, ready.clone()).await?;
     }
 
-    let result = nodes::Drain::new(ctx, nodes, ctx.shared.plan.drain.clone()).run().await;
+    let options = &ctx.shared.plan.drain;
+    let drain = nodes::Drain::new(ctx, nodes, options.clone());
+    let result = if options.surge { Box::pin(surge::run(ctx, drain)).await } else { drain.run(None).await };
     if result.is_ok() {
         services::warn_about_lost_endpoints(ctx, endpoints_before).await;
     }
@@ -81,5 +85,5 @@ pub async fn run(ctx: &StepContext) -> StepResult {
 /// Removes one pod without waiting for it to terminate. The outcome is `Skipped`, with the reason, if it has
 /// to wait.
 pub(crate) async fn remove(ctx: &StepContext, selection: Selection) -> StepResult {
-    Box::pin(nodes::Drain::for_selection(ctx, selection).run()).await
+    Box::pin(nodes::Drain::for_selection(ctx, selection).run(None)).await
 }

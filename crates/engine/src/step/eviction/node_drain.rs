@@ -422,6 +422,10 @@ impl NodeDrain {
                 EvictionState::Backoff(until, _) if *until <= now => {}
                 EvictionState::Backoff(..) | EvictionState::Sent | EvictionState::Terminating(_) => continue,
             }
+            if let Some(hold) = entry.hold.as_ref().filter(|hold| hold.precedes_budget) {
+                entry.state = EvictionState::Waiting(hold.wait.clone());
+                continue;
+            }
             entry.state =
                 EvictionState::Waiting(match decide_eviction(&self.options, ledger, &entry.row, now) {
                     EvictionDecision::Now(_) => {

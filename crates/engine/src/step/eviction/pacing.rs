@@ -15,12 +15,17 @@ use tokio::time::Instant;
 /// warned.
 const UNSCHEDULABLE_GRACE: Duration = Duration::from_secs(15);
 /// How long to wait for a replacement that has failed or was not created.
-const FAILURE_TIMEOUT: Duration = Duration::from_mins(2);
+pub(super) const FAILURE_TIMEOUT: Duration = Duration::from_mins(2);
 /// How long to wait for a replacement that is starting, unless the application is known to take longer.
 const STARTUP_TIMEOUT: Duration = Duration::from_mins(10);
 
+/// Returns how long to wait for a new pod of an application.
+pub(super) fn startup_timeout(before: Option<&AppBefore>) -> Duration {
+    before.map_or(Duration::ZERO, |before| before.starts_in * 2).max(STARTUP_TIMEOUT)
+}
+
 /// The pods of one application, by state.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Replicas {
     ready: usize,
     /// The Ready pods that are not on a node being drained.
@@ -32,6 +37,8 @@ pub(super) struct Replicas {
     is_stateful: bool,
     /// Describes a pod that will not become Ready.
     failure: Option<String>,
+    /// Describes a pod that has no node.
+    misfit: Option<String>,
 }
 
 impl Replicas {
@@ -50,8 +57,9 @@ impl Replicas {
             } else if pod.ready {
                 counts.ready += 1;
                 counts.safe += usize::from(pod.node.as_ref().is_some_and(|node| !drained.contains(node)));
-            } else if pod.unschedulable_reason().is_some() {
+            } else if let Some(why) = pod.unschedulable_reason() {
                 counts.unschedulable += 1;
+                counts.misfit = Some(format!("{} is unschedulable: {why}", pod.key.name));
             } else if let Health::Stuck(why) = predict_health(pod, None, now) {
                 counts.failure = Some(format!("{} is {why}", pod.key.name));
             } else {
@@ -59,6 +67,16 @@ impl Replicas {
             }
         }
         counts
+    }
+
+    pub(super) fn is_starting(&self) -> bool {
+        self.starting > 0
+    }
+
+    /// Says why there is not one more Ready pod.
+    pub(super) fn describe_lack(&self) -> String {
+        let state = if self.is_starting() { "it is not Ready yet" } else { "it has not been created" };
+        self.failure.clone().or_else(|| self.misfit.clone()).unwrap_or_else(|| state.to_owned())
     }
 
     /// Returns whether no pod is being replaced, so that any shortfall may be the result of scaling down.
@@ -94,9 +112,7 @@ impl Pace {
     pub(super) fn new(before: Option<&AppBefore>, now: Instant) -> Self {
         Self {
             expected: before.map_or(0, |before| before.ready),
-            startup_timeout: before
-                .map_or(Duration::ZERO, |before| before.starts_in * 2)
-                .max(STARTUP_TIMEOUT),
+            startup_timeout: startup_timeout(before),
             is_exposed: false,
             is_released: false,
             waiting_since: now,

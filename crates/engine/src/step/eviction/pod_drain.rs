@@ -3,7 +3,7 @@
 use super::ledger::Wait;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::forecast::wave::Wave;
-use pitstop_domain::{Failure, GateId, PodClass, PodRow, Stamp};
+use pitstop_domain::{Failure, FailureKind, GateId, PodClass, PodRow, Stamp};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -64,6 +64,30 @@ pub(super) struct Hold {
     pub(super) obstacle: Option<Obstacle>,
     /// Whether the pod only waits for the check that its replacement can start.
     pub(super) awaits_inspection: bool,
+    /// Whether it applies even while the PDB refuses the eviction, because the hold is what unblocks that.
+    pub(super) precedes_budget: bool,
+}
+
+impl Hold {
+    pub(super) fn waiting(reason: String) -> Self {
+        Self { wait: Wait::new(reason), obstacle: None, awaits_inspection: false, precedes_budget: false }
+    }
+
+    /// Creates a hold that ends the drain, unless it clears while other pods leave or `finding` is accepted.
+    pub(super) fn blocked(reason: String, finding: Option<GateId>) -> Self {
+        let hint = match &finding {
+            Some(finding) => {
+                format!("fix the cause and retry, or add --accept {finding}=\"REASON\" to evict anyway")
+            }
+            None => "save or discard the data, then retry".to_owned(),
+        };
+        let failure = Failure::new(FailureKind::Denied, reason.clone()).with_hint(hint);
+        Self {
+            wait: Wait::new(format!("blocked: {reason}")).blocked(),
+            obstacle: Some(Obstacle { failure, finding }),
+            ..Self::waiting(reason)
+        }
+    }
 }
 
 /// A pod on a node that is being drained.

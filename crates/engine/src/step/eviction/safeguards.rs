@@ -5,10 +5,11 @@
 use super::ledger::{Ledger, Wait};
 use super::node_drain::NodeDrain;
 use super::pacing::{Allowance, Pace, Replicas};
-use super::pod_drain::{Hold, Obstacle, PodDrain};
+use super::pod_drain::{Hold, PodDrain};
+use super::surge::Surges;
 use crate::context::StepContext;
 use crate::setup::reservations::{BudgetReservation, ReservationPurpose};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use pitstop_backend::Error;
@@ -18,7 +19,7 @@ use pitstop_domain::base::text::prefixed;
 use pitstop_domain::cluster::apps::{AppBefore, Application};
 use pitstop_domain::cluster::inspection::{Hazard, Inspection};
 use pitstop_domain::forecast::drain::{is_protected, needs_inspection, replicated_app};
-use pitstop_domain::{BudgetKey, Failure, FailureKind, GateId, NodeName, PodKey, PodRow, TableKind, Text};
+use pitstop_domain::{BudgetKey, Failure, GateId, NodeName, PodKey, PodRow, TableKind, Text};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -35,6 +36,8 @@ pub(super) enum Fetched {
     Pods(Text, Result<Vec<PodRow>, Error>),
     /// The desired size of an application, if it could be read.
     Size(Application, Option<usize>),
+    /// A surge has reached another stage.
+    Surge,
 }
 
 /// The pods of a namespace, for a cluster that is too large to watch all pods.
@@ -69,10 +72,11 @@ pub(super) struct Safeguards<'a> {
     polled: BTreeMap<Text, PolledPods>,
     /// When each application's desired size was last requested.
     sized_at: BTreeMap<Application, Instant>,
+    surges: Option<Surges<'a>>,
 }
 
 impl<'a> Safeguards<'a> {
-    pub(super) fn new(ctx: &'a StepContext) -> Self {
+    pub(super) fn new(ctx: &'a StepContext, surges: Option<Surges<'a>>) -> Self {
         let checkpoint = ctx.checkpoint();
         Self {
             ctx,
@@ -88,14 +92,18 @@ impl<'a> Safeguards<'a> {
             turns: BTreeMap::new(),
             polled: BTreeMap::new(),
             sized_at: BTreeMap::new(),
+            surges,
         }
     }
 
     /// Waits for the next response. Never completes if no request is in flight.
     pub(super) async fn response(&mut self) -> Fetched {
-        match self.requests.next().await {
-            Some(fetched) => fetched,
-            None => std::future::pending().await,
+        let changed = self.surges.as_ref().map(|surges| surges.changed.notified());
+        tokio::select! {
+            biased;
+            Some(fetched) = self.requests.next() => fetched,
+            Some(()) = OptionFuture::from(changed) => Fetched::Surge,
+            else => std::future::pending().await,
         }
     }
 
@@ -120,6 +128,7 @@ impl<'a> Safeguards<'a> {
                     self.inspected.insert(pod, (now, hazard));
                 }
             }
+            Fetched::Surge => {}
             Fetched::Size(app, desired) => {
                 if let (Some(Some(pace)), Some(desired)) = (self.paces.get_mut(&app), desired) {
                     pace.limit_to(desired);
@@ -140,13 +149,18 @@ impl<'a> Safeguards<'a> {
         ledger: &Ledger,
         now: Instant,
     ) {
-        let mut holds = BTreeMap::new();
+        let mut holds = self.surge_holds(drains, active, ledger, now);
         let mut apps: BTreeMap<Application, Vec<&PodDrain>> = BTreeMap::new();
         let is_paced =
             !self.ctx.shared.plan.drain.disable_eviction && !self.is_accepted(&GateId::LastReplica);
         let unsent = active.iter().flat_map(|index| drains[*index].pods.values());
         for entry in unsent.filter(|entry| entry.is_evictable() && entry.wait().is_some()) {
             let row = &entry.row;
+            if holds.contains_key(&row.key) {
+                // Its successor changes the result, as for the last backend of a webhook.
+                self.inspected.remove(&row.key);
+                continue;
+            }
             if self.has_hazard(row) && self.is_accepted(&GateId::CannotStart) {
                 self.unstartable.extend(row.owner.as_ref().map(|owner| owner.uid.clone()));
             }
@@ -183,6 +197,23 @@ impl<'a> Safeguards<'a> {
                 entry.hold = holds.remove(key);
             }
         }
+    }
+
+    /// Returns the holds of the pods that wait for a successor.
+    fn surge_holds(
+        &mut self,
+        drains: &[NodeDrain],
+        active: &[usize],
+        ledger: &Ledger,
+        now: Instant,
+    ) -> BTreeMap<PodKey, Hold> {
+        if self.surges.is_some() && !ledger.cluster.was_listed(TableKind::Pods) {
+            for (key, _) in active.iter().flat_map(|index| drains[*index].targets()) {
+                self.poll(&key.namespace, now);
+            }
+        }
+        let Some(surges) = &mut self.surges else { return BTreeMap::new() };
+        surges.update(drains, active, ledger, |namespace| known_pods(&self.polled, ledger, namespace))
     }
 
     /// Starts an inspection of the pods that wait for nothing else, and of those whose hazard may have
@@ -247,8 +278,7 @@ impl<'a> Safeguards<'a> {
             )),
             Some(Hazard::Transient(why)) if !is_accepted => Some(Hold {
                 wait: Wait::new(format!("waiting because {why}")).uncertain(),
-                obstacle: None,
-                awaits_inspection: false,
+                ..Hold::waiting(String::new())
             }),
             _ if last.is_some_and(|(at, _)| now - *at < INSPECTION_TTL) => None,
             _ => {
@@ -333,13 +363,11 @@ impl<'a> Safeguards<'a> {
         ledger: &Ledger,
         now: Instant,
     ) -> Option<Replicas> {
-        let mut pods: Vec<&PodRow> = if ledger.cluster.was_listed(TableKind::Pods) {
-            ledger.cluster.pods().in_namespace(&app.namespace).map(|pod| &**pod).collect()
-        } else {
+        if !ledger.cluster.was_listed(TableKind::Pods) {
             self.poll(&app.namespace, now);
-            self.polled.get(&app.namespace)?.rows.as_ref()?.iter().collect()
-        };
+        }
 
+        let mut pods = known_pods(&self.polled, ledger, &app.namespace)?;
         pods.retain(|pod| {
             pod.workload() == Some(app.name.as_str()) && replicated_app(pod).as_ref() == Some(app)
         });
@@ -393,28 +421,18 @@ impl<'a> Safeguards<'a> {
     }
 }
 
-fn last_replica_hold(app: &Application, why: &str) -> Hold {
-    Hold::blocked(format!("{app} has no Ready replica on another node: {why}"), Some(GateId::LastReplica))
+/// Returns the pods of `namespace` from the watch or, without one, from the last poll.
+fn known_pods<'p>(
+    polled: &'p BTreeMap<Text, PolledPods>,
+    ledger: &'p Ledger,
+    namespace: &Text,
+) -> Option<Vec<&'p PodRow>> {
+    if ledger.cluster.was_listed(TableKind::Pods) {
+        return Some(ledger.cluster.pods().in_namespace(namespace).map(|pod| &**pod).collect());
+    }
+    Some(polled.get(namespace)?.rows.as_ref()?.iter().collect())
 }
 
-impl Hold {
-    fn waiting(reason: String) -> Self {
-        Self { wait: Wait::new(reason), obstacle: None, awaits_inspection: false }
-    }
-
-    /// Creates a hold that ends the drain, unless it clears while other pods leave or `finding` is accepted.
-    fn blocked(reason: String, finding: Option<GateId>) -> Self {
-        let hint = match &finding {
-            Some(finding) => {
-                format!("fix the cause and retry, or add --accept {finding}=\"REASON\" to evict anyway")
-            }
-            None => "save or discard the data, then retry".to_owned(),
-        };
-        let failure = Failure::new(FailureKind::Denied, reason.clone()).with_hint(hint);
-        Self {
-            wait: Wait::new(format!("blocked: {reason}")).blocked(),
-            obstacle: Some(Obstacle { failure, finding }),
-            awaits_inspection: false,
-        }
-    }
+fn last_replica_hold(app: &Application, why: &str) -> Hold {
+    Hold::blocked(format!("{app} has no Ready replica on another node: {why}"), Some(GateId::LastReplica))
 }

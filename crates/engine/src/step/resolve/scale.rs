@@ -2,6 +2,7 @@
 
 use super::temporary::overwritten;
 use crate::context::StepContext;
+use pitstop_backend::Error;
 use pitstop_domain::remedy::facts::{Autoscaler, Workload};
 use pitstop_domain::{Change, Failure, TemporaryChange};
 
@@ -15,6 +16,24 @@ pub(crate) async fn raise(
         Ok(Some(autoscaler)) => raise_min_replicas(ctx, workload, autoscaler, delta).await,
         _ => scale_up(ctx, workload, delta).await,
     }
+}
+
+/// Describes how someone else has lowered the count that `change` raised, if they have.
+pub(crate) async fn find_lowering(
+    ctx: &StepContext,
+    change: &TemporaryChange,
+) -> Result<Option<String>, Error> {
+    let cluster = ctx.cluster();
+    let (object, count, ours) = match change {
+        TemporaryChange::OwnerScaled { owner, ours, .. } => {
+            (owner, cluster.fetch_scale(owner).await?.replicas, ours)
+        }
+        TemporaryChange::HpaRaised { autoscaler, ours, .. } => {
+            (autoscaler, cluster.fetch_min_replicas(autoscaler).await?.min.unwrap_or(1), ours)
+        }
+        _ => return Ok(None),
+    };
+    Ok((count < *ours).then(|| format!("set {object} to {count}")))
 }
 
 /// Temporarily adds `delta` replicas to the workload.

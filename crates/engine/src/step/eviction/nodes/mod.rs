@@ -15,6 +15,7 @@ use super::progress::{DrainSummary, build_progress, replacement_lines};
 use super::replacement::Replacements;
 use super::safeguards::Safeguards;
 use super::selection::{Selection, is_retryable};
+use super::surge::Surges;
 use super::{MAX_IN_FLIGHT, REMEDY_HINT, TICK, manifest};
 use crate::context::{StepContext, StepResult};
 use futures::future::BoxFuture;
@@ -120,13 +121,13 @@ impl<'a> Drain<'a> {
     }
 
     /// Runs the drain until it finishes, fails or is cancelled.
-    pub(super) async fn run(mut self) -> StepResult {
+    pub(super) async fn run(mut self, surges: Option<Surges<'a>>) -> StepResult {
         let cluster = self.ctx.cluster().clone();
         let mut reservations = self.ctx.backends().reserved.subscribe();
         let mut feeds = Feeds::open(&cluster, &self.nodes);
         let mut in_flight = PendingEvictions::new();
         let mut freshness = PodFreshness::default();
-        let mut safeguards = Safeguards::new(self.ctx);
+        let mut safeguards = Safeguards::new(self.ctx, surges);
 
         // One pod needs no order, and its termination is not awaited.
         if self.selection.is_none() {

@@ -1,0 +1,169 @@
+//! Tells each surge what the drain sees of its workload, and holds back the pods that wait for a successor.
+
+use super::super::ledger::Ledger;
+use super::super::node_drain::NodeDrain;
+use super::super::pacing::Replicas;
+use super::super::pod_drain::{Hold, PodDrain};
+use super::task::{Sighting, Stage, Task, reservation_key};
+use crate::context::StepContext;
+use futures::channel::mpsc;
+use futures::future::BoxFuture;
+use pitstop_backend::clock::now;
+use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::forecast::surge::{Need, Neighbor};
+use pitstop_domain::{GateId, NodeName, PodClass, PodKey, PodRow, Text};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::sync::{Notify, watch};
+
+/// A task, which ends with its workload and its last stage.
+type Running<'a> = BoxFuture<'a, (Application, Stage)>;
+
+/// The drain's ends of the channels to one task.
+struct Link {
+    sighting: watch::Sender<Sighting>,
+    stage: watch::Receiver<Stage>,
+}
+
+/// The surges of one drain. Dropping it ends their tasks.
+pub(crate) struct Surges<'a> {
+    ctx: &'a StepContext,
+    links: BTreeMap<Application, Link>,
+    tasks: mpsc::UnboundedSender<Running<'a>>,
+    /// Notified when a task reaches another stage.
+    pub(crate) changed: Arc<Notify>,
+}
+
+/// The pods of one workload that have to leave the nodes being drained.
+struct Leaving<'d> {
+    drain: &'d NodeDrain,
+    pods: Vec<&'d PodDrain>,
+}
+
+impl<'a> Surges<'a> {
+    /// Also returns the tasks, which the caller must run beside the drain.
+    pub(super) fn new(ctx: &'a StepContext) -> (Self, mpsc::UnboundedReceiver<Running<'a>>) {
+        let (tasks, started) = mpsc::unbounded();
+        (Self { ctx, links: BTreeMap::new(), tasks, changed: Arc::default() }, started)
+    }
+
+    /// Returns the holds of the pods on the `active` nodes. `pods_in` returns a namespace's pods, if they are
+    /// known.
+    pub(crate) fn update<'p>(
+        &mut self,
+        drains: &[NodeDrain],
+        active: &[usize],
+        ledger: &Ledger,
+        pods_in: impl Fn(&Text) -> Option<Vec<&'p PodRow>>,
+    ) -> BTreeMap<PodKey, Hold> {
+        let mut apps: BTreeMap<Application, Leaving<'_>> = BTreeMap::new();
+        for drain in active.iter().map(|index| &drains[*index]) {
+            for (_, pod) in drain.targets() {
+                let Some(app) = Application::from_pod(&pod.row) else { continue };
+                apps.entry(app).or_insert(Leaving { drain, pods: Vec::new() }).pods.push(pod);
+            }
+        }
+        for (_, link) in self.links.iter().filter(|(app, _)| !apps.contains_key(*app)) {
+            link.sighting.send_replace(Sighting::default());
+        }
+
+        let mut holds = BTreeMap::new();
+        for (app, leaving) in apps {
+            let hold = match pods_in(&app.namespace) {
+                Some(rows) => self.update_app(&app, self.observe(&leaving, &rows, drains, ledger)),
+                None => Some(Hold::waiting(format!("counting the replicas of {app}"))),
+            };
+            let Some(hold) = hold else { continue };
+            let hold = Hold { precedes_budget: true, ..hold };
+            for pod in leaving.pods.iter().filter(|pod| is_holdable(pod)) {
+                holds.insert(pod.row.key.clone(), hold.clone());
+            }
+        }
+        holds
+    }
+
+    fn observe(
+        &self,
+        leaving: &Leaving<'_>,
+        rows: &[&PodRow],
+        drains: &[NodeDrain],
+        ledger: &Ledger,
+    ) -> Sighting {
+        let evicted: BTreeSet<&PodKey> = drains.iter().flat_map(NodeDrain::evicted_pods).collect();
+        let drained: BTreeSet<NodeName> = drains.iter().map(|drain| drain.node.clone()).collect();
+        let active = rows.iter().filter(|row| row.is_active() && !evicted.contains(&row.key));
+        let neighbors: Vec<Neighbor<'_>> = active
+            .map(|row| {
+                let is_leaving = row.node.as_ref().is_some_and(|node| drained.contains(node));
+                Neighbor { row, is_ready: row.ready, is_leaving }
+            })
+            .collect();
+
+        let next = leaving.pods.iter().find(|pod| is_holdable(pod)).map(|pod| &pod.row);
+        let need = next.and_then(|pod| {
+            let names_node = pod.owner.as_ref().is_some_and(|it| leaving.drain.naming_node.contains(&it.uid));
+            let need = Need::of(pod, names_node, &neighbors, &ledger.cluster, &self.ctx.shared.plan.drain)?;
+            // A list that is older than the node's own watch may not show the pod as Ready yet.
+            Some((pod.clone(), Need { ready: need.ready.max(1), ..need }))
+        });
+
+        let replicas: Vec<_> = neighbors.iter().filter(|it| it.is_replica_of(&leaving.pods[0].row)).collect();
+        let successors = replicas.iter().filter(|it| it.is_ready && !it.is_leaving);
+        let staying = leaving.pods.iter().filter(|pod| !pod.is_terminating());
+        Sighting {
+            need,
+            staying: staying.map(|pod| pod.row.key.name.clone()).collect(),
+            is_terminating: leaving.pods.iter().any(|pod| pod.is_terminating()),
+            successors: successors.map(|it| it.row.key.name.clone()).collect(),
+            active: replicas.len(),
+            replicas: Replicas::count(replicas.iter().map(|it| it.row), &evicted, &drained, now()),
+        }
+    }
+
+    /// Passes `sighting` to the workload's task, which it starts if necessary, and returns the hold of its pods.
+    fn update_app(&mut self, app: &Application, sighting: Sighting) -> Option<Hold> {
+        let has_need = sighting.need.is_some();
+        let has_successor = !sighting.successors.is_empty();
+        let stage = match self.links.get(app) {
+            Some(link) => {
+                link.sighting
+                    .send_if_modified(|known| std::mem::replace(known, sighting.clone()) != sighting);
+                link.stage.borrow().clone()
+            }
+            None if has_need => {
+                self.start_task(app, sighting);
+                Stage::Idle
+            }
+            None => Stage::Idle,
+        };
+
+        // That surge's extra pod is about to be deleted, so it is no spare for this node.
+        let is_surged_elsewhere = self.ctx.backends().reserved.purpose(&reservation_key(app)).is_some();
+        let reason = match stage {
+            Stage::Idle if has_need || is_surged_elsewhere => format!("preparing a successor in {app}"),
+            Stage::Waiting(reason) => reason,
+            Stage::Serving if !has_successor => format!("waiting for a successor in {app}"),
+            Stage::Failed(why) if !self.ctx.shared.accepted.contains(&GateId::Surge, self.ctx.step.kind) => {
+                return Some(Hold::blocked(format!("the surge of {app} failed: {why}"), Some(GateId::Surge)));
+            }
+            Stage::Idle | Stage::Serving | Stage::Excluded(_) | Stage::Failed(_) => return None,
+        };
+        Some(Hold::waiting(reason))
+    }
+
+    fn start_task(&mut self, app: &Application, sighting: Sighting) {
+        let (sighting, seen) = watch::channel(sighting);
+        let (reported, stage) = watch::channel(Stage::Idle);
+        self.links.insert(app.clone(), Link { sighting, stage });
+
+        let task =
+            Task { ctx: self.ctx, app: app.clone(), seen, stage: reported, changed: self.changed.clone() };
+        // The receiver outlives the drain.
+        let _ = self.tasks.unbounded_send(Box::pin(task.run()));
+    }
+}
+
+/// Returns whether the pod serves and its eviction has not been sent.
+fn is_holdable(pod: &PodDrain) -> bool {
+    pod.class == PodClass::Evict && pod.row.ready && pod.wait().is_some()
+}

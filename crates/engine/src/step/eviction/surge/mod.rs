@@ -1,0 +1,52 @@
+//! `--surge`: keeps each pod that its workload cannot spare until a successor serves.
+//!
+//! `holds` is the part that runs in the drain's loop. For each such workload it starts a `task`, which raises
+//! the count, waits and restores it, beside the drain and the other tasks. `restore` lowers whatever a task
+//! could not.
+
+mod holds;
+mod restore;
+mod task;
+
+pub(super) use holds::Surges;
+pub(crate) use restore::restore_counts;
+
+use super::nodes::Drain;
+use crate::context::{StepContext, StepResult};
+use futures::{FutureExt, StreamExt};
+use pitstop_backend::clock::now;
+use pitstop_domain::forecast::drain::SurgeSummary;
+use pitstop_domain::{GateId, Outcome, Verdict};
+use task::Stage;
+
+/// Runs `drain` with surges. No count stays raised, unless the result says so.
+pub(super) async fn run(ctx: &StepContext, drain: Drain<'_>) -> StepResult {
+    // Each change records the original value, so a second one on top could not be reverted.
+    restore_counts(ctx).await?;
+
+    let (surges, tasks) = Surges::new(ctx);
+    let tasks = tasks.buffer_unordered(usize::MAX).collect::<Vec<_>>().boxed();
+    let (result, stages) = futures::join!(Box::pin(drain.run(Some(surges))), tasks);
+    let outcome = match (result, restore_counts(ctx).await) {
+        (result, Ok(())) => result?,
+        (Ok(_), Err(unrestored)) => return Err(unrestored),
+        (Err(failure), Err(unrestored)) => return Err(failure.with_cause(unrestored.to_line())),
+    };
+
+    let mut summary = SurgeSummary::default();
+    for (app, stage) in stages {
+        match stage {
+            Stage::Serving => drop(summary.covered.insert(app.path())),
+            Stage::Excluded(why) | Stage::Failed(why) => drop(summary.excluded.insert(app.path(), why)),
+            Stage::Idle | Stage::Waiting(_) => {}
+        }
+    }
+
+    let Some(text) = summary.describe_result() else { return Ok(outcome) };
+    ctx.emit_gate(GateId::Surge.gate(Verdict::Passed, &text, now())).await;
+    Ok(match outcome {
+        Outcome::Done(message) => Outcome::Done(format!("{message}; {text}")),
+        Outcome::Warned(message) => Outcome::Warned(format!("{message}; {text}")),
+        other => other,
+    })
+}

@@ -1,0 +1,47 @@
+//! Lowers the replica counts that a drain has raised.
+
+use crate::context::StepContext;
+use crate::step::resolve::revert;
+use futures::FutureExt;
+use pitstop_domain::{Failure, TemporaryChange};
+use std::time::Duration;
+
+/// How long an unavailable API server may delay the restoring of one count.
+const RESTORE_TIMEOUT: Duration = Duration::from_mins(1);
+/// How often to look whether the controller has removed the extra pod.
+const SETTLE_READS: u32 = 40;
+const SETTLE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Restores every count that the run has raised. A failure does not keep it from trying the others.
+pub(crate) async fn restore_counts(ctx: &StepContext) -> Result<(), Failure> {
+    let changes = ctx.checkpoint().pending_reverts;
+    let mut restores = Vec::new();
+    for change in changes.iter().filter(|change| change.is_surge()) {
+        restores.push(restore(ctx, change).boxed());
+    }
+    futures::future::join_all(restores).await.into_iter().collect()
+}
+
+/// Restores one count, unless someone else has changed it.
+pub(super) async fn restore(ctx: &StepContext, change: &TemporaryChange) -> Result<(), Failure> {
+    let timeout = || failure!(Timeout, "no response within 1m");
+    let reverted =
+        tokio::time::timeout(RESTORE_TIMEOUT, revert(ctx, change)).await.unwrap_or_else(|_| Err(timeout()));
+    let message = reverted.map_err(|cause| {
+        Failure::new(cause.kind, format!("{}: not reverted yet", change.describe()))
+            .with_cause(cause.message)
+            .with_hint(change.revert_command())
+    })?;
+    ctx.note(message).await;
+
+    // Until the controller has acted, the next drain would count on a pod that is about to be deleted.
+    let TemporaryChange::OwnerScaled { owner, .. } = change else { return Ok(()) };
+    for _ in 0..SETTLE_READS {
+        let workload = ctx.cluster().fetch_workload(&owner.namespace, &owner.as_owner()).await;
+        if ctx.cancel.is_cancelled() || !workload.is_ok_and(|workload| workload.is_rolling_out()) {
+            break;
+        }
+        tokio::time::sleep(SETTLE_INTERVAL).await;
+    }
+    Ok(())
+}

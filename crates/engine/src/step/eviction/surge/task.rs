@@ -1,0 +1,316 @@
+//! The surge of one workload: raises its count, waits until a successor serves and the pods have left, and
+//! restores the count.
+
+use super::super::pacing::{FAILURE_TIMEOUT, Replicas, startup_timeout};
+use super::restore::restore;
+use crate::check::scaling;
+use crate::context::StepContext;
+use crate::step::resolve::scale;
+use pitstop_domain::base::time::format_duration;
+use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::forecast::surge::{Decision, Need};
+use pitstop_domain::remedy::facts::Workload;
+use pitstop_domain::{BudgetKey, Failure, FailureKind, GateId, PodRow, TemporaryChange, Text};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+
+const TICK: Duration = Duration::from_secs(1);
+/// How long a successor must have been in its Services, so that the nodes' proxies route to it.
+const PROPAGATION: Duration = Duration::from_secs(2);
+/// How long an exclusion is valid while the pod waits for its PDB.
+const EXCLUSION_TTL: Duration = Duration::from_secs(5);
+/// How often a workload that looks like a rollout is read again, because its status may only lag.
+const ROLLOUT_REREADS: u32 = 3;
+
+/// What the drain sees of a workload. The default means that its pods have left.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct Sighting {
+    /// The pod to evict next, if the workload cannot spare it.
+    pub need: Option<(PodRow, Need)>,
+    /// The names of the pods that have to leave and are not terminating yet.
+    pub staying: BTreeSet<Text>,
+    pub is_terminating: bool,
+    /// The names of the Ready pods on other nodes.
+    pub successors: BTreeSet<Text>,
+    /// The number of its pods that are not on their way out.
+    pub active: usize,
+    pub replicas: Replicas,
+}
+
+/// How far a surge has come.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// Nothing is decided.
+    Idle,
+    Excluded(String),
+    /// The pods must stay, for this reason.
+    Waiting(String),
+    /// A successor serves, so the pods may leave.
+    Serving,
+    /// The surge was undone for this reason.
+    Failed(String),
+}
+
+/// Returns the key that keeps a roll's other drains from acting on `app` during its surge.
+pub(super) fn reservation_key(app: &Application) -> BudgetKey {
+    // A PDB's name cannot contain a slash.
+    BudgetKey { namespace: app.namespace.clone(), name: format!("surge/{}/{}", app.kind, app.name).into() }
+}
+
+pub(super) struct Task<'a> {
+    pub(super) ctx: &'a StepContext,
+    pub(super) app: Application,
+    pub(super) seen: watch::Receiver<Sighting>,
+    pub(super) stage: watch::Sender<Stage>,
+    pub(super) changed: Arc<Notify>,
+}
+
+/// What a task waits for.
+struct Goal<'w> {
+    workload: &'w Workload,
+    change: Option<&'w TemporaryChange>,
+    /// The Ready pods on other nodes before the surge.
+    earlier: BTreeSet<Text>,
+    /// How many more of them it needs.
+    extra: usize,
+}
+
+impl Task<'_> {
+    /// Runs until the workload's pods have left, its surge has failed or the drain has ended.
+    pub(super) async fn run(mut self) -> (Application, Stage) {
+        if let Err(failure) = self.surge_when_needed().await {
+            let why = std::iter::once(&failure.message)
+                .chain(&failure.causes)
+                .cloned()
+                .collect::<Vec<_>>()
+                .join(": ");
+            if !self.ctx.cancel.is_cancelled() {
+                self.ctx.warn(format!("the surge of {} failed: {why}", self.app)).await;
+                // If this is not saved, a retry only surges once more.
+                let _ = self
+                    .ctx
+                    .save(|checkpoint| checkpoint.failed_surges.push((self.app.clone(), why.clone())));
+            }
+            self.set(Stage::Failed(why));
+        }
+        let stage = self.stage.borrow().clone();
+        (self.app, stage)
+    }
+
+    fn set(&self, stage: Stage) {
+        if self.stage.send_replace(stage.clone()) != stage {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Returns the latest sighting, which is empty once the drain has ended.
+    fn sighting(&mut self) -> Sighting {
+        if self.seen.has_changed().is_err() {
+            Sighting::default()
+        } else {
+            self.seen.borrow_and_update().clone()
+        }
+    }
+
+    /// Sleeps for `duration`, or until the drain ends.
+    async fn pause(&mut self, duration: Duration) {
+        let _ = tokio::time::timeout(duration, self.seen.wait_for(|_| false)).await;
+    }
+
+    async fn surge_when_needed(&mut self) -> Result<(), Failure> {
+        let ctx = self.ctx;
+        // The user has seen this failure, and decided to evict the pod anyway.
+        if let Some((_, why)) = ctx.checkpoint().failed_surges.into_iter().rfind(|(app, _)| *app == self.app)
+            && ctx.shared.accepted.contains(&GateId::Surge, ctx.step.kind)
+        {
+            self.set(Stage::Failed(why));
+            return Ok(());
+        }
+
+        while !self.sighting().staying.is_empty() {
+            let stage = match self.sighting().need {
+                None => Stage::Idle,
+                Some((_, Need { extra: Err(why), .. })) => Stage::Excluded(why),
+                Some(_) => self.surge_in_turn().await?,
+            };
+            let delay = if matches!(stage, Stage::Excluded(_)) { EXCLUSION_TTL } else { TICK / 4 };
+            let is_done = stage == Stage::Serving;
+            // The last exclusion stays for the result, once the pod's eviction is under way.
+            if stage != Stage::Idle || !matches!(*self.stage.borrow(), Stage::Excluded(_)) {
+                self.set(stage);
+            }
+            if is_done {
+                break;
+            }
+            self.pause(delay).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until no other drain of this process surges the workload, and then decides.
+    async fn surge_in_turn(&mut self) -> Result<Stage, Failure> {
+        let ctx = self.ctx;
+        let key = reservation_key(&self.app);
+        let _turn = tokio::select! {
+            biased;
+            turn = ctx.backends().reserved.reserve(&key) => turn,
+            _ = self.seen.wait_for(|_| false) => return Ok(Stage::Idle),
+        };
+
+        let mut rereads = 0;
+        let (workload, decision, sighting) = loop {
+            let Some((pod, _)) = self.sighting().need else { return Ok(Stage::Idle) };
+            let Some(owner) = &pod.owner else { return Ok(Stage::Idle) };
+            let read = || scaling::read_one(ctx.cluster(), &pod.key.namespace, owner);
+            let (workload, scaling) = ctx.retry("reading the workload", read).await?;
+
+            // The read can take long, as during an outage of the API server.
+            let sighting = self.sighting();
+            let Some((_, need)) = &sighting.need else { return Ok(Stage::Idle) };
+            let decision = need.decide(&scaling);
+            if rereads == ROLLOUT_REREADS || !workload.as_ref().is_some_and(Workload::is_rolling_out) {
+                break (workload, decision, sighting);
+            }
+            rereads += 1;
+            self.pause(TICK).await;
+        };
+
+        match (decision, workload) {
+            (Decision::Exclude(why), _) => Ok(Stage::Excluded(why)),
+            (Decision::Forbid(denial), _) => Err(scaling::forbidden(&self.app.path(), &denial)),
+            (Decision::Await, Some(workload)) => {
+                let goal = Goal { workload: &workload, change: None, earlier: BTreeSet::new(), extra: 1 };
+                self.await_successors(&goal).await?;
+                Ok(Stage::Idle)
+            }
+            (Decision::Add(extra), Some(workload)) => self.surge(&workload, extra, sighting.successors).await,
+            (Decision::Await | Decision::Add(_), None) => bail!(Unexpected, "its workload could not be read"),
+        }
+    }
+
+    /// Raises the count until the pods have left, and restores it whatever happens.
+    async fn surge(
+        &mut self,
+        workload: &Workload,
+        extra: i32,
+        earlier: BTreeSet<Text>,
+    ) -> Result<Stage, Failure> {
+        let ctx = self.ctx;
+        self.set(Stage::Waiting(format!("starting a successor in {}", self.app)));
+        let change = Box::pin(scale::raise(ctx, workload, extra)).await?;
+        ctx.note(change.describe()).await;
+
+        let extra = usize::try_from(extra).unwrap_or(1);
+        let goal = Goal { workload, change: Some(&change), earlier, extra };
+        let result = self.replace_pods(&goal).await;
+        if result.is_err() {
+            // Scaling down may delete the successor, so no eviction may be sent from now on.
+            self.set(Stage::Waiting(format!("undoing the surge of {}", self.app)));
+        }
+
+        // A count that someone else has set to the same value is not journaled, and stays theirs. If the
+        // restoring fails, the end of the drain tries again and reports it.
+        if ctx.checkpoint().pending_reverts.contains(&change) {
+            let _ = Box::pin(restore(ctx, &change)).await;
+        }
+        if !ctx.shared.siblings().is_empty() {
+            self.pause(PROPAGATION + TICK).await;
+        }
+        result.map(|()| Stage::Serving)
+    }
+
+    /// Lets the drain evict the pods whenever a successor serves, and returns once the count can be restored.
+    async fn replace_pods(&mut self, goal: &Goal<'_>) -> Result<(), Failure> {
+        let raised = self
+            .sighting()
+            .active
+            .max(usize::try_from(goal.workload.replicas.unwrap_or(0)).unwrap_or(0) + goal.extra);
+        self.await_successors(goal).await?;
+        loop {
+            let sighting = self.sighting();
+            if sighting.staying.is_empty() {
+                // Scaling down deletes the newest pod. That must not be the successor, so the controller has to
+                // know of the eviction, which it shows by creating a replacement.
+                if !sighting.is_terminating || sighting.active >= raised {
+                    return Ok(());
+                }
+            } else if sighting.successors.is_empty() {
+                self.await_successors(goal).await?;
+                continue;
+            } else {
+                self.ensure_raised(goal).await?;
+                self.set(Stage::Serving);
+            }
+            let _ = tokio::time::timeout(TICK, self.seen.changed()).await;
+        }
+    }
+
+    /// Waits until the successors are Ready and in their Services, or no pod needs them any longer.
+    async fn await_successors(&mut self, goal: &Goal<'_>) -> Result<(), Failure> {
+        let before = self.ctx.checkpoint().apps.into_iter().find(|before| before.app == self.app);
+        let timeout = startup_timeout(before.as_ref());
+
+        // Ticks are counted, so that an outage of the API server uses up no patience.
+        let (mut waited, mut stalled, mut served) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
+        loop {
+            let sighting = self.sighting();
+            if sighting.staying.is_empty() {
+                return Ok(());
+            }
+            self.ensure_raised(goal).await?;
+
+            let Some(why) = self.find_lack(&sighting, goal).await? else {
+                if served >= PROPAGATION {
+                    return Ok(());
+                }
+                served += TICK;
+                self.set(Stage::Waiting(format!("its successor in {} is Ready", self.app)));
+                self.pause(TICK).await;
+                continue;
+            };
+
+            if waited >= timeout || stalled >= FAILURE_TIMEOUT {
+                let cause = self.read_creation_failure(goal.workload).await.unwrap_or(why);
+                bail!(Timeout, "no successor served within {}: {cause}", format_duration(waited));
+            }
+            waited += TICK;
+            stalled = if sighting.replicas.is_starting() { Duration::ZERO } else { stalled + TICK };
+            served = Duration::ZERO;
+            self.set(Stage::Waiting(format!("waiting for its successor: {why}")));
+            self.pause(TICK).await;
+        }
+    }
+
+    /// Returns why the successors do not serve yet.
+    async fn find_lack(&self, sighting: &Sighting, goal: &Goal<'_>) -> Result<Option<String>, Failure> {
+        if sighting.successors.len() < goal.earlier.len() + goal.extra {
+            return Ok(Some(sighting.replicas.describe_lack()));
+        }
+
+        let read = || self.ctx.cluster().list_ready_endpoints(&self.app.namespace);
+        for (service, endpoints) in self.ctx.retry("reading endpoints", read).await? {
+            let pods: BTreeSet<Text> = endpoints.into_iter().filter_map(|it| it.pod).collect();
+            let mut new = sighting.successors.difference(&goal.earlier);
+            if !pods.is_disjoint(&sighting.staying) && !new.any(|pod| pods.contains(pod)) {
+                return Ok(Some(format!("it is Ready, but not in Service {service}")));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Fails if someone has lowered the count again. A higher one does no harm.
+    async fn ensure_raised(&self, goal: &Goal<'_>) -> Result<(), Failure> {
+        let Some(change) = goal.change else { return Ok(()) };
+        match self.ctx.retry("checking the replica count", || scale::find_lowering(self.ctx, change)).await? {
+            Some(what) => Err(Failure::new(FailureKind::Refused, format!("another user or tool {what}"))),
+            None => Ok(()),
+        }
+    }
+
+    async fn read_creation_failure(&self, workload: &Workload) -> Option<String> {
+        let key = &workload.key;
+        self.ctx.cluster().fetch_workload(&key.namespace, &key.as_owner()).await.ok()?.rollout.failure
+    }
+}
