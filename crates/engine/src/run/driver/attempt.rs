@@ -46,6 +46,9 @@ impl Driver {
         self.status.step_started(&ctx);
         let span = tracing::info_span!("step", name = ctx.step.kind.label(), attempt);
         let (outcome, stop) = self.supervise(&ctx).instrument(span).await;
+        if ctx.step.kind == StepKind::Drain {
+            self.restore_counts().boxed().await;
+        }
         self.status.step_ended(&ctx, &outcome);
 
         let took_ms = millis(started.elapsed());

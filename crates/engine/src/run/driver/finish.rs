@@ -99,6 +99,29 @@ impl Driver {
         if has_failed && self.shared.plan.parent.is_some() { RunState::Failed } else { RunState::Aborted }
     }
 
+    /// Restores the counts that a drain has left raised, because it timed out, was interrupted or was killed.
+    /// Whatever fails here remains one of the run's temporary changes.
+    pub(super) async fn restore_counts(&self) {
+        let shared = &self.shared;
+        if !shared.plan.drain.surge
+            || !shared.checkpoint().pending_reverts.iter().any(TemporaryChange::is_surge)
+            || shared.find_new_owner().await.is_some()
+        {
+            return;
+        }
+
+        let is_started_drain =
+            |step: &pitstop_domain::StepView| step.step.kind == StepKind::Drain && step.attempts > 0;
+        let index = shared.events.with_view(|view| view.steps.iter().rposition(is_started_drain)).flatten();
+        let Some(ctx) = index.and_then(|index| shared.step_context(index)) else { return };
+        let limit = if self.cancel.is_cancelled() { LOCK_RELEASE_TIMEOUT } else { POD_RELEASE_TIMEOUT };
+        if let Ok(Err(failure)) =
+            tokio::time::timeout(limit, crate::step::eviction::restore_counts(&ctx)).await
+        {
+            ctx.warn(failure.to_line()).await;
+        }
+    }
+
     /// Deletes the run's host pods, unless another process has taken over the run.
     pub(super) async fn release_host_pods(&self) {
         if !self.shared.checkpoint().pending_reverts.iter().any(TemporaryChange::is_host_pod)

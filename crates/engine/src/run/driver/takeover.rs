@@ -241,6 +241,9 @@ impl Driver {
             return end;
         }
 
+        // The checks that are repeated must see each workload at its own size.
+        self.restore_counts().boxed().await;
+
         // The `after` hooks follow the uncordon, and a process whose record is lost may have reached them.
         let has_node_hook = self.shared.events.any_step(StepKind::BeforeNode, |step| step.state.is_done());
         let is_back_in_service = has_node_hook && nodes.iter().any(|row| !row.cordoned);
