@@ -11,6 +11,7 @@ use crate::store::spec::{RunSpec, StoredProbe, details, escape, invalid_copy, wi
 use pitstop_backend::host::Via;
 use pitstop_backend::kube::HostPodOptions;
 use pitstop_domain::base::text::join;
+use pitstop_domain::forecast::size::MAX_SURGE;
 use pitstop_domain::health::probe::ProbePace;
 use pitstop_domain::run::resume::OnResume;
 use pitstop_domain::run::review::TakeoverReview;
@@ -112,8 +113,21 @@ pub(crate) fn restore(
 }
 
 /// Returns whether a user must approve reverting `change` if only an in-cluster copy records it.
-pub(crate) fn needs_approval(change: &TemporaryChange) -> bool {
-    !matches!(change, TemporaryChange::NodesMarked { .. } | TemporaryChange::HostPod { .. })
+///
+/// No user is there for a Job, and only its chart can let it scale workloads. So it ends what can be a surge
+/// of its drains, which never takes a workload's last pod.
+pub(crate) fn needs_approval(change: &TemporaryChange, record: &Record, settings: &Settings) -> bool {
+    let can_be_surge = match change {
+        TemporaryChange::NodesMarked { .. } | TemporaryChange::HostPod { .. } => return false,
+        TemporaryChange::BudgetChanged { .. } | TemporaryChange::Restarting { .. } => false,
+        TemporaryChange::OwnerScaled { before, ours, .. } => {
+            *before >= 1 && (1..=MAX_SURGE).contains(&ours.saturating_sub(*before))
+        }
+        // The minimum is raised from the current count, which can be far above the earlier minimum.
+        TemporaryChange::HpaRaised { before, ours, .. } => before.unwrap_or(1) < *ours,
+    };
+    let has_surges = record.view.as_ref().is_some_and(|view| view.drain.surge);
+    !(can_be_surge && has_surges && settings.runner.is_some())
 }
 
 /// Older versions did not mark the copies that they installed, so their journals count as local only if this
@@ -371,7 +385,7 @@ impl SpecMerge<'_> {
         let children = journal::read_node_runs(self.record);
         let records = std::iter::once(self.record).chain(&children);
         for change in records.flat_map(|record| &record.checkpoint.pending_reverts) {
-            if needs_approval(change) {
+            if needs_approval(change, self.record, &self.out.settings) {
                 self.require(format!("undo a temporary change: {}", change.describe_with_command()), false);
             }
         }

@@ -46,7 +46,8 @@ pub(super) fn open_verified(
     let children = journal::read_node_runs(reviewed);
     let mut changes =
         std::iter::once(reviewed).chain(&children).flat_map(|it| &it.checkpoint.pending_reverts);
-    if let Some(change) = changes.find(|change| restore::needs_approval(change)) {
+    if let Some(change) = changes.find(|change| restore::needs_approval(change, reviewed, &backends.settings))
+    {
         bail!(
             Denied,
             "run {} has a change that a user must undo: {}",
