@@ -7,7 +7,9 @@ use super::state::NodeRun;
 use crate::check::forecast::{DrainForecast, forecast_later};
 use crate::check::owners;
 use pitstop_domain::run::roll::schedule::Deferral;
-use pitstop_domain::{BudgetRow, DrainVerdict, NodeRunView, Outcome, Stamp, StepKind, StepState, StepView};
+use pitstop_domain::{
+    BudgetRow, DrainVerdict, GateId, NodeRunView, Outcome, Stamp, StepKind, StepState, StepView,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -35,8 +37,15 @@ impl PostponedNodes {
         let has_problem = |step: &&StepView| {
             matches!(step.state, StepState::Ended(Outcome::Failed(_) | Outcome::Warned(_), _))
         };
-        let last = steps.rfind(has_problem).map(|step| step.step.kind);
-        if last.is_some_and(|kind| !matches!(kind, StepKind::Predict | StepKind::Drain)) {
+        let shows_in_forecast = |step: &StepView| match step.step.kind {
+            StepKind::Predict => true,
+            // The forecast has expected this surge to work, and would do so again.
+            StepKind::Drain => {
+                step.gates.iter().all(|gate| gate.name != GateId::Surge || gate.verdict.allows_progress())
+            }
+            _ => false,
+        };
+        if steps.rfind(has_problem).is_some_and(|step| !shows_in_forecast(step)) {
             self.delayed.insert(step);
         } else {
             self.delayed.remove(&step);
