@@ -59,6 +59,10 @@ pub struct DrainFlags {
     /// Also wait until replacement pods are Ready or unschedulable; implied for several nodes
     #[arg(long)]
     pub wait: bool,
+    /// Scale up briefly, to start a successor before evicting a pod that cannot be spared
+    #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true,
+          default_missing_value = "true", value_name = "BOOL", value_parser = super::parse::parse_bool)]
+    pub surge: Option<bool>,
     /// Why the node is cordoned; recorded on the node
     #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
     pub reason: Option<String>,
@@ -112,6 +116,7 @@ impl Default for DrainFlags {
             parallel: 1,
             exclude_from_load_balancers: false,
             wait: false,
+            surge: None,
             reason: None,
         }
     }
@@ -143,6 +148,10 @@ impl DrainFlags {
             usage_error(format!("invalid --pod-selector {:?}: {error}", self.pod_selector))
         })?;
 
+        if self.no_drain && self.surge == Some(true) {
+            return Err(usage_error("--surge has no effect with --no-drain".to_owned()));
+        }
+
         let wait = PodWait { selectors: self.wait_for_pods.clone(), timeout: self.wait_for_pods_timeout };
         wait.validate().map_err(usage_error)?;
         if wait.timeout > Duration::from_hours(365 * 24) {
@@ -163,6 +172,7 @@ impl DrainFlags {
             parallel,
             exclude_from_load_balancers: self.exclude_from_load_balancers,
             wait_for_replacements: self.wait,
+            surge: self.surge == Some(true),
             reason: self.reason.clone(),
             wait: (!wait.selectors.is_empty()).then_some(wait),
         })

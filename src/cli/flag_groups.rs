@@ -22,7 +22,8 @@ pub(crate) const EVICTION: Group = &[
     "chunk-size",
 ];
 
-pub(crate) const DRAIN: Group = &["disable-eviction", "wait-for-pods", "wait-for-pods-timeout", "reason"];
+pub(crate) const DRAIN: Group =
+    &["disable-eviction", "wait-for-pods", "wait-for-pods-timeout", "surge", "reason"];
 
 pub(crate) const PATCH: Group = &["patch-command", "patch-timeout"];
 

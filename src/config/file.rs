@@ -167,6 +167,7 @@ pub struct ClusterConfig {
     pub ssh: SshConfig,
     /// How hosts are reached.
     pub hosts: HostsConfig,
+    pub drain: super::service::DrainConfig,
     /// How nodes are rebooted and patched.
     pub reboot: RebootConfig,
     /// How a failed machine is replaced.
@@ -197,6 +198,7 @@ impl Default for ClusterConfig {
             etcd: EtcdConfig::default(),
             ssh: SshConfig::default(),
             hosts: HostsConfig::default(),
+            drain: super::service::DrainConfig::default(),
             reboot: RebootConfig::default(),
             replace: ReplaceConfig::default(),
             migration: MoveConfig::default(),

@@ -1,6 +1,6 @@
 //! Settings for rebooting, replacing and upgrading nodes, and for controlling their power.
 //!
-//! Covers the `reboot`, `replace`, `move`, `upgrade`, `around`, `command.NAME` and `bmc.NODE` tables under
+//! Covers the `drain`, `reboot`, `replace`, `move`, `upgrade`, `around`, `command.NAME` and `bmc.NODE` tables under
 //! `[cluster.X]`.
 
 use super::file::{ClusterConfig, Span};
@@ -23,6 +23,14 @@ pub enum RebootExecutor {
     Ssh,
     Command,
     Manual,
+}
+
+/// Drain settings (`[cluster.X.drain]`).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct DrainConfig {
+    /// The default of `--surge`.
+    pub surge: bool,
 }
 
 /// Reboot settings (`[cluster.X.reboot]`).
@@ -251,6 +259,7 @@ impl ClusterConfig {
             command_timeout: reboot.command_timeout.0,
             patch: command_spec(&reboot.patch, reboot.patch_timeout),
             tests_network: reboot.test_network,
+            surges: self.drain.surge,
             commands: self.command.iter().map(|(name, command)| (name.clone(), to_spec(command))).collect(),
             rebooting_commands: self
                 .command

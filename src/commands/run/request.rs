@@ -90,8 +90,12 @@ async fn base_request(
     lock: LockChoice,
 ) -> Result<Request, Failure> {
     let invalid = |message: String| Failure::new(FailureKind::Local, message);
-    let drain = flags.options()?;
+    let mut drain = flags.options()?;
     let kind = Kind::try_from(target.kind)?;
+    if flags.surge.is_none() && kind.rules().drains && !drain.skip {
+        drain.surge = backends.settings.service.surges;
+    }
+
     let mut names: Vec<String> = target.nodes.iter().map(|arg| strip_node_prefix(arg).to_owned()).collect();
     match target.selector.as_ref().filter(|text| !text.trim().is_empty()) {
         Some(_) if !names.is_empty() => {

@@ -45,6 +45,8 @@ pub struct ServiceOptions {
     pub patch: Option<CommandSpec>,
     /// Whether a reboot opens connections from hosts to test the pod network.
     pub tests_network: bool,
+    /// Whether a new run has `--surge` unless its command says otherwise.
+    pub surges: bool,
     /// Commands that a roll can run instead of a reboot, by name.
     pub commands: BTreeMap<String, CommandSpec>,
     /// The names of the commands that are declared to reboot their node.
@@ -101,6 +103,7 @@ impl Default for ServiceOptions {
             program: vec!["pitstop".to_owned()],
             patch: None,
             tests_network: true,
+            surges: false,
             commands: BTreeMap::new(),
             rebooting_commands: BTreeSet::new(),
             guards: BTreeMap::new(),
