@@ -74,6 +74,8 @@ struct PodJson {
     tied_to: Option<String>,
     warnings: Vec<String>,
     preempts: Vec<VictimJson>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    surge: Option<crate::domain::forecast::surge::Surge>,
 }
 
 /// A pod that a replacement could preempt.
@@ -204,6 +206,7 @@ impl PodJson {
             tied_to: tied_to.map(ToString::to_string),
             warnings: pod.warnings.iter().map(ToString::to_string).collect(),
             preempts: pod.preempts.iter().map(VictimJson::new).collect(),
+            surge: pod.surge.clone(),
         }
     }
 }

@@ -49,6 +49,8 @@ impl Summary {
             ));
         }
 
+        let helped = prepared.surge.would_help.as_ref();
+        summary.add("Hint", helped.map(|names| format!("--surge moves {names} without downtime or a block")));
         summary.rows.extend(prepared.owners.rows(plan.roll.is_some(), MAX_NAMED_OWNERS));
         summary.add("Checks", count_checks(prepared));
         summary.add("Next boot", prepared.next_boots.notes());
