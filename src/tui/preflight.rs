@@ -46,6 +46,8 @@ fn report(prepared: &Prepared) -> CheckReport {
             .collect(),
         gaps: prepared.gaps.iter().chain(prepared.forecast.iter().flat_map(|it| &it.gaps)).cloned().collect(),
         deferred: prepared.evictions.deferred(),
+        scaling: prepared.surge.scaling.clone(),
+        surge_would_help: prepared.surge.would_help.clone(),
         traffic: prepared.load_balancers.clone(),
         changed: boots().flat_map(|boot| boot.changed.clone()).collect(),
     }
@@ -64,7 +66,7 @@ fn judge(prepared: Prepared, request: &Request) -> PreflightResult {
         && failing.iter().all(|gate| is_acceptable(&gate.name));
     let evidence_of =
         |name: GateId| failing.iter().find(|gate| gate.name == name).map(|gate| gate.evidence.clone());
-    let block = evidence_of(GateId::DrainBlocked).or_else(|| evidence_of(GateId::CannotStart));
+    let block = [GateId::DrainBlocked, GateId::CannotStart, GateId::Surge].into_iter().find_map(evidence_of);
     let (notes, details) = (prepared.next_boots.notes(), prepared.next_boots.details());
     let hosts = match prepared.next_boots.summary() {
         Some(summary) => HostNotes { lines: vec![summary], details: [notes, details].concat() },

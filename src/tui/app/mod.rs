@@ -223,10 +223,14 @@ where
                 }
                 let components =
                     connected.as_ref().map(|it| it.settings.components.clone()).unwrap_or_default();
+                let surges = connected.as_ref().is_ok_and(|it| it.settings.service.surges);
                 let msg = self.executor.handle_connected(connected, &self.model);
                 self.dispatch(msg);
                 if !components.is_empty() {
                     self.dispatch(Msg::Components(components));
+                }
+                if surges {
+                    self.dispatch(Msg::SurgesByDefault);
                 }
             }
             TaskResult::Launched(op, taken) => {

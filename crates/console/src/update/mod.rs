@@ -53,6 +53,7 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
         Msg::Tick(at) => tick(model, at),
         Msg::Connected(generation, context) => {
             model.preflight = None;
+            model.setup.drain.surge = false;
             let mut effects = feeds::handle_connected(model, generation, context);
             effects.extend(model.setup.attach.clone().and_then(|run| detached::attach(model, run)));
             effects
@@ -62,6 +63,10 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
         }
         Msg::Actors(generation, actors, report) => {
             when_current(model, generation, |model| watch::handle_actors(model, actors, report))
+        }
+        Msg::SurgesByDefault => {
+            model.setup.drain.surge = true;
+            Vec::new()
         }
         Msg::Components(specs) => watch::handle_components(model, specs),
         Msg::UpdateLoaded(context, saved) => watch::handle_loaded(model, &context, saved),

@@ -113,6 +113,8 @@ pub enum Msg {
     Connected(Generation, String),
     /// The components that the configuration declares for the context. It follows `Connected`.
     Components(Vec<pitstop_domain::health::checklist::ComponentSpec>),
+    /// The configuration turns on `--surge` for the context. It follows `Connected`.
+    SurgesByDefault,
     #[serde(rename = "seen")]
     Observed(Generation, Observation),
     Etcd(Generation, EtcdView),

@@ -33,7 +33,8 @@ pub(super) fn query(model: &mut Model, target: Option<NodeName>) -> Vec<Effect> 
 /// Opens the confirmation dialog for a roll of the nodes that the REBOOT column shows as needed.
 pub(super) fn open_roll_confirm(model: &mut Model) {
     let selection = needs::selection(model);
-    let request = build_request(model, Kind::Roll, selection.needed.clone(), model.setup.drain.clone());
+    let request =
+        build_request(model, Kind::Roll, selection.needed.clone(), model.drain_defaults(Kind::Roll));
     open_confirm(model, selection.narrow(&request));
 }
 

@@ -87,6 +87,7 @@ fn skip_pods_choice(node: &NodeName, skip_requests: &[Request], on: bool) -> Opt
         description: format!("leave on {node}: {}", names.join(", ")),
         on,
         is_needed: false,
+        helps: false,
     })
 }
 

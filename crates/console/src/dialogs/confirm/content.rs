@@ -474,10 +474,12 @@ fn choices(model: &Model, request: &Request, tally: &DrainSummary) -> Vec<Choice
         "--wait-for-pods auto",
         drain.wait.is_some(),
     )))
+    .chain([(Toggle::Surge, "--surge", drain.surge)])
     .map(|(toggle, flag, on)| {
+        let helps = toggle == Toggle::Surge && tally.surge_would_help;
         let is_needed = tally.required_options.contains(&toggle);
         let text = format!("{}{}", if is_needed { "required: " } else { "" }, tally.describe_option(toggle));
-        Choice { toggle, flag: flag.to_owned(), description: text, on, is_needed }
+        Choice { toggle, flag: flag.to_owned(), description: text, on, is_needed, helps }
     })
     .collect()
 }
@@ -501,6 +503,7 @@ pub fn with_option_toggled(
         Toggle::IgnoreDaemonsets => drain.ignore_daemonsets ^= true,
         Toggle::DeleteEmptydirData => drain.delete_emptydir_data ^= true,
         Toggle::Force => drain.force ^= true,
+        Toggle::Surge => drain.surge ^= true,
         Toggle::DisableEviction => drain.disable_eviction ^= true,
         Toggle::WaitForPods => {
             drain.wait = drain.wait.is_none().then(pitstop_domain::forecast::pod_wait::PodWait::auto);

@@ -7,7 +7,9 @@ use super::Toggle;
 use crate::model::Model;
 use crate::widgets::fact::{Fact, FactTone, IMPACT, VERDICT};
 use pitstop_domain::base::text::{abbreviate, pluralize};
-use pitstop_domain::forecast::drain::{ForecastInput, NodeForecast, Victim, WarningKind, forecast};
+use pitstop_domain::forecast::drain::{
+    ForecastInput, NodeForecast, SurgeSummary, Victim, WarningKind, forecast,
+};
 use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::forecast::pod_wait::PodWait;
 use pitstop_domain::health::drain_findings::blocking_findings;
@@ -51,6 +53,9 @@ pub struct DrainSummary {
     pub warnings: Vec<String>,
     /// The applications that have no Ready pod elsewhere.
     pub outages: BTreeSet<String>,
+    pub surges: SurgeSummary,
+    /// Whether `--surge` is off, and would avoid downtime or a block.
+    pub surge_would_help: bool,
     pub victims: BTreeSet<Victim>,
     /// The number of pods with `emptyDir` data.
     pub local_data: usize,
@@ -131,6 +136,10 @@ impl DrainSummary {
             ));
         }
 
+        let covered = self.surges.name_covered().map(|names| format!("starts a successor first for {names}"));
+        facts.extend(covered.map(|text| Fact::plain("surge", text)));
+        facts.extend(truncated_facts(FactTone::Attention, "no surge", &self.surges.exclusions()));
+
         for (index, (budget, (pods, reason))) in self.blocked.iter().enumerate() {
             let pods = if *pods == 1 { String::new() } else { format!(" ({pods} pods)") };
             let label = if index == 0 { "PDB blocks" } else { "" };
@@ -186,6 +195,7 @@ impl DrainSummary {
                     pluralize(self.awaitable, "pod")
                 )
             }
+            Toggle::Surge => "start a successor first, if there is no spare".to_owned(),
             Toggle::SkipPods => "leave on the node".to_owned(),
         }
     }
@@ -213,6 +223,7 @@ impl DrainSummary {
 
     fn add_pod(&mut self, pod: &PodRow, expected: Forecast, options: &DrainOptions) {
         let key = &expected.pod;
+        let is_held_by_surge = expected.is_held_by_surge();
         self.count_for_options(pod, &expected.class, options);
         if expected.warning(WarningKind::Outage).is_some()
             && !matches!(expected.expectation, Expectation::Blocked { budget: Some(_), .. })
@@ -247,6 +258,10 @@ impl DrainSummary {
                 }
             }
             Expectation::Unclear { why: reason, .. } => self.unclear.push((key.clone(), reason)),
+        }
+
+        if is_held_by_surge {
+            return;
         }
 
         let is_unschedulable = matches!(expected.replacement, Replacement::Nowhere { .. });
@@ -326,14 +341,18 @@ fn summarize(
 
     // The run's forecast step checks whether DaemonSets still exist and which pods serve webhooks.
     let mut input = ForecastInput::from_state(&observed.cluster, model.now);
-    if let Some(report) = model.preflight.as_ref().and_then(|preflight| preflight.report.as_ref()) {
+    let report = model.preflight.as_ref().and_then(|preflight| preflight.report.as_ref());
+    if let Some(report) = report {
         input.inspection.evictions.defer(&report.deferred);
+        input.inspection.scaling.clone_from(&report.scaling);
     }
 
     let forecasts = predict(&input);
     let mut summary = DrainSummary {
         verdict: DrainVerdict::combine(forecasts.iter().map(|node| &node.verdict)),
         has_blockers: blocking_findings(&forecasts).next().is_some(),
+        surges: SurgeSummary::of(forecasts.iter().flat_map(|node| &node.pods), &observed.cluster),
+        surge_would_help: report.is_some_and(|report| report.surge_would_help.is_some()),
         ..DrainSummary::default()
     };
 

@@ -148,13 +148,16 @@ impl ConfirmDialog {
         };
     }
 
-    /// Returns the selected option. Without a selection, returns all required options, or the only one.
-    fn options_to_toggle(&self) -> Vec<Toggle> {
+    /// Returns the selected option. Without a selection, returns all required options, or else the only one
+    /// or the one that the dialog suggests.
+    pub(super) fn options_to_toggle(&self) -> Vec<Toggle> {
+        let has_required = self.choices.iter().any(|choice| choice.is_needed);
         let mut toggles = Vec::new();
         for (index, choice) in self.choices.iter().enumerate() {
             let is_target = match self.at {
                 Some(selected) => selected == index,
-                None => choice.is_needed || self.choices.len() == 1,
+                None if has_required => choice.is_needed,
+                None => self.choices.len() == 1 || choice.toggle == Toggle::Surge && choice.matters(),
             };
             if is_target {
                 toggles.push(choice.toggle);

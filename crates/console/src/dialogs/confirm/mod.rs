@@ -26,8 +26,8 @@ use crate::widgets::fact::Fact;
 use content::build_request;
 use pitstop_domain::run::kinds::Kind;
 use pitstop_domain::{
-    ConfirmLevel, Confirmation, Failure, Level, NodeName, NodeScope, Request, RollAction, RunId, Upgrade,
-    Version,
+    ConfirmLevel, Confirmation, DrainOptions, Failure, Level, NodeName, NodeScope, Request, RollAction,
+    RunId, Upgrade, Version,
 };
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +45,8 @@ pub enum Toggle {
     DisableEviction,
     /// Waits for the pods that run to completion or are marked do-not-disrupt.
     WaitForPods,
+    /// Starts a successor before evicting a pod that its workload cannot spare.
+    Surge,
     /// Leaves blocked pods on the node.
     SkipPods,
 }
@@ -60,6 +62,9 @@ pub struct Choice {
     /// Whether the option is off but required for some pod. The run would fail before making any change.
     #[serde(default)]
     pub is_needed: bool,
+    /// Whether the option avoids downtime or a block in this drain.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub helps: bool,
 }
 
 impl Choice {
@@ -69,8 +74,16 @@ impl Choice {
         match self.toggle {
             Toggle::WaitForPods | Toggle::SkipPods => true,
             Toggle::IgnoreDaemonsets => self.is_needed,
+            Toggle::Surge => self.on || self.helps,
             Toggle::DeleteEmptydirData | Toggle::Force | Toggle::DisableEviction => self.is_needed || self.on,
         }
+    }
+}
+
+impl Model {
+    /// Returns the drain options with which the dialog for a run of `kind` opens.
+    pub(crate) fn drain_defaults(&self, kind: Kind) -> DrainOptions {
+        DrainOptions { surge: self.setup.drain.surge && kind.rules().drains, ..self.setup.drain.clone() }
     }
 }
 
@@ -207,7 +220,7 @@ pub(crate) fn open(model: &mut Model, kind: Kind, on: Option<NodeName>) {
         }
     };
 
-    let drain = model.setup.drain.clone();
+    let drain = model.drain_defaults(kind);
     let mut request = build_request(model, kind, nodes, drain);
     if let (Some(roll), Some(action)) = (&mut request.roll, action) {
         roll.action = action;
@@ -226,7 +239,7 @@ pub(crate) fn open(model: &mut Model, kind: Kind, on: Option<NodeName>) {
 /// Opens the confirmation dialog for a rolling upgrade of all nodes.
 pub(super) fn open_upgrade(model: &mut Model, to: Version) {
     let nodes: Vec<NodeName> = model.known.cluster.nodes.keys().cloned().collect();
-    let mut request = build_request(model, Kind::Roll, nodes, model.setup.drain.clone());
+    let mut request = build_request(model, Kind::Roll, nodes, model.drain_defaults(Kind::Roll));
     if let Some(roll) = &mut request.roll {
         roll.action = RollAction::Upgrade(Upgrade { to, reboots: false });
     }

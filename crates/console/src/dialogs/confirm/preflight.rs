@@ -1,13 +1,15 @@
 //! The preflight result that the confirmation dialog shows.
 
-use super::ConfirmDialog;
+use super::{ConfirmDialog, Toggle};
 use crate::dialogs::Dialog;
 use crate::model::Model;
 use crate::update::msg::Effect;
-use crate::widgets::fact::{Fact, FactTone, HINT, VERDICT, labeled_list};
+use crate::widgets::fact::{Fact, FactTone, HINT, IMPACT, VERDICT, labeled_list};
 use pitstop_domain::base::text::{abbreviate, pluralize};
-use pitstop_domain::{Failure, Gate, PodKey, Request, Stamp};
+use pitstop_domain::cluster::inspection::Scaling;
+use pitstop_domain::{Failure, Gate, PodKey, Request, Stamp, Text};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How old a result may become before an open dialog repeats the preflight.
@@ -88,6 +90,12 @@ pub struct CheckReport {
     /// The pods whose eviction a webhook has put off, with its words. Their PDBs do not decide when they leave.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deferred: Vec<(PodKey, String)>,
+    /// Whether the workloads without a spare pod may be scaled up, by the UID of their pods' owner.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub scaling: BTreeMap<Text, Scaling>,
+    /// Names the workloads whose downtime or block `--surge` would avoid.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub surge_would_help: Option<String>,
 }
 
 impl CheckReport {
@@ -122,6 +130,18 @@ impl Preflight {
         matches!(self.result, Some(PreflightResult::Blocked(_)))
     }
 
+    /// Returns what still applies to `request`. Whether a workload may be scaled up does not depend on the
+    /// options.
+    fn carry_over_to(self, request: &Request) -> Option<Self> {
+        if self.request == *request {
+            return Some(self);
+        }
+        let scaling = self.report?.scaling;
+        let report = Some(CheckReport { scaling, ..CheckReport::default() });
+        let applies = self.request.nodes == request.nodes && request.drain.surge;
+        applies.then_some(Self { request: self.request, result: None, finished: None, report })
+    }
+
     fn lifetime(&self) -> Duration {
         if self.is_blocked() { REFRESH_WHILE_BLOCKED } else { REFRESH }
     }
@@ -149,8 +169,14 @@ pub fn refresh(model: &mut Model) -> Option<Effect> {
         Dialog::Confirm(confirm) if applies(confirm) => Some(&confirm.request),
         _ => None,
     });
-    let previous = model.preflight.take().filter(|preflight| Some(&preflight.request) == open);
+    let previous = model.preflight.take();
     let request = open?.clone();
+    let previous = previous.and_then(|preflight| preflight.carry_over_to(&request));
+    if previous.as_ref().is_some_and(|preflight| preflight.request != request) {
+        let report = previous.and_then(|preflight| preflight.report);
+        model.preflight = Some(Preflight { request: request.clone(), result: None, report, finished: None });
+        return Some(Effect::Prepare(Box::new(request)));
+    }
 
     if previous.as_ref().is_some_and(|preflight| {
         preflight.finished.is_none_or(|at| model.now.since(at) < preflight.lifetime())
@@ -174,9 +200,32 @@ pub fn record(model: &mut Model, request: &Request, result: PreflightResult) {
 
 /// Like [`record`], for the report that precedes each result.
 pub fn record_report(model: &mut Model, request: &Request, report: CheckReport) {
-    if let Some(preflight) = model.preflight.as_mut().filter(|preflight| preflight.request == *request) {
-        preflight.report = Some(report);
+    let Some(preflight) = model.preflight.as_mut().filter(|preflight| preflight.request == *request) else {
+        return;
+    };
+    let is_news = preflight.report.as_ref().is_none_or(|known| known.scaling != report.scaling);
+    let helps = report.surge_would_help.is_some();
+    preflight.report = Some(report);
+
+    let is_open = |dialog: &Dialog| matches!(dialog, Dialog::Confirm(confirm) if confirm.request == *request);
+    let Some(index) = model.dialogs.iter().rposition(is_open) else { return };
+    let Dialog::Confirm(shown) = &model.dialogs[index] else { return };
+    let mut updated = ConfirmDialog::clone(shown);
+    if request.drain.surge && is_news {
+        updated = with_surges_forecast(model, shown).unwrap_or(updated);
     }
+    for choice in updated.choices.iter_mut().filter(|choice| choice.toggle == Toggle::Surge) {
+        choice.helps = helps;
+    }
+    model.dialogs[index] = Dialog::Confirm(Box::new(updated));
+}
+
+/// Rebuilds a dialog that opened before it knew which workloads may be scaled up.
+fn with_surges_forecast(model: &Model, shown: &ConfirmDialog) -> Option<ConfirmDialog> {
+    let request = super::submit::rebuild_request(model, shown).ok()?;
+    let fresh = super::content::build(model, request).ok()?;
+    let prompt = if fresh.level == shown.level { shown.prompt.clone() } else { fresh.prompt.clone() };
+    Some(ConfirmDialog { prompt, at: shown.at, targets: shown.targets.clone(), ..fresh })
 }
 
 /// Replaces a favorable forecast, which knows only the PDBs.
@@ -204,6 +253,12 @@ pub fn annotate(model: &Model, confirm: &ConfirmDialog, suspected: Option<String
     }
     let report = of(model, confirm).and_then(|preflight| preflight.report.as_ref());
     facts.extend(report.into_iter().flat_map(CheckReport::facts));
+
+    if let Some(names) = report.and_then(|report| report.surge_would_help.as_ref()) {
+        let key = if confirm.options_to_toggle() == [Toggle::Surge] { "Space" } else { "--surge" };
+        let position = facts.iter().position(|fact| fact.label == IMPACT).unwrap_or(facts.len());
+        facts.insert(position, Fact::plain(HINT, format!("{key} starts a successor first for {names}")));
+    }
 }
 
 fn add_result(model: &Model, confirm: &ConfirmDialog, suspected: Option<String>, facts: &mut Vec<Fact>) {

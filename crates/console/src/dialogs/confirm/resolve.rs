@@ -96,6 +96,7 @@ pub(super) fn choices(model: &Model, requests: &[Request]) -> Vec<Choice> {
         description: format!("required: {text}"),
         on: false,
         is_needed: true,
+        helps: false,
     };
 
     let mut choices = Vec::new();

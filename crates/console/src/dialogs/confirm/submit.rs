@@ -108,7 +108,7 @@ fn take_over(model: &mut Model, confirm: ConfirmDialog, takeover: ResumeAction) 
     }]
 }
 
-fn rebuild_request(model: &Model, confirm: &ConfirmDialog) -> Result<Request, Failure> {
+pub(super) fn rebuild_request(model: &Model, confirm: &ConfirmDialog) -> Result<Request, Failure> {
     let original = &confirm.request;
     match &original.resolve {
         Some(chosen) => crate::dialogs::remedies::build_request(model, &chosen.budget, chosen.remedy),
