@@ -161,7 +161,7 @@ rules:
   - apiGroups: ["policy"]
     resources: ["poddisruptionbudgets"]
     verbs: ["patch"]
-  # the remedy surge; remove these two rules to forbid it
+  # --surge and the remedy surge; remove these two rules to forbid both
   - apiGroups: ["apps"]
     resources: ["deployments/scale", "replicasets/scale"]
     verbs: ["patch"]

@@ -71,6 +71,8 @@ volumeMounts: []
 rbac:
   # Create the runner's roles and bindings, and the Role pitstop-detach.
   create: true
+  # Let the runner raise and restore replica counts, which --surge needs.
+  surge: false
   # Additional cluster-wide rules for the runner.
   extraRules: []
   # Who may use --detach, such as [{kind: Group, name: oncall}]. This grants root access to every node.

@@ -71,6 +71,7 @@ cluster:
       ask_reboot_needed: boolean
       connect_timeout: string
       addresses: {NAME: string}
+    drain: {surge: boolean}
     reboot:
       executor: string
       command: strings

@@ -171,3 +171,13 @@
     resources: ["pods/log"]
     verbs: ["get"]
 {{- end }}
+
+{{- define "pitstop.rules.surge" }}
+  # --surge and the remedy surge; remove these two rules to forbid both
+  - apiGroups: ["apps"]
+    resources: ["deployments/scale", "replicasets/scale"]
+    verbs: ["patch"]
+  - apiGroups: ["autoscaling"]
+    resources: ["horizontalpodautoscalers"]
+    verbs: ["patch"]
+{{- end }}

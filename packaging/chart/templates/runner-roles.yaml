@@ -1,6 +1,7 @@
 {{- /* These names differ from those in assets/rbac.yaml, because Helm refuses to take over objects that kubectl created. */}}
 {{- if .Values.rbac.create }}
 {{- $rules := print (include "pitstop.rules.read" .) (include "pitstop.rules.service" .) }}
+{{- if .Values.rbac.surge }}{{ $rules = print $rules (include "pitstop.rules.surge" .) }}{{ end }}
 {{- with .Values.rbac.extraRules }}{{ $rules = print $rules (toYaml . | nindent 2) }}{{ end }}
 {{- $roles := list
   (dict "suffix" "runner" "rules" $rules)

@@ -66,13 +66,7 @@ rules:
   - apiGroups: ["policy"]
     resources: ["poddisruptionbudgets"]
     verbs: ["patch"]
-  # the remedy surge; remove these two rules to forbid it
-  - apiGroups: ["apps"]
-    resources: ["deployments/scale", "replicasets/scale"]
-    verbs: ["patch"]
-  - apiGroups: ["autoscaling"]
-    resources: ["horizontalpodautoscalers"]
-    verbs: ["patch"]
+  {{- include "pitstop.rules.surge" . }}
 ---
 # The maintenance lock, the copies of runs that let a colleague resume them, and commands to a detached run. The create verbs
 # apply only to server-side apply, which pitstop uses if the objects do not exist yet.
