@@ -42,6 +42,9 @@ pub struct Cluster {
     /// Whether applications are released, scaled and crash meanwhile. The last worker then takes no part in a run.
     #[serde(skip_serializing_if = "is_default")]
     pub is_busy: bool,
+    /// Whether the users have turned on `--surge`, and there are workloads without a spare pod.
+    #[serde(skip_serializing_if = "is_default")]
+    pub surges: bool,
     /// Whether hosts reach only their own pods, as under a default-deny policy.
     #[serde(skip_serializing_if = "is_default")]
     pub isolates_pods: bool,

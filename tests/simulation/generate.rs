@@ -124,6 +124,7 @@ pub fn generate(seed: u64) -> Case {
     let resumes = generator.dice.chance(40) && work != Work::BlockedDrain;
     let mut case = Case { seed, violates: None, resumes, cluster: generator.cluster, processes };
     crate::beside::widen(&mut case);
+    crate::surges::widen(&mut case);
     case
 }
 

@@ -30,6 +30,7 @@ mod process;
 mod programs;
 mod remedies;
 mod shrink;
+mod surges;
 mod twin;
 mod update_course;
 mod update_nodes;
@@ -140,6 +141,9 @@ fn cases_of(seed: u64) -> Vec<(String, Case)> {
     }
     if seed.is_multiple_of(meanwhile::STRIDE) {
         cases.push((format!("seed {seed} --changes"), meanwhile::generate(seed)));
+    }
+    if option("SURGES") == Some(true) {
+        cases.retain(|(_, case)| case.cluster.surges);
     }
     cases
 }

@@ -170,6 +170,7 @@ fn written_object(path: &str) -> Option<Written> {
         ("/pods", Written::Pod),
         ("/poddisruptionbudgets", Written::Budget),
         ("/deployments", Written::Workload),
+        ("/horizontalpodautoscalers", Written::Workload),
         ("/leases", Written::Lock),
         ("/configmaps", Written::Journal),
     ];

@@ -125,10 +125,12 @@ pub fn play(case: &Case) -> Played {
 
         let mut availability = Availability::new(world.sim.store());
         let mut owner = Owner::new(&world);
+        let mut surges = crate::surges::Surges::new(&world);
         let mut stage = Stage { case, world, commands: Vec::new(), processes: Vec::new() };
         tokio::select! {
             biased;
             () = availability.follow() => panic!("the store has stopped"),
+            () = surges.follow() => panic!("the store has stopped"),
             () = owner.operate(case.seed) => panic!("the operator has stopped"),
             () = Box::pin(stage.play_and_recover()) => {}
         }
@@ -147,6 +149,7 @@ pub fn play(case: &Case) -> Played {
         let mut played =
             Played { violations: verdict.violations, history, reached, trace: stage.processes[0].trace() };
         played.violations.extend(of_results);
+        played.violations.extend(surges.violations);
         played.violations.extend(crate::admission::check(case, &played));
         played
     });

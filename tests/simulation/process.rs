@@ -124,6 +124,7 @@ impl Process {
             let argv = vec!["sleep".to_owned(), world.spec.patch_seconds.to_string()];
             settings.service.patch = Some(CommandSpec { argv, timeout: Duration::from_mins(5) });
         }
+        settings.service.surges = world.spec.surges;
         crate::programs::configure(&mut settings.service, world);
         crate::programs::reconfigure(&mut settings.service, world);
 

@@ -43,7 +43,8 @@ fn simplifications(case: &Case) -> Vec<Case> {
         }
     }
 
-    let options: [fn(&mut Cluster); 12] = [
+    let options: [fn(&mut Cluster); 13] = [
+        |cluster| cluster.surges = false,
         |cluster| cluster.owner = None,
         |cluster| cluster.isolates_pods = false,
         |cluster| cluster.is_busy = false,

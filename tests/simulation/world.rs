@@ -74,6 +74,10 @@ fn scenario(spec: &Cluster, has_blocker: bool) -> Scenario {
         text += &crate::beside::workloads(*workers);
     }
 
+    if spec.surges {
+        text += &crate::surges::workloads();
+    }
+
     if spec.owner.is_some() {
         text += crate::owner::SCENARIO;
     }

@@ -105,7 +105,11 @@ pub fn summarize(view: &RunView, state: RunState, remaining: usize, open: &[Opti
             Change::TakeLock => report.has_lock = true,
             Change::Borrow(TemporaryChange::NodesMarked { .. }) => report.has_taints = true,
             Change::Borrow(TemporaryChange::HostPod { .. }) => report.has_host_pods = true,
-            Change::Borrow(TemporaryChange::BudgetChanged { .. } | TemporaryChange::OwnerScaled { .. }) => {
+            Change::Borrow(
+                TemporaryChange::BudgetChanged { .. }
+                | TemporaryChange::OwnerScaled { .. }
+                | TemporaryChange::HpaRaised { .. },
+            ) => {
                 report.has_setting = true;
             }
             _ => {}

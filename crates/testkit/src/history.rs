@@ -4,7 +4,9 @@
 use parking_lot::Mutex;
 use pitstop::sim::machine::Disruption;
 use pitstop::sim::store::feed::Subscription;
-use pitstop::sim::store::resources::{DEPLOYMENTS, LEASES, NODES, POD_DISRUPTION_BUDGETS, PODS};
+use pitstop::sim::store::resources::{
+    DEPLOYMENTS, HORIZONTAL_POD_AUTOSCALERS, LEASES, NODES, POD_DISRUPTION_BUDGETS, PODS,
+};
 use pitstop::sim::{self, ChangeKind, Resource};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -208,6 +210,8 @@ pub enum Fact {
     },
     /// Whether nothing but pitstop affects the nodes and applications, from now on.
     Undisturbed(bool),
+    /// The settings that a drain may raise for a surge, and that nothing else changes.
+    Surgeable(Vec<String>),
     /// The stability window that the users have configured.
     StabilityWindow(Duration),
     /// Whether the control-plane machines run an etcd that pitstop can query.
@@ -396,7 +400,9 @@ impl Recorder {
     }
 
     fn list(&mut self) {
-        for resource in [&NODES, &PODS, &POD_DISRUPTION_BUDGETS, &DEPLOYMENTS, &LEASES] {
+        for resource in
+            [&NODES, &PODS, &POD_DISRUPTION_BUDGETS, &DEPLOYMENTS, &HORIZONTAL_POD_AUTOSCALERS, &LEASES]
+        {
             for object in self.store.list(resource, None) {
                 self.observe(resource, &object, true);
             }
@@ -452,6 +458,8 @@ impl Recorder {
         } else if *resource == POD_DISRUPTION_BUDGETS {
             let value = format!("min {} max {}", spec["minAvailable"], spec["maxUnavailable"]);
             Fact::Setting { name: format!("PDB {name}"), value }
+        } else if *resource == HORIZONTAL_POD_AUTOSCALERS {
+            Fact::Setting { name: format!("HPA {name}"), value: spec["minReplicas"].to_string() }
         } else if *resource == DEPLOYMENTS {
             let ready = object["status"]["readyReplicas"].as_u64().unwrap_or(0);
             let desired = spec["replicas"].as_u64().unwrap_or(0);

@@ -45,11 +45,12 @@ impl Checker {
         }
 
         let mut may_own_pods = self.runs.iter().filter(|(_, run)| run.goal != Goal::Unlock);
-        if run.goal != Goal::Unlock
-            && may_own_pods.all(|(other, _)| *other == number)
-            && !report.has_host_pods
-        {
+        let is_only_run = run.goal != Goal::Unlock && may_own_pods.all(|(other, _)| *other == number);
+        if is_only_run && !report.has_host_pods {
             found.extend(self.host_pods.iter().map(|pod| ("host-pod", pod.clone())));
+        }
+        if is_only_run && !report.has_setting {
+            found.extend(self.raised_counts().map(|name| ("surge", format!("the surge of {name}"))));
         }
 
         if run.goal == Goal::Remedy && !report.has_setting {
@@ -58,6 +59,10 @@ impl Checker {
         }
         found.extend(self.unreported_hook(run, report).map(|hook| ("hook", hook)));
         found
+    }
+
+    fn raised_counts(&self) -> impl Iterator<Item = &String> {
+        self.surgeable.iter().filter(|name| self.settings[*name].wanted != self.settings[*name].current)
     }
 
     /// Returns whether another process of the same run holds the lock, and has been active since `process`
@@ -161,7 +166,14 @@ impl Checker {
     pub(super) fn check_recovery(&mut self) {
         self.check_remedies_undone();
 
+        // Of several runs, any may have raised a count.
         let mut found = Vec::new();
+        let mut reports = self.runs.values().filter_map(|run| run.final_report.as_ref());
+        if !reports.any(|(_, report)| report.has_setting) {
+            let raised = self.raised_counts();
+            found.extend(raised.map(|name| ("surge/left".to_owned(), format!("{name} stays raised"))));
+        }
+
         for (number, run) in &self.runs {
             let report = run.final_report.clone().map(|(_, report)| report);
             let is_ended = report.is_some();
