@@ -15,6 +15,7 @@ from .control_plane import control_plane
 from .operators import check_advice
 from .product import Pitstop
 from .replay import replay
+from .surge import SurgeTrial
 from .trial import Trial
 from .webhook import check_dry_runs
 
@@ -27,10 +28,12 @@ TITLES = {
     "watch": "`watch` announces the plan's block",
     "rehearse": "`rehearse` reports the plan's block",
     "simulator": "The simulated drain finishes",
+    "surge": "Surges that are forecast to fit move their pods without downtime",
 }
 # A prediction, some of its results, and the largest share that they may have together.
 LIMITS = [
     ("drain", ["optimistic"], 0),
+    ("surge", ["optimistic"], 0),
     ("watch", ["optimistic"], 0),
     ("rehearse", ["optimistic"], 0),
     ("preemption", ["optimistic"], 0.03),
@@ -51,7 +54,8 @@ def work(seeds: deque[int], options: argparse.Namespace) -> Score:
         while seeds:
             seed = seeds.popleft()
             try:
-                score = Trial(cluster, Pitstop(options.pitstop, Path(name), str(seed)), seed, options.keep).run()
+                trial = SurgeTrial if options.surge else Trial
+                score = trial(cluster, Pitstop(options.pitstop, Path(name), str(seed)), seed, options.keep).run()
             except Exception as error:
                 score = Score(disagreements=[f"did not run: {error!r}"])
                 score.counts["cases that did not run", ""] += 1
@@ -82,7 +86,8 @@ def report(score: Score, seeds: int) -> bool:
     print("\n| Prediction | Tried | Right | Too optimistic | Too pessimistic | Unclear |\n" + "| --- " * 6 + "|")
     for prediction, title in TITLES.items():
         counts = [score.counts[prediction, result] for result in RESULTS]
-        print(f"| {title} | {sum(counts)} | {' | '.join(map(str, counts))} |")
+        if sum(counts):
+            print(f"| {title} | {sum(counts)} | {' | '.join(map(str, counts))} |")
     print("\n" + ", ".join(f"{count} {what}" for (what, result), count in sorted(score.counts.items()) if not result))
     has_passed = not score.counts["cases that did not run", ""]
     for prediction, results, share in LIMITS:
@@ -138,6 +143,7 @@ def main() -> int:
     parser.add_argument("--keep", type=Path, default=Path("target/differential"), metavar="DIR", help="where to save disagreements")
     parser.add_argument("--saved", type=Path, nargs="*", metavar="FILE", help="check saved cases instead (default: all)")
     parser.add_argument("--operators", action="store_true", help="check imitated operators and an eviction webhook instead")
+    parser.add_argument("--surge", action="store_true", help="drain each cluster with --surge instead")
     options = parser.parse_args()
     options.seeds = options.seeds or (12 if options.seed is None else 1)
     options.seed = 1 if options.seed is None else options.seed

@@ -109,7 +109,7 @@ class Block:
             # pitstop cannot verify that a fake machine is off, so it would require a typed confirmation.
             commands = offer["commands"]
 
-        objects, before, specs = cluster.dump(), cluster.pods(), self.specs()
+        objects, before, original = cluster.dump(), cluster.pods(), specs(cluster)
         cluster.mirror.history.clear()
         has_succeeded = all(map(self.apply, commands))
         self.log.append(self.pitstop.output() + self.pitstop.output("stderr"))
@@ -127,7 +127,7 @@ class Block:
             "lowest_ready": cluster.lowest_ready(self.app),
             "ready_after": count_ready(cluster.pods(), self.app),
             "bystanders": [key(pod) for pod in gone if is_ready(pod) and app_of(pod) != self.app],
-            "is_restored": self.specs() == specs,
+            "is_restored": specs(cluster) == original,
         }
         score = compare_remedy(offer, observed)
         score.keep(self.file.with_suffix(".jsonl"), observed, objects)
@@ -149,9 +149,10 @@ class Block:
         process.wait(120)
         return False
 
-    def specs(self) -> Json:
-        """Returns what a remedy may change only temporarily. Without metrics, an autoscaler never scales down."""
-        autoscalers = {key(item): item["spec"] for item in self.cluster.api.items("HorizontalPodAutoscaler")}
-        replicas = {key(item): item["spec"]["replicas"] for item in self.cluster.mirror.items("Deployment")}
-        budgets = {key(item): item["spec"] for item in self.cluster.mirror.items("PodDisruptionBudget")}
-        return {"scale": replicas | autoscalers, "budgets": budgets}
+
+def specs(cluster: Cluster) -> Json:
+    """Returns what a remedy or a surge may change only temporarily. Without metrics, an autoscaler never scales down."""
+    autoscalers = {key(item): item["spec"] for item in cluster.api.items("HorizontalPodAutoscaler")}
+    replicas = {key(item): item["spec"]["replicas"] for item in cluster.mirror.items("Deployment")}
+    budgets = {key(item): item["spec"] for item in cluster.mirror.items("PodDisruptionBudget")}
+    return {"scale": replicas | autoscalers, "budgets": budgets}
