@@ -2,6 +2,7 @@
 
 mod pinned;
 mod replicas;
+mod surge;
 mod webhooks;
 
 use crate::captured::capture_to_string;
