@@ -1,4 +1,4 @@
-//! Checks user-facing strings against the wording rules in `docs/contributing.md`.
+//! Checks user-facing strings against the wording rules in `CONTRIBUTING.md`.
 
 use crate::source::{Literal, Source};
 

@@ -1,7 +1,7 @@
 //! Runs the real engine under random faults in virtual time, and checks its guarantees against the cluster's
 //! history.
 //!
-//! `tests/simulate` explores more seeds. See "The simulation" in docs/contributing.md.
+//! `tests/simulate` explores more seeds. See "The simulation" in CONTRIBUTING.md.
 
 #![expect(clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "tests/simulate prints its results")]
