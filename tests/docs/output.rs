@@ -1,7 +1,7 @@
 //! Compares an example's output with the text on the page, ignoring the values that differ between runs.
 
-/// Returns whether `actual` matches `expected`, in which a line `...` matches any lines and `[..]` any part
-/// of a line.
+/// Returns whether `actual` matches `expected`, in which a line `...` matches any lines, and `…` or `[..]`
+/// any part of a line.
 pub fn matches(expected: &[&str], actual: &str) -> bool {
     match_lines(&normalize(expected.iter().copied()), &normalize(actual.lines()))
 }
@@ -19,7 +19,8 @@ fn match_lines(expected: &[String], actual: &[String]) -> bool {
 }
 
 fn match_line(pattern: &str, line: &str) -> bool {
-    let Some((prefix, rest)) = pattern.split_once("[..]") else { return pattern == line };
+    let pattern = pattern.replace("[..]", "…");
+    let Some((prefix, rest)) = pattern.split_once('…') else { return pattern == line };
     line.strip_prefix(prefix).is_some_and(|line| {
         (0..=line.len()).filter_map(|at| line.get(at..)).any(|tail| match_line(rest, tail))
     })
@@ -83,5 +84,6 @@ fn variable_values_are_ignored() {
 fn wildcards_match_lines_and_parts_of_lines() {
     assert!(matches(&["a", "...", "d [..] f"], "a\nb\nc\nd e f"));
     assert!(!matches(&["a", "d [..] f"], "a\nb\nd e f") && !matches(&["a"], "a\nb"));
+    assert!(matches(&["a; …"], "a; b c") && !matches(&["a; …"], "b; c"));
     assert!(!matches(&["a[..]c"], "a\nc") && !matches(&["...", "z"], "a\nb"));
 }
