@@ -43,6 +43,10 @@ impl Happened {
     fn apply(&mut self, fact: &Fact, at: Duration) {
         match fact.clone() {
             Fact::Confirmed { nodes, goal, .. } => {
+                if self.nodes.is_empty() {
+                    // An outage that ended before the run is not the run's to report.
+                    self.downtime.clear();
+                }
                 self.nodes = nodes;
                 self.is_irregular |= !matches!(goal, Goal::Drain | Goal::Reboot | Goal::Remedy);
             }
