@@ -317,3 +317,17 @@ fn later_pod_does_not_replace_one_whose_successor_came_first() {
         assert_eq!(case.impact.apps.degraded.len(), periods);
     }
 }
+
+#[test]
+fn application_that_was_down_at_the_start_is_reported_if_it_recovers_and_fails_anew() {
+    for (restarts, expected) in [(0, vec![(30, None)]), (9, vec![])] {
+        let mut case = Case::new(&[PodRow { ready: false, ..pod("web-1", "worker-1") }]);
+        let successor = PodRow { restarts, ..pod("web-2", "worker-2") };
+        case.replace("web-1", successor.clone());
+        case.wait(10);
+        case.set(PodRow { ready: false, ..successor });
+
+        let reported = OutageReport::of(&case.impact).unwrap_or_default();
+        assert_eq!(spans(&reported.applications), expected, "{restarts} restarts");
+    }
+}

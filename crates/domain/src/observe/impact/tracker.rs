@@ -11,6 +11,7 @@ use crate::base::table::Table;
 use crate::base::time::Stamp;
 use crate::cluster::apps::{Application, unready_since};
 use crate::cluster::pod::PodRow;
+use crate::observe::timing::BLIP;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -209,7 +210,15 @@ impl ImpactTracker {
         let is_flapping =
             pod.restarts > 2 && pod.ready_changed.is_some_and(|at| sample.now.since(at) < PROBATION);
 
-        if let Some(recovery) = self.recovery_of(pod).filter(|_| fails_by_itself || is_flapping) {
+        // An earlier fault is over once a pod without a history of crashes has served.
+        let is_repaired = |it: &Recovery| {
+            it.blame == Blame::Earlier && !it.has_restarted && sample.now.since(it.at) >= BLIP
+        };
+
+        if let Some(recovery) = self.recovery_of(pod)
+            && (fails_by_itself || is_flapping)
+            && !is_repaired(recovery)
+        {
             History::Relapsed(recovery)
         } else if let Some(node) = self.moved.get(&pod.key.uid)
             && fails_by_itself
