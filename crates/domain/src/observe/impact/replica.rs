@@ -13,7 +13,7 @@ use super::sample::Sample;
 use crate::base::ids::{NodeName, PodKey};
 use crate::base::time::Stamp;
 use crate::cluster::pod::{PodRow, TEMPLATE_HASH_LABELS};
-use crate::observe::timing::WATCH_LAG;
+use crate::observe::timing::{BLIP, WATCH_LAG};
 use std::time::Duration;
 
 /// A successor that fails again this soon has not recovered. Without a probe, a crashing pod is briefly
@@ -114,6 +114,15 @@ impl LostReplica {
         // A rollout creates the new pod just before it deletes the old one.
         let is_surge = !pod.ready && pod.created.is_some_and(|at| self.since.since(at) <= WATCH_LAG);
         pod.succeeds(original, sample.is_new(pod) || is_surge)
+    }
+
+    /// Returns whether `pod` comes too late to replace this replica, whose loss neither the maintenance nor the
+    /// application's size accounts for. A ReplicaSet replaces a pod at once, so it was scaled down and up.
+    pub fn was_scaled_away_before(&self, pod: &PodRow) -> bool {
+        let is_unaccounted = self.blame == Blame::Unexplained && !self.is_wanted;
+        is_unaccounted
+            && (&self.state, self.loss) == (&ReplicaState::Removed, Loss::Removed)
+            && pod.created.is_some_and(|at| at.since(self.since) > BLIP)
     }
 
     pub fn await_successor(&mut self, pod: &PodRow, sample: &Sample<'_>) {

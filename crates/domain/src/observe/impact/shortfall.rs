@@ -207,10 +207,14 @@ impl Shortfall {
             }
 
             let free = pods.iter().filter(|pod| pod.is_active() && self.replica_of(&pod.key).is_none());
-            if let Some(pod) =
-                free.filter(|pod| replica.is_succeeded_by(pod, sample)).max_by_key(|pod| pod.created)
-            {
-                self.lost[index].await_successor(pod, sample);
+            let successor =
+                free.filter(|pod| replica.is_succeeded_by(pod, sample)).max_by_key(|pod| pod.created);
+            match successor {
+                Some(pod) if self.app.kind == "Deployment" && replica.was_scaled_away_before(pod) => {
+                    self.lost.remove(index);
+                }
+                Some(pod) => self.lost[index].await_successor(pod, sample),
+                None => {}
             }
         }
     }

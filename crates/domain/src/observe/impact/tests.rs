@@ -331,3 +331,20 @@ fn application_that_was_down_at_the_start_is_reported_if_it_recovers_and_fails_a
         assert_eq!(spans(&reported.applications), expected, "{restarts} restarts");
     }
 }
+
+#[test]
+fn late_pod_of_an_application_of_unknown_size_follows_a_scale_up() {
+    let of_deployment = |mut row: PodRow| {
+        row.labels.insert("pod-template-hash".into(), "abc".into());
+        row.owner.as_mut().unwrap().name = "web-abc".into();
+        row
+    };
+    let mut case = Case::new(&[of_deployment(pod("web-1", "worker-1"))]);
+    case.apply(Delta::Upsert(of_deployment(pod("web-2", "worker-2"))));
+    case.has_size = false;
+    case.apply(Delta::Remove(unready("web-2")));
+    case.wait(20);
+
+    case.set(PodRow { created: Some(case.now()), ..of_deployment(unready("web-3")) });
+    assert_eq!(spans(&case.impact.apps.unrelated), []);
+}
