@@ -323,7 +323,7 @@ fn intended_changes(plan: &Plan) -> IntendedChanges {
         None => {
             let replaces = plan.kind == Kind::Replace;
             // The run that a remedy unblocks may cordon the node meanwhile.
-            let cordons = plan.kind == Kind::Resolve;
+            let cordons = plan.kind == Kind::Resolve || plan.kind.rules().leaves_cordoned;
             IntendedChanges { boots: replaces || plan.kind == Kind::Reboot, replaces, cordons, ..none }
         }
     }
