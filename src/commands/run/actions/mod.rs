@@ -180,7 +180,7 @@ impl ActionFormatter {
         if topic == Some(&NoteTopic::Host) {
             return Vec::from_iter((!self.follows_plan).then(|| Line::new(Mark::Info, "Next boot", text)));
         }
-        if matches!(topic, Some(NoteTopic::Instruction | NoteTopic::Owner))
+        if matches!(topic, Some(NoteTopic::Instruction | NoteTopic::Owner | NoteTopic::Surge))
             || is_step(run, index, StepKind::Inspect)
         {
             return vec![Line::new(Mark::Info, &step_label(run, index), text)];

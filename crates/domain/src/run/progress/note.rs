@@ -16,4 +16,6 @@ pub enum NoteTopic {
     Host,
     /// What an operator's custom resource reports.
     Owner,
+    /// A replica count that a drain has raised.
+    Surge,
 }

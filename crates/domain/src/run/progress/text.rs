@@ -8,7 +8,7 @@ use crate::base::time::format_duration;
 use crate::cluster::host::{RebootNeed, RebootRequirement};
 use crate::cluster::temporary_change::TemporaryChange;
 use crate::health::checklist::{ExpectedComponent, regressions, summary};
-use crate::health::gate::{Gate, GateGroup, Verdict};
+use crate::health::gate::{Gate, GateGroup, GateId, Verdict};
 use crate::health::probe::{ProbeReading, ReportTrigger, compare};
 use crate::run::kinds::Kind;
 use crate::run::plan::{Plan, Step, StepKind};
@@ -135,7 +135,7 @@ fn log_entry(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
         RunChange::Contact { contact } => {
             LogEntry::warn(contact.describe(event.at)).with_lines(contact.hints(id))
         }
-        RunChange::TemporaryChanges { changes } => temporary_changes_entry(changes),
+        RunChange::TemporaryChanges { changes } => temporary_changes_entry(run, changes),
         RunChange::Resumed { by, aborts: false, .. } => LogEntry::warn(format!("run {id} resumed by {by}")),
         RunChange::Resumed { by, aborts: true, .. } => {
             LogEntry::warn(format!("run {id} is being aborted by {by}"))
@@ -308,16 +308,17 @@ fn is_implied_by_later_events(command: &RunCommand) -> bool {
     )
 }
 
-fn temporary_changes_entry(changes: &[TemporaryChange]) -> LogEntry {
+fn temporary_changes_entry(run: &RunView, changes: &[TemporaryChange]) -> LogEntry {
     // A roll removes its node taints one at a time. The report and the run list show any that remain.
     let reported = changes.iter().filter(|change| !matches!(change, TemporaryChange::NodesMarked { .. }));
-    // The steps log the host pods that they start.
-    let reported = reported.filter(|change| !change.is_host_pod());
+    // The steps log the host pods that they start, and a drain logs each of its surges.
+    let is_logged = |change: &TemporaryChange| change.is_host_pod() || run.drain.surge && change.is_surge();
+    let reported = reported.filter(|change| !is_logged(change));
     let descriptions: Vec<String> = reported.map(TemporaryChange::describe_with_command).collect();
 
     match descriptions.as_slice() {
         [] if changes.is_empty() => LogEntry::info("all temporary changes reverted").into_detail(),
-        [] if changes.iter().any(TemporaryChange::is_host_pod) => {
+        [] if changes.iter().any(is_logged) => {
             let summaries: Vec<String> = changes.iter().map(TemporaryChange::summary).collect();
             LogEntry::info(summaries.join(", ")).into_detail()
         }
@@ -389,13 +390,31 @@ fn finished_entry(run: &RunView, state: RunState, leftovers: &[String]) -> LogEn
         .warn_if(state != RunState::Done || !leftovers.is_empty() || !result.warnings.is_empty())
 }
 
-/// Lists what went down. A roll does that for its node runs.
+const MAX_LISTED: usize = 8;
+
+/// Lists the workloads that `--surge` has covered and excluded, for each node.
+fn describe_surges(run: &RunView) -> Vec<String> {
+    let mut lines = Vec::new();
+    for step in &run.steps {
+        let node = step.step.node.as_ref().map(|node| format!("{node}: ")).unwrap_or_default();
+        let results =
+            step.gates.iter().filter(|it| it.name == GateId::Surge && it.verdict == Verdict::Passed);
+        lines.extend(results.map(|gate| format!("{node}{}", gate.evidence)));
+    }
+
+    if lines.len() > MAX_LISTED {
+        lines.truncate(MAX_LISTED);
+        lines.push(format!("for the other surges, run {}", crate::cmd!("pitstop runs show {}", run.id)));
+    }
+    lines
+}
+
+/// Lists what went down, and what a surge has kept up. A roll does that for its node runs.
 pub fn describe_outages(run: &RunView) -> Vec<String> {
-    const MAX_LISTED: usize = 8;
-    let Some(outages) = &run.outages else { return Vec::new() };
     if run.parent.is_some() {
         return Vec::new();
     }
+    let Some(outages) = &run.outages else { return describe_surges(run) };
 
     let mut lines = outages.statements();
     if lines.len() > MAX_LISTED || outages.is_truncated {
@@ -403,6 +422,7 @@ pub fn describe_outages(run: &RunView) -> Vec<String> {
         lines.push(format!("for the other outages, run {}", crate::cmd!("pitstop runs report {}", run.id)));
     }
     lines.extend(crate::observe::impact::describe_unobserved(&outages.unobserved));
+    lines.extend(describe_surges(run));
     lines
 }
 

@@ -13,8 +13,8 @@ use pitstop_domain::base::text::join;
 use pitstop_domain::base::time::{format_duration, millis};
 use pitstop_domain::health::upgrade::KUBERNETES_COMPONENTS;
 use pitstop_domain::{
-    Failure, FailureKind, Hold, Kind, NodeName, NodeRow, Outcome, Permit, RollAction, RunChange, RunCommand,
-    RunState, StepKind, TemporaryChange, Upgrade, Version, cmd,
+    Failure, FailureKind, GateId, Hold, Kind, NodeName, NodeRow, Outcome, Permit, RollAction, RunChange,
+    RunCommand, RunState, StepKind, TemporaryChange, Upgrade, Version, cmd,
 };
 use std::time::Duration;
 
@@ -285,6 +285,13 @@ impl Roll<'_> {
             Some(view) => node_run_outcome(view, message),
             None => Outcome::Done(message),
         };
+
+        // The roll keeps no view of a finished node, and its result lists the surges.
+        let steps = child.view.iter().flat_map(|view| &view.steps);
+        let mut gates = steps.filter(|it| it.step.kind == StepKind::Drain).flat_map(|it| &it.gates);
+        if let Some(gate) = gates.find(|gate| gate.name == GateId::Surge).cloned() {
+            self.shared.events.emit(RunChange::GateRead { step, gate }).await;
+        }
         self.complete_node_run(step, &child.node, outcome, elapsed).await;
 
         let warning = child.view.as_ref().and_then(final_check_warning);

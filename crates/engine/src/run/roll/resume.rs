@@ -143,10 +143,6 @@ pub(super) fn node_run_outcome(view: &RunView, message: String) -> Outcome {
     let network = verification.flat_map(|step| &step.gates).find(|gate| gate.name == GateId::PodNetwork);
     let message = message + &prefixed("; ", network.map(crate::step::pod_network::describe));
 
-    let drains = view.steps.iter().filter(|step| step.step.kind == StepKind::Drain);
-    let surges = drains.flat_map(|step| &step.gates).find(|gate| gate.name == GateId::Surge);
-    let message = message + &prefixed("; ", surges.map(|gate| &gate.evidence));
-
     let is_service = |step: &StepView| {
         matches!(step.step.kind, StepKind::Reboot | StepKind::Command | StepKind::Kubeadm) && !step.is_undo
     };

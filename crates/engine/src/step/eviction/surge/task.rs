@@ -10,6 +10,7 @@ use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::apps::Application;
 use pitstop_domain::forecast::surge::{Decision, Need};
 use pitstop_domain::remedy::facts::Workload;
+use pitstop_domain::run::progress::note::NoteTopic;
 use pitstop_domain::{BudgetKey, Failure, FailureKind, GateId, PodRow, TemporaryChange, Text};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -200,7 +201,7 @@ impl Task<'_> {
         let ctx = self.ctx;
         self.set(Stage::Waiting(format!("starting a successor in {}", self.app)));
         let change = Box::pin(scale::raise(ctx, workload, extra)).await?;
-        ctx.note(change.describe()).await;
+        ctx.shared.events.note_about(ctx.index, NoteTopic::Surge, change.describe_with_command()).await;
 
         let extra = usize::try_from(extra).unwrap_or(1);
         let goal = Goal { workload, change: Some(&change), earlier, extra };
