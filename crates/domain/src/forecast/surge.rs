@@ -25,14 +25,12 @@ pub enum Surge {
     Fails { why: String },
     /// The pod is evicted as without the option.
     Excluded { why: String },
-    /// The user lacks a permission.
-    Forbidden { why: String },
 }
 
 impl Surge {
     /// Returns whether the pod keeps serving until a successor does.
     pub fn protects_pod(&self) -> bool {
-        matches!(self, Self::Planned { .. } | Self::Unclear { .. } | Self::Fails { .. })
+        !matches!(self, Self::Excluded { .. })
     }
 }
 
@@ -71,7 +69,6 @@ pub enum Decision {
     /// Waits for a replica that the workload already lacks. Another would only fail alike.
     Await,
     Exclude(String),
-    Forbid(String),
 }
 
 impl Need {
@@ -129,10 +126,7 @@ impl Need {
             return Decision::Exclude(format!("its autoscaler allows at most {max}"));
         }
 
-        match &scaling.denial {
-            Some(denial) => Decision::Forbid(denial.clone()),
-            None => Decision::Add(extra),
-        }
+        Decision::Add(extra)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Reads whether the workloads on a node may run extra pods, and whether a surge would help their drain.
 
+use super::forecast::DrainForecast;
 use futures::{StreamExt, TryStreamExt};
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::cluster::inspection::Scaling;
@@ -7,7 +8,7 @@ use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::forecast::drain::{ForecastInput, SurgeSummary, forecast_in_waves};
 use pitstop_domain::forecast::surge::{Surge, candidates};
 use pitstop_domain::remedy::facts::Workload;
-use pitstop_domain::{ClusterState, DrainOptions, Failure, FailureKind, Forecast, NodeName, Text};
+use pitstop_domain::{ClusterState, DrainOptions, Failure, FailureKind, NodeName, Text};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_CONCURRENT_READS: usize = 8;
@@ -118,8 +119,10 @@ pub(crate) async fn preview(
     waves: &[Vec<NodeName>],
     options: &DrainOptions,
 ) -> SurgePreview {
-    let scaling = read_all(cluster, input.cluster, &waves.concat(), options).await.unwrap_or_default();
-    if scaling.values().all(|it| it.obstacle.is_some() || it.denial.is_some()) {
+    let mut scaling = read_all(cluster, input.cluster, &waves.concat(), options).await.unwrap_or_default();
+    // The hint offers only what this user can do.
+    scaling.retain(|_, it| it.denial.is_none());
+    if scaling.values().all(|it| it.obstacle.is_some()) {
         return SurgePreview { scaling, would_help: None };
     }
 
@@ -132,10 +135,15 @@ pub(crate) async fn preview(
 }
 
 /// Fails if the user may not make a surge that the forecast has planned.
-pub(crate) fn ensure_permitted<'a>(pods: impl IntoIterator<Item = &'a Forecast>) -> Result<(), Failure> {
-    for pod in pods {
-        if let Some(Surge::Forbidden { why }) = &pod.surge {
-            return Err(forbidden(&pod.pod.to_string(), why));
+pub(crate) fn ensure_permitted(forecast: &DrainForecast) -> Result<(), Failure> {
+    for pod in forecast.pods() {
+        if matches!(pod.surge, None | Some(Surge::Excluded { .. } | Surge::Planned { extra: 0 })) {
+            continue;
+        }
+        let owner = forecast.cluster.pods().rows().get(&pod.pod).and_then(|row| row.owner.as_ref());
+        let scaling = owner.and_then(|owner| forecast.inspection.scaling.get(&owner.uid));
+        if let Some(denial) = scaling.and_then(|scaling| scaling.denial.as_ref()) {
+            return Err(forbidden(&pod.pod.to_string(), denial));
         }
     }
     Ok(())

@@ -130,7 +130,7 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     let notable: Vec<&Forecast> = forecast.pods().filter(|pod| is_notable(pod)).take(MAX_RECORDED).collect();
     emit_forecast(ctx, notable.into_iter()).await;
     ensure_pods_movable(forecast.pods())?;
-    scaling::ensure_permitted(forecast.pods())?;
+    scaling::ensure_permitted(&forecast)?;
     Ok(evaluate_forecast(ctx, &forecast, &estimate).await)
 }
 

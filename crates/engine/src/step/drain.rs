@@ -13,7 +13,8 @@ const MAX_COUNT_AGE: Duration = Duration::from_secs(5);
 pub(crate) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
     let action = if drain.disable_eviction { "delete the pods on" } else { "evict the pods on" };
     let bypass = if drain.disable_eviction { ", bypassing PDBs" } else { ", respecting PDBs" };
-    let what = format!("{action} {node}{bypass}, and wait for them to terminate");
+    let surge = describe_surge(drain);
+    let what = format!("{action} {node}{surge}{bypass}, and wait for them to terminate");
     Step {
         timeout: drain.timeout,
         undo: Some("cannot be undone; pods do not move back".to_owned()),
@@ -32,14 +33,23 @@ pub(crate) fn plan_for_nodes(nodes: &[NodeName], options: &DrainOptions) -> Step
     let action = if options.disable_eviction { "delete the pods on" } else { "evict the pods on" };
     let bypass =
         if options.disable_eviction { ", bypassing PDBs" } else { ", one eviction per PDB at a time" };
+    let surge = describe_surge(options);
     Step {
         node: None,
         timeout: options.timeout * u32::try_from(rounds).unwrap_or(u32::MAX),
         what: format!(
-            "{action} {names}, up to {parallel} nodes in parallel{bypass}, and wait for them to terminate"
+            "{action} {names}{surge}, up to {parallel} nodes in parallel{bypass}, and wait for them to terminate"
         ),
         command: cmd!("kubectl drain {} {}", ..nodes, *options),
         ..single
+    }
+}
+
+fn describe_surge(options: &DrainOptions) -> &'static str {
+    if options.surge {
+        ", scaling up the workloads without a spare pod until their pods have left"
+    } else {
+        ""
     }
 }
 

@@ -218,7 +218,7 @@ fn record_unstartable(ctx: &StepContext, prediction: &DrainForecast) -> Result<(
 async fn evaluate_forecast(ctx: &StepContext, prediction: &DrainForecast) -> StepResult {
     let pods: Vec<Forecast> = prediction.nodes.iter().flat_map(|node| node.pods.clone()).collect();
     ensure_pods_movable(&pods)?;
-    scaling::ensure_permitted(&pods)?;
+    scaling::ensure_permitted(prediction)?;
 
     let mut parts = vec![format!("{} ({})", prediction.verdict().describe(), summarize_pods(&pods))];
     if let DrainVerdict::Blocked { by: blocks } = &prediction.verdict() {

@@ -86,7 +86,6 @@ impl<'a> DrainSimulation<'a> {
                 Decision::Add(extra) => self.judge_successors(owner, row, extra),
                 Decision::Await => self.judge_starting_replicas(row),
                 Decision::Exclude(why) => Surge::Excluded { why },
-                Decision::Forbid(why) => Surge::Forbidden { why },
             };
             for target in targets.iter_mut().filter(|it| !it.is_done && owner_of(it.row) == Some(owner)) {
                 has_changed |= target.surge.as_ref() != Some(&surge);

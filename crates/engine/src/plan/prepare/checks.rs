@@ -323,7 +323,7 @@ fn record_findings(prepared: &mut Prepared, forecast: &DrainForecast, accepted: 
         prepared.pod_refusal = Some(prepared.refusals.len());
         prepared.refusals.push(failure);
     }
-    if let Err(failure) = scaling::ensure_permitted(forecast.pods()) {
+    if let Err(failure) = scaling::ensure_permitted(forecast) {
         prepared.refuse_caller(failure);
     }
     for (name, evidence) in findings(&forecast.nodes) {

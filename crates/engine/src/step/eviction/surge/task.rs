@@ -171,6 +171,9 @@ impl Task<'_> {
             let sighting = self.sighting();
             let Some((_, need)) = &sighting.need else { return Ok(Stage::Idle) };
             let decision = need.decide(&scaling);
+            if let (Decision::Add(_), Some(denial)) = (&decision, &scaling.denial) {
+                return Err(scaling::forbidden(&self.app.path(), denial));
+            }
             if rereads == ROLLOUT_REREADS || !workload.as_ref().is_some_and(Workload::is_rolling_out) {
                 break (workload, decision, sighting);
             }
@@ -180,7 +183,6 @@ impl Task<'_> {
 
         match (decision, workload) {
             (Decision::Exclude(why), _) => Ok(Stage::Excluded(why)),
-            (Decision::Forbid(denial), _) => Err(scaling::forbidden(&self.app.path(), &denial)),
             (Decision::Await, Some(workload)) => {
                 let goal = Goal { workload: &workload, change: None, earlier: BTreeSet::new(), extra: 1 };
                 self.await_successors(&goal).await?;
