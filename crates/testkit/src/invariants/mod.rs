@@ -411,6 +411,8 @@ impl Checker {
                 self.former_lock_owners
                     .extend(self.lock_owner.replace(Since(process, self.now)).map(|it| it.0));
             }
+            // A remedy is a run of its own, which needs no lock and can outlast the drain that it unblocks.
+            Write::Evict { pod, is_pinned: true } if is_taken_over && self.remedies.may_evict(pod) => {}
             Write::Cordon(_) | Write::Evict { .. } if is_taken_over => {
                 self.violate(
                     "lock/taken-over",

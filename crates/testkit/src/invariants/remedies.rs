@@ -11,6 +11,11 @@ pub(super) struct Remedies {
 }
 
 impl Remedies {
+    /// The simulation applies remedies only to `ledger`.
+    pub(super) fn may_evict(&self, pod: &str) -> bool {
+        self.is_any_unfinished() && pod.starts_with("ledger-")
+    }
+
     pub(super) fn is_any_unfinished(&self) -> bool {
         !self.may_hold_changes.is_empty()
     }
