@@ -66,7 +66,8 @@ fn judge(prepared: Prepared, request: &Request) -> PreflightResult {
         && failing.iter().all(|gate| is_acceptable(&gate.name));
     let evidence_of =
         |name: GateId| failing.iter().find(|gate| gate.name == name).map(|gate| gate.evidence.clone());
-    let block = [GateId::DrainBlocked, GateId::CannotStart, GateId::Surge].into_iter().find_map(evidence_of);
+    let block =
+        [GateId::DrainBlocked, GateId::CannotStart, GateId::Successor].into_iter().find_map(evidence_of);
     let (notes, details) = (prepared.next_boots.notes(), prepared.next_boots.details());
     let hosts = match prepared.next_boots.summary() {
         Some(summary) => HostNotes { lines: vec![summary], details: [notes, details].concat() },

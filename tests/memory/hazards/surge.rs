@@ -25,7 +25,7 @@ fn surging(mut request: Request) -> Request {
 }
 
 fn accepting_failure() -> Request {
-    surging(super::accepting(GateId::Surge.as_str()))
+    surging(super::accepting(GateId::Successor.as_str()))
 }
 
 async fn plan(env: &TestEnv, request: &Request) -> Prepared {
@@ -110,7 +110,7 @@ async fn workloads_surge_at_the_same_time_and_keep_a_ready_pod() {
 
     let started = Instant::now();
     let (result, seen) = observe(&env, run(&env, &surging(drain()))).await;
-    assert_eq!((result, Vec::from_iter(seen.into_values())), (Ok(()), vec![SURGED; 4]));
+    assert_eq!((result, seen.into_values().collect::<Vec<_>>()), (Ok(()), vec![SURGED; 4]));
     assert!(started.elapsed() < Duration::from_secs(80), "{:?}", started.elapsed());
 
     assert_eq!(pods_on(&env, "shop", "worker-1"), 0);
@@ -160,7 +160,7 @@ async fn workloads_that_must_not_overlap_are_drained_as_without_the_option() {
     assert!(seen.values().all(|it| it.highest_count == 1), "{seen:?}");
 
     let result =
-        view.steps.iter().flat_map(|step| &step.gates).find(|gate| gate.name == GateId::Surge).unwrap();
+        view.steps.iter().flat_map(|step| &step.gates).find(|gate| gate.name == GateId::Successor).unwrap();
     assert!(apps.iter().all(|(name, _)| result.evidence.contains(&format!("shop/{name}"))), "{result:?}");
 }
 
@@ -187,7 +187,7 @@ async fn forecast_covers_the_extra_pods_together() {
         surges(&prepared)
     );
     let failing = prepared.checks.iter().filter(|gate| !gate.verdict.allows_progress());
-    assert_eq!(Vec::from_iter(failing.map(|gate| &gate.name)), [&GateId::Surge]);
+    assert_eq!(failing.map(|gate| &gate.name).collect::<Vec<_>>(), [&GateId::Successor]);
 
     // The user starts it anyway, and the drain comes to the same result.
     let (result, seen) = observe(&env, run(&env, &surging(drain()))).await;
@@ -265,7 +265,7 @@ async fn missing_permission_refuses_the_run_before_the_cordon() {
 
     assert_eq!(plan(&env, &drain()).await.surge.would_help, None);
     let refusals = plan(&env, &surging(drain())).await.refusals;
-    assert_eq!(Vec::from_iter(refusals.iter().map(|it| it.kind)), [FailureKind::Forbidden]);
+    assert_eq!(refusals.iter().map(|it| it.kind).collect::<Vec<_>>(), [FailureKind::Forbidden]);
     assert!(run_with(&env, &surging(drain()), || panic!("cordoned")).await.is_err());
 }
 

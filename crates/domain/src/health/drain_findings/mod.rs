@@ -61,7 +61,7 @@ pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
         .collect();
     if !without_successor.is_empty() {
         let pods = abbreviate(&without_successor, MAX_LISTED_PODS);
-        found.push((GateId::Surge, format!("no successor would start for {pods}")));
+        found.push((GateId::Successor, format!("no successor would start for {pods}")));
     }
 
     let unstartable: Vec<String> = pods()

@@ -149,7 +149,7 @@ gate_ids! {
     NoNode = "no-node", Finding, StopsYes, Always, Transient: "all evicted pods can be rescheduled";
     CannotStart = "cannot-start", Finding, StopsYes, Always, Transient: "the replacements of all evicted pods would be admitted and find what they reference";
     LastReplica = "last-replica", Finding, StopsYes, Always, Transient: "a replacement is Ready before the last replicas of an application are evicted";
-    Surge = "surge", Finding, StopsYes, Always, Transient: "each workload that --surge covers gets a Ready successor before its eviction";
+    Successor = "successor", Finding, StopsYes, Always, Transient: "each workload that --surge covers gets a Ready successor before its eviction";
     MembersDown = "members-down", Finding, StopsYes, Always, Transient: "all other members are Ready when a remedy takes a pod past its PDB";
     OperatorBypass = "operator-bypass", Finding, StopsYes, Always, Transient: "no remedy bypasses an operator's own procedure";
     JobFails = "job-fails", Finding, StopsYes, Always, Transient: "no Job fails because its pod is evicted";

@@ -398,7 +398,7 @@ fn describe_surges(run: &RunView) -> Vec<String> {
     for step in &run.steps {
         let node = step.step.node.as_ref().map(|node| format!("{node}: ")).unwrap_or_default();
         let results =
-            step.gates.iter().filter(|it| it.name == GateId::Surge && it.verdict == Verdict::Passed);
+            step.gates.iter().filter(|it| it.name == GateId::Successor && it.verdict == Verdict::Passed);
         lines.extend(results.map(|gate| format!("{node}{}", gate.evidence)));
     }
 

@@ -289,7 +289,7 @@ impl Roll<'_> {
         // The roll keeps no view of a finished node, and its result lists the surges.
         let steps = child.view.iter().flat_map(|view| &view.steps);
         let mut gates = steps.filter(|it| it.step.kind == StepKind::Drain).flat_map(|it| &it.gates);
-        if let Some(gate) = gates.find(|gate| gate.name == GateId::Surge).cloned() {
+        if let Some(gate) = gates.find(|gate| gate.name == GateId::Successor).cloned() {
             self.shared.events.emit(RunChange::GateRead { step, gate }).await;
         }
         self.complete_node_run(step, &child.node, outcome, elapsed).await;

@@ -41,7 +41,7 @@ impl PostponedNodes {
             StepKind::Predict => true,
             // The forecast has expected this surge to work, and would do so again.
             StepKind::Drain => {
-                step.gates.iter().all(|gate| gate.name != GateId::Surge || gate.verdict.allows_progress())
+                step.gates.iter().all(|gate| gate.name != GateId::Successor || gate.verdict.allows_progress())
             }
             _ => false,
         };

@@ -143,8 +143,13 @@ impl<'a> Surges<'a> {
             Stage::Idle if has_need || is_surged_elsewhere => format!("preparing a successor in {app}"),
             Stage::Waiting(reason) => reason,
             Stage::Serving if !has_successor => format!("waiting for a successor in {app}"),
-            Stage::Failed(why) if !self.ctx.shared.accepted.contains(&GateId::Surge, self.ctx.step.kind) => {
-                return Some(Hold::blocked(format!("the surge of {app} failed: {why}"), Some(GateId::Surge)));
+            Stage::Failed(why)
+                if !self.ctx.shared.accepted.contains(&GateId::Successor, self.ctx.step.kind) =>
+            {
+                return Some(Hold::blocked(
+                    format!("the surge of {app} failed: {why}"),
+                    Some(GateId::Successor),
+                ));
             }
             Stage::Idle | Stage::Serving | Stage::Excluded(_) | Stage::Failed(_) => return None,
         };

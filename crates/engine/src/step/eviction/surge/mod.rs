@@ -43,7 +43,7 @@ pub(super) async fn run(ctx: &StepContext, drain: Drain<'_>) -> StepResult {
     }
 
     let Some(text) = summary.describe_result() else { return Ok(outcome) };
-    ctx.emit_gate(GateId::Surge.gate(Verdict::Passed, &text, now())).await;
+    ctx.emit_gate(GateId::Successor.gate(Verdict::Passed, &text, now())).await;
     Ok(match outcome {
         Outcome::Done(message) => Outcome::Done(format!("{message}; {text}")),
         Outcome::Warned(message) => Outcome::Warned(format!("{message}; {text}")),

@@ -124,7 +124,7 @@ impl Task<'_> {
         let ctx = self.ctx;
         // The user has seen this failure, and decided to evict the pod anyway.
         if let Some((_, why)) = ctx.checkpoint().failed_surges.into_iter().rfind(|(app, _)| *app == self.app)
-            && ctx.shared.accepted.contains(&GateId::Surge, ctx.step.kind)
+            && ctx.shared.accepted.contains(&GateId::Successor, ctx.step.kind)
         {
             self.set(Stage::Failed(why));
             return Ok(());
