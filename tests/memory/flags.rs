@@ -58,6 +58,7 @@ const USES: &[(&str, &str, &str)] = &[
     ("require-quorum-lost", "", "--require-quorum-lost"),
     ("selector", "", "-l kubernetes.io/hostname=worker-2"),
     ("skip-wait-for-delete-timeout", "", "--skip-wait-for-delete-timeout 7"),
+    ("surge", "", "--surge"),
     ("timeout", "", "--timeout 7m"),
     ("to", "", "--to v1.35.2"),
     ("unlocked", "", "--unlocked"),
