@@ -5,6 +5,7 @@ use crate::dialogs::Dialog;
 use crate::model::Model;
 use crate::update::msg::Effect;
 use crate::widgets::fact::{Fact, FactTone, HINT, IMPACT, VERDICT, labeled_list};
+use crate::widgets::text::width;
 use pitstop_domain::base::text::{abbreviate, pluralize};
 use pitstop_domain::cluster::inspection::Scaling;
 use pitstop_domain::{Failure, Gate, PodKey, Request, Stamp, Text};
@@ -16,6 +17,8 @@ use std::time::Duration;
 const REFRESH: Duration = Duration::from_secs(30);
 /// The same for a result that keeps the user from starting the run.
 const REFRESH_WHILE_BLOCKED: Duration = Duration::from_secs(5);
+/// The columns that the hint about `--surge` has for names, at a width of 80.
+const MAX_HINTED_WIDTH: usize = 28;
 
 /// What the engine's preflight found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -257,7 +260,9 @@ pub fn annotate(model: &Model, confirm: &ConfirmDialog, suspected: Option<String
     if let Some(names) = report.and_then(|report| report.surge_would_help.as_ref()) {
         let key = if confirm.options_to_toggle() == [Toggle::Surge] { "Space" } else { "--surge" };
         let position = facts.iter().position(|fact| fact.label == IMPACT).unwrap_or(facts.len());
-        facts.insert(position, Fact::plain(HINT, format!("{key} starts a successor first for {names}")));
+        // The hint takes one line. The lines of the obstacles have the long names.
+        let workloads = if width(names) <= MAX_HINTED_WIDTH { names } else { "what cannot be spared" };
+        facts.insert(position, Fact::plain(HINT, format!("{key} starts a successor first for {workloads}")));
     }
 }
 

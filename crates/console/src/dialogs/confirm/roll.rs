@@ -107,7 +107,8 @@ pub(super) fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> V
     if let RollAction::Upgrade(upgrade) = &options.action {
         let context = &model.setup.policy.context;
         let text = describe_previous_upgrade(&model.known.history.upgrades, context, upgrade.to, model.now);
-        facts.push(Fact::plain("previous", text));
+        let tone = if model.known.history.upgrades.is_empty() { FactTone::Dim } else { FactTone::Plain };
+        facts.push(Fact::with_tone(tone, "previous", text));
     }
     facts
 }
