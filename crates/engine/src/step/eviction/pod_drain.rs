@@ -156,6 +156,19 @@ impl PodDrain {
         }
     }
 
+    /// Returns why the last eviction was refused, while the retry that is due only waits for an inspection.
+    pub(super) fn refusal_before_retry(&self, now: Instant) -> Option<&Wait> {
+        let is_inspected = |wait: &Wait| {
+            self.tries > 0
+                && self.hold.as_ref().is_some_and(|hold| hold.awaits_inspection && hold.wait == *wait)
+        };
+        match &self.state {
+            EvictionState::Backoff(until, wait) if *until <= now => Some(wait),
+            EvictionState::Waiting(wait) if is_inspected(wait) => Some(wait),
+            _ => None,
+        }
+    }
+
     /// Returns why the pod cannot be evicted, if waiting does not help.
     pub(super) fn obstacle(&self) -> Option<&Obstacle> {
         self.wait()?;

@@ -282,7 +282,11 @@ impl<'a> Safeguards<'a> {
             }),
             _ if last.is_some_and(|(at, _)| now - *at < INSPECTION_TTL) => None,
             _ => {
-                let reason = format!("{INSPECTING}{}", prefixed(": ", self.inspection_error.as_ref()));
+                // The inspection before a retry must not hide the refusal, which a timeout has to report.
+                let reason = match (&self.inspection_error, entry.refusal_before_retry(now)) {
+                    (None, Some(refusal)) => refusal.reason.clone(),
+                    (error, _) => format!("{INSPECTING}{}", prefixed(": ", error.as_ref())),
+                };
                 Some(Hold { awaits_inspection: true, ..Hold::waiting(reason) })
             }
         }
