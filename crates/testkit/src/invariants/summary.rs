@@ -20,6 +20,9 @@ struct Happened {
     has_worked: BTreeSet<String>,
     down_since: BTreeMap<String, Duration>,
     downtime: BTreeMap<String, Duration>,
+    /// The part of `downtime` that began before the run was known to affect pods, and so to observe them.
+    early_downtime: BTreeMap<String, Duration>,
+    affects_pods_since: Option<Duration>,
     rebooted: BTreeSet<String>,
     cordoned: BTreeSet<String>,
     /// Whether the run was not a plain drain, reboot or remedy, or a user has interfered with it.
@@ -43,10 +46,6 @@ impl Happened {
     fn apply(&mut self, fact: &Fact, at: Duration) {
         match fact.clone() {
             Fact::Confirmed { nodes, goal, .. } => {
-                if self.nodes.is_empty() {
-                    // An outage that ended before the run is not the run's to report.
-                    self.downtime.clear();
-                }
                 self.nodes = nodes;
                 self.is_irregular |= !matches!(goal, Goal::Drain | Goal::Reboot | Goal::Remedy);
             }
@@ -60,6 +59,7 @@ impl Happened {
             }
             Fact::Wrote { write: Write::Evict { pod, .. } | Write::DeletePod(pod), .. } => {
                 self.evicted.insert(pod);
+                self.affects_pods_since.get_or_insert(at);
             }
             // An application that has never worked cannot go down.
             Fact::Application { name, ready: 0, .. } if self.has_worked.contains(&name) => {
@@ -69,7 +69,10 @@ impl Happened {
                 self.has_worked.insert(name.clone());
                 self.end_outage(name, at);
             }
-            Fact::Machine { name, state } if state.reboots > 0 => drop(self.rebooted.insert(name)),
+            Fact::Machine { name, state } if state.reboots > 0 => {
+                self.rebooted.insert(name);
+                self.affects_pods_since.get_or_insert(at);
+            }
             Fact::Node { name, state } if state.is_cordoned => drop(self.cordoned.insert(name)),
             Fact::Node { name, .. } => drop(self.cordoned.remove(&name)),
             _ => {}
@@ -78,7 +81,11 @@ impl Happened {
 
     fn end_outage(&mut self, application: String, at: Duration) {
         if let Some(since) = self.down_since.remove(&application) {
-            *self.downtime.entry(application).or_default() += at.saturating_sub(since);
+            let duration = at.saturating_sub(since);
+            if self.affects_pods_since.is_none_or(|began| since < began) {
+                *self.early_downtime.entry(application.clone()).or_default() += duration;
+            }
+            *self.downtime.entry(application).or_default() += duration;
         }
     }
 
@@ -148,9 +155,12 @@ impl Happened {
         let affected = self.downtime.keys().map(String::as_str).filter(was_evicted);
         for application in affected.chain(stated.keys().copied()) {
             let actual = self.downtime.get(application).copied().unwrap_or_default();
+            let required =
+                actual.saturating_sub(self.early_downtime.get(application).copied().unwrap_or_default());
+            let stated = stated.get(application).copied().unwrap_or_default();
             // Long durations are shown in whole minutes.
-            if stated.get(application).copied().unwrap_or_default().abs_diff(actual) > TOLERANCE + actual / 10
-            {
+            let tolerance = TOLERANCE + actual / 10;
+            if stated + tolerance < required || stated > actual + tolerance {
                 return Some(("summary/outage", format!("{application} was down for {actual:?}")));
             }
         }
