@@ -225,9 +225,7 @@ impl DrainSummary {
         let key = &expected.pod;
         let is_held_by_surge = expected.is_held_by_surge();
         self.count_for_options(pod, &expected.class, options);
-        if expected.warning(WarningKind::Outage).is_some()
-            && !matches!(expected.expectation, Expectation::Blocked { budget: Some(_), .. })
-        {
+        if expected.causes_downtime() {
             self.outages.insert(format!("{}/{}", key.namespace, pod.application()));
         }
 

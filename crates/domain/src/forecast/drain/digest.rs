@@ -141,7 +141,7 @@ fn blocked_lines(blocks: &[DrainBlock]) -> Vec<String> {
 /// Describes the outages that users would notice first, and counts the others.
 fn downtime(pods: &[&Forecast], cluster: &ClusterState, balanced: &[BalancedService]) -> Vec<String> {
     let mut outages = Vec::new();
-    for pod in pods.iter().filter(|pod| pod.warning(WarningKind::Outage).is_some()) {
+    for pod in pods.iter().filter(|pod| pod.causes_downtime()) {
         let Some(row) = cluster.pods().rows().get(&pod.pod) else { continue };
         let role = role(row, balanced);
         let name = format!("{}/{}", row.key.namespace, row.application());

@@ -188,6 +188,13 @@ impl Forecast {
             && matches!(self.expectation, Expectation::Blocked { budget: None, .. })
     }
 
+    /// Returns whether the drain leaves the pod's application without a Ready pod. A pod that its PDB keeps
+    /// goes on serving.
+    pub fn causes_downtime(&self) -> bool {
+        self.warning(WarningKind::Outage).is_some()
+            && !matches!(self.expectation, Expectation::Blocked { budget: Some(_), .. })
+    }
+
     pub fn warning(&self, kind: WarningKind) -> Option<&PodWarning> {
         self.warnings.iter().find(|warning| warning.kind == kind)
     }
