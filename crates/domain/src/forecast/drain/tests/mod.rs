@@ -12,6 +12,7 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 
 mod digests;
+mod obstacles;
 mod operated;
 
 const NOW: Stamp = Stamp(10_000_000);
