@@ -14,6 +14,7 @@ pub mod demo;
 mod evidence;
 mod executor;
 mod fetch;
+mod forecasts;
 mod history;
 mod hosts;
 mod input;

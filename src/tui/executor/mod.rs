@@ -263,6 +263,10 @@ impl Executor {
                 self.diagnose(budget, model);
                 None
             }
+            Effect::Forecast(nodes) => {
+                super::forecasts::spawn(nodes, model, self.tx.clone());
+                None
+            }
             Effect::Prepare(request) => self.prepare(request, model),
             Effect::Demo(job) => {
                 let error = self.demo.as_ref()?.start(job).err()?;

@@ -3,6 +3,7 @@
 pub mod background;
 pub mod demo;
 pub mod evicted;
+pub mod forecasts;
 pub mod history;
 pub mod list;
 mod log_ring;
@@ -152,6 +153,8 @@ pub struct ClusterData {
     pub etcd_history: pitstop_domain::cluster::etcd::history::EtcdHistory,
     #[serde(default)]
     pub startups: crate::model::startup::Startups,
+    #[serde(default)]
+    pub forecasts: forecasts::NodeForecasts,
     /// The nodes that an earlier process has saved, until they are shown or the API server lists the current
     /// ones.
     #[serde(default)]

@@ -15,17 +15,32 @@ pub struct ColumnWidth {
     pub holds_names: bool,
     /// Whether names are shortened to keep this column. A minor column is dropped instead.
     pub is_major: bool,
+    /// Whether it grows to its content before the minor columns are placed.
+    pub grows_first: bool,
 }
 
 impl ColumnWidth {
     /// Creates a width that shrinks to `min` and grows to `max`.
     pub const fn flexible(drop_order: u8, min: u16, max: u16) -> Self {
-        Self { drop_order, min, max, align_right: false, holds_names: false, is_major: drop_order <= 1 }
+        Self {
+            drop_order,
+            min,
+            max,
+            align_right: false,
+            holds_names: false,
+            is_major: drop_order <= 1,
+            grows_first: false,
+        }
     }
 
     #[must_use]
     pub const fn major(self) -> Self {
         Self { is_major: true, ..self }
+    }
+
+    #[must_use]
+    pub const fn growing_first(self) -> Self {
+        Self { grows_first: true, ..self }
     }
 
     /// Creates a width that fits the widest cell. The column is dropped rather than truncated.

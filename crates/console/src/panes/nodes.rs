@@ -26,7 +26,7 @@ pub fn node_columns(model: &Model) -> &'static [NodeColumn] {
     if usage::has_metrics(model) { USAGE } else { REQUESTS }
 }
 
-const fn columns(cpu_title: &'static str, memory_title: &'static str) -> [NodeColumn; 16] {
+const fn columns(cpu_title: &'static str, memory_title: &'static str) -> [NodeColumn; 17] {
     [
         NodeColumn::new("NAME", ColumnWidth::name(14, 64), |_, row| {
             text_cell(Tone::Strong, row.name.as_str())
@@ -56,6 +56,7 @@ const fn columns(cpu_title: &'static str, memory_title: &'static str) -> [NodeCo
         })
         .filter_by(&["memory", "mem"], |_, _| Vec::new())
         .sort_by(|model, row| largest_first_key(memory(model, row).map(Share::percent))),
+        super::forecast_column::COLUMN,
         NodeColumn::new("ZONE", ColumnWidth::fit_content(6), |_, row| label_cell(row, ZONE_LABELS))
             .filter_by(&["zone"], |_, row| label(row, ZONE_LABELS).into_iter().collect())
             .sort_by(|_, row| label_key(row, ZONE_LABELS)),
@@ -156,6 +157,7 @@ pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
         (down, "down", Tone::Bad),
         (super::count_cordoned(model), "cordoned", Tone::Warn),
         (model.lists.nodes.marked.len(), "marked", Tone::Accent),
+        (super::forecast_column::count_missing(model), "without a forecast", Tone::Unknown),
     ] {
         if number > 0 {
             counts.push((tone, format!("{number} {label}")));

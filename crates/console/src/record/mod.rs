@@ -136,6 +136,7 @@ fn message_row_count(msg: &Msg) -> usize {
     let observation = match msg {
         Msg::Observed(_, observation) => observation,
         Msg::Usage(_, reading) => return reading.nodes.as_ref().map_or(0, |nodes| nodes.len() / 4),
+        Msg::Forecasts(_, results) => return results.len(),
         _ => return 0,
     };
     match observation {

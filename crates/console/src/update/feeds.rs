@@ -2,6 +2,7 @@
 
 use super::msg::{Effect, UnfinishedRun};
 use super::{background_runs, detached, watch};
+use crate::model::forecasts::NodeForecasts;
 use crate::model::watch::UpdateWatch;
 use crate::model::{ClusterData, Lists, Model, Pane};
 use crate::status::phase::{planned_outage, source_state};
@@ -32,6 +33,7 @@ pub(super) fn handle_connected(model: &mut Model, generation: Generation, contex
     model.log.opened = model.now;
     model.known.cluster.clear_failures();
     model.known.probed_boots.clear();
+    model.known.forecasts = NodeForecasts::default();
 
     for source in [Source::Api, Source::Etcd, Source::Ssh] {
         model.known.sources.insert(source, Liveness::Connecting);

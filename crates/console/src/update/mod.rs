@@ -6,6 +6,7 @@ mod background_runs;
 mod demo;
 pub(crate) mod detached;
 pub(crate) mod feeds;
+mod forecasts;
 mod hosts;
 pub(crate) mod keys;
 mod mouse;
@@ -86,9 +87,11 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
         | Msg::Traced(..)
         | Msg::SavedNodes(..)
         | Msg::Power(..)) => handle_host_msg(model, msg),
-        msg @ (Msg::Usage(..) | Msg::Fetched(..) | Msg::Inspected(..) | Msg::ContainerLog(..)) => {
-            handle_detail_msg(model, msg)
-        }
+        msg @ (Msg::Usage(..)
+        | Msg::Forecasts(..)
+        | Msg::Fetched(..)
+        | Msg::Inspected(..)
+        | Msg::ContainerLog(..)) => handle_detail_msg(model, msg),
         Msg::Masked(dots) => passphrase::set_passphrase_length(model, dots),
         Msg::Unlocked(path, outcome) => passphrase::handle_unlock_result(model, &path, outcome),
         Msg::Trusted(name, outcome) => host_key::handle_trust_result(model, &name, outcome),
@@ -141,6 +144,8 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
 fn handle_observation(model: &mut Model, observation: Observation) -> Vec<Effect> {
     let mut effects = watch::refresh_before(model, &observation);
     let needs_refresh = watch::needs_immediate_refresh(model, &observation);
+    let known = &mut model.known;
+    known.forecasts.observe(&observation, &known.cluster, model.now);
     effects.extend(feeds::apply_observation(model, observation));
     if needs_refresh {
         effects.extend(watch::refresh(model));
@@ -222,6 +227,7 @@ fn tick(model: &mut Model, at: Stamp) -> Vec<Effect> {
         model.watch.update.take_due_nodes(model.now, &model.known.cluster).map(Effect::DescribeNodes),
     );
     effects.extend(probes::probe_visible(model));
+    effects.extend(forecasts::refresh(model));
     effects.extend(pods::refresh(model));
     effects.extend(crate::model::startup::refresh(model));
     effects
@@ -233,6 +239,9 @@ fn handle_detail_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
             model.known.usage = Some(reading);
             Vec::new()
         }),
+        Msg::Forecasts(generation, results) => {
+            when_current(model, generation, |model| forecasts::handle_results(model, results))
+        }
         Msg::Fetched(generation, request, result) => {
             when_current(model, generation, |model| fetch::handle_content(model, &request, *result))
         }

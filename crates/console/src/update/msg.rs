@@ -11,6 +11,7 @@ use pitstop_domain::cluster::detail::PodDetail;
 use pitstop_domain::cluster::host::RebootNeed;
 use pitstop_domain::cluster::power::PowerReading;
 use pitstop_domain::cluster::usage::UsageReading;
+use pitstop_domain::forecast::drain::DrainObstacles;
 use pitstop_domain::health::finding::Finding;
 use pitstop_domain::run::access::AccessReview;
 use pitstop_domain::run::remote::RunPosition;
@@ -136,6 +137,8 @@ pub enum Msg {
     Rehearsed(Vec<String>, Box<Result<Rehearsal, Failure>>),
     /// The cluster's problems, most serious first.
     Findings(Generation, Vec<Finding>),
+    /// What stands in the way of each node's drain, or `None` if that could not be computed.
+    Forecasts(Generation, Vec<(NodeName, Option<DrainObstacles>)>),
     /// The checks that have no result.
     Unchecked(Generation, Vec<pitstop_domain::health::assessment::Unchecked>),
     #[serde(rename = "questions")]
@@ -248,6 +251,8 @@ pub enum Effect {
     #[serde(rename = "recall_rollout")]
     LoadUpdate(String),
     Diagnose(BudgetKey),
+    /// Forecasts the drain of each node alone, without a request to the cluster.
+    Forecast(Vec<NodeName>),
     InspectAhead(Vec<pitstop_domain::PodRow>),
     DescribeNodes(Vec<NodeName>),
     ReadApps(Vec<pitstop_domain::observe::impact::AppQuery>),

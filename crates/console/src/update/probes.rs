@@ -7,7 +7,7 @@ use crate::panes;
 use crate::panes::layout::max_visible_nodes;
 use pitstop_domain::NodeName;
 
-fn nodes_on_screen(model: &Model) -> Vec<NodeName> {
+pub(super) fn nodes_on_screen(model: &Model) -> Vec<NodeName> {
     let rows = panes::visible_nodes(model);
     let selected = model.lists.nodes.position_by(&rows, |row| &row.name);
     let window = visible_range(selected.or(Some(0)), rows.len(), max_visible_nodes(model));

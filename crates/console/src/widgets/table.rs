@@ -27,37 +27,69 @@ pub struct TableRow<'a> {
 /// Distributes `max_width` among the columns by rank. Returns each column's width, or `None` if it is
 /// dropped.
 pub fn fit_columns(headers: &[ColumnHeader], natural: &[u16], max_width: u16) -> Vec<Option<u16>> {
-    let mut widths = vec![None; headers.len()];
     let mut order: Vec<usize> = (0..headers.len()).collect();
     order.sort_by_key(|&index| (!headers[index].1.is_major, headers[index].1.drop_order));
 
-    let preferred = |index: usize| natural[index].min(headers[index].1.max);
-    let mut remaining = max_width;
-    for &index in &order {
+    let mut layout =
+        ColumnLayout { headers, natural, widths: vec![None; headers.len()], remaining: max_width };
+    let (major, minor): (Vec<usize>, Vec<usize>) =
+        order.iter().partition(|&&index| headers[index].1.is_major);
+    for &index in &major {
+        layout.place(index);
+    }
+    for &index in major.iter().filter(|&&index| headers[index].1.grows_first) {
+        layout.grow(index);
+    }
+
+    for index in minor {
+        layout.place(index);
+    }
+    for index in order {
+        layout.grow(index);
+    }
+    layout.widths
+}
+
+/// The widths that have been assigned so far.
+struct ColumnLayout<'a> {
+    headers: &'a [ColumnHeader],
+    natural: &'a [u16],
+    widths: Vec<Option<u16>>,
+    remaining: u16,
+}
+
+impl ColumnLayout<'_> {
+    fn preferred(&self, index: usize) -> u16 {
+        self.natural[index].min(self.headers[index].1.max)
+    }
+
+    /// Gives a column its minimum width, unless it is dropped.
+    fn place(&mut self, index: usize) {
+        let fit = self.headers[index].1;
         // Drop optional columns that are empty.
-        if natural[index] == 0 && headers[index].1.drop_order > 0 {
-            continue;
+        if self.natural[index] == 0 && fit.drop_order > 0 {
+            return;
         }
 
-        let gap = if widths.iter().any(Option::is_some) { GAP } else { 0 };
-        let min_width = preferred(index).min(headers[index].1.min);
-        if min_width + gap <= remaining {
-            widths[index] = Some(min_width);
-            remaining -= min_width + gap;
-        } else if headers[index].1.drop_order == 0 && remaining > gap {
-            widths[index] = Some(remaining - gap);
-            remaining = 0;
+        let gap = if self.widths.iter().any(Option::is_some) { GAP } else { 0 };
+        let min_width = self.preferred(index).min(fit.min);
+        if min_width + gap <= self.remaining {
+            self.widths[index] = Some(min_width);
+            self.remaining -= min_width + gap;
+        } else if fit.drop_order == 0 && self.remaining > gap {
+            self.widths[index] = Some(self.remaining - gap);
+            self.remaining = 0;
         }
     }
 
-    for &index in &order {
-        if let Some(assigned) = &mut widths[index] {
-            let more = preferred(index).saturating_sub(*assigned).min(remaining);
+    fn grow(&mut self, index: usize) {
+        let preferred = self.preferred(index);
+        if let Some(assigned) = &mut self.widths[index] {
+            let more = preferred.saturating_sub(*assigned).min(self.remaining);
             *assigned += more;
-            remaining -= more;
+            self.remaining -= more;
         }
     }
-    widths
 }
 
 /// Draws the visible rows, below the column headers if `has_headers` is set.

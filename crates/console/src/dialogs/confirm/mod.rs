@@ -82,7 +82,7 @@ impl Choice {
 
 impl Model {
     /// Returns the drain options with which the dialog for a run of `kind` opens.
-    pub(crate) fn drain_defaults(&self, kind: Kind) -> DrainOptions {
+    pub fn drain_defaults(&self, kind: Kind) -> DrainOptions {
         DrainOptions { surge: self.setup.drain.surge && kind.rules().drains, ..self.setup.drain.clone() }
     }
 }

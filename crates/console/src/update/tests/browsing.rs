@@ -55,9 +55,14 @@ fn probes_only_visible_hosts() {
     let i = model.now;
     let visible = crate::panes::layout::max_visible_nodes(&model);
     assert!((8..24).contains(&visible), "{visible}");
-    assert_eq!(update(&mut model, Msg::Tick(i)).len(), visible);
+    let probes = |model: &mut Model| {
+        let mut effects = update(model, Msg::Tick(i));
+        effects.retain(|effect| matches!(effect, Effect::Probe(_)));
+        effects
+    };
+    assert_eq!(probes(&mut model).len(), visible);
     type_keys(&mut model, "G");
-    let effects = update(&mut model, Msg::Tick(i));
+    let effects = probes(&mut model);
     assert_eq!(effects.last(), Some(&Effect::Probe("w-499".into())));
     assert_eq!(effects.len(), visible);
 }

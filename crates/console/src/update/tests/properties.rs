@@ -103,6 +103,7 @@ fn assert_effect_allowed(effect: &Effect, key: Key, before: &BeforeKey) {
         | Effect::Unlock(_)
         | Effect::CheckRebootNeeded(_)
         | Effect::Diagnose(_)
+        | Effect::Forecast(_)
         | Effect::InspectAhead(_)
         | Effect::ReadApps(_)
         | Effect::DescribeNodes(_)
@@ -149,7 +150,12 @@ fn check_trust(host: &pitstop_domain::cluster::host::UnknownHost, key: Key, befo
 fn only_reads(effect: &Effect) -> bool {
     matches!(
         effect,
-        Effect::Diagnose(_) | Effect::Probe(_) | Effect::Inspect(_) | Effect::Fetch(_) | Effect::Prepare(_)
+        Effect::Diagnose(_)
+            | Effect::Forecast(_)
+            | Effect::Probe(_)
+            | Effect::Inspect(_)
+            | Effect::Fetch(_)
+            | Effect::Prepare(_)
     )
 }
 
