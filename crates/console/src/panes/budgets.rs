@@ -40,11 +40,11 @@ pub const COLUMNS: &[PdbColumn] = &[
         text_cell(Tone::Muted, row.demand.to_string())
     })
     .filter_by(&["asks"], |_, row| vec![row.demand.to_string()]),
-    PdbColumn::new("NODES", ColumnWidth::flexible(5, 24, 40), nodes_cell)
+    PdbColumn::new("NODES", ColumnWidth::flexible(5, 24, 40).steady(24), nodes_cell)
         .filter_by(&["node"], |model, row| {
             budget_nodes(model, row).into_keys().map(|node| node.0.into()).collect()
         }),
-    PdbColumn::new("NOTES", ColumnWidth::flexible(1, 26, 60), notes_cell)
+    PdbColumn::new("NOTES", ColumnWidth::flexible(1, 26, 60).steady(60), notes_cell)
         .filter_by(&["namespace", "ns"], |_, row| vec![row.key.namespace.to_string()]),
 ];
 

@@ -17,6 +17,8 @@ pub struct ColumnWidth {
     pub is_major: bool,
     /// Whether it grows to its content before the minor columns are placed.
     pub grows_first: bool,
+    /// The width that it keeps during a run whatever its cells hold, so that the columns stay in place.
+    pub steady: Option<u16>,
 }
 
 impl ColumnWidth {
@@ -30,6 +32,7 @@ impl ColumnWidth {
             holds_names: false,
             is_major: drop_order <= 1,
             grows_first: false,
+            steady: None,
         }
     }
 
@@ -41,6 +44,11 @@ impl ColumnWidth {
     #[must_use]
     pub const fn growing_first(self) -> Self {
         Self { grows_first: true, ..self }
+    }
+
+    #[must_use]
+    pub const fn steady(self, width: u16) -> Self {
+        Self { steady: Some(width), ..self }
     }
 
     /// Creates a width that fits the widest cell. The column is dropped rather than truncated.

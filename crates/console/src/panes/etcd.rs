@@ -23,7 +23,7 @@ pub const COLUMNS: &[MemberColumn] = &[
         row.node.iter().map(ToString::to_string).chain([row.name.clone()]).collect()
     })
     .sort_by(|_, _| (0, String::new())),
-    MemberColumn::new("ROLE", ColumnWidth::fit_content(1), |model, row| {
+    MemberColumn::new("ROLE", ColumnWidth::fit_content(1).steady(6), |model, row| {
         role_cell(cluster_of(model, row).is_some_and(|cluster| cluster.is_led_by(row)), row)
     })
     .filter_by(&["role"], |_, row| {
@@ -34,19 +34,21 @@ pub const COLUMNS: &[MemberColumn] = &[
         };
         vec![word.to_owned()]
     }),
-    MemberColumn::new("HEALTH", ColumnWidth::fit_content(0), |model, row| health_badge(model, row).cell())
-        .filter_by(&["state"], |model, row| vec![health_badge(model, row).label])
-        .sort_by(|_, row| {
-            let urgency = match &row.health {
-                MemberHealth::Silent(_) | MemberHealth::Stopped(_) | MemberHealth::Unstarted => 0,
-                MemberHealth::Unhealthy(_) => 1,
-                MemberHealth::Healthy if row.is_lagging() => 2,
-                MemberHealth::Healthy => 3,
-            };
-            (urgency, String::new())
-        }),
+    MemberColumn::new("HEALTH", ColumnWidth::fit_content(0).steady(17), |model, row| {
+        health_badge(model, row).cell()
+    })
+    .filter_by(&["state"], |model, row| vec![health_badge(model, row).label])
+    .sort_by(|_, row| {
+        let urgency = match &row.health {
+            MemberHealth::Silent(_) | MemberHealth::Stopped(_) | MemberHealth::Unstarted => 0,
+            MemberHealth::Unhealthy(_) => 1,
+            MemberHealth::Healthy if row.is_lagging() => 2,
+            MemberHealth::Healthy => 3,
+        };
+        (urgency, String::new())
+    }),
     MemberColumn::new("LAST 5m", ColumnWidth::fit_content(2), history_cell),
-    MemberColumn::new("UP", ColumnWidth::right_aligned(4), uptime_cell),
+    MemberColumn::new("UP", ColumnWidth::right_aligned(4).steady(6), uptime_cell),
     MemberColumn::new("LAG", ColumnWidth::right_aligned(3), |model, row| match row.lag {
         None => text_cell(Tone::Unknown, model.glyphs().unknown),
         Some(lag) => text_cell(if row.is_lagging() { Tone::Warn } else { Tone::Text }, lag.to_string()),
@@ -80,7 +82,7 @@ pub const COLUMNS: &[MemberColumn] = &[
     })
     .filter_by(&["version"], |_, row| row.status.iter().map(|status| status.version.clone()).collect())
     .sort_by(|_, row| (0, row.status.as_ref().map(|status| status.version.clone()).unwrap_or_default())),
-    MemberColumn::new("NOTES", ColumnWidth::flexible(3, 24, 90), |model, row| {
+    MemberColumn::new("NOTES", ColumnWidth::flexible(3, 24, 90).steady(90), |model, row| {
         if expected_outage(model, row).is_some() {
             return text_cell(Tone::Muted, "expected");
         }

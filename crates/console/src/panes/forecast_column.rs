@@ -15,7 +15,7 @@ const BLOCKED: &str = "blocked";
 const CLEAR: &str = "clear";
 
 pub(super) const COLUMN: Column<NodeRow> =
-    Column::new("IF DRAINED", ColumnWidth::flexible(1, 19, MAX_WIDTH).growing_first(), cell)
+    Column::new("IF DRAINED", ColumnWidth::flexible(1, 19, MAX_WIDTH).growing_first().steady(19), cell)
         .filter_by(&[NAME], terms)
         .sort_by(sort_key);
 

@@ -2,7 +2,7 @@
 
 use super::frame::{self, Title};
 use super::layout::{Border, PaneArea, split_bottom};
-use super::{Column, ColumnWidth, PaneSummary};
+use super::{Column, PaneSummary};
 use crate::input::mouse::MouseTarget;
 use crate::model::list::visible_range;
 use crate::model::{Model, Pane};
@@ -138,21 +138,23 @@ impl<'l, R> TablePane<'l, R> {
         };
 
         let columns: Vec<&Column<R>> = self.columns.iter().filter(is_shown).collect();
+        let has_run = model.open_run().is_some_and(|run| !model.is_quiet(run));
         let to_header = |column: &&Column<R>| {
-            let rank = match column.width.drop_order {
-                _ if is_version(column) => 1,
-                0 => 0,
-                rank => rank + 1,
-            };
+            let mut width = column.width;
+            if is_version(column) {
+                width.drop_order = 1;
+                width.is_major = true;
+            } else if width.drop_order > 0 {
+                width.drop_order += 1;
+            }
 
-            (
-                column.title,
-                ColumnWidth {
-                    drop_order: rank,
-                    is_major: column.width.is_major || is_version(column),
-                    ..column.width
-                },
-            )
+            if !has_run {
+                width.steady = None;
+            } else if width.grows_first {
+                // The run pane has the forecast that matters now.
+                width.is_major = false;
+            }
+            (column.title, width)
         };
 
         let headers: Vec<ColumnHeader> = columns.iter().map(to_header).collect();

@@ -34,16 +34,19 @@ const fn columns(cpu_title: &'static str, memory_title: &'static str) -> [NodeCo
         .filter_by(&["name", "node"], |_, row| vec![row.name.to_string()])
         .with_labels(|_, row| Some(&row.labels))
         .sort_by(|_, _| (0, String::new())),
-        NodeColumn::new("STATUS", ColumnWidth::fit_content(0), |model, row| state_badge(model, row).cell())
-            .filter_by(&["state", "status"], state_terms)
-            .sort_by(|model, row| (node_phase(model, row).sort_rank().into(), String::new())),
+        NodeColumn::new("STATUS", ColumnWidth::fit_content(0).steady(16), |model, row| {
+            state_badge(model, row).cell()
+        })
+        .filter_by(&["state", "status"], state_terms)
+        .sort_by(|model, row| (node_phase(model, row).sort_rank().into(), String::new())),
         NodeColumn::new("ROLES", ColumnWidth::flexible(2, 13, 24), |model, row| {
             text_or_placeholder(model.glyphs(), Tone::Text, row.roles.join(","))
         })
         .filter_by(&["roles", "role"], |_, row| row.roles.clone())
         .sort_by(|_, row| ((!row.is_control_plane()).into(), String::new())),
-        NodeColumn::new("ETCD", ColumnWidth::fit_content(1), etcd_cell).filter_by(&["etcd"], etcd_terms),
-        NodeColumn::new("PODS", ColumnWidth::right_aligned(1), pods_cell)
+        NodeColumn::new("ETCD", ColumnWidth::fit_content(1).steady(10), etcd_cell)
+            .filter_by(&["etcd"], etcd_terms),
+        NodeColumn::new("PODS", ColumnWidth::right_aligned(1).steady(6), pods_cell)
             .filter_by(&["pods"], |_, _| Vec::new())
             .sort_by(|model, row| largest_first_key(pod_count(model, &row.name))),
         NodeColumn::new(cpu_title, ColumnWidth::right_aligned(4), |model, row| {
@@ -76,7 +79,7 @@ const fn columns(cpu_title: &'static str, memory_title: &'static str) -> [NodeCo
         })
         .sort_by(|_, row| (0, row.version.clone())),
         NodeColumn::new("REBOOT", ColumnWidth::fit_content(3), reboot_needed_cell),
-        NodeColumn::new("NOTES", ColumnWidth::flexible(3, 16, 90).major(), notes_cell)
+        NodeColumn::new("NOTES", ColumnWidth::flexible(3, 16, 90).major().steady(90), notes_cell)
             .filter_by(&["pressure"], |_, row| row.pressure.clone()),
         // Left blank because it would seem to contradict BOOTED. The node's page shows the age.
         NodeColumn::new("AGE", ColumnWidth::right_aligned(8), |_, _| Cell::new())

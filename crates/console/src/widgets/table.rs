@@ -114,7 +114,14 @@ pub fn draw(
         .enumerate()
         .map(|(index, column)| {
             let cells = body.iter().filter_map(|row| row.cells.get(index)).map(line_width).max().unwrap_or(0);
-            if cells == 0 { 0 } else { saturating_u16(cells.max(width(&title(column)))) }
+            let title = saturating_u16(width(&title(column)));
+            match column.1.steady {
+                // A column that cannot be truncated still grows for an unusually long cell.
+                Some(steady) if column.1.min == u16::MAX => steady.max(saturating_u16(cells)).max(title),
+                Some(steady) => steady.max(title),
+                None if cells == 0 => 0,
+                None => saturating_u16(cells).max(title),
+            }
         })
         .collect();
     let available = area.width.saturating_sub(GUTTER_WIDTH);
