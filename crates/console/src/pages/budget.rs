@@ -11,6 +11,22 @@ use pitstop_domain::{BudgetRow, PodRow, UnhealthyPolicy};
 
 /// Returns the lines of a PDB's page.
 pub(super) fn facts(model: &Model, row: &BudgetRow) -> Vec<Fact> {
+    let subject = Subject::Budget(row.key.clone());
+    let nodes = budget_nodes(model, row)
+        .into_iter()
+        .map(|(node, pods)| format!("{node}: {}", pluralize(pods, "pod")));
+    [
+        state_facts(model, row),
+        describe::status_facts(model, &subject),
+        describe::field_facts(model, &subject),
+        labeled_list(FactTone::Plain, "nodes", nodes),
+        pod_facts(model, row),
+    ]
+    .concat()
+}
+
+/// Describes whether the PDB allows an eviction, and why not.
+pub(super) fn state_facts(model: &Model, row: &BudgetRow) -> Vec<Fact> {
     let mut facts = vec![verdict_fact(row)];
     facts.extend(block_reason(model, row).map(|text| Fact::with_tone(FactTone::Attention, "blocked", text)));
     facts.extend([
@@ -33,20 +49,18 @@ pub(super) fn facts(model: &Model, row: &BudgetRow) -> Vec<Fact> {
         "disrupted",
         row.disrupted.iter().map(|pod| format!("{pod}: being evicted")),
     ));
+    facts
+}
 
-    let subject = Subject::Budget(row.key.clone());
-    facts.extend(describe::status_facts(model, &subject));
-    facts.extend(describe::field_facts(model, &subject));
+/// Describes each pod, starting with those that are not Ready.
+pub(super) fn pod_facts(model: &Model, row: &BudgetRow) -> Vec<Fact> {
+    let mut pods: Vec<&PodRow> = model.known.cluster.pods_covered_by(row).collect();
+    pods.sort_by_key(|pod| pod.ready);
 
-    let nodes = budget_nodes(model, row)
-        .into_iter()
-        .map(|(node, pods)| format!("{node}: {}", pluralize(pods, "pod")));
-    facts.extend(labeled_list(FactTone::Plain, "nodes", nodes));
-    facts.extend(labeled_list(
-        FactTone::Plain,
-        "selects",
-        model.known.cluster.pods_covered_by(row).map(describe_pod),
-    ));
+    let mut facts = labeled_list(FactTone::Plain, "selects", pods.iter().map(|pod| describe_pod(pod)));
+    for (fact, _) in facts.iter_mut().zip(pods).filter(|(_, pod)| !pod.ready) {
+        fact.tone = FactTone::Attention;
+    }
     facts
 }
 

@@ -1,12 +1,26 @@
 //! The details page for an etcd member.
 
 use super::format_ago;
+use super::rows::Rows;
+use super::state::Subject;
 use crate::model::Model;
+use crate::panes::history_cell;
 use crate::status::phase::describe_quorum;
+use crate::widgets::cell::{Tone, text_cell};
 use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::base::text::format_bytes;
 use pitstop_domain::{EtcdView, MemberHealth, MemberRow, MemberStatus};
+
+/// Writes a member's page: its history, and then its facts.
+pub(super) fn write(out: &mut Rows, model: &Model, id: u64) {
+    let mut members = model.known.cluster.etcd.iter().flat_map(|etcd| etcd.all_members());
+    let history = members.find(|member| member.id == id).map(|row| history_cell(model, row));
+    if let Some(history) = history.filter(|history| !history.is_empty()) {
+        out.rows.push([text_cell(Tone::Muted, "last 5m   "), history].concat());
+    }
+    out.facts(&super::facts(model, &Subject::Member(id)));
+}
 
 /// Returns the lines of a member's page, or `None` if the member is unknown.
 pub(super) fn facts(model: &Model, id: u64) -> Option<Vec<Fact>> {

@@ -54,7 +54,7 @@ pub(super) fn facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     let subject = Subject::Node(row.name.clone());
     facts.extend(describe::status_facts(model, &subject));
     facts.push(Fact::plain("kubelet", &*row.version));
-    facts.push(Fact::plain("kernel", format!("{}, {}", row.kernel, row.os_image)));
+    facts.push(kernel_fact(row));
     facts.extend(row.platform().map(|platform| Fact::plain("platform", platform.limit())));
     facts.extend(row.address.iter().map(|address| Fact::plain("address", &**address)));
     facts.extend(row.created.map(|at| Fact::plain("created", format_ago(model, at))));
@@ -125,6 +125,30 @@ pub fn summary_facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     facts.extend(usage::measured(model, row).map(|load| load_fact("usage", load)));
     facts.extend(usage::requested(model, row).map(|load| load_fact("requests", load)));
     facts
+}
+
+/// Describes the node's problems, and what is known of its host.
+pub(super) fn host_facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
+    let mut facts = vec![state_fact(model, row)];
+    facts.extend(cordon_facts(model, row));
+    facts.extend(labeled_list(FactTone::Attention, "pressure", row.pressure.iter().cloned()));
+    facts.extend(etcd_member_facts(model, row));
+    facts.extend(boot_time(model, row).map(|at| Fact::plain("booted", format_ago(model, at))));
+    if crate::status::needs::current(model, row).is_some() {
+        facts.push(reboot_needed_fact(model, row));
+    }
+
+    facts.push(Fact::plain("kubelet", &*row.version));
+    facts.push(kernel_fact(row));
+    if model.known.hosts.contains_key(&row.name) || model.known.unreachable.contains_key(&row.name) {
+        facts.push(ssh_fact(model, row));
+    }
+    facts.extend(power_fact(model, row));
+    facts
+}
+
+fn kernel_fact(row: &NodeRow) -> Fact {
+    Fact::plain("kernel", format!("{}, {}", row.kernel, row.os_image))
 }
 
 fn load_fact(label: &str, NodeLoad { cpu, memory }: NodeLoad) -> Fact {

@@ -55,6 +55,14 @@ pub fn rows<'m>(model: &'m Model, subject: &Subject, width: usize) -> Cow<'m, [C
             super::problems::host_log(&mut out, model, node, text);
         }
         (Subject::Step(op, index), _) => step::write(&mut out, model, *op, *index),
+        (Subject::Member(id), _) => super::etcd::write(&mut out, model, *id),
+        (Subject::Node(name), _) => {
+            if let Some(row) = model.known.cluster.nodes.get(name) {
+                super::forecast::write_obstacles(&mut out, model, row);
+                out.gap();
+            }
+            out.facts(&facts(model, subject));
+        }
         _ => out.facts(&facts(model, subject)),
     }
     Cow::Owned(out.rows)

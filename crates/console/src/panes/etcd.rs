@@ -198,7 +198,8 @@ fn time_since_return(model: &Model, row: &MemberRow) -> Option<Duration> {
     Some(model.now.since(model.known.cluster.etcd.as_ref()?.recent_return(row)?))
 }
 
-fn history_cell(model: &Model, row: &MemberRow) -> Cell {
+/// Draws the member's health and elections during the last minutes.
+pub fn history_cell(model: &Model, row: &MemberRow) -> Cell {
     let glyphs = model.glyphs();
     let Some(history) = model.known.etcd_history.of(row) else { return Cell::new() };
     let draw = |mark| match mark {

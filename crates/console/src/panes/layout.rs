@@ -7,7 +7,7 @@
 //! From 120x30 every pane has a frame. From 80x24 only the run and the focused pane do, and the other tables
 //! lose their column headers while a run is open. Below that, one pane is shown with tabs, and below 60x15
 //! only a message. The rolling update pane is shown while it has the focus, in place of the run from 120x40,
-//! and alone below that.
+//! and alone below that. From 140x30, the detail pane is beside the tables while neither of those two is shown.
 //!
 //! Layout is part of the core because key handling depends on it: nothing can be confirmed unless it is
 //! drawn, and paging moves by the visible rows.
@@ -23,6 +23,9 @@ pub const MAX_BANNERS: u16 = 2;
 const NARROW_ETCD_WIDTH: u16 = 36;
 /// From this terminal height, etcd and the PDBs get the full width unless a run is open.
 const TALL_HEIGHT: u16 = 40;
+/// From this terminal width, the detail pane is beside the tables unless a run is open.
+const DETAIL_MIN_COLUMNS: u16 = 140;
+const DETAIL_MAX_WIDTH: u16 = 80;
 
 /// The layout class for a terminal size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -194,6 +197,8 @@ pub struct Regions {
     /// The tab bar, if only one pane fits.
     pub tabs: Option<Rect>,
     pub panes: Vec<PaneArea>,
+    /// The pane that follows the selection, if there is room for it.
+    pub detail: Option<Rect>,
     /// The latest flash message. It covers the last row of a pane.
     pub message: Rect,
     pub footer: Rect,
@@ -208,6 +213,7 @@ pub fn compute_regions(area: Rect, input: &LayoutInput) -> Regions {
     let message = split_bottom(body, 1).1;
 
     let mut tabs = None;
+    let mut detail = None;
     let panes = match (breakpoint_for(area), input.single_pane(area)) {
         (Breakpoint::TooSmall, _) => Vec::new(),
         (Breakpoint::One, Some(pane)) => {
@@ -217,11 +223,14 @@ pub fn compute_regions(area: Rect, input: &LayoutInput) -> Regions {
         }
         (_, Some(pane)) => vec![PaneArea { pane, rect: body, border: Border::Frame }],
         (breakpoint, None) => {
-            Grid { input, is_large: breakpoint == Breakpoint::Four, is_tall: area.height >= TALL_HEIGHT }
-                .arrange(body)
+            let grid =
+                Grid { input, is_large: breakpoint == Breakpoint::Four, is_tall: area.height >= TALL_HEIGHT };
+            let (panes, beside) = grid.arrange(body);
+            detail = beside;
+            panes
         }
     };
-    Regions { header, banners, status, tabs, panes, message, footer }
+    Regions { header, banners, status, tabs, panes, detail, message, footer }
 }
 
 /// The minimum and maximum height of a band of the screen.
@@ -255,7 +264,8 @@ impl Grid<'_> {
         (height(min), height(max.max(min)))
     }
 
-    fn arrange(&self, body: Rect) -> Vec<PaneArea> {
+    /// Returns the panes, and the place of the detail pane.
+    fn arrange(&self, body: Rect) -> (Vec<PaneArea>, Option<Rect>) {
         let LayoutInput { nodes, members, budgets, focus, has_open_run, .. } = *self.input;
         let members = members.clamp(2, usize::from(body.height / 2).saturating_sub(2).max(2));
         let nodes = self.heights(Pane::Nodes, 3, nodes);
@@ -276,6 +286,7 @@ impl Grid<'_> {
             (true, true) => (7, 28),
         };
 
+        let mut detail = None;
         let rects = if self.is_compact() {
             let turns: &[usize] = match focus {
                 Pane::Nodes => &[0, 0, 0, 1, 0, 1, 3, 2],
@@ -294,6 +305,10 @@ impl Grid<'_> {
             let (nodes, right) = split_left(tables, body.width / 2);
             let (etcd, pdbs) = split_top(right, etcd.0);
             [run, nodes, etcd, pdbs, log]
+        } else if self.is_large && body.width >= DETAIL_MIN_COLUMNS {
+            let ([nodes, etcd, pdbs, log], beside) = stack_beside_detail(body, [nodes, etcd, pdbs, log]);
+            detail = Some(beside);
+            [Rect::ZERO, nodes, etcd, pdbs, log]
         } else if self.is_large && self.is_tall {
             let [nodes, etcd, pdbs, log] = stack(body, [nodes, etcd, pdbs, log], &[0, 0, 0, 0, 2, 3]);
             [Rect::ZERO, nodes, etcd, pdbs, log]
@@ -308,8 +323,20 @@ impl Grid<'_> {
 
         let panes = [top, Pane::Nodes, Pane::Etcd, Pane::Budgets, Pane::Log].into_iter().zip(rects);
         let areas = panes.map(|(pane, rect)| PaneArea { pane, rect, border: self.border(pane) });
-        areas.filter(|area| !area.rect.is_empty()).collect()
+        (areas.filter(|area| !area.rect.is_empty()).collect(), detail)
     }
+}
+
+/// Stacks the three tables to the left of the detail pane, and the log below all of them.
+fn stack_beside_detail(body: Rect, [nodes, etcd, pdbs, log]: [Heights; 4]) -> ([Rect; 4], Rect) {
+    let [.., rest] = stack(body, [nodes, etcd, pdbs, log], &[0, 0, 0, 0, 2, 3]);
+    // The detail pane needs more rows than the tables of a small cluster.
+    let (upper, log) = split_bottom(body, rest.height.min((body.height / 4).max(log.0)));
+
+    let detail_width = (body.width * 3 / 8).min(DETAIL_MAX_WIDTH);
+    let (tables, detail) = split_left(upper, body.width - detail_width);
+    let [nodes, etcd, pdbs] = stack(tables, [nodes, etcd, pdbs], &[0, 0, 0, 0, 2]);
+    ([nodes, etcd, pdbs, log], detail)
 }
 
 /// Stacks bands in `area`. Each gets its minimum height, at the expense of the first if necessary. The spare
@@ -439,6 +466,7 @@ mod tests {
             let regions = compute_regions(area, &wants);
             let mut all: Vec<Rect> = regions.panes.iter().map(|area| area.rect).collect();
             all.extend(regions.tabs);
+            all.extend(regions.detail);
             all.extend([regions.header, regions.banners, regions.status, regions.footer]);
             for (at, one) in all.iter().enumerate() {
                 prop_assert_eq!(one.intersection(area), *one);

@@ -3,6 +3,7 @@
 mod budgets;
 mod chart;
 mod column;
+pub(crate) mod detail;
 mod etcd;
 pub mod filter;
 pub(crate) mod forecast_column;
@@ -20,10 +21,10 @@ pub(crate) mod watched_update;
 
 pub use budgets::{COLUMNS as BUDGETS, block_reason, budget_nodes};
 pub use column::{Column, ColumnWidth, SortKey, sortable_names};
-pub use etcd::{COLUMNS as MEMBERS, row_count as etcd_row_count};
+pub use etcd::{COLUMNS as MEMBERS, history_cell, row_count as etcd_row_count};
 pub use forecast_column::nodes_query_uses_forecasts;
 pub use log::visible_log;
-pub use nodes::{node_columns, pod_count};
+pub use nodes::{load_tone, node_columns, pod_count};
 pub use order::{OrderCache, filter_and_sort, parse_filter};
 pub use watched_update::COLUMNS as TRACKS;
 

@@ -120,12 +120,16 @@ fn share_cell(model: &Model, share: Option<Share>) -> Cell {
     let Some(percent) = share.map(Share::percent) else {
         return text_cell(Tone::Unknown, model.glyphs().unknown);
     };
-    let tone = match percent {
+    text_cell(load_tone(percent), format!("{percent}%"))
+}
+
+/// Rates the share of a node's CPU or memory that is in use.
+pub fn load_tone(percent: u64) -> Tone {
+    match percent {
         90.. => Tone::Bad,
         75.. => Tone::Warn,
         _ => Tone::Text,
-    };
-    text_cell(tone, format!("{percent}%"))
+    }
 }
 
 /// Returns the value of the first of `keys` that the node has as a label.

@@ -1,5 +1,6 @@
 //! Finds the PDBs that currently block a run of this console or, failing that, any rolling update.
 
+use super::obstacles;
 use crate::dialogs::Dialog;
 use crate::model::{Model, Pane};
 use crate::panes;
@@ -86,6 +87,14 @@ pub fn nodes_ahead_of(model: &Model, budget: &BudgetKey) -> PendingNodes {
         return PendingNodes::default();
     }
     model.watch.update.nodes_ahead_of(budget)
+}
+
+/// Returns the PDBs that would block a drain of `node`. A dead node has a menu of its own.
+pub fn pdbs_in_way_of(model: &Model, node: &NodeName) -> Vec<BudgetKey> {
+    if !model.known.cluster.nodes.get(node).is_some_and(|row| row.is_ready()) {
+        return Vec::new();
+    }
+    obstacles::of_drain(model, node).iter().flat_map(|drain| drain.budgets.iter().cloned()).collect()
 }
 
 /// Returns the PDB that the remedy key opens: the one in the banner, unless the selected row has a blocking

@@ -10,7 +10,7 @@ use crate::dialogs;
 use crate::input::mouse::MouseTarget;
 use crate::model::{Model, Pane, Theme};
 use crate::panes::layout::{self, LayoutInput, MIN_SIZE, Regions};
-use crate::panes::{frame, listing, log, run, watched_update};
+use crate::panes::{detail, frame, listing, log, run, watched_update};
 use crate::widgets::cell::Tone;
 use crate::widgets::names::{Names, ShortNodeNames};
 use crate::widgets::style::FrameStyle;
@@ -75,8 +75,8 @@ fn draw_with_style(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Re
         style.draw_lines(buf, regions.status, status);
         draw_regions(style, model, buf, &regions);
         if !model.dialogs.is_empty() && model.step_prompt().is_none() {
-            for area in &regions.panes {
-                frame::dim(style, buf, area.rect);
+            for rect in regions.panes.iter().map(|area| area.rect).chain(regions.detail) {
+                frame::dim(style, buf, rect);
             }
             style.clear_click_targets();
             dialogs::draw(style, model, buf, area);
@@ -121,6 +121,9 @@ fn draw_regions(style: &FrameStyle, model: &Model, buf: &mut Buffer, regions: &R
             Pane::Run => run::draw(style, model, buf, *area),
             Pane::WatchedUpdate => watched_update::view::draw(style, model, buf, *area),
         }
+    }
+    if let Some(area) = regions.detail {
+        detail::draw(style, model, buf, area);
     }
     footer::draw(style, model, buf, regions.footer);
 }

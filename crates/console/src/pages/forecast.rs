@@ -1,0 +1,67 @@
+//! Describes what a drain of a node would do, for the node's page and the detail pane.
+
+use super::rows::Rows;
+use crate::model::Model;
+use crate::panes::forecast_column::obstacle_tone;
+use crate::status::obstacles::{self, EtcdEffect};
+use crate::widgets::cell::Tone;
+use pitstop_domain::NodeRow;
+use pitstop_domain::base::text::capitalize;
+use pitstop_domain::forecast::drain::{DrainObstacle, DrainObstacles, ObstacleKind};
+
+/// The most obstacles of one kind that are described.
+const MAX_PER_KIND: usize = 4;
+
+/// Writes the obstacles by kind, each with its reason.
+pub(super) fn write_obstacles(out: &mut Rows, model: &Model, row: &NodeRow) {
+    match EtcdEffect::of(model, row) {
+        EtcdEffect::Harmless => {}
+        EtcdEffect::LosesQuorum => out.line(Tone::Warn, "A reboot would cost etcd its quorum"),
+        EtcdEffect::PlannedOutage => out.line(Tone::Strong, "A reboot stops etcd, which has no spare member"),
+        EtcdEffect::Unknown => out.line(Tone::Unknown, "Whether etcd can spare this node is unknown"),
+    }
+
+    let Some(drain) = obstacles::of_drain(model, &row.name) else {
+        return out.line(Tone::Unknown, "No current forecast for a drain");
+    };
+    if drain.found.is_empty() {
+        return out.line(Tone::Strong, "No obstacle to a drain is known");
+    }
+
+    let groups = drain.found.chunk_by(|a, b| a.kind == b.kind);
+    for ((kind, phrase), group) in drain.phrases().into_iter().zip(groups) {
+        let tone = if obstacle_tone(kind) == Tone::Warn { Tone::Warn } else { Tone::Strong };
+        out.line(tone, &capitalize(&phrase));
+        write_group(out, group);
+        if kind == ObstacleKind::Downtime && !model.setup.drain.surge {
+            out.line(Tone::Muted, "  D shows whether a surge avoids it");
+        }
+    }
+}
+
+fn write_group(out: &mut Rows, group: &[DrainObstacle]) {
+    let indent = |width: usize| vec![(Tone::Text, " ".repeat(width))];
+    let (described, others) = group.split_at(group.len().min(MAX_PER_KIND));
+    for same_reason in described.chunk_by(|a, b| a.why == b.why) {
+        for obstacle in same_reason {
+            out.hanging(indent(2), Tone::Text, &obstacle.subject);
+        }
+        out.hanging(indent(4), Tone::Muted, &same_reason[0].why);
+    }
+
+    if !others.is_empty() {
+        let names = pitstop_domain::base::text::abbreviate(others.iter().map(|it| &it.subject), MAX_PER_KIND);
+        out.hanging(indent(2), Tone::Text, &format!("also {names}"));
+    }
+}
+
+/// Writes the pods that a drain would evict.
+pub(super) fn write_moving_pods(out: &mut Rows, drain: &DrainObstacles) {
+    let skipped =
+        if drain.skipped > 0 { format!("; a drain skips {}", drain.skipped) } else { String::new() };
+    out.hanging(vec![(Tone::Strong, capitalize(&drain.describe_moves()))], Tone::Muted, &skipped);
+    for pod in &drain.moving {
+        out.rows
+            .push(vec![(Tone::Muted, format!("  {}/", pod.namespace)), (Tone::Text, pod.name.to_string())]);
+    }
+}
