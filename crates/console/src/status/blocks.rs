@@ -122,8 +122,35 @@ pub fn pdb_to_open(model: &Model) -> Option<BudgetKey> {
             let is_blocking = row.is_some_and(|row| panes::block_reason(model, row).is_some());
             selected.clone().filter(|_| is_blocking).or(first_blocking).or(selected)
         }
-        _ => first_blocking,
+        Pane::Nodes => match node_to_preview(model) {
+            Some(node) => pdbs_in_way_of(model, node).into_iter().next(),
+            None => first_blocking,
+        },
+        Pane::Etcd | Pane::Log | Pane::Run => first_blocking,
     }
+}
+
+/// Returns the selected node if the remedy key opens the PDBs that would block its drain. Whatever a banner
+/// offers that key for comes first.
+pub fn node_to_preview(model: &Model) -> Option<&NodeName> {
+    if model.focus != Pane::Nodes {
+        return None;
+    }
+    let node = model.lists.nodes.selected.as_ref()?;
+    let pdbs = pdbs_in_way_of(model, node);
+    if pdbs.is_empty() {
+        return None;
+    }
+
+    // The PDBs of a cordoned node can be resolved now.
+    let is_cordoned = model.known.cluster.nodes.get(node).is_some_and(|row| row.cordoned);
+    if is_cordoned && pdbs_to_resolve(model).contains(&pdbs[0]) {
+        return None;
+    }
+    let has_urgent_use = !blocking_pdbs(model).is_empty()
+        || !expected_blocks(model).is_empty()
+        || crate::dialogs::dead_node::to_resolve(model).is_some();
+    if has_urgent_use { None } else { Some(node) }
 }
 
 /// Returns the PDBs that allow no disruptions and cover a pod that a run of this console still has to evict.

@@ -1,23 +1,25 @@
 //! The keys of the menu of remedies.
 
-use super::{RemedyMenu, choose, open};
+use super::{RemedyMenu, choose, node_to_drain_first, open, open_for_node};
 use crate::dialogs::confirm::bulk::confirm_all;
 use crate::dialogs::confirm::resolve::shortcut_key as remedy_key;
 use crate::dialogs::{Dialog, Reply, confirm, container_log};
-use crate::input::keymap::{Code, Key};
+use crate::input::keymap::{Code, Command, Key};
 use crate::model::Model;
 use crate::pages;
-use crate::status::blocks;
 use crate::status::cause::unhealthy_pod;
+use crate::update::keys::execute;
 use crate::update::msg::Effect;
 use crate::update::{flash, pods};
 use pitstop_domain::cluster::detail::ObjectRef;
-use pitstop_domain::{Analysis, BudgetKey, Failure, Level};
+use pitstop_domain::{Analysis, BudgetKey, Failure, Kind, Level};
 
 pub(crate) enum Action {
     ChooseSelected,
     /// Applies the recommended remedy to every blocking PDB.
     ResolveAll,
+    /// Opens the dialog for the drain that the PDB would block.
+    Drain,
     OtherBudget {
         is_backward: bool,
     },
@@ -48,6 +50,7 @@ impl RemedyMenu {
                 return Reply::Act(Action::OtherBudget { is_backward: key.code == Code::BackTab });
             }
             Code::Char('a') if is_deliberate => return Reply::Act(Action::ResolveAll),
+            Code::Char('D') if is_deliberate => return Reply::Act(Action::Drain),
             Code::Enter if !key.repeat => return Reply::Act(Action::ChooseSelected),
             Code::Char(shortcut @ ('0'..='9' | 'o')) if is_deliberate => {
                 let Some(index) = offers.iter().position(|offer| remedy_key(offer.remedy) == Some(shortcut))
@@ -71,7 +74,17 @@ pub(crate) fn act(model: &mut Model, action: Action) -> Vec<Effect> {
         Action::OtherBudget { is_backward } => {
             if let Some(other) = next_blocking_budget(model, is_backward) {
                 model.dialogs.pop();
-                return open(model, other);
+                return match menu.node {
+                    Some(node) if menu.is_forecast => open_for_node(model, other, node),
+                    _ => open(model, other),
+                };
+            }
+        }
+        Action::Drain => {
+            let node = model.analysis(&menu.budget).and_then(|analysis| node_to_drain_first(model, analysis));
+            if let Some(node) = node.cloned() {
+                model.dialogs.pop();
+                return execute(model, Command::Run(Kind::Drain), Some(node));
             }
         }
         Action::ResolveAll => match confirm_all(model, false) {
@@ -112,7 +125,7 @@ pub(crate) fn handle_click(model: &mut Model, index: usize, is_double: bool) -> 
 
 fn next_blocking_budget(model: &Model, is_backward: bool) -> Option<BudgetKey> {
     let Some(Dialog::Remedies(page)) = model.dialog() else { return None };
-    let all = blocks::pdbs_to_resolve(model);
+    let all = page.budgets(model);
     let index = all.iter().position(|budget| *budget == page.budget);
     let offset = if is_backward { all.len().saturating_sub(1) } else { 1 };
     let next = all.get(index.map_or(0, |index| (index + offset) % all.len()))?;

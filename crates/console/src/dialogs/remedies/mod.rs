@@ -23,7 +23,21 @@ const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Opens the remedies for the blocking PDB shown at the top of the screen. Bound to `B` in every pane.
 pub(crate) fn open_current(model: &mut Model) -> Vec<Effect> {
-    blocks::pdb_to_open(model).map(|budget| open(model, budget)).unwrap_or_default()
+    let Some(budget) = blocks::pdb_to_open(model) else { return Vec::new() };
+    match blocks::node_to_preview(model).cloned() {
+        Some(node) => open_for_node(model, budget, node),
+        None => open(model, budget),
+    }
+}
+
+/// Opens the remedy page for a PDB that would block a drain of `node`.
+fn open_for_node(model: &mut Model, budget: BudgetKey, node: NodeName) -> Vec<Effect> {
+    // An earlier diagnosis may be for another node.
+    model.analyses.remove(&budget);
+    model.diagnosing.remove(&budget);
+    let menu = RemedyMenu { budget, node: Some(node), is_forecast: true, at: 0, scroll: 0 };
+    model.dialogs.push(Dialog::Remedies(menu));
+    refresh(model)
 }
 
 /// Selects the first blocking PDB in the PDB pane.
@@ -45,7 +59,13 @@ pub(crate) fn open(model: &mut Model, budget: BudgetKey) -> Vec<Effect> {
         .filter(|other| *other != budget && !is_recently_diagnosed(model, other))
         .collect();
     let index = default_selection(model, &budget);
-    model.dialogs.push(Dialog::Remedies(RemedyMenu { budget, node: None, at: index, scroll: 0 }));
+    model.dialogs.push(Dialog::Remedies(RemedyMenu {
+        budget,
+        node: None,
+        is_forecast: false,
+        at: index,
+        scroll: 0,
+    }));
 
     let mut effects = refresh(model);
     for other in others {
@@ -202,7 +222,9 @@ pub(super) fn build_request(model: &Model, budget: &BudgetKey, remedy: Remedy) -
     if let Some(missing) = offer.first_unmet() {
         return Err(denied(format!("cannot apply {remedy}: {} ({})", missing.what, missing.why)));
     }
-    if analysis.node_choice == NodeChoice::Preview && remedy.is_mutating() {
+    let is_preview =
+        analysis.node_choice == NodeChoice::Preview || node_to_drain_first(model, analysis).is_some();
+    if is_preview && remedy.is_mutating() {
         return Err(
             denied(format!("{budget} blocks no drain yet")).with_hint("cordon or drain the node first")
         );
@@ -221,6 +243,16 @@ pub(super) fn build_request(model: &Model, budget: &BudgetKey, remedy: Remedy) -
     })
 }
 
+/// Returns the node that `analysis` is for if nothing drains it yet, so that no remedy applies.
+fn node_to_drain_first<'a>(model: &Model, analysis: &'a Analysis) -> Option<&'a NodeName> {
+    let node = analysis.node()?;
+    let is_forecast = |dialog: &Dialog| matches!(dialog, Dialog::Remedies(menu) if menu.is_forecast);
+    let is_untouched = analysis.is_node_schedulable && drain_on(model, node).is_none();
+    let is_preview =
+        analysis.node_choice == NodeChoice::Preview || is_untouched && model.dialogs.iter().any(is_forecast);
+    is_preview.then_some(node)
+}
+
 /// Shows why a PDB blocks eviction and lists the remedies. The selected remedy is confirmed in a separate
 /// dialog.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -230,8 +262,21 @@ pub struct RemedyMenu {
     /// The node whose drain it has been seen to block. Later diagnoses are for the same one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeName>,
+    /// Whether the page was opened from the forecast of `node`, and not for a drain that is blocked.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_forecast: bool,
     /// The index of the selected remedy.
     pub at: usize,
     /// The index of the first visible line.
     pub scroll: usize,
+}
+
+impl RemedyMenu {
+    /// Returns the PDBs that Tab moves between.
+    fn budgets(&self, model: &Model) -> Vec<BudgetKey> {
+        match &self.node {
+            Some(node) if self.is_forecast => blocks::pdbs_in_way_of(model, node),
+            _ => blocks::pdbs_to_resolve(model),
+        }
+    }
 }

@@ -102,8 +102,25 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
 
 /// Returns the title, with the PDB's position if there are several to resolve.
 fn title(model: &Model, page: &RemedyMenu) -> String {
-    if let Some(analysis) = model.analysis(&page.budget) {
+    let all = page.budgets(model);
+    let position = match all.iter().position(|budget| *budget == page.budget) {
+        Some(index) if all.len() > 1 => format!(" ({} of {})", index + 1, all.len()),
+        _ => String::new(),
+    };
+
+    let analysis = model.analysis(&page.budget);
+    if let Some(node) = &page.node
+        && page.is_forecast
+        && analysis.is_none_or(|analysis| analysis.is_blocked)
+    {
+        return format!("PDB {} would block a drain of {node}{position}", page.budget);
+    }
+    if let Some(analysis) = analysis {
         match (&page.node, analysis.node()) {
+            // A forecast also counts the disruptions that the node's other pods use up.
+            (Some(node), _) if !analysis.is_blocked && page.is_forecast => {
+                return format!("PDB {} allows the first eviction from {node}{position}", page.budget);
+            }
             (Some(node), _) if !analysis.is_blocked => {
                 return format!("PDB {} no longer blocks {node}", page.budget);
             }
@@ -115,13 +132,10 @@ fn title(model: &Model, page: &RemedyMenu) -> String {
         }
     }
 
-    let all = blocks::pdbs_to_resolve(model);
-    let index = all.iter().position(|budget| *budget == page.budget);
-    let position = index.filter(|_| all.len() > 1).map(|index| format!(" ({} of {})", index + 1, all.len()));
     let is_ahead = !blocks::nodes_ahead_of(model, &page.budget).is_empty()
         && !blocks::blocking_pdbs(model).contains(&page.budget);
     let state = if is_ahead { "The update will be blocked" } else { "Eviction blocked" };
-    format!("{state} by PDB {}{}", page.budget, position.unwrap_or_default())
+    format!("{state} by PDB {}{position}", page.budget)
 }
 
 fn wrapped_lines<'a>(style: &FrameStyle, tone: Tone, text: &str, max_width: usize) -> Vec<Line<'a>> {
