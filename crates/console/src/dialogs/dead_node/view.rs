@@ -2,7 +2,7 @@
 
 use super::NodeMenu;
 use crate::dialogs::dead_node;
-use crate::dialogs::remedies::view::menu_line;
+use crate::dialogs::remedies::menu::menu_line;
 use crate::input::keymap::Key;
 use crate::input::mouse::MouseTarget;
 use crate::model::Model;

@@ -1,6 +1,7 @@
 //! The menu of remedies for a blocking PDB, from the diagnosis to the confirmation dialog.
 
 pub mod keys;
+pub(super) mod menu;
 pub(super) mod view;
 
 use super::confirm::content::build;
@@ -128,8 +129,7 @@ pub(crate) fn handle_diagnosis(
         let is_draining = name.is_some_and(|name| drain_on(model, name).is_some());
         let node = name.and_then(|name| model.known.cluster.nodes.get(name));
         analysis.restrict_skips(node, &model.setup.holder, is_draining);
-        // The page folds the unavailable remedies into its last line.
-        analysis.offers.sort_by_key(|offer| offer.first_unmet().is_some());
+        sort_offers(analysis);
     }
 
     let remedies = |model: &Model| -> Vec<Remedy> {
@@ -155,6 +155,14 @@ pub(crate) fn handle_diagnosis(
         }
     }
     Vec::new()
+}
+
+/// Puts the offers into the order of the menu, so that the arrow keys follow it.
+fn sort_offers(analysis: &mut Analysis) {
+    let recommended = analysis.recommendation().map(|recommendation| recommendation.remedy);
+    let mut offers = analysis.offers.clone();
+    offers.sort_by_key(|offer| menu::Section::of(analysis, offer, recommended));
+    analysis.offers = offers;
 }
 
 /// Opens the confirmation dialog for `remedy`, or a page that explains why it cannot run.

@@ -1,35 +1,32 @@
-//! Draws the remedy page, which explains why a PDB blocks and lists the remedies, safest first.
+//! Draws the remedy page, which explains why a PDB blocks, above the menu of remedies.
 
-use super::RemedyMenu;
-use crate::dialogs::confirm::resolve::{risk, shortcut_key};
+use super::menu::Menu;
+use super::{DIAGNOSIS_INTERVAL, RemedyMenu, node_to_drain_first, unresolved_budgets};
 use crate::input::mouse::MouseTarget;
 use crate::model::Model;
 use crate::panes::block_reason;
 use crate::panes::layout::rows;
 use crate::status::blocks;
 use crate::widgets::cell::Tone;
-use crate::widgets::fact::FactTone;
 use crate::widgets::sheet::{Sheet, content_width};
 use crate::widgets::style::FrameStyle;
-use crate::widgets::text::{truncate, width};
+use crate::widgets::text::truncate;
 use pitstop_domain::base::time::format_age;
 use pitstop_domain::cluster::owner_status::OwnerHealth;
-use pitstop_domain::remedy::{BlockClass, NodeChoice, Offer};
+use pitstop_domain::remedy::{BlockClass, NodeChoice};
 use pitstop_domain::{Analysis, FailureKind, Waiting};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::Line;
 
-/// The columns before the text of a menu entry.
-const MENU_INDENT: usize = 23;
 const MAX_EVIDENCE_LINES: usize = 5;
 
 /// Draws the remedy page, or a placeholder until the diagnosis arrives.
 pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, page: &RemedyMenu) {
     let max_width = content_width(area, 110);
     let mut body = Vec::new();
-    let mut selected_line = 0;
-    let mut count = 0;
+    // The line of the body that each listed remedy is on, and its index.
+    let mut remedy_rows: Vec<(usize, usize)> = Vec::new();
     match model.analyses.get(&page.budget) {
         None => {
             let known = model.known.cluster.budgets().get(&page.budget);
@@ -47,39 +44,24 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
         Some(Err(report)) => body.extend(wrapped_lines(style, Tone::Bad, &report.to_line(), max_width)),
         Some(Ok(analysis)) => {
             body.extend(diagnosis_lines(style, analysis, max_width));
-            if let Some(recommended) = analysis.recommendation() {
-                let text = format!("Recommended: {} ({})", recommended.action, recommended.reason);
-                body.extend(wrapped_lines(style, Tone::Accent, &text, max_width));
-                let offer = analysis.offer(recommended.remedy);
-                let manual = recommended.commands.iter().filter(|_| !recommended.remedy.is_automated());
-                for command in manual.chain(offer.and_then(|offer| offer.suspend_command.as_ref())) {
-                    body.extend(wrapped_lines(style, Tone::Text, &format!("$ {command}"), max_width));
-                }
-            }
-            selected_line = body.len() + page.at;
+            body.push(Line::default());
 
-            let lines = remedy_lines(style, analysis, page.at, max_width);
-            count = lines.len();
-            body.extend(lines);
-            body.extend(remedy_details(style, analysis.offers.get(page.at), max_width));
+            let menu = Menu::new(style, analysis, page.at, max_width);
+            remedy_rows = menu.rows.iter().map(|(line, offer)| (body.len() + line, *offer)).collect();
+            body.extend(menu.lines);
             for note in &analysis.notes {
                 body.extend(wrapped_lines(style, Tone::Muted, &format!("note: {note}"), max_width));
             }
 
-            body.push(
-                style.line(Tone::Muted, format!("checked {} ago", format_age(model.now.since(analysis.at)))),
-            );
+            let age = model.now.since(analysis.at);
+            if age > 2 * DIAGNOSIS_INTERVAL {
+                body.push(style.line(Tone::Unknown, format!("checked {} ago", format_age(age))));
+            }
         }
     }
 
-    let keys = if count == 0 && model.analyses.contains_key(&page.budget) {
-        "Tab next PDB   Esc close"
-    } else if max_width >= 70 {
-        "0-9 or Enter select   Tab next PDB   a resolve all   Esc close"
-    } else {
-        "0-9 select   a resolve all   Esc close"
-    };
-
+    let selected_line = remedy_rows.iter().find(|(_, offer)| *offer == page.at).map_or(0, |(line, _)| *line);
+    let keys = key_hints(model, page, max_width);
     let cause = crate::status::cause::unhealthy_pod(model, &page.budget).map(|pod| {
         let text = format!("l logs   d describe and Events   of {}", pod.key.name);
         style.line(Tone::Accent, style.names.fit_sentence(&text, max_width))
@@ -94,10 +76,33 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pag
         Sheet { title, tone: Tone::Accent, body, is_prompt: false, scroll: Some(scroll), bottom, max_width };
     let layout = sheet.draw(style, buf, area);
     for (row, line) in rows(layout.body).zip(layout.first_line..) {
-        if let Some(at) = (line + page.at).checked_sub(selected_line).filter(|at| *at < count) {
-            style.add_click_target(row, MouseTarget::Remedy(at));
+        let Some((_, offer)) = remedy_rows.iter().find(|(other, _)| *other == line) else { continue };
+        style.add_click_target(row, MouseTarget::Remedy(*offer));
+        if *offer == page.at {
+            style.highlight_row(buf, row);
         }
     }
+}
+
+/// Lists the keys that have an effect now.
+fn key_hints(model: &Model, page: &RemedyMenu, max_width: usize) -> String {
+    let analysis = model.analysis(&page.budget).filter(|analysis| !analysis.offers.is_empty());
+    let undrained = analysis.and_then(|analysis| node_to_drain_first(model, analysis));
+    let mut keys = Vec::new();
+    if undrained.is_some() {
+        keys.push("D drain first");
+    } else if analysis.is_some() {
+        keys.push(if max_width >= 70 { "Enter or number select" } else { "Enter select" });
+    }
+
+    if page.budgets(model).iter().any(|other| *other != page.budget) {
+        keys.push(if max_width >= 70 { "Tab next PDB" } else { "Tab next" });
+    }
+    if !page.is_forecast && unresolved_budgets(model).len() > 1 {
+        keys.push("a resolve all");
+    }
+    keys.push("Esc close");
+    keys.join("   ")
 }
 
 /// Returns the title, with the PDB's position if there are several to resolve.
@@ -196,116 +201,6 @@ fn diagnosis_lines<'a>(style: &FrameStyle, analysis: &Analysis, max_width: usize
         };
         let text = format!("to evict: {} on {}{more}", first.pod, first.node);
         lines.push(style.line(Tone::Muted, style.names.fit_sentence(&text, max_width)));
-    }
-    lines
-}
-
-/// Renders the remedies. The unavailable ones at the end share a line until the selection reaches them.
-fn remedy_lines<'a>(
-    style: &FrameStyle,
-    analysis: &Analysis,
-    selected: usize,
-    max_width: usize,
-) -> Vec<Line<'a>> {
-    let offers = &analysis.offers;
-    let available = offers.iter().rposition(|offer| offer.first_unmet().is_none()).map_or(0, |last| last + 1);
-    let (listed, folded) = offers.split_at(if selected < available { available } else { offers.len() });
-    let mut lines: Vec<_> = listed
-        .iter()
-        .enumerate()
-        .map(|(index, offer)| remedy_line(style, analysis, offer, index == selected, max_width))
-        .collect();
-    if !folded.is_empty() {
-        let names = pitstop_domain::base::text::join(folded.iter().map(|offer| offer.remedy), ", ");
-        lines.push(menu_line(style, (' ', "unavailable"), None, &names, false, max_width));
-    }
-    lines
-}
-
-/// Renders one remedy with its key and effect. A remedy that cannot run is dimmed and shows why.
-fn remedy_line<'a>(
-    style: &FrameStyle,
-    analysis: &Analysis,
-    offer: &Offer,
-    is_selected: bool,
-    max_width: usize,
-) -> Line<'a> {
-    let key = shortcut_key(offer.remedy).unwrap_or(' ');
-    let size = offer.surge.map(|delta| format!(" +{delta}")).unwrap_or_default();
-    let (risk, text) = match (offer.remedy.is_automated(), offer.first_unmet()) {
-        (_, Some(missing)) => (None, format!("unavailable: {}", missing.unmet_reason())),
-        (false, None) => (None, format!("manual: {}", offer.title)),
-        // A color would make these the most prominent rows.
-        (true, None) if analysis.advises_against(offer) && !is_selected => {
-            (None, format!("not advised: {}", offer.effect))
-        }
-        (true, None) => (Some(risk(offer)), offer.effect.clone()),
-    };
-    menu_line(style, (key, &format!("{}{size}", offer.remedy)), risk, &text, is_selected, max_width)
-}
-
-/// Renders a menu entry with a glyph and color for its risk. An entry that cannot run has no risk and is
-/// dimmed.
-pub(crate) fn menu_line<'a>(
-    style: &FrameStyle,
-    (key, name): (char, &str),
-    risk: Option<FactTone>,
-    text: &str,
-    is_selected: bool,
-    max_width: usize,
-) -> Line<'a> {
-    let glyphs = style.glyphs;
-    let (glyph, tone, text_tone) = match risk {
-        None => (" ", Tone::Muted, Tone::Muted),
-        Some(FactTone::Bad) => (glyphs.bad, Tone::Bad, Tone::Bad),
-        Some(FactTone::Attention) => (glyphs.warn, Tone::Warn, Tone::Warn),
-        Some(_) => (glyphs.good, Tone::Good, Tone::Text),
-    };
-
-    let cursor = format!("{} {key} ", if is_selected { glyphs.selected } else { " " });
-    let head = format!("{glyph} {name:<17}");
-    let rest = max_width.saturating_sub(width(&cursor) + width(&head));
-    Line::from(vec![
-        style.span(if is_selected { Tone::Strong } else { Tone::Muted }, cursor),
-        style.span(tone, head),
-        style.span(text_tone, style.names.fit_sentence(text, rest)),
-    ])
-}
-
-fn remedy_details<'a>(style: &FrameStyle, offer: Option<&Offer>, max_width: usize) -> Vec<Line<'a>> {
-    let Some(offer) = offer else { return Vec::new() };
-    let mut lines = vec![Line::default()];
-    if !offer.is_runnable() || MENU_INDENT + width(&offer.effect) > max_width {
-        let tone = if offer.downtime { Tone::Bad } else { Tone::Text };
-        lines.extend(wrapped_lines(style, tone, &offer.effect, max_width));
-    }
-
-    if let Some(missing) = offer.first_unmet() {
-        lines.extend(wrapped_lines(
-            style,
-            Tone::Warn,
-            &format!("Unavailable: {}", missing.unmet_reason()),
-            max_width,
-        ));
-    }
-
-    for risk in &offer.needs.risks {
-        lines.extend(wrapped_lines(
-            style,
-            Tone::Bad,
-            &format!("Needs a reason: {}", risk.evidence),
-            max_width,
-        ));
-    }
-
-    if let Some(undo) = offer.undo() {
-        lines.extend(wrapped_lines(style, Tone::Muted, &format!("Afterwards, {undo}"), max_width));
-    }
-
-    let unknown = offer.conditions.iter().filter(|one| one.met == pitstop_domain::remedy::Met::Unknown);
-    for condition in unknown {
-        let text = format!("Warning: {}", condition.describe_doubt());
-        lines.extend(wrapped_lines(style, Tone::Warn, &text, max_width));
     }
     lines
 }
