@@ -71,8 +71,11 @@ impl Certificate {
     }
 
     pub(crate) fn has_public_key(&self, pem: &str) -> bool {
-        SubjectPublicKeyInfoDer::from_pem_slice(pem.as_bytes())
-            .is_ok_and(|der| der.ends_with(&self.public_key))
+        SubjectPublicKeyInfoDer::from_pem_slice(pem.as_bytes()).is_ok_and(|der| self.is_for(&der))
+    }
+
+    pub(crate) fn is_for(&self, public_key: &SubjectPublicKeyInfoDer<'_>) -> bool {
+        public_key.ends_with(&self.public_key)
     }
 }
 

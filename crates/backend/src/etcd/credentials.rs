@@ -1,6 +1,7 @@
 //! Loads etcd client credentials from local files or from a control-plane host. They are kept only in memory.
 
 use super::options::CertFiles;
+use crate::http::client_key::{KeyFault, check_pair};
 use crate::http::tls::config_builder;
 use crate::input_file;
 use crate::{Error, Hosts, Result};
@@ -162,14 +163,15 @@ impl Credentials {
             roots.add(cert).map_err(|error| credentials_error("etcd.ca", error.to_string()))?;
         }
 
-        let key = PrivateKeyDer::from_pem_slice(&self.key)
-            .map_err(|_| credentials_error("etcd.key", "contains no unencrypted PEM private key"))?;
+        let key_error = |fault: KeyFault| credentials_error("etcd.key", fault.describe());
+        let key = PrivateKeyDer::from_pem_slice(&self.key).map_err(|_| key_error(KeyFault::Unreadable))?;
         let client_certs = certs(&self.cert, "etcd.cert")?;
+        check_pair(&self.cert, &self.key).map_err(key_error)?;
         let mut config = config_builder()
             .and_then(|builder| {
                 builder.with_root_certificates(roots).with_client_auth_cert(client_certs, key)
             })
-            .map_err(|error| credentials_error("etcd.cert", format!("does not match its key: {error}")))?;
+            .map_err(|error| credentials_error("etcd.cert", error.to_string()))?;
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(Arc::new(config))
     }

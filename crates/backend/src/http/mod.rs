@@ -5,6 +5,7 @@
 //! environment variables. Neither follows redirects or logs. Their errors can contain the URL, so a caller
 //! whose URL is secret must not show them.
 
+pub(crate) mod client_key;
 pub(crate) mod tls;
 
 use super::proxy::ProxyConnector;

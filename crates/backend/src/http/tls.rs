@@ -14,8 +14,12 @@ use tower::BoxError;
 /// The message that precedes the error of [`client_config`] when no CA file was given.
 pub const NO_SYSTEM_ROOTS: &str = "could not load the system CA certificates";
 
-#[expect(deprecated, reason = "ring has no post-quantum key exchange, but aws-lc-rs needs a long C build")]
 pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::CryptoProvider { key_provider: &super::client_key::UncomparedKeys, ..ring_provider() }
+}
+
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but aws-lc-rs needs a long C build")]
+pub(super) fn ring_provider() -> rustls::crypto::CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 

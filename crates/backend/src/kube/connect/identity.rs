@@ -1,5 +1,6 @@
 //! Loads a kubeconfig's certificates and keys, inline or from files. Errors name the field and the file.
 
+use crate::http::client_key::check_pair;
 use crate::input_file;
 use ::kube::config::{AuthInfo, Cluster};
 use base64::Engine as _;
@@ -59,6 +60,16 @@ pub(super) fn inline_client_certificate(user: &mut AuthInfo) -> Result<(), Strin
     user.client_certificate_data = certificate.map(|pem| STANDARD.encode(pem));
     user.client_key_data = key.map(|pem| STANDARD.encode(pem).into());
     Ok(())
+}
+
+/// Checks the inline client certificate and key, which a credential plugin may have supplied.
+pub(super) fn check_client_key(user: &AuthInfo) -> Result<(), String> {
+    let secret = user.client_key_data.as_ref().map(ExposeSecret::expose_secret);
+    let certificate = read_field("client-certificate", user.client_certificate_data.as_deref(), None)?;
+    let (Some(certificate), Some(key)) = (certificate, read_field("client-key", secret, None)?) else {
+        return Ok(());
+    };
+    check_pair(&certificate, &key).map_err(|fault| format!("client-key {}", fault.describe()))
 }
 
 #[cfg(test)]

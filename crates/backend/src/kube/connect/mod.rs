@@ -125,6 +125,9 @@ pub(super) async fn build_client(
         credential.apply(&mut config.auth_info);
     }
 
+    if let Err(reason) = identity::check_client_key(&config.auth_info) {
+        return Err(local_error("invalid kubeconfig").because(reason));
+    }
     if let Some(token) = &config.auth_info.token {
         let text = token.expose_secret().trim().to_owned();
         if http::HeaderValue::from_str(&text).is_err() {
