@@ -122,7 +122,7 @@ pub struct GlobalFlags {
     /// Overrides for kubeconfig entries
     #[command(flatten)]
     pub entries: KubeconfigOverrides,
-    /// Ignored, because nodes are not namespaced
+    /// Namespace of the PDB for resolve; other commands ignore it
     #[arg(short, long, global = true, hide = true, value_name = "NAME")]
     pub namespace: Option<String>,
     /// kubectl's log level, also given as -v=LEVEL. Ignored; use --log-level
@@ -190,7 +190,7 @@ pub enum CliCommand {
     Defrag(ShorthandArgs),
     /// Apply a remedy for a PodDisruptionBudget that blocks a drain
     #[command(mut_args = hide_others(Action::Run(Kind::Resolve)))]
-    #[command(mut_args = operand("NAMESPACE/NAME", "The PodDisruptionBudget", complete::nothing()))]
+    #[command(mut_args = operand("NAMESPACE/NAME", "The PodDisruptionBudget; also NAME or pdb/NAME, with -n NAMESPACE", complete::operands()))]
     Resolve(ShorthandArgs),
     /// Power-cycle a machine through its management controller (BMC)
     #[command(mut_args = hide_others(Action::Run(Kind::PowerCycle)))]

@@ -158,7 +158,9 @@ impl Bench {
 
         let has_own_request = [Action::Restore, Action::Run(Kind::Move)];
         if flags.target.kind == Action::Run(Kind::Resolve) {
-            let args = flags.to_resolve_args(None, PodFlags::default());
+            let args = flags
+                .to_resolve_args(None, PodFlags::default(), &GlobalFlags::default(), &self.env.backends)
+                .await;
             return Handling::Applied(format!("{args:?} {own}"));
         }
         if has_own_request.contains(&flags.target.kind) {

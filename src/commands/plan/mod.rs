@@ -120,7 +120,8 @@ pub(super) async fn execute(global: &GlobalFlags, args: PlanArgs) -> Result<Exit
     }
 
     if target.kind == Action::Run(Kind::Resolve) {
-        return resolve::plan(&backends, &policy, &flags.to_resolve_args(None, pods)?, options).await;
+        let args = flags.to_resolve_args(None, pods, global, &backends).await?;
+        return resolve::plan(&backends, &policy, &args, options).await;
     }
     if target.kind == Action::Run(Kind::Move) {
         return plan(&backends, &policy, &move_request(target, &kind_flags, false)?, options).await;

@@ -4,6 +4,7 @@
 
 mod actions;
 pub mod attached;
+mod budget_name;
 pub mod detach;
 mod driver;
 mod host_log;
@@ -118,7 +119,7 @@ pub(super) async fn execute(global: &GlobalFlags, args: RunArgs) -> Result<Exit,
     }
 
     if flags.target.kind == Action::Run(Kind::Resolve) {
-        let args = flags.to_resolve_args(remedy, pods)?;
+        let args = flags.to_resolve_args(remedy, pods, global, &backends).await?;
         return Box::pin(resolve::run(backends, &policy, &args, &options)).await;
     }
     if flags.target.kind == Action::Run(Kind::Move) {

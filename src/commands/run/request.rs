@@ -45,8 +45,15 @@ impl RunFlags {
         Ok((Self { target, accept, intervals, roll, drain }, environment))
     }
 
-    pub fn to_resolve_args(&self, remedy: Option<Remedy>, pods: PodFlags) -> Result<ResolveArgs, Failure> {
-        let budgets = self.target.nodes.clone();
+    pub async fn to_resolve_args(
+        &self,
+        remedy: Option<Remedy>,
+        pods: PodFlags,
+        global: &crate::cli::GlobalFlags,
+        backends: &Backends,
+    ) -> Result<ResolveArgs, Failure> {
+        let namespace = global.namespace.as_deref();
+        let budgets = super::budget_name::qualify(&self.target.nodes, namespace, &backends.cluster).await?;
         Ok(ResolveArgs {
             budgets,
             remedy,

@@ -80,3 +80,35 @@ fn consent_covers_only_the_node_of_a_drain_in_progress() {
     assert_eq!((site.run(restart).code, count_blocks(&site)), (2, 2));
     assert_eq!((site.run(&format!("{restart} --delete-emptydir-data")).code, count_blocks(&site)), (0, 0));
 }
+
+#[test]
+fn pdb_is_named_as_for_kubectl() {
+    let in_namespace = |namespace: &str, name: &str| {
+        format!(
+            "[[workload]]\nkind = 'Deployment'\nnamespace = '{namespace}'\nname = '{name}'\n\
+             budget = {{ min_available = 1 }}\n"
+        )
+    };
+    let site =
+        site(&(in_namespace("default", "web") + &in_namespace("pdb", "odd") + &in_namespace("shop", "odd")));
+    let named = |args: &str| {
+        let budget = &site.run(&format!("resolve {args} -o json")).json()["budget"];
+        format!(
+            "{}/{}",
+            budget["namespace"].as_str().expect("a PDB"),
+            budget["name"].as_str().expect("a PDB")
+        )
+    };
+
+    for args in
+        ["-n shop web", "-n shop pdb/web", "pdb web -n shop", "poddisruptionbudget.policy/web -n shop"]
+    {
+        assert_eq!(named(args), "shop/web", "{args}");
+    }
+    assert_eq!(named("web"), "default/web");
+    assert_eq!(named("-n default shop/web"), "shop/web");
+    assert_eq!(named("-n shop pdb/odd"), "pdb/odd");
+
+    site.kubectl("config set-context --current --namespace shop");
+    assert_eq!(named("pdb/web"), "shop/web");
+}

@@ -78,6 +78,8 @@ pub(super) struct ClientIdentity {
     /// The name of the kubeconfig user, or empty if there is none.
     pub user: String,
     pub context: String,
+    /// The namespace of the context.
+    pub namespace: String,
     /// The kind of credentials, such as `token` or `client certificate`.
     pub credentials: &'static str,
     /// The user impersonated with `--as`.

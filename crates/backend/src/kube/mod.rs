@@ -308,6 +308,12 @@ impl Cluster {
         &self.inner.identity.context
     }
 
+    /// Returns the namespace that the context selects.
+    pub fn default_namespace(&self) -> &str {
+        let namespace = &self.inner.identity.namespace;
+        if namespace.is_empty() { "default" } else { namespace }
+    }
+
     /// Returns the target that printed commands need in order to reach this cluster.
     pub fn command_target(&self) -> Arc<CommandTarget> {
         Arc::clone(&self.target)

@@ -186,6 +186,7 @@ fn load_in_cluster(options: &KubeOptions) -> Result<(Config, ClientIdentity)> {
     let identity = ClientIdentity {
         user: "service account".into(),
         context: name.unwrap_or_else(|| UNNAMED_CONTEXT.into()),
+        namespace: config.default_namespace.clone(),
         credentials: "token",
         expires: None,
         impersonating: options.as_user.clone(),
@@ -244,6 +245,7 @@ fn resolve_config(
     let identity = ClientIdentity {
         user: user_name,
         context: context_name,
+        namespace: config.default_namespace.clone(),
         credentials: describe_credentials(&user),
         expires: user
             .client_certificate_data
