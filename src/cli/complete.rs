@@ -1,4 +1,4 @@
-//! Dynamic shell completion for contexts, nodes, runs and scenarios.
+//! Dynamic shell completion for contexts, nodes, PDBs, runs and scenarios.
 //!
 //! The script from `pitstop completions SHELL` calls pitstop with `COMPLETE_VAR` set, and pitstop prints the
 //! candidates and exits. A slow cluster yields no candidates rather than blocking the shell.
@@ -176,32 +176,48 @@ pub(super) fn users() -> ArgValueCandidates {
     })
 }
 
-/// Completes nothing, not even file names.
-pub(super) fn nothing() -> ArgValueCandidates {
-    ArgValueCandidates::new(Vec::<CompletionCandidate>::new)
+/// Connects to the cluster and reads from it, or returns `None` if that fails or takes too long.
+fn read_cluster<T>(read: impl AsyncFnOnce(Cluster) -> Option<T>) -> Option<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+    let work = async { read(Cluster::connect(&kube_options()).await.ok()?).await };
+    let result = runtime.block_on(async { tokio::time::timeout(API_TIMEOUT, work).await });
+    runtime.shutdown_background();
+    result.ok().flatten()
 }
 
 /// Completes node names from the cluster.
 pub(super) fn nodes() -> ArgValueCandidates {
+    ArgValueCandidates::new(node_names)
+}
+
+/// Completes what a run acts on: PDBs for `resolve`, and otherwise nodes.
+pub(super) fn operands() -> ArgValueCandidates {
     ArgValueCandidates::new(|| {
-        let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
-            return Vec::new();
-        };
-
-        let list_nodes = async {
-            let cluster = Cluster::connect(&kube_options()).await.ok()?;
-            cluster.list_nodes().await.ok()
-        };
-        let rows = runtime.block_on(async { tokio::time::timeout(API_TIMEOUT, list_nodes).await });
-        runtime.shutdown_background();
-
-        let rows = rows.ok().flatten().unwrap_or_default();
-        candidates(rows.into_iter().map(|row| {
-            let mut labels = row.roles.clone();
-            labels.extend(row.cordoned.then(|| "cordoned".to_owned()));
-            (row.name.0.to_string(), labels.join(", "))
-        }))
+        if std::env::args_os().any(|arg| arg == "resolve") { budget_names() } else { node_names() }
     })
+}
+
+fn node_names() -> Vec<CompletionCandidate> {
+    let rows = read_cluster(async |cluster| cluster.list_nodes().await.ok()).unwrap_or_default();
+    candidates(rows.into_iter().map(|row| {
+        let mut labels = row.roles.clone();
+        labels.extend(row.cordoned.then(|| "cordoned".to_owned()));
+        (row.name.0.to_string(), labels.join(", "))
+    }))
+}
+
+/// Lists the PDBs in the namespace of `-n` by name, or else all as `NAMESPACE/NAME`.
+fn budget_names() -> Vec<CompletionCandidate> {
+    let namespace = flag_value("-n").or_else(|| flag_value("--namespace"));
+    let rows = read_cluster(async |cluster| match &namespace {
+        Some(namespace) => cluster.list_budgets_in_namespace(namespace).await.ok(),
+        None => cluster.list_budgets().await.ok(),
+    });
+
+    candidates(rows.unwrap_or_default().into_iter().map(|row| {
+        let name = if namespace.is_some() { row.key.name.to_string() } else { row.key.to_string() };
+        (name, format!("{} allowed", row.allowed))
+    }))
 }
 
 /// Completes the IDs of local runs, newest first.

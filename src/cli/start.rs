@@ -27,7 +27,7 @@ pub struct RunTarget {
     /// Node names; reboot, replace, power-cycle and power-off take exactly one. For restore: the nodes to
     /// restore on [default: those with a reachable host]. For resolve: the PodDisruptionBudget, as
     /// NAMESPACE/NAME
-    #[arg(value_name = "NODE", add = complete::nodes())]
+    #[arg(value_name = "NODE", add = complete::operands())]
     pub nodes: Vec<String>,
     /// Select nodes by label
     #[arg(short = 'l', long, value_name = "SELECTOR")]

@@ -88,6 +88,21 @@ fn shell_completes_names() {
 }
 
 #[test]
+fn shell_completes_pdbs() {
+    let served = ServedCluster::start("tight-budgets");
+    for (line, expected) in [
+        ("resolve billing/inv", "billing/invoice-api\t"),
+        ("plan resolve -n billing inv", "invoice-api\t"),
+        ("plan drain worker-1", "worker-1\t"),
+    ] {
+        let mut command = served.command();
+        command.env("PITSTOP_COMPLETE", "fish");
+        let (_, output) = run(command, &format!("-- pitstop {line}"));
+        assert!(output.starts_with(expected), "{line}: {output}");
+    }
+}
+
+#[test]
 fn shell_completes_commands_and_global_flags() {
     let home = tempfile::tempdir().unwrap();
     for (line, expected) in
