@@ -335,15 +335,29 @@ fn format_analysis(
     is_verbose: bool,
 ) -> Vec<String> {
     let mut lines = Vec::new();
-    let mut add = |label: &str, text: &str| lines.extend(wrap_labeled(label, text, width()));
     if let Some(owner) = &analysis.owner {
-        add("", &owner.to_string());
+        lines.extend(wrap_labeled("", &owner.to_string(), width()));
     }
-    add("", &format!("{} in context {}: {}", analysis.budget, policy.context, analysis.summary));
+    let summary = format!("{} in context {}: {}", analysis.budget, policy.context, analysis.summary);
+    lines.extend(wrap_labeled("", &summary, width()));
 
+    if let Some(Recommendation { action, reason, commands, .. }) = analysis.recommendation() {
+        lines.extend(wrap_labeled("recommended: ", &format!("{action} ({reason})"), width()));
+        lines.extend(commands.iter().flat_map(|command| wrap_command("  ", command, width())));
+        lines.push(String::new());
+    }
+
+    let mut add = |label: &str, text: &str| lines.extend(wrap_labeled(label, text, width()));
     for finding in &analysis.findings {
+        let is_new = |text: &&String| !analysis.summary.contains(*text);
+        let evidence: Vec<&String> = finding.evidence.iter().filter(is_new).collect();
+        if evidence.is_empty() && analysis.summary.contains(finding.class.description()) {
+            continue;
+        }
         add("", finding.class.description());
-        finding.evidence.iter().for_each(|evidence| add("    ", evidence));
+        for text in evidence {
+            add("    ", text);
+        }
     }
     for target in &analysis.targets {
         let ready = if target.is_ready { "Ready" } else { "not Ready" };
@@ -366,13 +380,6 @@ fn format_analysis(
             &format!("{names} (for the reasons, add --verbose)"),
             width(),
         ));
-    }
-
-    // Last, so that it is still on the screen after a long list.
-    if let Some(Recommendation { action, reason, commands, .. }) = analysis.recommendation() {
-        lines.push(String::new());
-        lines.extend(wrap_labeled("recommended: ", &format!("{action} ({reason})"), width()));
-        lines.extend(commands.iter().flat_map(|command| wrap_command("  ", command, width())));
     }
     lines
 }

@@ -112,3 +112,9 @@ fn pdb_is_named_as_for_kubectl() {
     site.kubectl("config set-context --current --namespace shop");
     assert_eq!(named("pdb/web"), "shop/web");
 }
+
+#[test]
+fn recommendation_is_on_the_first_screen() {
+    let ended = site("").run("resolve shop/web");
+    assert!(ended.stdout.lines().take(10).any(|line| line.starts_with("recommended: ")), "{ended:?}");
+}
