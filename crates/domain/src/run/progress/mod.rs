@@ -1,5 +1,6 @@
 //! The events and commands of a run, and the view built from them that the console, CLI and report share.
 
+pub mod absence;
 mod caveat;
 mod estimate;
 #[cfg(test)]

@@ -1,9 +1,11 @@
 //! The state of a run, built by applying its events in order.
 
+use super::absence::{Absence, AbsenceTracker};
 use super::step_view::{StepState, StepView};
 use super::{HoldReason, Monitoring, Outcome, RunChange, RunCommand, RunEvent, RunState, Unanswered};
 use crate::base::failure::FailureKind;
 use crate::base::ids::{NodeName, OpId, RunId};
+use crate::base::shared::Unstored;
 use crate::base::time::Stamp;
 use crate::cluster::temporary_change::TemporaryChange;
 use crate::forecast::options::DrainOptions;
@@ -62,6 +64,8 @@ pub struct RunView {
     /// The recorded changes, or `None` if an older version stored the run. Use `changes` to read them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recorded: Option<RecordedChanges>,
+    #[serde(skip)]
+    absence: Unstored<AbsenceTracker>,
     /// The executions of the patch command; `None` if none was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub patch: Option<Box<PatchHistory>>,
@@ -143,6 +147,7 @@ impl RunView {
             window: WindowState::Always,
             temporary_changes: Vec::new(),
             recorded: Some(RecordedChanges::default()),
+            absence: Unstored::default(),
             patch: None,
             compared: Vec::new(),
             resolve: plan.resolve.clone(),
@@ -297,6 +302,12 @@ impl RunView {
             && !self.has_undo_steps()
     }
 
+    /// Returns how long the node has been gone, if this view has seen its reboot begin. A wait that has not
+    /// finished counts until `end`.
+    pub fn absence(&self, end: Stamp) -> Option<Absence> {
+        self.absence.absence(end)
+    }
+
     fn has_undo_steps(&self) -> bool {
         self.steps.iter().any(|view| view.is_undo)
     }
@@ -325,6 +336,7 @@ impl RunView {
             roll.apply(event);
         }
         self.unanswered.apply(&event.change, &self.steps);
+        self.absence.apply(event, &self.steps);
 
         match &event.change {
             RunChange::Planned { .. } if self.is_query() => {

@@ -7,7 +7,8 @@ use pitstop_domain::observe::impact::{
     AppRecord, FinalNodeState, NodeOutage, Unobserved, describe_node_outages, describe_unobserved,
     merge_records, whole_seconds,
 };
-use pitstop_domain::{Change, NodeName, PodKey, Readiness, Remedy, RunChange, Stamp, StepKind};
+use pitstop_domain::run::progress::absence::Absence;
+use pitstop_domain::{Change, NodeName, PodKey, Readiness, Remedy};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,13 +38,6 @@ impl Departure {
 pub struct PodDeparture {
     pub pod: PodKey,
     pub how: Departure,
-}
-
-/// The time from the start of a node's reboot until it was Ready, or until the run last waited for that.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Absence {
-    duration: Duration,
-    is_over: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -198,34 +192,7 @@ fn departures(run: &Record, remedies: &[RemedyReport]) -> BTreeMap<PodKey, Depar
 }
 
 fn absence(run: &Record) -> Option<Absence> {
-    let view = run.view.as_ref()?;
-    let mut from: Option<Stamp> = None;
-    let end = in_progress_at(run).unwrap_or_else(|| run.last_activity());
-    let mut until = end;
-    let kind = |step: &usize| view.steps.get(*step).map(|view| view.step.kind);
-    for event in &run.events {
-        match &event.change {
-            RunChange::RequestSent { step, is_withdrawn } if kind(step) == Some(StepKind::Reboot) => {
-                from = (!is_withdrawn).then_some(event.at);
-            }
-            RunChange::StepStarted { step, .. }
-                if matches!(kind(step), Some(StepKind::Down | StepKind::Back | StepKind::Join)) =>
-            {
-                from = from.or(Some(event.at));
-                until = end;
-            }
-            RunChange::StepEnded { step, outcome, .. }
-                if matches!(kind(step), Some(StepKind::Back | StepKind::Join)) =>
-            {
-                if matches!(outcome, pitstop_domain::Outcome::Done(_) | pitstop_domain::Outcome::Warned(_)) {
-                    return Some(Absence { duration: event.at.since(from?), is_over: true });
-                }
-                until = event.at;
-            }
-            _ => {}
-        }
-    }
-    Some(Absence { duration: until.since(from?), is_over: false })
+    run.view.as_ref()?.absence(in_progress_at(run).unwrap_or_else(|| run.last_activity()))
 }
 
 /// Returns the run's record of applications. A process journals the end of a notable outage at once, so one
