@@ -78,7 +78,9 @@ async fn reboot_reports_another_node_and_its_application_although_they_have_reco
 async fn quiet_reboot_has_a_clean_result() {
     let env = TestEnv::new(CLUSTER);
     let mut run = begin(&env, Kind::Reboot, &["worker-1"]).await;
-    assert_eq!(finish(&mut run).await, (Exit::Done, Value::Null));
+
+    let (exit, outages) = finish(&mut run).await;
+    assert_eq!((exit, &outages["applications"], &outages["nodes"]), (Exit::Done, &Value::Null, &Value::Null));
     assert!(RunResult::of(run.view()).is_clean());
 }
 

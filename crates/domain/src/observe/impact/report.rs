@@ -4,6 +4,7 @@ use super::bystanders::keep_longest;
 use super::{
     AppOutage, AppRecord, Impact, NodeOutage, Prospect, describe_node_outages, merge_records, whole_seconds,
 };
+use crate::base::ids::NodeName;
 use crate::base::text::{abbreviate, prefixed};
 use crate::base::time::Stamp;
 use crate::observe::timing::{BLIP, WATCH_LAG};
@@ -60,6 +61,9 @@ pub struct OutageReport {
     pub is_truncated: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unobserved: Vec<Unobserved>,
+    /// Set for a reboot of its own, once the node is back: the time from its request until then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reboot_seconds: Option<u64>,
 }
 
 impl OutageReport {
@@ -76,8 +80,25 @@ impl OutageReport {
             applications,
             is_truncated: dropped > 0 || impact.is_truncated,
             unobserved: impact.unobserved.clone(),
+            reboot_seconds: None,
         };
         (report != Self::default()).then_some(report)
+    }
+
+    /// States how long the reboot of `node` took, and what has stayed up.
+    pub fn describe_reboot(&self, node: &NodeName) -> Vec<String> {
+        let Some(seconds) = self.reboot_seconds else { return Vec::new() };
+        let mut lines =
+            vec![format!("{node} took {} to come back", whole_seconds(Duration::from_secs(seconds)))];
+        // A period without observations has its own statement, and may hide any outage.
+        if describe_unobserved(&self.unobserved).is_some() {
+            return lines;
+        }
+
+        let has_outage = self.is_truncated || self.applications.iter().any(AppOutage::is_down);
+        let subject = if has_outage { "the API" } else { "the API or of an application" };
+        lines.push(format!("no outage of {subject} was observed"));
+        lines
     }
 
     /// Returns one statement per outage. What the run's evictions do not explain comes first.

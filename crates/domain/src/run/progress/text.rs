@@ -409,7 +409,7 @@ fn describe_surges(run: &RunView) -> Vec<String> {
     lines
 }
 
-/// Lists what went down, and what a surge has kept up. A roll does that for its node runs.
+/// Lists what a reboot has cost, what went down, and what a surge has kept up. A roll does that for its node runs.
 pub fn describe_outages(run: &RunView) -> Vec<String> {
     if run.parent.is_some() {
         return Vec::new();
@@ -420,6 +420,9 @@ pub fn describe_outages(run: &RunView) -> Vec<String> {
     if lines.len() > MAX_LISTED || outages.is_truncated {
         lines.truncate(MAX_LISTED);
         lines.push(format!("for the other outages, run {}", crate::cmd!("pitstop runs report {}", run.id)));
+    }
+    if let Some(node) = run.single_node() {
+        lines.splice(..0, outages.describe_reboot(node));
     }
     lines.extend(crate::observe::impact::describe_unobserved(&outages.unobserved));
     lines.extend(describe_surges(run));

@@ -14,6 +14,7 @@ use crate::store::change_status;
 use crate::store::lock::taken_over_failure;
 use crate::store::observed_state::capture_state;
 use futures::FutureExt as _;
+use pitstop_backend::clock::now;
 use pitstop_backend::{Error, Etcd};
 use pitstop_domain::cluster::etcd::discovery::control_plane_paths;
 use pitstop_domain::observe::impact::{FinalNodeState, OutageReport};
@@ -191,11 +192,24 @@ impl Driver {
         let (left, open) =
             leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();
         let goal = (self.goal != GoalReport::default()).then(|| Box::new(self.goal.clone()));
-        let outages = shared.with_impact(|impact| OutageReport::of(impact)).map(Box::new);
+        let outages = report_outages(shared).map(Box::new);
         shared.events.emit(RunChange::Finished { state: end, left, open, goal, outages }).await;
         shared.sync_journal_copy(step, false).await;
         store_final_copy(shared).await;
     }
+}
+
+fn report_outages(shared: &RunContext) -> Option<OutageReport> {
+    let mut report = shared.with_impact(|impact| OutageReport::of(impact));
+    let absence = shared.events.with_view(|view| view.absence(now())).flatten();
+    if let Some(absence) = absence
+        && absence.is_over
+        && shared.plan.kind == Kind::Reboot
+        && shared.plan.parent.is_none()
+    {
+        report.get_or_insert_default().reboot_seconds = Some(absence.duration.as_secs());
+    }
+    report
 }
 
 fn record_final_states(shared: &RunContext, nodes: &Reading<Vec<NodeRow>>) {
