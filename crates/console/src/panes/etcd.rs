@@ -95,9 +95,11 @@ pub const COLUMNS: &[MemberColumn] = &[
 pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
     let view = model.known.cluster.etcd.as_ref();
     let margin = quorum_summary(model, false).map(|text| (quorum_tone(model), text));
-    let count = model.known.etcd_history.election_count();
-    let elections =
-        (count > 0).then(|| (if count > 1 { Tone::Warn } else { Tone::Text }, pluralize(count, "election")));
+    let history = &model.known.etcd_history;
+    let count = history.election_count();
+    // A single election is routine.
+    let tone = if history.unplanned_election_count() > 1 { Tone::Warn } else { Tone::Muted };
+    let elections = (count > 0).then(|| (tone, pluralize(count, "election")));
     let access = view.map_or("", |view| view.access.as_str());
     PaneSummary {
         source: Source::Etcd,

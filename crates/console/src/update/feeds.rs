@@ -255,6 +255,9 @@ pub(super) fn apply_etcd_status(model: &mut Model, view: EtcdView) -> Vec<Effect
     }
 
     let mut history = std::mem::take(&mut model.known.etcd_history);
+    history.record_handovers(&view, |member| {
+        member.node.as_ref().is_some_and(|node| model.run_on(node).is_some()) || is_serviced(model, member)
+    });
     history.record(&view, |member| is_serviced(model, member));
     model.known.etcd_history = history;
     model

@@ -73,6 +73,9 @@ pub struct EtcdHistory {
     /// By the member's ID in hexadecimal, because JSON has only text keys.
     members: BTreeMap<String, MemberHistory>,
     last_sample: Option<Stamp>,
+    /// The elections that replaced a leader which was under maintenance.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    planned_elections: Vec<Stamp>,
 }
 
 impl EtcdHistory {
@@ -83,6 +86,25 @@ impl EtcdHistory {
     /// Returns the number of leader changes within the window.
     pub fn election_count(&self) -> usize {
         self.members.values().map(|member| member.elections.len()).sum()
+    }
+
+    /// Like [`Self::election_count`], without the elections that maintenance has caused.
+    pub fn unplanned_election_count(&self) -> usize {
+        self.election_count().saturating_sub(self.planned_elections.len())
+    }
+
+    /// Notes which elections in `view` are planned. Call it before [`Self::record`].
+    pub fn record_handovers(&mut self, view: &EtcdView, is_under_maintenance: impl Fn(&MemberRow) -> bool) {
+        self.planned_elections.retain(|election| view.at.since(*election) <= WINDOW);
+        for cluster in view.clusters() {
+            let Some(leader) = cluster.leader() else { continue };
+            let has_stepped_down = |member: &&MemberRow| {
+                member.id != leader.id && self.of(member).is_some_and(|it| it.is_leader == Some(true))
+            };
+            if cluster.members.iter().find(has_stepped_down).is_some_and(&is_under_maintenance) {
+                self.planned_elections.push(view.at);
+            }
+        }
     }
 
     pub fn record(&mut self, view: &EtcdView, is_serviced: impl Fn(&MemberRow) -> bool) {
