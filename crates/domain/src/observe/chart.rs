@@ -209,7 +209,7 @@ impl WatchedUpdate {
 fn chart_note(track: &NodeTracker, now: Stamp) -> String {
     match (track.phase, track.load.blocking()) {
         (NodePhase::Cordoned | NodePhase::Draining, Some(block)) => format!("PDB {}", block.budget),
-        (NodePhase::Draining, None) => format!("draining {}/{}", track.load.evicted(), track.load.total),
+        (NodePhase::Draining, None) => track.describe_drain_progress(),
         (NodePhase::Waiting, _) => "not Ready".to_owned(),
         (phase, _) => format!("{phase} {}", format_age(track.time_in_phase(now))),
     }

@@ -90,7 +90,7 @@ fn phase_badge(model: &Model, track: &NodeTracker) -> StatusBadge {
     };
 
     let label = match track.phase {
-        NodePhase::Draining => format!("draining {}/{}", track.load.evicted(), track.load.total),
+        NodePhase::Draining => track.describe_drain_progress(),
         NodePhase::Waiting | NodePhase::Done if track.is_extra => "surge".to_owned(),
         phase => phase.to_string(),
     };

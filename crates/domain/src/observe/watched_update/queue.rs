@@ -25,6 +25,14 @@ impl NodeTracker {
     pub(super) fn may_be_draining(&self) -> bool {
         matches!(self.phase, NodePhase::Cordoned | NodePhase::Draining)
     }
+
+    /// Describes how far a drain is. A node that reboots quickly stays Ready, so its last phase is `drained`.
+    pub fn describe_drain_progress(&self) -> String {
+        if self.load.is_known && self.load.left == 0 {
+            return "drained".to_owned();
+        }
+        format!("draining {}/{}", self.load.evicted(), self.load.total)
+    }
 }
 
 /// Returns the pending nodes, next first.
