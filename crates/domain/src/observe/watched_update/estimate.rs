@@ -86,10 +86,16 @@ impl<'a> Estimator<'a> {
         let earlier = self.timings.samples.iter().rev().nth(1).map(|sample| sample.entered.plus(sample.took));
         let has_queue = busy.iter().any(|track| track.is_only_cordoned() && track.entered < earlier);
         if measured < MIN_SAMPLES || has_queue {
-            return self.estimate_from_timestamps(now).ok_or_else(|| match measured {
-                0 => "no estimate yet: no node has been timed".to_owned(),
-                _ => format!("no estimate yet: {} measured", pluralize(measured, "node")),
-            });
+            if let Some(estimate) = self.estimate_from_timestamps(now) {
+                return Ok(estimate);
+            }
+            if measured == 0 {
+                return Err("no estimate yet: no node has been timed".to_owned());
+            }
+            // One node is enough once the pause after it is known too.
+            if has_queue || self.timings.interval(None).is_none() {
+                return Err(format!("no estimate yet: {} measured", pluralize(measured, "node")));
+            }
         }
 
         let mut likely = Duration::ZERO;
@@ -126,6 +132,11 @@ impl<'a> Estimator<'a> {
                 likely = likely.saturating_sub(idle.min(pause));
                 late = late.saturating_sub(idle.min(pause_p90));
             }
+        }
+
+        // A single node shows nothing of how much they vary.
+        if measured < MIN_SAMPLES {
+            late *= 2;
         }
 
         let note = if uses_fallback { "; no data yet for one role" } else { "" };

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The number of samples required for an estimate.
+/// The number of samples that shows how much the nodes vary.
 pub(super) const MIN_SAMPLES: usize = 2;
 
 /// The measured timings of one node update.

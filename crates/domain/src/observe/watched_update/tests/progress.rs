@@ -198,13 +198,20 @@ fn reports_no_stall_during_api_outage() {
 }
 
 #[test]
-fn estimate_requires_two_samples() {
+fn estimate_requires_one_node_and_the_pause_after_it() {
     let mut sim = Simulation::new(0, 4);
     sim.cordon("worker-1", "ann");
     assert_eq!(sim.rolling_update.estimate(sim.now).unwrap_err(), "no estimate yet: no node has been timed");
-    sim.uncordon("worker-1");
+
+    let mut sim = Simulation::new(0, 4);
     sim.reboot("worker-1", "ann");
     assert_eq!(sim.rolling_update.estimate(sim.now).unwrap_err(), "no estimate yet: 1 node measured");
+
+    sim.advance(10);
+    sim.cordon("worker-2", "ann");
+    let estimate = sim.rolling_update.estimate(sim.now).unwrap();
+    let [ends, late] = [estimate.ends, estimate.late].map(|at| at.since(sim.now).as_secs());
+    assert_eq!((ends, late), (50 + 2 * 60, 2 * (50 + 2 * 60)));
 }
 
 #[test]
