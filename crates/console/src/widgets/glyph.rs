@@ -14,7 +14,10 @@ pub struct Glyphs {
     pub unknown: &'static str,
     pub pending: &'static str,
     pub running: &'static str,
+    /// Waits for a person: a step to confirm, or a blocked drain.
     pub waiting: &'static str,
+    /// A drain that will be blocked.
+    pub will_block: &'static str,
     /// Finished with a warning, or in need of attention.
     pub warn: &'static str,
     pub skipped: &'static str,
@@ -52,6 +55,7 @@ pub const UNICODE: Glyphs = Glyphs {
     pending: "·",
     running: "▶",
     waiting: "◆",
+    will_block: "◇",
     warn: "▲",
     skipped: "○",
     stopped: "■",
@@ -84,6 +88,7 @@ pub const ASCII: Glyphs = Glyphs {
     pending: ".",
     running: ">",
     waiting: "!",
+    will_block: ":",
     warn: "^",
     skipped: "-",
     stopped: "#",
@@ -138,6 +143,7 @@ mod tests {
             glyphs.pending,
             glyphs.running,
             glyphs.waiting,
+            glyphs.will_block,
             glyphs.warn,
             glyphs.skipped,
             glyphs.stopped,

@@ -77,7 +77,7 @@ fn appearance(style: &FrameStyle, state: RowState) -> (&'static str, Tone, &'sta
     match state {
         RowState::Failed => (glyphs.bad, Tone::Bad, "failed"),
         RowState::Active => (glyphs.running, Tone::Busy, "active"),
-        RowState::WillBlock => (glyphs.warn, Tone::Warn, "will block"),
+        RowState::WillBlock => (glyphs.will_block, Tone::Warn, "will block"),
         RowState::Pending => (glyphs.pending, Tone::Muted, "pending"),
         RowState::Skipped => (glyphs.skipped, Tone::Warn, "not done"),
         RowState::Done => (glyphs.good, Tone::Good, "done"),

@@ -99,7 +99,7 @@ fn tones(row: &ChartRow) -> (Tone, Tone) {
         .is_some_and(|bar| bar.kind == BarKind::Blocked);
     match row.state {
         RowState::Failed => (Tone::Bad, Tone::Bad),
-        RowState::Active if is_blocked => (Tone::Strong, Tone::Bad),
+        RowState::Active if is_blocked => (Tone::Strong, Tone::Warn),
         RowState::Active => (Tone::Strong, Tone::Busy),
         RowState::WillBlock | RowState::Skipped => (Tone::Text, Tone::Warn),
         RowState::Pending => (Tone::Muted, Tone::Muted),
@@ -112,7 +112,8 @@ fn appearance(style: &FrameStyle, kind: BarKind) -> (&'static str, Tone) {
     match kind {
         BarKind::Other | BarKind::Drained => (other, Tone::Muted),
         BarKind::Drain => (drain, Tone::Busy),
-        BarKind::Blocked | BarKind::AppDown => (style.glyphs.bad, Tone::Bad),
+        BarKind::Blocked => (style.glyphs.waiting, Tone::Warn),
+        BarKind::AppDown => (style.glyphs.bad, Tone::Bad),
         BarKind::Down => (down, Tone::Accent),
         BarKind::AppDegraded => (style.glyphs.warn, Tone::Warn),
         BarKind::Verify => (verify, Tone::Good),
@@ -135,7 +136,7 @@ fn bar_spans<'a>(style: &FrameStyle, row: &ChartRow, scale: &Scale, now: Option<
         cells[present] = (style.glyphs.bar, Tone::Muted);
         if row.state == RowState::WillBlock {
             let start = row.bars.first().map_or(0, |bar| scale.column(bar.from));
-            cells[start.max(present + 1).min(scale.columns - 1)] = (style.glyphs.warn, Tone::Warn);
+            cells[start.max(present + 1).min(scale.columns - 1)] = (style.glyphs.will_block, Tone::Warn);
         }
     }
     cells.chunk_by(|a, b| a == b).map(|run| style.span(run[0].1, run[0].0.repeat(run.len()))).collect()
@@ -156,7 +157,7 @@ fn legend<'a>(
         .map(|kind| (appearance(style, kind), kind.label()))
         .collect();
     if shown.iter().any(|row| row.state == RowState::WillBlock) {
-        entries.push(((style.glyphs.warn, Tone::Warn), "will block"));
+        entries.push(((style.glyphs.will_block, Tone::Warn), "will block"));
     }
 
     // The legend starts under the bars only if it fits there.
