@@ -320,7 +320,9 @@ pub(super) fn report_blocks(
 
         let permanent_reason = prefixed(": ", block.never.as_ref());
         let pods = prefixed(", cannot evict ", block.pods.first());
-        let text = format!("{} is {}{pods}{permanent_reason}", track.name, block.describe());
+        // A block is reported only once it has lasted, so its end would otherwise seem to come too soon.
+        let since = format!(" since {}", block.since.time_of_day());
+        let text = format!("{} is {}{since}{pods}{permanent_reason}", track.name, block.describe());
         let entry = track.timeline_entry(now, TimelineEvent::Blocked, text);
         track.is_block_reported = true;
         timeline.push(entry);
