@@ -137,7 +137,7 @@ fn stuck_rolling_update() {
         driver.type_text("6").await;
         film.shoot(driver, "worker-1 is down", 8).await;
         film.shoot(driver, "worker-2 is down", 10).await;
-        film.shoot(driver, "Roll stuck", 45).await;
+        film.shoot(driver, "Update stuck", 45).await;
         surge(driver, film).await;
         film.shoot(driver, "resolve done", 2).await;
         driver.type_text("6").await;

@@ -25,7 +25,7 @@ fn shows_single_down_node_in_large_cluster() {
 #[test]
 fn shows_stuck_rolling_update() {
     with_console_sized(SMALL, "roll-stuck", async |driver, _| {
-        driver.wait_for("Roll stuck: worker-4 is draining, blocked by").await;
+        driver.wait_for("Update stuck: worker-4 is draining, blocked by").await;
         driver.type_text("B").await;
         driver.wait_for("Eviction blocked by PDB shop/web").await;
         close_and_quit(driver).await;

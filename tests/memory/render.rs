@@ -206,7 +206,7 @@ fn fifty_node_roll_summary_fits_80x24() {
 
     let stuck = line("stuck");
     assert!(stuck.contains("worker-4 is draining, blocked by shop/web (requires 3, has 3)"), "{screen}");
-    assert!(screen.contains("Roll stuck for 14m") && screen.contains("B resolve"), "{screen}");
+    assert!(screen.contains("Update stuck for 14m") && screen.contains("B resolve"), "{screen}");
     assert!(line("ETA").contains("about 0"), "{screen}");
 
     let moving = frame_text(&render_frame(&rolling_update::in_progress(), 80, 24));

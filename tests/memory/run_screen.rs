@@ -210,7 +210,7 @@ fn worst_news_comes_first() {
     model.runs.push(finished);
 
     let stuck = screen(&model);
-    assert_eq!(["Roll stuck", "done in"].map(|text| line_of(&stuck, text)), [1, 2], "{stuck}");
+    assert_eq!(["Update stuck", "done in"].map(|text| line_of(&stuck, text)), [1, 2], "{stuck}");
 }
 
 #[test]

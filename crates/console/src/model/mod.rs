@@ -73,7 +73,7 @@ impl Pane {
             Self::Budgets => "PDBs",
             Self::Log => "log",
             Self::Run => "run",
-            Self::WatchedUpdate => "rollout",
+            Self::WatchedUpdate => "update",
         }
     }
 }

@@ -185,7 +185,7 @@ pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner
         } else {
             format!(": {}", stall.why)
         };
-        let text = format!("{} Roll stuck{detail}", style.glyphs.warn);
+        let text = format!("{} Update stuck{detail}", style.glyphs.warn);
         let next =
             if stall.budget.is_some() { (Command::Block, "resolve") } else { (Command::Problem, "details") };
         let hints: Vec<_> = std::iter::once(next).chain(hints.into_iter().filter(|_| !is_open)).collect();
