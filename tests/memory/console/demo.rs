@@ -48,8 +48,20 @@ fn blocked_drain_and_update_need_no_restart() {
         sleep(Duration::from_secs(10)).await;
 
         console.type_text("7").await;
-        see(console, "kured", 5).await;
-        see(console, "complete", JOB_TIME.as_secs() - 6).await;
+        let screen = see(console, "will block", 15).await;
+        assert!(screen.contains("kured") && screen.contains("0 of 3"), "{screen}");
+        let screen = see(console, "1 of 3", 90).await;
+        assert!(!screen.contains("no estimate"), "{screen}");
+
+        see(console, "Update stuck", 180).await;
+        console.type_text("B").await;
+        see(console, "Recommended", 10).await;
+        console.type_line("").await;
+        see(console, "surge?", 5).await;
+        console.type_text("y").await;
+        see(console, "resolve done", 60).await;
+        console.type_text("6").await;
+        see(console, "complete", 120).await;
         console.hang_up();
     });
 

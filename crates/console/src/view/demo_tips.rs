@@ -49,7 +49,7 @@ fn tips(model: &Model) -> Vec<Tip> {
     let update = if model.setup.scenario.has_update {
         "starts the scenario's update now"
     } else {
-        "kured reboots the workers"
+        "kured reboots the workers; a PDB blocks it"
     };
     let staged = [
         (DemoJob::Update, "Watch a rolling update", update),
