@@ -2,6 +2,7 @@
 
 use crate::model::Model;
 use crate::status::outcome::summarize_run;
+use pitstop_domain::run::progress::note::NoteTopic;
 use pitstop_domain::run::progress::text::{self, LogEntry};
 use pitstop_domain::{Level, LogLine, Origin, RunChange, RunEvent, RunState, RunView};
 
@@ -21,8 +22,14 @@ pub(super) fn log_event(model: &mut Model, event: &RunEvent) {
         line.level = if is_healthy { Level::Info } else { Level::Warn };
         line.text = format!("run {}: {}", state.label(), ending.summary());
     }
+    // The line that reports the pod's departure is enough.
+    let is_detail = matches!(inner.change, RunChange::Noted { topic: Some(NoteTopic::Request), .. });
     for line in lines {
-        model.log.push(line);
+        if is_detail {
+            model.log.push_detail(line);
+        } else {
+            model.log.push(line);
+        }
     }
 }
 

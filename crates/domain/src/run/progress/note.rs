@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 pub enum NoteTopic {
     /// The first request to evict or delete the pod was refused.
     Refusal(PodKey),
+    /// The first request to evict or delete a pod is being sent. Its result gets a note too.
+    Request,
     /// The manifest of a pod without a controller was saved.
     SavedManifest(PodKey),
     /// The user has to run a command.

@@ -19,6 +19,10 @@ impl LogMessage {
         Self { text, is_warning: true, topic: None }
     }
 
+    pub(super) fn request(text: String) -> Self {
+        Self { text, is_warning: false, topic: Some(NoteTopic::Request) }
+    }
+
     pub(super) fn refusal(pod: &PodKey, text: String) -> Self {
         Self { text, is_warning: true, topic: Some(NoteTopic::Refusal(pod.clone())) }
     }

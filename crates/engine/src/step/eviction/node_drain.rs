@@ -409,7 +409,7 @@ impl NodeDrain {
         let verb = if self.options.disable_eviction { "deleting" } else { "evicting" };
         // Refused pods are retried repeatedly, so log only the first attempt.
         let first = ready.iter().filter(|key| self.pods.get(*key).is_some_and(|entry| entry.tries == 0));
-        self.log.extend(first.map(|key| LogMessage::info(format!("{verb} pod {key}"))));
+        self.log.extend(first.map(|key| LogMessage::request(format!("{verb} pod {key}"))));
         ready
     }
 
