@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// Flags that control how pods are evicted.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-#[command(next_help_heading = "Drain options (same as kubectl)")]
+#[command(next_help_heading = "Drain options")]
 pub struct DrainFlags {
     /// Ignore DaemonSet-managed pods
     #[arg(long, action = ArgAction::Set, default_value_t = true, num_args = 0..=1, require_equals = true,

@@ -194,7 +194,7 @@ fn group_link(group: &[&Flag], path: &str) -> Option<String> {
     others.retain(|name| !taken.contains(name));
     others.dedup();
 
-    let link = format!("[{}](#{})", heading.trim_end_matches(" (same as kubectl)"), slug(heading));
+    let link = format!("[{heading}](#{})", slug(heading));
     if taken.is_empty() {
         None
     } else if others.is_empty() {

@@ -29,7 +29,7 @@ fn contexts_ignore_case() {
 #[test]
 fn run_lists_the_safeguards_in_force() {
     let site = Site::new(SMALL);
-    assert!(site.run("drain worker-2 --yes").mentions("Safeguards the built-in checks only"));
+    assert!(!site.run("drain worker-2 --yes").mentions("Safeguards"));
     site.configure(
         "[[health_check]]\nname = 'db'\ncommand = ['true']\n\
          [[cluster.pitstop-sim.window]]\nfrom = '00:00'\nto = '24:00'\nzone = 'UTC'\n\

@@ -6,18 +6,12 @@ use pitstop_domain::base::text::{join, sanitize};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{Kind, Plan, RollAction};
 
-/// Describes the safeguards in force for `plan` in one line. Returns `None` for a run to which none could
-/// apply.
+/// Describes the safeguards in force for `plan` in one line. Returns `None` if there are none.
 pub fn describe(backends: &Backends, plan: &Plan) -> Option<String> {
     let mut all = in_force(backends, plan);
-    if plan.kind.rules().respects_windows {
-        if all.is_empty() {
-            all.push("the built-in checks only".to_owned());
-        }
-        let elsewhere = &backends.settings.service.elsewhere;
-        if !elsewhere.is_empty() {
-            all.push(format!("set only for unknown contexts: {}", elsewhere.join(", ")));
-        }
+    let elsewhere = &backends.settings.service.elsewhere;
+    if plan.kind.rules().respects_windows && !elsewhere.is_empty() {
+        all.push(format!("set only for unknown contexts: {}", elsewhere.join(", ")));
     }
     (!all.is_empty()).then(|| sanitize(&all.join("; ")))
 }

@@ -185,9 +185,6 @@ fn summary<'a>(
     match rolling_update.pace(now) {
         UpdatePace::Stuck(stall) => push_line("stuck", Tone::Bad, stall_summary(model, &stall)),
         UpdatePace::Quiet(text) => push_line("pace", Tone::Unknown, text),
-        UpdatePace::Moving if rolling_update.expected_blocks().is_empty() => {
-            push_line("stuck", Tone::Muted, "no".to_owned());
-        }
         UpdatePace::Blind(since) => {
             push_line("stuck", Tone::Unknown, format!("unknown: {}", unobserved_reason(model, since)));
         }

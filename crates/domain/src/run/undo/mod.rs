@@ -478,7 +478,7 @@ fn unlock_step(view: &RunView) -> Step {
         may_skip: true,
         ..Step::new(
             StepKind::Unlock,
-            "release the maintenance lock if this run holds it",
+            "release the maintenance lock",
             planned.map(|view| view.step.command.clone()).unwrap_or_default(),
         )
     }
