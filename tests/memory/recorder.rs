@@ -59,7 +59,7 @@ fn replay_reproduces_recorded_screen() {
     let mut tape = Playback::new(read(&path).expect("a recording"));
     while tape.step() {}
     let replayed = lines(&tape.render());
-    assert!(replayed.iter().any(|line| line.contains("next step is snapshot ")), "{replayed:#?}");
+    assert!(replayed.iter().any(|line| line.contains("waiting for you")), "{replayed:#?}");
 
     // The response to the key is not in the recording, and ages may have advanced since.
     let same = replayed.iter().zip(live_screen.lines()).filter(|(replayed, live_screen)| {

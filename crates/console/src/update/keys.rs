@@ -15,7 +15,7 @@ use crate::panes::watched_update::applications;
 use crate::panes::{self, navigation};
 use crate::status::alarm;
 use pitstop_domain::cluster::detail::ObjectRef;
-use pitstop_domain::{Kind, Level, NodeName, NodeScope, OpId, RunView, Source};
+use pitstop_domain::{Kind, Level, NodeName, NodeScope, OpId, RunState, RunView, Source};
 use std::time::Duration;
 
 /// Characters that follow each other within this time count as one word.
@@ -53,6 +53,7 @@ pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
     match command_for_key(model.setup.preset, model.focus, key) {
         // A `y` that is still held after a confirmation must not open a page.
         Some(Command::Yaml) if key.repeat => Vec::new(),
+        Some(Command::Yaml) if has_unanswered_step(model) => execute(model, Command::Confirm, None),
         Some(command @ Command::Run(Kind::Uncordon)) if model.focus == Pane::Run => {
             match crate::status::outcome::left_cordoned(model).cloned() {
                 Some(node) => execute(model, command, Some(node)),
@@ -62,6 +63,20 @@ pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
         Some(command) => execute(model, command, None),
         None => super::demo::handle_key(model, key).unwrap_or_else(|| handle_other_pane_key(model, key)),
     }
+}
+
+/// Returns whether the run pane has the focus, and its step's confirmation was closed without an answer. `y`
+/// is then meant for that, and shows it again.
+fn has_unanswered_step(model: &Model) -> bool {
+    let Some(run) = model.open_run() else { return false };
+    let Some(index) = run.current() else { return false };
+    // Any other step would start without a question.
+    let is_change = run.steps.get(index).is_some_and(|view| view.step.kind.is_mutating());
+    is_change
+        && model.focus == Pane::Run
+        && !model.lists_steps()
+        && run.state == RunState::Waiting
+        && model.prompted == Some((run.op, index))
 }
 
 /// Handles a key while the terminal is too small to draw. The only possible action is to quit, and only if no

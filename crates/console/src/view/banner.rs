@@ -264,6 +264,10 @@ fn run_banner(style: &FrameStyle, model: &Model, run: &RunView, is_shown: bool) 
                     let reason = reason.split("; ").next().unwrap_or_default();
                     make_banner(format!("{subject}: {reason}   next step is {name}")).urgent()
                 }
+                // The run pane names the step.
+                _ if is_shown && run.held.is_none() => {
+                    make_banner(format!("{subject}: waiting for you")).urgent()
+                }
                 _ => {
                     let description = run.held.clone().unwrap_or(description);
                     make_banner(format!("{subject}: next step is {name}   {description}")).urgent()
