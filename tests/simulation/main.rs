@@ -12,6 +12,7 @@ mod aim;
 mod availability;
 mod beside;
 mod case;
+mod column;
 mod compare;
 mod console;
 mod coverage;
@@ -58,6 +59,8 @@ const REPEATED_SEEDS: u64 = 20;
 const COMPARED_CASES: usize = 20;
 /// On how many clusters it compares the plan with the dialog and the run.
 const COMPARED_PLANS: u64 = 30;
+/// On how many clusters it compares the node table with the plans.
+const COMPARED_TABLES: u64 = 12;
 /// How many updates by other tools it watches.
 const WATCHED_UPDATES: u64 = update_course::Course::ALL.len() as u64;
 /// How many months of scheduled Jobs it plays at the full size, besides the fixed ones.
@@ -225,6 +228,34 @@ fn watched_outages_match_the_history() {
     let violations =
         in_parallel(&seeds, |seed| updates::play(*seed, option("HISTORY") == Some(true))).concat();
     assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+#[test]
+fn node_table_agrees_with_the_plans() {
+    let first = option("SEED").unwrap_or(0);
+    let seeds: Vec<u64> = (first..first + option("SEEDS").unwrap_or(COMPARED_TABLES)).collect();
+    let nodes: Vec<_> = in_parallel(&seeds, |seed| column::play(*seed)).into_iter().flatten().collect();
+    for node in &nodes {
+        assert!(
+            node.row.as_ref().is_none_or(|row| *row == node.plan),
+            "{}: {:?}, but {:?}",
+            node.name,
+            node.row,
+            node.plan
+        );
+    }
+
+    let count = |has: fn(&column::Answer) -> bool| nodes.iter().filter(|node| has(&node.plan)).count();
+    let found =
+        [count(|it| !it.budgets.is_empty()), count(|it| it.lacks_capacity), count(|it| it.has_downtime)];
+    let unknown = nodes.iter().filter(|node| node.row.is_none()).count();
+    println!(
+        "{} nodes, {unknown} unknown; blocked, without capacity and with downtime: {found:?}",
+        nodes.len()
+    );
+    if seeds.len() as u64 >= COMPARED_TABLES {
+        assert!(unknown * 10 <= nodes.len() && !found.contains(&0), "{unknown} unknown, {found:?} found");
+    }
 }
 
 #[test]
