@@ -3,6 +3,7 @@
 
 mod browse;
 mod demo;
+mod forecasts;
 mod handover;
 mod impact;
 mod incident;

@@ -12,7 +12,9 @@ use pitstop::console::model::{Appearance, Model, Theme};
 use pitstop::console::update::msg::{Effect, Msg};
 use pitstop::console::update::update;
 use pitstop::console::view::draw;
+use pitstop::domain::NodeName;
 use pitstop::domain::base::time::Stamp;
+use pitstop::domain::forecast::drain::{DrainObstacles, ForecastInput};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier};
@@ -27,9 +29,17 @@ pub fn ago(secs: i64) -> Stamp {
     Stamp(NOW.0 - secs * 1000)
 }
 
-/// Applies `msg` to the model and returns the resulting effects.
+/// Applies `msg` to the model and returns the resulting effects. Forecasts are computed at once.
 pub fn send(model: &mut Model, msg: Msg) -> Vec<Effect> {
-    update(model, msg)
+    let effects = update(model, msg);
+    for effect in &effects {
+        let Effect::Forecast(nodes) = effect else { continue };
+        let input = ForecastInput::from_state(&model.known.cluster, model.now);
+        let forecast = |node: &NodeName| Some(DrainObstacles::of(&input, node, &model.setup.drain));
+        let results = nodes.iter().map(|node| (node.clone(), forecast(node))).collect();
+        send(model, Msg::Forecasts(model.known.generation, results));
+    }
+    effects
 }
 
 /// Presses `keys` half a second apart, then advances the clock by one second.
@@ -39,7 +49,7 @@ pub fn press(model: &mut Model, keys: &[Key]) {
         update(model, Msg::Key(*key, at));
     }
     let at = model.now.plus(Duration::from_secs(1));
-    update(model, Msg::Tick(at));
+    send(model, Msg::Tick(at));
 }
 
 /// Presses the key for each character of `text`.

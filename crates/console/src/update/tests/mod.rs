@@ -3,6 +3,7 @@
 mod browsing;
 mod confirmations;
 mod detached;
+mod forecasts;
 mod hosts;
 mod pages;
 mod pods;

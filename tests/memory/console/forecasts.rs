@@ -1,0 +1,110 @@
+//! The first screen says what stands in the way of each node's maintenance.
+
+use crossterm::event::{KeyCode, KeyModifiers};
+use pitstop::console::status::alarm::problems;
+use pitstop::sim::store::resources::{NODES, POD_DISRUPTION_BUDGETS};
+use pitstop_testkit::console::{ConsoleDriver, with_console_sized};
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// `first` and `second` run on worker-2, and their PDBs allow no eviction.
+fn scenario() -> String {
+    let workload = |name: &str| {
+        format!(
+            "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = '{name}'\n\
+             affinity = {{ 'kubernetes.io/hostname' = ['worker-2'] }}\nbudget = {{ min_available = 1 }}\n"
+        )
+    };
+    format!("size = {{ control_planes = 3, workers = 3 }}\n{}{}", workload("first"), workload("second"))
+}
+
+fn node_rows(screen: &str) -> Vec<&str> {
+    screen.lines().filter(|line| line.contains("Ready ")).collect()
+}
+
+async fn close(console: &mut ConsoleDriver) {
+    console.press(KeyCode::Esc, KeyModifiers::NONE).await;
+    sleep(Duration::from_secs(1)).await;
+}
+
+#[test]
+fn blocked_node_is_no_problem_and_keeps_its_place() {
+    let model = with_console_sized((80, 24), &scenario(), async |console, env| {
+        let screen = console.wait_for("blocked by 2 PDBs").await;
+        let rows = node_rows(&screen);
+        assert!(rows.len() == 6 && rows[4].contains("worker-2") && rows[4].contains("blocked"), "{screen}");
+
+        let store = env.sim.store();
+        store.remove(&POD_DISRUPTION_BUDGETS, "shop", "first").expect("the PDB");
+        console.wait_for("blocked by 1 PDB").await;
+        console.hang_up();
+    });
+    assert_eq!(problems(&model), []);
+}
+
+#[test]
+fn forecast_is_filtered_and_sorted() {
+    with_console_sized((80, 24), &scenario(), async |console, _| {
+        console.wait_for("blocked by 2 PDBs").await;
+        console.type_line(":sort drain").await;
+        let screen = console.wait_for("by drain").await;
+        assert!(node_rows(&screen)[0].contains("worker-2"), "{screen}");
+
+        for (filter, rows) in [("/drain:pdb", 1), ("/blocked", 1), ("/drain:clear", 5)] {
+            console.type_line(filter).await;
+            sleep(Duration::from_secs(1)).await;
+            let screen = console.wait_for(filter).await;
+            assert_eq!(node_rows(&screen).len(), rows, "{screen}");
+            close(console).await;
+        }
+        console.hang_up();
+    });
+}
+
+#[test]
+fn b_opens_the_pdbs_of_the_selected_node_and_changes_nothing() {
+    let model = with_console_sized((80, 24), &scenario(), async |console, env| {
+        console.wait_for("blocked by 2 PDBs").await;
+        console.type_text("jjjjB").await;
+        console.wait_for("PDB shop/first would block a drain of worker-2 (1 of 2)").await;
+        console.press(KeyCode::Tab, KeyModifiers::NONE).await;
+        console.wait_for("PDB shop/second would block").await;
+
+        console.wait_for("D drain first").await;
+        console.type_text("6").await;
+        console.wait_for("blocks no drain yet").await;
+        close(console).await;
+        console.type_text("D").await;
+        console.wait_for("Drain worker-2?").await;
+
+        let node = env.sim.store().get(&NODES, "", "worker-2").expect("the node");
+        assert_ne!(node["spec"]["unschedulable"], true);
+        console.hang_up();
+    });
+    assert!(model.runs.is_empty());
+}
+
+#[test]
+fn peers_of_a_stopped_member_would_lose_the_quorum() {
+    with_console_sized((80, 24), "one-member-down", async |console, _| {
+        let screen = console.wait_for("reboot loses quorum").await;
+        assert_eq!(screen.matches("reboot loses quorum").count(), 2, "{screen}");
+        console.hang_up();
+    });
+}
+
+#[test]
+fn detail_pane_follows_the_selection() {
+    with_console_sized((160, 45), &scenario(), async |console, _| {
+        console.wait_for("blocked by 2 PDBs").await;
+        console.type_text("jjjj").await;
+        let screen = console.wait_for("Node worker-2").await;
+        assert!(screen.contains("Blocked by 2 PDBs") && screen.contains("B remedies"), "{screen}");
+
+        console.type_text("2").await;
+        assert!(console.wait_for("etcd member").await.contains("database"));
+        console.type_text("3").await;
+        assert!(console.wait_for("PDB shop/first").await.contains("on worker-2: Ready"));
+        console.hang_up();
+    });
+}
