@@ -18,6 +18,8 @@ use std::collections::BTreeMap;
 
 /// Beyond this many, further workloads are compared only if they are DaemonSets.
 const MAX_COMPARED: usize = 500;
+/// The nodes of a DaemonSet are remembered once it has no more pods than this.
+const MAX_REMEMBERED_NODES: usize = 50;
 
 /// The desired size of a DaemonSet that has fewer pods than before.
 #[derive(Debug, Clone, Default)]
@@ -55,6 +57,8 @@ pub(super) struct Round<'a> {
 #[derive(Debug, Clone, Default)]
 pub(super) struct WorkloadComparison {
     sizes: BTreeMap<Application, Size>,
+    /// The nodes on which each small DaemonSet last had pods, or `None` before the first look.
+    last_nodes: Option<BTreeMap<Application, Vec<NodeName>>>,
     /// Whether a workload is worse, and it is too early to blame the update.
     pub is_settling: bool,
 }
@@ -65,10 +69,35 @@ impl WorkloadComparison {
         self.is_settling = false;
         let mut faults = self.compare_unready(round);
         // While a node is replaced, its DaemonSets rightly lack a pod.
-        if round.work.update.fleet.active().is_empty() {
-            faults.extend(self.compare_shrunk_daemon_sets(round));
+        let is_idle = round.work.update.fleet.active().is_empty();
+        if is_idle || self.last_nodes.is_none() {
+            let daemons = group_by_app(round.pods.values().filter(|pod| pod.is_daemon()));
+            self.remember_nodes(&daemons);
+            if is_idle {
+                faults.extend(self.compare_shrunk_daemon_sets(round, &daemons));
+            }
         }
         faults
+    }
+
+    fn remember_nodes(&mut self, daemons: &BTreeMap<Application, AppPods<'_>>) {
+        let remembered = self.last_nodes.get_or_insert_default();
+        for (app, pods) in daemons {
+            let nodes = pods.ready.iter().chain(&pods.unready).filter_map(|pod| pod.node.clone());
+            let nodes: Vec<NodeName> = nodes.take(MAX_REMEMBERED_NODES + 1).collect();
+            if nodes.len() > MAX_REMEMBERED_NODES {
+                remembered.remove(app);
+            } else if !nodes.is_empty() {
+                remembered.insert(app.clone(), nodes);
+            }
+        }
+    }
+
+    /// Returns whether the last pods of `app` were all on nodes that the update has replaced.
+    fn went_with_its_nodes(&self, app: &Application, round: &Round<'_>) -> bool {
+        let Some(nodes) = self.last_nodes.as_ref().and_then(|nodes| nodes.get(app)) else { return false };
+        let tracks = &round.work.update.fleet.tracks;
+        nodes.iter().all(|node| tracks.values().any(|track| track.replaces.as_ref() == Some(node)))
     }
 
     fn compare_unready(&mut self, round: &mut Round<'_>) -> Vec<Fault> {
@@ -115,9 +144,12 @@ impl WorkloadComparison {
         is_linked
     }
 
-    fn compare_shrunk_daemon_sets(&mut self, round: &mut Round<'_>) -> Vec<Fault> {
+    fn compare_shrunk_daemon_sets(
+        &mut self,
+        round: &mut Round<'_>,
+        daemons: &BTreeMap<Application, AppPods<'_>>,
+    ) -> Vec<Fault> {
         let Some((node, returned)) = round.work.last_return() else { return Vec::new() };
-        let daemons = group_by_app(round.pods.values().filter(|pod| pod.is_daemon()));
         let mut earlier = std::mem::take(&mut self.sizes);
 
         let mut faults = Vec::new();
@@ -143,8 +175,11 @@ impl WorkloadComparison {
                 round.tracker.add_uncreated(app, desired - existing, node, size.needed_since);
             } else if is_worse {
                 self.is_settling = true;
+            } else if existing == 0 && size.desired() == Some(0) && self.went_with_its_nodes(app, round) {
+                let text = format!("{app} has no pods, and had {had}; it selects none of the new nodes");
+                faults.push(Fault { kind: FaultKind::Workload, link: Link::Update, text });
             } else if existing == 0 {
-                // It was deleted, or its selector matches none of the new nodes.
+                // It was deleted or switched off.
                 faults.extend(unrelated(app, &format!("has no pods, and had {had}"), round.record));
             }
             self.sizes.insert(app.clone(), size);
@@ -163,6 +198,7 @@ impl WorkloadComparison {
 
     pub fn close(&mut self) {
         self.sizes.clear();
+        self.last_nodes = None;
     }
 
     pub fn apply_reading(&mut self, reading: &AppReading) {

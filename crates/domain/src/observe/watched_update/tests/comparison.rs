@@ -145,16 +145,33 @@ fn daemon_set_fails_the_update_if_a_new_node_has_no_capacity_for_it() {
 }
 
 #[test]
-fn daemon_set_without_pods_fails_the_update_only_if_it_needs_them() {
-    for (desired, end) in [(2, UpdateEnd::Failed), (0, UpdateEnd::Complete)] {
+fn daemon_set_whose_pods_went_with_their_nodes_fails_the_update() {
+    // Without a matching label on the new nodes, it wants no pods.
+    for desired in [2, 0] {
         let mut sim = Simulation::with_agents(2);
         sim.sizes.insert("agent", desired);
         sim.surge("worker-1", "new-1", None);
         sim.surge("worker-2", "new-2", None);
         sim.advance(600);
-        assert_eq!(sim.outcome(), Some(end));
+        assert_eq!(sim.outcome(), Some(UpdateEnd::Failed), "{desired} desired");
         assert!(sim.rolling_update.describe_outcome().contains("data/agent"));
     }
+}
+
+#[test]
+fn daemon_set_that_is_switched_off_fails_nothing() {
+    let mut sim = Simulation::with_agents(2);
+    sim.sizes.insert("agent", 0);
+    sim.surge("worker-1", "new-1", Some(agent("new-1")));
+    sim.advance(30);
+    sim.delete(agent("new-1"));
+    sim.delete(agent("worker-2"));
+    sim.advance(30);
+
+    sim.surge("worker-2", "new-2", None);
+    sim.advance(600);
+    assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
+    assert!(sim.rolling_update.describe_outcome().contains("data/agent"));
 }
 
 #[test]
