@@ -46,6 +46,7 @@ fn report(prepared: &Prepared) -> CheckReport {
             .collect(),
         gaps: prepared.gaps.iter().chain(prepared.forecast.iter().flat_map(|it| &it.gaps)).cloned().collect(),
         deferred: prepared.evictions.deferred(),
+        pods: prepared.pod_findings.clone(),
         scaling: prepared.surge.scaling.clone(),
         surge_would_help: prepared.surge.would_help.clone(),
         traffic: prepared.load_balancers.clone(),

@@ -132,6 +132,7 @@ async fn findings_of_dialog(env: &TestEnv, request: &Request, state: &ClusterSta
 
     let mut input = ForecastInput::from_state(state, now());
     input.inspection.evictions.defer(&prepared.evictions.deferred());
+    prepared.pod_findings.add_to(&mut input.inspection, state.pods().rows());
     let live = forecast(&input, &request.nodes, &request.drain);
     for (name, _) in findings(&live) {
         if name.weight() == Severity::StopsYes && !request.accept.contains_key(name.as_str()) {

@@ -2,7 +2,7 @@
 
 use crossterm::event::{KeyCode, KeyModifiers};
 use pitstop::console::status::alarm::problems;
-use pitstop::sim::store::resources::{NODES, POD_DISRUPTION_BUDGETS};
+use pitstop::sim::store::resources::{NODES, POD_DISRUPTION_BUDGETS, PODS};
 use pitstop_testkit::console::{ConsoleDriver, with_console_sized};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -105,6 +105,22 @@ fn detail_pane_follows_the_selection() {
         assert!(console.wait_for("etcd member").await.contains("database"));
         console.type_text("3").await;
         assert!(console.wait_for("PDB shop/first").await.contains("on worker-2: Ready"));
+        console.hang_up();
+    });
+}
+
+#[test]
+fn dialog_knows_that_a_replacement_would_not_be_admitted() {
+    let scenario = "size = { control_planes = 1, workers = 2 }\n\
+        [[workload]]\nkind = 'Deployment'\nnamespace = 'policy'\nname = 'gate'\nport = 443\nwebhook = true\n";
+    with_console_sized((120, 40), scenario, async |console, env| {
+        console.wait_for("downtime for 1 app").await;
+        let pods = env.sim.store().list(&PODS, Some("policy"));
+        let node = pods[0]["spec"]["nodeName"].as_str().expect("a node");
+        console.type_line(&format!(":drain {node}")).await;
+
+        let screen = console.wait_for("would not start again").await;
+        assert!(!screen.contains("will finish") && screen.contains("y drain"), "{screen}");
         console.hang_up();
     });
 }

@@ -4,11 +4,13 @@ use super::pod::PodRow;
 use super::scheduling::{NamespaceLabels, ResourceAmounts};
 use crate::base::ids::{PodKey, Text};
 use crate::base::selector::Selector;
+use crate::base::table::Table;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The reason why evicting a pod is harmful although its PDB may allow it, most severe first.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum Hazard {
     /// Only the pod keeps its data from being deleted.
     DataLoss(String),
@@ -104,6 +106,40 @@ pub struct Scaling {
     pub obstacle: Option<String>,
     /// The RBAC permission that the user lacks to raise and restore its count.
     pub denial: Option<String>,
+}
+
+/// The part of an [`Inspection`] that a forecast from watched pods lacks, in a form that can be recorded.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PodFindings {
+    hazards: Vec<(PodKey, Hazard)>,
+    /// The pods whose template names their node.
+    pinned: Vec<PodKey>,
+}
+
+impl PodFindings {
+    pub fn of(inspection: &Inspection) -> Self {
+        Self {
+            hazards: inspection.hazards.clone().into_iter().collect(),
+            pinned: inspection.new_pods.keys().filter(|pod| inspection.names_node(pod)).cloned().collect(),
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.hazards.is_empty() && self.pinned.is_empty()
+    }
+
+    pub fn add_to(&self, inspection: &mut Inspection, pods: &Table<PodRow>) {
+        inspection.hazards.extend(self.hazards.iter().cloned());
+        for row in self.pinned.iter().filter_map(|pod| pods.get(pod)) {
+            let new = NewPod {
+                row: row.clone(),
+                limits: ResourceAmounts::default(),
+                names_node: true,
+                revision: None,
+            };
+            inspection.new_pods.insert(row.key.clone(), new);
+        }
+    }
 }
 
 /// The result of checking pods' references and admission against the API server.

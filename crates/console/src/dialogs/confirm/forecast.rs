@@ -106,6 +106,7 @@ impl DrainSummary {
         let tone = match (&self.verdict, self.is_unknown) {
             (_, true) => return None,
             (DrainVerdict::Finishes | DrainVerdict::Waits { .. }, _) if self.later_nodes > 0 => return None,
+            (DrainVerdict::Finishes, _) if self.has_blockers => FactTone::Attention,
             (DrainVerdict::Finishes, _) => FactTone::Plain,
             (DrainVerdict::Waits { .. } | DrainVerdict::Unclear { .. }, _) => FactTone::Attention,
             (DrainVerdict::Blocked { .. }, _) => FactTone::Bad,
@@ -119,6 +120,9 @@ impl DrainSummary {
                 format!("This drain will not finish: {} {is} blocked{suffix}", pluralize(blocked, "pod"))
             }
             DrainVerdict::Unclear { .. } => "This drain may not finish".to_owned(),
+            DrainVerdict::Waits { .. } | DrainVerdict::Finishes if self.has_blockers => {
+                "This drain would finish, but is not safe".to_owned()
+            }
             DrainVerdict::Waits { .. } => "This drain will finish after a delay".to_owned(),
             DrainVerdict::Finishes => "This drain will finish: no pods are blocked".to_owned(),
         };
@@ -342,6 +346,7 @@ fn summarize(
     let report = model.preflight.as_ref().and_then(|preflight| preflight.report.as_ref());
     if let Some(report) = report {
         input.inspection.evictions.defer(&report.deferred);
+        report.pods.add_to(&mut input.inspection, observed.cluster.pods().rows());
         input.inspection.scaling.clone_from(&report.scaling);
     }
 

@@ -7,7 +7,7 @@ use crate::update::msg::Effect;
 use crate::widgets::fact::{Fact, FactTone, HINT, IMPACT, VERDICT, labeled_list};
 use crate::widgets::text::width;
 use pitstop_domain::base::text::{abbreviate, pluralize};
-use pitstop_domain::cluster::inspection::Scaling;
+use pitstop_domain::cluster::inspection::{PodFindings, Scaling};
 use pitstop_domain::{Failure, Gate, PodKey, Request, Stamp, Text};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -93,6 +93,8 @@ pub struct CheckReport {
     /// The pods whose eviction a webhook has put off, with its words. Their PDBs do not decide when they leave.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deferred: Vec<(PodKey, String)>,
+    #[serde(default, skip_serializing_if = "PodFindings::is_empty")]
+    pub pods: PodFindings,
     /// Whether the workloads without a spare pod may be scaled up, by the UID of their pods' owner.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub scaling: BTreeMap<Text, Scaling>,

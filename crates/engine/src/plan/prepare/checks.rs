@@ -19,7 +19,7 @@ use crate::step::{command, defragment, health, load_balancer, predict};
 use futures::FutureExt;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::join;
-use pitstop_domain::cluster::inspection::{Hazard, Inspection};
+use pitstop_domain::cluster::inspection::{Hazard, Inspection, PodFindings};
 use pitstop_domain::forecast::drain::ForecastInput;
 use pitstop_domain::health::drain_findings::{describe_unstartable, findings};
 use pitstop_domain::health::owners::OwnerSurvey;
@@ -76,6 +76,7 @@ pub(super) async fn evaluate(
     if let Ok(Predicted { forecast: Some(forecast), .. }) = &predicted {
         record_findings(prepared, forecast, &accepted);
         prepared.evictions = forecast.inspection.evictions.clone();
+        prepared.pod_findings = PodFindings::of(&forecast.inspection);
         prepared.surge =
             preview_surge(backends, &plan, &forecast.cluster, &forecast.inspection).boxed().await;
     }
@@ -259,6 +260,7 @@ async fn inspect_watched(
         prepared.surge = preview_surge(backends, plan, &prepared.facts.cluster, &inspection).boxed().await;
     }
 
+    prepared.pod_findings = PodFindings::of(&inspection);
     let mut unstartable = Vec::new();
     for (pod, hazard) in &inspection.hazards {
         match hazard {

@@ -100,6 +100,8 @@ pub struct Prepared {
     pub pod_refusal: Option<usize>,
     /// What webhooks responded to dry runs. The console's own forecast cannot ask them.
     pub evictions: pitstop_domain::cluster::inspection::EvictionAnswers,
+    /// What the API server has reported about the pods to evict.
+    pub pod_findings: pitstop_domain::cluster::inspection::PodFindings,
     pub surge: crate::check::scaling::SurgePreview,
     /// Failing health checks and findings of the forecast that stop `--yes` and have not been accepted.
     pub stops: Vec<Failure>,
