@@ -27,7 +27,7 @@ impl RunView {
             rows.iter().filter(|row| row.state == RowState::Done).filter_map(ChartRow::duration).collect();
         durations.sort();
 
-        let typical = durations.get(durations.len() / 2).copied().filter(|_| self.ended.is_none());
+        let typical = if self.ended.is_none() { durations.get(durations.len() / 2).copied() } else { None };
         let mut free_at = roll.until.unwrap_or(now).max(now);
         let mut active = 0;
         for row in rows.iter_mut().filter(|row| row.state == RowState::Active) {
@@ -70,7 +70,7 @@ impl RunView {
 
         let mut row = ChartRow::new(&node.node, node.group.name(), state);
         if let Some(began) = node.began {
-            let ended = node.ended.filter(|_| state != RowState::Active).unwrap_or(now);
+            let ended = if state == RowState::Active { now } else { node.ended.unwrap_or(now) };
             let mut at = began;
             let track = observed.track(&node.node);
             if let Some(track) =

@@ -76,7 +76,7 @@ pub enum Desktop {
 pub fn headline(run: &RunView) -> String {
     let nodes = prefixed(" ", (!run.nodes.is_empty()).then(|| abbreviate(&run.nodes, 1)));
     let subject = format!("{}{nodes}", run.operation_name());
-    let step = run.current().filter(|_| !is_ended(run));
+    let step = if is_ended(run) { None } else { run.current() };
     let current = step.and_then(|position| Some((position, run.steps.get(position)?)));
     let position = current
         .map(|(position, view)| format!(" {}/{} {}", position + 1, run.steps.len(), view.step.kind.label()));
@@ -104,7 +104,7 @@ pub fn situation(run: &RunView) -> String {
         other => other.verb_phrase(),
     };
 
-    let current = run.current().filter(|_| run.state != RunState::Done && run.state != RunState::Aborted);
+    let current = if matches!(run.state, RunState::Done | RunState::Aborted) { None } else { run.current() };
     if let Some(view) = current.and_then(|position| run.steps.get(position)) {
         text += &match &view.step.node {
             Some(node) if view.step.kind == StepKind::NodeRun => format!(" at {node}"),
@@ -149,7 +149,10 @@ pub fn for_result(run: &RunView, context: &str, change: &RunChange) -> Option<No
 /// Drops the last clauses of a long line. It never cuts within a clause, which may contain a command.
 pub fn shorten(line: &str) -> String {
     let mut ends = line.match_indices("; ").map(|(end, _)| end);
-    let Some(first) = ends.next().filter(|_| line.len() > MAX_REASON_BYTES) else { return line.to_owned() };
+    if line.len() <= MAX_REASON_BYTES {
+        return line.to_owned();
+    }
+    let Some(first) = ends.next() else { return line.to_owned() };
     let end = ends.take_while(|end| *end <= MAX_REASON_BYTES).last().unwrap_or(first);
     format!("{}; and more", &line[..end])
 }

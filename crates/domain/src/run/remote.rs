@@ -119,7 +119,7 @@ impl RunView {
             drains.all(|view| view.state.is_done_or_skipped() && !view.has_remaining_pods())
         };
         let Some(roll) = &self.roll else {
-            return self.single_node().filter(|_| !is_drained(self)).into_iter().collect();
+            return if is_drained(self) { Vec::new() } else { self.single_node().into_iter().collect() };
         };
         let is_open = |node_run: &&NodeRunView| !node_run.child.as_deref().is_some_and(is_drained);
         let is_postponed = |node_run: &&NodeRunView| {

@@ -28,7 +28,9 @@ impl RecordedChanges {
     pub fn from_steps(steps: &[StepView]) -> Self {
         let mut changes = Self::default();
         for view in steps {
-            if let Some(change) = view.step.change().filter(|_| view.attempts > 0) {
+            if let Some(change) = view.step.change()
+                && view.attempts > 0
+            {
                 changes.record_announced(&change, 1);
             }
             changes.record_step_outcome(view);

@@ -310,7 +310,10 @@ fn validate_nodes(request: &Request, input: GuardInput<'_>, purpose: PermitPurpo
     check_node_count(kind, request.nodes.len())?;
     let may_lack_nodes =
         (kind == Kind::Roll || kind.rules().leaves_cordoned) && purpose != PermitPurpose::Begin;
-    let Some(cluster) = input.listed_cluster().filter(|_| !may_lack_nodes) else { return Ok(()) };
+    if may_lack_nodes {
+        return Ok(());
+    }
+    let Some(cluster) = input.listed_cluster() else { return Ok(()) };
     match request.nodes.iter().find(|node| !cluster.nodes.contains_key(*node)) {
         Some(node) => Err(unknown_node(node, &cluster.nodes)),
         None => Ok(()),

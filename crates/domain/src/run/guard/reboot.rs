@@ -34,7 +34,10 @@ pub(crate) fn deny_unsafe_reboot(
 /// they are without a host pod.
 fn deny_only_control_plane(node: &NodeName, input: GuardInput<'_>) -> Result<(), Failure> {
     let is_unknown = input.etcd().is_none_or(|etcd| etcd.quorum().is_none());
-    let Some(cluster) = input.listed_cluster().filter(|_| is_unknown) else { return Ok(()) };
+    if !is_unknown {
+        return Ok(());
+    }
+    let Some(cluster) = input.listed_cluster() else { return Ok(()) };
     if !cluster.control_planes().map(|row| &row.name).eq([node]) {
         return Ok(());
     }

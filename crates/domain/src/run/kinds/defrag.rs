@@ -17,8 +17,10 @@ pub(super) static RULES: KindRules = KindRules {
     result: |_| "defragmentation is complete".to_owned(),
     permits: |change| matches!(change, Change::Defragment(_) | Change::Around(_) | Change::File(_)),
     denies: |_, world, permit_for| {
-        let etcd = world.etcd().filter(|_| permit_for.is_before_request());
-        etcd.into_iter().flat_map(EtcdView::clusters).try_for_each(deny_without_margin)
+        if !permit_for.is_before_request() {
+            return Ok(());
+        }
+        world.etcd().into_iter().flat_map(EtcdView::clusters).try_for_each(deny_without_margin)
     },
     lock: LockUse::Takes,
     requires_typed_name: true,

@@ -27,8 +27,10 @@ pub(super) static RULES: KindRules = KindRules {
         matches!(change, Cordon(_) | Uncordon(_) | Exclude(_) | Include(_) | Evict { .. } | Delete { .. })
     },
     denies: |request, world, permit_for| {
-        let mut nodes = request.nodes.iter().filter(|_| permit_for != PermitPurpose::Undo);
-        nodes.try_for_each(|node| deny_if_other_control_plane_down("draining", node, world))
+        if permit_for == PermitPurpose::Undo {
+            return Ok(());
+        }
+        request.nodes.iter().try_for_each(|node| deny_if_other_control_plane_down("draining", node, world))
     },
     lock: LockUse::Respects,
     drains: true,

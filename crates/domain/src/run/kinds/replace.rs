@@ -27,8 +27,10 @@ pub(super) static RULES: KindRules = KindRules {
     ]],
     permits: |change| matches!(change, RemoveMember { .. } | DeleteNode(_) | Provision { .. } | File(_)),
     denies: |request, world, permit_for| {
-        let mut nodes = request.nodes.iter().filter(|_| permit_for.is_before_request());
-        nodes.try_for_each(|node| deny_unsafe_replacement(node, world))
+        if !permit_for.is_before_request() {
+            return Ok(());
+        }
+        request.nodes.iter().try_for_each(|node| deny_unsafe_replacement(node, world))
     },
     lock: LockUse::Takes,
     requires_typed_name: true,

@@ -109,7 +109,9 @@ impl TypicalDurations {
             }
         }
 
-        if let Some(roll) = run.roll.as_deref().filter(|_| !is_undoing) {
+        if let Some(roll) = run.roll.as_deref()
+            && !is_undoing
+        {
             for role in [PauseRole::ControlPlane, PauseRole::Worker] {
                 self.add_node_runs(&mut sum, run, roll, role, now);
             }

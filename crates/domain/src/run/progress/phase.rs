@@ -163,7 +163,7 @@ pub fn group_steps<'s>(steps: impl IntoIterator<Item = &'s Step>) -> Vec<PhaseSp
         let (phase, node) = match (placement(step.kind), spans.last()) {
             (Placement::Action(phase), _) if step.not_applicable.is_none() => {
                 let is_per_node = !matches!(phase, RunPhase::Checks | RunPhase::Nodes | RunPhase::Snapshot);
-                (phase, step.node.as_ref().filter(|_| is_per_node).cloned())
+                (phase, if is_per_node { step.node.clone() } else { None })
             }
             (_, None) => (RunPhase::Checks, None),
             (Placement::Before, Some(last)) if last.phase != RunPhase::Checks => continue,
@@ -235,9 +235,9 @@ impl RunView {
         let is_repeated =
             |span: &PhaseSpan| spans.iter().any(|other| other.phase == span.phase && other.node != span.node);
         let view = |span: &PhaseSpan| PhaseView {
-            title: match span.node.as_ref().filter(|_| is_repeated(span)) {
-                Some(node) => format!("{} {node}", span.phase.label()),
-                None => span.phase.label().to_owned(),
+            title: match &span.node {
+                Some(node) if is_repeated(span) => format!("{} {node}", span.phase.label()),
+                _ => span.phase.label().to_owned(),
             },
             state: self.phase_state(span, current),
             elapsed: self.phase_elapsed(span, now),
@@ -274,7 +274,9 @@ impl RunView {
 
     fn phase_elapsed(&self, span: &PhaseSpan, now: Stamp) -> Duration {
         // Node runs can overlap, so their durations do not add up.
-        if let Some(roll) = self.roll.as_ref().filter(|_| span.phase == RunPhase::Nodes) {
+        if let Some(roll) = self.roll.as_ref()
+            && span.phase == RunPhase::Nodes
+        {
             let first = roll.node_runs.iter().filter_map(|node_run| node_run.began).min();
             let last = roll.node_runs.iter().map(|node_run| node_run.ended.unwrap_or(now)).max();
             return first.zip(last).map_or(Duration::ZERO, |(first, last)| last.since(first));

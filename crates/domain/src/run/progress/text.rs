@@ -158,9 +158,11 @@ fn log_entry(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
         )),
         RunChange::Finished { state, left: leftovers, .. } => {
             let mut entry = finished_entry(run, *state, leftovers);
-            let standing =
-                run.roll.as_ref().filter(|_| *state != RunState::Done).map(|roll| roll.progress_summary(run));
-            entry.extra_lines.splice(..0, standing);
+            if let Some(roll) = &run.roll
+                && *state != RunState::Done
+            {
+                entry.extra_lines.insert(0, roll.progress_summary(run));
+            }
             entry
         }
         _ => return None,
@@ -228,8 +230,8 @@ fn gate_entry(step: usize, gate: &Gate) -> LogEntry {
     };
 
     let has_failed = !gate.verdict.allows_progress();
-    let offenders =
-        gate.offenders.iter().filter(|_| has_failed).map(|offender| offender.line(gate.at)).collect();
+    let listed = if has_failed { &gate.offenders[..] } else { &[] };
+    let offenders = listed.iter().map(|offender| offender.line(gate.at)).collect();
     let entry = LogEntry::for_step(step, text).with_lines(offenders).warn_if(has_failed);
     // The step's outcome repeats these findings.
     let is_detail = has_failed && (gate.name.group() == GateGroup::Finding || gate.may_be_starting());

@@ -423,7 +423,10 @@ impl RunView {
         // Earlier versions journaled a failed patch command only as the outcome of its step.
         let is_legacy_patch = view.step.kind == StepKind::Patch && !view.request_sent && !view.is_undo;
         let has_failed = matches!(outcome, Outcome::Failed(report) if report.kind == FailureKind::Refused);
-        if let Some(history) = self.patch.as_mut().filter(|_| is_legacy_patch && has_failed) {
+        if let Some(history) = self.patch.as_mut()
+            && is_legacy_patch
+            && has_failed
+        {
             history.update(PatchState::Failed);
         }
     }
@@ -488,7 +491,7 @@ impl RunView {
         let is_warned =
             |index: &usize| matches!(self.steps[*index].state, StepState::Ended(Outcome::Warned(_), _));
         let is_stopped = self.state != RunState::Running && self.steps[current].attempts == 0;
-        let last = (0..current).rev().find(is_warned).filter(|_| is_stopped);
+        let last = if is_stopped { (0..current).rev().find(is_warned) } else { None };
         let candidates = std::iter::once(current).chain(last);
         candidates.map(|index| (index, failed_at(index))).find(|(_, gates)| !gates.is_empty())
     }

@@ -134,7 +134,9 @@ impl RunResult {
         let mut warnings = step_warnings(view);
         let hold = view.unanswered.hold.as_ref().filter(|hold| hold.reason.outlasts_run());
         // The hold after a step's warning only repeats it.
-        if let Some(hold) = hold.filter(|_| warnings.is_empty()) {
+        if let Some(hold) = hold
+            && warnings.is_empty()
+        {
             warnings.push(RunWarning { source: WarningSource::Hold, text: hold.why.clone() });
         }
         warnings.extend(skipped_nodes(view));
@@ -157,13 +159,11 @@ impl RunResult {
             failure: view.describe_failure(),
             is_held: view.unanswered.hold.is_some() || view.held.is_some(),
             has_remarks: !view.left.is_empty() || view.steps.iter().any(|step| step.warning().is_some()),
-            remark: view
-                .steps
-                .iter()
-                .rev()
-                .find_map(StepView::warning)
-                .filter(|_| view.resolve.is_some())
-                .map(str::to_owned),
+            remark: if view.resolve.is_some() {
+                view.steps.iter().rev().find_map(StepView::warning).map(str::to_owned)
+            } else {
+                None
+            },
             warnings,
         }
     }
@@ -303,7 +303,7 @@ fn step_warnings(view: &RunView) -> Vec<RunWarning> {
         };
 
         if is_open {
-            let node = step.step.node.as_ref().filter(|_| kind == StepKind::NodeRun);
+            let node = if kind == StepKind::NodeRun { step.step.node.as_ref() } else { None };
             let subject = node.map_or(kind.label(), NodeName::as_str);
             let text = format!("{subject} finished with a warning: {message}");
             warnings.push(RunWarning { source: WarningSource::Step(kind), text });

@@ -108,7 +108,10 @@ pub struct RollView {
 impl RollView {
     /// Creates the initial view, or returns `None` if `plan` is not a roll.
     pub fn from_plan(plan: &Plan) -> Option<Self> {
-        let roll = plan.roll.as_ref().filter(|_| plan.kind == Kind::Roll && !plan.is_query())?;
+        if plan.kind != Kind::Roll || plan.is_query() {
+            return None;
+        }
+        let roll = plan.roll.as_ref()?;
         let steps = plan.steps.iter().enumerate().filter(|(_, step)| step.kind == StepKind::NodeRun);
         let node_runs: Vec<NodeRunView> = steps
             .zip(&roll.nodes)
@@ -197,7 +200,7 @@ impl RollView {
             return Some(stuck.step);
         }
         let is_waiting = matches!(run.state, RunState::Waiting | RunState::Paused);
-        self.next.filter(|_| is_waiting)
+        if is_waiting { self.next } else { None }
     }
 
     /// Makes the next worker the canary after the previous one was postponed or skipped.

@@ -321,7 +321,9 @@ pub fn collect_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
         Leftover::from_description(format!("the {name} has not run: {}", step.command))
     }));
     leftovers.extend(defrag::left(view));
-    leftovers.extend(manual_changes(view).filter(|_| end != RunState::Done).map(Leftover::from_description));
+    if end != RunState::Done {
+        leftovers.extend(manual_changes(view).map(Leftover::from_description));
+    }
 
     for node in &view.nodes {
         let history = NodeHistory { view, node };

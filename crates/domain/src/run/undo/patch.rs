@@ -13,7 +13,10 @@ const MAX_NAMES: usize = 5;
 
 /// Returns the step that waits for a patch command that may still be running.
 pub(super) fn wait_step(view: &RunView) -> Option<Step> {
-    let node = view.single_node().filter(|_| view.is_patch_in_flight())?;
+    if !view.is_patch_in_flight() {
+        return None;
+    }
+    let node = view.single_node()?;
     let trace = NodeHistory { view, node };
     if trace.is_reboot_requested() {
         return None;
