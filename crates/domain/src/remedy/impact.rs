@@ -141,8 +141,11 @@ pub(super) fn other_members_down(facts: &BudgetFacts, pod: &PodRow) -> Option<St
     }
 
     // Without the replica counts, only the PDB shows how many members there should be.
-    let counted =
-        workloads.iter().copied().map(shortfall).sum::<Option<usize>>().filter(|_| !workloads.is_empty());
+    let counted = if workloads.is_empty() {
+        None
+    } else {
+        workloads.iter().copied().map(shortfall).sum::<Option<usize>>()
+    };
     let key = &facts.budget.key;
     let count = |pods: i32| usize::try_from(pods).unwrap_or(0);
     let existing = facts.pods.len();

@@ -271,7 +271,10 @@ impl Analysis {
         let chosen = self.choose(remedy);
         let is_per_pod = matches!(remedy, Remedy::Relax | Remedy::SkipPod)
             && !self.offer(remedy).is_some_and(|offer| offer.is_single_use);
-        let Some(first) = chosen.targets.first().filter(|_| is_per_pod) else { return chosen };
+        if !is_per_pod {
+            return chosen;
+        }
+        let Some(first) = chosen.targets.first() else { return chosen };
         let others = self.targets.iter().filter(|other| other.node == first.node && other.pod != first.pod);
         let targets = std::iter::once(first).chain(others).cloned().collect();
         Resolution { targets, ..chosen }

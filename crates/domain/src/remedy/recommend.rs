@@ -61,14 +61,17 @@ impl Analysis {
     /// or needs a finding to be accepted.
     pub fn recommendation(&self) -> Option<Recommendation> {
         let chosen = self.advised().or_else(|| self.least_harmful());
-        if let Some(held) = self.held_by_owner().filter(|_| chosen.is_none()) {
+        if chosen.is_none()
+            && let Some(held) = self.held_by_owner()
+        {
             return Some(held);
         }
 
         let (offer, reason) = chosen.or_else(|| self.fallback())?;
-        if let Some(node) = self
-            .node()
-            .filter(|_| offer.remedy == Remedy::Wait && offer.advice.is_some() && self.awaits_drain())
+        if let Some(node) = self.node()
+            && offer.remedy == Remedy::Wait
+            && offer.advice.is_some()
+            && self.awaits_drain()
         {
             let action = if self.is_node_schedulable {
                 "start the drain, and wait"
@@ -195,7 +198,9 @@ impl Analysis {
         }
 
         let surge = self.offer(Remedy::Surge).filter(|surge| surge.forecast.is_some() && !surge.is_forbidden);
-        if let Some(unmet) = surge.and_then(Offer::first_unmet).filter(|_| best.downtime) {
+        if let Some(unmet) = surge.and_then(Offer::first_unmet)
+            && best.downtime
+        {
             reason.push(format!("no surge: {}", unmet.unmet_reason()));
         }
         if self.offer(Remedy::Narrow).is_some() {
@@ -226,7 +231,10 @@ impl Analysis {
         }
 
         let mut commands = Vec::from_iter(offer.suspend_command.clone());
-        let apply = match self.choose(offer.remedy).targets.first().filter(|_| self.pending.is_empty()) {
+        let apply = match self.choose(offer.remedy).targets.first() {
+            _ if !self.pending.is_empty() => {
+                cmd!("pitstop resolve {} --remedy {} --ahead", self.budget, offer.remedy)
+            }
             Some(target) => {
                 if self.is_node_schedulable && offer.remedy.is_mutating() && self.node() == Some(&target.node)
                 {
@@ -234,10 +242,7 @@ impl Analysis {
                 }
                 cmd!("pitstop resolve {} --node {} --remedy {}", self.budget, target.node, offer.remedy)
             }
-            None if self.pending.is_empty() => {
-                cmd!("pitstop resolve {} --remedy {}", self.budget, offer.remedy)
-            }
-            None => cmd!("pitstop resolve {} --remedy {} --ahead", self.budget, offer.remedy),
+            None => cmd!("pitstop resolve {} --remedy {}", self.budget, offer.remedy),
         };
         commands.push(apply + &offer.needs.flags());
         commands

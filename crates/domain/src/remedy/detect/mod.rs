@@ -195,7 +195,10 @@ fn detect_webhook(facts: &BudgetFacts) -> Option<BlockFinding> {
 
 fn detect_running_job(facts: &BudgetFacts) -> Option<BlockFinding> {
     let describe = |pod: &CoveredPod| {
-        let job = running_job(&pod.row).filter(|_| facts.dead_node_of(&pod.row).is_none())?;
+        if facts.dead_node_of(&pod.row).is_some() {
+            return None;
+        }
+        let job = running_job(&pod.row)?;
         Some(format!("{} leaves when {job} finishes", pod.row.key.name))
     };
     let evidence = relevant_pods(facts).map(describe).collect::<Option<_>>()?;
@@ -376,8 +379,10 @@ pub(super) fn known_operator(facts: &BudgetFacts) -> Option<(&'static Operator, 
 
 fn detect_operator(facts: &BudgetFacts) -> Option<BlockFinding> {
     let known = known_operator(facts).map(|(operator, _)| operator);
-    let mut evidence: Vec<String> =
-        known.filter(|_| facts.interception().is_none()).map(Operator::describe).into_iter().collect();
+    let mut evidence = Vec::new();
+    if facts.interception().is_none() {
+        evidence.extend(known.map(Operator::describe));
+    }
     if release(facts) == Some(AllowsEviction::Never) {
         evidence.insert(0, "a single instance cannot switch over".to_owned());
     }
@@ -397,7 +402,9 @@ fn detect_operator(facts: &BudgetFacts) -> Option<BlockFinding> {
         evidence.push(format!("its pods are owned by {} {}", owner.kind, owner.name));
     }
 
-    if let Some(owner) = facts.owner.as_ref().filter(|_| evidence.is_empty()) {
+    if let Some(owner) = facts.owner.as_ref()
+        && evidence.is_empty()
+    {
         evidence.push(format!("its pods belong to {} {}", owner.key.kind, owner.key.name));
     }
 
@@ -491,8 +498,10 @@ fn detect_wide_selector(facts: &BudgetFacts) -> Option<BlockFinding> {
     };
 
     let evidence = vec![format!("covers pods of {} workloads: {}", names.len(), names.join(", "))];
+    if names.len() <= 1 {
+        return None;
+    }
     finding(BlockClass::WideSelector, Waiting::Never, "one PDB covers multiple workloads", evidence)
-        .filter(|_| names.len() > 1)
 }
 
 fn detect_pinned_pod(facts: &BudgetFacts) -> Option<BlockFinding> {

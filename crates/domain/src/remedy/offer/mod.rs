@@ -290,8 +290,8 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
         }
     }
     let mut nodes = facts.targets().filter_map(|pod| facts.node_of(&pod.row));
-    if let Some(node) =
-        nodes.find(|node| !node.cordoned && node.taints.is_empty()).filter(|_| facts.node_choice.is_certain())
+    if let Some(node) = nodes.find(|node| !node.cordoned && node.taints.is_empty())
+        && facts.node_choice.is_certain()
     {
         for offer in offers.iter_mut().filter(|offer| offer.remedy.moves_pods()) {
             offer.traps.push(format!("the new pod can start on {} again, unless it is cordoned", node.name));
@@ -384,7 +384,10 @@ impl<'a> Diagnosis<'a> {
 
     /// Returns the node that is being drained, if `pod` is displaced from it.
     fn node_awaited_by(&self, pod: &PodRow) -> Option<&'a NodeName> {
-        self.facts.targets().next()?.row.node.as_ref().filter(|_| self.displaced.contains(&pod.key))
+        if !self.displaced.contains(&pod.key) {
+            return None;
+        }
+        self.facts.targets().next()?.row.node.as_ref()
     }
 
     /// Returns whether the drain needs a pod that is down and will not recover without help.

@@ -31,7 +31,10 @@ fn check_wont_recover(diagnosis: &Diagnosis<'_>, pod: &CoveredPod) -> Condition 
 
 /// Offers to delete an unready pod. This bypasses the PDB but affects no pod that is serving.
 pub(super) fn offer_delete_unready(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
-    let pod = diagnosis.first_target(false).filter(|_| !diagnosis.has(BlockClass::NotTheBudget))?;
+    if diagnosis.has(BlockClass::NotTheBudget) {
+        return None;
+    }
+    let pod = diagnosis.first_target(false)?;
     let offer = diagnosis
         .eviction_offer(Remedy::DeleteUnready, "Deletes a pod that is not Ready; no extra downtime")
         .require("the pod is not Ready", true, pod.row.key.name.as_str())
@@ -43,7 +46,10 @@ pub(super) fn offer_delete_unready(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
 
 /// Offers to delete a healthy pod, which reduces availability until its replacement is Ready.
 pub(super) fn offer_delete_healthy(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
-    let pod = diagnosis.first_target(true).filter(|_| !diagnosis.has(BlockClass::NotTheBudget))?;
+    if diagnosis.has(BlockClass::NotTheBudget) {
+        return None;
+    }
+    let pod = diagnosis.first_target(true)?;
 
     let mut offer = diagnosis
         .eviction_offer(Remedy::DeleteHealthy, "One fewer pod until its replacement is Ready")

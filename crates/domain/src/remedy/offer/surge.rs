@@ -25,7 +25,10 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
 
     // Never write a replica count that was not read or that an operator manages.
     let can_scale = workload.is_scalable && workload.ownership.operator().is_none();
-    let Some(replicas) = workload.replicas.filter(|_| can_scale) else { return Some(offer) };
+    if !can_scale {
+        return Some(offer);
+    }
+    let Some(replicas) = workload.replicas else { return Some(offer) };
     let row = &diagnosis.facts.budget;
     let surged = replicas + delta;
 

@@ -41,7 +41,8 @@ pub(super) fn offer_wait(diagnosis: &Diagnosis<'_>) -> Offer {
             None
         }
         Some(operator) => Some(operator.describe()),
-        None => first_summary.filter(|_| is_passing).map(|finding| finding.class.description().to_owned()),
+        None if is_passing => first_summary.map(|finding| finding.class.description().to_owned()),
+        None => None,
     };
 
     Offer { advice, ..Offer::new(Remedy::Wait, "Waits until the pod can leave; changes nothing") }

@@ -56,7 +56,7 @@ fn other_budget(diagnosis: &Diagnosis<'_>) -> Option<Repair> {
         let can_run_short = is_stateless(&member.row) && (other.healthy() - 1) * 2 >= other.expected();
         let has_broken =
             other.pods.iter().any(|pod| pod.row.is_active() && other.outlook(&pod.row).is_broken());
-        other_members_down(&other, &member.row).filter(|_| has_broken && !can_run_short)
+        if has_broken && !can_run_short { other_members_down(&other, &member.row) } else { None }
     };
 
     // Two PDBs must not lead to each other.

@@ -43,10 +43,10 @@ pub(super) fn offer_capacity(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Opt
     let has_other_way = diagnosis.operator_in_charge().is_some()
         || diagnosis.has_any(&[BlockClass::RunningJob, BlockClass::Webhook]);
     if harm != Some(Harm::Brief) && !has_other_way {
-        let repair = search::find(diagnosis, narrow)
-            .or_else(|| replace_stranded(facts))
-            .or_else(|| recover_volume(facts).filter(|_| harm.is_none()))
-            .or_else(|| return_node(diagnosis).filter(|_| harm.is_none()));
+        let mut repair = search::find(diagnosis, narrow).or_else(|| replace_stranded(facts));
+        if repair.is_none() && harm.is_none() {
+            repair = recover_volume(facts).or_else(|| return_node(diagnosis));
+        }
         let best = narrow.iter().find(|offer| harm.is_some() && offer.harm() == harm);
         let precaution = || add_capacity(diagnosis, best?).or_else(|| dead_end::find(diagnosis, best?));
         if let Some(repair) = repair.or_else(precaution) {
