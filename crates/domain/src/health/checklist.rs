@@ -231,7 +231,9 @@ pub fn compare(before: &[ExpectedComponent], mut now: Vec<ExpectedComponent>) ->
         component.before = previous.map(|previous| previous.now);
         let old = previous.map_or("", |previous| &previous.template);
         component.is_changed = !old.is_empty() && !component.template.is_empty() && old != component.template;
-        if let Some(previous) = previous.filter(|_| component.is_counted) {
+        if let Some(previous) = previous
+            && component.is_counted
+        {
             component.now.expected = component.now.expected.max(previous.now.expected);
         }
     }
@@ -289,7 +291,7 @@ mod tests {
     fn pod(name: &str, node_name: &str, kind: &str, owner: &str) -> PodRow {
         let owner =
             Owner { api_version: "apps/v1".into(), kind: kind.into(), name: owner.into(), uid: "u".into() };
-        let hash = name.split('-').nth(1).filter(|_| kind == "ReplicaSet");
+        let hash = if kind == "ReplicaSet" { name.split('-').nth(1) } else { None };
         let labels = hash.map(|hash| ("pod-template-hash".to_owned(), hash.to_owned()));
         PodRow {
             node: Some(node_name.into()),

@@ -86,7 +86,7 @@ pub fn collect_findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
             continue;
         }
 
-        if let Some(symptom) = nospace_symptom(gate, offender).filter(|_| is_full) {
+        if is_full && let Some(symptom) = nospace_symptom(gate, offender) {
             symptoms.entry(symptom).or_default().insert(&offender.name);
             continue;
         }
@@ -113,7 +113,7 @@ pub fn collect_findings(gates: &[Gate], now: Stamp) -> Vec<Finding> {
     merged.sort_by_key(|finding| {
         (finding.offender.kind != OffenderKind::EtcdAlarm, std::cmp::Reverse(finding.weight))
     });
-    if let Some(alarm) = merged.first_mut().filter(|_| is_full) {
+    if is_full && let Some(alarm) = merged.first_mut() {
         let summarize = |(symptom, names)| format!("{symptom} ({})", abbreviate(names, 3));
         alarm.consequences = symptoms.iter().map(summarize).collect();
     }
@@ -147,8 +147,8 @@ impl Finding {
         if self.offender.what.contains(&offender.what) {
             return;
         }
-        let owner = offender.owner.as_ref().filter(|_| offender.owner != self.offender.owner);
-        let since = offender.since.filter(|_| offender.since != self.offender.since);
+        let owner = if offender.owner == self.offender.owner { None } else { offender.owner.as_ref() };
+        let since = if offender.since == self.offender.since { None } else { offender.since };
         let age = prefixed(" for ", since.map(|since| format_duration(now.since(since))));
         self.offender.what.push_str(&format!("; {}{}{age}", offender.what, prefixed(" by ", owner)));
     }

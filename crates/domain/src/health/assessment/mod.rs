@@ -257,7 +257,7 @@ fn problem_of(seen: &Observations<'_>, finding: &Finding, node: Option<NodeName>
     let is_on_host = is_static
         || matches!(offender.kind, OffenderKind::Node | OffenderKind::Lease | OffenderKind::ApiServer);
     Problem {
-        nodes: node.filter(|_| is_on_host).into_iter().collect(),
+        nodes: if is_on_host { node.into_iter().collect() } else { Vec::new() },
         details: offender.event.iter().chain(&offender.log).cloned().collect(),
         next_steps: offender.hint.iter().cloned().collect(),
         offender: Some(offender.clone()),
@@ -266,7 +266,11 @@ fn problem_of(seen: &Observations<'_>, finding: &Finding, node: Option<NodeName>
             urgency,
             // The finding of a lease states its age.
             describe(offender)
-                + &seen.duration_since(offender.since.filter(|_| offender.kind != OffenderKind::Lease)),
+                + &seen.duration_since(if offender.kind == OffenderKind::Lease {
+                    None
+                } else {
+                    offender.since
+                }),
         )
     }
 }

@@ -118,8 +118,11 @@ fn advise_from_host(seen: &Observations<'_>, node: &NodeName, chain: &StartupCha
     let mut failures = own.filter_map(|member| member.poll_failure());
     let rejection =
         failures.find(|failure| failure.kind == FailureKind::Identity && failure.no_login.is_none());
-    let while_full =
-        seen.current_etcd().and_then(|etcd| etcd.outdated_status_hint(node)).filter(|_| has_responded);
+    let while_full = if has_responded {
+        seen.current_etcd().and_then(|etcd| etcd.outdated_status_hint(node))
+    } else {
+        None
+    };
 
     match rejection.and_then(|failure| failure.hint.clone()).or(while_full).or_else(|| chain.next_step(node))
     {
@@ -150,8 +153,10 @@ fn advise_without_cause(seen: &Observations<'_>, node: &NodeName, chain: &Startu
 
 fn outage(seen: &Observations<'_>, node: &NodeName, kind: ProblemKind) -> Option<Problem> {
     // Rows from an earlier process are not listed, and show nothing about the present.
-    let row = seen.cluster.nodes.get(node).filter(|_| seen.cluster.was_listed(TableKind::Nodes));
-    if let Some(row) = row.filter(|row| !row.is_ready()) {
+    if seen.cluster.was_listed(TableKind::Nodes)
+        && let Some(row) = seen.cluster.nodes.get(node)
+        && !row.is_ready()
+    {
         let is_reporting = row.readiness == Readiness::NotReady;
         let is_joining =
             is_reporting && row.created.is_some_and(|created| seen.now.since(created) < NEW_NODE_GRACE);

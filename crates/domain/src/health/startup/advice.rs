@@ -33,7 +33,7 @@ impl StartupChain {
 
     /// Returns the finding that the quoted error names.
     pub fn cause(&self) -> Option<&Difference> {
-        self.faults.first().filter(|_| self.is_first_fault_named)
+        if self.is_first_fault_named { self.faults.first() } else { None }
     }
 
     /// Describes the host's faults, and what its boot has changed. Unlike log lines, these may be stored.
@@ -42,7 +42,9 @@ impl StartupChain {
         let others = self.faults.iter().skip(lines.len());
         let kubelet =
             self.links.iter().find(|link| link.name == super::READY_LINK).and_then(|it| it.log.as_ref());
-        if let Some(unit) = kubelet.map(HostLog::name).filter(|_| self.is_attempt_old) {
+        if let Some(unit) = kubelet.map(HostLog::name)
+            && self.is_attempt_old
+        {
             lines.push(format!("not retried since; once this is fixed, run sudo systemctl restart {unit}"));
         }
         lines.extend(others.map(|fault| format!("also found: {}", fault.with_hint())));

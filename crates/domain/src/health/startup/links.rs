@@ -141,7 +141,7 @@ impl StartupReading {
         let node = &reports.node;
         let is_this_boot = node.boot_id.is_empty() || node.boot_id == self.boot_id;
         let is_reporting = is_this_boot && node.readiness == Readiness::NotReady;
-        let reason = prefixed(": ", node.ready_message.as_ref().filter(|_| is_reporting));
+        let reason = prefixed(": ", if is_reporting { node.ready_message.as_ref() } else { None });
         let has_reconnected = node.readiness == Readiness::Unknown
             && self.kubelet.is_some()
             && node.heartbeat > node.ready_since

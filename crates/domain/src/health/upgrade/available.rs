@@ -83,7 +83,10 @@ impl AvailableUpgrades {
         }
 
         let includes = |version: Option<Version>, images: &[Image]| {
-            let version = version.filter(|_| !images.is_empty())?;
+            if images.is_empty() {
+                return None;
+            }
+            let version = version?;
             Some(format!("  {:<10} {version} includes {}", "", Image::describe_all(images)))
         };
         lines.extend(includes(self.patch, &self.bundled_images));

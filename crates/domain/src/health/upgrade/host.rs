@@ -123,7 +123,10 @@ impl PackageManager {
             state.ends_with('i').then_some((name, version, state))
         });
         let package = |(name, version, _): (&str, &str, &str)| {
-            let version = Version::parse_lenient(version).filter(|_| PACKAGES.contains(&name))?;
+            if !PACKAGES.contains(&name) {
+                return None;
+            }
+            let version = Version::parse_lenient(version)?;
             Some(Package { name: name.to_owned(), version })
         };
         let held = lines.clone().filter(|(.., state)| state.starts_with('h'));
