@@ -89,9 +89,9 @@ pub(crate) async fn run(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
     let (name, command) = configured_command(ctx)?;
     let checkpoint = ctx.checkpoint();
-    let (before, when) = match checkpoint.node.filter(|_| checkpoint.awaits_return) {
-        Some(before) => (before, "before the resume".to_owned()),
-        None => {
+    let (before, when) = match checkpoint.node {
+        Some(before) if checkpoint.awaits_return => (before, "before the resume".to_owned()),
+        _ => {
             let before = ctx.fetch_node(node).await?;
             let took = Box::pin(execute(ctx, &name, &command, &before)).await?;
             (before, format!("after {}", format_duration(took)))

@@ -20,7 +20,7 @@ pub(crate) fn node_at_risk(ctx: &StepContext) -> Option<&NodeName> {
     let is_down =
         matches!(ctx.step.kind, S::Kubeadm | S::Kubelet | S::Command | S::Down | S::Back | S::Verify);
     let is_control_plane = plan.steps.iter().any(|step| step.gates.contains(&GateId::EtcdMember));
-    ctx.step.node.as_ref().filter(|_| is_down && is_control_plane && !plan.outage)
+    if is_down && is_control_plane && !plan.outage { ctx.step.node.as_ref() } else { None }
 }
 
 pub(crate) async fn watch(ctx: &StepContext, node: &NodeName) -> Infallible {

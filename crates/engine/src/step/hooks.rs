@@ -17,8 +17,10 @@ pub(crate) fn insert_hooks(mut plan: Plan, input: &PlanInput) -> Plan {
     for (kind, anchor, offset) in
         [(StepKind::Before, StepKind::Lock, 1), (StepKind::After, StepKind::Unlock, 0)]
     {
-        let command = configured_hook(&input.settings.service, kind).filter(|_| needs_hooks);
-        if let (Some(command), Some(index)) = (command, position_of(&plan, anchor)) {
+        if needs_hooks
+            && let Some(command) = configured_hook(&input.settings.service, kind)
+            && let Some(index) = position_of(&plan, anchor)
+        {
             plan.steps.insert(index + offset, plan_hook(kind, command, &plan.nodes[0]));
         }
     }

@@ -152,9 +152,9 @@ async fn add_diagnostics(ctx: &StepContext, row: &NodeRow, failure: Failure) -> 
 /// Returns what the cluster reports about a node that has not returned.
 async fn fetch_reports(ctx: &StepContext, row: &NodeRow) -> NodeReports {
     let has_member = ctx.checkpoint().member_before.is_some();
-    let view = match ctx.backends().etcd.as_ref().filter(|_| has_member && has_ssh(ctx, row)) {
-        Some(etcd) => Box::pin(etcd.fetch_status()).await.ok(),
-        None => None,
+    let view = match &ctx.backends().etcd {
+        Some(etcd) if has_member && has_ssh(ctx, row) => Box::pin(etcd.fetch_status()).await.ok(),
+        _ => None,
     };
     NodeReports { has_member, is_ready: Some(false), ..NodeReports::of_row(row) }.with_etcd(view.as_ref())
 }

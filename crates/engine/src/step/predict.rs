@@ -223,7 +223,7 @@ async fn evaluate_forecast(ctx: &StepContext, prediction: &DrainForecast) -> Ste
     let mut parts = vec![format!("{} ({})", prediction.verdict().describe(), summarize_pods(&pods))];
     if let DrainVerdict::Blocked { by: blocks } = &prediction.verdict() {
         let first = blocks.iter().find_map(|block| block.budget.as_ref());
-        let advice = prediction.single_node_hint().filter(|_| ctx.shared.plan.kind == Kind::Reboot);
+        let advice = if ctx.shared.plan.kind == Kind::Reboot { prediction.single_node_hint() } else { None };
         parts.extend(advice.or_else(|| {
             Some(format!(
                 "for remedies, run {}",

@@ -88,8 +88,9 @@ async fn wait_for_checks(ctx: &StepContext) -> Result<(GateInput, Vec<Gate>), Fa
         let (_, input, gates) = wait_until_passing(ctx).await?;
         // In a roll, the previous node's window can pass during this node's drain.
         let must_wait = ctx.shared.plan.parent.is_none() && stable_peers::has_recent_return(&input);
-        let Some(failure) = stable_peers::ensure(ctx, &input).err().filter(|_| must_wait) else {
-            return Ok((input, gates));
+        let failure = match stable_peers::ensure(ctx, &input) {
+            Err(failure) if must_wait => failure,
+            _ => return Ok((input, gates)),
         };
 
         if !is_announced {
@@ -162,7 +163,7 @@ fn save_baseline(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
     let extra_members: Vec<MemberBefore> =
         view.iter().flat_map(|view| &view.others).filter_map(on_node).collect();
     let members = member.iter().chain(&extra_members).cloned().collect();
-    let row = input.target().filter(|_| ctx.shared.plan.kind == Kind::Replace);
+    let row = if ctx.shared.plan.kind == Kind::Replace { input.target() } else { None };
     let lost = row.map(|row| LostNode { row: row.clone(), members, is_requested: false, is_made: false });
     let from_roll = ctx.shared.siblings.as_ref().and_then(|siblings| siblings.baseline());
     let baseline = from_roll.unwrap_or_else(|| build_baseline(input));
@@ -172,11 +173,14 @@ fn save_baseline(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
     let initial = ctx.shared.siblings.as_ref().and_then(|roll| roll.initial_boot(input.node.as_ref()?));
     let mut boot = initial.or(current.clone()).filter(|boot| !boot.is_empty());
     let mut stale_boot = None;
-    if let Some(actual) = input.unreported_boot().filter(|_| boot == current) {
+    if let Some(actual) = input.unreported_boot()
+        && boot == current
+    {
         stale_boot = boot.replace(actual.to_owned());
     }
 
-    let before = input.target().filter(|_| ctx.shared.plan.kind == Kind::Reboot).map(|row| {
+    let rebooted = if ctx.shared.plan.kind == Kind::Reboot { input.target() } else { None };
+    let before = rebooted.map(|row| {
         let pods = input.cluster.pods().on_node(&row.name).iter().map(|pod| &**pod);
         (row.name.clone(), NodeBaseline::record(row, pods))
     });

@@ -8,7 +8,10 @@ use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{EtcdView, Failure, NodeName};
 
 fn relevant_view(input: &GateInput) -> Option<EtcdView> {
-    let view = input.etcd_view().filter(|_| input.is_control_plane)?;
+    if !input.is_control_plane {
+        return None;
+    }
+    let view = input.etcd_view()?;
     Some(view.clone().with_stability_window(input.settings.timing.ready_window()))
 }
 

@@ -132,8 +132,9 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
             report_failing(ctx, &failing);
             ensure_member_has_data(&input)?;
 
-            if let Some(row) =
-                input.target().filter(|_| started.elapsed() >= USUAL_RECOVERY && trace.is_due())
+            if let Some(row) = input.target()
+                && started.elapsed() >= USUAL_RECOVERY
+                && trace.is_due()
             {
                 let reports = NodeReports {
                     is_overdue: true,
@@ -262,7 +263,10 @@ fn remaining_stability_wait(
 
     // A node that reboots quickly keeps the transition time of its Ready condition, so that time proves
     // nothing then.
-    let reported = row.ready_since.filter(|_| !has_rebooted(ctx, row)).map(|since| input.clock.since(since));
+    let reported = match row.ready_since {
+        Some(since) if !has_rebooted(ctx, row) => Some(input.clock.since(since)),
+        _ => None,
+    };
     let ready_for = observed.max(reported.unwrap_or_default());
     let remaining = required.checked_sub(ready_for).filter(|remaining| !remaining.is_zero())?;
     let node = &row.name;

@@ -106,7 +106,10 @@ pub(super) async fn keep(
     rows: &[NodeRow],
     summary: &mut BackupReport,
 ) -> Result<(), Failure> {
-    let Some(first) = files.first().filter(|_| is_ephemeral(ctx.settings())) else { return Ok(()) };
+    let Some(first) = files.first() else { return Ok(()) };
+    if !is_ephemeral(ctx.settings()) {
+        return Ok(());
+    }
     let file = first.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let keepers = keepers(ctx.backends(), &ctx.shared.plan, ctx.step.node.as_ref(), rows.iter());
     let backup = match lasting_upload(ctx.settings()) {

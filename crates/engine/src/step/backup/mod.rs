@@ -145,7 +145,9 @@ pub(crate) async fn run_backup(ctx: &StepContext) -> StepResult {
     upload_all(ctx, &files, on_node.is_some() || job::is_ephemeral(ctx.settings()), &mut summary).await?;
     job::keep(ctx, &files, taken, &nodes, &mut summary).boxed().await?;
 
-    if let Some(node) = on_node.filter(|_| ctx.settings().backup.upload.is_none()) {
+    if let Some(node) = on_node
+        && ctx.settings().backup.upload.is_none()
+    {
         summary.warn(format!("the backup is stored on {node} itself; copy it elsewhere"));
     }
     if doubt.is_none() {

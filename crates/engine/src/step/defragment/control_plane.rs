@@ -69,7 +69,9 @@ pub(super) async fn wait(ctx: &StepContext) -> Result<(), Failure> {
             continue;
         }
 
-        if let Some(Failure { message, .. }) = failure.filter(|_| is_full) {
+        if let Some(Failure { message, .. }) = failure
+            && is_full
+        {
             ctx.warn(format!("{message}; continuing, because it may not recover while etcd is full")).await;
             return Ok(());
         }

@@ -254,13 +254,15 @@ impl Ledger {
         let reason = self.cluster.budgets().get(budget)?.permanent_block_reason()?;
         let pods = self.cluster.pods();
         // In a large cluster the drain does not follow all pods, and cannot see whether there is a standby.
-        let manager =
+        let manager = if pods.rows().contains_key(&pod.key) {
             operators::find_budget_manager(pod, pods.in_namespace(&pod.key.namespace).map(|pod| &**pod))
-                .filter(|_| pods.rows().contains_key(&pod.key));
+        } else {
+            None
+        };
         let is_alone = manager.is_some_and(|manager| manager.allows == operators::AllowsEviction::Never);
         let job = running_job(pod).map(|job| format!("waiting for {job} to finish"));
 
-        Some(match job.or_else(|| operators::awaited_condition(pod).filter(|_| !is_alone)) {
+        Some(match job.or_else(|| if is_alone { None } else { operators::awaited_condition(pod) }) {
             Some(description) => {
                 Wait::for_budget(budget, format!("refused by PDB {budget}: {description}")).uncertain()
             }
@@ -278,7 +280,9 @@ impl Ledger {
         now: Instant,
     ) -> Wait {
         let is_stale = matches!(error.refusal, Some(RefusalClass::BudgetStale { .. }));
-        if let Some(wait) = self.permanent_wait(pod, budget).filter(|_| !is_stale) {
+        if let Some(wait) = self.permanent_wait(pod, budget)
+            && !is_stale
+        {
             self.release(budget);
             return self.back_off(&pod.key, wait, now);
         }

@@ -80,7 +80,10 @@ pub(super) struct NodeDrain {
 }
 
 fn daemonset_exists(row: &PodRow, daemonsets: &Daemonsets) -> bool {
-    let Some(owner) = row.owner.as_ref().filter(|_| row.is_daemon()) else { return true };
+    if !row.is_daemon() {
+        return true;
+    }
+    let Some(owner) = row.owner.as_ref() else { return true };
     daemonsets.get(&(row.key.namespace.clone(), owner.name.clone())).copied().unwrap_or(true)
 }
 

@@ -178,7 +178,7 @@ impl PodDrain {
     /// Why the pod is stuck. Returns `None` unless a list made after it became overdue still contained it.
     pub(super) fn stuck_reason(&self, host: &PodHost, now: Stamp) -> Option<String> {
         let is_confirmed = host.unknown_since.is_none() && self.overdue(host, host.listed_at).is_some();
-        self.overdue(host, now).filter(|_| is_confirmed)
+        if is_confirmed { self.overdue(host, now) } else { None }
     }
 
     /// Why the pod would be stuck if it still existed at `now`.
@@ -225,7 +225,9 @@ impl PodDrain {
         if let Some(reason) = self.stuck_reason(host, wall) {
             return format!("stuck: {reason}");
         }
-        if let Some(since) = host.unknown_since.filter(|_| self.is_terminating()) {
+        if let Some(since) = host.unknown_since
+            && self.is_terminating()
+        {
             return format!("unknown since {}Z; last seen terminating", since.time_of_day());
         }
 

@@ -23,7 +23,7 @@ const END_TOLERANCE: Duration = Duration::from_secs(1);
 
 fn alertmanager(run: &RunContext) -> Option<Alertmanager<'_>> {
     let monitoring = &run.backends.settings.service.health.monitoring;
-    monitoring.alertmanager(&run.backends.cluster).filter(|_| monitoring.silence)
+    if monitoring.silence { monitoring.alertmanager(&run.backends.cluster) } else { None }
 }
 
 /// Returns how long a silence lasts without a renewal.
@@ -36,9 +36,10 @@ fn lifetime(run: &RunContext) -> Duration {
 fn silenced_node(plan: &Plan, index: usize) -> Option<&NodeName> {
     let step = plan.steps.get(index)?;
     let cordon = plan.steps[..=index].iter().find(|step| step.kind == StepKind::Cordon);
-    match cordon.filter(|_| plan.kind.rules().reboots) {
-        Some(cordon) => cordon.node.as_ref(),
-        None => step.node.as_ref().filter(|_| matches!(step.kind, StepKind::Drain | StepKind::Power)),
+    match cordon {
+        Some(cordon) if plan.kind.rules().reboots => cordon.node.as_ref(),
+        _ if matches!(step.kind, StepKind::Drain | StepKind::Power) => step.node.as_ref(),
+        _ => None,
     }
 }
 
@@ -83,7 +84,10 @@ pub(crate) async fn end_silences(ctx: &StepContext) {
         let started = view.steps.iter().enumerate().filter(|(_, step)| step.attempts > 0);
         started.filter_map(|(index, _)| silenced_node(&run.plan, index)).next_back().cloned()
     };
-    let Some(client) = alertmanager(run).filter(|_| !is_taken_over(run)) else { return };
+    let Some(client) = alertmanager(run) else { return };
+    if is_taken_over(run) {
+        return;
+    }
     let Some(node) = active.or_else(|| run.events.with_view(last_silenced).flatten()) else { return };
 
     let work = async {

@@ -66,7 +66,7 @@ pub(crate) async fn recheck_if_stale(ctx: &StepContext) -> Result<(), Failure> {
         passed = now();
     }
 
-    *ctx.shared.health_passed.lock() = Some(passed).filter(|_| ctx.step.kind == S::Cordon);
+    *ctx.shared.health_passed.lock() = if ctx.step.kind == S::Cordon { Some(passed) } else { None };
     Ok(())
 }
 

@@ -89,7 +89,9 @@ pub(crate) async fn record_manual_step(ctx: &StepContext) -> StepResult {
 
     let is_last = ctx.index + 1 == ctx.shared.plan.steps.len();
     let mut message = format!("{}: confirmed by {}", ctx.step.what, ctx.settings().holder);
-    if let Some(check) = ctx.settings().service.move_check.as_ref().filter(|_| is_last) {
+    if let Some(check) = ctx.settings().service.move_check.as_ref()
+        && is_last
+    {
         let subject = Subject { context: &ctx.settings().context, node: None, address: None };
         let program = ctx.cluster().local_command(&check.argv, subject)?;
         let (status, last_line) = run_logged(ctx, &program, || check.timeout + ctx.extra_time()).await?;

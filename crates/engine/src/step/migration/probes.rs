@@ -19,9 +19,9 @@ fn is_after_switch(plan: &Plan, index: usize) -> bool {
 /// Sends the run's `service://` probes through the new cluster if the step at `index` follows the traffic
 /// switch.
 pub(crate) async fn follow_traffic(run: &RunContext, index: usize) -> Result<(), Failure> {
-    match run.plan.destination().filter(|_| is_after_switch(&run.plan, index)) {
-        Some(context) => run.backends.probes.redirect(&context).await,
-        None => Ok(()),
+    match run.plan.destination() {
+        Some(context) if is_after_switch(&run.plan, index) => run.backends.probes.redirect(&context).await,
+        _ => Ok(()),
     }
 }
 
@@ -99,7 +99,8 @@ pub(crate) async fn measure_probes(ctx: &StepContext) -> StepResult {
     }
 
     let mut is_healthy = comparisons.iter().all(|comparison| comparison.verdict == ProbeVerdict::AsBaseline);
-    let check = plan.steps.iter().find(|step| step.kind == StepKind::Inspect).filter(|_| is_switched);
+    let check =
+        if is_switched { plan.steps.iter().find(|step| step.kind == StepKind::Inspect) } else { None };
     match (check, lines.is_empty()) {
         (None, true) => return Ok(Outcome::not_needed(NO_PROBES)),
         (Some(_), true) => lines.push(NO_PROBES.to_owned()),

@@ -89,7 +89,10 @@ async fn check_joined(ctx: &StepContext, lost: &LostNode) -> Result<Result<Joine
 /// pending.
 async fn new_members(ctx: &StepContext, lost: &LostNode) -> Result<Vec<MemberBefore>, String> {
     let needs_member = lost.row.is_control_plane() || !lost.members.is_empty();
-    let Some(etcd) = ctx.backends().etcd.as_ref().filter(|_| needs_member) else { return Ok(Vec::new()) };
+    if !needs_member {
+        return Ok(Vec::new());
+    }
+    let Some(etcd) = ctx.backends().etcd.as_ref() else { return Ok(Vec::new()) };
     let rows = ctx.cluster().list_node_objects().await.map_err(|error| error.to_string())?;
     crate::setup::locate::locate_etcd(ctx.backends(), &rows).await;
     let view = etcd.fetch_status().await.map_err(|error| error.to_string())?;

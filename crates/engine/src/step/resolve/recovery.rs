@@ -115,8 +115,11 @@ fn outstanding(facts: &BudgetFacts, chosen: &Resolution) -> Option<String> {
     }
 
     let count = |pods: i32| usize::try_from(pods).unwrap_or(0);
-    let before =
-        chosen.ready_while_cordoned.or(chosen.healthy).filter(|_| chosen.remedy != Remedy::OutOfService);
+    let before = if chosen.remedy == Remedy::OutOfService {
+        None
+    } else {
+        chosen.ready_while_cordoned.or(chosen.healthy)
+    };
     let ready = ready_pods(facts);
     let current = WorkloadHealth { desired: replicas(facts), ..WorkloadHealth::with_ready(ready) };
     let needed = current.required_ready(&WorkloadHealth::with_ready(before.map_or(created, count)));
@@ -142,14 +145,14 @@ fn describe(facts: &BudgetFacts, chosen: &Resolution) -> String {
     );
 
     let lacks_node = facts.pods.iter().any(|pod| pod.row.unschedulable_reason().is_some());
-    match chosen.targets.first().filter(|_| lacks_node && chosen.announced_shortfall() > 0) {
-        Some(target) => format!(
+    match chosen.targets.first() {
+        Some(target) if lacks_node && chosen.announced_shortfall() > 0 => format!(
             "{status} until {} is schedulable ({})",
             target.node,
             cmd!("pitstop uncordon {}", target.node)
         ),
-        None if facts.is_unprotected() => status,
-        None => format!("{status}; the PDB specifies {}", facts.spec.demand),
+        _ if facts.is_unprotected() => status,
+        _ => format!("{status}; the PDB specifies {}", facts.spec.demand),
     }
 }
 

@@ -55,7 +55,7 @@ pub(super) async fn find_active(ctx: &StepContext) -> Result<Option<TemporaryCha
     let Some(TemporaryChange::Restarting { owner, ours, .. }) = &change else { return Ok(None) };
     let current = ctx.retry("reading the rollout status", || fetch(ctx, owner)).await?;
     let is_active = current.restarted_at.as_ref() == Some(ours);
-    Ok(change.filter(|_| is_active))
+    Ok(if is_active { change } else { None })
 }
 
 /// Waits for a restart, after which there is nothing to revert.

@@ -34,7 +34,9 @@ pub(crate) async fn skip_node(ctx: &StepContext) -> StepResult {
     let node = ctx.retry("reading the node", || backends.cluster.fetch_node_object(name)).await?;
     let obstacle =
         foreign_cordon(&node, &backends.settings.holder).or_else(|| active_run(&node, &backends.settings));
-    if let Some(why) = obstacle.filter(|_| node.cordoned) {
+    if let Some(why) = obstacle
+        && node.cordoned
+    {
         return Err(failure!(Denied, "cannot skip the node: {why}")
             .with_hint("stop the drain where it was started, or choose a remedy that unblocks it"));
     }

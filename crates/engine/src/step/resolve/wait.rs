@@ -129,7 +129,9 @@ impl<'a> Wait<'a> {
         self.cause = Box::pin(find_cause(self.ctx)).await;
         self.cause_read = Instant::now();
         self.sightings = if self.cause.is_some() { self.sightings + 1 } else { 0 };
-        if let Some(cause) = self.cause.as_ref().filter(|_| self.sightings == 2) {
+        if let Some(cause) = self.cause.as_ref()
+            && self.sightings == 2
+        {
             self.ctx.warn(format!("still waiting: {cause}")).await;
         }
     }

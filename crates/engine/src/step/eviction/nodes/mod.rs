@@ -414,7 +414,7 @@ impl<'a> Drain<'a> {
         // Do not spin on retries that are due but blocked by the lock or by a pause.
         let is_blocked = self.paused_until.is_some() || self.source_errors.contains_key("the lock");
         let earliest = if is_blocked { now + TICK } else { now };
-        let held_back = self.last_progress.as_ref().filter(|_| self.is_progress_stale);
+        let held_back = if self.is_progress_stale { self.last_progress.as_ref() } else { None };
         let progress_due = held_back.map(|(reported_at, _)| *reported_at + PROGRESS_INTERVAL);
         let wake = next.max(earliest).min(now + TICK);
         progress_due.map_or(wake, |progress_due| wake.min(progress_due))

@@ -138,7 +138,7 @@ impl Drain<'_> {
         host.ends_with_pod =
             row.platform() == Some(pitstop_domain::cluster::node::platform::Platform::Fargate);
         host.is_not_ready = !row.is_ready();
-        host.not_ready_since = row.ready_since.filter(|_| host.is_not_ready);
+        host.not_ready_since = if host.is_not_ready { row.ready_since } else { None };
 
         let hint = "find out who uncordoned it, then abort, or cordon it and retry";
         let when = match &self.cordoned_uids[index] {
