@@ -27,8 +27,9 @@ pub(crate) fn note_stuck(
     matters: bool,
     notes: &mut Vec<String>,
 ) -> BTreeSet<String> {
-    let error = listed.as_ref().err().filter(|_| matters);
-    notes.extend(error.map(|error| format!("could not check whether volumes detach: {error}")));
+    if matters && let Err(error) = &listed {
+        notes.push(format!("could not check whether volumes detach: {error}"));
+    }
     let stuck: Vec<Attachment> =
         listed.into_iter().flatten().filter(|one| one.detach_error.is_some()).collect();
     notes.extend(

@@ -121,8 +121,9 @@ impl StepChecks<'_> {
     ) -> Result<(Vec<Gate>, NextBoots), Failure> {
         let mut next_boots =
             if self.only_drains() { NextBoots::default() } else { NextBoots::of_target(input) };
-        let Some(roll) = self.plan.roll.as_ref().filter(|_| self.is_roll_preflight()) else {
-            return Ok((Vec::new(), next_boots));
+        let roll = match &self.plan.roll {
+            Some(roll) if self.is_roll_preflight() => roll,
+            _ => return Ok((Vec::new(), next_boots)),
         };
         let pending = pending_nodes(self.backends, self.plan).await?;
         let later = pending.iter().filter(|node| input.node.as_ref() != Some(*node));

@@ -64,7 +64,10 @@ fn is_unmapped(input: &GateInput, member: &MemberRow) -> bool {
 fn quorum_with_unmapped_members(input: &GateInput, view: &EtcdView) -> Option<(Vec<Offender>, String)> {
     let unmapped: Vec<String> =
         view.members.iter().filter(|member| is_unmapped(input, member)).map(MemberRow::label).collect();
-    let quorum = view.quorum().filter(|_| !unmapped.is_empty())?;
+    if unmapped.is_empty() {
+        return None;
+    }
+    let quorum = view.quorum()?;
     let summary = format!(
         "{}cannot determine whether the node hosts {}; {}",
         cluster_prefix(view),
@@ -138,8 +141,9 @@ fn check_fault_tolerance(input: &GateInput, view: &EtcdView) -> RuleResult {
     let summary = view.describe_clusters().unwrap_or_default();
     let mut offenders = Vec::new();
     for cluster in view.clusters() {
-        let Some(quorum) = cluster.quorum().filter(|_| !cluster.is_unreachable()) else {
-            return Err(unavailable(&summary));
+        let quorum = match cluster.quorum() {
+            Some(quorum) if !cluster.is_unreachable() => quorum,
+            _ => return Err(unavailable(&summary)),
         };
 
         match quorum.margin() {
@@ -186,8 +190,10 @@ const STATUS_HINT: &str = "etcdctl endpoint status --cluster -w table";
 
 /// Builds the offender for a member, with a hint on how to fix it.
 pub(super) fn member_offender(member: &MemberRow, problem: String) -> Offender {
+    let silent_since =
+        if member.is_responsive() { None } else { member.status.as_ref().map(|status| status.at) };
     let offender = Offender::new(OffenderKind::EtcdMember, member.label(), problem)
-        .since(member.status.as_ref().filter(|_| !member.is_responsive()).map(|status| status.at))
+        .since(silent_since)
         .hint(member.remedy().unwrap_or_else(|| STATUS_HINT.to_owned()));
     Offender { owner: member.node.as_ref().map(|node| format!("node {node}")), ..offender }
 }
@@ -202,7 +208,7 @@ fn cluster_offender(view: &EtcdView, problem: String) -> Offender {
 fn sick_member(view: &EtcdView, member: &MemberRow, problem: String) -> Offender {
     let recovered = MemberRow { health: MemberHealth::Healthy, lag: None, ..member.clone() };
     let is_local = view.alarms().is_empty() && recovered.concerns().is_empty();
-    member_offender(member, problem).on_node(member.node.as_ref().filter(|_| is_local))
+    member_offender(member, problem).on_node(if is_local { member.node.as_ref() } else { None })
 }
 
 /// Checks that all members are healthy and that the leader and term are stable across two samples.

@@ -286,7 +286,7 @@ impl GateInput {
 
     /// Returns the target node if it is about to be removed as lost.
     pub fn lost_node(&self) -> Option<&NodeRow> {
-        self.target().filter(|_| matches!(self.purpose, CheckPurpose::Loss { .. }))
+        if matches!(self.purpose, CheckPurpose::Loss { .. }) { self.target() } else { None }
     }
 
     /// Returns whether the same roll is concurrently working on `node`.

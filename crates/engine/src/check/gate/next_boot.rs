@@ -188,7 +188,10 @@ impl NextBoots {
 
 /// Returns the failure of a run at this check, which names every fault with its repair.
 pub(crate) fn failure(gate: &Gate) -> Option<Failure> {
-    let first = gate.offenders.first().filter(|_| gate.name == GateId::NextBoot)?;
+    if gate.name != GateId::NextBoot {
+        return None;
+    }
+    let first = gate.offenders.first()?;
     let mut nodes: Vec<&NodeName> =
         gate.offenders.iter().filter_map(|offender| offender.node.as_ref()).collect();
     nodes.dedup();

@@ -67,7 +67,10 @@ impl GateInput {
 
     /// Adds one sample of etcd, taken now.
     pub(crate) async fn sample_etcd_once(&mut self, backends: &Backends) {
-        let Some(etcd) = backends.etcd.as_ref().filter(|_| self.other_store.is_none()) else { return };
+        if self.other_store.is_some() {
+            return;
+        }
+        let Some(etcd) = backends.etcd.as_ref() else { return };
         let sample = etcd.fetch_status().boxed().await.map_err(Failure::from);
         self.cluster.etcd = sample.as_ref().ok().cloned();
         self.etcd = Some(Samples { first: sample.clone(), second: sample });

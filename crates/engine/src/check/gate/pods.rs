@@ -176,7 +176,9 @@ fn static_pod_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
     if !pod.ready {
         return Some(pod_offender(pod, format!("is not Ready{}", status_suffix(pod))));
     }
-    if let Some((before, current)) = changed_hash(input, pod).filter(|_| is_hash_comparable(input, pod)) {
+    if let Some((before, current)) = changed_hash(input, pod)
+        && is_hash_comparable(input, pod)
+    {
         let problem = format!("has a changed manifest (hash was {before}, now {current})");
         return Some(pod_offender(pod, problem).hint("compare /etc/kubernetes/manifests with the backup"));
     }

@@ -18,7 +18,10 @@ pub(super) fn excuse_own(input: &GateInput, check: &GateId, offenders: &mut Vec<
         | CheckPurpose::Check
         | CheckPurpose::Between { .. } => false,
     };
-    let node = input.node.as_ref().filter(|_| applies)?;
+    if !applies {
+        return None;
+    }
+    let node = input.node.as_ref()?;
 
     let own: Vec<Offender> =
         offenders.extract_if(.., |offender| offender.node.as_ref() == Some(node)).collect();

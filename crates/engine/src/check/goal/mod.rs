@@ -128,7 +128,7 @@ impl Reader<'_> {
         let initial_uid = initial.map(|initial| initial.uid.as_str());
         let is_roll = plan.kind == Kind::Roll;
         let uid = if is_roll {
-            initial_uid.filter(|_| !self.run.runs_command())
+            if self.run.runs_command() { None } else { initial_uid }
         } else {
             // A run that replaces its node records the new one here.
             checkpoint.node_uid.as_deref().or(initial_uid)
