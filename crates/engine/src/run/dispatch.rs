@@ -51,8 +51,9 @@ fn dispatch_while_sampling(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
     );
 
     let checks_etcd = || ctx.shared.plan.steps.iter().any(|step| step.gates.contains(&GateId::EtcdHealthy));
-    let Some(etcd) = ctx.backends().etcd.as_ref().filter(|_| waits && checks_etcd()) else {
-        return dispatch(ctx);
+    let etcd = match &ctx.backends().etcd {
+        Some(etcd) if waits && checks_etcd() => etcd,
+        _ => return dispatch(ctx),
     };
 
     Box::pin(async move {

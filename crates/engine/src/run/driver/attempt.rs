@@ -70,7 +70,7 @@ impl Driver {
 
         let kind = ctx.step.kind;
         let index = ctx.index;
-        let roll_copier = self.shared.started_copier().filter(|_| self.shared.plan.parent.is_some());
+        let roll_copier = if self.shared.plan.parent.is_some() { self.shared.started_copier() } else { None };
         let is_done = matches!(outcome, Outcome::Done(_));
         if is_done && !kind.is_mutating() && kind != S::Verify {
             if !roll_copier.is_some_and(|copier| copier.is_large()) {
@@ -185,7 +185,7 @@ impl Driver {
             failure = failure.with_cause(last.text).with_causes(items.into_iter().take(MAX_LISTED_ITEMS));
             failure = failure.with_causes((more > 0).then(|| format!("and {more} more")));
         }
-        failure.with_causes(ctx.checkpoint().describe_pending().filter(|_| is_gate))
+        if is_gate { failure.with_causes(ctx.checkpoint().describe_pending()) } else { failure }
     }
 }
 

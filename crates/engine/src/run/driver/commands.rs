@@ -170,7 +170,10 @@ impl Driver {
     fn confirmation_error(&self, index: usize, command: &RunCommand) -> Option<String> {
         let starts_step =
             matches!(command, RunCommand::Confirm(_) | RunCommand::Named { .. } | RunCommand::Automatic);
-        let step = self.step(index).filter(|_| starts_step)?;
+        if !starts_step {
+            return None;
+        }
+        let step = self.step(index)?;
         let id = &self.shared.run;
         let now = now();
         if let Some(day) = step.not_before.filter(|day| now < *day) {

@@ -266,7 +266,8 @@ async fn log_backup_locations(shared: &RunContext, end: RunState) {
     // Restoring old manifests would break a control plane that kubeadm has upgraded.
     let is_upgrade = matches!(plan.roll_action(), Some(RollAction::Upgrade(_)));
     let files = control_plane_paths(shared.backends.etcd.as_ref().and_then(Etcd::distribution));
-    let archive = checkpoint.archive.iter().zip(&plan.nodes).filter(|_| !is_upgrade).map(|(path, node)| {
+    let archive = if is_upgrade { None } else { checkpoint.archive.as_ref() };
+    let archive = archive.into_iter().zip(&plan.nodes).map(|(path, node)| {
         let is_encrypted = path.extension().is_some_and(|end| end == "age");
         let read_command = if is_encrypted { "age --decrypt -i KEY" } else { "cat" };
         let extract = cmd!("ssh {} sudo tar -C / -xf - {}", node, ..files);
@@ -311,7 +312,10 @@ async fn compare_with_initial_state(shared: &RunContext, end: RunState) {
 /// Retries the last write of the copy, from which later pods learn that the run has ended.
 async fn store_final_copy(shared: &RunContext) {
     let is_needed = shared.attendance.is_job() && shared.plan.parent.is_none();
-    let Some(copier) = shared.started_copier().filter(|_| is_needed) else { return };
+    if !is_needed {
+        return;
+    }
+    let Some(copier) = shared.started_copier() else { return };
     let store = async {
         let mut tries = 0;
         while copier.store(None).await.is_err_and(|error| error.kind.is_transient()) {

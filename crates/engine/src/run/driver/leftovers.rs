@@ -36,7 +36,9 @@ impl Leftovers<'_> {
     pub(super) async fn untaint_if_parked(&self, end: RunState) {
         let has_stopped = matches!(end, RunState::Interrupted | RunState::Failed);
         let index = self.shared.plan.steps.iter().position(|step| step.kind == StepKind::Untaint);
-        let index = index.filter(|_| has_stopped && self.is_parked() && self.shared.renewer().is_some());
+        if !has_stopped || !self.is_parked() || self.shared.renewer().is_none() {
+            return;
+        }
         let Some(ctx) = index.and_then(|index| self.shared.step_context(index)) else { return };
         // Taints that remain are reported as leftovers.
         let _ = tokio::time::timeout(ctx.step.timeout, crate::run::dispatch::execute(&ctx)).await;
@@ -69,7 +71,11 @@ impl Leftovers<'_> {
         // The lock of a node run belongs to its roll.
         let keeps_lock =
             self.shared.plan.parent.is_some() || matches!(run.end, RunState::Done | RunState::Aborted);
-        let Some(renewer) = self.shared.replace_renewer(None).filter(|_| !keeps_lock) else { return false };
+        // The renewals end even if the run keeps the lock.
+        let Some(renewer) = self.shared.replace_renewer(None) else { return false };
+        if keeps_lock {
+            return false;
+        }
 
         let mut recorded = run.recorded(&Reading::Unknown);
         if recorded.iter().any(

@@ -374,7 +374,9 @@ impl Driver {
     /// Logs the safeguards in force. A node run has those of its roll.
     async fn list_safeguards(&self) {
         let RunContext { backends, plan, events, .. } = &*self.shared;
-        if let Some(text) = safeguards::describe(backends, plan).filter(|_| plan.parent.is_none()) {
+        if plan.parent.is_none()
+            && let Some(text) = safeguards::describe(backends, plan)
+        {
             let step = events.with_view(RunView::current).flatten().unwrap_or(0);
             events.note(step, format!("safeguards: {text}")).await;
         }

@@ -34,9 +34,9 @@ impl Driver {
             return;
         }
 
-        let step =
-            self.shared.events.with_view(RunView::current).flatten().filter(|_| !self.control.is_undoing());
+        let step = self.shared.events.with_view(RunView::current).flatten();
         if let Some(step) = step
+            && !self.control.is_undoing()
             && let Err(failure) = crate::step::migration::follow_traffic(&self.shared, step).await
         {
             self.shared.events.warn(step, failure.to_line()).await;
@@ -71,7 +71,9 @@ impl Driver {
     async fn record_readings(&self, moment: ReportTrigger) {
         // The parent run records the readings at the start and the end.
         let should_record = moment == ReportTrigger::Spent || self.shared.plan.parent.is_none();
-        if let Some(run_probes) = self.probes.as_ref().filter(|_| should_record) {
+        if let Some(run_probes) = self.probes.as_ref()
+            && should_record
+        {
             let probes = run_probes.readings_at(moment);
             self.shared.events.emit(RunChange::Measured { moment, probes }).await;
         }
@@ -122,7 +124,10 @@ impl Driver {
     pub(crate) fn slowdown_reason(&self, index: usize) -> Option<String> {
         let applies =
             self.is_guarded_by_probes(index) && !self.control.is_paused() && self.advances_unprompted();
-        self.probes.as_ref().filter(|_| applies)?.probes().watch_slowdown().borrow().clone()
+        if !applies {
+            return None;
+        }
+        self.probes.as_ref()?.probes().watch_slowdown().borrow().clone()
     }
 
     /// Waits until the application's latency recovers. Returns a command if one arrives first.
@@ -154,7 +159,8 @@ impl Driver {
         }
         let current = self.probes.as_ref().and_then(RunProbes::alarm_reason);
         let earlier = self.alarm.take();
-        let Some(reason) = current.filter(|_| self.advances_unprompted()).or(earlier) else { return false };
+        let current = if self.advances_unprompted() { current } else { None };
+        let Some(reason) = current.or(earlier) else { return false };
         if self.shared.plan.kind == Kind::Roll
             && let Some(text) = self.settle_advice(index)
         {

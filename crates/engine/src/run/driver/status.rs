@@ -151,10 +151,14 @@ impl StatusPublisher {
         };
 
         for node in step_nodes(ctx) {
-            if let Some(state) = state.filter(|_| is_settled) {
+            if let Some(state) = state
+                && is_settled
+            {
                 self.conditions(ctx, node, state);
             }
-            if let Some((reason, text)) = completed_action(kind, plan.kind).filter(|_| is_done) {
+            if let Some((reason, text)) = completed_action(kind, plan.kind)
+                && is_done
+            {
                 self.event(ctx, node, reason, text);
             } else if matches!(outcome, Outcome::Failed(_)) && has_begun(ctx) {
                 // The failure's own text may quote the output of a command, which is not for every reader of
@@ -254,9 +258,9 @@ impl StatusPublisher {
 
         // The process that uncordoned a node may have been killed before it removed the conditions.
         for (index, planned) in shared.plan.steps.iter().enumerate() {
-            let node =
-                planned.node.clone().filter(|_| end == RunState::Done && planned.kind == StepKind::Uncordon);
-            if let Some(node) = node
+            if end == RunState::Done
+                && planned.kind == StepKind::Uncordon
+                && let Some(node) = planned.node.clone()
                 && !self.last.contains_key(&(node.clone(), Channel::Conditions))
                 && let Some(ctx) = shared.step_context(index)
             {

@@ -115,7 +115,7 @@ fn take_over(
     Takeover { op, mode, aborts, wrap_up }: Takeover,
     roll: Option<RollContext>,
 ) -> Result<Run, Failure> {
-    let watched = record.lock.clone().filter(|_| record.is_lock_idle);
+    let watched = if record.is_lock_idle { record.lock.clone() } else { None };
     // A Job that stops stores its copy and then releases the lock itself.
     let is_left_by_job = record.copy.is_some() && record.last_header().job.is_some();
 
@@ -269,7 +269,10 @@ impl Driver {
     async fn reacquire_lock(&self, last_holder: &str, is_left_by_job: bool) -> Result<(), Failure> {
         let plan = &self.shared.plan;
         let is_lock = |step: &Step| step.kind == StepKind::Lock && step.not_applicable.is_none();
-        let index = plan.steps.iter().position(is_lock).filter(|_| plan.parent.is_none());
+        if plan.parent.is_some() {
+            return Ok(());
+        }
+        let index = plan.steps.iter().position(is_lock);
         let Some(ctx) = index.and_then(|index| self.shared.step_context(index)) else { return Ok(()) };
 
         let acquire = tokio::time::timeout(API_TIMEOUT, async {

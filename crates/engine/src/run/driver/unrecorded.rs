@@ -20,7 +20,10 @@ impl Leftovers<'_> {
             step.step.kind == StepKind::Reboot && !step.request_sent && !step.state.is_done_or_skipped()
         };
         let index = shared.events.with_view(|view| view.steps.iter().position(is_untried)).flatten();
-        let Some(ctx) = index.filter(|_| self.is_resumed).and_then(|index| shared.step_context(index)) else {
+        if !self.is_resumed {
+            return true;
+        }
+        let Some(ctx) = index.and_then(|index| shared.step_context(index)) else {
             return true;
         };
 

@@ -136,7 +136,10 @@ impl Roll<'_> {
             let is_needed = roll.options.approve_control_plane && node_run.group == RollGroup::ControlPlane;
             is_needed.then(|| node_run.node.clone())
         });
-        let Some(node) = node.filter(|_| self.runs.brakes.approved != Some(step)) else {
+        if self.runs.brakes.approved == Some(step) {
+            return ControlFlow::Continue(());
+        }
+        let Some(node) = node else {
             return ControlFlow::Continue(());
         };
 

@@ -295,7 +295,10 @@ impl Roll<'_> {
         self.complete_node_run(step, &child.node, outcome, elapsed).await;
 
         let warning = child.view.as_ref().and_then(final_check_warning);
-        if let Some(reason) = warning.filter(|_| !self.keeps_going() && self.first_queued().is_some()) {
+        if let Some(reason) = warning
+            && !self.keeps_going()
+            && self.first_queued().is_some()
+        {
             self.hold_roll(step, Hold::NodeWarned { node: child.node.clone(), message: reason }).await;
         }
     }

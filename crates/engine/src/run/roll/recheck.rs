@@ -123,7 +123,10 @@ impl Roll<'_> {
             warned.iter().map(|node| node.step).collect::<Vec<usize>>()
         };
         let warned = self.shared.events.with_view(find).unwrap_or_default();
-        let Some(&step) = warned.last().filter(|_| !self.keeps_going()) else { return };
+        if self.keeps_going() {
+            return;
+        }
+        let Some(&step) = warned.last() else { return };
 
         // Older releases kept the baseline only in the journal of each node.
         for mut record in warned.iter().filter_map(|step| self.load_node_record(*step).ok().flatten()) {
@@ -145,7 +148,8 @@ impl Roll<'_> {
     async fn await_replacements(&mut self, step: usize, since: Instant) -> Scheduling {
         // While other nodes are out of service, their own pods are missing too.
         let is_needed = self.runs.active.is_empty() && self.first_queued().is_some();
-        let Some(mut ctx) = self.shared.step_context(step).filter(|_| is_needed) else {
+        let ctx = if is_needed { self.shared.step_context(step) } else { None };
+        let Some(mut ctx) = ctx else {
             self.runs.recheck = ResumeCheck::NotNeeded;
             return ControlFlow::Continue(());
         };
@@ -191,7 +195,8 @@ impl Roll<'_> {
         if self.shared.events.with_view(has_unfinished_drain).unwrap_or_default() {
             return ControlFlow::Continue(());
         }
-        let Some(ctx) = self.shared.step_context(step).filter(|_| self.runs.active.is_empty()) else {
+        let ctx = if self.runs.active.is_empty() { self.shared.step_context(step) } else { None };
+        let Some(ctx) = ctx else {
             return self.wait_for(Wait::Nodes, None).await;
         };
 

@@ -17,7 +17,10 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Logs a warning for the nodes that were not serviced. Does nothing if the roll was aborted or cancelled.
 pub(crate) async fn report_remaining_nodes(shared: &RunContext, final_state: RunState) {
     let plan = &shared.plan;
-    let Some(roll) = plan.roll.as_deref().filter(|_| plan.kind == Kind::Roll) else { return };
+    if plan.kind != Kind::Roll {
+        return;
+    }
+    let Some(roll) = plan.roll.as_deref() else { return };
     if final_state == RunState::Aborted || shared.stop.is_cancelled() || plan.is_query() {
         return;
     }

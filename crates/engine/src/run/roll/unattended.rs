@@ -14,7 +14,10 @@ fn effective_pause(view: &RunView) -> Option<(String, usize)> {
     let by = view.paused_by.clone()?;
     let roll = view.roll.as_ref()?;
     let is_open = |node_run: &NodeRunView| node_run.run.is_some() && roll.queue.contains(&node_run.step);
-    Some((by, *roll.queue.first().filter(|_| !roll.node_runs.iter().any(is_open))?))
+    if roll.node_runs.iter().any(is_open) {
+        return None;
+    }
+    Some((by, *roll.queue.first()?))
 }
 
 impl Roll<'_> {
