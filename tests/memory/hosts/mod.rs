@@ -9,6 +9,7 @@ use pitstop::backend::etcd::{Access, Etcd, EtcdOptions, ReadVia};
 use pitstop::backend::host::{ArchiveContents, Hosts, RebootResponse, SshOptions};
 use pitstop::backend::store;
 use pitstop::domain::base::failure::FailureKind;
+use pitstop::domain::cluster::etcd::HashAgreement;
 use pitstop::domain::cluster::etcd::{EtcdView, MemberHealth};
 use pitstop::domain::cluster::host::Privilege;
 use pitstop::domain::cluster::next_boot::Topic;
@@ -202,7 +203,7 @@ async fn tracks_reboot_through_boot_id_and_etcd_member() {
     };
     tokio::time::timeout(Duration::from_mins(1), healthy).await.expect("the member is back");
     assert!(etcd.linearizable_read(&node.name, ReadVia::OwnMember).await.is_ok());
-    assert_eq!(etcd.hash_kv().await.expect("hashes").is_consistent(), Some(true));
+    assert_eq!(etcd.hash_kv().await.expect("hashes").agreement(), HashAgreement::AllMatch);
 
     // The row still has the previous boot ID, so a second reboot is rejected.
     let error =

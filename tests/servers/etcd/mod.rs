@@ -16,6 +16,7 @@ use pitstop::backend::etcd::{Access, Etcd, EtcdOptions, ReadVia, observe_etcd};
 use pitstop::backend::store;
 use pitstop::domain::base::failure::FailureKind;
 use pitstop::domain::base::ids::NodeName;
+use pitstop::domain::cluster::etcd::HashAgreement;
 use pitstop::domain::cluster::etcd::{EtcdUpdate, MemberHealth};
 use pitstop::domain::cluster::feed::Liveness;
 use pitstop::domain::run::kinds::Kind;
@@ -76,8 +77,8 @@ async fn status_of_healthy_cluster_matches_etcdctl() {
 
     let hashes = etcd.hash_kv().await.expect("hashes");
     assert_eq!(
-        (hashes.revision, hashes.readings.len(), hashes.is_consistent()),
-        (51, 3, Some(true)),
+        (hashes.revision, hashes.readings.len(), hashes.agreement()),
+        (51, 3, HashAgreement::AllMatch),
         "{hashes:?}"
     );
     for via in [ReadVia::OtherMember, ReadVia::OwnMember] {

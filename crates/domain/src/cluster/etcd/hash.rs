@@ -19,19 +19,28 @@ pub struct KeyspaceHash {
     pub readings: Vec<HashReading>,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HashAgreement {
+    AllMatch,
+    /// Two hashes with the same compaction revision differ.
+    Mismatch,
+    /// There are fewer than two hashes, or their compaction revisions differ. A retry may succeed.
+    Incomparable,
+}
+
 impl KeyspaceHash {
-    /// Returns `Some(true)` if all hashes match, and `Some(false)` if two comparable hashes differ.
-    ///
-    /// Returns `None` if there are fewer than two hashes or the compaction revisions differ. The caller
-    /// should retry in that case.
-    pub fn is_consistent(&self) -> Option<bool> {
+    pub fn agreement(&self) -> HashAgreement {
         let comparable = |a: &HashReading, b: &HashReading| a.compacted == b.compacted;
         let all = &self.readings;
         let pairs =
             || (0..all.len()).flat_map(|index| all[index + 1..].iter().map(move |b| (&all[index], b)));
         if pairs().any(|(a, b)| comparable(a, b) && a.hash != b.hash) {
-            return Some(false);
+            return HashAgreement::Mismatch;
         }
-        (self.readings.len() > 1 && pairs().all(|(a, b)| comparable(a, b))).then_some(true)
+        if self.readings.len() > 1 && pairs().all(|(a, b)| comparable(a, b)) {
+            HashAgreement::AllMatch
+        } else {
+            HashAgreement::Incomparable
+        }
     }
 }

@@ -14,7 +14,7 @@ pub mod space;
 pub mod stored;
 
 pub use alarm::{Alarm, AlarmKind};
-pub use hash::{HashReading, KeyspaceHash};
+pub use hash::{HashAgreement, HashReading, KeyspaceHash};
 pub use quorum::Quorum;
 
 use super::feed::Liveness;

@@ -1,6 +1,6 @@
 //! Tests for etcd member state and quorum arithmetic.
 
-use super::hash::{HashReading, KeyspaceHash};
+use super::hash::{HashAgreement, HashReading, KeyspaceHash};
 use super::quorum::Quorum;
 use super::{EtcdView, MemberHealth, MemberRow, MemberStatus};
 use crate::base::failure::Failure;
@@ -56,11 +56,11 @@ fn leader_requires_majority_in_newest_term() {
 #[test]
 fn compares_hashes_only_at_same_compaction_revision() {
     let reading = |hash, compacted| HashReading { member: "m".into(), hash, compacted };
-    let agrees = |readings| KeyspaceHash { revision: 1, readings }.is_consistent();
-    assert_eq!(agrees(vec![reading(1, 5), reading(1, 5), reading(1, 5)]), Some(true));
-    assert_eq!(agrees(vec![reading(1, 5), reading(2, 5), reading(9, 6)]), Some(false));
-    assert_eq!(agrees(vec![reading(1, 5), reading(2, 6)]), None);
-    assert_eq!(agrees(vec![reading(1, 5)]), None);
+    let agrees = |readings| KeyspaceHash { revision: 1, readings }.agreement();
+    assert_eq!(agrees(vec![reading(1, 5), reading(1, 5), reading(1, 5)]), HashAgreement::AllMatch);
+    assert_eq!(agrees(vec![reading(1, 5), reading(2, 5), reading(9, 6)]), HashAgreement::Mismatch);
+    assert_eq!(agrees(vec![reading(1, 5), reading(2, 6)]), HashAgreement::Incomparable);
+    assert_eq!(agrees(vec![reading(1, 5)]), HashAgreement::Incomparable);
 }
 
 #[test]

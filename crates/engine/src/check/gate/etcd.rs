@@ -9,7 +9,7 @@ use crate::store::checkpoint::MemberBefore;
 use pitstop_domain::base::command::LazyText;
 use pitstop_domain::base::text::{join, prefixed};
 use pitstop_domain::base::time::format_duration;
-use pitstop_domain::cluster::etcd::{Alarm, KeyspaceHash, LAG_LIMIT, RESTORE_HINT};
+use pitstop_domain::cluster::etcd::{Alarm, HashAgreement, KeyspaceHash, LAG_LIMIT, RESTORE_HINT};
 use pitstop_domain::run::guard::{OUTAGE_IMPACT, is_outage_unavoidable};
 use pitstop_domain::{
     EtcdView, Failure, GateId, MemberHealth, MemberRow, NodeName, Offender, OffenderKind, cmd,
@@ -482,19 +482,21 @@ fn compare_hashes(all: &[KeyspaceHash]) -> RuleResult {
     let mut summaries = Vec::new();
     for hash in all.iter().filter(|hash| all.len() == 1 || hash.readings.len() > 1) {
         let KeyspaceHash { readings, revision, .. } = hash;
-        match hash.is_consistent() {
-            Some(true) => summaries.push(format!("{} members agree at revision {revision}", readings.len())),
-            Some(false) => {
+        match hash.agreement() {
+            HashAgreement::AllMatch => {
+                summaries.push(format!("{} members agree at revision {revision}", readings.len()));
+            }
+            HashAgreement::Mismatch => {
                 let hashes =
                     join(readings.iter().map(|one| format!("{} {:08x}", one.member, one.hash)), ", ");
                 let problem = format!("keyspaces differ at revision {revision}: {hashes}");
                 offenders
                     .push(Offender::new(OffenderKind::EtcdCluster, "etcd", problem).hint(HASH_MISMATCH_HINT));
             }
-            None if offenders.is_empty() => {
+            HashAgreement::Incomparable if offenders.is_empty() => {
                 return Err(unavailable("cannot compare the members right now"));
             }
-            None => {}
+            HashAgreement::Incomparable => {}
         }
     }
     pass_if_empty(offenders, summaries.join("; "))
