@@ -4,6 +4,7 @@ use super::next_boot::{ETCD_UNITS, RUNTIME_UNITS};
 use super::{HostTarget, Hosts};
 use crate::clock::now;
 use crate::{Error, Result};
+use pitstop_domain::base::answer::Answer;
 use pitstop_domain::health::startup::{
     HostLog, NodeReports, ServerReading, StartupChain, StartupReading, Symptom, UnitReading,
 };
@@ -153,7 +154,7 @@ impl Hosts {
             }
             if node.is_control_plane() {
                 reading.api_server = Some(self.read_server(&target, node, API_SERVER, &units, uptime).await?);
-                reading.is_api_server_ready = self.probe_own_api_server(&target).await;
+                reading.is_api_server_ready = self.probe_own_api_server(&target).await.into();
             }
             for name in &reports.ailing_controllers {
                 reading
@@ -189,7 +190,7 @@ impl Hosts {
         let is_running =
             match self.run_on(target, &["pgrep", "-x", name.get(..15).unwrap_or(name)]).await?.status {
                 Some(0) => {
-                    return Ok(ServerReading::StaticPod { log, is_running: Some(true), attempts: None });
+                    return Ok(ServerReading::StaticPod { log, is_running: Answer::Yes, attempts: None });
                 }
                 // With `hidepid`, the SSH user sees no process of root.
                 Some(1) if self.run_on(target, &["test", "-d", "/proc/1"]).await?.status == Some(0) => {
@@ -203,7 +204,7 @@ impl Hosts {
         let attempts = files.zip(clock).map(|(files, clock)| {
             files.iter().filter(|file| file.modified > clock - uptime.as_secs_f64()).count()
         });
-        Ok(ServerReading::StaticPod { log, is_running, attempts })
+        Ok(ServerReading::StaticPod { log, is_running: is_running.into(), attempts })
     }
 }
 

@@ -1,6 +1,7 @@
 //! Values that do not depend on the state of a cluster: IDs, time, text, labels, selectors, commands, secrets
 //! and failures.
 
+pub mod answer;
 pub mod command;
 pub mod decode;
 pub mod document;

@@ -9,6 +9,7 @@ use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Timing;
 use crate::store::checkpoint::Checkpoint;
 use pitstop_backend::clock::now;
+use pitstop_domain::base::answer::Answer;
 use pitstop_domain::base::text::{prefixed, short_boot_id};
 use pitstop_domain::base::time::{format_duration, format_timer};
 use pitstop_domain::cluster::node::platform::Platform;
@@ -156,7 +157,7 @@ async fn fetch_reports(ctx: &StepContext, row: &NodeRow) -> NodeReports {
         Some(etcd) if has_member && has_ssh(ctx, row) => Box::pin(etcd.fetch_status()).await.ok(),
         _ => None,
     };
-    NodeReports { has_member, is_ready: Some(false), ..NodeReports::of_row(row) }.with_etcd(view.as_ref())
+    NodeReports { has_member, is_ready: Answer::No, ..NodeReports::of_row(row) }.with_etcd(view.as_ref())
 }
 
 /// Returns what to do about the node. A notification and the in-cluster copy have this, and not the log's
@@ -203,7 +204,8 @@ async fn wait_for_ready(
 
         let is_overdue = now() >= deadline();
         if is_overdue || trace.is_due() {
-            let reports = NodeReports { is_ready, is_overdue, ..fetch_reports(ctx, &latest).await };
+            let reports =
+                NodeReports { is_ready: is_ready.into(), is_overdue, ..fetch_reports(ctx, &latest).await };
             Box::pin(trace.read(ctx, &reports)).await;
         }
         let chain = trace.chain.as_ref();

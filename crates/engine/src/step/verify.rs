@@ -138,7 +138,7 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
             {
                 let reports = NodeReports {
                     is_overdue: true,
-                    is_ready: Some(row.is_ready()),
+                    is_ready: row.is_ready().into(),
                     ..NodeReports::new(&input.cluster, row)
                 };
                 Box::pin(trace.read(ctx, &reports)).await;

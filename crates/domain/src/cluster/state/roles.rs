@@ -1,6 +1,7 @@
 //! Identifies control-plane and etcd nodes, regardless of how a distribution labels them.
 
 use super::ClusterState;
+use crate::base::answer::Answer;
 use crate::base::ids::NodeName;
 use crate::cluster::etcd::EtcdView;
 use crate::cluster::feed::TableKind;
@@ -36,19 +37,17 @@ fn serves_api(row: &NodeRow, addresses: &[String]) -> bool {
 impl ClusterState {
     /// Returns whether a node runs a control-plane component, based on its labels, its static pods and the
     /// API server addresses.
-    ///
-    /// Returns `None` if that cannot be determined.
-    pub fn runs_control_plane(&self, node: &NodeName) -> Option<bool> {
-        let row = self.nodes.get(node)?;
+    pub fn runs_control_plane(&self, node: &NodeName) -> Answer {
+        let Some(row) = self.nodes.get(node) else { return Answer::Unknown };
         if row.is_control_plane() || self.has_control_plane_evidence(row) {
-            return Some(true);
+            return Answer::Yes;
         }
         // A negative result is reliable only if pods, API server addresses or the labels of other nodes are
         // known.
         let has_evidence = self.was_listed(TableKind::Pods)
             || !self.api_servers.is_empty()
             || self.nodes.values().any(NodeRow::is_control_plane);
-        has_evidence.then_some(false)
+        if has_evidence { Answer::No } else { Answer::Unknown }
     }
 
     fn has_control_plane_evidence(&self, row: &NodeRow) -> bool {
@@ -92,12 +91,12 @@ impl ClusterState {
     /// Returns `true` if the node runs a control-plane component or hosts etcd, or if that cannot be ruled
     /// out.
     pub fn hosts_control_plane_or_etcd(&self, node: &NodeName) -> bool {
-        self.hosts_etcd(node) || self.runs_control_plane(node) != Some(false)
+        self.hosts_etcd(node) || self.runs_control_plane(node) != Answer::No
     }
 
     /// Returns the nodes that are known to run a control-plane component.
     pub fn control_planes(&self) -> impl Iterator<Item = &NodeRow> {
-        self.nodes.values().filter(|row| self.runs_control_plane(&row.name) == Some(true))
+        self.nodes.values().filter(|row| self.runs_control_plane(&row.name) == Answer::Yes)
     }
 
     /// Returns a control-plane node other than `except` that is not Ready. While one exists, no other may be

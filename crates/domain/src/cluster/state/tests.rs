@@ -1,6 +1,7 @@
 //! Tests for the pod indexes and for control-plane detection across distributions.
 
 use super::*;
+use crate::base::answer::Answer;
 use crate::base::ids::{BudgetKey, PodKey};
 use crate::cluster::budget::{Amount, BudgetConstraint};
 use crate::cluster::node::{Readiness, sample as node};
@@ -121,21 +122,24 @@ fn detects_control_planes_regardless_of_labels() {
         let state = ClusterState::from_nodes([node_with_roles("m", &[role]), node_with_roles("worker", &[])]);
         assert_eq!(
             (runs_control_plane(&state, "m"), runs_control_plane(&state, "worker")),
-            (Some(true), Some(false)),
+            (Answer::Yes, Answer::No),
             "{role}"
         );
     }
 
     // Without evidence, the result is unknown.
     let mut state = ClusterState::from_nodes(plain.clone());
-    assert_eq!((runs_control_plane(&state, "m"), runs_control_plane(&state, "gone")), (None, None));
+    assert_eq!(
+        (runs_control_plane(&state, "m"), runs_control_plane(&state, "gone")),
+        (Answer::Unknown, Answer::Unknown)
+    );
     assert!(state.hosts_control_plane_or_etcd(&"m".into()), "what is unknown counts as one");
 
     // By API server address, as when the control plane is one process with no pod or role label.
     state.set_api_servers(vec!["127.0.0.1:16443".into()]);
     assert_eq!(
         (runs_control_plane(&state, "m"), runs_control_plane(&state, "worker")),
-        (Some(true), Some(false))
+        (Answer::Yes, Answer::No)
     );
     assert!(state.nodes.get(&"m".into()).unwrap().is_control_plane(), "the row alone is sufficient");
 
@@ -150,7 +154,7 @@ fn detects_control_planes_regardless_of_labels() {
     let state = ClusterState::from_rows(plain, [server, proxy], []);
     assert_eq!(
         (runs_control_plane(&state, "m"), runs_control_plane(&state, "worker")),
-        (Some(true), Some(false))
+        (Answer::Yes, Answer::No)
     );
 }
 

@@ -1,6 +1,7 @@
 //! Judges each component of a node from what its host and the cluster report.
 
 use super::{HostLog, Link, LinkState, NodeReports, ServerReading, StartupReading, Symptom, UnitReading};
+use crate::base::answer::Answer;
 use crate::base::text::prefixed;
 use crate::base::time::{Stamp, format_rounded};
 use crate::cluster::node::Readiness;
@@ -35,12 +36,12 @@ impl StartupReading {
 
         if let Some(server) = &self.api_server {
             // A running API server cannot serve without its local member.
-            let lacks_etcd = self.etcd.is_some() && reports.is_member_healthy == Some(false);
-            let is_ready = self.is_api_server_ready.or(if lacks_etcd {
-                Some(false)
-            } else {
-                reports.is_api_server_ready
-            });
+            let lacks_etcd = self.etcd.is_some() && reports.is_member_healthy == Answer::No;
+            let is_ready = match self.is_api_server_ready {
+                Answer::Unknown if lacks_etcd => Answer::No,
+                Answer::Unknown => reports.is_api_server_ready,
+                from_its_host => from_its_host,
+            };
 
             let link = self.server_link("API server", server, is_ready);
             let is_consequence = !reports.has_quorum && link.state == LinkState::Broken;
@@ -52,7 +53,8 @@ impl StartupReading {
         }
         links.push(self.ready_link(reports, now));
 
-        let controllers = self.controllers.iter().map(|(name, server)| self.server_link(name, server, None));
+        let controllers =
+            self.controllers.iter().map(|(name, server)| self.server_link(name, server, Answer::Unknown));
         if links.iter().all(|link| matches!(link.state, LinkState::Up | LinkState::Unknown)) {
             links.extend(controllers.filter(|link| link.state == LinkState::Broken));
         }
@@ -75,7 +77,7 @@ impl StartupReading {
             reports.node.readiness == Readiness::NotReady && message.contains("container runtime is down");
         let is_settled = unit.active_for.unwrap_or_default().min(self.kubelet_age()) >= HEALTH_GRACE;
 
-        if is_blamed && is_settled && reports.is_ready == Some(false) {
+        if is_blamed && is_settled && reports.is_ready == Answer::No {
             return link.fails(
                 Symptom::Unresponsive,
                 "runs, but the kubelet reports that the container runtime is down",
@@ -107,16 +109,16 @@ impl StartupReading {
         }
     }
 
-    fn server_link(&self, name: &str, server: &ServerReading, is_healthy: Option<bool>) -> Link {
+    fn server_link(&self, name: &str, server: &ServerReading, is_healthy: Answer) -> Link {
         let age = self.kubelet_age();
         let link = match server {
             ServerReading::Unit(unit) => Link { name: name.to_owned(), ..self.unit_link(unit) },
             ServerReading::StaticPod { log, is_running, attempts } => {
                 let link = Link::new(name, Some(log.clone()));
                 match (is_running, attempts) {
-                    (Some(true), _) => link,
-                    (None, _) if is_healthy == Some(true) => link,
-                    (None, _) => link.with(LinkState::Unknown, "has an unknown state"),
+                    (Answer::Yes, _) => link,
+                    (Answer::Unknown, _) if is_healthy == Answer::Yes => link,
+                    (Answer::Unknown, _) => link.with(LinkState::Unknown, "has an unknown state"),
                     (_, Some(2..)) => link.fails(Symptom::Exits, "fails to start"),
                     _ if age < POD_GRACE => link.with(LinkState::Waiting, "is starting"),
                     (_, Some(0)) => link.not_started(),
@@ -127,13 +129,11 @@ impl StartupReading {
 
         match is_healthy {
             _ if link.state != LinkState::Up => link,
-            Some(true) => link,
-            None => link.with(LinkState::Unknown, "runs, but its health is unknown"),
+            Answer::Yes => link,
+            Answer::Unknown => link.with(LinkState::Unknown, "runs, but its health is unknown"),
             // Only the kubelet may have restarted, so this does not claim that the component is starting.
-            Some(false) if age < HEALTH_GRACE => {
-                link.with(LinkState::Waiting, "runs, but is not healthy yet")
-            }
-            Some(false) => link.fails(Symptom::Unhealthy, "is running but unhealthy"),
+            Answer::No if age < HEALTH_GRACE => link.with(LinkState::Waiting, "runs, but is not healthy yet"),
+            Answer::No => link.fails(Symptom::Unhealthy, "is running but unhealthy"),
         }
     }
 
@@ -148,21 +148,19 @@ impl StartupReading {
             && node.heartbeat.is_some_and(|at| now.since(at) < RECENT_HEARTBEAT);
 
         let (state, text) = match reports.is_ready {
-            None => (LinkState::Unknown, "the node's status is unknown".to_owned()),
-            Some(true) if is_this_boot => (LinkState::Up, "the node is Ready".to_owned()),
-            Some(_) if self.kubelet_age() < HEALTH_GRACE || !reports.has_quorum => {
+            Answer::Unknown => (LinkState::Unknown, "the node's status is unknown".to_owned()),
+            Answer::Yes if is_this_boot => (LinkState::Up, "the node is Ready".to_owned()),
+            _ if self.kubelet_age() < HEALTH_GRACE || !reports.has_quorum => {
                 (LinkState::Waiting, format!("the kubelet has not reported Ready yet{reason}"))
             }
-            Some(_) if is_reporting => (LinkState::Broken, format!("the kubelet reports NotReady{reason}")),
-            Some(_) if has_reconnected => {
+            _ if is_reporting => (LinkState::Broken, format!("the kubelet reports NotReady{reason}")),
+            _ if has_reconnected => {
                 (LinkState::Broken, "the kubelet has reconnected, but has not reported Ready yet".to_owned())
             }
-            Some(_) if self.kubelet.is_none() => {
+            _ if self.kubelet.is_none() => {
                 (LinkState::Broken, "no kubelet reports, and none of its usual units exists".to_owned())
             }
-            Some(_) => {
-                (LinkState::Broken, "the kubelet runs, but does not report to the API server".to_owned())
-            }
+            _ => (LinkState::Broken, "the kubelet runs, but does not report to the API server".to_owned()),
         };
 
         let symptom = if has_reconnected { Symptom::StaleStatus } else { Symptom::Unhealthy };

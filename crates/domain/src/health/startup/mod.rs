@@ -10,6 +10,7 @@ mod quote;
 #[cfg(test)]
 mod tests;
 
+use crate::base::answer::Answer;
 use crate::base::failure::{Failure, LoginFailure};
 use crate::base::time::Stamp;
 use crate::cluster::etcd::{EtcdView, MemberRow};
@@ -79,8 +80,8 @@ pub enum ServerReading {
     Unit(UnitReading),
     StaticPod {
         log: HostLog,
-        /// `None` if the processes cannot be listed.
-        is_running: Option<bool>,
+        /// Unknown if the processes cannot be listed.
+        is_running: Answer,
         /// The number of its containers that have written a log in this boot, or `None` if the logs cannot be
         /// listed.
         attempts: Option<usize>,
@@ -97,19 +98,19 @@ pub struct StartupReading {
     pub etcd: Option<ServerReading>,
     pub api_server: Option<ServerReading>,
     /// The API server's answer to a request from its own host, if it gave one.
-    pub is_api_server_ready: Option<bool>,
+    pub is_api_server_ready: Answer,
     /// Those of [`NodeReports::ailing_controllers`].
     pub controllers: Vec<(&'static str, ServerReading)>,
 }
 
-/// What etcd and the API server report about a node. `None` means unknown.
+/// What etcd and the API server report about a node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NodeReports {
     pub node: NodeRow,
     pub has_member: bool,
-    pub is_member_healthy: Option<bool>,
-    pub is_api_server_ready: Option<bool>,
-    pub is_ready: Option<bool>,
+    pub is_member_healthy: Answer,
+    pub is_api_server_ready: Answer,
+    pub is_ready: Answer,
     /// Whether the member has no leader although others have one.
     pub is_member_cut_off: bool,
     /// `false` only if quorum is known to be lost.
@@ -126,9 +127,9 @@ impl NodeReports {
         Self {
             node: node.clone(),
             has_member: false,
-            is_member_healthy: None,
-            is_api_server_ready: None,
-            is_ready: Some(node.is_ready()),
+            is_member_healthy: Answer::Unknown,
+            is_api_server_ready: Answer::Unknown,
+            is_ready: node.is_ready().into(),
             is_member_cut_off: false,
             has_quorum: true,
             ailing_controllers: Vec::new(),
@@ -141,15 +142,18 @@ impl NodeReports {
         // Only a kubelet that reports keeps the status of its pods current.
         let pods = if is_current && node.is_ready() { cluster.pods().on_node(&node.name) } else { &[] };
         let is_pod_ready = |name: &str| {
-            pods.iter().find(|pod| pod.mirror && pod.key.name.starts_with(name)).map(|pod| pod.ready)
+            Answer::from(
+                pods.iter().find(|pod| pod.mirror && pod.key.name.starts_with(name)).map(|pod| pod.ready),
+            )
         };
         let is_api_server_ready = is_pod_ready("kube-apiserver-");
-        let is_ailing = |name: &&str| is_api_server_ready.is_some() && is_pod_ready(name) != Some(true);
+        let is_ailing =
+            |name: &&str| is_api_server_ready != Answer::Unknown && is_pod_ready(name) != Answer::Yes;
 
         Self {
             has_member: cluster.hosts_etcd(&node.name),
             is_api_server_ready,
-            is_ready: is_current.then_some(node.is_ready()),
+            is_ready: if is_current { node.is_ready().into() } else { Answer::Unknown },
             ailing_controllers: CONTROLLERS.into_iter().filter(is_ailing).collect(),
             ..Self::of_row(node)
         }
@@ -169,7 +173,7 @@ impl NodeReports {
         // If no member has a leader, as during an election, nothing shows that this one is at fault.
         self.is_member_cut_off = etcd.is_cut_off(member);
         if member.is_serving() || !member.is_responsive() || self.is_member_cut_off {
-            self.is_member_healthy = Some(member.is_serving());
+            self.is_member_healthy = member.is_serving().into();
         }
         self
     }

@@ -17,7 +17,7 @@ fn unit(name: &str, age: u64) -> UnitReading {
 
 fn pod(name: &str, is_running: bool, attempts: usize) -> ServerReading {
     let log = HostLog::of_static_pod(name, &NodeRow::placeholder("cp-1".into()));
-    ServerReading::StaticPod { log, is_running: Some(is_running), attempts: Some(attempts) }
+    ServerReading::StaticPod { log, is_running: is_running.into(), attempts: Some(attempts) }
 }
 
 fn booted(age: u64) -> StartupReading {
@@ -166,7 +166,7 @@ fn quotes_nothing_that_is_over() {
 #[test]
 fn unknown_health_gets_no_check_mark_and_a_member_without_a_leader_is_broken() {
     let unknown = NodeReports::of_row(&NodeRow::placeholder("cp-1".into()));
-    let cut_off = NodeReports { is_member_healthy: Some(false), is_member_cut_off: true, ..unknown.clone() };
+    let cut_off = NodeReports { is_member_healthy: Answer::No, is_member_cut_off: true, ..unknown.clone() };
     for (reports, state) in [(unknown, LinkState::Unknown), (cut_off, LinkState::Broken)] {
         let chain = StartupChain::new(&booted(900), &reports, Stamp(0));
         assert_eq!(chain.links.iter().find(|link| link.name == "etcd").map(|link| link.state), Some(state));
@@ -176,7 +176,7 @@ fn unknown_health_gets_no_check_mark_and_a_member_without_a_leader_is_broken() {
 #[test]
 fn restart_of_the_kubelet_does_not_make_an_unhealthy_member_a_starting_one() {
     let reports = NodeReports {
-        is_member_healthy: Some(false),
+        is_member_healthy: Answer::No,
         ..NodeReports::of_row(&NodeRow::placeholder("cp-1".into()))
     };
     let mut reading = booted(900);

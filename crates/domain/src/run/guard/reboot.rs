@@ -2,6 +2,7 @@
 //! down.
 
 use super::{ACCEPT_OUTAGE_FLAG, GuardInput, OUTAGE_IMPACT, is_outage_unavoidable};
+use crate::base::answer::Answer;
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::ids::NodeName;
 use crate::base::text::pluralize;
@@ -55,7 +56,7 @@ pub(crate) fn deny_if_other_control_plane_down(
     input: GuardInput<'_>,
 ) -> Result<(), Failure> {
     let Some(cluster) = input.listed_cluster() else { return Ok(()) };
-    if cluster.runs_control_plane(node) == Some(false) {
+    if cluster.runs_control_plane(node) == Answer::No {
         return Ok(());
     }
     match cluster.unready_control_plane(node) {

@@ -9,6 +9,7 @@ use super::{
     NodeRunView, PauseRole, QuotaDecision, RollAction, RollGroup, RollNode, RollView, Wait,
     manual_cordon_reason, next_worker, unavailable_workers,
 };
+use crate::base::answer::Answer;
 use crate::base::ids::NodeName;
 use crate::base::time::Stamp;
 use crate::cluster::node::NodeRow;
@@ -268,7 +269,7 @@ impl<'a> Scheduler<'a> {
         // failed read of the API server addresses would exempt every node from the quota.
         let is_control_plane = |node: &NodeName| {
             control_plane.iter().any(|other| other.node == *node)
-                || readings.cluster.runs_control_plane(node) == Some(true)
+                || readings.cluster.runs_control_plane(node) == Answer::Yes
                 || readings.cluster.hosts_etcd(node)
         };
 
