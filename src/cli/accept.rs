@@ -30,7 +30,7 @@ pub(super) fn parse_acceptance(text: &str) -> Result<(String, String), String> {
     if let (Some(objection), Some(_)) = (id.unacceptable(false), id.unacceptable(true)) {
         let findings: Vec<GateId> = acceptable_names().collect();
         let objection =
-            if id.weight() == Severity::Word { "it never blocks a run" } else { objection.message() };
+            if id.weight() == Severity::Advisory { "it never blocks a run" } else { objection.message() };
         return Err(format!(
             "cannot accept {name}: {objection} (valid names are {}, and health:NAME for a health check)",
             GateId::join(&findings)
@@ -60,7 +60,7 @@ mod tests {
     #[test]
     fn upgrade_rules_are_never_described_as_advisory() {
         for rule in GateId::all_in(GateGroup::Upgrade) {
-            assert_ne!(rule.weight(), Severity::Word, "{rule}");
+            assert_ne!(rule.weight(), Severity::Advisory, "{rule}");
         }
         let error = parse_acceptance("V7-one-minor=x").unwrap_err();
         assert!(error.contains("does not support upgrades that violate this rule"), "{error}");

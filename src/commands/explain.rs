@@ -79,7 +79,9 @@ pub fn entries() -> Vec<Entry> {
 fn describe_override(id: &GateId) -> String {
     let how = format!("add --accept {id}=\"REASON\", or press O in the console");
     match (id.unacceptable(false), id.unacceptable(true)) {
-        _ if id.weight() == Severity::Word => "Not needed. It is reported but never stops a run.".to_owned(),
+        _ if id.weight() == Severity::Advisory => {
+            "Not needed. It is reported but never stops a run.".to_owned()
+        }
         (None, None) if id.persistence() == Persistence::Final => {
             format!("Only if the result is unknown: {how}.")
         }

@@ -189,7 +189,7 @@ budget = { max_unavailable = 0 }
 
 #[tokio::test(start_paused = true)]
 async fn blocked_drain_stops_every_run_kind_before_cordon() {
-    assert_eq!(GateId::DrainBlocked.weight(), Severity::StopsYes);
+    assert_eq!(GateId::DrainBlocked.weight(), Severity::StopsUnlessAccepted);
     for kind in [Kind::Drain, Kind::Reboot, Kind::Roll] {
         let env = TestEnv::new(BLOCKING_PDB);
         let view = run_unattended(&env, &build_request(kind, &["worker-1"])).await;

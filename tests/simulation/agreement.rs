@@ -135,7 +135,7 @@ async fn findings_of_dialog(env: &TestEnv, request: &Request, state: &ClusterSta
     prepared.pod_findings.add_to(&mut input.inspection, state.pods().rows());
     let live = forecast(&input, &request.nodes, &request.drain);
     for (name, _) in findings(&live) {
-        if name.weight() == Severity::StopsYes && !request.accept.contains_key(name.as_str()) {
+        if name.weight() == Severity::StopsUnlessAccepted && !request.accept.contains_key(name.as_str()) {
             names.insert(name.to_string());
         }
     }

@@ -288,7 +288,7 @@ fn explain_findings(view: &RunView) {
     let current = run.failed_checks().into_iter().flat_map(|(_, gates)| gates);
     let failed =
         warned.flat_map(|step| &step.gates).chain(current).filter(|gate| !gate.verdict.allows_progress());
-    let acceptable = failed.filter(|gate| gate.name.weight() == Severity::StopsYes);
+    let acceptable = failed.filter(|gate| gate.name.weight() == Severity::StopsUnlessAccepted);
     let acceptable: BTreeSet<&str> = acceptable.map(|gate| gate.name.as_str()).collect();
     let flags: Vec<String> = acceptable.iter().map(|name| format!("--accept {name}=\"REASON\"")).collect();
     if flags.is_empty() {

@@ -14,9 +14,11 @@ use std::collections::{BTreeMap, BTreeSet};
 pub enum Severity {
     /// Is reported but does not stop the run.
     #[default]
-    Word,
+    #[serde(rename = "word")]
+    Advisory,
     /// Stops `--yes` and automatic mode, unless the finding is accepted by name.
-    StopsYes,
+    #[serde(rename = "stops-yes")]
+    StopsUnlessAccepted,
     /// Always stops the run.
     Stops,
 }

@@ -421,7 +421,7 @@ impl StepContext {
     /// Returns whether the step may proceed despite `finding`. Unless the finding is merely informational, it
     /// is emitted as a failed check that the user may have overridden.
     pub async fn is_finding_accepted(&self, finding: &GateId, evidence: &str) -> bool {
-        if finding.weight() == Severity::Word {
+        if finding.weight() == Severity::Advisory {
             return true;
         }
         self.submit_gate(finding.gate(Verdict::Failed, evidence, now())).await

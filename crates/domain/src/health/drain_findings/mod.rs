@@ -95,7 +95,10 @@ pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
 
 /// Returns the messages of the findings that stop `--yes`.
 pub fn blocking_findings(nodes: &[NodeForecast]) -> impl Iterator<Item = String> {
-    findings(nodes).into_iter().filter(|(name, _)| name.weight() > Severity::Word).map(|(_, message)| message)
+    findings(nodes)
+        .into_iter()
+        .filter(|(name, _)| name.weight() > Severity::Advisory)
+        .map(|(_, message)| message)
 }
 
 #[cfg(test)]

@@ -329,7 +329,7 @@ fn record_findings(prepared: &mut Prepared, forecast: &DrainForecast, accepted: 
         prepared.refuse_caller(failure);
     }
     for (name, evidence) in findings(&forecast.nodes) {
-        if name.weight() == Severity::StopsYes {
+        if name.weight() == Severity::StopsUnlessAccepted {
             record_stop(prepared, &name, evidence, accepted);
         }
     }
