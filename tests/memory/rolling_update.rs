@@ -109,7 +109,7 @@ fn tracks_kops_update_to_completion() {
             rolling_update.describe_outcome()
         );
         assert_eq!(rolling_update.progress(), (12, 12));
-        assert_eq!(rolling_update.aim, UpdateTarget::Version("v1.35.1".to_owned()));
+        assert_eq!(rolling_update.target, UpdateTarget::Version("v1.35.1".to_owned()));
         assert_eq!(rolling_update.driver(), Some("kops"));
 
         let report = rolling_update.final_report().expect("it is over");
@@ -155,9 +155,9 @@ fn tracks_kured_and_manual_updates_to_completion() {
         let detected = rolling_update.driver().map(str::to_owned).unwrap_or_default();
         assert!(detected.contains(driver), "{scenario}: {detected}");
         assert!(
-            matches!(rolling_update.aim, UpdateTarget::Kernel(_)),
+            matches!(rolling_update.target, UpdateTarget::Kernel(_)),
             "{scenario}: {:?}",
-            rolling_update.aim
+            rolling_update.target
         );
     }
 }

@@ -565,7 +565,7 @@ fn status_key(status: &WatchStatus, format: Format, at: Stamp) -> String {
             let block = node.block.as_ref().map(|block| &block.budget);
             key.push_str(&format!(" {} {} {:?} {block:?}", node.node, node.phase, node.pods));
         }
-        key.push_str(&format!(" {:?} {:?} {:?}", status.aim, status.driver, status.surge));
+        key.push_str(&format!(" {:?} {:?} {:?}", status.target, status.driver, status.surge));
         key.push_str(&format!(" {:?}", status.pods.as_ref().map(|pods| (pods.pending, pods.failed))));
     }
     key

@@ -191,8 +191,8 @@ impl UpdateWatch {
                 if let UpdatePace::Stuck(stall) = update.pace(now) {
                     return Some(format!("rolling update {}", stall.describe(now)));
                 }
-                if update.aim != UpdateTarget::Unknown {
-                    subject.push_str(&format!(", {}", update.aim.describe()));
+                if update.target != UpdateTarget::Unknown {
+                    subject.push_str(&format!(", {}", update.target.describe()));
                 }
                 let (done, total) = update.progress();
                 Some(format!("{subject}: {done}/{total}{}", update.eta_suffix(now)))

@@ -123,7 +123,7 @@ fn title<'a>(style: &FrameStyle, model: &Model) -> Title<'a> {
     }
 
     if rolling_update.is_recognized() {
-        after.push(style.span(Tone::Text, rolling_update.aim.describe()));
+        after.push(style.span(Tone::Text, rolling_update.target.describe()));
         after.extend(rolling_update.driver().map(|driver| style.span(Tone::Text, format!("by {driver}"))));
     }
 

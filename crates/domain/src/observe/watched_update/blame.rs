@@ -48,7 +48,7 @@ impl<'a> UpdateWork<'a> {
             }
             // Only its version distinguishes a surge node from a scale-up.
             NodePhase::Done
-                if track.is_extra && self.update.aim.identifies_pending_nodes() && !track.is_skipped =>
+                if track.is_extra && self.update.target.identifies_pending_nodes() && !track.is_skipped =>
             {
                 self.cluster.nodes.get(node)?.ready_since.max(Some(track.arrival?.at))
             }

@@ -47,7 +47,7 @@ impl WatchedUpdate {
     pub fn describe_recent_activity(&self) -> String {
         let number = self.fleet.totals().touched;
         let were = if number == 1 { "was" } else { "were" };
-        let verb = match self.aim {
+        let verb = match self.target {
             UpdateTarget::Rebooted => "rebooted",
             UpdateTarget::Replaced => "replaced",
             UpdateTarget::Turned => "drained",

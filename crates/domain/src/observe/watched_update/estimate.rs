@@ -155,7 +155,7 @@ impl<'a> Estimator<'a> {
     fn estimate_from_timestamps(&self, now: Stamp) -> Option<Estimate> {
         const RECENT: Duration = Duration::from_hours(24);
 
-        if !self.update.aim.identifies_pending_nodes() && self.update.args.since.is_none() {
+        if !self.update.target.identifies_pending_nodes() && self.update.args.since.is_none() {
             return None;
         }
         if self.update.progress().0 <= MIN_SAMPLES {

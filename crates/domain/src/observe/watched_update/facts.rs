@@ -11,7 +11,7 @@ pub(super) struct Facts<'a> {
     pub args: &'a WatchArgs,
     pub selector: Option<&'a Selector>,
     pub stage: UpdateStage,
-    pub aim: &'a UpdateTarget,
+    pub target: &'a UpdateTarget,
     pub driver: &'a Driver,
 }
 

@@ -204,7 +204,8 @@ pub struct WatchedUpdate {
     #[serde(skip)]
     pub components: Unstored<Vec<ComponentSpec>>,
     pub stage: UpdateStage,
-    pub aim: UpdateTarget,
+    #[serde(rename = "aim")]
+    pub target: UpdateTarget,
     pub timeline: Timeline,
     #[serde(default, skip_serializing_if = "BlockLog::is_empty")]
     pub blocks: BlockLog,
@@ -323,7 +324,7 @@ impl WatchedUpdate {
     /// Returns whether the pending nodes are known, either from the target or because the driving tool marked
     /// them.
     pub fn knows_pending_nodes(&self) -> bool {
-        self.aim.identifies_pending_nodes() || self.fleet.is_listed || self.fleet.totals().has_marked
+        self.target.identifies_pending_nodes() || self.fleet.is_listed || self.fleet.totals().has_marked
     }
 
     /// Returns whether the evidence is weak: fewer than three nodes were updated, none is in progress, and
@@ -512,8 +513,8 @@ impl WatchedUpdate {
     }
 
     fn facts(&self) -> Facts<'_> {
-        let Self { args, selector, stage, aim, driver, .. } = self;
-        Facts { args, selector: selector.as_ref(), stage: *stage, aim, driver }
+        let Self { args, selector, stage, target, driver, .. } = self;
+        Facts { args, selector: selector.as_ref(), stage: *stage, target, driver }
     }
 
     fn scope(&self) -> Scope<'_> {

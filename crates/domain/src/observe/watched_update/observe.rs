@@ -100,8 +100,8 @@ impl WatchedUpdate {
     fn observe_nodes(&mut self, last: Stamp, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
         let down_timeout = self.timings.down_timeout();
         let has_more_pending_pods = self.census.has_more_pending();
-        let Self { args, selector, stage, aim, driver, fleet, timings, deleted, .. } = self;
-        let facts = Facts { args, selector: selector.as_ref(), stage: *stage, aim, driver };
+        let Self { args, selector, stage, target, driver, fleet, timings, deleted, .. } = self;
+        let facts = Facts { args, selector: selector.as_ref(), stage: *stage, target, driver };
         NodeSync { fleet, timings, deleted, facts, has_more_pending_pods }.run(now, cluster, entries);
         self.fleet.outdated_configs.read(&mut self.fleet.tracks, self.stage, cluster);
 
@@ -117,7 +117,7 @@ impl WatchedUpdate {
             args: &self.args,
             selector: self.selector.as_ref(),
             stage: self.stage,
-            aim: &self.aim,
+            target: &self.target,
             driver: &self.driver,
         };
         surge::promote_surge_nodes(&mut self.fleet, facts, now);
@@ -126,8 +126,8 @@ impl WatchedUpdate {
     }
 
     fn facts_and_fleet(&mut self) -> (Facts<'_>, &mut Fleet) {
-        let Self { args, selector, stage, aim, driver, fleet, .. } = self;
-        (Facts { args, selector: selector.as_ref(), stage: *stage, aim, driver }, fleet)
+        let Self { args, selector, stage, target, driver, fleet, .. } = self;
+        (Facts { args, selector: selector.as_ref(), stage: *stage, target, driver }, fleet)
     }
 
     /// Starts over if all that has been tracked turns out to precede the tool that has now arrived.
@@ -310,7 +310,7 @@ impl WatchedUpdate {
         self.apps.reset();
         self.node_health.reset();
         self.blocks = crate::observe::block_log::BlockLog::default();
-        self.aim = UpdateTarget::Unknown;
+        self.target = UpdateTarget::Unknown;
 
         self.timings = Timings::default();
         self.reported_stall = ReportedStall::default();
@@ -402,17 +402,17 @@ impl WatchedUpdate {
         // A surge node shows the new version, but what happens to it is not part of the update.
         let members = self.fleet.tracks.values().filter(|track| !track.is_extra || track.updates == 0);
         let target = if self.fleet.is_rolled_back() {
-            self.aim.clone()
+            self.target.clone()
         } else {
             UpdateTarget::infer(&self.args, members, is_rolling)
         };
 
-        if target != self.aim && is_rolling && target != UpdateTarget::Unknown {
+        if target != self.target && is_rolling && target != UpdateTarget::Unknown {
             let text = format!("rolling update: {}", target.describe());
             entries.push(TimelineEntry::new(now, TimelineEvent::Target, text));
         }
         if is_rolling || self.stage == UpdateStage::Idle {
-            self.aim = target;
+            self.target = target;
         }
 
         for track in self.fleet.tracks.values_mut() {
@@ -421,7 +421,7 @@ impl WatchedUpdate {
                 continue;
             }
 
-            let is_met = self.aim.is_met(track) && !track.is_out_of_service();
+            let is_met = self.target.is_met(track) && !track.is_out_of_service();
             let phase = if is_met { NodePhase::Done } else { NodePhase::Waiting };
             if has_ended {
                 let changes = track.baseline.describe_changes(&track.now);

@@ -22,8 +22,8 @@ pub(super) fn describe(update: &WatchedUpdate) -> String {
 
     let (done, total) = update.progress();
     let mut counted = join(changes.iter().map(|(change, count)| format!("{count} {}", change.label())), ", ");
-    if update.aim.identifies_pending_nodes() {
-        counted += &format!(", {}", update.aim.describe());
+    if update.target.identifies_pending_nodes() {
+        counted += &format!(", {}", update.target.describe());
     }
     let counted = prefixed(" ", (done > 0).then(|| format!("({counted})")));
     parts.push(format!(

@@ -158,9 +158,9 @@ impl<'a> Matcher<'a> {
         if old.is_disrupted {
             return false;
         }
-        let aim = self.sync.facts.aim;
-        let is_scale_up = matches!(aim, UpdateTarget::Version(_))
-            && !aim.is_met(new)
+        let target = self.sync.facts.target;
+        let is_scale_up = matches!(target, UpdateTarget::Version(_))
+            && !target.is_met(new)
             && old.now.has_same_software(&new.now);
         // It may replace a node in its own zone that was removed before the watch started.
         let is_late = new.arrival.is_none_or(|arrival| Some(arrival.at) >= self.sync.facts.stage.began());

@@ -58,7 +58,8 @@ pub struct Secs(#[serde(with = "seconds")] pub Duration);
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct WatchStatus {
     pub is_roll: bool,
-    pub aim: UpdateTarget,
+    #[serde(rename = "aim")]
+    pub target: UpdateTarget,
     pub driver: Option<String>,
     pub counts: Vec<RoleCount>,
     pub done: usize,
@@ -105,7 +106,8 @@ pub struct WatchReport {
     pub ended: Stamp,
     #[serde(with = "seconds")]
     pub took: Duration,
-    pub aim: UpdateTarget,
+    #[serde(rename = "aim")]
+    pub target: UpdateTarget,
     pub driver: Option<String>,
     pub counts: Vec<RoleCount>,
     /// The median and 90th percentile of the node update time in seconds, excluding time blocked by a PDB.
@@ -170,7 +172,7 @@ impl WatchedUpdate {
         let no_estimate = estimate.as_ref().err().cloned();
         WatchStatus {
             is_roll: self.is_recognized(),
-            aim: self.aim.clone(),
+            target: self.target.clone(),
             driver: self.driver.name.clone(),
             counts: self.counts(),
             done,
@@ -209,7 +211,7 @@ impl WatchedUpdate {
             ended: at,
             evidence: if how == UpdateEnd::Stopped { self.quotes().to_vec() } else { Vec::new() },
             took: at.since(began),
-            aim: self.aim.clone(),
+            target: self.target.clone(),
             driver: self.driver.name.clone(),
             counts: self.counts(),
             turn: self.timings.update_duration().map(secs),

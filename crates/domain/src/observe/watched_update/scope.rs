@@ -101,8 +101,8 @@ impl<'a> Scope<'a> {
         let mut pools: BTreeSet<&Option<String>> = BTreeSet::new();
         pools.extend(involved.map(|track| &track.pool));
         // A surge node with the target version announces the next pool.
-        if !pools.is_empty() && matches!(self.facts.aim, UpdateTarget::Version(_)) {
-            let surges = workers().filter(|track| track.is_extra && self.facts.aim.is_met(track));
+        if !pools.is_empty() && matches!(self.facts.target, UpdateTarget::Version(_)) {
+            let surges = workers().filter(|track| track.is_extra && self.facts.target.is_met(track));
             pools.extend(surges.map(|track| &track.pool));
         }
         pools.into_iter().cloned().collect()

@@ -130,7 +130,7 @@ fn outdated_versions(fleet: &Fleet, facts: Facts<'_>) -> BTreeSet<Text> {
         fleet.surge_nodes().filter(|track| !target.is_met(track)).map(|track| &track.now.version).collect()
     } else if facts.stage.is_rolling() {
         let upgraded = fleet.tracks.values().filter(|track| has_upgraded(track));
-        let is_target = |version: &Text| matches!(facts.aim, UpdateTarget::Version(to) if version == to);
+        let is_target = |version: &Text| matches!(facts.target, UpdateTarget::Version(to) if version == to);
         upgraded.map(|track| &track.start.version).filter(|version| !is_target(version)).collect()
     } else {
         BTreeSet::new()

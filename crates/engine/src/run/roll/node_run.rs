@@ -51,7 +51,9 @@ impl Roll<'_> {
                 self.shared.events.emit(RunChange::NodeRunStarted { step, run: run.id.clone() }).await;
                 self.runs.attach(step, &node, *run, Disposition::Complete);
             }
-            Ok(NodeRunStart::ResumeUndo(run, aim)) => self.runs.attach(step, &node, *run, aim),
+            Ok(NodeRunStart::ResumeUndo(run, disposition)) => {
+                self.runs.attach(step, &node, *run, disposition);
+            }
             Ok(NodeRunStart::Finished(outcome @ Outcome::Skipped(_))) => {
                 self.end_step(step, outcome, Duration::ZERO).await;
             }

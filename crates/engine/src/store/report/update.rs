@@ -68,7 +68,7 @@ impl UpdateReport {
             id: update.id()?,
             context: context.to_owned(),
             driver: update.driver().map(str::to_owned),
-            target: update.aim.describe(),
+            target: update.target.describe(),
             how,
             result,
             started,

@@ -9,7 +9,7 @@ fn tracks_sequential_kured_reboots() {
     assert_eq!(sim.rolling_update.stage, UpdateStage::Idle);
     sim.reboot("worker-1", "kured");
     assert!(!sim.rolling_update.is_recognized(), "one node's maintenance is no roll yet");
-    assert_eq!(sim.rolling_update.aim, UpdateTarget::Rebooted);
+    assert_eq!(sim.rolling_update.target, UpdateTarget::Rebooted);
 
     sim.advance(20);
     sim.cordon("worker-2", "kured");
@@ -60,7 +60,7 @@ fn tracks_manual_kubeadm_upgrade_without_reboot() {
     assert_eq!(sim.status_detail("cp-1"), "still cordoned");
 
     sim.uncordon("cp-1");
-    assert_eq!(sim.rolling_update.aim, UpdateTarget::Version(NEW_VERSION.into()));
+    assert_eq!(sim.rolling_update.target, UpdateTarget::Version(NEW_VERSION.into()));
     assert_eq!(sim.rolling_update.describe_counts(), "control plane 1/1, workers 0/2");
     assert!(!sim.rolling_update.is_recognized(), "one node so far");
 
@@ -115,7 +115,7 @@ fn matches_surge_node_with_removed_node() {
     sim.remove("worker-1");
     assert_eq!(sim.phase("worker-3"), NodePhase::Done);
     assert_eq!(sim.rolling_update.progress(), (1, 2));
-    assert_eq!(sim.rolling_update.aim, UpdateTarget::Version(NEW_VERSION.into()));
+    assert_eq!(sim.rolling_update.target, UpdateTarget::Version(NEW_VERSION.into()));
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn reboot_without_cordon_counts_as_update() {
     sim.change_boot_id("worker-1");
     sim.set_ready("worker-1");
     assert_eq!(sim.phase("worker-1"), NodePhase::Done);
-    assert_eq!(sim.rolling_update.aim, UpdateTarget::Rebooted);
+    assert_eq!(sim.rolling_update.target, UpdateTarget::Rebooted);
     let took = sim.rolling_update.track(&"worker-1".into()).unwrap().took;
     assert_eq!(took.map(|span| span.as_secs()), Some(40));
 }

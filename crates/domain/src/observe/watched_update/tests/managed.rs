@@ -180,7 +180,7 @@ fn eks_taint_lists_the_nodes_and_its_scale_down_is_no_failure() {
     sim.delete_drained("web-10");
     sim.delete_drained("web-13");
     sim.assert_complete(3);
-    assert_eq!(sim.rolling_update.aim, UpdateTarget::Version(NEW_VERSION.into()));
+    assert_eq!(sim.rolling_update.target, UpdateTarget::Version(NEW_VERSION.into()));
 }
 
 #[test]

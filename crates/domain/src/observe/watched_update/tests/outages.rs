@@ -102,7 +102,7 @@ fn stopped_update_reports_marked_nodes_as_remaining() {
     assert_eq!(sim.outcome(), None);
     sim.advance(2_000);
     assert_eq!(sim.outcome(), Some(UpdateEnd::Stopped), "{:?}", sim.rolling_update.stage);
-    assert_eq!(sim.rolling_update.aim, UpdateTarget::Rebooted);
+    assert_eq!(sim.rolling_update.target, UpdateTarget::Rebooted);
     assert!(sim.rolling_update.knows_pending_nodes());
     assert!(
         sim.rolling_update.describe_outcome().contains("2 nodes remaining"),
