@@ -20,17 +20,17 @@ impl WrittenKeys {
     /// Returns the keys of the table `name` whose settings `context` does not get from the table `applied`.
     pub(super) fn lost(&self, name: &str, applied: Option<&str>, context: &str) -> Vec<String> {
         let table = |name: &str| self.0.get("cluster")?.get(name);
-        let comparison = Comparison { top_level: &self.0, context };
+        let comparison = KeyComparison { top_level: &self.0, context };
         table(name).map(|value| comparison.lost(&[], value, applied.and_then(table))).unwrap_or_default()
     }
 }
 
-struct Comparison<'a> {
+struct KeyComparison<'a> {
     top_level: &'a Table,
     context: &'a str,
 }
 
-impl Comparison<'_> {
+impl KeyComparison<'_> {
     /// Returns the lost keys at or below `path`, where the applied table has `own` instead of `value`.
     fn lost(&self, path: &[&str], value: &Value, own: Option<&Value>) -> Vec<String> {
         let is_lost = match value {

@@ -6,7 +6,7 @@
 //! Sources: kubeadm's "Certificate Management", docs.k3s.io "Advanced Options", docs.rke2.io "Certificate
 //! Management", k0s `pkg/certificate/manager.go`, MicroK8s `refresh-certs`.
 
-use super::comparison::{Comparison, Outlook};
+use super::comparison::{BootComparison, Outlook};
 use super::component::Component;
 use super::reading::{File, Format, Lookup};
 use crate::certificate::Certificate;
@@ -72,7 +72,7 @@ pub(super) fn restore_hint(path: &str) -> &'static str {
     }
 }
 
-pub(super) fn compare_well_known(out: &mut Comparison<'_>) {
+pub(super) fn compare_well_known(out: &mut BootComparison<'_>) {
     let distribution = super::units::distribution_of(out.node).map_or("", |it| it.suffix);
     for (_, path, renewal) in WELL_KNOWN.iter().filter(|(suffix, ..)| *suffix == distribution) {
         match out.host.read(Format::Certificates, path) {
@@ -91,7 +91,7 @@ pub(super) fn compare_well_known(out: &mut Comparison<'_>) {
     }
 }
 
-fn compare_expiry(out: &mut Comparison<'_>, path: &str, certificate: &Certificate, renewal: Renewal) {
+fn compare_expiry(out: &mut BootComparison<'_>, path: &str, certificate: &Certificate, renewal: Renewal) {
     let (margin, hint) = match renewal {
         Manual(hint) => (Some(Duration::from_hours(7 * 24)), hint),
         ByKubelet => (Some(Duration::from_hours(1)), NEW_KUBELET_CREDENTIALS),
@@ -115,13 +115,13 @@ fn compare_expiry(out: &mut Comparison<'_>, path: &str, certificate: &Certificat
     }
 }
 
-fn authorities(out: &Comparison<'_>) -> Vec<Certificate> {
+fn authorities(out: &BootComparison<'_>) -> Vec<Certificate> {
     let texts = AUTHORITIES.iter().filter_map(|path| out.host.read(Format::Certificates, path).text());
     texts.flat_map(|text| Certificate::parse_all(text.as_bytes())).collect()
 }
 
 /// Returns whether a CA that the component or the host has is the issuer of a leaf.
-fn is_issued_here(out: &Comparison<'_>, component: &Component, leaf: &Certificate) -> bool {
+fn is_issued_here(out: &BootComparison<'_>, component: &Component, leaf: &Certificate) -> bool {
     let mut known = authorities(out);
     for (_, value) in
         component.flags().filter(|(flag, _)| flag.ends_with("ca-file") || flag.ends_with("cafile"))
@@ -134,14 +134,14 @@ fn is_issued_here(out: &Comparison<'_>, component: &Component, leaf: &Certificat
 }
 
 /// Compares a certificate inside a kubeconfig.
-pub(super) fn compare_embedded(out: &mut Comparison<'_>, component: &Component, path: &str, data: &str) {
+pub(super) fn compare_embedded(out: &mut BootComparison<'_>, component: &Component, path: &str, data: &str) {
     let Some(leaf) = Certificate::parse_base64(data).into_iter().next() else { return out.skip(path) };
     compare_expiry(out, path, &leaf, if component.name == "kubelet" { ByKubelet } else { KUBEADM });
 }
 
 /// Compares a certificate and its key.
 pub(super) fn compare_file(
-    out: &mut Comparison<'_>,
+    out: &mut BootComparison<'_>,
     component: &Component,
     path: &str,
     file: File<'_>,

@@ -1,6 +1,6 @@
 //! Lists what has changed since the boot, without judging it.
 
-use super::comparison::Comparison;
+use super::comparison::BootComparison;
 use super::last_boot::Change;
 use crate::host::reboot_required::{OSTREE_LOCK, OSTREE_MARKER};
 use pitstop_domain::base::text::natural_cmp;
@@ -20,7 +20,7 @@ const BOOT_PATHS: [&str; 3] = [
 const INPUT_RANK: usize = 1;
 
 /// Runs after the other rows, which name the files that the components read.
-pub(super) fn list(out: &mut Comparison<'_>) {
+pub(super) fn list(out: &mut BootComparison<'_>) {
     let boot = out.last_boot();
     for root in boot.listing().unwrap_or_default().lines().filter_map(|line| line.strip_prefix("partial ")) {
         out.skip(&format!("some changes in {root}"));
@@ -62,7 +62,7 @@ pub(super) fn list(out: &mut Comparison<'_>) {
 }
 
 /// An image replaces the programs and files that were checked, and is installed only at the shutdown.
-fn has_staged_image(out: &Comparison<'_>, changes: &[Change<'_>]) -> bool {
+fn has_staged_image(out: &BootComparison<'_>, changes: &[Change<'_>]) -> bool {
     // A reboot discards a locked deployment.
     let is_staged = out.host.stat(OSTREE_MARKER).found().is_some();
     let is_locked = out.host.stat(OSTREE_LOCK).found().is_some();
@@ -75,7 +75,7 @@ fn kernel_names<'a>(changes: &'a [Change<'_>]) -> impl Iterator<Item = &'a str> 
 }
 
 /// Without an answer from the boot loader, this is the newest kernel, which is its usual choice.
-fn next_kernel(out: &Comparison<'_>, changes: &[Change<'_>]) -> Option<String> {
+fn next_kernel(out: &BootComparison<'_>, changes: &[Change<'_>]) -> Option<String> {
     let running = out.host.kernel();
     let default = out.host.get("default-kernel", "").unwrap_or_default();
     if let Some((_, version)) = default.trim().rsplit_once("/vmlinuz-") {

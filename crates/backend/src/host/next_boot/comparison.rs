@@ -38,7 +38,7 @@ pub(super) enum Data {
     Cache,
 }
 
-pub(super) struct Comparison<'a> {
+pub(super) struct BootComparison<'a> {
     pub host: &'a Reading,
     pub node: &'a NodeRow,
     pub is_over_ssh: bool,
@@ -53,7 +53,7 @@ pub(super) struct Comparison<'a> {
     result: NextBoot,
 }
 
-impl<'a> Comparison<'a> {
+impl<'a> BootComparison<'a> {
     pub(super) fn new(host: &'a Reading, node: &'a NodeRow, is_over_ssh: bool, now: Stamp) -> Self {
         let units = Rc::new(Units::read(host));
         let kubelet = Kubelet::read(host, &units, node).map(Rc::new);

@@ -1,7 +1,7 @@
 //! The files that a component read at its start: whether they still exist and parse.
 
 use super::certificates;
-use super::comparison::{Comparison, Outlook};
+use super::comparison::{BootComparison, Outlook};
 use super::component::{Component, below};
 use super::reading::{File, Format, Lookup, items, parse_yaml};
 use pitstop_domain::base::text::prefixed;
@@ -46,7 +46,7 @@ fn key_flag(flag: &str) -> Option<String> {
 }
 
 /// Compares every file that the component's flags name.
-pub(super) fn compare_inputs(out: &mut Comparison<'_>, component: &Component) {
+pub(super) fn compare_inputs(out: &mut BootComparison<'_>, component: &Component) {
     for (flag, value) in component.flags() {
         let Some((format, path)) = format_of(flag).zip(component.host_path(value)) else { continue };
         let Some(file) = require(out, component, &path, out.host.read(format, &path)) else { continue };
@@ -64,7 +64,7 @@ pub(super) fn compare_inputs(out: &mut Comparison<'_>, component: &Component) {
 }
 
 /// Reports the inputs that are on the host, but that no mount brings into the container.
-pub(super) fn compare_mounts(out: &mut Comparison<'_>, component: &Component, manifest: &str) {
+pub(super) fn compare_mounts(out: &mut BootComparison<'_>, component: &Component, manifest: &str) {
     let running = Component::running(out.host, &component.name);
     let mounts = component.volumes.iter().flatten().map(|(inside, _)| inside.as_str());
     // The image can have files of its own in these.
@@ -85,7 +85,7 @@ pub(super) fn compare_mounts(out: &mut Comparison<'_>, component: &Component, ma
 
 /// Returns a file that the component needs, or reports that it is missing or empty.
 pub(super) fn require<'a>(
-    out: &mut Comparison<'_>,
+    out: &mut BootComparison<'_>,
     component: &Component,
     path: &str,
     lookup: Lookup<'a>,
@@ -129,7 +129,7 @@ pub(super) fn require<'a>(
 
 /// Parses a YAML file, and reports a syntax error that the component has yet to meet.
 pub(super) fn parse(
-    out: &mut Comparison<'_>,
+    out: &mut BootComparison<'_>,
     component: &Component,
     path: &str,
     file: File<'_>,
@@ -169,7 +169,7 @@ pub(super) fn server_of(kubeconfig: &Value) -> &str {
     current(kubeconfig, "clusters", "cluster")["server"].as_str().unwrap_or_default()
 }
 
-fn compare_kubeconfig(out: &mut Comparison<'_>, component: &Component, path: &str, file: File<'_>) {
+fn compare_kubeconfig(out: &mut BootComparison<'_>, component: &Component, path: &str, file: File<'_>) {
     let Some(config) = parse(out, component, path, file) else { return };
     let user = current(&config, "users", "user");
 
@@ -196,7 +196,7 @@ fn compare_kubeconfig(out: &mut Comparison<'_>, component: &Component, path: &st
 /// Opens a new connection to the server, because the component's own may be older than a fault. Returns `None`
 /// if that cannot be tested.
 fn compare_server(
-    out: &mut Comparison<'_>,
+    out: &mut BootComparison<'_>,
     component: &Component,
     path: &str,
     file: File<'_>,

@@ -2,7 +2,7 @@
 //!
 //! Sources: selinux_config(5), modules-load.d(5), modprobe.d(5), sysctl.d(5).
 
-use super::comparison::Comparison;
+use super::comparison::BootComparison;
 use super::reading::{Match, Reading};
 use pitstop_domain::cluster::next_boot::Topic;
 
@@ -24,7 +24,7 @@ fn configured<'a>(host: &'a Reading, name: &str, legacy: &str, pattern: &str) ->
     host.matches(&format!("^[[:blank:]]*{pattern}"), &paths.join(" "))
 }
 
-pub(super) fn compare_selinux(out: &mut Comparison<'_>) {
+pub(super) fn compare_selinux(out: &mut BootComparison<'_>) {
     let host = out.host;
     let current = match host.value("/sys/fs/selinux/enforce") {
         "1" => "enforcing",
@@ -48,7 +48,7 @@ pub(super) fn compare_selinux(out: &mut Comparison<'_>) {
     }
 }
 
-pub(super) fn compare_modules(out: &mut Comparison<'_>) {
+pub(super) fn compare_modules(out: &mut BootComparison<'_>) {
     let host = out.host;
     let at_boot = configured(host, "modules-load.d", "/etc/modules", "br.netfilter");
     let ban = "install[[:blank:]]+(br_netfilter|overlay)[[:blank:]]+[a-z/]*(true|false)";
@@ -76,7 +76,7 @@ pub(super) fn compare_modules(out: &mut Comparison<'_>) {
 }
 
 /// Returns whether the node has joined since the boot, and nothing is known to apply `setting` at the next.
-fn is_set_by_hand(out: &Comparison<'_>, setting: &str) -> bool {
+fn is_set_by_hand(out: &BootComparison<'_>, setting: &str) -> bool {
     let has_joined_since = out.node.created.is_some_and(|created| created.0 / 1000 > out.host.booted());
     // Docker sets up the kernel's networking.
     has_joined_since
@@ -87,7 +87,7 @@ fn is_set_by_hand(out: &Comparison<'_>, setting: &str) -> bool {
         && out.last_boot().scripts_with(setting).is_empty()
 }
 
-pub(super) fn compare_sysctls(out: &mut Comparison<'_>) {
+pub(super) fn compare_sysctls(out: &mut BootComparison<'_>) {
     // The dots in the names also match the slashes of the other notation.
     let names =
         [&NETWORK_SYSCTLS[..], &KUBELET_SYSCTLS, &["net.ipv4.conf.all.forwarding"]].concat().join("|");

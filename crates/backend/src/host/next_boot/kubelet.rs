@@ -1,6 +1,6 @@
 //! The standalone kubelet at its next start: its flags, its configuration, the node's name, and swap.
 
-use super::comparison::{Comparison, Data, Outlook};
+use super::comparison::{BootComparison, Data, Outlook};
 use super::component::{Component, below};
 use super::files::{compare_inputs, parse, require};
 use super::mounts::fstab;
@@ -108,7 +108,7 @@ fn config_files(host: &Reading, kubelet: &Component) -> Vec<String> {
     paths
 }
 
-pub(super) fn compare(out: &mut Comparison<'_>) {
+pub(super) fn compare(out: &mut BootComparison<'_>) {
     let Some(kubelet) = out.kubelet.clone() else { return };
     let next = &kubelet.next;
     out.data.extend(next.flag("root-dir").map(|path| (path.to_owned(), Data::Identity)));
@@ -173,7 +173,7 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
 }
 
 /// The kubelet refuses to start if a resource manager has stored its state under another policy.
-fn compare_checkpoints(out: &mut Comparison<'_>, kubelet: &Kubelet<'_>) {
+fn compare_checkpoints(out: &mut BootComparison<'_>, kubelet: &Kubelet<'_>) {
     let root = kubelet.next.flag("root-dir").unwrap_or("/var/lib/kubelet");
     for manager in ["cpu", "memory"] {
         let path = format!("{root}/{manager}_manager_state");
@@ -226,7 +226,7 @@ fn mistyped_field(config: &Value) -> Option<(String, &'static str)> {
 }
 
 /// Compares the program and its flags. With `--version`, the kubelet parses its flags, and then exits.
-fn compare_command(out: &mut Comparison<'_>, kubelet: &Kubelet<'_>) {
+fn compare_command(out: &mut BootComparison<'_>, kubelet: &Kubelet<'_>) {
     let Kubelet { running, command, .. } = kubelet;
     let Some(program) = command.argv.first().filter(|_| kubelet.unit.command_of("kubelet").is_some()) else {
         return out.skip("the kubelet's next flags");
@@ -267,7 +267,7 @@ fn compare_command(out: &mut Comparison<'_>, kubelet: &Kubelet<'_>) {
 
 /// The kubelet checks its gates after `--version`, but before it loads its configuration. A configuration
 /// that cannot exist therefore makes it judge them and exit.
-fn compare_feature_gates(out: &mut Comparison<'_>, kubelet: &Kubelet<'_>) {
+fn compare_feature_gates(out: &mut BootComparison<'_>, kubelet: &Kubelet<'_>) {
     // Any user can start a process with this name, so only the unit's own program may be run.
     let argv = kubelet.unit.command_of("kubelet").unwrap_or_default();
     let Some(program) = argv.first().filter(|_| kubelet.is_edited) else { return };
@@ -298,7 +298,7 @@ fn compare_feature_gates(out: &mut Comparison<'_>, kubelet: &Kubelet<'_>) {
     }
 }
 
-pub(super) fn compare_host_name(out: &mut Comparison<'_>) {
+pub(super) fn compare_host_name(out: &mut BootComparison<'_>) {
     let host = out.host;
     out.record("the host name", host.host_name());
     compare_addresses(out);
@@ -366,7 +366,7 @@ pub(super) fn compare_host_name(out: &mut Comparison<'_>) {
     out.predict(outlook, Topic::HostName, "/etc/hostname", &text, &hint);
 }
 
-fn compare_addresses(out: &mut Comparison<'_>) {
+fn compare_addresses(out: &mut BootComparison<'_>) {
     let mut assigned = Vec::new();
     for line in out.host.get("addresses", "").unwrap_or_default().lines() {
         if let [_, interface, _, address, ..] = line.split_whitespace().collect::<Vec<_>>()[..] {
@@ -392,7 +392,7 @@ fn compare_addresses(out: &mut Comparison<'_>) {
 }
 
 /// Only the standalone kubelet refuses swap. The distributions that bundle one allow it.
-pub(super) fn compare_swap(out: &mut Comparison<'_>) {
+pub(super) fn compare_swap(out: &mut BootComparison<'_>) {
     let host = out.host;
     let units = out.units.clone();
     let is_on = !host.matches("^/", "/proc/swaps").is_empty();

@@ -28,7 +28,7 @@ mod units;
 
 use super::{HostTarget, Hosts};
 use crate::{Error, Result, clock};
-use comparison::Comparison;
+use comparison::BootComparison;
 use pitstop_domain::cluster::next_boot::NextBoot;
 use pitstop_domain::{FailureKind, NodeRow, Stamp};
 use reading::Reading;
@@ -44,7 +44,7 @@ pub(super) use units::{ETCD_UNITS, RUNTIME_UNITS};
 const DEADLINE: Duration = Duration::from_secs(45);
 
 /// What is compared. Each row records the current values, and reports where the next boot will differ.
-const FACTS: [fn(&mut Comparison<'_>); 15] = [
+const FACTS: [fn(&mut BootComparison<'_>); 15] = [
     services::compare,
     services::compare_sshd,
     runtime::compare,
@@ -73,7 +73,7 @@ struct Survey<'a> {
 impl Survey<'_> {
     /// Evaluates the table. Returns the result, or else the queries to send next.
     fn advance(&mut self) -> ControlFlow<NextBoot, BTreeSet<String>> {
-        let mut comparison = Comparison::new(&self.reading, self.node, self.is_over_ssh, self.now);
+        let mut comparison = BootComparison::new(&self.reading, self.node, self.is_over_ssh, self.now);
         for compare in FACTS {
             compare(&mut comparison);
         }

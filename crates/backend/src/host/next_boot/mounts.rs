@@ -3,7 +3,7 @@
 //! Sources: fstab(5), proc_pid_mountinfo(5), and systemd.special(7), by which a failed local mount leads to
 //! `emergency.target`.
 
-use super::comparison::{Comparison, Data, Outlook};
+use super::comparison::{BootComparison, Data, Outlook};
 use super::component::below;
 use super::reading::Reading;
 use super::units::Unit;
@@ -111,7 +111,7 @@ fn holder<'a>(mounts: &[Mount<'a>], path: &str) -> Option<Mount<'a>> {
         .max_by_key(|mount| mount.point.len())
 }
 
-pub(super) fn compare(out: &mut Comparison<'_>) {
+pub(super) fn compare(out: &mut BootComparison<'_>) {
     let host = out.host;
     let mounts = mounts(host);
     let is_mounted = |point: &str| host.get("mounts", "").unwrap_or_default().contains(&format!(" {point} "));
@@ -194,7 +194,7 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
 }
 
 /// In a container, the mounts exist before systemd starts, and their devices have no links.
-fn is_mounted_without_udev(out: &Comparison<'_>, entry: FstabEntry<'_>) -> bool {
+fn is_mounted_without_udev(out: &BootComparison<'_>, entry: FstabEntry<'_>) -> bool {
     out.host.stat("/dev/disk").is_missing()
         && Unit::query(out.host, entry.point).is_some_and(|unit| out.last_boot().has_started(unit))
 }

@@ -1,7 +1,7 @@
 //! The container runtime at its next start, and what it needs to start a pod.
 
 use super::RUNTIME_UNITS;
-use super::comparison::{Comparison, Data, Outlook};
+use super::comparison::{BootComparison, Data, Outlook};
 use super::component::Component;
 use super::kubelet::Kubelet;
 use super::reading::{Format, file_name, items};
@@ -16,7 +16,7 @@ use serde_json::Value;
 const DRIVER_FROM_RUNTIME: u32 = 31;
 
 /// Returns the unit that serves the kubelet. Docker has a containerd of its own, and a host can have both.
-pub(super) fn unit<'a>(out: &Comparison<'a>) -> Option<Unit<'a>> {
+pub(super) fn unit<'a>(out: &BootComparison<'a>) -> Option<Unit<'a>> {
     let endpoint = out.kubelet.as_ref()?.next.flag("container-runtime-endpoint").unwrap_or_default();
     let named: Vec<&str> =
         RUNTIME_UNITS.into_iter().filter(|name| file_name(endpoint).contains(name)).collect();
@@ -24,7 +24,7 @@ pub(super) fn unit<'a>(out: &Comparison<'a>) -> Option<Unit<'a>> {
     find(&named).or_else(|| find(&RUNTIME_UNITS))
 }
 
-pub(super) fn compare(out: &mut Comparison<'_>) {
+pub(super) fn compare(out: &mut BootComparison<'_>) {
     let Some(kubelet) = out.kubelet.clone() else { return };
     let Some(unit) = unit(out) else { return out.skip("the container runtime (no unit found)") };
     let file = UnitFile::read(out.host, unit);
@@ -86,7 +86,7 @@ impl<'a> Dump<'a> {
 
 /// Lets containerd itself read its configuration. Returns `None` if that was not possible.
 fn compare_containerd(
-    out: &mut Comparison<'_>,
+    out: &mut BootComparison<'_>,
     file: UnitFile<'_>,
     runtime: &Component,
     kubelet: &Kubelet<'_>,
@@ -129,7 +129,12 @@ fn compare_containerd(
     Some(())
 }
 
-fn compare_cgroup_driver(out: &mut Comparison<'_>, dump: Dump<'_>, kubelet: &Kubelet<'_>, is_accepted: bool) {
+fn compare_cgroup_driver(
+    out: &mut BootComparison<'_>,
+    dump: Dump<'_>,
+    kubelet: &Kubelet<'_>,
+    is_accepted: bool,
+) {
     let uses_systemd = dump.of_default_runtime(".options", "SystemdCgroup") == Some("true");
     let own = if uses_systemd { "systemd" } else { "cgroupfs" };
     let other = kubelet.next.flag("cgroup-driver").unwrap_or("cgroupfs");
@@ -165,7 +170,7 @@ fn compare_cgroup_driver(out: &mut Comparison<'_>, dump: Dump<'_>, kubelet: &Kub
 }
 
 /// Reports an image that must be pulled before `user` can start. Whether the registry has it is unknown.
-pub(super) fn compare_image(out: &mut Comparison<'_>, image: &str, user: &str) {
+pub(super) fn compare_image(out: &mut BootComparison<'_>, image: &str, user: &str) {
     if !out.host.is_root || unit(out).is_none_or(|unit| unit.name() != "containerd") {
         return out.skip("images");
     }
@@ -187,7 +192,7 @@ pub(super) fn compare_image(out: &mut Comparison<'_>, image: &str, user: &str) {
 }
 
 /// A network's agent may install its plugins again when it starts.
-fn compare_network_plugins(out: &mut Comparison<'_>, dump: Dump<'_>) {
+fn compare_network_plugins(out: &mut BootComparison<'_>, dump: Dump<'_>) {
     let host = out.host;
     let paths = dump.values(".cni", "conf_dir").pop().and_then(|it| host.list(it)).unwrap_or_default();
     let is_config = |path: &&String| matches!(path.rsplit('.').next(), Some("conf" | "conflist" | "json"));

@@ -1,6 +1,6 @@
 //! The services that run now, against those that the next boot starts.
 
-use super::comparison::{Comparison, Outlook};
+use super::comparison::{BootComparison, Outlook};
 use super::files::parse;
 use super::reading::Format;
 use super::unit_file::UnitFile;
@@ -12,7 +12,7 @@ const FIREWALLS: [&str; 5] = ["firewalld", "ufw", "nftables", "iptables", "netfi
 /// The `ExecMainCode` of a process that a signal has ended.
 const KILLED: &str = "2";
 
-pub(super) fn compare(out: &mut Comparison<'_>) {
+pub(super) fn compare(out: &mut BootComparison<'_>) {
     let units = out.units.clone();
     if units.all.is_empty() {
         out.skip("systemd units");
@@ -51,7 +51,7 @@ fn is_installed_daemon(unit: Unit<'_>) -> bool {
 }
 
 /// Compares a unit that runs the kubelet inside another program.
-fn compare_bundle(out: &mut Comparison<'_>, unit: Unit<'_>) {
+fn compare_bundle(out: &mut BootComparison<'_>, unit: Unit<'_>) {
     let host = out.host;
     let component = unit.component(host);
     require_at_boot(out, unit, Outlook::Fails);
@@ -72,7 +72,7 @@ fn compare_bundle(out: &mut Comparison<'_>, unit: Unit<'_>) {
 }
 
 /// Reports a service that the next boot will start, although it does not run now.
-fn compare_stopped(out: &mut Comparison<'_>, unit: Unit<'_>) {
+fn compare_stopped(out: &mut BootComparison<'_>, unit: Unit<'_>) {
     let is_due = unit.get("UnitFileState") == "enabled"
         && unit.get("ActiveState") == "inactive"
         && unit.get("TriggeredBy").is_empty()
@@ -102,7 +102,7 @@ fn compare_stopped(out: &mut Comparison<'_>, unit: Unit<'_>) {
 }
 
 /// Reports a unit that the next boot will not start. `loss` is the node's outlook without it.
-pub(super) fn require_at_boot(out: &mut Comparison<'_>, unit: Unit<'_>, loss: Outlook) {
+pub(super) fn require_at_boot(out: &mut BootComparison<'_>, unit: Unit<'_>, loss: Outlook) {
     if out.units.starts_at_boot(unit) {
         return;
     }
@@ -122,7 +122,7 @@ pub(super) fn require_at_boot(out: &mut Comparison<'_>, unit: Unit<'_>, loss: Ou
 }
 
 /// No dependency shows that an agent starts a unit, so this looks at how it started the last time.
-fn outlook_of_disabled(out: &mut Comparison<'_>, unit: Unit<'_>) -> Outlook {
+fn outlook_of_disabled(out: &mut BootComparison<'_>, unit: Unit<'_>) -> Outlook {
     let boot = out.last_boot();
     let was_disabled = boot.had_same_links();
     if was_disabled && boot.has_started(unit) {
@@ -148,7 +148,7 @@ fn outlook_of_disabled(out: &mut Comparison<'_>, unit: Unit<'_>) -> Outlook {
 }
 
 /// Without sshd, a run over SSH cannot verify the boot, and leaves the node cordoned.
-pub(super) fn compare_sshd(out: &mut Comparison<'_>) {
+pub(super) fn compare_sshd(out: &mut BootComparison<'_>) {
     let host = out.host;
     let Some(unit) = out.units.in_use(&["ssh", "sshd"]).filter(|unit| unit.is_active()) else {
         if out.is_over_ssh {

@@ -1,7 +1,7 @@
 //! The free space for the node's data, and in `/boot`, where a kernel that was installed without any does not
 //! boot.
 
-use super::comparison::Comparison;
+use super::comparison::BootComparison;
 use pitstop_domain::base::text::format_bytes;
 use pitstop_domain::cluster::next_boot::Topic;
 
@@ -13,7 +13,7 @@ const MIN_FREE_BYTES: u64 = 4 * MIB;
 /// 60 MB into 128 MB.
 const IMAGE_BASED_IDS: [&str; 4] = ["flatcar", "coreos", "cos", "bottlerocket"];
 
-pub(super) fn compare(out: &mut Comparison<'_>) {
+pub(super) fn compare(out: &mut BootComparison<'_>) {
     let lines = out.host.matches("^ID(_LIKE)?=.*", "/etc/os-release");
     let ids = lines.iter().filter_map(|line| Some(line.text.split_once('=')?.1));
     let mut ids = ids.flat_map(|value| value.trim_matches(['"', '\'']).split(' '));
@@ -29,7 +29,7 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
     }
 }
 
-fn compare_path(out: &mut Comparison<'_>, path: &str, low: u64, consequence: &str) {
+fn compare_path(out: &mut BootComparison<'_>, path: &str, low: u64, consequence: &str) {
     let exists = !out.host.stat(path).is_missing();
     let answer = out.host.get("space", path).unwrap_or_default();
     let field = |line: usize, column: usize| answer.lines().nth(line)?.split_whitespace().nth(column);

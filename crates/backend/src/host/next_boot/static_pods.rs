@@ -1,6 +1,6 @@
 //! The control plane at its next start, whether it runs in static pods or in units.
 
-use super::comparison::{Comparison, Data, Outlook};
+use super::comparison::{BootComparison, Data, Outlook};
 use super::component::Component;
 use super::files::{compare_inputs, compare_mounts, parse, require};
 use super::reading::{Format, file_name, items, parse_yaml};
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 const CONTROL_PLANE: [&str; 4] = ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 const KUBEADM_MANIFESTS: &str = "/etc/kubernetes/manifests";
 
-pub(super) fn compare(out: &mut Comparison<'_>) {
+pub(super) fn compare(out: &mut BootComparison<'_>) {
     let Some(kubelet) = out.kubelet.clone() else { return };
     let host = out.host;
     let configured = kubelet.next.flag("pod-manifest-path").map(|path| path.trim_end_matches('/'));
@@ -91,7 +91,7 @@ pub(super) fn compare(out: &mut Comparison<'_>) {
 }
 
 /// Reports the manifests that a directory of kubeadm lacks. The kubelet has already stopped their pods.
-fn compare_completeness(out: &mut Comparison<'_>, directory: &str, paths: &[String]) {
+fn compare_completeness(out: &mut BootComparison<'_>, directory: &str, paths: &[String]) {
     let has = |name: &str| paths.iter().any(|path| file_name(path).starts_with(name));
     if !CONTROL_PLANE[1..].iter().any(|name| paths.contains(&format!("{KUBEADM_MANIFESTS}/{name}.yaml"))) {
         return;
@@ -115,7 +115,7 @@ fn compare_completeness(out: &mut Comparison<'_>, directory: &str, paths: &[Stri
 }
 
 /// Returns whether the files that the pod reads are known.
-fn compare_pod(out: &mut Comparison<'_>, name: &str, pod: &Value, manifest: &str) -> bool {
+fn compare_pod(out: &mut BootComparison<'_>, name: &str, pod: &Value, manifest: &str) -> bool {
     let spec = &pod["spec"];
     for image in items(&spec["containers"]).filter_map(|container| container["image"].as_str()) {
         compare_image(out, image, name);
@@ -160,7 +160,7 @@ fn compare_pod(out: &mut Comparison<'_>, name: &str, pod: &Value, manifest: &str
     true
 }
 
-pub(super) fn compare_units(out: &mut Comparison<'_>) {
+pub(super) fn compare_units(out: &mut BootComparison<'_>) {
     let units = out.units.clone();
     let bundle = units.of_kubelet(out.node).map(super::units::Unit::id);
     for name in CONTROL_PLANE {
@@ -192,7 +192,7 @@ pub(super) fn compare_units(out: &mut Comparison<'_>) {
     }
 }
 
-fn compare_server(out: &mut Comparison<'_>, server: &Component) {
+fn compare_server(out: &mut BootComparison<'_>, server: &Component) {
     compare_inputs(out, server);
     let Some(directory) = server.flag("data-dir").and_then(|path| server.host_path(path)) else { return };
 

@@ -1,6 +1,6 @@
 //! A service as the next boot will load it. systemd parses its files, and the host expands its variables.
 
-use super::comparison::Comparison;
+use super::comparison::BootComparison;
 use super::component::Component;
 use super::files::require;
 use super::reading::{Reading, file_name};
@@ -63,7 +63,7 @@ impl<'a> UnitFile<'a> {
     }
 
     /// Looks for the programs, files and units that the service requires.
-    pub(super) fn compare(self, out: &mut Comparison<'_>, component: &Component) {
+    pub(super) fn compare(self, out: &mut BootComparison<'_>, component: &Component) {
         let host = self.host;
         let name = self.unit.name();
         if self.all("rejected").next().is_some() {

@@ -26,12 +26,12 @@ pub(crate) async fn follow_traffic(run: &RunContext, index: usize) -> Result<(),
 }
 
 /// The comparison of one probe with its results on the old cluster.
-struct Comparison {
+struct ProbeComparison {
     verdict: ProbeVerdict,
     line: String,
 }
 
-impl Comparison {
+impl ProbeComparison {
     fn new(spec: &ProbeSpec, [old, new]: [(&str, &Digest); 2]) -> Self {
         let (verdict, _) = evaluate_run(spec, old.1, new.1);
         let [old, new] = [old, new].map(|(label, digest)| match digest.total {
@@ -52,7 +52,7 @@ async fn compare_clusters(
     ctx: &StepContext,
     to: &str,
     is_switched: bool,
-) -> Result<Vec<Comparison>, Failure> {
+) -> Result<Vec<ProbeComparison>, Failure> {
     let probes = &ctx.backends().probes;
     let from = ctx.settings().context.as_str();
     let target = probes.through(to).await?;
@@ -69,7 +69,7 @@ async fn compare_clusters(
         } else {
             [("at the start", &baseline), ("now, at the same address,", new)]
         };
-        Comparison::new(spec, sides)
+        ProbeComparison::new(spec, sides)
     };
     Ok(probes.specs().zip(baselines).zip(&new).enumerate().map(compare).collect())
 }
@@ -87,7 +87,7 @@ pub(crate) async fn measure_probes(ctx: &StepContext) -> StepResult {
 
     let comparisons = compare_clusters(ctx, &to, is_switched).await?;
     let mut lines: Vec<String> = comparisons.iter().map(|comparison| comparison.line.clone()).collect();
-    if comparisons.iter().any(Comparison::is_failing) {
+    if comparisons.iter().any(ProbeComparison::is_failing) {
         let failure = if is_switched {
             failure!(Denied, "the applications do not respond on {to} as they did on {from}")
                 .with_hint(format!("switch traffic back to {from}, or fix {to} and retry"))
