@@ -419,7 +419,7 @@ pub(super) fn compare_swap(out: &mut BootComparison<'_>) {
 
     let boot = out.last_boot();
     let may_be_undone = swap_units().any(|unit| unit.is_masked()) || !boot.scripts_with("swapoff").is_empty();
-    let is_as_before = !kubelet.is_edited && boot.has_tested("/etc/fstab") && boot.had_same_links();
+    let is_as_before = !kubelet.is_edited && boot.has_tested("/etc/fstab") && boot.has_same_enabled_units();
     let outlook = if !is_on && out.has_booted_unaided() && (may_be_undone || is_as_before) {
         Outlook::Proven
     } else {

@@ -18,9 +18,16 @@ pub(super) struct Change<'a> {
 pub(super) struct LastBoot<'a>(pub &'a Reading);
 
 impl<'a> LastBoot<'a> {
+    fn finished_after(self) -> Option<Duration> {
+        Unit::query(self.0, "")?.time("Finish")
+    }
+
+    pub(super) fn has_finished(self) -> bool {
+        self.finished_after().is_some()
+    }
+
     fn length(self) -> Duration {
-        let finished = Unit::query(self.0, "").and_then(|systemd| systemd.time("Finish"));
-        finished.unwrap_or(LONGEST_BOOT)
+        self.finished_after().unwrap_or(LONGEST_BOOT)
     }
 
     /// A first boot installs the host, in ways that no later one repeats.
@@ -70,7 +77,7 @@ impl<'a> LastBoot<'a> {
     }
 
     /// Returns whether no unit has been enabled or disabled since.
-    pub(super) fn had_same_links(self) -> bool {
+    pub(super) fn has_same_enabled_units(self) -> bool {
         // Removing the last link of a target also removes its directory.
         let holds_links = |path: &str| {
             path == "/etc/systemd/system" || matches!(path.rsplit('.').next(), Some("wants" | "requires"))

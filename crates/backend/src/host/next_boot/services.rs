@@ -9,6 +9,8 @@ use pitstop_domain::cluster::next_boot::Topic;
 
 /// These can end with a clean exit status, so nothing else shows that someone has stopped one.
 const FIREWALLS: [&str; 5] = ["firewalld", "ufw", "nftables", "iptables", "netfilter-persistent"];
+const TARGETS_WITHOUT_SERVICES: [&str; 4] =
+    ["rescue.target", "emergency.target", "poweroff.target", "reboot.target"];
 /// The `ExecMainCode` of a process that a signal has ended.
 const KILLED: &str = "2";
 
@@ -17,12 +19,7 @@ pub(super) fn compare(out: &mut BootComparison<'_>) {
     if units.all.is_empty() {
         out.skip("systemd units");
     }
-    if let Some(target @ ("rescue.target" | "emergency.target" | "poweroff.target" | "reboot.target")) =
-        out.host.get("target", "").map(str::trim)
-    {
-        let hint = "run systemctl set-default multi-user.target";
-        out.stop(Topic::Unit, target, "is the default target, so no service will start", hint);
-    }
+    check_default_target(out);
 
     match units.of_kubelet(out.node) {
         Some(unit) if out.kubelet.is_none() => compare_bundle(out, unit),
@@ -30,7 +27,7 @@ pub(super) fn compare(out: &mut BootComparison<'_>) {
         None => out.skip("the kubelet and its runtime (no unit found)"),
     }
 
-    for unit in units.all.iter().copied().filter(|unit| unit.name() != unit.id()) {
+    for unit in units.all.iter().copied().filter(|unit| unit.is_service()) {
         if !unit.is_active() {
             compare_stopped(out, unit);
         } else if FIREWALLS.contains(&unit.name()) {
@@ -42,15 +39,24 @@ pub(super) fn compare(out: &mut BootComparison<'_>) {
     }
 }
 
-/// Leaves out what is started on demand, or exists only for this boot.
-fn is_installed_daemon(unit: Unit<'_>) -> bool {
-    !unit.get("MainPID").is_empty()
-        && unit.get("Type") != "dbus"
-        && !unit.id().contains('@')
-        && !matches!(unit.get("UnitFileState"), "transient" | "enabled-runtime")
+fn check_default_target(out: &mut BootComparison<'_>) {
+    let Some(target) = out.host.get("target", "").map(str::trim) else { return };
+    if TARGETS_WITHOUT_SERVICES.contains(&target) {
+        let hint = "run systemctl set-default multi-user.target";
+        out.stop(Topic::Unit, target, "is the default target, so no service will start", hint);
+    }
 }
 
-/// Compares a unit that runs the kubelet inside another program.
+/// Returns whether the unit is a running program that someone would miss after the boot.
+fn is_installed_daemon(unit: Unit<'_>) -> bool {
+    let has_process = !unit.get("MainPID").is_empty();
+    // An `@` marks an instance of a template, such as one login or one connection.
+    let starts_on_demand = unit.get("Type") == "dbus" || unit.id().contains('@');
+    let is_for_this_boot = matches!(unit.get("UnitFileState"), "transient" | "enabled-runtime");
+    has_process && !starts_on_demand && !is_for_this_boot
+}
+
+/// Compares the unit of a distribution, such as k3s, that runs the kubelet inside its own program.
 fn compare_bundle(out: &mut BootComparison<'_>, unit: Unit<'_>) {
     let host = out.host;
     let component = unit.component(host);
@@ -63,32 +69,37 @@ fn compare_bundle(out: &mut BootComparison<'_>, unit: Unit<'_>) {
     let mut paths = host.list(&format!("{}.d", distribution.config)).unwrap_or_default();
     paths.push(distribution.config.to_owned());
     for path in paths.iter().filter(|path| matches!(path.rsplit('.').next(), Some("yaml" | "yml"))) {
-        // These files may be empty, or have only comments.
-        let file = host.read(Format::Yaml, path).found();
-        if let Some(file) = file.filter(|it| it.text.is_none_or(|text| text.contains([':', '{', '[', 'x']))) {
+        let Some(file) = host.read(Format::Yaml, path).found() else { continue };
+        // A file that is empty, or has only comments, is valid here.
+        if file.text.is_none_or(has_yaml_content) {
             parse(out, &component, path, file);
         }
     }
 }
 
+/// The host sends only the structure of a YAML file, with an `x` in place of other text.
+fn has_yaml_content(masked: &str) -> bool {
+    masked.contains([':', '{', '[', 'x'])
+}
+
 /// Reports a service that the next boot will start, although it does not run now.
 fn compare_stopped(out: &mut BootComparison<'_>, unit: Unit<'_>) {
-    let is_due = unit.get("UnitFileState") == "enabled"
+    let starts_at_next_boot = unit.get("UnitFileState") == "enabled"
         && unit.get("ActiveState") == "inactive"
         && unit.get("TriggeredBy").is_empty()
         && out.units.is_wanted_by_boot(unit);
-    let has_booted = Unit::query(out.host, "").is_some_and(|systemd| systemd.time("Finish").is_some());
-    if !is_due || !has_booted {
+    // Until the boot has finished, the unit may simply not have had its turn.
+    if !starts_at_next_boot || !out.last_boot().has_finished() {
         return;
     }
 
     let name = unit.name();
     let is_firewall = FIREWALLS.contains(&name);
-    // Neither time is set if systemd has never tried to start the unit.
-    let is_new =
-        unit.time("InactiveExit").or(unit.time("Condition")).is_none() && !out.last_boot().had_same_links();
-    let was_stopped = out.last_boot().precedes_stop_of(unit)
-        && (is_firewall || unit.get("ExecMainCode") == KILLED || unit.get("RemainAfterExit") == "yes");
+    let is_new = !unit.was_attempted() && !out.last_boot().has_same_enabled_units();
+    // Any other unit that is inactive has merely finished its work.
+    let would_not_end_by_itself =
+        is_firewall || unit.get("ExecMainCode") == KILLED || unit.get("RemainAfterExit") == "yes";
+    let was_stopped = out.last_boot().precedes_stop_of(unit) && would_not_end_by_itself;
 
     let review = format!("review it with systemctl cat {name}");
     if is_firewall && (is_new || was_stopped) {
@@ -121,29 +132,30 @@ pub(super) fn require_at_boot(out: &mut BootComparison<'_>, unit: Unit<'_>, loss
     out.predict(outlook.min(loss), Topic::Unit, unit.id(), &text, &hint);
 }
 
-/// No dependency shows that an agent starts a unit, so this looks at how it started the last time.
+/// Predicts whether a disabled unit starts nevertheless, because an *agent* such as cloud-init or a provider's
+/// script starts it at every boot. No dependency shows that, so this looks at how it started the last time.
 fn outlook_of_disabled(out: &mut BootComparison<'_>, unit: Unit<'_>) -> Outlook {
     let boot = out.last_boot();
-    let was_disabled = boot.had_same_links();
-    if was_disabled && boot.has_started(unit) {
+    let was_disabled_then = boot.has_same_enabled_units();
+    // It has started in spite of that.
+    if was_disabled_then && boot.has_started(unit) {
         return Outlook::Proven;
     }
 
     let agents: Vec<Unit<'_>> = boot.starters_of(unit.name()).filter_map(|id| out.units.find(id)).collect();
-    let has_started_it = |agent: &Unit<'_>| {
-        (agent.time("InactiveExit")..=agent.time("ExecMainExit")).contains(&unit.time("InactiveExit"))
-    };
-    if agents.iter().any(has_started_it) || (was_disabled && !agents.is_empty()) {
+    if agents.iter().any(|agent| unit.started_during(*agent)) || (was_disabled_then && !agents.is_empty()) {
         return Outlook::Proven;
     }
 
-    // A restart has replaced the time of the first start.
-    if let Some(agent) = agents.first().filter(|_| unit.is_active() && !boot.has_started(unit)) {
+    // A restart replaces the time of the first start, which was the only evidence.
+    let was_restarted = unit.is_active() && !boot.has_started(unit);
+    if was_restarted && let Some(agent) = agents.first() {
         out.skip(&format!("whether {} starts the disabled unit {}", agent.name(), unit.name()));
         return Outlook::Proven;
     }
 
-    let may_have_agent = was_disabled && out.node.managed_group().is_some();
+    // A provider's image may have an agent that pitstop does not recognize.
+    let may_have_agent = was_disabled_then && out.node.managed_group().is_some();
     Outlook::fails_unless(may_have_agent || !agents.is_empty())
 }
 
@@ -160,25 +172,33 @@ pub(super) fn compare_sshd(out: &mut BootComparison<'_>) {
     require_at_boot(out, unit, loss);
 
     // Only root can read the host keys.
-    let Some(status) = host.is_root.then(|| host.status("sshd", unit.id())).flatten() else {
-        return out.skip("sshd's configuration");
-    };
+    let status = if host.is_root { host.status("sshd", unit.id()) } else { None };
+    let Some(status) = status else { return out.skip("sshd's configuration") };
     out.cover("sshd");
     if status != 0 {
         let text = "rejects its configuration, and will not start";
         return out.predict(loss, Topic::File, "sshd", text, "see why with sudo sshd -t");
     }
-
-    // A socket unit has its own ports.
-    let addresses = host.get("sshd", unit.id()).unwrap_or_default().lines();
-    let ports: Vec<&str> =
-        addresses.filter_map(|line| line.split(' ').nth(1)?.rsplit_once(':')).map(|it| it.1).collect();
-    let has_socket = out.units.find(&format!("{}.socket", unit.name())).is_some_and(Unit::is_active);
-    let listeners = host.get("ports", "").unwrap_or_default();
-    let keeps_port =
-        listeners.is_empty() || ports.iter().any(|port| listeners.contains(&format!(":{port} ")));
-    if let Some(port) = ports.first().filter(|_| !has_socket && !keeps_port) {
+    if let Some(port) = new_ssh_port(out, unit) {
         let text = format!("will move to port {port}");
         out.predict(loss, Topic::File, "sshd", &text, "keep the current port until the run has ended");
     }
+}
+
+/// Returns the port in sshd's configuration, if nothing listens on any of its ports now.
+fn new_ssh_port<'a>(out: &BootComparison<'a>, unit: Unit<'_>) -> Option<&'a str> {
+    // A socket unit has its own ports.
+    if out.units.find(&format!("{}.socket", unit.name())).is_some_and(Unit::is_active) {
+        return None;
+    }
+
+    // Each line is like `listenaddress 0.0.0.0:22`.
+    let port_of = |line: &'a str| Some(line.split(' ').nth(1)?.rsplit_once(':')?.1);
+    let configured: Vec<&str> = out.host.get("sshd", unit.id())?.lines().filter_map(port_of).collect();
+    let listeners = out.host.get("ports", "").unwrap_or_default();
+    let is_open = |port: &&str| listeners.contains(&format!(":{port} "));
+    if listeners.is_empty() || configured.iter().any(is_open) {
+        return None;
+    }
+    configured.first().copied()
 }

@@ -71,6 +71,20 @@ impl<'a> Unit<'a> {
         self.get(&format!("{event}TimestampMonotonic")).parse().ok().map(Duration::from_micros)
     }
 
+    pub(super) fn is_service(self) -> bool {
+        self.id().ends_with(".service")
+    }
+
+    /// Returns whether systemd has tried to start the unit since the boot, even if a condition kept it from that.
+    pub(super) fn was_attempted(self) -> bool {
+        self.time("InactiveExit").is_some() || self.time("Condition").is_some()
+    }
+
+    /// Returns whether the unit started while the main process of `other` was running.
+    pub(super) fn started_during(self, other: Unit<'_>) -> bool {
+        (other.time("InactiveExit")..=other.time("ExecMainExit")).contains(&self.time("InactiveExit"))
+    }
+
     pub(super) fn dependents(self) -> impl Iterator<Item = &'a str> {
         ["WantedBy", "RequiredBy", "UpheldBy"]
             .into_iter()
