@@ -20,7 +20,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -31,14 +31,14 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
 data:
   config.toml: |
     [cluster]
       [cluster."*"]
         [cluster."*".hosts]
           access = "pod"
-          image = "pitstop:0.7.0"
+          image = "pitstop:0.8.0"
           namespace = "pitstop"
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -49,7 +49,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
 rules:
   - apiGroups: [""]
     resources: ["nodes", "pods", "events", "services", "persistentvolumes", "persistentvolumeclaims"]
@@ -156,7 +156,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -176,7 +176,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
 rules:
   # the Job's template, the Job, and the reason if its pod does not start
   - apiGroups: ["batch"]
@@ -201,7 +201,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
 rules:
   - apiGroups: ["coordination.k8s.io"]
     resources: ["leases"]
@@ -233,7 +233,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
 rules:
   # the copy of the configuration that all pods of one Job use, and the record of an alarm about a Job
   - apiGroups: [""]
@@ -249,7 +249,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
 rules:
   # connections to etcd
   - apiGroups: [""]
@@ -265,7 +265,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
 rules:
   - apiGroups: [""]
     resources: ["pods"]
@@ -288,7 +288,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
 rules:
   # marks the pod of a lost runner as failed
   - apiGroups: [""]
@@ -304,7 +304,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -323,7 +323,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -342,7 +342,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -361,7 +361,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -380,7 +380,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -400,7 +400,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
 spec:
   suspend: true
   schedule: "0 2 * * *"
@@ -415,7 +415,7 @@ spec:
         app.kubernetes.io/component: runner
         app.kubernetes.io/instance: pitstop
         app.kubernetes.io/name: pitstop
-        app.kubernetes.io/version: 0.7.0
+        app.kubernetes.io/version: 0.8.0
     spec:
       backoffLimit: 4
       ttlSecondsAfterFinished: 259200
@@ -439,7 +439,7 @@ spec:
             app.kubernetes.io/component: runner
             app.kubernetes.io/instance: pitstop
             app.kubernetes.io/name: pitstop
-            app.kubernetes.io/version: 0.7.0
+            app.kubernetes.io/version: 0.8.0
           annotations:
             cluster-autoscaler.kubernetes.io/safe-to-evict: "false"
             karpenter.sh/do-not-disrupt: "true"
@@ -468,7 +468,7 @@ spec:
               operator: Exists
           containers:
             - name: runner
-              image: "pitstop:0.7.0"
+              image: "pitstop:0.8.0"
               imagePullPolicy: IfNotPresent
               args: ["runner","roll","--all","--if-needed"]
               terminationMessagePolicy: FallbackToLogsOnError
@@ -523,7 +523,7 @@ metadata:
     app.kubernetes.io/component: watchdog
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop-watchdog
-    app.kubernetes.io/version: 0.7.0
+    app.kubernetes.io/version: 0.8.0
 spec:
   schedule: "*/5 * * * *"
   # Its own pod can be lost with a node, too.
@@ -537,7 +537,7 @@ spec:
         app.kubernetes.io/component: watchdog
         app.kubernetes.io/instance: pitstop
         app.kubernetes.io/name: pitstop-watchdog
-        app.kubernetes.io/version: 0.7.0
+        app.kubernetes.io/version: 0.8.0
     spec:
       backoffLimit: 0
       # One failure, such as during an API outage, must not raise an alert for failed Jobs.
@@ -548,7 +548,7 @@ spec:
             app.kubernetes.io/component: runner
             app.kubernetes.io/instance: pitstop
             app.kubernetes.io/name: pitstop
-            app.kubernetes.io/version: 0.7.0
+            app.kubernetes.io/version: 0.8.0
             pitstop.dev/watchdog: "true"
           annotations:
             cluster-autoscaler.kubernetes.io/safe-to-evict: "false"
@@ -592,7 +592,7 @@ spec:
               operator: Exists
           containers:
             - name: watchdog
-              image: "pitstop:0.7.0"
+              image: "pitstop:0.8.0"
               imagePullPolicy: IfNotPresent
               args: ["runner","watchdog"]
               terminationMessagePolicy: FallbackToLogsOnError
