@@ -66,10 +66,24 @@ impl Shell {
 /// Fails if the shell is unknown or the output cannot be written.
 pub fn try_complete() -> Result<bool, clap::Error> {
     let cwd = std::env::current_dir().ok();
-    CompleteEnv::with_factory(Cli::build_command)
+    CompleteEnv::with_factory(command_to_complete)
         .var(COMPLETE_VAR)
         .shells(SHELLS)
         .try_complete(std::env::args_os(), cwd.as_deref())
+}
+
+/// Before the first character of a word, dozens of flags would bury the names. Hidden flags are still offered
+/// if nothing else is.
+fn command_to_complete() -> clap::Command {
+    fn hide_flags(command: clap::Command) -> clap::Command {
+        command
+            .disable_help_flag(true)
+            .mut_args(|arg| if arg.is_positional() { arg } else { arg.hide(true) })
+            .mut_subcommands(hide_flags)
+    }
+
+    let is_new_word = std::env::args_os().next_back().is_some_and(|word| word.is_empty());
+    if is_new_word { hide_flags(Cli::build_command()) } else { Cli::build_command() }
 }
 
 /// Completes `kubectl pitstop`.

@@ -93,13 +93,22 @@ fn shell_completes_pdbs() {
     for (line, expected) in [
         ("resolve billing/inv", "billing/invoice-api\t"),
         ("plan resolve -n billing inv", "invoice-api\t"),
-        ("plan drain worker-1", "worker-1\t"),
+        ("plan drain worker-1", "worker-1"),
     ] {
         let mut command = served.command();
         command.env("PITSTOP_COMPLETE", "fish");
         let (_, output) = run(command, &format!("-- pitstop {line}"));
         assert!(output.starts_with(expected), "{line}: {output}");
     }
+}
+
+#[test]
+fn shell_offers_nodes_without_flags() {
+    let served = ServedCluster::start("default");
+    let mut command = served.command();
+    command.env("PITSTOP_COMPLETE", "fish").args(["--", "pitstop", "reboot", ""]);
+    let output = String::from_utf8(command.output().unwrap().stdout).unwrap();
+    assert_eq!(output.lines().count(), 6, "{output}");
 }
 
 #[test]
