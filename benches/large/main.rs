@@ -37,6 +37,7 @@ const SECTIONS: [&str; 6] = ["console", "link", "loopback", "outage", "runner", 
 const NODE: &str = "worker-2";
 const KEY_TARGET: Duration = Duration::from_millis(16);
 const DIALOG_TARGET: Duration = Duration::from_millis(100);
+const FORECAST_TARGET: Duration = Duration::from_secs(2);
 const MEMORY_TARGET_MB: u64 = 210;
 /// How long the idle console is measured.
 const IDLE_PERIOD: Duration = Duration::from_secs(20);
@@ -276,14 +277,31 @@ fn lower_priority(pid: u32) {
     renice.output().expect("renice");
 }
 
+/// Returns whether a node on the screen has no forecast yet.
+fn lacks_forecast(screen: &str) -> bool {
+    let column = screen.lines().find_map(|line| Some(line[..line.find("IF DRAINED")?].chars().count()));
+    let Some(column) = column else { return false };
+    screen.lines().any(|line| line.contains("/110") && line.chars().nth(column) == Some('?'))
+}
+
 fn bench_console(home: &Path) {
     let others = child_pids();
     let start = Instant::now();
     let mut terminal = start_console(home, &home.join("sim/kubeconfig"));
     terminal.wait_for_text("worker-1 ");
     terminal.wait_for_text("/110");
+    let pods_loaded = Instant::now();
+    while lacks_forecast(&screen_text(&terminal)) {
+        std::thread::sleep(10 * POLL_INTERVAL);
+    }
+    let forecast_time = pods_loaded.elapsed();
+
     terminal.wait_for_text("CPU USE");
     print_line(&format!("console: nodes shown after       {:>8.2?}", start.elapsed()));
+    print_line(&format!(
+        "console: forecasts after the pods {forecast_time:>7.2?}  {}",
+        format_result(forecast_time <= FORECAST_TARGET)
+    ));
 
     let pid = child_pids().into_iter().find(|pid| !others.contains(pid)).expect("the console");
     std::thread::sleep(IDLE_PERIOD / 2); // what is read at the start
