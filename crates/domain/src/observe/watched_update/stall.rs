@@ -1,6 +1,7 @@
 //! Finds the conditions that keep a rolling update from progressing, and reports them in the timeline.
 
 use super::describe::describe_flapping;
+use super::drain::BlockingBudget;
 use super::fleet::Fleet;
 use super::phase::NodePhase;
 use super::timeline::{Timeline, TimelineEntry, TimelineEvent};
@@ -35,6 +36,14 @@ pub struct Stall {
 }
 
 impl Stall {
+    fn of_node(track: &NodeTracker, since: Stamp, why: String) -> Self {
+        Self { since, node: Some(track.name.clone()), budget: None, why, never: None }
+    }
+
+    fn caused_by(self, block: &BlockingBudget) -> Self {
+        Self { budget: Some(block.budget.clone()), never: block.never.clone(), ..self }
+    }
+
     /// Formats the duration and cause of the stall.
     pub fn describe(&self, now: Stamp) -> String {
         format!("stuck for {}: {}", format_duration(now.since(self.since)), self.why)
@@ -109,13 +118,7 @@ impl<'a> StallFinder<'a> {
             tracks.iter().filter_map(|track| self.node_stall(track, at_rest_since, now)).collect();
         if let Some(stall) = self.missing_nodes_stall(now) {
             // It explains the stalls of the removed nodes.
-            all.retain(|other| {
-                other
-                    .node
-                    .as_ref()
-                    .and_then(|node| self.update.track(node))
-                    .is_none_or(|track| !track.is_gone)
-            });
+            all.retain(|other| !self.is_of_removed_node(other));
             all.push(stall);
         }
 
@@ -125,98 +128,68 @@ impl<'a> StallFinder<'a> {
         all
     }
 
+    fn is_of_removed_node(&self, stall: &Stall) -> bool {
+        let track = stall.node.as_ref().and_then(|node| self.update.track(node));
+        track.is_some_and(|track| track.is_gone)
+    }
+
+    /// Returns the most specific reason why a node does not progress.
     fn node_stall(&self, track: &NodeTracker, at_rest_since: Option<Stamp>, now: Stamp) -> Option<Stall> {
         if track.has_left_another_pool() {
             return None;
         }
-
-        let name = &track.name;
-        let stall = |since, why| Stall { since, node: Some(name.clone()), budget: None, why, never: None };
         if track.phase == NodePhase::Failed {
-            // A tool marks a node as failed when its drain times out.
-            let block = track.load.blocking().filter(|_| track.marks.failed.is_some());
-            let why = format!(
-                "{name} failed: {}{}",
-                self.update.status_detail(track, now),
-                prefixed(", ", block.map(super::drain::BlockingBudget::describe))
-            );
-            return Some(Stall {
-                budget: block.map(|block| block.budget.clone()),
-                never: block.and_then(|block| block.never.clone()),
-                ..stall(track.since, why)
-            });
+            return Some(self.failure_stall(track, now));
         }
 
-        let may_drain = matches!(track.phase, NodePhase::Cordoned | NodePhase::Draining);
-        if let Some(block) = track.load.blocking().filter(|_| may_drain)
-            && (block.never.is_some() || now.since(block.since) > POD_MOVE)
+        if is_in_drain_phase(track)
+            && let Some(stall) = drain_stall(track, now)
         {
-            return Some(Stall {
-                budget: Some(block.budget.clone()),
-                never: block.never.clone(),
-                ..stall(block.since, format!("{name} is {}, {}", track.phase, block.describe()))
-            });
+            return Some(stall);
         }
+        flapping_stall(track).or_else(|| self.overdue_stall(track, at_rest_since, now))
+    }
 
-        // While a node reboots, its pods fail for that reason alone.
-        if let Some(pod) = track.tool_pod.as_ref().filter(|_| may_drain) {
-            let since = pod.since.map_or(track.since, |since| since.max(track.since));
-            if now.since(since) > QUIET {
-                return Some(stall(since, format!("{name} is {}, and {}", track.phase, pod.describe())));
-            }
-        }
+    fn failure_stall(&self, track: &NodeTracker, now: Stamp) -> Stall {
+        let why = format!("{} failed: {}", track.name, self.update.status_detail(track, now));
 
-        if let Some((pod, deadline)) = &track.load.lingering
-            && may_drain
-            && now.since(*deadline) > POD_MOVE
+        // A tool marks a node as failed when its drain times out, so the PDB is the cause.
+        if track.marks.failed.is_some()
+            && let Some(block) = track.load.blocking()
         {
-            let overdue = format_duration(now.since(*deadline));
-            let reason =
-                format!("{name} is draining; {pod} is still Terminating {overdue} after its grace period");
-            return Some(stall(
-                *deadline,
-                reason + &prefixed(", held by the finalizer ", track.load.finalizer.as_ref()),
-            ));
+            return Stall::of_node(track, track.since, format!("{why}, {}", block.describe()))
+                .caused_by(block);
         }
+        Stall::of_node(track, track.since, why)
+    }
 
-        let holdout = track
-            .load
-            .holdout
-            .as_ref()
-            .filter(|_| may_drain && track.load.leaving == 0 && !track.is_only_cordoned());
-        if let Some(holdout) = holdout
-            && track.is_disrupted
-            && now.since(track.moved) > QUIET
-        {
-            return Some(stall(
-                track.moved,
-                format!("{name} still runs {holdout}; let it finish, or remove that annotation"),
-            ));
-        }
-
-        if let Some(lapsed) = track.lapsed.filter(|_| track.lapses >= FLAP_THRESHOLD) {
-            return Some(stall(lapsed, format!("{name} is flapping: {}", describe_flapping(track))));
-        }
-
-        let since = match (track.is_only_cordoned(), may_drain) {
-            (true, _) => at_rest_since?.max(track.moved),
-            (false, true) => track.moved,
-            (false, false) => track.since,
+    /// Returns a stall if the node has been in its phase for much longer than other nodes were.
+    fn overdue_stall(&self, track: &NodeTracker, at_rest_since: Option<Stamp>, now: Stamp) -> Option<Stall> {
+        let since = if track.is_only_cordoned() {
+            at_rest_since?.max(track.moved)
+        } else if is_in_drain_phase(track) {
+            track.moved
+        } else {
+            track.since
         };
         if self.update.coverage.gaps.observed_time(since, now) <= self.stall_timeout(track.phase) {
             return None;
         }
 
+        let name = &track.name;
         let activity = self.update.status_detail(track, now);
         let note = if track.phase == NodePhase::Draining { " without progress" } else { "" };
+
         // The cluster does not record refused evictions, and a watch sends no dry run.
         let command = crate::cmd!("pitstop plan drain {}", name);
-        let next = match &*track.standstill {
-            Some(standstill) if standstill.is_blocked => format!("; for details, run: {command}"),
-            _ if may_drain && track.load.free > 0 => format!("; cause unknown, try: {command}"),
-            _ => String::new(),
+        let next = if track.standstill.as_ref().is_some_and(|standstill| standstill.is_blocked) {
+            format!("; for details, run: {command}")
+        } else if is_in_drain_phase(track) && track.load.free > 0 {
+            format!("; cause unknown, try: {command}")
+        } else {
+            String::new()
         };
-        Some(stall(since, format!("{name} is {}{note}: {activity}{next}", track.phase)))
+        Some(Stall::of_node(track, since, format!("{name} is {}{note}: {activity}{next}", track.phase)))
     }
 
     /// Returns a stall if the update removes nodes and none joins. It takes less time to be sure of that if
@@ -234,13 +207,17 @@ impl<'a> StallFinder<'a> {
 
         let is_harmful =
             self.update.applications().caused().any(|it| !it.is_over && it.prospect == Prospect::Failing);
-        let timeout = match (missing.len() > 1, is_harmful) {
-            (false, false) => return None,
-            _ if self.timings.phase_duration(NodePhase::Down).is_some() => {
-                self.stall_timeout(NodePhase::Down)
-            }
-            (true, true) => POD_MOVE + QUIET,
-            _ => NODE_PHASE,
+        let has_moved_on = missing.len() > 1;
+        if !has_moved_on && !is_harmful {
+            return None;
+        }
+
+        let timeout = if self.timings.phase_duration(NodePhase::Down).is_some() {
+            self.stall_timeout(NodePhase::Down)
+        } else if has_moved_on && is_harmful {
+            POD_MOVE + QUIET
+        } else {
+            NODE_PHASE
         };
         if self.update.coverage.gaps.observed_time(first.since, now) <= timeout {
             return None;
@@ -250,7 +227,7 @@ impl<'a> StallFinder<'a> {
             "no new node has joined in place of {}",
             abbreviate(missing.iter().map(|it| &it.name), 3)
         );
-        Some(Stall { since: first.since, node: Some(first.name.clone()), budget: None, why, never: None })
+        Some(Stall::of_node(first, first.since, why))
     }
 
     /// Returns a stall if the update waits for a new node that has never been Ready.
@@ -267,13 +244,17 @@ impl<'a> StallFinder<'a> {
             track.name,
             prefixed(": ", track.ready_message.as_ref())
         );
-        Some(Stall { since: track.since, node: Some(track.name.clone()), budget: None, why, never: None })
+        Some(Stall::of_node(track, track.since, why))
     }
 
     /// Returns a stall if the update is idle while its tool claims a node that cannot release the claim.
     fn claim_stall(&self, now: Stamp) -> Option<Stall> {
-        let claim =
-            self.update.driver.orphaned_claim.as_ref().filter(|_| self.update.idle_for(now).is_some())?;
+        let is_idle = self.update.idle_for(now).is_some();
+        if !is_idle {
+            return None;
+        }
+
+        let claim = self.update.driver.orphaned_claim.as_ref()?;
         let why = format!(
             "{} no longer exists, but {} still claims it ({}){}",
             claim.node.as_ref()?,
@@ -293,6 +274,77 @@ impl<'a> StallFinder<'a> {
         };
         self.timings.phase_duration(phase).map_or(default, |(_, p90)| (p90 * STALL_FACTOR).max(POD_MOVE))
     }
+}
+
+/// While a node reboots, its pods fail for that reason alone, so they explain a stall only in these phases.
+fn is_in_drain_phase(track: &NodeTracker) -> bool {
+    matches!(track.phase, NodePhase::Cordoned | NodePhase::Draining)
+}
+
+fn drain_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
+    budget_stall(track, now)
+        .or_else(|| tool_pod_stall(track, now))
+        .or_else(|| terminating_stall(track, now))
+        .or_else(|| holdout_stall(track, now))
+}
+
+fn budget_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
+    let block = track.load.blocking()?;
+    if block.never.is_none() && now.since(block.since) <= POD_MOVE {
+        return None;
+    }
+
+    let why = format!("{} is {}, {}", track.name, track.phase, block.describe());
+    Some(Stall::of_node(track, block.since, why).caused_by(block))
+}
+
+/// Returns a stall if the pod with which the tool works on the node is failing.
+fn tool_pod_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
+    let pod = track.tool_pod.as_ref()?;
+    let since = pod.since.map_or(track.since, |since| since.max(track.since));
+    if now.since(since) <= QUIET {
+        return None;
+    }
+
+    let why = format!("{} is {}, and {}", track.name, track.phase, pod.describe());
+    Some(Stall::of_node(track, since, why))
+}
+
+fn terminating_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
+    let (pod, deadline) = track.load.lingering.as_ref()?;
+    let overdue = now.since(*deadline);
+    if overdue <= POD_MOVE {
+        return None;
+    }
+
+    let why = format!(
+        "{} is draining; {pod} is still Terminating {} after its grace period{}",
+        track.name,
+        format_duration(overdue),
+        prefixed(", held by the finalizer ", track.load.finalizer.as_ref())
+    );
+    Some(Stall::of_node(track, *deadline, why))
+}
+
+/// Returns a stall if only a pod remains whose annotation forbids its disruption.
+fn holdout_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
+    let holdout = track.load.holdout.as_ref()?;
+    let have_others_left = track.is_disrupted && !track.is_only_cordoned() && track.load.leaving == 0;
+    if !have_others_left || now.since(track.moved) <= QUIET {
+        return None;
+    }
+
+    let why = format!("{} still runs {holdout}; let it finish, or remove that annotation", track.name);
+    Some(Stall::of_node(track, track.moved, why))
+}
+
+fn flapping_stall(track: &NodeTracker) -> Option<Stall> {
+    if track.lapses < FLAP_THRESHOLD {
+        return None;
+    }
+
+    let why = format!("{} is flapping: {}", track.name, describe_flapping(track));
+    Some(Stall::of_node(track, track.lapsed?, why))
 }
 
 /// Logs the PDBs that block drains, and adds an entry for each new block.
@@ -336,8 +388,9 @@ pub(super) fn mark_stuck_nodes(tracks: &mut Trackers, stalls: &[Stall], cluster:
             let is_marked = track.marks.at_work.is_some()
                 || track.marks.failed.is_some()
                 || cluster.actors.iter().any(|actor| actor.node.as_ref() == Some(name));
-            track.was_stuck |= is_marked && !track.is_single && track.load.blocking().is_some();
-            track.was_stuck |= track.is_disrupted && track.phase == NodePhase::Draining;
+            let is_blocked_tool_drain = is_marked && !track.is_single && track.load.blocking().is_some();
+            let is_autoscaler_drain = track.is_disrupted && track.phase == NodePhase::Draining;
+            track.was_stuck |= is_blocked_tool_drain || is_autoscaler_drain;
         }
     }
 }

@@ -90,7 +90,7 @@ pub struct NodeTracker {
     /// What the drain forecast finds, while the node's drain stands still.
     #[serde(skip)]
     pub(super) standstill: crate::base::shared::Unstored<Option<Box<Standstill>>>,
-    /// Whether the node was not Ready before the rolling update began.
+    /// Whether the node was not Ready before the rolling update began or, if it is new, has never been Ready.
     pub was_ill: bool,
     /// Whether the node was created or became Ready after the start time that the user specified.
     #[serde(rename = "had_turn")]
