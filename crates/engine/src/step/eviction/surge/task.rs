@@ -6,6 +6,7 @@ use super::restore::restore;
 use crate::check::scaling;
 use crate::context::StepContext;
 use crate::step::resolve::scale;
+use pitstop_domain::base::text::join;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::apps::Application;
 use pitstop_domain::forecast::surge::{Decision, Need};
@@ -22,6 +23,8 @@ const TICK: Duration = Duration::from_secs(1);
 const PROPAGATION: Duration = Duration::from_secs(2);
 /// How long an exclusion is valid while the pod waits for its PDB.
 const EXCLUSION_TTL: Duration = Duration::from_secs(5);
+/// How often a pod that needs no surge is looked at again.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a workload that looks like a rollout is read again, because its status may only lag.
 const ROLLOUT_REREADS: u32 = 3;
 
@@ -78,15 +81,19 @@ struct Goal<'w> {
     extra: usize,
 }
 
+/// What to do for a workload, and what that is based on.
+struct Decided {
+    decision: Decision,
+    workload: Option<Workload>,
+    /// The Ready pods on other nodes at that time.
+    successors: BTreeSet<Text>,
+}
+
 impl Task<'_> {
     /// Runs until the workload's pods have left, its surge has failed or the drain has ended.
     pub(super) async fn run(mut self) -> (Application, Stage) {
         if let Err(failure) = self.surge_when_needed().await {
-            let why = std::iter::once(&failure.message)
-                .chain(&failure.causes)
-                .cloned()
-                .collect::<Vec<_>>()
-                .join(": ");
+            let why = join(std::iter::once(&failure.message).chain(&failure.causes), ": ");
             if !self.ctx.cancel.is_cancelled() {
                 self.ctx.warn(format!("the surge of {} failed: {why}", self.app)).await;
                 // If this is not saved, a retry only surges once more.
@@ -115,9 +122,14 @@ impl Task<'_> {
         }
     }
 
+    async fn drain_ended(&mut self) {
+        // This fails once the drain has dropped its sender.
+        while self.seen.changed().await.is_ok() {}
+    }
+
     /// Sleeps for `duration`, or until the drain ends.
     async fn pause(&mut self, duration: Duration) {
-        let _ = tokio::time::timeout(duration, self.seen.wait_for(|_| false)).await;
+        let _ = tokio::time::timeout(duration, self.drain_ended()).await;
     }
 
     async fn surge_when_needed(&mut self) -> Result<(), Failure> {
@@ -136,10 +148,11 @@ impl Task<'_> {
                 Some((_, Need { extra: Err(why), .. })) => Stage::Excluded(why),
                 Some(_) => self.surge_in_turn().await?,
             };
-            let delay = if matches!(stage, Stage::Excluded(_)) { EXCLUSION_TTL } else { TICK / 4 };
+            let delay = if matches!(stage, Stage::Excluded(_)) { EXCLUSION_TTL } else { RECHECK_INTERVAL };
             let is_done = stage == Stage::Serving;
             // The last exclusion stays for the result, once the pod's eviction is under way.
-            if stage != Stage::Idle || !matches!(*self.stage.borrow(), Stage::Excluded(_)) {
+            let keeps_exclusion = stage == Stage::Idle && matches!(*self.stage.borrow(), Stage::Excluded(_));
+            if !keeps_exclusion {
                 self.set(stage);
             }
             if is_done {
@@ -157,30 +170,12 @@ impl Task<'_> {
         let _turn = tokio::select! {
             biased;
             turn = ctx.backends().reserved.reserve(&key) => turn,
-            _ = self.seen.wait_for(|_| false) => return Ok(Stage::Idle),
+            () = self.drain_ended() => return Ok(Stage::Idle),
         };
 
-        let mut rereads = 0;
-        let (workload, decision, sighting) = loop {
-            let Some((pod, _)) = self.sighting().need else { return Ok(Stage::Idle) };
-            let Some(owner) = &pod.owner else { return Ok(Stage::Idle) };
-            let read = || scaling::read_one(ctx.cluster(), &pod.key.namespace, owner);
-            let (workload, scaling) = ctx.retry("reading the workload", read).await?;
-
-            // The read can take long, as during an outage of the API server.
-            let sighting = self.sighting();
-            let Some((_, need)) = &sighting.need else { return Ok(Stage::Idle) };
-            let decision = need.decide(&scaling);
-            if let (Decision::Add(_), Some(denial)) = (&decision, &scaling.denial) {
-                return Err(scaling::forbidden(&self.app.path(), denial));
-            }
-            if rereads == ROLLOUT_REREADS || !workload.as_ref().is_some_and(Workload::is_rolling_out) {
-                break (workload, decision, sighting);
-            }
-            rereads += 1;
-            self.pause(TICK).await;
+        let Some(Decided { decision, workload, successors }) = self.read_and_decide().await? else {
+            return Ok(Stage::Idle);
         };
-
         match (decision, workload) {
             (Decision::Exclude(why), _) => Ok(Stage::Excluded(why)),
             (Decision::Await, Some(workload)) => {
@@ -188,8 +183,34 @@ impl Task<'_> {
                 self.await_successors(&goal).await?;
                 Ok(Stage::Idle)
             }
-            (Decision::Add(extra), Some(workload)) => self.surge(&workload, extra, sighting.successors).await,
+            (Decision::Add(extra), Some(workload)) => self.surge(&workload, extra, successors).await,
             (Decision::Await | Decision::Add(_), None) => bail!(Unexpected, "its workload could not be read"),
+        }
+    }
+
+    /// Returns `None` if the pod no longer needs a successor.
+    async fn read_and_decide(&mut self) -> Result<Option<Decided>, Failure> {
+        let ctx = self.ctx;
+        let mut rereads = 0;
+        loop {
+            let Some((pod, _)) = self.sighting().need else { return Ok(None) };
+            let Some(owner) = &pod.owner else { return Ok(None) };
+            let read = || scaling::read_one(ctx.cluster(), &pod.key.namespace, owner);
+            let (workload, scaling) = ctx.retry("reading the workload", read).await?;
+
+            // The read can take long, as during an outage of the API server.
+            let Sighting { need: Some((_, need)), successors, .. } = self.sighting() else { return Ok(None) };
+            let decision = need.decide(&scaling);
+            if let (Decision::Add(_), Some(denial)) = (&decision, &scaling.denial) {
+                return Err(scaling::forbidden(&self.app.path(), denial));
+            }
+
+            let is_rolling_out = workload.as_ref().is_some_and(Workload::is_rolling_out);
+            if !is_rolling_out || rereads == ROLLOUT_REREADS {
+                return Ok(Some(Decided { decision, workload, successors }));
+            }
+            rereads += 1;
+            self.pause(TICK).await;
         }
     }
 
@@ -218,6 +239,7 @@ impl Task<'_> {
         if ctx.checkpoint().pending_reverts.contains(&change) {
             let _ = Box::pin(restore(ctx, &change)).await;
         }
+        // The turn is kept until the roll's other drains see the extra pod terminate, so that none counts on it.
         if !ctx.shared.siblings().is_empty() {
             self.pause(PROPAGATION + TICK).await;
         }
@@ -226,17 +248,15 @@ impl Task<'_> {
 
     /// Lets the drain evict the pods whenever a successor serves, and returns once the count can be restored.
     async fn replace_pods(&mut self, goal: &Goal<'_>) -> Result<(), Failure> {
-        let raised = self
-            .sighting()
-            .active
-            .max(usize::try_from(goal.workload.replicas.unwrap_or(0)).unwrap_or(0) + goal.extra);
+        let replicas = usize::try_from(goal.workload.replicas.unwrap_or(0)).unwrap_or(0);
+        let pods_when_raised = self.sighting().active.max(replicas + goal.extra);
         self.await_successors(goal).await?;
         loop {
             let sighting = self.sighting();
             if sighting.staying.is_empty() {
                 // Scaling down deletes the newest pod. That must not be the successor, so the controller has to
                 // know of the eviction, which it shows by creating a replacement.
-                if !sighting.is_terminating || sighting.active >= raised {
+                if !sighting.is_terminating || sighting.active >= pods_when_raised {
                     return Ok(());
                 }
             } else if sighting.successors.is_empty() {
@@ -264,7 +284,7 @@ impl Task<'_> {
             }
             self.ensure_raised(goal).await?;
 
-            let Some(why) = self.find_lack(&sighting, goal).await? else {
+            let Some(why) = self.why_not_serving(&sighting, goal).await? else {
                 if served >= PROPAGATION {
                     return Ok(());
                 }
@@ -286,8 +306,7 @@ impl Task<'_> {
         }
     }
 
-    /// Returns why the successors do not serve yet.
-    async fn find_lack(&self, sighting: &Sighting, goal: &Goal<'_>) -> Result<Option<String>, Failure> {
+    async fn why_not_serving(&self, sighting: &Sighting, goal: &Goal<'_>) -> Result<Option<String>, Failure> {
         if sighting.successors.len() < goal.earlier.len() + goal.extra {
             return Ok(Some(sighting.replicas.describe_lack()));
         }
@@ -295,8 +314,9 @@ impl Task<'_> {
         let read = || self.ctx.cluster().list_ready_endpoints(&self.app.namespace);
         for (service, endpoints) in self.ctx.retry("reading endpoints", read).await? {
             let pods: BTreeSet<Text> = endpoints.into_iter().filter_map(|it| it.pod).collect();
-            let mut new = sighting.successors.difference(&goal.earlier);
-            if !pods.is_disjoint(&sighting.staying) && !new.any(|pod| pods.contains(pod)) {
+            let has_old_pod = !pods.is_disjoint(&sighting.staying);
+            let has_successor = sighting.successors.difference(&goal.earlier).any(|pod| pods.contains(pod));
+            if has_old_pod && !has_successor {
                 return Ok(Some(format!("it is Ready, but not in Service {service}")));
             }
         }
