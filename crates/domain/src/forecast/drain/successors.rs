@@ -1,4 +1,11 @@
 //! Simulates `--surge`: the extra pods of all workloads on a node compete for capacity and quotas together.
+//!
+//! The simulation tracks each new pod by its *origin*: the ID of the pod that it replaces. An extra pod
+//! replaces none, so [`Successors`] gives it an origin that no pod has. A surge then has three stages:
+//!
+//! 1. [`DrainSimulation::start_surges`] adds the extra pods and lets the scheduler place them.
+//! 2. If one does not become Ready on another node, all are removed, and the surge has failed.
+//! 3. Otherwise [`DrainSimulation::remove_surged_pod`] removes the old pods, and then restores the count.
 
 use super::Replacement;
 use super::health::{Health, predict_health};
@@ -16,6 +23,26 @@ pub(super) struct Successors<'a> {
     /// The origins of the extra pods, by the UID of their owner.
     by_owner: BTreeMap<&'a Text, Vec<usize>>,
     added: usize,
+}
+
+impl<'a> Successors<'a> {
+    /// Records an extra pod of `owner`, and returns its origin.
+    fn add(&mut self, owner: &'a Text) -> usize {
+        // The IDs of pods count up from 0.
+        let origin = usize::MAX - self.added;
+        self.added += 1;
+        self.by_owner.entry(owner).or_default().push(origin);
+        origin
+    }
+
+    fn origins(&self, owner: &Text) -> &[usize] {
+        self.by_owner.get(owner).map_or(&[], Vec::as_slice)
+    }
+
+    /// Ends the surge of the workload of `row`, and returns the origins of its extra pods.
+    fn take(&mut self, row: &PodRow) -> Vec<usize> {
+        owner_of(row).and_then(|owner| self.by_owner.remove(owner)).unwrap_or_default()
+    }
 }
 
 fn owner_of(row: &PodRow) -> Option<&Text> {
@@ -57,14 +84,16 @@ impl<'a> DrainSimulation<'a> {
         target.surge.is_none() && self.decide_surge(target).is_some()
     }
 
-    /// Starts the surges that are due, and records how they end. Returns whether there were any.
+    /// Starts the surges that are due, and records how they end. Returns whether a pod's forecast changed.
     pub(super) fn start_surges(&mut self, targets: &mut [DrainedPod<'a>]) -> bool {
         if targets.iter().all(|target| self.decide_surge(target).is_none()) {
             return false;
         }
+
         // A replacement that becomes Ready can make a surge unnecessary.
         while self.settle() {}
 
+        // The first pod of each workload decides for all of them.
         let mut decisions: BTreeMap<&Text, (&'a PodRow, Decision)> = BTreeMap::new();
         for target in &*targets {
             let Some((owner, decision)) = owner_of(target.row).zip(self.decide_surge(target)) else {
@@ -101,11 +130,7 @@ impl<'a> DrainSimulation<'a> {
 
         let inspection = &self.input.inspection;
         for _ in 0..extra {
-            // An extra pod replaces none, so its origin is an ID that no pod has.
-            let origin = usize::MAX - self.successors.added;
-            self.successors.added += 1;
-            self.successors.by_owner.entry(owner).or_default().push(origin);
-
+            let origin = self.successors.add(owner);
             if let Some(why) = inspection.start_failure(&target.row.key) {
                 self.replacement_outcomes.insert(origin, Replacement::CannotStart { why: why.clone() });
             } else {
@@ -117,27 +142,29 @@ impl<'a> DrainSimulation<'a> {
 
     /// Undoes the surge of `owner` unless all its extra pods are Ready on other nodes.
     fn judge_successors(&mut self, owner: &Text, row: &'a PodRow, extra: i32) -> Surge {
-        let origins = self.successors.by_owner.get(owner).cloned().unwrap_or_default();
-        let failure = origins.iter().find_map(|origin| {
-            let replacement = self.replacement_of(*origin, row);
-            let is_ready = self.successor_id(*origin).is_some_and(|id| self.is_ready(id));
-            let why = replacement.why().unwrap_or("it may not become Ready");
-            (replacement != Replacement::Elsewhere || !(is_ready || self.has_node_of_its_own(row)))
-                .then(|| why.to_owned())
-        });
-
+        let origins = self.successors.origins(owner).to_vec();
+        let failure = origins.iter().find_map(|origin| self.why_not_serving(*origin, row));
         let Some(why) = failure else {
             self.budgets.record_surge(row, extra);
             return Surge::Planned { extra };
         };
 
-        for origin in self.successors.by_owner.remove(owner).unwrap_or_default() {
-            if self.successor_id(origin).is_some_and(|id| self.is_ready(id)) {
+        for origin in self.successors.take(row) {
+            if self.is_successor_ready(origin) {
                 self.budgets.record_lost(row);
             }
             self.remove_successor(origin, row);
         }
         Surge::Fails { why }
+    }
+
+    fn why_not_serving(&mut self, origin: usize, row: &'a PodRow) -> Option<String> {
+        let replacement = self.replacement_of(origin, row);
+        let will_be_ready = self.is_successor_ready(origin) || self.has_node_of_its_own(row);
+        if replacement == Replacement::Elsewhere && will_be_ready {
+            return None;
+        }
+        Some(replacement.why().unwrap_or("it may not become Ready").to_owned())
     }
 
     /// Predicts whether a replica that the workload of `row` lacks becomes Ready.
@@ -163,11 +190,13 @@ impl<'a> DrainSimulation<'a> {
     }
 
     /// Removes a pod that has a successor. After the last one of its workload, the count is restored.
-    pub(super) fn remove_surged_pod(&mut self, id: usize, row: &'a PodRow, is_last: bool) {
-        let origins =
-            if is_last { owner_of(row).and_then(|it| self.successors.by_owner.remove(it)) } else { None };
-        let Some(origins) = origins else { return self.replace_pod(id, row, true) };
+    pub(super) fn remove_surged_pod(&mut self, id: usize, row: &'a PodRow, is_last_to_leave: bool) {
+        let origins = if is_last_to_leave { self.successors.take(row) } else { Vec::new() };
+        if origins.is_empty() {
+            return self.replace_pod(id, row, true);
+        }
 
+        // The first extra pod stays as this pod's replacement. Restoring the count deletes the others.
         self.delete(id, row);
         self.replacement_outcomes.insert(id, Replacement::Elsewhere);
         for origin in origins.into_iter().skip(1) {
@@ -175,18 +204,25 @@ impl<'a> DrainSimulation<'a> {
         }
     }
 
+    /// Returns the ID of an extra pod, once it is scheduled.
     fn successor_id(&self, origin: usize) -> Option<usize> {
         self.replacements.iter().find(|(_, other)| **other == origin).map(|(id, _)| *id)
     }
 
+    fn is_successor_ready(&self, origin: usize) -> bool {
+        self.successor_id(origin).is_some_and(|id| self.is_ready(id))
+    }
+
+    /// Returns whether an autoscaler adds a node for the pod. The model has no such node, so the pod has no ID.
     fn has_node_of_its_own(&self, row: &PodRow) -> bool {
         self.on_new_nodes.iter().any(|other| other.key == row.key)
     }
 
+    /// Removes an extra pod, whether it is scheduled, waits in the queue, or is parked as unschedulable.
     fn remove_successor(&mut self, origin: usize, row: &'a PodRow) {
         let row = self.input.inspection.successor(row);
         let pending = self.pending.iter().position(|pending| pending.origin == origin);
-        let is_counted = match pending {
+        let uses_quota = match pending {
             Some(index) => self.pending.remove(index).is_admitted,
             None => self.parked.contains(origin),
         };
@@ -194,7 +230,7 @@ impl<'a> DrainSimulation<'a> {
 
         match self.successor_id(origin) {
             Some(id) => self.delete(id, row),
-            None if is_counted => self.quotas.release(row),
+            None if uses_quota => self.quotas.release(row),
             None => {}
         }
     }
@@ -208,6 +244,7 @@ pub(super) fn merge<'s>(scenarios: impl Iterator<Item = Option<&'s Surge>>) -> O
     match failures.first() {
         Some(Surge::Fails { why }) if failures.len() < all.len() => Some(Surge::Unclear { why: why.clone() }),
         Some(failure) => Some((*failure).clone()),
+        // An exclusion in any scenario wins, because the pod is then unprotected.
         None => all.into_iter().flatten().max_by_key(|surge| !surge.protects_pod()).cloned(),
     }
 }
