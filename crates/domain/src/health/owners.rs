@@ -17,10 +17,10 @@ const MAX_NAMED: usize = 3;
 /// What a pod is to its system. Of several pods, the last in this order counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MemberKind {
-    /// A mere copy, whose owner is only quoted.
-    Copy,
+    /// It holds no data, so its owner is only quoted.
+    Stateless,
     /// It has a volume, but runs to completion.
-    Work,
+    RunsToCompletion,
     Data,
 }
 
@@ -60,7 +60,9 @@ impl OwnedSystem {
 
     /// Returns whether a roll has a status to compare after moving a member.
     pub fn is_comparable(&self) -> bool {
-        self.kind != MemberKind::Copy && self.report.reading().known().is_some() && !self.report.is_blank()
+        self.kind != MemberKind::Stateless
+            && self.report.reading().known().is_some()
+            && !self.report.is_blank()
     }
 
     /// Returns whether a roll is expected to wait for it. Work is awaited only if its owner replaces the pod.

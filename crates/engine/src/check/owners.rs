@@ -27,9 +27,9 @@ struct Workload<'a> {
 impl Workload<'_> {
     fn kind(&self) -> MemberKind {
         if !self.pods.iter().any(|pod| pod.may_hold_data()) {
-            MemberKind::Copy
+            MemberKind::Stateless
         } else if self.pods.iter().all(|pod| pod.runs_to_completion()) {
-            MemberKind::Work
+            MemberKind::RunsToCompletion
         } else {
             MemberKind::Data
         }
@@ -111,30 +111,32 @@ async fn find_systems(
     let mut survey = OwnerSurvey::default();
     let mut workloads = group_by_controller(pods);
     let omitted = workloads.split_off(MAX_WORKLOADS.min(workloads.len()));
-    let stateful = omitted.iter().filter(|workload| workload.kind() != MemberKind::Copy).count();
-    if stateful > 0 {
-        let count = pluralize(stateful, "more stateful workload");
+    let omitted_stateful = omitted.iter().filter(|workload| workload.kind() != MemberKind::Stateless).count();
+    if omitted_stateful > 0 {
+        let count = pluralize(omitted_stateful, "more stateful workload");
         survey.gap = Some(format!("not checked until a reboot of their nodes: the operators of {count}"));
     }
 
     let budgets = list_budget_owners(cluster, &workloads, state).boxed().await?;
     for batch in workloads.chunks(MAX_CONCURRENT_REQUESTS) {
         let reads: Vec<_> =
-            batch.iter().map(|workload| read_chains(cluster, workload, &budgets).boxed()).collect();
+            batch.iter().map(|workload| read_owner_reports(cluster, workload, &budgets).boxed()).collect();
         for (workload, reports) in batch.iter().zip(try_join_all(reads).await?) {
+            // The plan names these, because a user could assume that a roll waits for them.
             let first = workload.pods[0];
-            if reports.is_empty() && (first.owner_kind() == "StatefulSet" || first.operator().is_some()) {
+            let looks_operated = first.owner_kind() == "StatefulSet" || first.operator().is_some();
+            if reports.is_empty() && looks_operated {
                 survey.unowned.extend(Application::from_pod(first));
             }
             for report in reports {
-                add(&mut survey.systems, report, workload);
+                add_to_system(&mut survey.systems, report, workload);
             }
         }
     }
     Ok(survey)
 }
 
-/// Keeps the order of appearance, except that mere copies come last.
+/// Keeps the order of appearance, except that stateless workloads come last.
 fn group_by_controller(pods: Vec<&PodRow>) -> Vec<Workload<'_>> {
     let mut workloads: Vec<Workload<'_>> = Vec::new();
     let mut positions = BTreeMap::new();
@@ -146,7 +148,7 @@ fn group_by_controller(pods: Vec<&PodRow>) -> Vec<Workload<'_>> {
             None => workloads.push(Workload { namespace: &pod.key.namespace, controller, pods: vec![pod] }),
         }
     }
-    workloads.sort_by_cached_key(|workload| workload.kind() == MemberKind::Copy);
+    workloads.sort_by_cached_key(|workload| workload.kind() == MemberKind::Stateless);
     workloads
 }
 
@@ -172,13 +174,13 @@ async fn list_budget_owners<'a>(
 }
 
 /// Reads the resources above a controller, and above the PDBs of its pods.
-async fn read_chains(
+async fn read_owner_reports(
     cluster: &Cluster,
     workload: &Workload<'_>,
     budgets: &BudgetOwners<'_>,
 ) -> Result<Vec<OwnerReport>, Error> {
     let mut owners = Vec::new();
-    if workload.kind() != MemberKind::Copy {
+    if workload.kind() != MemberKind::Stateless {
         owners.push(workload.controller);
     }
     for (budget, owner) in budgets.get(workload.namespace).into_iter().flatten() {
@@ -192,14 +194,17 @@ async fn read_chains(
         reports.extend(cluster.find_owner(workload.namespace, owner).boxed().await?);
     }
 
-    // A resource without statements yields to one that has some.
-    if reports.iter().any(|report| !report.is_blank() && report.reading().known().is_some()) {
+    // A resource without statements yields to one that has some, unless that one could not be read.
+    let has_readable_statements =
+        |report: &OwnerReport| !report.is_blank() && report.reading().known().is_some();
+    if reports.iter().any(has_readable_statements) {
         reports.retain(|report| !report.is_blank());
     }
     Ok(reports)
 }
 
-fn add(systems: &mut Vec<OwnedSystem>, report: OwnerReport, workload: &Workload<'_>) {
+/// Adds the pods of `workload` to the system that `report` is about, which may be a new one.
+fn add_to_system(systems: &mut Vec<OwnedSystem>, report: OwnerReport, workload: &Workload<'_>) {
     let kind = workload.kind();
     let position = systems.iter().position(|known| known.status().key == report.status.key);
     let position = position.unwrap_or_else(|| {
@@ -213,7 +218,9 @@ fn add(systems: &mut Vec<OwnedSystem>, report: OwnerReport, workload: &Workload<
         });
         systems.len() - 1
     });
-    if kind == MemberKind::Copy {
+
+    // The owner of stateless pods is only quoted, so they are not its members.
+    if kind == MemberKind::Stateless {
         return;
     }
 
@@ -243,5 +250,6 @@ async fn has_several_members(cluster: &Cluster, system: &OwnedSystem) -> Result<
 
     let others = find_systems(cluster, others, None).boxed().await?;
     let is_same = |other: &OwnedSystem| other.status().key == *key && other.kind == MemberKind::Data;
+    // If the survey is incomplete, another member may be in the part that it lacks.
     Ok(others.gap.is_some() || others.systems.iter().any(is_same))
 }

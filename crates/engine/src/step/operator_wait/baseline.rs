@@ -40,7 +40,7 @@ pub(super) async fn record(
         let node = ctx.node()?.clone();
         let mut owner =
             AwaitedOwner { key, node, controllers: system.controllers.clone(), before, pods_before: None };
-        if system.kind == MemberKind::Work {
+        if system.kind == MemberKind::RunsToCompletion {
             owner.pods_before = Some(list_members(ctx, &owner).await?.len());
         }
         awaited.push(owner);
