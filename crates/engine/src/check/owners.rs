@@ -158,8 +158,10 @@ async fn list_budget_owners<'a>(
     state: Option<&ClusterState>,
 ) -> Result<BudgetOwners<'a>, Error> {
     let known = state.filter(|state| state.was_listed(TableKind::Budgets));
-    let may_have_budget =
-        |it: &&Workload<'a>| known.is_none_or(|state| state.budgets_covering(it.pods[0]).next().is_some());
+    let may_have_budget = |workload: &&Workload<'a>| {
+        let Some(state) = known else { return true };
+        workload.pods.iter().any(|pod| state.budgets_covering(pod).next().is_some())
+    };
     let namespaces: BTreeSet<&Text> =
         workloads.iter().filter(may_have_budget).map(|it| it.namespace).collect();
 
