@@ -33,23 +33,32 @@ const POLL_FACTOR: u32 = 3;
 /// Stops for an owner that reports a failure. In a roll, also records the owners of the node's stateful pods,
 /// and waits for any that the roll has disturbed.
 pub(crate) async fn before_cordon(ctx: &StepContext) -> Result<(), Failure> {
-    let Some(roll) = &ctx.shared.siblings else {
-        if is_check_due(ctx) {
-            let survey = Box::pin(baseline::read(ctx)).await?;
-            ensure_none_at_risk(ctx, &survey).await?;
-            for system in survey.faulty() {
-                ctx.warn(system.status().to_string()).await;
-            }
-        }
-        return Ok(());
-    };
+    match &ctx.shared.siblings {
+        Some(roll) => Box::pin(check_and_claim(ctx, roll)).await,
+        None => Box::pin(check_single_node(ctx)).await,
+    }
+}
 
+async fn check_single_node(ctx: &StepContext) -> Result<(), Failure> {
+    if !is_check_due(ctx) {
+        return Ok(());
+    }
+
+    let survey = Box::pin(baseline::read(ctx)).await?;
+    ensure_none_at_risk(ctx, &survey).await?;
+    for system in survey.faulty() {
+        ctx.warn(system.status().to_string()).await;
+    }
+    Ok(())
+}
+
+async fn check_and_claim(ctx: &StepContext, roll: &RollState) -> Result<(), Failure> {
     // Another node may start or end its wait during the reading.
     let mut disturbed = roll.awaited_owners();
     let survey = Box::pin(baseline::read(ctx)).await?;
     disturbed.extend(roll.awaited_owners());
 
-    // A system that the roll has disturbed is judged once it has recovered.
+    // A system that the roll has disturbed is still recovering, so it is judged later.
     let mut undisturbed = survey.clone();
     undisturbed.systems.retain(|system| disturbed.iter().all(|other| other.key != system.status().key));
     ensure_none_at_risk(ctx, &undisturbed).await?;
@@ -60,7 +69,9 @@ pub(crate) async fn before_cordon(ctx: &StepContext) -> Result<(), Failure> {
     }
     Box::pin(take_turn(ctx, roll, awaited)).await?;
 
-    if undisturbed != survey && is_check_due(ctx) {
+    // With this node's turn, the disturbed systems have recovered.
+    let has_deferred_systems = undisturbed.systems.len() < survey.systems.len();
+    if has_deferred_systems && is_check_due(ctx) {
         ensure_none_at_risk(ctx, &Box::pin(baseline::read(ctx)).await?).await?;
     }
     Ok(())
@@ -88,8 +99,10 @@ async fn take_turn(ctx: &StepContext, roll: &RollState, awaited: Vec<AwaitedOwne
     let node = ctx.node()?;
     let started = Instant::now();
     while let Err(earlier) = roll.claim_owners(node, &awaited) {
-        if is_waived(ctx, &earlier.key) || !roll.active_nodes().contains(&earlier.node) {
-            // That node was skipped or postponed, or has failed, before its own wait ended.
+        // That node was skipped or postponed, or has failed, before its own wait ended.
+        let is_abandoned = !roll.active_nodes().contains(&earlier.node);
+        if is_abandoned || is_waived(ctx, &earlier.key) {
+            // This node finishes the wait instead. For a waived owner, that only records the waiver.
             wait_until_no_worse(ctx, std::slice::from_ref(&earlier)).await?;
             roll.release_owners(std::slice::from_ref(&earlier));
         } else if started.elapsed() > TURN_TIMEOUT {
@@ -115,8 +128,10 @@ pub(crate) async fn after_recovery(ctx: &StepContext, outcome: Outcome) -> StepR
         }
     }
 
-    // A warning holds the roll already, and a wrap-up starts no node. A later node with a member then waits.
+    // A warning holds the roll already. The claim stays, so a later node with a member does the waiting.
     let Outcome::Done(message) = &outcome else { return Ok(outcome) };
+
+    // A run that only puts its node back into service before it stops is followed by no drain.
     if awaited.is_empty() || ctx.shared.wrap_up.is_some() {
         return Ok(outcome);
     }
@@ -126,6 +141,7 @@ pub(crate) async fn after_recovery(ctx: &StepContext, outcome: Outcome) -> StepR
     Ok(Outcome::Done(format!("{message}; {evidence}")))
 }
 
+/// Returns whether a member cannot start while its node stays cordoned, so that waiting would not help.
 async fn needs_drained_node(ctx: &StepContext, owner: &AwaitedOwner) -> Result<bool, Failure> {
     if !ctx.fetch_node(&owner.node).await.is_ok_and(|row| row.cordoned) {
         return Ok(false);
@@ -207,9 +223,9 @@ fn is_waived(ctx: &StepContext, key: &ObjectKey) -> bool {
     ids.iter().any(|id| ctx.shared.accepted.contains(id, ctx.step.kind))
 }
 
-/// Sleeps until the next reading. The time since `round` does not count toward the step's own timeout.
-async fn pause(ctx: &StepContext, round: Instant) {
+/// Sleeps until the next reading. The time since `read_began` does not count toward the step's own timeout.
+async fn pause(ctx: &StepContext, read_began: Instant) {
     let interval = ctx.settings().timing.poll * POLL_FACTOR;
-    ctx.extend(round.elapsed() + interval);
+    ctx.extend(read_began.elapsed() + interval);
     tokio::time::sleep(interval).await;
 }
