@@ -6,6 +6,7 @@ use crate::base::secret::clean;
 use crate::base::text::{abbreviate, join, prefixed};
 use crate::cluster::temporary_change::ObjectKey;
 use serde_json::Value;
+use std::collections::BTreeMap;
 
 const MAX_QUOTES: usize = 3;
 const MAX_QUOTE_CHARS: usize = 160;
@@ -50,12 +51,14 @@ impl Found {
         let value = scalar(cell);
         let quote = format!("{}: {value}", name.to_lowercase());
 
-        let found = match scope_of_state(&name) {
-            Some(_) if value.is_empty() => return None,
-            Some(scope) => Self::new(String::new(), scope, level_of_state(&value, scope), &value, quote),
-            None => Self::of_flag(&name, &value, quote)?,
+        let Some(scope) = scope_of_state(&name) else {
+            let flag = Self::of_flag(&name, &value, quote)?;
+            return Some(Self { name: name.to_lowercase(), ..flag });
         };
-        Some(Self { name: name.to_lowercase(), ..found })
+        if value.is_empty() {
+            return None;
+        }
+        Some(Self::new(name.to_lowercase(), scope, level_of_state(&value, scope), &value, quote))
     }
 
     fn of_condition(condition: &Value) -> Option<Self> {
@@ -79,6 +82,18 @@ impl Found {
         Self::new(shorten(path), Scope::Detail, level, value, String::new())
     }
 
+    /// Keeps a statement from proving health. It can still prove a fault.
+    fn demote_to_part(&mut self) {
+        self.statement.scope = Scope::Part;
+        if self.effect != Some(OwnerHealth::Unhealthy) {
+            self.effect = None;
+        }
+    }
+
+    fn says_the_same_as(&self, other: &Self) -> bool {
+        self.effect == other.effect && self.statement.value == other.statement.value
+    }
+
     /// An outdated fault still counts, but outdated health does not.
     fn mark_stale(&mut self) {
         self.statement.is_stale = true;
@@ -96,18 +111,26 @@ impl OwnerReport {
             return Self::deleted(key, "reports that it is being deleted");
         }
 
-        let mut found = find_statements(table, object);
+        let found = find_statements(table, object);
         let health = found.iter().filter_map(|it| it.effect).max();
         let text = health.map_or_else(|| "reports no health".to_owned(), |health| describe(&found, health));
         let health = health.unwrap_or(OwnerHealth::Unknown);
 
-        found.sort_by_key(|it| (it.statement.scope == Scope::Detail, !it.statement.level.is_fault()));
-        found.truncate(MAX_STATEMENTS);
-        // Of two statements with one name, the fault is collected last and stays.
-        let by_name = found.into_iter().rev().map(|it| (it.name, it.statement)).collect();
-        let content = OwnerContent::Stated(OwnerStatements { health, by_name });
+        let content = OwnerContent::Stated(OwnerStatements { health, by_name: most_important(found) });
         Self { status: OwnerStatus { key, health, text }, content }
     }
+}
+
+/// Returns the statements to store, by name.
+fn most_important(mut found: Vec<Found>) -> BTreeMap<String, Statement> {
+    // Details come last, and within each group the faults come first.
+    found.sort_by_key(|it| (it.statement.scope == Scope::Detail, !it.statement.level.is_fault()));
+
+    let mut by_name = BTreeMap::new();
+    for Found { name, statement, .. } in found.into_iter().take(MAX_STATEMENTS) {
+        by_name.entry(name).or_insert(statement);
+    }
+    by_name
 }
 
 fn find_statements(table: &Value, object: &Value) -> Vec<Found> {
@@ -122,7 +145,7 @@ fn find_statements(table: &Value, object: &Value) -> Vec<Found> {
     let mut found: Vec<Found> =
         columns.filter_map(|(column, cell)| Found::of_column(column["name"].as_str()?, cell)).collect();
 
-    let has_columns = found.iter().any(|it| it.statement.scope == Scope::System);
+    let has_system_column = found.iter().any(|it| it.statement.scope == Scope::System);
     for (name, value) in status.as_object().into_iter().flatten() {
         let Some(mut field) = Found::of_column(name, value) else {
             find_details(&format!("status.{name}"), name, value, 1, &mut found);
@@ -130,12 +153,11 @@ fn find_statements(table: &Value, object: &Value) -> Vec<Found> {
         };
 
         // Beside the columns that its authors have chosen, a field can only add a fault.
-        if has_columns && field.statement.scope == Scope::System {
-            field.statement.scope = Scope::Part;
-            field.effect = field.effect.filter(|effect| *effect == OwnerHealth::Unhealthy);
+        if has_system_column && field.statement.scope == Scope::System {
+            field.demote_to_part();
         }
         // A column that shows this field is already quoted.
-        if found.iter().any(|it| it.effect == field.effect && it.statement.value == field.statement.value) {
+        if found.iter().any(|it| it.says_the_same_as(&field)) {
             field.effect = None;
         }
         found.push(Found { name: format!("status.{}", shorten(name)), ..field });
@@ -162,10 +184,11 @@ fn find_details(path: &str, key: &str, value: &Value, depth: usize, found: &mut 
     }
 
     let is_fault = match value {
-        Value::Object(entries) => is_code(key) || names_fault(key) && !entries.is_empty(),
+        // An object under a code is an active alert, such as `DISK_FULL: {severity: …}`.
+        Value::Object(entries) => is_code(key) || (names_fault(key) && !entries.is_empty()),
         Value::Array(entries) => names_fault(key) && !entries.is_empty(),
         Value::Bool(is_set) => names_fault(key) && *is_set,
-        // Any other text is a message, and a number is a counter.
+        // A scalar needs a key like `OSD_DOWN`. Under any other, it is a message, a counter or a setting.
         Value::String(_) | Value::Number(_) => is_code(key) && names_fault(key),
         Value::Null => false,
     };

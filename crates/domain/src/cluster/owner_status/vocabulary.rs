@@ -114,23 +114,38 @@ pub(super) fn is_other_topic(name: &str) -> bool {
 
 /// Returns the scope of a column or field whose value is a state in words.
 pub(super) fn scope_of_state(name: &str) -> Option<Scope> {
-    match &words(name)[..] {
-        [.., last] if !STATE_NAMES.contains(&last.as_str()) => None,
-        [] => None,
-        [_] => Some(Scope::System),
-        _ if is_other_topic(name) => None,
-        _ => Some(Scope::Part),
+    let words = words(name);
+    if !STATE_NAMES.contains(&words.last()?.as_str()) {
+        return None;
     }
+
+    if words.len() == 1 {
+        Some(Scope::System)
+    } else if is_other_topic(name) {
+        None
+    } else {
+        Some(Scope::Part)
+    }
+}
+
+/// Replaces each denial, as in `NoWarnings`, with a word in no list. The value is then neither a fault nor health.
+fn mask_denials(words: Vec<String>) -> Vec<String> {
+    let mut masked = Vec::new();
+    let mut words = words.into_iter();
+    while let Some(word) = words.next() {
+        if word == "no" {
+            words.next();
+            masked.push("denial".to_owned());
+        } else {
+            masked.push(word);
+        }
+    }
+    masked
 }
 
 /// Reads a state in words. A fault can be anywhere in it, but health must be all of it.
 pub(super) fn level_of_state(value: &str, scope: Scope) -> Level {
-    let mut words = words(value);
-    // `NoWarnings` is no warning.
-    while let Some(index) = words.iter().position(|word| word == "no") {
-        words.drain(index + 1..words.len().min(index + 2));
-        words[index] = "none".to_owned();
-    }
+    let mut words = mask_denials(words(value));
     let has_part = |parts: &[&str]| words.iter().any(|word| parts.iter().any(|part| word.contains(part)));
 
     // An optional part may well be `NotConfigured`, or be waiting for work.
@@ -140,7 +155,10 @@ pub(super) fn level_of_state(value: &str, scope: Scope) -> Level {
     if is_negated || has_any(&words, &FAILED) || has_part(&FAILED_PARTS) {
         return Level::Failed;
     }
-    if has_part(&DEGRADED_PARTS) || is_system && has_any(&words, &["waiting"]) {
+
+    // A whole system that waits lacks something, such as its members.
+    let is_waiting_system = is_system && has_any(&words, &["waiting"]);
+    if has_part(&DEGRADED_PARTS) || is_waiting_system {
         return Level::Degraded;
     }
     if has_any(&words, &UNSETTLED) {
@@ -167,9 +185,11 @@ pub(super) fn read_flag(name: &str, value: &str) -> Option<(Scope, Level)> {
         return None;
     }
 
+    let offers_update = matches!(words[..], [.., "update" | "updates" | "version", "available"]);
+    let denies_fault = matches!(words[..], [.., "no" | "not", _]);
     let is_good_if_true = match words[..] {
         [.., "not", "ready" | "available" | "healthy"] => false,
-        [.., "update" | "updates" | "version", "available"] | [.., "no" | "not", _] => return None,
+        _ if offers_update || denies_fault => return None,
         [.., "ready" | "available" | "healthy"] => true,
         [.., last] if FAULT_FLAGS.contains(&last) => false,
         // A printer column may be in one case throughout.
@@ -177,7 +197,8 @@ pub(super) fn read_flag(name: &str, value: &str) -> Option<(Scope, Level)> {
         _ => return None,
     };
 
-    let fault = if is_system && words != ["degraded"] { Level::Failed } else { Level::Degraded };
+    let is_outage = is_system && words != ["degraded"];
+    let fault = if is_outage { Level::Failed } else { Level::Degraded };
     let level = match (value.to_lowercase().as_str(), is_good_if_true) {
         ("true" | "yes", true) => Level::Healthy,
         ("true", false) | ("false", true) => fault,
