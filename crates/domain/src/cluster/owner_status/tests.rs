@@ -40,6 +40,7 @@ fn health_requires_a_whole_healthy_value() {
         ("Switchover in progress", Unknown),
         ("Completed", Unknown),
         ("NoWarnings", Unknown),
+        ("NotDegraded", Unknown),
         ("yellow", Unhealthy),
         ("HEALTH_WARN", Unhealthy),
         ("Not ready", Unhealthy),
@@ -56,6 +57,8 @@ fn health_requires_a_current_statement_about_the_system() {
     for (status, health) in [
         (json!({"conditions": [ready(2)]}), Healthy),
         (json!({"conditions": [ready(1)]}), Unknown),
+        (json!({"ready": "No"}), Unhealthy),
+        (json!({"ready": "Yes", "degraded": "Yes"}), Unhealthy),
         (json!({"health": "green", "observedGeneration": "1"}), Unknown),
         (json!({"health": "red", "observedGeneration": 1}), Unhealthy),
         (json!({"status": "Completed", "conditions": [{"type": "Ready", "status": "False"}]}), Unhealthy),

@@ -128,12 +128,14 @@ pub(super) fn scope_of_state(name: &str) -> Option<Scope> {
     }
 }
 
-/// Replaces each denial, as in `NoWarnings`, with a word in no list. The value is then neither a fault nor health.
+/// Replaces each denial, as in `NoWarnings` or `NotDegraded`, with a word in no list. The value is then
+/// neither a fault nor health.
 fn mask_denials(words: Vec<String>) -> Vec<String> {
     let mut masked = Vec::new();
-    let mut words = words.into_iter();
+    let mut words = words.into_iter().peekable();
     while let Some(word) = words.next() {
-        if word == "no" {
+        let precedes_fault = words.peek().is_some_and(|next| FAULT_FLAGS.contains(&next.as_str()));
+        if word == "no" || (word == "not" && precedes_fault) {
             words.next();
             masked.push("denial".to_owned());
         } else {
@@ -201,7 +203,7 @@ pub(super) fn read_flag(name: &str, value: &str) -> Option<(Scope, Level)> {
     let fault = if is_outage { Level::Failed } else { Level::Degraded };
     let level = match (value.to_lowercase().as_str(), is_good_if_true) {
         ("true" | "yes", true) => Level::Healthy,
-        ("true", false) | ("false", true) => fault,
+        ("true" | "yes", false) | ("false" | "no", true) => fault,
         ("degraded", true) => Level::Degraded,
         // A count of Ready pods proves nothing about their data.
         (other, true) if other.starts_with(char::is_alphabetic) => Level::Unsettled,
