@@ -21,18 +21,18 @@ const MAX_COMPARED: usize = 500;
 /// The nodes of a DaemonSet are remembered once it has no more pods than this.
 const MAX_REMEMBERED_NODES: usize = 50;
 
-/// The desired size of a DaemonSet that has fewer pods than before.
+/// The request for the desired size of a DaemonSet that has fewer pods than before.
 #[derive(Debug, Clone, Default)]
-struct Size {
-    /// Since when it is needed. An earlier answer is outdated.
+struct SizeRequest {
+    /// Since when the size is needed. An earlier answer is outdated.
     needed_since: Stamp,
     requested_at: Option<Stamp>,
-    /// The number of pods at that time.
+    /// The number of pods at `needed_since`.
     existing: usize,
     answer: Option<AppReading>,
 }
 
-impl Size {
+impl SizeRequest {
     fn desired(&self) -> Option<usize> {
         self.answer.as_ref()?.desired
     }
@@ -56,7 +56,7 @@ pub(super) struct Round<'a> {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct WorkloadComparison {
-    sizes: BTreeMap<Application, Size>,
+    sizes: BTreeMap<Application, SizeRequest>,
     /// The nodes on which each small DaemonSet last had pods, or `None` before the first look.
     last_nodes: Option<BTreeMap<Application, Vec<NodeName>>>,
     /// Whether a workload is worse, and it is too early to blame the update.
@@ -64,18 +64,22 @@ pub(super) struct WorkloadComparison {
 }
 
 impl WorkloadComparison {
-    /// Returns the workloads that are worse without a link to the update, and that the record lacks.
+    /// Hands to the tracker what it can follow, and returns the other faults.
     pub fn run(&mut self, round: &mut Round<'_>) -> Vec<Fault> {
         self.is_settling = false;
         let mut faults = self.compare_unready(round);
-        // While a node is replaced, its DaemonSets rightly lack a pod.
+
+        // While a node is replaced, its DaemonSets rightly lack a pod. The first round still records their nodes,
+        // because the update may not be idle again before those are gone.
         let is_idle = round.work.update.fleet.active().is_empty();
-        if is_idle || self.last_nodes.is_none() {
-            let daemons = group_by_app(round.pods.values().filter(|pod| pod.is_daemon()));
-            self.remember_nodes(&daemons);
-            if is_idle {
-                faults.extend(self.compare_shrunk_daemon_sets(round, &daemons));
-            }
+        if !is_idle && self.last_nodes.is_some() {
+            return faults;
+        }
+
+        let daemons = group_by_app(round.pods.values().filter(|pod| pod.is_daemon()));
+        self.remember_nodes(&daemons);
+        if is_idle {
+            faults.extend(self.compare_shrunk_daemon_sets(round, &daemons));
         }
         faults
     }
@@ -115,7 +119,7 @@ impl WorkloadComparison {
                 Trend::Worse(state) => {
                     let is_linked = self.link_unstarted(round, &pods);
                     if !is_linked && is_lasting(&pods, round) {
-                        faults.extend(unrelated(&app, &state, round.record));
+                        faults.extend(unrelated_fault(&app, &state, round.record));
                     }
                 }
                 // During a surge, the broken pods of an old node and of its successor add up for a while.
@@ -149,7 +153,7 @@ impl WorkloadComparison {
         round: &mut Round<'_>,
         daemons: &BTreeMap<Application, AppPods<'_>>,
     ) -> Vec<Fault> {
-        let Some((node, returned)) = round.work.last_return() else { return Vec::new() };
+        let Some((_, returned)) = round.work.last_return() else { return Vec::new() };
         let mut earlier = std::mem::take(&mut self.sizes);
 
         let mut faults = Vec::new();
@@ -163,28 +167,48 @@ impl WorkloadComparison {
 
             let size = match earlier.remove(app) {
                 Some(size) if size.existing == existing && size.needed_since >= returned => size,
-                _ => Size { needed_since: round.now, existing, ..Size::default() },
+                _ => SizeRequest { needed_since: round.now, existing, ..SizeRequest::default() },
             };
-            let waited = round.now.since(size.needed_since);
-            self.is_settling |= size.answer.is_none() && waited < BLIP;
-
-            let desired = size.desired().unwrap_or(existing);
-            let health = WorkloadHealth { desired: Some(desired), ..health_of(app, &pods) };
-            let is_worse = desired > existing && round.baseline.trend_of(app, health).holds_linked_work();
-            if is_worse && waited >= QUIET {
-                round.tracker.add_uncreated(app, desired - existing, node, size.needed_since);
-            } else if is_worse {
-                self.is_settling = true;
-            } else if existing == 0 && size.desired() == Some(0) && self.went_with_its_nodes(app, round) {
-                let text = format!("{app} has no pods, and had {had}; it selects none of the new nodes");
-                faults.push(Fault { kind: FaultKind::Workload, link: Link::Update, text });
-            } else if existing == 0 {
-                // It was deleted or switched off.
-                faults.extend(unrelated(app, &format!("has no pods, and had {had}"), round.record));
-            }
+            faults.extend(self.judge_shrunk(round, app, &pods, &size));
             self.sizes.insert(app.clone(), size);
         }
         faults
+    }
+
+    /// Decides whether a DaemonSet lacks pods that it should have, or is only meant to have fewer.
+    fn judge_shrunk(
+        &mut self,
+        round: &mut Round<'_>,
+        app: &Application,
+        pods: &AppPods<'_>,
+        size: &SizeRequest,
+    ) -> Option<Fault> {
+        let waited = round.now.since(size.needed_since);
+        self.is_settling |= size.answer.is_none() && waited < BLIP;
+
+        // Until the size is read, no pod is known to be missing.
+        let desired = size.desired().unwrap_or(size.existing);
+        let health = WorkloadHealth { desired: Some(desired), ..health_of(app, pods) };
+        if desired > size.existing && round.baseline.trend_of(app, health).holds_linked_work() {
+            if waited < QUIET {
+                self.is_settling = true;
+            } else if let Some((node, _)) = round.work.last_return() {
+                round.tracker.add_uncreated(app, desired - size.existing, node, size.needed_since);
+            }
+            return None;
+        }
+        if size.existing > 0 {
+            return None;
+        }
+
+        let had = round.baseline.get(app).map_or(0, |before| before.ready);
+        if size.desired() == Some(0) && self.went_with_its_nodes(app, round) {
+            let text = format!("{app} has no pods, and had {had}; it selects none of the new nodes");
+            return Some(Fault { kind: FaultKind::Workload, link: Link::Update, text });
+        }
+
+        // It was deleted or switched off.
+        unrelated_fault(app, &format!("has no pods, and had {had}"), round.record)
     }
 
     pub fn take_queries(&mut self, now: Stamp) -> Vec<AppQuery> {
@@ -216,10 +240,11 @@ fn unstarted_since<'a>(pod: &PodRow, round: &Round<'a>) -> Option<(&'a NodeName,
     let returned = round.work.returned_at(node)?;
     let since = unready_since(pod)?;
 
-    let has_missed_return = pod.is_daemon() && since <= returned.plus(POD_MOVE);
+    let is_daemon_unready_since_return = pod.is_daemon() && since <= returned.plus(POD_MOVE);
     // A later crash can have any cause, and so can a release that does not start.
     let has_never_started = pod.phase == PodPhase::Pending && !round.baseline.is_new_release(pod);
-    (has_missed_return || has_never_started).then_some((node, since.max(returned).min(round.now)))
+    (is_daemon_unready_since_return || has_never_started)
+        .then_some((node, since.max(returned).min(round.now)))
 }
 
 /// Returns whether a pod on a node in service has been unready for longer than a move takes.
@@ -230,7 +255,8 @@ fn is_lasting(pods: &AppPods<'_>, round: &Round<'_>) -> bool {
     })
 }
 
-fn unrelated(app: &Application, state: &str, record: &AppRecord) -> Option<Fault> {
+/// Returns `None` if the record has the fault already.
+fn unrelated_fault(app: &Application, state: &str, record: &AppRecord) -> Option<Fault> {
     let mut periods = record.caused().chain(&record.unrelated);
     if periods.any(|period| !period.is_over && period.app == *app) {
         return None;
