@@ -33,7 +33,7 @@ pub(super) fn compare(out: &mut BootComparison<'_>) {
         } else if FIREWALLS.contains(&unit.name()) {
             out.record(unit.name(), "active");
         } else if is_installed_daemon(unit) {
-            // The rows of the components turn this into a failure.
+            // Only a warning: the kubelet, its runtime and etcd each require their unit with `Outlook::Fails`.
             require_at_boot(out, unit, Outlook::Uncertain);
         }
     }
@@ -49,6 +49,7 @@ fn check_default_target(out: &mut BootComparison<'_>) {
 
 /// Returns whether the unit is a running program that someone would miss after the boot.
 fn is_installed_daemon(unit: Unit<'_>) -> bool {
+    // The probe omits the properties that are 0.
     let has_process = !unit.get("MainPID").is_empty();
     // An `@` marks an instance of a template, such as one login or one connection.
     let starts_on_demand = unit.get("Type") == "dbus" || unit.id().contains('@');
@@ -112,8 +113,8 @@ fn compare_stopped(out: &mut BootComparison<'_>, unit: Unit<'_>) {
     }
 }
 
-/// Reports a unit that the next boot will not start. `loss` is the node's outlook without it.
-pub(super) fn require_at_boot(out: &mut BootComparison<'_>, unit: Unit<'_>, loss: Outlook) {
+/// Reports a unit that the next boot will not start. `if_missing` is the node's outlook without it.
+pub(super) fn require_at_boot(out: &mut BootComparison<'_>, unit: Unit<'_>, if_missing: Outlook) {
     if out.units.starts_at_boot(unit) {
         return;
     }
@@ -129,7 +130,8 @@ pub(super) fn require_at_boot(out: &mut BootComparison<'_>, unit: Unit<'_>, loss
 
     let verb = if outlook == Outlook::Fails { "will" } else { "may" };
     let text = format!("{state}, so it {verb} not start at boot");
-    out.predict(outlook.min(loss), Topic::Unit, unit.id(), &text, &hint);
+    // The outlook is no worse than it would be if the unit were certain to be missing.
+    out.predict(outlook.min(if_missing), Topic::Unit, unit.id(), &text, &hint);
 }
 
 /// Predicts whether a disabled unit starts nevertheless, because an *agent* such as cloud-init or a provider's
@@ -143,11 +145,14 @@ fn outlook_of_disabled(out: &mut BootComparison<'_>, unit: Unit<'_>) -> Outlook 
     }
 
     let agents: Vec<Unit<'_>> = boot.starters_of(unit.name()).filter_map(|id| out.units.find(id)).collect();
-    if agents.iter().any(|agent| unit.started_during(*agent)) || (was_disabled_then && !agents.is_empty()) {
+    let was_started_by_agent = agents.iter().any(|agent| unit.started_during(*agent));
+    let has_agent_coped = was_disabled_then && !agents.is_empty();
+    if was_started_by_agent || has_agent_coped {
         return Outlook::Proven;
     }
 
-    // A restart replaces the time of the first start, which was the only evidence.
+    // A restart replaces the time of the first start, which was the only evidence. The unit is listed as not
+    // checked, so it needs no warning as well.
     let was_restarted = unit.is_active() && !boot.has_started(unit);
     if was_restarted && let Some(agent) = agents.first() {
         out.skip(&format!("whether {} starts the disabled unit {}", agent.name(), unit.name()));
@@ -168,8 +173,8 @@ pub(super) fn compare_sshd(out: &mut BootComparison<'_>) {
         }
         return;
     };
-    let loss = Outlook::fails_unless(!out.is_over_ssh);
-    require_at_boot(out, unit, loss);
+    let if_missing = if out.is_over_ssh { Outlook::Fails } else { Outlook::Uncertain };
+    require_at_boot(out, unit, if_missing);
 
     // Only root can read the host keys.
     let status = if host.is_root { host.status("sshd", unit.id()) } else { None };
@@ -177,11 +182,11 @@ pub(super) fn compare_sshd(out: &mut BootComparison<'_>) {
     out.cover("sshd");
     if status != 0 {
         let text = "rejects its configuration, and will not start";
-        return out.predict(loss, Topic::File, "sshd", text, "see why with sudo sshd -t");
+        return out.predict(if_missing, Topic::File, "sshd", text, "see why with sudo sshd -t");
     }
     if let Some(port) = new_ssh_port(out, unit) {
         let text = format!("will move to port {port}");
-        out.predict(loss, Topic::File, "sshd", &text, "keep the current port until the run has ended");
+        out.predict(if_missing, Topic::File, "sshd", &text, "keep the current port until the run has ended");
     }
 }
 
