@@ -38,9 +38,9 @@ impl SizeRequest {
     }
 
     fn is_due(&self, now: Stamp) -> bool {
-        // The status of a DaemonSet follows its nodes with a delay, so a shortage is read again.
-        let is_short = self.desired().is_some_and(|desired| desired > self.existing);
-        self.requested_at.is_none_or(|at| is_short && now.since(at) >= BLIP)
+        // A read can fail, and the status of a DaemonSet follows its nodes with a delay.
+        let may_be_short = self.desired().is_none_or(|desired| desired > self.existing);
+        self.requested_at.is_none_or(|at| may_be_short && now.since(at) >= BLIP)
     }
 }
 
