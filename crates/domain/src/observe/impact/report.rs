@@ -86,19 +86,17 @@ impl OutageReport {
     }
 
     /// States how long the reboot of `node` took, and what has stayed up.
-    pub fn describe_reboot(&self, node: &NodeName) -> Vec<String> {
-        let Some(seconds) = self.reboot_seconds else { return Vec::new() };
-        let mut lines =
-            vec![format!("{node} took {} to come back", whole_seconds(Duration::from_secs(seconds)))];
+    pub fn describe_reboot(&self, node: &NodeName) -> Option<String> {
+        let duration = whole_seconds(Duration::from_secs(self.reboot_seconds?));
+        let line = format!("{node} took {duration} to come back");
         // A period without observations has its own statement, and may hide any outage.
         if describe_unobserved(&self.unobserved).is_some() {
-            return lines;
+            return Some(line);
         }
 
         let has_outage = self.is_truncated || self.applications.iter().any(AppOutage::is_down);
-        let subject = if has_outage { "the API" } else { "the API or of an application" };
-        lines.push(format!("no outage of {subject} was observed"));
-        lines
+        let subject = if has_outage { "API" } else { "API or application" };
+        Some(format!("{line}; no {subject} outage was observed"))
     }
 
     /// Returns one statement per outage. What the run's evictions do not explain comes first.
