@@ -108,13 +108,13 @@ impl<'a> Surges<'a> {
         });
 
         let replicas: Vec<_> = neighbors.iter().filter(|it| it.is_replica_of(&leaving.pods[0].row)).collect();
-        let successors = replicas.iter().filter(|it| it.is_ready && !it.is_leaving);
-        let staying = leaving.pods.iter().filter(|pod| !pod.is_terminating());
+        let ready_elsewhere = replicas.iter().filter(|it| it.is_ready && !it.is_leaving);
+        let to_evict = leaving.pods.iter().filter(|pod| !pod.is_terminating());
         Sighting {
             need,
-            staying: staying.map(|pod| pod.row.key.name.clone()).collect(),
+            to_evict: to_evict.map(|pod| pod.row.key.name.clone()).collect(),
             is_terminating: leaving.pods.iter().any(|pod| pod.is_terminating()),
-            successors: successors.map(|it| it.row.key.name.clone()).collect(),
+            ready_elsewhere: ready_elsewhere.map(|it| it.row.key.name.clone()).collect(),
             active: replicas.len(),
             replicas: Replicas::count(replicas.iter().map(|it| it.row), &evicted, &drained, now()),
         }
@@ -123,7 +123,7 @@ impl<'a> Surges<'a> {
     /// Passes `sighting` to the workload's task, which it starts if necessary, and returns the hold of its pods.
     fn update_app(&mut self, app: &Application, sighting: Sighting) -> Option<Hold> {
         let has_need = sighting.need.is_some();
-        let has_successor = !sighting.successors.is_empty();
+        let has_successor = !sighting.ready_elsewhere.is_empty();
         let stage = match self.links.get(app) {
             Some(link) => {
                 link.sighting

@@ -34,10 +34,10 @@ pub(super) struct Sighting {
     /// The pod to evict next, if the workload cannot spare it.
     pub need: Option<(PodRow, Need)>,
     /// The names of the pods that have to leave and are not terminating yet.
-    pub staying: BTreeSet<Text>,
+    pub to_evict: BTreeSet<Text>,
     pub is_terminating: bool,
-    /// The names of the Ready pods on other nodes.
-    pub successors: BTreeSet<Text>,
+    /// The names of the Ready pods on other nodes, including those from before the surge.
+    pub ready_elsewhere: BTreeSet<Text>,
     /// The number of its pods that are not on their way out.
     pub active: usize,
     pub replicas: Replicas,
@@ -75,7 +75,7 @@ pub(super) struct Task<'a> {
 struct Goal<'w> {
     workload: &'w Workload,
     change: Option<&'w TemporaryChange>,
-    /// The Ready pods on other nodes before the surge.
+    /// The Ready pods on other nodes before the surge. Any other one there is a successor.
     earlier: BTreeSet<Text>,
     /// How many more of them it needs.
     extra: usize,
@@ -86,7 +86,7 @@ struct Decided {
     decision: Decision,
     workload: Option<Workload>,
     /// The Ready pods on other nodes at that time.
-    successors: BTreeSet<Text>,
+    ready_elsewhere: BTreeSet<Text>,
 }
 
 impl Task<'_> {
@@ -142,7 +142,7 @@ impl Task<'_> {
             return Ok(());
         }
 
-        while !self.sighting().staying.is_empty() {
+        while !self.sighting().to_evict.is_empty() {
             let stage = match self.sighting().need {
                 None => Stage::Idle,
                 Some((_, Need { extra: Err(why), .. })) => Stage::Excluded(why),
@@ -173,7 +173,7 @@ impl Task<'_> {
             () = self.drain_ended() => return Ok(Stage::Idle),
         };
 
-        let Some(Decided { decision, workload, successors }) = self.read_and_decide().await? else {
+        let Some(Decided { decision, workload, ready_elsewhere }) = self.read_and_decide().await? else {
             return Ok(Stage::Idle);
         };
         match (decision, workload) {
@@ -181,9 +181,10 @@ impl Task<'_> {
             (Decision::Await, Some(workload)) => {
                 let goal = Goal { workload: &workload, change: None, earlier: BTreeSet::new(), extra: 1 };
                 self.await_successors(&goal).await?;
+                // No count was raised, so the caller looks at the need again.
                 Ok(Stage::Idle)
             }
-            (Decision::Add(extra), Some(workload)) => self.surge(&workload, extra, successors).await,
+            (Decision::Add(extra), Some(workload)) => self.surge(&workload, extra, ready_elsewhere).await,
             (Decision::Await | Decision::Add(_), None) => bail!(Unexpected, "its workload could not be read"),
         }
     }
@@ -199,7 +200,9 @@ impl Task<'_> {
             let (workload, scaling) = ctx.retry("reading the workload", read).await?;
 
             // The read can take long, as during an outage of the API server.
-            let Sighting { need: Some((_, need)), successors, .. } = self.sighting() else { return Ok(None) };
+            let Sighting { need: Some((_, need)), ready_elsewhere, .. } = self.sighting() else {
+                return Ok(None);
+            };
             let decision = need.decide(&scaling);
             if let (Decision::Add(_), Some(denial)) = (&decision, &scaling.denial) {
                 return Err(scaling::forbidden(&self.app.path(), denial));
@@ -207,7 +210,7 @@ impl Task<'_> {
 
             let is_rolling_out = workload.as_ref().is_some_and(Workload::is_rolling_out);
             if !is_rolling_out || rereads == ROLLOUT_REREADS {
-                return Ok(Some(Decided { decision, workload, successors }));
+                return Ok(Some(Decided { decision, workload, ready_elsewhere }));
             }
             rereads += 1;
             self.pause(TICK).await;
@@ -249,17 +252,19 @@ impl Task<'_> {
     /// Lets the drain evict the pods whenever a successor serves, and returns once the count can be restored.
     async fn replace_pods(&mut self, goal: &Goal<'_>) -> Result<(), Failure> {
         let replicas = usize::try_from(goal.workload.replicas.unwrap_or(0)).unwrap_or(0);
-        let pods_when_raised = self.sighting().active.max(replicas + goal.extra);
+        let raised_total = self.sighting().active.max(replicas + goal.extra);
         self.await_successors(goal).await?;
         loop {
             let sighting = self.sighting();
-            if sighting.staying.is_empty() {
+            if sighting.to_evict.is_empty() {
                 // Scaling down deletes the newest pod. That must not be the successor, so the controller has to
                 // know of the eviction, which it shows by creating a replacement.
-                if !sighting.is_terminating || sighting.active >= pods_when_raised {
+                let are_gone = !sighting.is_terminating;
+                let are_replaced = sighting.active >= raised_total;
+                if are_gone || are_replaced {
                     return Ok(());
                 }
-            } else if sighting.successors.is_empty() {
+            } else if sighting.ready_elsewhere.is_empty() {
                 self.await_successors(goal).await?;
                 continue;
             } else {
@@ -276,46 +281,53 @@ impl Task<'_> {
         let timeout = startup_timeout(before.as_ref());
 
         // Ticks are counted, so that an outage of the API server uses up no patience.
-        let (mut waited, mut stalled, mut served) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
+        let mut waited = Duration::ZERO;
+        let mut nothing_starting_for = Duration::ZERO;
+        let mut serving_for = Duration::ZERO;
         loop {
             let sighting = self.sighting();
-            if sighting.staying.is_empty() {
+            if sighting.to_evict.is_empty() {
                 return Ok(());
             }
             self.ensure_raised(goal).await?;
 
-            let Some(why) = self.why_not_serving(&sighting, goal).await? else {
-                if served >= PROPAGATION {
-                    return Ok(());
+            match self.why_not_serving(&sighting, goal).await? {
+                None if serving_for >= PROPAGATION => return Ok(()),
+                None => {
+                    serving_for += TICK;
+                    self.set(Stage::Waiting(format!("its successor in {} is Ready", self.app)));
                 }
-                served += TICK;
-                self.set(Stage::Waiting(format!("its successor in {} is Ready", self.app)));
-                self.pause(TICK).await;
-                continue;
-            };
-
-            if waited >= timeout || stalled >= FAILURE_TIMEOUT {
-                let cause = self.read_creation_failure(goal.workload).await.unwrap_or(why);
-                bail!(Timeout, "no successor served within {}: {cause}", format_duration(waited));
+                // A slow start gets the whole timeout, but a pod that is failing or has no node gets less.
+                Some(why) if waited >= timeout || nothing_starting_for >= FAILURE_TIMEOUT => {
+                    let cause = self.read_creation_failure(goal.workload).await.unwrap_or(why);
+                    bail!(Timeout, "no successor served within {}: {cause}", format_duration(waited));
+                }
+                Some(why) => {
+                    waited += TICK;
+                    serving_for = Duration::ZERO;
+                    if sighting.replicas.is_starting() {
+                        nothing_starting_for = Duration::ZERO;
+                    } else {
+                        nothing_starting_for += TICK;
+                    }
+                    self.set(Stage::Waiting(format!("waiting for its successor: {why}")));
+                }
             }
-            waited += TICK;
-            stalled = if sighting.replicas.is_starting() { Duration::ZERO } else { stalled + TICK };
-            served = Duration::ZERO;
-            self.set(Stage::Waiting(format!("waiting for its successor: {why}")));
             self.pause(TICK).await;
         }
     }
 
     async fn why_not_serving(&self, sighting: &Sighting, goal: &Goal<'_>) -> Result<Option<String>, Failure> {
-        if sighting.successors.len() < goal.earlier.len() + goal.extra {
+        if sighting.ready_elsewhere.len() < goal.earlier.len() + goal.extra {
             return Ok(Some(sighting.replicas.describe_lack()));
         }
 
         let read = || self.ctx.cluster().list_ready_endpoints(&self.app.namespace);
         for (service, endpoints) in self.ctx.retry("reading endpoints", read).await? {
             let pods: BTreeSet<Text> = endpoints.into_iter().filter_map(|it| it.pod).collect();
-            let has_old_pod = !pods.is_disjoint(&sighting.staying);
-            let has_successor = sighting.successors.difference(&goal.earlier).any(|pod| pods.contains(pod));
+            let has_old_pod = !pods.is_disjoint(&sighting.to_evict);
+            let has_successor =
+                sighting.ready_elsewhere.difference(&goal.earlier).any(|pod| pods.contains(pod));
             if has_old_pod && !has_successor {
                 return Ok(Some(format!("it is Ready, but not in Service {service}")));
             }
