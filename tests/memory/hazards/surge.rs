@@ -7,6 +7,7 @@ use pitstop::domain::{FailureKind, GateId, Kind, Policy, Request, RunCommand, Ru
 use pitstop::engine::prepare::Readiness;
 use pitstop::engine::{Caller, Prepared, prepare};
 use pitstop::sim::api::faults::RequestFilter;
+use pitstop::sim::store::DeleteOptions;
 use pitstop::sim::store::resources::{DEPLOYMENTS, HORIZONTAL_POD_AUTOSCALERS, NODES, PODS};
 use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
@@ -231,6 +232,23 @@ async fn count_that_another_changes_is_not_fought_over() {
         assert_eq!((result.is_ok(), seen["web"].fewest_ready), (pods_left == 0, 1), "{result:?}");
         assert_eq!((replicas(&env, "web"), pods_on(&env, "shop", "worker-1")), (json!(theirs), pods_left));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn surge_is_not_claimed_if_another_deletes_the_pod_first() {
+    let env = cluster_as(None, &app("web", "ready = '5m'")).await;
+    let old = env.sim.store().list(&PODS, Some("shop")).remove(0);
+    let mut running = User::new(&env.backends).automatic(true).begin(&surging(drain())).await;
+    running.wait_for_step(StepKind::Drain).await;
+    running.follow_for(Duration::from_secs(10)).await;
+    assert_eq!(replicas(&env, "web"), 2);
+
+    let name = old["metadata"]["name"].as_str().unwrap();
+    env.sim.store().delete(&PODS, "shop", name, &DeleteOptions::default()).unwrap();
+    let (view, _) = running.finish().await;
+    let drain = view.steps.iter().find(|step| step.step.kind == StepKind::Drain).unwrap();
+    assert!(drain.gates.iter().all(|gate| gate.name != GateId::Successor), "{:?}", drain.gates);
+    assert_eq!(replicas(&env, "web"), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -246,14 +246,18 @@ impl Task<'_> {
         if !ctx.shared.siblings().is_empty() {
             self.pause(PROPAGATION + TICK).await;
         }
-        result.map(|()| Stage::Serving)
+        result
     }
 
     /// Lets the drain evict the pods whenever a successor serves, and returns once the count can be restored.
-    async fn replace_pods(&mut self, goal: &Goal<'_>) -> Result<(), Failure> {
+    ///
+    /// The result is `Idle` if the pods left without that, as when someone else deletes them.
+    async fn replace_pods(&mut self, goal: &Goal<'_>) -> Result<Stage, Failure> {
         let replicas = usize::try_from(goal.workload.replicas.unwrap_or(0)).unwrap_or(0);
         let raised_total = self.sighting().active.max(replicas + goal.extra);
         self.await_successors(goal).await?;
+
+        let mut reached = Stage::Idle;
         loop {
             let sighting = self.sighting();
             if sighting.to_evict.is_empty() {
@@ -262,7 +266,7 @@ impl Task<'_> {
                 let are_gone = !sighting.is_terminating;
                 let are_replaced = sighting.active >= raised_total;
                 if are_gone || are_replaced {
-                    return Ok(());
+                    return Ok(reached);
                 }
             } else if sighting.ready_elsewhere.is_empty() {
                 self.await_successors(goal).await?;
@@ -270,6 +274,7 @@ impl Task<'_> {
             } else {
                 self.ensure_raised(goal).await?;
                 self.set(Stage::Serving);
+                reached = Stage::Serving;
             }
             let _ = tokio::time::timeout(TICK, self.seen.changed()).await;
         }
