@@ -72,7 +72,8 @@ impl WorkloadComparison {
         // While a node is replaced, its DaemonSets rightly lack a pod. The first round still records their nodes,
         // because the update may not be idle again before those are gone.
         let is_idle = round.work.update.fleet.active().is_empty();
-        if !is_idle && self.last_nodes.is_some() {
+        let is_first_round = self.last_nodes.is_none();
+        if !is_idle && !is_first_round {
             return faults;
         }
 
@@ -122,7 +123,8 @@ impl WorkloadComparison {
                         faults.extend(unrelated_fault(&app, &state, round.record));
                     }
                 }
-                // During a surge, the broken pods of an old node and of its successor add up for a while.
+                // This DaemonSet was already broken. Its pods on an old node and on the new one add up for a
+                // while, for which the tracker must not blame the update.
                 Trend::NoWorse { earlier_fault: Some(_) } if health.is_per_node => round.tracker.excuse(&app),
                 _ => {}
             }
@@ -137,7 +139,8 @@ impl WorkloadComparison {
             let Some((node, since)) = unstarted_since(pod, round) else { continue };
             is_linked = true;
 
-            // Agents often crash once or twice while the node's network comes up.
+            // An error is clearer evidence than a slow start, so it gets half the time. That still allows an agent
+            // a crash or two while the node's network comes up.
             let grace = if pod.container_error().is_some() { POD_MOVE / 2 } else { POD_MOVE };
             if round.now.since(since) >= grace {
                 round.tracker.add_unstarted(pod, node, since);
@@ -176,6 +179,8 @@ impl WorkloadComparison {
     }
 
     /// Decides whether a DaemonSet lacks pods that it should have, or is only meant to have fewer.
+    ///
+    /// Pods that stay missing go to the tracker. A fault is returned only for a DaemonSet that is left empty.
     fn judge_shrunk(
         &mut self,
         round: &mut Round<'_>,
@@ -197,10 +202,16 @@ impl WorkloadComparison {
             }
             return None;
         }
-        if size.existing > 0 {
-            return None;
-        }
 
+        if size.existing > 0 { None } else { self.fault_of_empty_daemon_set(round, app, size) }
+    }
+
+    fn fault_of_empty_daemon_set(
+        &self,
+        round: &Round<'_>,
+        app: &Application,
+        size: &SizeRequest,
+    ) -> Option<Fault> {
         let had = round.baseline.get(app).map_or(0, |before| before.ready);
         if size.desired() == Some(0) && self.went_with_its_nodes(app, round) {
             let text = format!("{app} has no pods, and had {had}; it selects none of the new nodes");
@@ -240,8 +251,9 @@ fn unstarted_since<'a>(pod: &PodRow, round: &Round<'a>) -> Option<(&'a NodeName,
     let returned = round.work.returned_at(node)?;
     let since = unready_since(pod)?;
 
+    // A crash long after the node's return can have any cause.
     let is_daemon_unready_since_return = pod.is_daemon() && since <= returned.plus(POD_MOVE);
-    // A later crash can have any cause, and so can a release that does not start.
+    // A new release that does not start may be at fault itself.
     let has_never_started = pod.phase == PodPhase::Pending && !round.baseline.is_new_release(pod);
     (is_daemon_unready_since_return || has_never_started)
         .then_some((node, since.max(returned).min(round.now)))
