@@ -97,8 +97,8 @@ pub enum Trend {
 impl Trend {
     pub const HEALTHY: Self = Self::NoWorse { earlier_fault: None };
 
-    /// Returns whether work that has touched the subject must wait for it.
-    pub fn holds_linked_work(&self) -> bool {
+    /// Work that has touched the subject must wait for as long as this is true.
+    pub fn is_worse_or_unknown(&self) -> bool {
         match self {
             Self::Worse(_) | Self::Unknown(_) => true,
             Self::NoWorse { .. } | Self::Unstable(_) | Self::Deleted | Self::NotChecked(_) => false,

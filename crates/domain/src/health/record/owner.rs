@@ -101,7 +101,7 @@ mod tests {
     #[track_caller]
     fn assert_trend(before: &Value, after: &Value, is_worse: bool) {
         let trend = statements(after).trend_since(&statements(before));
-        assert_eq!(trend.holds_linked_work(), is_worse, "{before} {after}: {trend:?}");
+        assert_eq!(trend.is_worse_or_unknown(), is_worse, "{before} {after}: {trend:?}");
     }
 
     #[test]
@@ -174,7 +174,7 @@ mod tests {
         for (health, is_worse) in [("green", false), ("mauve", true), ("red", true)] {
             let now = statements(&json!({"health": health, "alerts": {"OLD_NEWS": {}}}));
             assert_eq!(
-                now.trend_since(&OwnerStatements::healthy()).holds_linked_work(),
+                now.trend_since(&OwnerStatements::healthy()).is_worse_or_unknown(),
                 is_worse,
                 "{health}"
             );

@@ -31,7 +31,7 @@ fn only_a_loss_or_a_lost_reading_holds() {
     assert_eq!(trend_of(Known(pods(3, 3)), failed()), Trend::Unknown("503".to_owned()));
     assert_eq!(trend_of(Known(pods(3, 3)), Absent), Trend::Deleted);
     assert_eq!(trend_of(failed(), Known(pods(0, 3))), Trend::NotChecked("503".to_owned()));
-    assert!(!trend_of(Absent, Known(pods(0, 3))).holds_linked_work(), "a release");
+    assert!(!trend_of(Absent, Known(pods(0, 3))).is_worse_or_unknown(), "a release");
 }
 
 #[test]
@@ -52,8 +52,8 @@ fn scaling_is_no_loss_but_a_new_node_needs_its_daemon() {
     assert_eq!(trend_of(Known(pods(3, 3)), Known(pods(3, 5))), Trend::HEALTHY);
 
     let daemons = |ready, desired| Known(WorkloadHealth { is_per_node: true, ..pods(ready, desired) });
-    assert!(trend_of(daemons(3, 3), daemons(3, 4)).holds_linked_work());
-    assert!(!trend_of(daemons(2, 3), daemons(1, 2)).holds_linked_work(), "a healthy node was removed");
+    assert!(trend_of(daemons(3, 3), daemons(3, 4)).is_worse_or_unknown());
+    assert!(!trend_of(daemons(2, 3), daemons(1, 2)).is_worse_or_unknown(), "a healthy node was removed");
 }
 
 #[test]

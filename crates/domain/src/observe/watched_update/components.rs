@@ -38,7 +38,7 @@ impl Components<'_> {
 
         let to_fault = |component: &ExpectedComponent| {
             let subject = Subject::Workload(as_workload(component).0);
-            let is_caused = changes.iter().any(|it| it.subject == subject && it.trend.holds_linked_work());
+            let is_caused = changes.iter().any(|it| it.subject == subject && it.trend.is_worse_or_unknown());
             let link = if is_caused { Link::Update } else { Link::Unrelated };
             let text = format!(
                 "{} has {}/{} pods Ready",

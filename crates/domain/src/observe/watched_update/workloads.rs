@@ -194,7 +194,7 @@ impl WorkloadComparison {
         // Until the size is read, no pod is known to be missing.
         let desired = size.desired().unwrap_or(size.existing);
         let health = WorkloadHealth { desired: Some(desired), ..health_of(app, pods) };
-        if desired > size.existing && round.baseline.trend_of(app, health).holds_linked_work() {
+        if desired > size.existing && round.baseline.trend_of(app, health).is_worse_or_unknown() {
             if waited < QUIET {
                 self.is_settling = true;
             } else if let Some((node, _)) = round.work.last_return() {

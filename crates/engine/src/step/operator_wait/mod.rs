@@ -166,7 +166,7 @@ async fn wait_until_no_worse(ctx: &StepContext, owners: &[AwaitedOwner]) -> Resu
     loop {
         let began = Instant::now();
         let round = Box::pin(Round::read(ctx, owners)).await?;
-        let holding = round.awaited.iter().find(|owner| owner.trend.holds_linked_work());
+        let holding = round.awaited.iter().find(|owner| owner.trend.is_worse_or_unknown());
 
         // A failed read neither ends the wait nor starts it again.
         if round.is_worse() {

@@ -112,7 +112,7 @@ impl Recovery {
             if let Trend::Unstable(text) = &trend {
                 self.unstable.push(format!("{app} {text}"));
             }
-            if trend.holds_linked_work() {
+            if trend.is_worse_or_unknown() {
                 self.add_shortfall(ctx, app, *required, current);
             }
         }
