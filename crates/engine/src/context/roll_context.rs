@@ -134,7 +134,7 @@ impl RollState {
         self.known_owners.lock().clone()
     }
 
-    pub(crate) fn awaited_owners(&self) -> Vec<AwaitedOwner> {
+    pub(crate) fn claimed_owners(&self) -> Vec<AwaitedOwner> {
         self.awaited_owners.lock().clone()
     }
 

@@ -68,7 +68,7 @@ impl Roll<'_> {
         if state.has_unsaved_checks.swap(false, std::sync::atomic::Ordering::Relaxed)
             && let Err(failure) = self.shared.save(|saved| {
                 saved.untested_networks = state.untested_networks();
-                saved.awaited_owners = state.awaited_owners();
+                saved.awaited_owners = state.claimed_owners();
                 saved.known_owners = state.known_owners();
             })
         {

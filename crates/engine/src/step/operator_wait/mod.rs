@@ -2,6 +2,10 @@
 //! it has moved report nothing worse than before.
 //!
 //! A Ready pod may still be catching up, so the next drain could take the last current copy of some data.
+//!
+//! In a roll, a node *claims* the owners of its stateful pods before its cordon. A claimed owner is *disturbed*,
+//! and other nodes with one of its members wait. The node releases its claim once the owner is no worse than
+//! before. If the node ends without that, the next one with a member finishes the wait.
 
 mod baseline;
 mod round;
@@ -24,10 +28,11 @@ use tokio::time::Instant;
 
 /// A status lags, so it can still be that from before the drain.
 pub(crate) const STEADY_FOR: Duration = Duration::from_mins(1);
-/// The default of a configured health check.
+/// How long an owner may stay worse or unreadable. It equals the default of a configured health check.
 const TIMEOUT: Duration = Duration::from_mins(10);
 /// How long a node waits for another one of its roll that moves a member of the same system.
 const TURN_TIMEOUT: Duration = Duration::from_hours(1);
+/// A status changes slowly, so it is read only once in this many poll intervals.
 const POLL_FACTOR: u32 = 3;
 
 /// Stops for an owner that reports a failure. In a roll, also records the owners of the node's stateful pods,
@@ -53,10 +58,10 @@ async fn check_single_node(ctx: &StepContext) -> Result<(), Failure> {
 }
 
 async fn check_and_claim(ctx: &StepContext, roll: &RollState) -> Result<(), Failure> {
-    // Another node may start or end its wait during the reading.
-    let mut disturbed = roll.awaited_owners();
+    // Another node may make or release a claim during the reading, so the claims before and after both count.
+    let mut disturbed = roll.claimed_owners();
     let survey = Box::pin(baseline::read(ctx)).await?;
-    disturbed.extend(roll.awaited_owners());
+    disturbed.extend(roll.claimed_owners());
 
     // A system that the roll has disturbed is still recovering, so it is judged later.
     let mut undisturbed = survey.clone();
@@ -128,7 +133,8 @@ pub(crate) async fn after_recovery(ctx: &StepContext, outcome: Outcome) -> StepR
         }
     }
 
-    // A warning holds the roll already. The claim stays, so a later node with a member does the waiting.
+    // If the pods have not recovered, that outcome pauses the roll. The claim stays, so a later node with a
+    // member does the waiting.
     let Outcome::Done(message) = &outcome else { return Ok(outcome) };
 
     // A run that only puts its node back into service before it stops is followed by no drain.
