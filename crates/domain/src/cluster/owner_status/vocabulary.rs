@@ -7,7 +7,8 @@ const STATE_NAMES: [&str; 4] = ["health", "status", "state", "phase"];
 /// The conditions and flags that are true for a healthy system.
 const GOOD_IF_TRUE: [&str; 6] =
     ["Ready", "Available", "Healthy", "ClusterReady", "ClusterAvailable", "AllReplicasReady"];
-const BAD_IF_TRUE: [&str; 6] = ["Degraded", "NotReady", "Failed", "Failure", "Error", "Stalled"];
+const BAD_IF_TRUE: [&str; 8] =
+    ["Degraded", "NotReady", "Unavailable", "Unhealthy", "Failed", "Failure", "Error", "Stalled"];
 /// The last word of any other flag that is true for a fault.
 const FAULT_FLAGS: [&str; 7] =
     ["degraded", "failed", "failure", "error", "stalled", "unhealthy", "unavailable"];
@@ -128,15 +129,24 @@ pub(super) fn scope_of_state(name: &str) -> Option<Scope> {
     }
 }
 
-/// Replaces each denial, as in `NoWarnings` or `NotDegraded`, with a word in no list. The value is then
-/// neither a fault nor health.
+/// Returns whether two adjacent words only look like a fault, as `NoWarnings` and `FailoverCompleted` do.
+fn is_denial(first: &str, second: &str) -> bool {
+    match first {
+        "no" => true,
+        "not" => FAULT_FLAGS.contains(&second),
+        // Only a plural shows that this is a count, and not the end of a name, as in `db-0 failed`.
+        "0" => matches!(second, "errors" | "failures" | "warnings"),
+        "failover" => matches!(second, "complete" | "completed" | "succeeded"),
+        _ => false,
+    }
+}
+
+/// Replaces each denial with a word in no list. The value is then neither a fault nor health.
 fn mask_denials(words: Vec<String>) -> Vec<String> {
     let mut masked = Vec::new();
     let mut words = words.into_iter().peekable();
     while let Some(word) = words.next() {
-        let precedes_fault = words.peek().is_some_and(|next| FAULT_FLAGS.contains(&next.as_str()));
-        if word == "no" || (word == "not" && precedes_fault) {
-            words.next();
+        if words.next_if(|next| is_denial(&word, next)).is_some() {
             masked.push("denial".to_owned());
         } else {
             masked.push(word);
@@ -154,7 +164,9 @@ pub(super) fn level_of_state(value: &str, scope: Scope) -> Level {
     let is_system = scope == Scope::System;
     let names_health = has_any(&words, &HEALTHY) || has_any(&words, &["running"]);
     let is_negated = has_any(&words, &["not"]) && (is_system || names_health);
-    if is_negated || has_any(&words, &FAILED) || has_part(&FAILED_PARTS) {
+    // With other words, as in `ScalingDown`, it names no fault.
+    let is_down = words == ["down"];
+    if is_negated || is_down || has_any(&words, &FAILED) || has_part(&FAILED_PARTS) {
         return Level::Failed;
     }
 
