@@ -162,6 +162,46 @@ async fn one_failed_read_does_not_disable_the_wait_for_endpoints() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn pod_that_needs_the_drained_node_excuses_no_service_in_another_namespace() {
+    let pinned = r#"
+[[workload]]
+kind = "Deployment"
+namespace = "audit"
+name = "pinned"
+node_selector = { "kubernetes.io/hostname" = "worker-1" }
+"#;
+    let env = TestEnv::new(&[CLUSTER, SLOW, pinned].concat());
+    let mut run = begin(&env, Kind::Drain, &["worker-1"]).await;
+    run.wait_for_step(StepKind::Drain).await;
+    run.follow_for(Duration::from_secs(5)).await;
+    let break_selector = |service: &mut Value| service["spec"]["selector"] = json!({"app": "none"});
+    env.sim.store().modify(&pitstop::sim::store::resources::SERVICES, "shop", "api", break_selector).unwrap();
+
+    finish(&mut run).await;
+    assert!(matches!(run.outcome(StepKind::WorkloadRecovery), Outcome::Warned(_)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn scale_down_excuses_only_its_own_service() {
+    let other = SLOW.replace("\"api\"", "\"queue\"");
+    for (is_broken, exit) in [(false, Exit::Done), (true, Exit::Findings)] {
+        let env = TestEnv::new(&[CLUSTER, SLOW, &other].concat());
+        let mut run = begin(&env, Kind::Drain, &["worker-1"]).await;
+        run.wait_for_step(StepKind::Drain).await;
+        run.follow_for(Duration::from_secs(5)).await;
+
+        let store = env.sim.store();
+        let scale_down = |queue: &mut Value| queue["spec"]["replicas"] = json!(1);
+        store.modify(&pitstop::sim::store::resources::DEPLOYMENTS, "shop", "queue", scale_down).unwrap();
+        if is_broken {
+            let break_selector = |service: &mut Value| service["spec"]["selector"] = json!({"app": "none"});
+            store.modify(&pitstop::sim::store::resources::SERVICES, "shop", "api", break_selector).unwrap();
+        }
+        assert_eq!(finish(&mut run).await.0, exit);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn endpoints_that_become_unreadable_stop_the_run() {
     let env = TestEnv::new(&[CLUSTER, SLOW].concat());
     let mut run = begin(&env, Kind::Drain, &["worker-1"]).await;

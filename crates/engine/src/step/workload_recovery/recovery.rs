@@ -63,6 +63,42 @@ struct Current<'a> {
     size: Result<Option<AppSize>, pitstop_backend::Error>,
 }
 
+impl Current<'_> {
+    /// Counts the pods that no node can take.
+    fn unplaced(&self) -> usize {
+        self.pods.unready.iter().filter(|pod| pod.unschedulable_reason().is_some()).count()
+    }
+
+    fn to_offender(&self, app: &Application, required: usize) -> Offender {
+        let Self { pods, size } = self;
+        let known = size.as_ref().ok().and_then(Option::as_ref);
+        let total = known.map_or(required.max(pods.ready.len() + pods.unready.len()), |size| size.desired);
+        let mut offender = under_replicated(app, pods, total, known.and_then(|size| size.failure.as_deref()));
+        if let Err(error) = size {
+            offender.what.push_str(&format!("; its desired size is unknown ({error})"));
+        }
+        offender
+    }
+}
+
+/// The Services of a namespace that rightly have fewer endpoints, because their application was scaled down or
+/// needs a drained node.
+#[derive(Default)]
+struct ExcusedServices {
+    /// A Service is excused if one of these pods is among its endpoints.
+    pods: BTreeSet<Text>,
+    /// Whether it is unknown which Services have lost endpoints for such a reason.
+    may_be_any: bool,
+}
+
+impl ExcusedServices {
+    fn add(&mut self, app: &Application, pods: &AppPods<'_>) {
+        // A Deployment's pods are alike, so the remaining ones show its Services. Others may each have their own.
+        self.may_be_any |= app.kind.as_str() != "Deployment" || pods.ready.is_empty();
+        self.pods.extend(pods.ready.iter().map(|pod| pod.key.name.clone()));
+    }
+}
+
 impl Recovery {
     pub async fn read(ctx: &StepContext, apps: &[AppBefore]) -> Result<Self, Failure> {
         let mut recovery = Self::default();
@@ -70,19 +106,22 @@ impl Recovery {
         for namespace in namespaces {
             let local: Vec<&AppBefore> =
                 apps.iter().filter(|entry| entry.app.namespace == *namespace).collect();
-            recovery.compare_workloads(ctx, &local, &list_pods(ctx, namespace).await?).await;
-
-            // A Service lacks the endpoints of the pods that are missing for a known reason.
-            let is_scaled_down = recovery.scaled_down.iter().any(|app| app.namespace == *namespace);
-            if recovery.offenders.is_empty() && recovery.unschedulable.is_empty() && !is_scaled_down {
-                recovery.compare_services(ctx, namespace).await;
+            let excused = recovery.compare_workloads(ctx, &local, &list_pods(ctx, namespace).await?).await;
+            if recovery.offenders.is_empty() && !excused.may_be_any {
+                recovery.compare_services(ctx, namespace, &excused).await;
             }
         }
         Ok(recovery)
     }
 
-    async fn compare_workloads(&mut self, ctx: &StepContext, apps: &[&AppBefore], pods: &[PodRow]) {
+    async fn compare_workloads(
+        &mut self,
+        ctx: &StepContext,
+        apps: &[&AppBefore],
+        pods: &[PodRow],
+    ) -> ExcusedServices {
         let mut pods = group_by_app(pods);
+        let mut excused = ExcusedServices::default();
         let mut before = HealthRecord::default();
         let mut after = HealthRecord::default();
         let mut current = BTreeMap::new();
@@ -100,6 +139,7 @@ impl Recovery {
             let required = health.required_ready(&earlier);
             if required < earlier.ready {
                 self.scaled_down.push(app.clone());
+                excused.add(app, &pods);
             }
 
             before.workloads.insert(app.clone(), Reading::Known(earlier));
@@ -112,47 +152,32 @@ impl Recovery {
             if let Trend::Unstable(text) = &trend {
                 self.unstable.push(format!("{app} {text}"));
             }
-            if trend.is_worse_or_unknown() {
-                self.add_shortfall(ctx, app, *required, current);
+            if !trend.is_worse_or_unknown() {
+                continue;
+            }
+
+            let ready = current.pods.ready.len();
+            if ready + current.unplaced().min(tolerated_displacement(ctx)) >= *required {
+                self.unschedulable.push(format!("{app} ({ready}/{required} pods Ready)"));
+                excused.add(app, &current.pods);
+            } else {
+                self.offenders.push(current.to_offender(app, *required));
             }
         }
-    }
-
-    fn add_shortfall(
-        &mut self,
-        ctx: &StepContext,
-        app: &Application,
-        required: usize,
-        current: &Current<'_>,
-    ) {
-        let Current { pods, size } = current;
-        let ready = pods.ready.len();
-        let unplaced = pods.unready.iter().filter(|pod| pod.unschedulable_reason().is_some()).count();
-        if ready + unplaced.min(tolerated_displacement(ctx)) >= required {
-            self.unschedulable.push(format!("{app} ({ready}/{required} pods Ready)"));
-            return;
-        }
-
-        let known = size.as_ref().ok().and_then(Option::as_ref);
-        let total = known.map_or(required.max(ready + pods.unready.len()), |size| size.desired);
-        let mut offender = under_replicated(app, pods, total, known.and_then(|size| size.failure.as_deref()));
-        if let Err(error) = size {
-            offender.what.push_str(&format!("; its desired size is unknown ({error})"));
-        }
-        self.offenders.push(offender);
+        excused
     }
 
     /// Other node runs take endpoints away, so nothing is compared while one is active.
-    async fn compare_services(&mut self, ctx: &StepContext, namespace: &Text) {
+    async fn compare_services(&mut self, ctx: &StepContext, namespace: &Text, excused: &ExcusedServices) {
         let saved = ctx.checkpoint().endpoints;
         let services = saved.iter().filter_map(|(path, count)| Some((ServiceKey::parse(path)?, *count)));
-        let earlier: BTreeMap<ServiceKey, usize> =
+        let mut earlier: BTreeMap<ServiceKey, usize> =
             services.filter(|(key, _)| key.namespace == *namespace).collect();
         if earlier.is_empty() || !ctx.shared.siblings().is_empty() {
             return;
         }
 
-        let services = match read_services(ctx, namespace, &earlier).await {
+        let services = match read_services(ctx, namespace, &mut earlier, excused).await {
             Ok(services) => services,
             // The endpoints are optional for a role, and the baseline may be that of another user.
             Err(error) if error.kind == FailureKind::Forbidden && ctx.shared.is_resumed => {
@@ -238,16 +263,22 @@ async fn list_pods(ctx: &StepContext, namespace: &Text) -> Result<Vec<PodRow>, F
     Ok(pods)
 }
 
+/// Reads the Services in `earlier`, from which it removes the excused ones.
 async fn read_services(
     ctx: &StepContext,
     namespace: &Text,
-    earlier: &BTreeMap<ServiceKey, usize>,
+    earlier: &mut BTreeMap<ServiceKey, usize>,
+    excused: &ExcusedServices,
 ) -> Result<Readings<ServiceKey, ServiceHealth>, pitstop_backend::Error> {
     let cluster = ctx.cluster();
     let ready = cluster.list_ready_endpoints(namespace).await?;
+    earlier.retain(|key, _| {
+        let endpoints = ready.get(key.name.as_str()).into_iter().flatten();
+        !endpoints.filter_map(|it| it.pod.as_ref()).any(|pod| excused.pods.contains(pod))
+    });
 
     let mut services = Readings::default();
-    for (key, count) in earlier {
+    for (key, count) in earlier.iter() {
         let endpoints = ready.get(key.name.as_str()).map_or(0, Vec::len);
         let is_deleted =
             endpoints < *count && !cluster.service_exists(namespace, &key.name).await.unwrap_or(true);
