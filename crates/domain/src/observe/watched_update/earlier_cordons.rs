@@ -77,6 +77,7 @@ fn keep_cordon(track: &mut NodeTracker) {
     if track.may_be_draining() {
         track.phase = NodePhase::Waiting;
         track.entered = None;
+        track.spent.clear();
         track.had_cordon = false;
         track.has_drained = false;
         track.has_evidence = false;

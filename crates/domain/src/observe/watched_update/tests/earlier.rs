@@ -107,6 +107,20 @@ fn cordon_of_a_finished_run_is_earlier_even_if_the_tool_was_there_first() {
 }
 
 #[test]
+fn earlier_drain_is_no_part_of_the_phases_of_a_node() {
+    let mut sim = Simulation::new(0, 2);
+    sim.cordon("worker-1", "ann@laptop");
+    sim.advance(5);
+    sim.drain("worker-1", 20);
+    sim.advance(60);
+
+    sim.update_node("worker-2", |row| row.foreign_locks.push(ANNOTATION.into()));
+    sim.advance(1);
+    let track = &sim.rolling_update.fleet.tracks[&NodeName::from("worker-1")];
+    assert_eq!((track.phase, track.spent.len()), (NodePhase::Waiting, 0));
+}
+
+#[test]
 fn cordon_that_the_tool_has_set_and_left_is_not_done() {
     let mut sim = Simulation::new(0, 2);
     sim.kured("worker-1", true);
