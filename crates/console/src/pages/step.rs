@@ -47,7 +47,7 @@ pub(super) fn facts(model: &Model, op: OpId, step: usize) -> Option<Vec<Fact>> {
     if !step.timeout.is_zero() {
         facts.push(Fact::plain("timeout", format_duration(step.timeout)));
     }
-    facts.extend(labeled_list(FactTone::Attention, "not checked", step.unchecked.iter().cloned()));
+    facts.extend(labeled_list(FactTone::Dim, "not checked", step.unchecked.iter().cloned()));
     facts.extend(progress_facts(model, view));
     facts.extend(probe_facts(model, op, view));
     facts.extend(super::lost_node::facts(model, op, view));

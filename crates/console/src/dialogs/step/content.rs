@@ -410,7 +410,7 @@ fn automatic_facts(run: &RunView, name: &str) -> Vec<Fact> {
         facts.push(Fact::plain("keys", "P pause after this step, X abort"));
     }
 
-    facts.extend(labeled_list(FactTone::Attention, "not checked", unchecked));
+    facts.extend(labeled_list(FactTone::Dim, "not checked", unchecked));
     facts
 }
 
