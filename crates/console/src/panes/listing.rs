@@ -11,11 +11,15 @@ use crate::widgets::cell::Tone;
 use crate::widgets::source;
 use crate::widgets::style::FrameStyle;
 use crate::widgets::table::{self, ColumnHeader, TableRow};
+use crate::widgets::text::{line_width, saturating_u16};
 use pitstop_domain::{NodeRow, RollAction, RollView};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::Span;
 use std::ops::Range;
+
+/// During a run, the first column fits this many rows in addition to the visible ones.
+const MEASURED_ROWS: usize = 20;
 
 /// The message shown when a filter matches no rows.
 pub const NO_MATCH: &str = "No matches. Press Esc to clear the filter";
@@ -157,7 +161,14 @@ impl<'l, R> TablePane<'l, R> {
             (column.title, width)
         };
 
-        let headers: Vec<ColumnHeader> = columns.iter().map(to_header).collect();
+        let mut headers: Vec<ColumnHeader> = columns.iter().map(to_header).collect();
+        if has_run && let Some((_, width)) = headers.first_mut() {
+            // A prompt changes how many rows are visible, which must not move the columns after the names.
+            let rows = self.rows.iter().take(MEASURED_ROWS).chain(&self.rows[range.clone()]);
+            let names = rows.map(|row| line_width(&style.cell_line((columns[0].cell)(model, row))));
+            width.steady = names.max().map(saturating_u16);
+        }
+
         let cursor = self.anchor.filter(|_| frame::is_focused(model, self.pane));
         let table_rows = range.clone().map(|index| TableRow {
             cells: columns
