@@ -4,13 +4,12 @@
 
 use crate::context::StepContext;
 use pitstop_backend::clock::now;
-use pitstop_domain::observe::impact::{ComponentFault, whole_seconds};
+use pitstop_domain::observe::impact::{ComponentFault, EndpointOutage, whole_seconds};
 use pitstop_domain::{GateId, NodeName, Stamp, StepKind};
 use std::convert::Infallible;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-const COMPONENT: &str = "API endpoint";
 
 /// Returns the step's node, if its API server can be down during the step.
 pub(crate) fn node_at_risk(ctx: &StepContext) -> Option<&NodeName> {
@@ -47,7 +46,7 @@ pub(crate) async fn watch(ctx: &StepContext, node: &NodeName) -> Infallible {
 }
 
 fn open_outage(faults: &mut [ComponentFault]) -> Option<&mut ComponentFault> {
-    faults.iter_mut().find(|fault| fault.component == COMPONENT && fault.until.is_none())
+    faults.iter_mut().find(|fault| fault.component == EndpointOutage::COMPONENT && fault.until.is_none())
 }
 
 /// Journals the start of an outage, or the end of the open one.
@@ -56,7 +55,7 @@ fn record(ctx: &StepContext, node: &NodeName, text: String, at: Stamp) {
     let step = ctx.shared.plan.steps.len();
     let fault = ComponentFault {
         node: node.clone(),
-        component: COMPONENT.to_owned(),
+        component: EndpointOutage::COMPONENT.to_owned(),
         text,
         step,
         from: at,

@@ -28,7 +28,7 @@ pub use jobs::FailedJob;
 pub use merge::merge_records;
 pub use nodes::{NodeOutage, NodeOutageTracker, NodeReadiness, describe_node_outages};
 pub use outage::{AppOutage, AppRecord, Prospect, whole_seconds};
-pub use report::{OutageReport, Unobserved, describe_unobserved};
+pub use report::{EndpointOutage, OutageReport, Unobserved, describe_unobserved};
 pub use run::{RunImpactTracker, RunScope};
 pub use statuses::WorkloadStatus;
 pub use tracker::{ImpactTracker, pods_of, workload_of};

@@ -47,6 +47,32 @@ pub fn describe_unobserved(periods: &[Unobserved]) -> Option<String> {
     ))
 }
 
+/// A period in which the kubeconfig's API endpoint did not respond, although the run may have used another
+/// server.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EndpointOutage {
+    pub from: Stamp,
+    /// `None` if it was not seen to end.
+    pub until: Option<Stamp>,
+}
+
+impl EndpointOutage {
+    /// The name under which a run records it among the faults of components.
+    pub const COMPONENT: &str = "API endpoint";
+
+    fn statement(&self) -> String {
+        match self.until {
+            Some(until) => {
+                format!(
+                    "the API endpoint did not respond for about {}",
+                    whole_seconds(until.since(self.from))
+                )
+            }
+            None => format!("the API endpoint was not seen to respond after {}Z", self.from.time_of_day()),
+        }
+    }
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OutageReport {
@@ -59,6 +85,8 @@ pub struct OutageReport {
     /// Whether shorter outages were left out, because there are too many.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_truncated: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub api_endpoint: Vec<EndpointOutage>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unobserved: Vec<Unobserved>,
     /// Set for a reboot of its own, once the node is back: the time from its request until then.
@@ -75,10 +103,12 @@ impl OutageReport {
         applications.retain(is_worse);
         let dropped = keep_longest(&mut applications, MAX_APPLICATIONS);
 
+        let of_endpoint = impact.faults.iter().filter(|fault| fault.component == EndpointOutage::COMPONENT);
         let report = Self {
             nodes: impact.node_outages.clone(),
             applications,
             is_truncated: dropped > 0 || impact.is_truncated,
+            api_endpoint: of_endpoint.map(|it| EndpointOutage { from: it.from, until: it.until }).collect(),
             unobserved: impact.unobserved.clone(),
             reboot_seconds: None,
         };
@@ -89,8 +119,8 @@ impl OutageReport {
     pub fn describe_reboot(&self, node: &NodeName) -> Option<String> {
         let duration = whole_seconds(Duration::from_secs(self.reboot_seconds?));
         let line = format!("{node} took {duration} to come back");
-        // A period without observations has its own statement, and may hide any outage.
-        if describe_unobserved(&self.unobserved).is_some() {
+        // Each of these has its own statement, and a period without observations may hide any outage.
+        if !self.api_endpoint.is_empty() || describe_unobserved(&self.unobserved).is_some() {
             return Some(line);
         }
 
@@ -103,7 +133,8 @@ impl OutageReport {
     pub fn statements(&self) -> Vec<String> {
         let (outages, unrelated) = self.applications.iter().cloned().partition(|it| it.node.is_some());
         let record = AppRecord { outages, unrelated, ..AppRecord::default() };
-        [describe_node_outages(&self.nodes), record.unrelated_statements(), record.statements()].concat()
+        let api = self.api_endpoint.iter().map(EndpointOutage::statement).collect();
+        [api, describe_node_outages(&self.nodes), record.unrelated_statements(), record.statements()].concat()
     }
 
     /// Names the applications that stay down because the run's evicted pods have nowhere to run.
@@ -120,7 +151,10 @@ impl OutageReport {
     pub fn warning(&self) -> Option<String> {
         // An autoscaler stops a machine before it deletes the Node.
         let nodes = self.nodes.iter().filter(|it| !it.is_deleted && (!it.is_over || it.duration() >= BLIP));
-        let nodes: BTreeSet<String> = nodes.map(|outage| outage.node.to_string()).collect();
+        let mut nodes: BTreeSet<String> = nodes.map(|outage| outage.node.to_string()).collect();
+        if self.api_endpoint.iter().any(|it| it.until.is_none_or(|until| until.since(it.from) >= BLIP)) {
+            nodes.insert("the API endpoint".to_owned());
+        }
 
         let apps =
             self.applications.iter().filter(|it| it.node.is_none() && it.is_down() && it.duration() >= BLIP);
@@ -130,5 +164,30 @@ impl OutageReport {
             return None;
         }
         Some(format!("{} went down meanwhile", abbreviate(nodes.iter().chain(&apps), MAX_NAMED)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::ComponentFault;
+    use super::*;
+
+    #[test]
+    fn reboot_gives_no_all_clear_after_an_outage_of_the_endpoint() {
+        let node = NodeName::from("cp-1");
+        let fault = ComponentFault {
+            node: node.clone(),
+            component: EndpointOutage::COMPONENT.to_owned(),
+            text: String::new(),
+            step: 0,
+            from: Stamp(0),
+            until: Some(Stamp(25_000)),
+        };
+        let report = OutageReport::of(&Impact { faults: vec![fault], ..Impact::default() }).unwrap();
+        let report = OutageReport { reboot_seconds: Some(30), ..report };
+
+        assert_eq!(report.describe_reboot(&node).unwrap(), "cp-1 took 30s to come back");
+        assert_eq!(report.statements(), ["the API endpoint did not respond for about 25s"]);
+        assert!(report.warning().is_some());
     }
 }
