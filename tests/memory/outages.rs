@@ -96,6 +96,23 @@ async fn roll_reports_the_outages_of_its_nodes_once_and_with_their_cause() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn loss_of_quorum_is_not_observed_although_no_watch_fails() {
+    let env = TestEnv::new(&CLUSTER.replace("control_planes = 1", "control_planes = 3"));
+    let mut run = begin(&env, Kind::Reboot, &["worker-1"]).await;
+    run.wait_for_step(StepKind::Back).await;
+    for stopped in [true, false] {
+        for node in ["cp-2", "cp-3"] {
+            act(&env, json!({"do": "etcd-member", "node": node, "faults": {"stopped": stopped}})).await;
+        }
+        run.follow_for(Duration::from_secs(30)).await;
+    }
+
+    let (_, outages) = finish(&mut run).await;
+    let time = |field: &str| outages["unobserved"][0][field].as_i64().unwrap_or_default();
+    assert!((25_000..45_000).contains(&(time("until") - time("from"))), "{outages}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn result_states_when_the_cluster_was_not_observed() {
     let env = TestEnv::new(CLUSTER);
     let mut run = begin(&env, Kind::Reboot, &["worker-1"]).await;

@@ -20,7 +20,7 @@ const MAX_NAMED: usize = 4;
 pub struct Unobserved {
     pub from: Stamp,
     pub until: Stamp,
-    /// Set if the user can remove the cause, such as a missing permission.
+    /// The cause, if it is more than a reconnecting watch, such as a missing permission.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }

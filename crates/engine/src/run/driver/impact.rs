@@ -1,6 +1,7 @@
 //! Watches the cluster while a run disrupts it, for the run's record of impact.
 
 use super::impact_feeds::{Feed, Feeds, Observed, choose_source};
+use super::impact_probe::record_silences;
 use crate::context::RunContext;
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
@@ -147,12 +148,15 @@ async fn follow(
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
 
+    let mut probe = record_silences(&shared).boxed();
     let mut has_pods = false;
     let mut journaled = Vec::new();
     loop {
         tokio::select! {
             biased;
             Some(reading) = readings.next() => tracker.lock().apply_reading(&reading),
+            // A roll probes for its node runs.
+            never = &mut probe, if scope.has_bystanders => match never {},
             _ = tick.tick() => {
                 let queries = tracker.lock().take_queries(now());
                 readings.extend(queries.into_iter().map(|query| cluster.read_app(query).boxed()));

@@ -22,6 +22,7 @@ mod goal;
 mod handover;
 mod impact;
 mod impact_feeds;
+mod impact_probe;
 mod imported;
 mod leftovers;
 mod probes;
