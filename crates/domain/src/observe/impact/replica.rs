@@ -54,6 +54,8 @@ pub(super) struct LostReplica {
     pub blame: Blame,
     /// Whether the application is known to want the replica. Only then is it reported.
     pub is_wanted: bool,
+    /// When that became known, if it was not so at the loss.
+    pub confirmed_at: Option<Stamp>,
     /// How often its successor has failed again soon after becoming Ready.
     pub relapses: u32,
 }
@@ -70,6 +72,7 @@ impl LostReplica {
             seen: since,
             blame,
             is_wanted: is_there,
+            confirmed_at: None,
             relapses: 0,
         }
     }
@@ -84,6 +87,7 @@ impl LostReplica {
             seen: since,
             blame,
             is_wanted: true,
+            confirmed_at: None,
             relapses: 0,
         }
     }
@@ -119,8 +123,10 @@ impl LostReplica {
     /// Returns whether `pod` comes too late to replace this replica, whose loss neither the maintenance nor the
     /// application's size accounts for. A ReplicaSet replaces a pod at once, so it was scaled down and up.
     pub fn was_scaled_away_before(&self, pod: &PodRow) -> bool {
-        let is_unaccounted = self.blame == Blame::Unexplained && !self.is_wanted;
-        is_unaccounted
+        // A size that was read after the creation of `pod` says nothing about the time before.
+        let was_wanted = self.is_wanted && self.confirmed_at < pod.created;
+        self.blame == Blame::Unexplained
+            && !was_wanted
             && (&self.state, self.loss) == (&ReplicaState::Removed, Loss::Removed)
             && pod.created.is_some_and(|at| at.since(self.since) > BLIP)
     }

@@ -301,15 +301,16 @@ impl Shortfall {
 
         // An operator may have started the successor first, as in a live migration.
         let is_always_replaced = self.api_version.is_none() || ready == 0;
-        for replica in &mut self.lost {
+        for replica in self.lost.iter_mut().filter(|replica| !replica.is_wanted) {
             let is_displaced = replica.node().is_some();
-            replica.is_wanted |= match (self.inquiry.size(now), &replica.state) {
+            replica.is_wanted = match (self.inquiry.size(now), &replica.state) {
                 // With a known size, the surplus is already dropped.
                 (Size::Known(_), _) | (Size::Unavailable, Awaiting(_)) => true,
                 (Size::Unavailable, Removed | Vacant) => is_displaced && is_always_replaced,
                 (Size::Awaited, Awaiting(_)) => is_displaced,
                 (Size::Awaited, Removed | Vacant) => false,
             };
+            replica.confirmed_at = replica.is_wanted.then_some(now);
         }
     }
 
