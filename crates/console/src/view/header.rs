@@ -206,7 +206,7 @@ fn rolling_update_item<'a>(style: &FrameStyle, model: &Model) -> Option<Line<'a>
     let text = roll.headline(model.now).filter(|_| !is_shown)?;
     if matches!(roll.pace(model.now), UpdatePace::Stuck(_)) && !roll.is_tentative() {
         let (done, total) = roll.progress();
-        return Some(style.line(Tone::Warn, format!("roll stuck {done}/{total}")));
+        return Some(style.line(Tone::Warn, format!("update stuck {done}/{total}")));
     }
     Some(style.line(Tone::Busy, text))
 }
