@@ -227,6 +227,12 @@ pub fn history_cell(model: &Model, row: &MemberRow) -> Cell {
 fn uptime_cell(model: &Model, row: &MemberRow) -> Cell {
     let etcd = model.known.cluster.etcd.as_ref();
     let Some(recovery) = etcd.and_then(|etcd| etcd.recovery_of(row)) else { return Cell::new() };
+    let uptime = model.now.since(recovery.since);
+    // As a lower bound, "<1s" says nothing.
+    if recovery.is_presumed && uptime.as_secs() == 0 {
+        return Cell::new();
+    }
+
     let bound = if recovery.is_presumed { ">" } else { "" };
-    text_cell(Tone::Text, format!("{bound}{}", format_age(model.now.since(recovery.since))))
+    text_cell(Tone::Text, format!("{bound}{}", format_age(uptime)))
 }
