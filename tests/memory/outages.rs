@@ -85,6 +85,14 @@ async fn quiet_reboot_has_a_clean_result() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn cordon_that_a_lagging_watch_shows_is_not_called_an_earlier_one() {
+    let env = TestEnv::new(CLUSTER);
+    let mut run = begin(&env, Kind::Reboot, &["worker-1"]).await;
+    finish(&mut run).await;
+    assert_eq!(RunResult::with_cordons(run.view(), |_| Some(true)).summary(), "worker-1 is Ready");
+}
+
+#[tokio::test(start_paused = true)]
 async fn roll_reports_the_outages_of_its_nodes_once_and_with_their_cause() {
     let env = TestEnv::new(CLUSTER);
     let mut run = begin(&env, Kind::Roll, &["worker-3", "worker-1"]).await;

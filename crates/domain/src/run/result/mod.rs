@@ -153,9 +153,15 @@ impl RunResult {
         }
         warnings.extend(caveats(view));
 
+        // After the run's uncordon, a cordon is either new or shown by a watch that lags. It is not "as before".
+        let cordon_of = |node: &NodeName| match (final_cordon(view, node), is_cordoned(node)) {
+            (Some(false), Some(true)) => None,
+            (_, current) => current,
+        };
+
         Self {
             conclusion,
-            summary: summarize(view, is_cordoned),
+            summary: summarize(view, cordon_of),
             failure: view.describe_failure(),
             is_held: view.unanswered.hold.is_some() || view.held.is_some(),
             has_remarks: !view.left.is_empty() || view.steps.iter().any(|step| step.warning().is_some()),
