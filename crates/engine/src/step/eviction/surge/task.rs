@@ -23,7 +23,7 @@ const TICK: Duration = Duration::from_secs(1);
 const PROPAGATION: Duration = Duration::from_secs(2);
 /// How long an exclusion is valid while the pod waits for its PDB.
 const EXCLUSION_TTL: Duration = Duration::from_secs(5);
-/// How often a pod that needs no surge is looked at again.
+/// How often a pod that needs no surge is checked again.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a workload that looks like a rollout is read again, because its status may only lag.
 const ROLLOUT_REREADS: u32 = 3;
@@ -38,12 +38,15 @@ pub(super) struct Sighting {
     pub is_terminating: bool,
     /// The names of the Ready pods on other nodes, including those from before the surge.
     pub ready_elsewhere: BTreeSet<Text>,
-    /// The number of its pods that are not on their way out.
+    /// The number of its pods that are neither finished nor terminating.
     pub active: usize,
     pub replicas: Replicas,
 }
 
 /// How far a surge has come.
+///
+/// `Serving` and `Excluded` let the drain evict the pods. Otherwise a pod that cannot be spared stays, unless the
+/// user has accepted a failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Stage {
     /// Nothing is decided.
@@ -77,7 +80,7 @@ struct Goal<'w> {
     change: Option<&'w TemporaryChange>,
     /// The Ready pods on other nodes before the surge. Any other one there is a successor.
     earlier: BTreeSet<Text>,
-    /// How many more of them it needs.
+    /// How many successors it needs.
     extra: usize,
 }
 
@@ -148,15 +151,16 @@ impl Task<'_> {
                 Some((_, Need { extra: Err(why), .. })) => Stage::Excluded(why),
                 Some(_) => self.surge_in_turn().await?,
             };
+            if stage == Stage::Serving {
+                self.set(stage);
+                break;
+            }
+
             let delay = if matches!(stage, Stage::Excluded(_)) { EXCLUSION_TTL } else { RECHECK_INTERVAL };
-            let is_done = stage == Stage::Serving;
-            // The last exclusion stays for the result, once the pod's eviction is under way.
+            // The last exclusion stays for the result, once the pod's eviction has begun.
             let keeps_exclusion = stage == Stage::Idle && matches!(*self.stage.borrow(), Stage::Excluded(_));
             if !keeps_exclusion {
                 self.set(stage);
-            }
-            if is_done {
-                break;
             }
             self.pause(delay).await;
         }
@@ -254,6 +258,7 @@ impl Task<'_> {
     /// The result is `Idle` if the pods left without that, as when someone else deletes them.
     async fn replace_pods(&mut self, goal: &Goal<'_>) -> Result<Stage, Failure> {
         let replicas = usize::try_from(goal.workload.replicas.unwrap_or(0)).unwrap_or(0);
+        // The number of pods with the surge, which the controller restores after each eviction.
         let raised_total = self.sighting().active.max(replicas + goal.extra);
         self.await_successors(goal).await?;
 
