@@ -106,15 +106,16 @@ impl WorkloadComparison {
     }
 
     fn compare_unready(&mut self, round: &mut Round<'_>) -> Vec<Fault> {
-        let mut examples: BTreeMap<Application, &PodRow> = BTreeMap::new();
+        let mut one_unready_per_app: BTreeMap<Application, &PodRow> = BTreeMap::new();
         for pod in round.work.cluster.pods().unready().filter(|pod| !pod.is_placeholder()) {
-            if examples.len() < MAX_COMPARED || pod.is_daemon() {
-                examples.extend(Application::from_pod(pod).map(|app| (app, pod)));
+            if one_unready_per_app.len() < MAX_COMPARED || pod.is_daemon() {
+                one_unready_per_app.extend(Application::from_pod(pod).map(|app| (app, pod)));
             }
         }
 
         let mut faults = Vec::new();
-        for (app, pods) in group_by_app(examples.values().flat_map(|pod| pods_of(pod, round.pods))) {
+        for (app, pods) in group_by_app(one_unready_per_app.values().flat_map(|pod| pods_of(pod, round.pods)))
+        {
             let health = health_of(&app, &pods);
             match round.baseline.trend_of(&app, health) {
                 Trend::Worse(state) => {
@@ -156,6 +157,7 @@ impl WorkloadComparison {
         round: &mut Round<'_>,
         daemons: &BTreeMap<Application, AppPods<'_>>,
     ) -> Vec<Fault> {
+        // When a node last came back into service.
         let Some((_, returned)) = round.work.last_return() else { return Vec::new() };
         let mut earlier = std::mem::take(&mut self.sizes);
 
@@ -168,6 +170,7 @@ impl WorkloadComparison {
                 continue;
             }
 
+            // A size that was read before that, or for another number of pods, is outdated.
             let size = match earlier.remove(app) {
                 Some(size) if size.existing == existing && size.needed_since >= returned => size,
                 _ => SizeRequest { needed_since: round.now, existing, ..SizeRequest::default() },
@@ -194,7 +197,9 @@ impl WorkloadComparison {
         // Until the size is read, no pod is known to be missing.
         let desired = size.desired().unwrap_or(size.existing);
         let health = WorkloadHealth { desired: Some(desired), ..health_of(app, pods) };
-        if desired > size.existing && round.baseline.trend_of(app, health).is_worse_or_unknown() {
+        let lacks_pods =
+            desired > size.existing && round.baseline.trend_of(app, health).is_worse_or_unknown();
+        if lacks_pods {
             if waited < QUIET {
                 self.is_settling = true;
             } else if let Some((node, _)) = round.work.last_return() {
