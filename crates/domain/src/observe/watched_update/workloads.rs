@@ -208,7 +208,14 @@ impl WorkloadComparison {
             return None;
         }
 
-        if size.existing > 0 { None } else { self.fault_of_empty_daemon_set(round, app, size) }
+        if size.existing > 0 {
+            return None;
+        }
+
+        // Only the size shows whether the update is to blame, so a failed read gets time to be repeated.
+        let has_read_failed = size.answer.is_some() && size.desired().is_none();
+        self.is_settling |= has_read_failed && waited < QUIET;
+        self.fault_of_empty_daemon_set(round, app, size)
     }
 
     fn fault_of_empty_daemon_set(
