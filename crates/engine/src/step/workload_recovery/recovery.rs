@@ -157,7 +157,9 @@ impl Recovery {
             }
 
             let ready = current.pods.ready.len();
-            if ready + current.unplaced().min(tolerated_displacement(ctx)) >= *required {
+            let waiting_for_node = current.unplaced().min(tolerated_displacement(ctx));
+            let lacks_only_those = ready + waiting_for_node >= *required;
+            if lacks_only_those {
                 self.unschedulable.push(format!("{app} ({ready}/{required} pods Ready)"));
                 excused.add(app, &current.pods);
             } else {
@@ -173,7 +175,8 @@ impl Recovery {
         let services = saved.iter().filter_map(|(path, count)| Some((ServiceKey::parse(path)?, *count)));
         let mut earlier: BTreeMap<ServiceKey, usize> =
             services.filter(|(key, _)| key.namespace == *namespace).collect();
-        if earlier.is_empty() || !ctx.shared.siblings().is_empty() {
+        let is_other_node_active = !ctx.shared.siblings().is_empty();
+        if earlier.is_empty() || is_other_node_active {
             return;
         }
 
@@ -196,6 +199,7 @@ impl Recovery {
                 |problem| Offender::new("Service", key.name.as_str(), problem).in_namespace(namespace);
             match trend {
                 Trend::Worse(problem) => {
+                    // The later nodes of a roll must not take the reduced count as their baseline.
                     if let (Some(roll), Some(count)) = (&ctx.shared.siblings, earlier.get(&key)) {
                         roll.expect_endpoints(key.to_string(), *count);
                     }
@@ -252,6 +256,7 @@ fn expected_health(ctx: &StepContext, entry: &AppBefore) -> WorkloadHealth {
 async fn list_pods(ctx: &StepContext, namespace: &Text) -> Result<Vec<PodRow>, Failure> {
     let mut pods = ctx.retry("listing pods", || ctx.cluster().list_pods_in_namespace(namespace)).await?;
 
+    // The containers count only if they were recorded in the boot that this run has ended.
     let Checkpoint { containers_before, boot_before, .. } = ctx.checkpoint();
     if let Some(containers) = containers_before
         && boot_before.as_ref() == Some(&containers.boot_id)
