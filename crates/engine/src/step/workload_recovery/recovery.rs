@@ -106,8 +106,12 @@ impl Recovery {
         for namespace in namespaces {
             let local: Vec<&AppBefore> =
                 apps.iter().filter(|entry| entry.app.namespace == *namespace).collect();
+            let offenders_elsewhere = recovery.offenders.len();
             let excused = recovery.compare_workloads(ctx, &local, &list_pods(ctx, namespace).await?).await;
-            if recovery.offenders.is_empty() && !excused.may_be_any {
+
+            // Endpoints follow the pods, so they add nothing while an application here lacks some.
+            let have_pods_recovered = recovery.offenders.len() == offenders_elsewhere;
+            if have_pods_recovered && !excused.may_be_any {
                 recovery.compare_services(ctx, namespace, &excused).await;
             }
         }
