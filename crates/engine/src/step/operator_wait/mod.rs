@@ -72,11 +72,11 @@ async fn check_and_claim(ctx: &StepContext, roll: &RollState) -> Result<(), Fail
     if awaited.is_empty() {
         return Ok(());
     }
-    Box::pin(take_turn(ctx, roll, awaited)).await?;
+    let has_waited = Box::pin(take_turn(ctx, roll, awaited)).await?;
 
-    // With this node's turn, the disturbed systems have recovered.
+    // The disturbed systems have recovered by now, and any other may have failed during the wait.
     let has_deferred_systems = undisturbed.systems.len() < survey.systems.len();
-    if has_deferred_systems && is_check_due(ctx) {
+    if (has_deferred_systems || has_waited) && is_check_due(ctx) {
         ensure_none_at_risk(ctx, &Box::pin(baseline::read(ctx)).await?).await?;
     }
     Ok(())
@@ -99,11 +99,15 @@ async fn ensure_none_at_risk(ctx: &StepContext, survey: &OwnerSurvey) -> Result<
     super::gates::checks_failure(&gates).map_or(Ok(()), Err)
 }
 
-/// Claims the owners for this node, once no other node is moving a member of theirs.
-async fn take_turn(ctx: &StepContext, roll: &RollState, awaited: Vec<AwaitedOwner>) -> Result<(), Failure> {
+/// Claims the owners for this node, once no other node is moving a member of theirs. Returns whether it
+/// had to wait.
+async fn take_turn(ctx: &StepContext, roll: &RollState, awaited: Vec<AwaitedOwner>) -> Result<bool, Failure> {
     let node = ctx.node()?;
     let started = Instant::now();
+    let mut has_waited = false;
     while let Err(earlier) = roll.claim_owners(node, &awaited) {
+        has_waited = true;
+
         // That node was skipped or postponed, or has failed, before its own wait ended.
         let is_abandoned = !roll.active_nodes().contains(&earlier.node);
         if is_abandoned || is_waived(ctx, &earlier.key) {
@@ -118,7 +122,8 @@ async fn take_turn(ctx: &StepContext, roll: &RollState, awaited: Vec<AwaitedOwne
             pause(ctx, Instant::now()).await;
         }
     }
-    ctx.save(|checkpoint| checkpoint.awaited_owners = awaited)
+    ctx.save(|checkpoint| checkpoint.awaited_owners = awaited)?;
+    Ok(has_waited)
 }
 
 /// Follows the wait for the node's pods, which has ended with `outcome`.
