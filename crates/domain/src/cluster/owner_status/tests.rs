@@ -43,6 +43,8 @@ fn health_requires_a_whole_healthy_value() {
         ("NotDegraded", Unknown),
         ("Healthy (0 errors)", Unknown),
         ("FailoverCompleted", Unknown),
+        ("FailoverReady", Unknown),
+        ("No errors or warnings", Unknown),
         ("ScalingDown", Unknown),
         ("Down", Unhealthy),
         ("db-0 failed", Unhealthy),
@@ -97,6 +99,14 @@ fn field_beside_a_column_can_only_add_a_fault() {
     for (state, health) in [("Created", Healthy), ("Error", Unhealthy)] {
         let report = OwnerReport::read(key(), &table, &json!({"status": {"state": state}}));
         assert_eq!(report.status.health, health, "{state}");
+    }
+}
+
+#[test]
+fn key_names_a_fault_only_as_a_whole() {
+    for (key, is_fault) in [("notReady", true), ("unready", true), ("scaleDown", false), ("noErrors", false)]
+    {
+        assert_eq!(super::vocabulary::names_fault(key), is_fault, "{key}");
     }
 }
 

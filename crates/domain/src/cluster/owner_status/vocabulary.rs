@@ -136,7 +136,7 @@ fn is_denial(first: &str, second: &str) -> bool {
         "not" => FAULT_FLAGS.contains(&second),
         // Only a plural shows that this is a count, and not the end of a name, as in `db-0 failed`.
         "0" => matches!(second, "errors" | "failures" | "warnings"),
-        "failover" => matches!(second, "complete" | "completed" | "succeeded"),
+        "failover" => matches!(second, "complete" | "completed" | "succeeded" | "ready" | "enabled"),
         _ => false,
     }
 }
@@ -148,6 +148,10 @@ fn mask_denials(words: Vec<String>) -> Vec<String> {
     while let Some(word) = words.next() {
         if words.next_if(|next| is_denial(&word, next)).is_some() {
             masked.push("denial".to_owned());
+            // It extends to the alternatives, as in `no errors or warnings`.
+            while words.next_if(|next| next == "or").is_some() {
+                words.next();
+            }
         } else {
             masked.push(word);
         }
@@ -226,7 +230,11 @@ pub(super) fn read_flag(name: &str, value: &str) -> Option<(Scope, Level)> {
 
 pub(super) fn names_fault(key: &str) -> bool {
     let words = words(key);
-    has_any(&words, &FAULT_KEYS) && !has_any(&words, &["no", "not"])
+    match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        [.., "not", "ready" | "available" | "healthy"] => true,
+        [.., "scale" | "scaled" | "scaling" | "cool", "down"] => false,
+        _ => has_any(&words, &FAULT_KEYS) && !has_any(&words, &["no", "not"]),
+    }
 }
 
 /// Returns whether `key` has the form of an alert's code, such as `DISK_FULL`.
