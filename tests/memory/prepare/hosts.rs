@@ -1,8 +1,9 @@
 //! A plan names what the hosts show about a reboot, although that stops nothing.
 
 use super::{forget_host_key, plan, request};
-use pitstop::domain::Kind;
+use pitstop::domain::{Kind, Policy};
 use pitstop::engine::prepare::Readiness;
+use pitstop::engine::{Caller, prepare};
 use pitstop_testkit::env::TestEnv;
 
 #[tokio::test(start_paused = true)]
@@ -22,6 +23,10 @@ async fn kubelet_that_depends_on_the_target_alone_is_a_warning() {
         prepared.warnings
     );
     assert!(prepared.gaps.concat().contains("worker-3"));
+
+    let reboot = request(Kind::Reboot, &["cp-1"]);
+    let unattended = prepare(&env.backends, &Policy::default(), &reboot, &Caller::Unattended).await.unwrap();
+    assert_eq!(unattended.warnings, prepared.warnings);
 
     let other = plan(&env.backends, &request(Kind::Reboot, &["cp-2"])).await;
     assert_eq!(other.warnings, [""; 0]);
