@@ -18,7 +18,7 @@ async fn escape(driver: &ConsoleDriver) {
 
 #[test]
 fn first_screen_shows_usage_and_falls_back_to_requests_quietly() {
-    let model = with_console_sized((80, 24), "default", async |driver, env| {
+    let model = with_console_sized((100, 24), "default", async |driver, env| {
         for fault in [Effect::Fail(503), Effect::Forbid] {
             let screen = driver.wait_for("CPU USE  MEM USE").await;
             assert!(
@@ -41,7 +41,7 @@ fn first_screen_shows_usage_and_falls_back_to_requests_quietly() {
 
 #[test]
 fn description_explains_missing_metrics_api() {
-    with_console_sized((80, 24), "[cluster]\nmetrics = false\n", async |driver, _| {
+    with_console_sized((100, 24), "[cluster]\nmetrics = false\n", async |driver, _| {
         driver.wait_for("CPU REQ  MEM REQ").await;
         driver.type_text("d").await;
         driver.wait_for("the metrics API is not").await;
