@@ -70,6 +70,12 @@ impl OwnedSystem {
         self.kind == MemberKind::Data && self.is_comparable()
     }
 
+    /// Returns whether a roll will repeat a failed read before it decides to wait.
+    fn will_be_read_again(&self) -> bool {
+        self.kind == MemberKind::Data
+            && self.report.content == OwnerContent::Unreadable { is_transient: true }
+    }
+
     fn offender(&self) -> Offender {
         let OwnerStatus { key, text, .. } = self.status();
         let what = format!(
@@ -175,6 +181,8 @@ impl OwnerSurvey {
                 let is_faulty = system.status().health == OwnerHealth::Unhealthy;
                 let limit = if is_faulty { "; only until that is no worse" } else { "" };
                 awaited.push(format!("{}{limit}", system.status()));
+            } else if waits && system.will_be_read_again() {
+                awaited.push(format!("{}; the run reads it again", system.status()));
             } else if system.status().health != OwnerHealth::Unhealthy {
                 others.push(system.status().to_string());
             }
@@ -196,4 +204,26 @@ fn labeled(label: &'static str, mut texts: Vec<String>, limit: usize) -> Vec<(&'
         texts.push(format!("and {more} more"));
     }
     texts.into_iter().map(|text| (label, text)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_failed_read_does_not_announce_that_a_roll_will_not_wait() {
+        for (is_transient, label) in [(true, "Waits for"), (false, "No wait")] {
+            let key = OwnerReport::sample(&serde_json::Value::Null).status.key;
+            let system = OwnedSystem {
+                report: OwnerReport::unreadable(key, "cannot be read".to_owned(), is_transient),
+                kind: MemberKind::Data,
+                controllers: Vec::new(),
+                nodes: BTreeSet::new(),
+                ready_on: BTreeSet::new(),
+                is_single: false,
+            };
+            let survey = OwnerSurvey { systems: vec![system], ..OwnerSurvey::default() };
+            assert_eq!(survey.rows(true, 1)[0].0, label);
+        }
+    }
 }
