@@ -46,9 +46,16 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
 
 /// Returns whether the remedy key opens a PDB of `subject`.
 fn has_remedies(model: &Model, subject: &Subject) -> bool {
+    // The other questions read every PDB, which is too slow for each frame of a large cluster.
+    if let Subject::Node(node) = subject
+        && crate::status::blocks::pdbs_in_way_of(model, node).is_empty()
+    {
+        return false;
+    }
     if rejection_reason(model, Command::Block).is_some() {
         return false;
     }
+
     let Some(opened) = crate::status::blocks::pdb_to_open(model) else { return false };
     match subject {
         Subject::Node(node) => crate::status::blocks::pdbs_in_way_of(model, node).contains(&opened),
