@@ -25,6 +25,9 @@ pub struct NodeForecasts {
     last_change: Option<Stamp>,
     /// Whether a request awaits its result.
     is_computing: bool,
+    /// Whether a key was pressed since the last look for due forecasts.
+    #[serde(skip)]
+    pub is_user_busy: pitstop_domain::base::shared::Unstored<bool>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -17,7 +17,11 @@ const NODES_PER_REQUEST: usize = 16;
 pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
     let known = &mut model.known;
     known.forecasts.mark_outdated(&known.cluster, model.now);
-    if !can_forecast(model) {
+
+    // On a large cluster, the work would compete with the keys, for rows that are about to scroll away.
+    let is_user_busy = std::mem::take(&mut *known.forecasts.is_user_busy);
+    let is_deferred = is_user_busy && known.cluster.nodes.len() > SMALL_CLUSTER;
+    if is_deferred || !can_forecast(model) {
         return Vec::new();
     }
 

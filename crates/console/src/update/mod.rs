@@ -188,6 +188,7 @@ fn handle_terminal_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
         Msg::Key(key, at) => {
             advance_clock(model, at);
             notices::reset_idle_timers(model);
+            *model.known.forecasts.is_user_busy = true;
             return keys::handle_key(model, key);
         }
         Msg::Mouse(gesture, spot, at) => {
