@@ -8,7 +8,7 @@ use pitstop::engine::prepare::Readiness;
 use pitstop::engine::resolve::diagnose_budget;
 use pitstop::engine::{Caller, Prepared, journal, prepare};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
-use pitstop::sim::store::resources::{POD_DISRUPTION_BUDGETS, PODS, STATEFUL_SETS};
+use pitstop::sim::store::resources::{POD_DISRUPTION_BUDGETS, PODS, RESOURCE_QUOTAS, STATEFUL_SETS};
 use pitstop_testkit::env::TestEnv;
 use pitstop_testkit::{RunDriver, User};
 use serde_json::{Value, json};
@@ -346,6 +346,25 @@ async fn failure_stops_no_reboot_of_the_only_member_or_of_one_that_is_down() {
         env.sim.store().get(&PODS, "data", "db-0").unwrap()["spec"]["nodeName"].as_str().unwrap().into();
     let prepared = plan(&env, &Request::new(Kind::Reboot, vec![node])).await;
     assert_eq!((prepared.readiness(), prepared.warnings.len()), (Readiness::Ready, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn failure_stops_the_reboot_of_the_last_member_whose_peers_were_not_created() {
+    let env = cluster("red", "port = 80");
+    let quota = json!({
+        "metadata": {"name": "one", "namespace": "data"},
+        "spec": {"hard": {"pods": "1"}},
+    });
+    env.sim.store().create(&RESOURCE_QUOTAS, quota).expect("a quota");
+    for name in ["db-1", "db-2"] {
+        env.sim.store().remove(&PODS, "data", name).expect("a member");
+    }
+    tokio::time::sleep(Duration::from_secs(30)).await;
+
+    let [survivor] = &env.sim.store().list(&PODS, Some("data"))[..] else { panic!("not one member") };
+    let node = survivor["spec"]["nodeName"].as_str().expect("a node").into();
+    let prepared = plan(&env, &Request::new(Kind::Reboot, vec![node])).await;
+    assert!(prepared.owners.systems[0].is_at_risk());
 }
 
 #[tokio::test(start_paused = true)]

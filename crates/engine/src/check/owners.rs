@@ -4,7 +4,7 @@ use futures::FutureExt;
 use futures::future::try_join_all;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::base::text::pluralize;
-use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::cluster::apps::{Application, group_by_app};
 use pitstop_domain::cluster::owner_status::OwnerReport;
 use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::health::owners::{MemberKind, OwnedSystem, OwnerSurvey};
@@ -246,7 +246,7 @@ async fn has_several_members(cluster: &Cluster, system: &OwnedSystem) -> Result<
     let is_known = |pod: &&PodRow| pod.owner.as_ref().is_some_and(|it| system.controllers.contains(&it.uid));
     let (known, others): (Vec<&PodRow>, Vec<&PodRow>) =
         pods.iter().filter(|pod| pod.needs_eviction() && pod.may_hold_data()).partition(is_known);
-    if known.len() > 1 {
+    if known.len() > 1 || wants_several_pods(cluster, &known).await {
         return Ok(true);
     }
 
@@ -254,4 +254,16 @@ async fn has_several_members(cluster: &Cluster, system: &OwnedSystem) -> Result<
     let is_same = |other: &OwnedSystem| other.status().key == *key && other.kind == MemberKind::Data;
     // If the survey is incomplete, another member may be in the part that it lacks.
     Ok(others.gap.is_some() || others.systems.iter().any(is_same))
+}
+
+/// Members that could not be created still count: the last one is the most important. So does an unreadable size.
+async fn wants_several_pods(cluster: &Cluster, members: &[&PodRow]) -> bool {
+    for (app, pods) in group_by_app(members.iter().copied()) {
+        match cluster.fetch_app_size(&app, pods.custom_api_version().as_deref()).boxed().await {
+            Ok(Some(size)) if size.desired > 1 => return true,
+            Ok(_) => {}
+            Err(_) => return true,
+        }
+    }
+    false
 }
