@@ -3,12 +3,14 @@
 use crate::repeated::with_yes;
 use pitstop::commands::check::evaluate;
 use pitstop::domain::remedy::Targets;
-use pitstop::domain::{BudgetKey, Exit, GateId, Kind, Policy, Remedy, Request, RollOptions, RunState};
+use pitstop::domain::{
+    BudgetKey, Exit, GateId, Kind, Policy, Remedy, Request, RollAction, RollOptions, RunState,
+};
 use pitstop::engine::prepare::Readiness;
 use pitstop::engine::resolve::diagnose_budget;
 use pitstop::engine::{Caller, Prepared, journal, prepare};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
-use pitstop::sim::store::resources::{POD_DISRUPTION_BUDGETS, PODS, RESOURCE_QUOTAS, STATEFUL_SETS};
+use pitstop::sim::store::resources::{NODES, POD_DISRUPTION_BUDGETS, PODS, RESOURCE_QUOTAS, STATEFUL_SETS};
 use pitstop_testkit::env::TestEnv;
 use pitstop_testkit::{RunDriver, User};
 use serde_json::{Value, json};
@@ -214,6 +216,35 @@ async fn owner_that_becomes_unreadable_between_two_nodes_stops_a_roll() {
 
     forbid_reading(&env);
     assert!(!finishes(&env, driver).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn next_node_waits_for_a_member_that_has_found_a_node_late_but_not_for_one_that_has_none() {
+    for finds_node in [true, false] {
+        let env = cluster("green", "parallel = true");
+        let set_taints = |taints: Value| {
+            for node in ["worker-2", "worker-3"] {
+                env.sim.store().modify(&NODES, "", node, |it| it["spec"]["taints"] = taints.clone()).unwrap();
+            }
+        };
+        set_taints(json!([{"key": "full", "effect": "NoSchedule"}]));
+
+        let mut request = accepting("applications");
+        request.accept.insert("no-node".to_owned(), "known".to_owned());
+        let options = request.roll.as_mut().unwrap();
+        (options.action, options.node_interval) = (RollAction::DrainOnly, Duration::from_mins(10));
+        let mut driver = User::new(&env.backends).begin(&request).await;
+        driver.abandon();
+        driver.follow_for(Duration::from_mins(5)).await;
+
+        report(&env, "yellow");
+        if finds_node {
+            set_taints(json!([]));
+        }
+        driver.follow_for(Duration::from_mins(10)).await;
+        let second = env.sim.store().get(&NODES, "", "worker-2").unwrap();
+        assert_eq!(second["spec"]["unschedulable"] == true, !finds_node);
+    }
 }
 
 #[tokio::test(start_paused = true)]

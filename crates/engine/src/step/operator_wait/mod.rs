@@ -112,7 +112,9 @@ async fn take_turn(ctx: &StepContext, roll: &RollState, awaited: Vec<AwaitedOwne
         let is_abandoned = !roll.active_nodes().contains(&earlier.node);
         if is_abandoned || is_waived(ctx, &earlier.key) {
             // This node finishes the wait instead. For a waived owner, that only records the waiver.
-            wait_until_no_worse(ctx, std::slice::from_ref(&earlier)).await?;
+            if !needs_drained_node(ctx, &earlier).await? {
+                wait_until_no_worse(ctx, std::slice::from_ref(&earlier)).await?;
+            }
             roll.release_owners(std::slice::from_ref(&earlier));
         } else if started.elapsed() > TURN_TIMEOUT {
             let failure = failure!(Timeout, "{} is still moving a member of {}", earlier.node, earlier.key);
@@ -129,18 +131,18 @@ async fn take_turn(ctx: &StepContext, roll: &RollState, awaited: Vec<AwaitedOwne
 /// Follows the wait for the node's pods, which has ended with `outcome`.
 pub(crate) async fn after_recovery(ctx: &StepContext, outcome: Outcome) -> StepResult {
     let Some(roll) = &ctx.shared.siblings else { return Ok(outcome) };
-    let mut awaited = Vec::new();
-    for owner in ctx.checkpoint().awaited_owners {
-        if needs_drained_node(ctx, &owner).await? {
-            roll.release_owners(&[owner]);
-        } else {
-            awaited.push(owner);
-        }
-    }
 
     // If the pods have not recovered, that outcome pauses the roll. The claim stays, so a later node with a
     // member does the waiting.
     let Outcome::Done(message) = &outcome else { return Ok(outcome) };
+
+    // A member without a node may still find one and then need time to catch up, so its claim stays too.
+    let mut awaited = Vec::new();
+    for owner in ctx.checkpoint().awaited_owners {
+        if !needs_drained_node(ctx, &owner).await? {
+            awaited.push(owner);
+        }
+    }
 
     // A run that only puts its node back into service before it stops is followed by no drain.
     if awaited.is_empty() || ctx.shared.wrap_up.is_some() {
