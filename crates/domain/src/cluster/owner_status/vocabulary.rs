@@ -132,11 +132,14 @@ pub(super) fn scope_of_state(name: &str) -> Option<Scope> {
 /// Returns whether two adjacent words only look like a fault, as `NoWarnings` and `FailoverCompleted` do.
 fn is_denial(first: &str, second: &str) -> bool {
     match first {
-        "no" => true,
+        "no" | "without" => true,
         "not" => FAULT_FLAGS.contains(&second),
         // Only a plural shows that this is a count, and not the end of a name, as in `db-0 failed`.
         "0" => matches!(second, "errors" | "failures" | "warnings"),
-        "failover" => matches!(second, "complete" | "completed" | "succeeded" | "ready" | "enabled"),
+        "errors" | "failures" | "warnings" => second == "0",
+        "failover" => {
+            matches!(second, "complete" | "completed" | "succeeded" | "ready" | "enabled" | "disabled")
+        }
         _ => false,
     }
 }
