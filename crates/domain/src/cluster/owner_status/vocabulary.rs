@@ -223,9 +223,13 @@ pub(super) fn read_flag(name: &str, value: &str) -> Option<(Scope, Level)> {
     let level = match (value.to_lowercase().as_str(), is_good_if_true) {
         ("true" | "yes", true) => Level::Healthy,
         ("true" | "yes", false) | ("false" | "no", true) => fault,
-        ("degraded", true) => Level::Degraded,
-        // A count of Ready pods proves nothing about their data.
-        (other, true) if other.starts_with(char::is_alphabetic) => Level::Unsettled,
+        // Some operators put a state in words where a flag is expected.
+        (other, true) if other.starts_with(char::is_alphabetic) => match level_of_state(value, Scope::Part) {
+            Level::Failed => fault,
+            Level::Degraded => Level::Degraded,
+            Level::Healthy | Level::Running | Level::Unfamiliar | Level::Unsettled => Level::Unsettled,
+        },
+        // This includes counts such as `3/3`, because Ready pods prove nothing about their data.
         _ => return None,
     };
     Some((if is_system { Scope::System } else { Scope::Part }, level))
