@@ -189,7 +189,9 @@ fn find_details(path: &str, key: &str, value: &Value, depth: usize, found: &mut 
         Value::Array(entries) => names_fault(key) && !entries.is_empty(),
         Value::Bool(is_set) => names_fault(key) && *is_set,
         // A scalar needs a key like `OSD_DOWN`. Under any other, it is a message, a counter or a setting.
-        Value::String(_) | Value::Number(_) => is_code(key) && names_fault(key),
+        Value::String(_) | Value::Number(_) => {
+            is_code(key) && names_fault(key) && *value != 0 && value != "0"
+        }
         Value::Null => false,
     };
     if is_fault {

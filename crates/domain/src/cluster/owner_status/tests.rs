@@ -118,6 +118,14 @@ fn key_names_a_fault_only_as_a_whole() {
 }
 
 #[test]
+fn alert_counter_is_a_fault_unless_it_is_zero() {
+    for (count, is_fault) in [(json!(0), false), (json!("0"), false), (json!(3), true)] {
+        let report = OwnerReport::sample(&json!({"alerts": {"OSD_DOWN": count}}));
+        assert_eq!(!report.is_blank(), is_fault, "{count}");
+    }
+}
+
+#[test]
 fn only_deletion_is_gone() {
     let object = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}});
     assert_eq!(OwnerReport::read(key(), &Value::Null, &object).status.health, Gone);
