@@ -149,6 +149,9 @@ pub struct Impact {
     /// Whether `of_node_runs` lacks the shortest ones. The journals of the node runs have them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_truncated: bool,
+    /// The outages of the API endpoint that a roll's node runs have observed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub endpoint_outages: Vec<EndpointOutage>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub node_outages: Vec<NodeOutage>,
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -103,12 +103,16 @@ impl OutageReport {
         applications.retain(is_worse);
         let dropped = keep_longest(&mut applications, MAX_APPLICATIONS);
 
-        let of_endpoint = impact.faults.iter().filter(|fault| fault.component == EndpointOutage::COMPONENT);
+        let mut api_endpoint = impact.endpoint_outages.clone();
+        for fault in impact.faults.iter().filter(|fault| fault.component == EndpointOutage::COMPONENT) {
+            api_endpoint.push(EndpointOutage { from: fault.from, until: fault.until });
+        }
+
         let report = Self {
             nodes: impact.node_outages.clone(),
             applications,
             is_truncated: dropped > 0 || impact.is_truncated,
-            api_endpoint: of_endpoint.map(|it| EndpointOutage { from: it.from, until: it.until }).collect(),
+            api_endpoint,
             unobserved: impact.unobserved.clone(),
             reboot_seconds: None,
         };
@@ -189,5 +193,20 @@ mod tests {
         assert_eq!(report.describe_reboot(&node).unwrap(), "cp-1 took 30s to come back");
         assert_eq!(report.statements(), ["the API endpoint did not respond for about 25s"]);
         assert!(report.warning().is_some());
+    }
+
+    #[test]
+    fn roll_lists_the_endpoint_outages_of_its_nodes_once() {
+        let mut tracker = super::super::RunImpactTracker::default();
+        let mut impact = Impact::default();
+        // The first node's run stops during its outage, and reports it again after a resume.
+        for (from, until) in [(0, None), (0, Some(25_000)), (90_000, Some(105_000))] {
+            let api_endpoint = vec![EndpointOutage { from: Stamp(from), until: until.map(Stamp) }];
+            tracker.add_node_run(&OutageReport { api_endpoint, ..OutageReport::default() }, &mut impact);
+        }
+
+        let listed = OutageReport::of(&impact).unwrap_or_default().api_endpoint;
+        let ends: Vec<_> = listed.iter().map(|outage| outage.until).collect();
+        assert_eq!(ends, [Some(Stamp(25_000)), Some(Stamp(105_000))]);
     }
 }

@@ -168,6 +168,11 @@ impl RunImpactTracker {
 
         impact.of_node_runs.extend(caused.iter().copied().cloned());
         impact.is_truncated |= keep_longest(&mut impact.of_node_runs, MAX_OF_NODE_RUNS) > 0;
+
+        impact.endpoint_outages.retain(|known| report.api_endpoint.iter().all(|it| it.from != known.from));
+        impact.endpoint_outages.extend(report.api_endpoint.iter().cloned());
+        impact.is_truncated |= impact.endpoint_outages.len() > MAX_OF_NODE_RUNS;
+        impact.endpoint_outages.truncate(MAX_OF_NODE_RUNS);
     }
 
     pub fn take_queries(&mut self, now: Stamp) -> Vec<AppQuery> {
