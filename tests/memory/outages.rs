@@ -227,6 +227,21 @@ async fn scale_down_excuses_only_its_own_service() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn result_states_that_a_scale_down_has_prevented_the_comparison_of_endpoints() {
+    let db = "[[workload]]\nkind = 'StatefulSet'\nnamespace = 'shop'\nname = 'db'\nreplicas = 3\n";
+    let env = TestEnv::new(&[CLUSTER, SLOW, db].concat());
+    let mut run = begin(&env, Kind::Drain, &["worker-1"]).await;
+    run.wait_for_step(StepKind::Drain).await;
+    run.follow_for(Duration::from_secs(5)).await;
+    let scale_down = |db: &mut Value| db["spec"]["replicas"] = json!(1);
+    env.sim.store().modify(&pitstop::sim::store::resources::STATEFUL_SETS, "shop", "db", scale_down).unwrap();
+
+    finish(&mut run).await;
+    let outcome = run.outcome(StepKind::WorkloadRecovery);
+    assert!(matches!(outcome, Outcome::Done(text) if text.contains("endpoints not checked")), "{outcome:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn endpoints_that_become_unreadable_stop_the_run() {
     let env = TestEnv::new(&[CLUSTER, SLOW].concat());
     let mut run = begin(&env, Kind::Drain, &["worker-1"]).await;

@@ -111,7 +111,7 @@ impl Recovery {
 
             // Endpoints follow the pods, so they add nothing while an application here lacks some.
             let have_pods_recovered = recovery.offenders.len() == offenders_elsewhere;
-            if have_pods_recovered && !excused.may_be_any {
+            if have_pods_recovered {
                 recovery.compare_services(ctx, namespace, &excused).await;
             }
         }
@@ -181,6 +181,10 @@ impl Recovery {
             services.filter(|(key, _)| key.namespace == *namespace).collect();
         let is_other_node_active = !ctx.shared.siblings().is_empty();
         if earlier.is_empty() || is_other_node_active {
+            return;
+        }
+        if excused.may_be_any {
+            self.unchecked = Some(format!("an application in {namespace} is meant to have fewer pods"));
             return;
         }
 
