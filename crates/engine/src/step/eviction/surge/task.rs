@@ -247,8 +247,9 @@ impl Task<'_> {
             let _ = Box::pin(restore(ctx, &change)).await;
         }
         // The turn is kept until the roll's other drains see the extra pod terminate, so that none counts on it.
+        // This drain may end before that.
         if !ctx.shared.siblings().is_empty() {
-            self.pause(PROPAGATION + TICK).await;
+            ctx.cancel.run_until_cancelled(tokio::time::sleep(PROPAGATION + TICK)).await;
         }
         result
     }
