@@ -20,7 +20,7 @@ reach_reboot_prompt() { # reach_reboot_prompt NODE: opens a console, and confirm
   open_console 80 24 console
   press ":reboot $1" 'can lose 1'
   terminal send-keys Enter
-  press "$1" 'checks passed|not checked for replacement pods'
+  press "$1" 'checks passed|This drain will finish|not checked for replacement pods'
   terminal send-keys Enter
   press y 'y snapshot'
   press y 'y cordon'
