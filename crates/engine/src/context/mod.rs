@@ -56,7 +56,8 @@ pub struct RunContext {
     /// The settle time before the final check. It can be changed during the run.
     pub settle: watch::Sender<Duration>,
     pub accepted: Overrides,
-    pub siblings: Option<Arc<RollState>>,
+    /// What the node runs of a roll share, if this is one of them.
+    pub roll: Option<Arc<RollState>>,
     /// Interrupts the run immediately.
     pub stop: CancellationToken,
     /// Ends the run after the current step, so that another user can resume it.
@@ -113,7 +114,7 @@ impl RunContext {
             events,
             settle,
             accepted,
-            siblings: None,
+            roll: None,
             stop,
             hand_over: CancellationToken::new(),
             idle_lock: None,
@@ -138,10 +139,10 @@ impl RunContext {
     /// Makes this a node run of `roll`, sharing the roll's lock, journal copier and set of active nodes.
     #[must_use]
     pub fn with_roll(mut self, roll: Option<RollContext>) -> Self {
-        if let Some(RollContext { siblings, renewer, copier, hand_over, doubts, wrap_up }) = roll {
+        if let Some(RollContext { state, renewer, copier, hand_over, doubts, wrap_up }) = roll {
             self.doubts = doubts;
             self.wrap_up = wrap_up;
-            self.siblings = Some(siblings);
+            self.roll = Some(state);
             self.renewer = Mutex::new(renewer);
             self.hand_over = hand_over;
             self.copier = copier.map(OnceLock::from).unwrap_or_default();
@@ -150,14 +151,14 @@ impl RunContext {
     }
 
     /// Returns the context that this roll passes to its node runs.
-    pub fn roll_context(&self, siblings: Arc<RollState>) -> RollContext {
+    pub fn roll_context(&self, state: Arc<RollState>) -> RollContext {
         let nodes = self.plan.roll.iter().flat_map(|roll| &roll.nodes);
-        siblings.workers.get_or_init(|| nodes.filter(|node| node.group != RollGroup::ControlPlane).count());
-        siblings.nodes.get_or_init(|| self.plan.nodes.iter().cloned().collect());
+        state.workers.get_or_init(|| nodes.filter(|node| node.group != RollGroup::ControlPlane).count());
+        state.nodes.get_or_init(|| self.plan.nodes.iter().cloned().collect());
         let hand_over = self.hand_over.clone();
         let copier = self.copier.get().cloned();
         let doubts = Arc::clone(&self.doubts);
-        RollContext { siblings, renewer: self.renewer(), copier, hand_over, doubts, wrap_up: self.wrap_up }
+        RollContext { state, renewer: self.renewer(), copier, hand_over, doubts, wrap_up: self.wrap_up }
     }
 
     /// Returns the journal copier. The first call enables copying the journal to the cluster.
@@ -244,7 +245,7 @@ impl RunContext {
 
     /// Returns the other nodes that the same roll is currently working on.
     pub fn siblings(&self) -> BTreeSet<NodeName> {
-        let mut nodes = self.siblings.as_ref().map(|siblings| siblings.active_nodes()).unwrap_or_default();
+        let mut nodes = self.roll.as_ref().map(|roll| roll.active_nodes()).unwrap_or_default();
         for own in &self.plan.nodes {
             nodes.remove(own);
         }

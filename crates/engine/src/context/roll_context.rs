@@ -54,7 +54,7 @@ pub struct RollState {
 /// The handles that a node run inherits from its roll.
 #[derive(Clone)]
 pub struct RollContext {
-    pub siblings: Arc<RollState>,
+    pub state: Arc<RollState>,
     /// Renews the maintenance lock that the roll holds. `None` if the roll runs without the lock.
     pub renewer: Option<Arc<LeaseRenewer>>,
     pub copier: Option<Arc<Copier>>,

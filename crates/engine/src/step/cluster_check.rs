@@ -51,7 +51,7 @@ fn is_applicable(ctx: &StepContext, gate: &Gate) -> bool {
 
 /// Returns the state before the first node, preferring the roll's baseline to this run's.
 fn roll_baseline(ctx: &StepContext) -> Baseline {
-    let from_roll = ctx.shared.siblings.as_ref().and_then(|siblings| siblings.baseline());
+    let from_roll = ctx.shared.roll.as_ref().and_then(|roll| roll.baseline());
     from_roll.unwrap_or_else(|| ctx.checkpoint().baseline)
 }
 
@@ -102,7 +102,7 @@ pub(crate) async fn check_cluster(ctx: &StepContext) -> StepResult {
 /// the roll's final check.
 pub(super) async fn wait_for_next_pass(ctx: &StepContext, until: Instant) {
     let is_last = ctx.shared.siblings().is_empty();
-    let roll = ctx.shared.siblings.as_ref().filter(|roll| {
+    let roll = ctx.shared.roll.as_ref().filter(|roll| {
         is_last && roll.is_queue_empty.load(Ordering::Relaxed) && roll.first_pass.lock().is_none()
     });
     if let Some(roll) = roll {
@@ -125,7 +125,7 @@ pub(super) async fn wait_for_next_pass(ctx: &StepContext, until: Instant) {
 
 /// Discards the first pass of the roll's final check, because a check has failed since.
 pub(super) fn discard_final_pass(ctx: &StepContext) {
-    if let Some(roll) = &ctx.shared.siblings {
+    if let Some(roll) = &ctx.shared.roll {
         *roll.first_pass.lock() = None;
     }
 }

@@ -210,7 +210,7 @@ pub(super) fn report_failing(ctx: &StepContext, failing: &[&Gate]) {
 
 /// Returns the other nodes of the roll whose runs are in progress.
 pub(super) fn concurrent_nodes(ctx: &StepContext) -> BTreeSet<NodeName> {
-    let mut nodes = ctx.shared.siblings.as_ref().map(|siblings| siblings.active_nodes()).unwrap_or_default();
+    let mut nodes = ctx.shared.roll.as_ref().map(|roll| roll.active_nodes()).unwrap_or_default();
     if let Some(own) = &ctx.step.node {
         nodes.remove(own);
     }

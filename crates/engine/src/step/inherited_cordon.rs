@@ -18,7 +18,7 @@ pub(super) fn is_inherited(ctx: &StepContext, row: &NodeRow) -> bool {
         return true;
     }
 
-    let of_roll = ctx.shared.siblings.as_ref().and_then(|roll| roll.took_over.lock().clone());
+    let of_roll = ctx.shared.roll.as_ref().and_then(|roll| roll.took_over.lock().clone());
     let Some(previous) = checkpoint.took_over.or(of_roll) else { return false };
     if *owner == previous {
         return true;

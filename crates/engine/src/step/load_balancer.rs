@@ -200,7 +200,7 @@ async fn wait(ctx: &StepContext, nodes: &[NodeName]) {
 
 /// Records that the step's node has returned to the load balancers, for the next node of the roll.
 pub(super) fn record_return(ctx: &StepContext, node: &NodeName) {
-    if let Some(roll) = &ctx.shared.siblings {
+    if let Some(roll) = &ctx.shared.roll {
         roll.returned_to_load_balancers.lock().insert(node.clone(), now());
     }
 }
@@ -219,7 +219,7 @@ pub(super) async fn wait_for_registration(ctx: &StepContext, nodes: &[NodeName])
 /// Registering a node takes time too. Waits for the nodes that the roll has just returned if a Service
 /// depends on them.
 async fn wait_for_returned_nodes(ctx: &StepContext, depends_on: impl FnOnce(BTreeSet<NodeName>) -> bool) {
-    let Some(roll) = &ctx.shared.siblings else { return };
+    let Some(roll) = &ctx.shared.roll else { return };
     let mut recent = roll.returned_to_load_balancers.lock().clone();
     recent.retain(|_, at| now().since(*at) < ctx.settings().timing.load_balancer_delay);
     let Some((node, at)) = recent.iter().max_by_key(|(_, at)| **at) else { return };

@@ -165,12 +165,12 @@ fn save_baseline(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
     let members = member.iter().chain(&extra_members).cloned().collect();
     let row = if ctx.shared.plan.kind == Kind::Replace { input.target() } else { None };
     let lost = row.map(|row| LostNode { row: row.clone(), members, is_requested: false, is_made: false });
-    let from_roll = ctx.shared.siblings.as_ref().and_then(|siblings| siblings.baseline());
+    let from_roll = ctx.shared.roll.as_ref().and_then(|roll| roll.baseline());
     let baseline = from_roll.unwrap_or_else(|| build_baseline(input));
 
     let manifests = manifest_hashes(input.cluster.pods());
     let current = input.target().map(|row| row.boot_id.clone());
-    let initial = ctx.shared.siblings.as_ref().and_then(|roll| roll.initial_boot(input.node.as_ref()?));
+    let initial = ctx.shared.roll.as_ref().and_then(|roll| roll.initial_boot(input.node.as_ref()?));
     let mut boot = initial.or(current.clone()).filter(|boot| !boot.is_empty());
     let mut stale_boot = None;
     if let Some(actual) = input.unreported_boot()

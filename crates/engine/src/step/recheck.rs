@@ -144,7 +144,7 @@ pub(super) fn ensure_within_quota(ctx: &StepContext, input: &GateInput) -> Resul
     }
     let Some(first) = newly_down.first() else { return Ok(()) };
 
-    let workers_in_roll = ctx.shared.siblings.as_ref().and_then(|roll| roll.workers.get().copied());
+    let workers_in_roll = ctx.shared.roll.as_ref().and_then(|roll| roll.workers.get().copied());
     let max_unavailable = roll.options.max_unavailable.resolve(workers_in_roll.unwrap_or(1));
     let unavailable_with_this_node = concurrent.len() + newly_down.len() + 1;
     if unavailable_with_this_node <= max_unavailable {

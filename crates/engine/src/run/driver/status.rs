@@ -278,7 +278,7 @@ impl StatusPublisher {
     }
 
     async fn report_denial(shared: &RunContext, step: usize, forbidden: &BTreeSet<Channel>) {
-        let roll = shared.siblings.as_ref();
+        let roll = shared.roll.as_ref();
         if roll.is_some_and(|roll| roll.has_reported_status_denial.swap(true, Ordering::Relaxed)) {
             return;
         }

@@ -25,7 +25,7 @@ impl Driver {
     /// Prepares a run for its steps. Does nothing to a new run, except that a node of a roll inherits the
     /// accepted findings.
     pub(super) async fn restore_stop_reason(&mut self) {
-        if let Some(roll) = &self.shared.siblings {
+        if let Some(roll) = &self.shared.roll {
             self.shared.accepted.add_all(&roll.accepted());
         }
         if self.resume_actions.is_empty() {

@@ -59,11 +59,11 @@ impl<'a> Roll<'a> {
             if std::mem::take(&mut self.runs.needs_scheduling) {
                 wake = self.schedule_node_runs().await;
             }
-            self.runs.siblings.is_queue_empty.store(self.first_queued().is_none(), Ordering::Relaxed);
+            self.runs.state.is_queue_empty.store(self.first_queued().is_none(), Ordering::Relaxed);
 
             if let Some(ending) = self.status().ending() {
                 if ending == RollEnding::Completed {
-                    *self.shared.first_pass.lock() = self.runs.siblings.first_pass.lock().take();
+                    *self.shared.first_pass.lock() = self.runs.state.first_pass.lock().take();
                 }
                 self.publish_wait(Wait::Nodes, None).await;
                 return ending;
@@ -132,11 +132,11 @@ impl<'a> Roll<'a> {
         // If another worker had started, the earlier process was already past the canary.
         let mut begun = roll.node_runs.iter().filter(|node_run| node_run.began.is_some());
         self.runs.is_past_canary = begun.any(|node_run| node_run.group == RollGroup::Workers);
-        self.runs.siblings.restore(self.shared.checkpoint());
+        self.runs.state.restore(self.shared.checkpoint());
 
         if self.driver.is_resumed() && roll.options.action == RollAction::Reboot {
             let nodes = self.shared.checkpoint().found.into_iter().flat_map(|found| found.nodes);
-            self.runs.siblings.set_initial_boots(nodes.map(|(name, node)| (name, node.boot_id)).collect());
+            self.runs.state.set_initial_boots(nodes.map(|(name, node)| (name, node.boot_id)).collect());
         }
 
         let mut committed: Vec<&NodeRunView> = Vec::new();

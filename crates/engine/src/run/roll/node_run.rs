@@ -41,7 +41,7 @@ impl Roll<'_> {
         let attempt = self.shared.events.with_step(step, |view| view.attempts) + 1;
         let Some(node) = self.shared.plan.steps.get(step).and_then(|step| step.node.clone()) else { return };
         self.shared.events.emit(RunChange::StepStarted { step, attempt }).await;
-        self.runs.siblings.set_baseline(self.shared.baseline());
+        self.runs.state.set_baseline(self.shared.baseline());
 
         match self.determine_start(step, &node) {
             Ok(NodeRunStart::Fresh) => {
@@ -67,7 +67,7 @@ impl Roll<'_> {
 
     /// Returns the state that a node run shares with this roll.
     pub(super) fn roll_context(&self) -> RollContext {
-        self.shared.roll_context(self.runs.siblings.clone())
+        self.shared.roll_context(self.runs.state.clone())
     }
 
     /// Launches a node run once its plan input has been fetched.
@@ -352,7 +352,7 @@ impl Roll<'_> {
     fn publish_active_nodes(&self) {
         let Some(renewer) = self.shared.renewer() else { return };
         let name = StepKind::NodeRun.name();
-        let nodes = join(self.runs.siblings.active_nodes(), ", ");
+        let nodes = join(self.runs.state.active_nodes(), ", ");
         renewer.set_step(&if nodes.is_empty() { name.to_owned() } else { format!("{name} of {nodes}") });
     }
 }

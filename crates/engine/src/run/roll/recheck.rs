@@ -64,7 +64,7 @@ fn has_unfinished_drain(view: &RunView) -> bool {
 impl Roll<'_> {
     /// Writes the pending checks and the baseline of the applications to the roll's checkpoint, if they changed.
     pub(super) async fn save_baseline(&self, step: usize) {
-        let state = &self.runs.siblings;
+        let state = &self.runs.state;
         if state.has_unsaved_checks.swap(false, std::sync::atomic::Ordering::Relaxed)
             && let Err(failure) = self.shared.save(|saved| {
                 saved.untested_networks = state.untested_networks();
@@ -75,7 +75,7 @@ impl Roll<'_> {
             self.shared.events.warn(step, failure.to_line()).await;
         }
 
-        let Some((apps, endpoints)) = self.runs.siblings.take_unsaved().filter(|(apps, _)| !apps.is_empty())
+        let Some((apps, endpoints)) = self.runs.state.take_unsaved().filter(|(apps, _)| !apps.is_empty())
         else {
             return;
         };
@@ -130,7 +130,7 @@ impl Roll<'_> {
 
         // Older releases kept the baseline only in the journal of each node.
         for mut record in warned.iter().filter_map(|step| self.load_node_record(*step).ok().flatten()) {
-            self.runs.siblings.raise_baseline(&mut record.checkpoint.apps);
+            self.runs.state.raise_baseline(&mut record.checkpoint.apps);
         }
         self.save_baseline(step).await;
         self.keep_node_baseline(step).await;

@@ -160,7 +160,7 @@ pub(super) struct NodeRuns {
     pub active: BTreeMap<usize, NodeRun>,
     pub receiver: Receiver<StepMessage>,
     sender: Sender<StepMessage>,
-    pub siblings: Arc<RollState>,
+    pub state: Arc<RollState>,
     /// Whether a node run has failed.
     pub has_failures: bool,
     /// The step that the user has confirmed to start next.
@@ -206,7 +206,7 @@ impl NodeRuns {
             active: BTreeMap::new(),
             receiver,
             sender,
-            siblings: Arc::default(),
+            state: Arc::default(),
             has_failures: false,
             confirmed: None,
             is_past_canary: false,
@@ -234,7 +234,7 @@ impl NodeRuns {
         node: NodeName,
         input: impl Future<Output = Result<PlanInput, Failure>> + Send + 'static,
     ) {
-        self.siblings.add_active(&node);
+        self.state.add_active(&node);
         let child = NodeRun::new(node);
         let sender = self.sender.clone();
         let cancel = child.cancel.clone();
@@ -262,7 +262,7 @@ impl NodeRuns {
     /// Tracks a spawned run and forwards its events to the roll.
     pub fn attach(&mut self, step: usize, node: &NodeName, run: Run, disposition: Disposition) {
         let Run { commands, mut events, cancel, .. } = run;
-        self.siblings.add_active(node);
+        self.state.add_active(node);
 
         // A new run is already registered, because it was prepared.
         let resumed = || NodeRun { is_resumed: true, ..NodeRun::new(node.clone()) };
@@ -285,7 +285,7 @@ impl NodeRuns {
     /// Stops tracking a run that has ended or will not start.
     pub fn remove(&mut self, step: usize) -> Option<NodeRun> {
         let child = self.active.remove(&step)?;
-        self.siblings.remove_active(&child.node);
+        self.state.remove_active(&child.node);
         self.needs_scheduling = true;
         Some(child)
     }

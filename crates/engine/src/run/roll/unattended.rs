@@ -42,7 +42,7 @@ impl Roll<'_> {
         if !self.driver.resume_stopped(index, command.clone()).await {
             return;
         }
-        self.runs.siblings.set_accepted(self.shared.checkpoint().accepted_on_resume);
+        self.runs.state.set_accepted(self.shared.checkpoint().accepted_on_resume);
         self.runs.idle_since = None;
         self.approve_waiting_node(&command);
         for step in self.runs.active.keys().copied().collect::<Vec<_>>() {

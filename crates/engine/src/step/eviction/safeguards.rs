@@ -343,7 +343,7 @@ impl<'a> Safeguards<'a> {
     ) -> Option<Pace> {
         let before = self.baseline.iter().find(|before| before.app == *app);
         let nodes: Vec<NodeName> = drains.iter().map(|drain| drain.node.clone()).collect();
-        let displaced = match &self.ctx.shared.siblings {
+        let displaced = match &self.ctx.shared.roll {
             Some(roll) => roll.displaced_pods(&nodes, app),
             None => 0,
         };

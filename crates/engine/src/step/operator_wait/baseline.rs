@@ -56,7 +56,7 @@ pub(super) async fn read(ctx: &StepContext) -> Result<OwnerSurvey, Failure> {
         let round = Instant::now();
         let survey = || owners::list_and_survey(ctx.cluster(), nodes).boxed();
         let survey = ctx.retry("reading the owners of the node's pods", survey).await?;
-        let known = ctx.shared.siblings.as_ref().map(|roll| roll.known_owners()).unwrap_or_default();
+        let known = ctx.shared.roll.as_ref().map(|roll| roll.known_owners()).unwrap_or_default();
 
         let mut pending = None;
         for OwnedSystem { report, .. } in &survey.systems {

@@ -38,7 +38,7 @@ const POLL_FACTOR: u32 = 3;
 /// Stops for an owner that reports a failure. In a roll, also records the owners of the node's stateful pods,
 /// and waits for any that the roll has disturbed.
 pub(crate) async fn before_cordon(ctx: &StepContext) -> Result<(), Failure> {
-    match &ctx.shared.siblings {
+    match &ctx.shared.roll {
         Some(roll) => Box::pin(check_and_claim(ctx, roll)).await,
         None => Box::pin(check_single_node(ctx)).await,
     }
@@ -130,7 +130,7 @@ async fn take_turn(ctx: &StepContext, roll: &RollState, awaited: Vec<AwaitedOwne
 
 /// Follows the wait for the node's pods, which has ended with `outcome`.
 pub(crate) async fn after_recovery(ctx: &StepContext, outcome: Outcome) -> StepResult {
-    let Some(roll) = &ctx.shared.siblings else { return Ok(outcome) };
+    let Some(roll) = &ctx.shared.roll else { return Ok(outcome) };
 
     // If the pods have not recovered, that outcome pauses the roll. The claim stays, so a later node with a
     // member does the waiting.

@@ -68,7 +68,7 @@ impl<'a> NetworkCheck<'a> {
 
         let baseline = ctx.checkpoint().pod_network.unwrap_or_default();
         let inbound = baseline.paths(node, Direction::Inbound);
-        if let Some(roll) = &ctx.shared.siblings
+        if let Some(roll) = &ctx.shared.roll
             && gate.verdict != Verdict::Failed
             && !latest.works(Direction::Inbound)
             && (baseline.was_empty || !inbound.is_empty())
@@ -92,7 +92,7 @@ pub(crate) fn describe(gate: &Gate) -> String {
 
 /// Tests the pods that have arrived on the roll's earlier nodes, which had none when they were verified.
 pub(super) async fn test_earlier_nodes(ctx: &StepContext) -> Result<(), Failure> {
-    let Some(roll) = &ctx.shared.siblings else { return Ok(()) };
+    let Some(roll) = &ctx.shared.roll else { return Ok(()) };
     let own = ctx.checkpoint().pod_network.unwrap_or_default().paths(ctx.node()?, Direction::Inbound);
 
     for (node, mut paths) in roll.untested_networks() {

@@ -43,7 +43,7 @@ impl<'a> Prober<'a> {
 
     /// Returns the hosts from which to connect to `node`. A run starts host pods only on its own nodes.
     pub(super) fn peers(&self, node: &NodeName) -> Vec<NodeName> {
-        let roll = self.ctx.shared.siblings.as_ref();
+        let roll = self.ctx.shared.roll.as_ref();
         let is_of_run =
             |row: &NodeRow| roll.and_then(|it| it.nodes.get()).is_some_and(|it| it.contains(&row.name));
         let needs_pod = self.ctx.backends().host_pods().is_some();

@@ -27,9 +27,9 @@ pub(crate) async fn record_app_baseline<'a>(
         }
     }
 
-    if let Some(siblings) = &ctx.shared.siblings {
+    if let Some(roll) = &ctx.shared.roll {
         let on_node = local_apps.iter().map(|(app, pods)| (app.clone(), pods.ready.len()));
-        siblings.record_node_pods(node, on_node, &mut baseline);
+        roll.record_node_pods(node, on_node, &mut baseline);
     }
 
     // An application that lost Ready pods during this run is not excused.

@@ -208,7 +208,7 @@ impl Recovery {
             match trend {
                 Trend::Worse(problem) => {
                     // The later nodes of a roll must not take the reduced count as their baseline.
-                    if let (Some(roll), Some(count)) = (&ctx.shared.siblings, earlier.get(&key)) {
+                    if let (Some(roll), Some(count)) = (&ctx.shared.roll, earlier.get(&key)) {
                         roll.expect_endpoints(key.to_string(), *count);
                     }
                     let command = cmd!("kubectl -n {} describe service {}", namespace, key.name);
@@ -252,7 +252,7 @@ impl Recovery {
 
 /// Returns the baseline of an application, without the pods that the roll's other nodes have displaced.
 fn expected_health(ctx: &StepContext, entry: &AppBefore) -> WorkloadHealth {
-    let roll = ctx.shared.siblings.as_ref();
+    let roll = ctx.shared.roll.as_ref();
     let displaced = roll.map_or(0, |roll| roll.displaced_pods(&ctx.shared.plan.nodes, &entry.app));
     WorkloadHealth {
         restarts: entry.restarts,
