@@ -174,7 +174,7 @@ fn keeps_reporting_unresolved_blocking_pdb() {
     };
     assert_eq!(stall.why, "worker-4 is draining, blocked by shop/web (requires 3, has 3)");
     assert_eq!(stall.budget.map(|key| key.to_string()).as_deref(), Some("shop/web"));
-    assert!(stall.never.is_some());
+    assert!(stall.permanent_reason.is_some());
 }
 
 #[test]

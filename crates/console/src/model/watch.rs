@@ -164,7 +164,7 @@ impl UpdateWatch {
     pub fn outage(&self) -> Option<&AppOutage> {
         let outage = self.update.worst_outage().filter(|_| self.update.is_rolling())?;
         let node = self.update.track(outage.node.as_ref()?);
-        node.is_none_or(|track| !track.is_single).then_some(outage)
+        node.is_none_or(|track| !track.is_single_node_run).then_some(outage)
     }
 
     pub fn lasting_loss(&self) -> Option<&ExpectedLoss> {

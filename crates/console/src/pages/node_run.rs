@@ -88,7 +88,7 @@ fn block_facts(track: &NodeTracker, model: &Model) -> Vec<Fact> {
         vec![Fact::with_tone(FactTone::Bad, "blocked", format!("{} (since {since})", block.describe()))];
     facts.extend(
         block
-            .never
+            .permanent_reason
             .iter()
             .map(|reason| Fact::with_tone(FactTone::Bad, "", format!("Waiting will not help: {reason}"))),
     );

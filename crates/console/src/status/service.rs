@@ -68,7 +68,7 @@ fn of_step(model: &Model, run: &RunView, node: &NodeName) -> Option<Service> {
 
 fn of_other_tool(model: &Model, node: &NodeName) -> Option<Service> {
     let update = &model.watch.update;
-    let track = update.track(node).filter(|track| update.is_recognized() && !track.was_ill)?;
+    let track = update.track(node).filter(|track| update.is_recognized() && !track.was_unready)?;
     // The API server shows a node that has gone down as Ready for most of a minute.
     let may_be_down = match track.phase {
         NodePhase::Cordoned | NodePhase::Draining => {

@@ -50,7 +50,7 @@ pub fn standstill(model: &Model) -> Vec<Problem> {
     for stall in update.stalls(model.now).into_iter().take(MAX_OF_A_KIND) {
         let problem = Problem {
             nodes: Vec::from_iter(stall.node.clone()),
-            details: Vec::from_iter(stall.never.clone()),
+            details: Vec::from_iter(stall.permanent_reason.clone()),
             ..warning(format!("The update is {}", stall.describe(model.now)))
         };
         problems.push(of_budget(problem, stall.budget.as_ref()));

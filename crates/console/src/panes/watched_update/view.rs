@@ -262,8 +262,13 @@ fn current_activity(model: &Model) -> String {
 
 /// Lists the waiting nodes by role and name, because their actual order is unknown.
 fn upcoming_nodes(model: &Model) -> String {
-    let waiting: Vec<&NodeTracker> =
-        model.watch.update.in_phase(NodePhase::Waiting).into_iter().filter(|track| !track.was_ill).collect();
+    let waiting: Vec<&NodeTracker> = model
+        .watch
+        .update
+        .in_phase(NodePhase::Waiting)
+        .into_iter()
+        .filter(|track| !track.was_unready)
+        .collect();
     if waiting.is_empty() {
         return "none".to_owned();
     }

@@ -137,8 +137,9 @@ impl Outlook {
         entries: &mut Entries,
     ) {
         // One drain by hand may be the first of many.
-        let is_drained =
-            |track: &NodeTracker| track.has_evidence && !track.is_single && !track.may_be_scaled_down();
+        let is_drained = |track: &NodeTracker| {
+            track.has_evidence && !track.is_single_node_run && !track.may_be_scaled_down()
+        };
         if !update.is_rolling() || !(update.is_recognized() || update.fleet.touched().any(is_drained)) {
             *self = Self::default();
             return;

@@ -291,7 +291,7 @@ fn describe_waiting(track: &NodeTracker) -> String {
     if track.is_out_of_service() {
         return "cordoned and not Ready".to_owned();
     }
-    if track.was_ill {
+    if track.was_unready {
         return "was not Ready before the roll".to_owned();
     }
     if let Some(mark) = &track.marks.to_come {
@@ -348,7 +348,7 @@ fn describe_drain(track: &NodeTracker, now: Stamp) -> String {
     }
 
     match (track.phase, load.left) {
-        (NodePhase::Draining, 0) if track.is_disrupted || track.is_extra => {
+        (NodePhase::Draining, 0) if track.is_karpenter_update || track.is_extra => {
             "drained, waiting for removal".to_owned()
         }
         (NodePhase::Draining, 0) => "drained, waiting for restart".to_owned(),

@@ -30,7 +30,8 @@ pub struct BlockingBudget {
     pub pods: Vec<PodKey>,
     pub since: Stamp,
     /// The reason why waiting will not help, or `None` if it might.
-    pub never: Option<String>,
+    #[serde(rename = "never")]
+    pub permanent_reason: Option<String>,
 }
 
 impl BlockingBudget {
@@ -157,7 +158,8 @@ impl DrainProgress {
         progress.total = progress.total.max(progress.left);
         progress.block = main_block(&blocked, self.block.as_ref(), now, cluster);
         let blocks = self.blocking().zip(progress.block.as_ref());
-        progress.is_held = blocks.is_some_and(|(was, is)| was.budget == is.budget && is.never.is_some());
+        progress.is_held =
+            blocks.is_some_and(|(was, is)| was.budget == is.budget && is.permanent_reason.is_some());
         progress
     }
 }
@@ -192,6 +194,6 @@ fn main_block(
         held: blocked_pods.len() as u64,
         pods: blocked_pods.iter().take(MAX_LISTED_PODS).map(|pod| pod.key.clone()).collect(),
         since,
-        never: reason(budget),
+        permanent_reason: reason(budget),
     })
 }

@@ -40,7 +40,7 @@ pub(super) fn separate(fleet: &mut Fleet, has_tool: bool, now: Stamp, cluster: &
             .cordon
             .as_ref()
             .is_some_and(|note| claims.iter().any(|claim| note.holder.contains(&claim.tool)));
-        let is_left_by_run = track.is_single && is_finished_run(row, cluster);
+        let is_left_by_run = track.is_single_node_run && is_finished_run(row, cluster);
 
         let is_earlier = if claims.is_empty() {
             let is_at_rest = track.may_be_draining() && track.load.leaving == 0;
@@ -72,7 +72,7 @@ fn is_undecided(track: &NodeTracker) -> bool {
 fn keep_cordon(track: &mut NodeTracker) {
     track.was_cordoned = true;
     track.has_earlier_cordon = true;
-    track.is_single = false;
+    track.is_single_node_run = false;
     track.midway = false;
     if track.may_be_draining() {
         track.phase = NodePhase::Waiting;

@@ -11,7 +11,7 @@ impl NodeTracker {
         if !self.phase.is_unfinished() {
             return;
         }
-        self.is_disrupted |= self.marks.is_disrupted;
+        self.is_karpenter_update |= self.marks.has_karpenter_taint;
         let is_drained = self.phase == NodePhase::Draining && self.load.is_mostly_evicted();
         let is_marked = self.marks.at_work.is_some() || self.marks.failed.is_some();
         let is_serviced = (is_drained || is_marked || self.is_gone) && !self.may_be_scaled_down();
@@ -20,7 +20,7 @@ impl NodeTracker {
 
     /// Returns whether an autoscaler is removing the node, in which case it needs no replacement.
     pub(super) fn may_be_scaled_down(&self) -> bool {
-        self.is_disrupted || self.marks.is_surplus
+        self.is_karpenter_update || self.marks.is_surplus
     }
 
     /// Returns whether there is evidence that the node is or was being updated.
@@ -40,6 +40,6 @@ impl NodeTracker {
     pub(super) fn is_only_cordoned(&self) -> bool {
         matches!(self.phase, NodePhase::Cordoned | NodePhase::Draining)
             && !self.has_evidence
-            && !self.is_disrupted
+            && !self.is_karpenter_update
     }
 }

@@ -37,6 +37,7 @@ impl Facts<'_> {
 
     pub fn is_incidental(self, fleet: &Fleet) -> bool {
         let is_bare_cordon = |track: &NodeTracker| track.is_only_cordoned() && !track.shows_update();
-        !self.is_recognized(fleet) && fleet.touched().all(|track| track.is_single || is_bare_cordon(track))
+        !self.is_recognized(fleet)
+            && fleet.touched().all(|track| track.is_single_node_run || is_bare_cordon(track))
     }
 }

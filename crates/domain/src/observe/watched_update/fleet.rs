@@ -51,7 +51,7 @@ impl Fleet {
     /// Returns the surge nodes that are being drained for their removal.
     pub fn leaving_surge_nodes(&self) -> impl Iterator<Item = &NodeTracker> {
         let is_leaving =
-            |track: &&NodeTracker| track.phase.is_active() && track.had_cordon && !track.is_disrupted;
+            |track: &&NodeTracker| track.phase.is_active() && track.had_cordon && !track.is_karpenter_update;
         self.tracks.unfinished().filter(|track| track.is_extra).filter(is_leaving)
     }
 

@@ -45,7 +45,7 @@ pub(super) enum NodeFate {
 impl NodeFate {
     pub(super) fn of(fleet: &Fleet, driver: &Driver) -> Self {
         let any = |test: fn(&NodeTracker) -> bool| fleet.tracks.values().any(test);
-        if any(|track| track.replaces.is_some() && track.arrival.is_some() || track.is_disrupted) {
+        if any(|track| track.replaces.is_some() && track.arrival.is_some() || track.is_karpenter_update) {
             Self::Surged
         } else if any(|track| {
             track.updates > 0 && track.replaces.is_none() && !track.is_retired && track.had_cordon

@@ -33,8 +33,8 @@ pub struct UpdateMarkers {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_interrupted: bool,
     /// Whether Karpenter has tainted the node, which it drains without a cordon.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_disrupted: bool,
+    #[serde(default, rename = "is_disrupted", skip_serializing_if = "std::ops::Not::not")]
+    pub has_karpenter_taint: bool,
     /// Whether a tool's taint takes the place of a cordon.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub blocks_scheduling: bool,
@@ -61,7 +61,7 @@ impl UpdateMarkers {
         let at_work = first(&[Meaning::AtWork]);
         let failed = first(&[Meaning::Failed]);
         let tool = |mark: &NodeMark| if mark.tool.is_empty() { &mark.what } else { &mark.tool }.clone();
-        let is_disrupted =
+        let has_karpenter_taint =
             marks.iter().any(|mark| mark.tool == "Karpenter" && mark.meaning == Meaning::AtWork);
 
         let is_outdated = taints.iter().any(|taint| taint.starts_with(EKS_OUTDATED_TAINT));
@@ -69,8 +69,8 @@ impl UpdateMarkers {
         Self {
             tool: at_work.or(to_come).or(failed).map(tool).or_else(|| if_outdated("EKS")),
             to_come: to_come.map(ToString::to_string).or_else(|| if_outdated("EKS: scheduled for update")),
-            is_disrupted,
-            blocks_scheduling: is_disrupted || is_outdated,
+            has_karpenter_taint,
+            blocks_scheduling: has_karpenter_taint || is_outdated,
             at_work: at_work.map(ToString::to_string),
             failed: failed.map(ToString::to_string),
             is_listed,

@@ -345,7 +345,7 @@ impl WatchedUpdate {
                 track.flaps = 0;
                 track.took = None;
                 track.changed.clear();
-                track.was_ill = track.readiness != Readiness::Ready;
+                track.was_unready = track.readiness != Readiness::Ready;
             }
         }
         true

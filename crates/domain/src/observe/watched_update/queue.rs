@@ -19,7 +19,7 @@ pub struct Turn<'a> {
 impl NodeTracker {
     /// Returns whether the update has yet to reach the node.
     pub fn is_pending(&self) -> bool {
-        self.phase == NodePhase::Waiting && !self.was_ill
+        self.phase == NodePhase::Waiting && !self.was_unready
     }
 
     pub(super) fn may_be_draining(&self) -> bool {

@@ -146,7 +146,7 @@ impl<'a> Matcher<'a> {
         // AKS reimages a node under its name and deletes the surge node afterward.
         let is_aks =
             self.cluster.nodes.get(&new.name).is_some_and(|row| row.labels.contains_key(AKS_POOL_LABEL));
-        if is_aks && new.pool == old.pool && !old.is_disrupted && !self.has_surged {
+        if is_aks && new.pool == old.pool && !old.is_karpenter_update && !self.has_surged {
             return has_waited(self.down_timeout);
         }
         !self.is_doubtful(old, new) || has_waited(DOUBTFUL_MATCH_DELAY)
@@ -155,7 +155,7 @@ impl<'a> Matcher<'a> {
     /// Returns whether `new`, which joined before `old` was removed, may have joined for another reason.
     fn is_doubtful(&self, old: &NodeTracker, new: &NodeTracker) -> bool {
         // Karpenter starts the replacement before it removes a node.
-        if old.is_disrupted {
+        if old.is_karpenter_update {
             return false;
         }
         let target = self.sync.facts.target;
@@ -233,7 +233,7 @@ impl NodeSync<'_> {
         let is_included = !track.is_skipped || track.role != Role::Worker;
         let is_part_of_update = if track.phase.is_unfinished() {
             is_included || track.had_cordon
-        } else if track.marks.is_surplus || track.was_ill {
+        } else if track.marks.is_surplus || track.was_unready {
             // An autoscaler or a repair has removed it.
             false
         } else {
@@ -260,7 +260,7 @@ impl NodeSync<'_> {
         let mut track = NodeTracker::new(row, now);
         track.is_extra = true;
         track.arrival = arrival;
-        track.was_ill = !row.is_ready();
+        track.was_unready = !row.is_ready();
         track.was_cordoned = row.cordoned;
         self.fleet.tracks.insert(row.name.clone(), track);
     }
@@ -363,7 +363,10 @@ impl NodeSync<'_> {
 impl NodeTracker {
     /// Returns whether a surge node is there to stay, and is not being updated or removed itself.
     fn is_spare(&self) -> bool {
-        !self.is_gone && !self.phase.is_unfinished() && !self.marks.is_surplus && !self.marks.is_disrupted
+        !self.is_gone
+            && !self.phase.is_unfinished()
+            && !self.marks.is_surplus
+            && !self.marks.has_karpenter_taint
     }
 
     /// Returns whether a removed node has been missing for longer than `delay`, or for so long that it counts
@@ -382,7 +385,7 @@ impl NodeTracker {
             Some("its provider")
         } else if self.marks.is_surplus {
             Some("cluster-autoscaler")
-        } else if self.is_disrupted {
+        } else if self.is_karpenter_update {
             Some("Karpenter")
         } else {
             None

@@ -24,7 +24,7 @@ impl NodeTracker {
 
     /// A drain can have any reason. Karpenter, for one, disrupts nodes of any pool at any time.
     fn suggests_pool(&self) -> bool {
-        (self.is_being_serviced() || (self.updates > 0 && self.had_cordon)) && !self.is_disrupted
+        (self.is_being_serviced() || (self.updates > 0 && self.had_cordon)) && !self.is_karpenter_update
     }
 
     /// Returns whether the node was deleted although nothing shows that the update includes its pool.
@@ -62,7 +62,7 @@ pub(super) fn update_scope(fleet: &mut Fleet, facts: Facts<'_>, cluster: &Cluste
         let is_other_pool = track.role == Role::Worker && !pools.is_empty() && !pools.contains(&track.pool);
         let is_passed =
             if has_ended { track.is_skipped } else { !is_included && (is_other_pool || is_open_ended) };
-        track.is_in_other_pool = is_other_pool && !includes_all && !track.is_disrupted;
+        track.is_in_other_pool = is_other_pool && !includes_all && !track.is_karpenter_update;
         let is_leaving = track.marks.is_interrupted && track.phase != NodePhase::Done;
         let is_out_of_reach =
             needs_agent && track.phase == NodePhase::Waiting && !is_included && !has_agent(track);
@@ -114,8 +114,9 @@ impl<'a> Scope<'a> {
         let has_new_software = |track: &NodeTracker| {
             track.updates > 0 && track.changed.iter().any(|change| change.is_software())
         };
-        touched().any(|track| track.is_disrupted)
-            && touched().all(|track| (track.is_disrupted || !track.had_cordon) && !has_new_software(track))
+        touched().any(|track| track.is_karpenter_update)
+            && touched()
+                .all(|track| (track.is_karpenter_update || !track.had_cordon) && !has_new_software(track))
     }
 
     /// Returns the nodes that the update has passed by and that do not match its target.

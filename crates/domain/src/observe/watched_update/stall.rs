@@ -32,16 +32,17 @@ pub struct Stall {
     /// The cause, such as `worker-7 is draining, blocked by shop/web (requires 3, has 3)`.
     pub why: String,
     /// The reason why waiting will not help, or `None` if it might.
-    pub never: Option<String>,
+    #[serde(rename = "never")]
+    pub permanent_reason: Option<String>,
 }
 
 impl Stall {
     fn of_node(track: &NodeTracker, since: Stamp, why: String) -> Self {
-        Self { since, node: Some(track.name.clone()), budget: None, why, never: None }
+        Self { since, node: Some(track.name.clone()), budget: None, why, permanent_reason: None }
     }
 
     fn caused_by(self, block: &BlockingBudget) -> Self {
-        Self { budget: Some(block.budget.clone()), never: block.never.clone(), ..self }
+        Self { budget: Some(block.budget.clone()), permanent_reason: block.permanent_reason.clone(), ..self }
     }
 
     /// Formats the duration and cause of the stall.
@@ -124,7 +125,7 @@ impl<'a> StallFinder<'a> {
 
         all.extend(self.surge_stall(now));
         all.extend(self.claim_stall(now));
-        all.sort_by_key(|stall| (stall.never.is_none(), stall.budget.is_none(), stall.since));
+        all.sort_by_key(|stall| (stall.permanent_reason.is_none(), stall.budget.is_none(), stall.since));
         all
     }
 
@@ -235,10 +236,9 @@ impl<'a> StallFinder<'a> {
         if self.fleet.totals().pending() == 0 || self.fleet.unfinished().next().is_some() {
             return None;
         }
-        let track = self
-            .fleet
-            .surge_nodes()
-            .find(|it| it.was_ill && self.update.coverage.gaps.observed_time(it.since, now) > NODE_PHASE)?;
+        let track = self.fleet.surge_nodes().find(|it| {
+            it.was_unready && self.update.coverage.gaps.observed_time(it.since, now) > NODE_PHASE
+        })?;
         let why = format!(
             "the new node {} has not become Ready{}",
             track.name,
@@ -262,7 +262,13 @@ impl<'a> StallFinder<'a> {
             claim.what,
             prefixed("; to release it, run: ", claim.clear.as_ref())
         );
-        Some(Stall { since: self.fleet.totals().changed?, node: None, budget: None, why, never: None })
+        Some(Stall {
+            since: self.fleet.totals().changed?,
+            node: None,
+            budget: None,
+            why,
+            permanent_reason: None,
+        })
     }
 
     /// Returns how long `phase` may last: three times its 90th percentile, or a default if there are too few
@@ -290,7 +296,7 @@ fn drain_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
 
 fn budget_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
     let block = track.load.blocking()?;
-    if block.never.is_none() && now.since(block.since) <= POD_MOVE {
+    if block.permanent_reason.is_none() && now.since(block.since) <= POD_MOVE {
         return None;
     }
 
@@ -329,7 +335,7 @@ fn terminating_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
 /// Returns a stall if only a pod remains whose annotation forbids its disruption.
 fn holdout_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
     let holdout = track.load.holdout.as_ref()?;
-    let have_others_left = track.is_disrupted && !track.is_only_cordoned() && track.load.leaving == 0;
+    let have_others_left = track.is_karpenter_update && !track.is_only_cordoned() && track.load.leaving == 0;
     if !have_others_left || now.since(track.moved) <= QUIET {
         return None;
     }
@@ -362,7 +368,7 @@ pub(super) fn report_blocks(
             blocks.record(PdbBlock { budget, node, since: block.since, until: now });
         }
 
-        let should_report = block.never.is_some() || now.since(block.since) >= BLIP;
+        let should_report = block.permanent_reason.is_some() || now.since(block.since) >= BLIP;
         if !(track.phase.is_active() || track.marks.failed.is_some())
             || track.is_block_reported
             || !should_report
@@ -370,7 +376,7 @@ pub(super) fn report_blocks(
             continue;
         }
 
-        let permanent_reason = prefixed(": ", block.never.as_ref());
+        let permanent_reason = prefixed(": ", block.permanent_reason.as_ref());
         let pods = prefixed(", cannot evict ", block.pods.first());
         // A block is reported only once it has lasted, so its end would otherwise seem to come too soon.
         let since = format!(" since {}", block.since.time_of_day());
@@ -388,8 +394,9 @@ pub(super) fn mark_stuck_nodes(tracks: &mut Trackers, stalls: &[Stall], cluster:
             let is_marked = track.marks.at_work.is_some()
                 || track.marks.failed.is_some()
                 || cluster.actors.iter().any(|actor| actor.node.as_ref() == Some(name));
-            let is_blocked_tool_drain = is_marked && !track.is_single && track.load.blocking().is_some();
-            let is_autoscaler_drain = track.is_disrupted && track.phase == NodePhase::Draining;
+            let is_blocked_tool_drain =
+                is_marked && !track.is_single_node_run && track.load.blocking().is_some();
+            let is_autoscaler_drain = track.is_karpenter_update && track.phase == NodePhase::Draining;
             track.was_stuck |= is_blocked_tool_drain || is_autoscaler_drain;
         }
     }

@@ -109,7 +109,7 @@ pub(super) fn promote_surge_nodes(fleet: &mut Fleet, facts: Facts<'_>, now: Stam
         };
 
         let is_ordinary = if track.phase.is_unfinished() {
-            track.is_single || (track.had_cordon && !may_be_temporary)
+            track.is_single_node_run || (track.had_cordon && !may_be_temporary)
         } else {
             (track.just_ended && !track.has_crashed()) || (is_quiet && now.since(idle_since) > FORGET_AFTER)
         };
@@ -142,7 +142,7 @@ fn outdated_versions(fleet: &Fleet, facts: Facts<'_>) -> BTreeSet<Text> {
 pub(super) fn note_surge_evidence(fleet: &mut Fleet) {
     let versions = SurgeVersions::of(fleet);
     let is_cordoned = |track: &&NodeTracker| {
-        track.phase.is_active() && track.had_cordon && !track.is_single && !track.marks.is_surplus
+        track.phase.is_active() && track.had_cordon && !track.is_single_node_run && !track.marks.is_surplus
     };
     let mut cordoned = fleet.tracks.values().filter(|track| !track.is_extra).filter(is_cordoned);
     fleet.has_surge_evidence |= cordoned.any(|track| versions.differ_from(track));

@@ -57,7 +57,7 @@ impl NodeTracker {
         let is_explained = self.was_cordoned && self.is_claimed && !self.has_earlier_cordon;
         if is_explained {
             self.was_cordoned = false;
-            self.was_ill = false;
+            self.was_unready = false;
             self.midway = true;
         }
         is_explained

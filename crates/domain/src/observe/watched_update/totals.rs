@@ -61,7 +61,7 @@ impl Totals {
         self.has_cordon |= track.had_cordon;
 
         // Single-node pitstop runs and crashes do not count, however many there are.
-        if !track.is_single && !track.has_crashed() {
+        if !track.is_single_node_run && !track.has_crashed() {
             let is_evident = track.is_evidence(was_mixed);
             self.is_evident |= is_evident;
             self.involved += usize::from(is_evident || !track.may_be_scaled_down());

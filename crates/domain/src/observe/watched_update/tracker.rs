@@ -91,7 +91,8 @@ pub struct NodeTracker {
     #[serde(skip)]
     pub(super) standstill: crate::base::shared::Unstored<Option<Box<Standstill>>>,
     /// Whether the node was not Ready before the rolling update began or, if it is new, has never been Ready.
-    pub was_ill: bool,
+    #[serde(rename = "was_ill")]
+    pub was_unready: bool,
     /// Whether the node was created or became Ready after the start time that the user specified.
     #[serde(rename = "had_turn")]
     pub was_updated: bool,
@@ -100,8 +101,8 @@ pub struct NodeTracker {
     /// Whether the node was already being updated at the first observation.
     pub midway: bool,
     /// Whether the update is a single-node pitstop run.
-    #[serde(default)]
-    pub is_single: bool,
+    #[serde(default, rename = "is_single")]
+    pub is_single_node_run: bool,
     pub(super) had_cordon: bool,
     /// Whether its last change was found after a gap in the observations, which may have hidden a cordon.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -138,8 +139,8 @@ pub struct NodeTracker {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_evidence: bool,
     /// Whether Karpenter started the node's current or last update.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_disrupted: bool,
+    #[serde(default, rename = "is_disrupted", skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_karpenter_update: bool,
     /// Whether a tool's drain got stuck, which is worth following even for a single node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) was_stuck: bool,
@@ -214,7 +215,7 @@ impl NodeTracker {
         let is_updating = is_recent || self.marks.at_work.is_some() || is_evident || is_changing(row);
         self.was_cordoned = self.is_unschedulable && !is_updating;
         self.midway = self.is_unschedulable && is_updating;
-        self.was_ill = !row.is_ready() && !self.midway;
+        self.was_unready = !row.is_ready() && !self.midway;
     }
 
     /// Returns how long the node has been in its current phase.
@@ -260,7 +261,7 @@ impl NodeTracker {
             self.was_listed |= self.marks.is_listed;
             self.was_cordoned &= row.cordoned && !self.marks.blocks_scheduling;
             self.has_earlier_cordon &= row.cordoned && !self.marks.blocks_scheduling;
-            self.was_ill &= !row.is_ready();
+            self.was_unready &= !row.is_ready();
             self.holder = row.cordon.as_ref().map(|note| describe_holder(&note.holder).to_owned());
             self.update_drain(now, cluster, entries);
             self.was_cordoned |= self.has_earlier_cordon && (self.is_claimed || self.seems_released(now));
@@ -287,7 +288,7 @@ impl NodeTracker {
         }
 
         let run = row.and_then(|row| row.cordon.as_ref()?.run.as_ref());
-        self.is_single |=
+        self.is_single_node_run |=
             self.phase.is_unfinished() && run.is_some() && !self.was_listed && !self.has_earlier_cordon;
         self.note_evidence();
     }
@@ -324,7 +325,7 @@ impl NodeTracker {
         let previous_block = self.load.blocking().map(|block| (block.since, block.describe()));
         let mut progress = std::mem::take(&mut self.load).refreshed(&self.name, now, cluster);
         // Karpenter evicts critical pods only after all others have left.
-        progress.is_held |= self.marks.is_disrupted && progress.block.is_some();
+        progress.is_held |= self.marks.has_karpenter_taint && progress.block.is_some();
         if before != (progress.left, progress.leaving) {
             self.moved = now;
         }
@@ -391,8 +392,8 @@ impl NodeTracker {
         let shows_update = has_changed || self.had_cordon;
         match (row.is_ready(), is_cordoned) {
             (false, _) if is_updating && (has_changed || self.phase == P::Back) => P::Back,
-            (false, _) if is_updating || (is_cordoned && !self.was_ill) => or_failed(P::Down),
-            (false, false) if ctx.is_rolling && !self.was_ill => P::Down,
+            (false, _) if is_updating || (is_cordoned && !self.was_unready) => or_failed(P::Down),
+            (false, false) if ctx.is_rolling && !self.was_unready => P::Down,
             (true, true) => self.cordoned_phase(has_changed),
             // The update is not finished while the driver marks it as in progress.
             (true, false) if is_updating && self.marks.at_work.is_some() && shows_update => P::Ready,
@@ -414,7 +415,7 @@ impl NodeTracker {
             // A restart of the API server or kubelet makes the node briefly unreachable. It has not been
             // serviced yet.
             P::Down | P::Draining => P::Draining,
-            _ if is_evicting || self.marks.is_disrupted => P::Draining,
+            _ if is_evicting || self.marks.has_karpenter_taint => P::Draining,
             _ => P::Cordoned,
         }
     }
@@ -475,8 +476,8 @@ impl NodeTracker {
         self.had_cordon = self.was_cordoned && self.marks.tool().is_some();
         self.has_drained = false;
         self.is_block_reported = false;
-        self.is_single = false;
-        self.is_disrupted = false;
+        self.is_single_node_run = false;
+        self.is_karpenter_update = false;
         self.lapses = 0;
         self.lapsed = None;
         self.load.total = self.load.left;
