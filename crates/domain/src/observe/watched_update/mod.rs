@@ -41,6 +41,7 @@ mod deleted_nodes;
 mod describe;
 mod differences;
 mod drain;
+mod drain_stall;
 mod driver;
 mod earlier_cordons;
 mod ending;
@@ -70,6 +71,7 @@ mod requests;
 mod restarts;
 mod scope;
 mod stall;
+mod stall_log;
 mod standstill;
 mod surge;
 mod target;
@@ -130,7 +132,8 @@ use node_health::NodeHealthLog;
 use quotes::Quotes;
 use scope::Scope;
 use serde::{Deserialize, Serialize};
-use stall::{ReportedStall, StallFinder};
+use stall::StallFinder;
+use stall_log::ReportedStall;
 use std::time::Duration;
 
 /// The start of the ID of every watched update. No kind of run has this name.

@@ -8,7 +8,7 @@ use super::fleet::Fleet;
 use super::missed::MissedPeriod;
 use super::phase::NodePhase;
 use super::replacement::NodeSync;
-use super::stall::{self, ReportedStall};
+use super::stall_log::{self, ReportedStall};
 use super::timeline::{Entries, TimelineEntry, TimelineEvent};
 use super::timings::Timings;
 use super::tracker::NodeTracker;
@@ -197,9 +197,9 @@ impl WatchedUpdate {
             return;
         }
 
-        stall::report_blocks(&mut self.fleet.tracks, now, &mut self.blocks, &mut self.timeline);
+        stall_log::report_blocks(&mut self.fleet.tracks, now, &mut self.blocks, &mut self.timeline);
         let stalls = self.stalls(now);
-        stall::mark_stuck_nodes(&mut self.fleet.tracks, &stalls, cluster);
+        stall_log::mark_stuck_nodes(&mut self.fleet.tracks, &stalls, cluster);
         self.reported_stall.update(
             stalls.into_iter().next(),
             self.stage.is_rolling(),

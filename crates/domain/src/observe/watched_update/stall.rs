@@ -1,20 +1,17 @@
-//! Finds the conditions that keep a rolling update from progressing, and reports them in the timeline.
+//! Finds the conditions that keep a rolling update from progressing.
 
 use super::describe::describe_flapping;
 use super::drain::BlockingBudget;
+use super::drain_stall::drain_stall;
 use super::fleet::Fleet;
 use super::phase::NodePhase;
-use super::timeline::{Timeline, TimelineEntry, TimelineEvent};
 use super::timings::Timings;
-use super::trackers::Trackers;
 use super::{NodeTracker, WatchedUpdate};
 use crate::base::ids::{BudgetKey, NodeName};
 use crate::base::text::{abbreviate, prefixed};
 use crate::base::time::{Stamp, format_duration};
-use crate::cluster::state::ClusterState;
-use crate::observe::block_log::{BlockLog, PdbBlock};
 use crate::observe::impact::Prospect;
-use crate::observe::timing::{BLIP, NODE_PHASE, POD_MOVE, QUIET};
+use crate::observe::timing::{NODE_PHASE, POD_MOVE, QUIET};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -37,58 +34,17 @@ pub struct Stall {
 }
 
 impl Stall {
-    fn of_node(track: &NodeTracker, since: Stamp, why: String) -> Self {
+    pub(super) fn of_node(track: &NodeTracker, since: Stamp, why: String) -> Self {
         Self { since, node: Some(track.name.clone()), budget: None, why, permanent_reason: None }
     }
 
-    fn caused_by(self, block: &BlockingBudget) -> Self {
+    pub(super) fn caused_by(self, block: &BlockingBudget) -> Self {
         Self { budget: Some(block.budget.clone()), permanent_reason: block.permanent_reason.clone(), ..self }
     }
 
     /// Formats the duration and cause of the stall.
     pub fn describe(&self, now: Stamp) -> String {
         format!("stuck for {}: {}", format_duration(now.since(self.since)), self.why)
-    }
-
-    fn key(&self) -> StallKey {
-        StallKey { node: self.node.clone(), budget: self.budget.clone() }
-    }
-}
-
-/// Identifies a stall so that it is reported only once.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct StallKey {
-    node: Option<NodeName>,
-    budget: Option<BudgetKey>,
-}
-
-/// The stall that was last reported in the timeline.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub(super) struct ReportedStall(Option<StallKey>);
-
-impl ReportedStall {
-    /// Adds an entry if the worst stall has changed or cleared.
-    pub fn update(&mut self, stall: Option<Stall>, is_rolling: bool, now: Stamp, timeline: &mut Timeline) {
-        let key = stall.as_ref().map(Stall::key);
-        if key == self.0 {
-            return;
-        }
-
-        // PDB blocks have their own entries.
-        let was_block = self.0.as_ref().is_some_and(|key| key.budget.is_some());
-        match stall {
-            Some(stall) if stall.budget.is_some() => {}
-            Some(stall) => {
-                let entry = TimelineEntry::new(now, TimelineEvent::Stuck, format!("stuck: {}", stall.why));
-                timeline.push(TimelineEntry { node: stall.node, ..entry });
-            }
-            None if is_rolling && !was_block => {
-                timeline.push(TimelineEntry::new(now, TimelineEvent::Moving, "progress resumed".into()));
-            }
-            None => {}
-        }
-        self.0 = key;
     }
 }
 
@@ -287,63 +243,6 @@ fn is_in_drain_phase(track: &NodeTracker) -> bool {
     matches!(track.phase, NodePhase::Cordoned | NodePhase::Draining)
 }
 
-fn drain_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
-    budget_stall(track, now)
-        .or_else(|| tool_pod_stall(track, now))
-        .or_else(|| terminating_stall(track, now))
-        .or_else(|| holdout_stall(track, now))
-}
-
-fn budget_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
-    let block = track.load.blocking()?;
-    if block.permanent_reason.is_none() && now.since(block.since) <= POD_MOVE {
-        return None;
-    }
-
-    let why = format!("{} is {}, {}", track.name, track.phase, block.describe());
-    Some(Stall::of_node(track, block.since, why).caused_by(block))
-}
-
-/// Returns a stall if the pod with which the tool works on the node is failing.
-fn tool_pod_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
-    let pod = track.tool_pod.as_ref()?;
-    let since = pod.since.map_or(track.since, |since| since.max(track.since));
-    if now.since(since) <= QUIET {
-        return None;
-    }
-
-    let why = format!("{} is {}, and {}", track.name, track.phase, pod.describe());
-    Some(Stall::of_node(track, since, why))
-}
-
-fn terminating_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
-    let (pod, deadline) = track.load.lingering.as_ref()?;
-    let overdue = now.since(*deadline);
-    if overdue <= POD_MOVE {
-        return None;
-    }
-
-    let why = format!(
-        "{} is draining; {pod} is still Terminating {} after its grace period{}",
-        track.name,
-        format_duration(overdue),
-        prefixed(", held by the finalizer ", track.load.finalizer.as_ref())
-    );
-    Some(Stall::of_node(track, *deadline, why))
-}
-
-/// Returns a stall if only a pod remains whose annotation forbids its disruption.
-fn holdout_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
-    let holdout = track.load.holdout.as_ref()?;
-    let have_others_left = track.is_karpenter_update && !track.is_only_cordoned() && track.load.leaving == 0;
-    if !have_others_left || now.since(track.moved) <= QUIET {
-        return None;
-    }
-
-    let why = format!("{} still runs {holdout}; let it finish, or remove that annotation", track.name);
-    Some(Stall::of_node(track, track.moved, why))
-}
-
 fn flapping_stall(track: &NodeTracker) -> Option<Stall> {
     if track.lapses < FLAP_THRESHOLD {
         return None;
@@ -351,53 +250,4 @@ fn flapping_stall(track: &NodeTracker) -> Option<Stall> {
 
     let why = format!("{} is flapping: {}", track.name, describe_flapping(track));
     Some(Stall::of_node(track, track.lapsed?, why))
-}
-
-/// Logs the PDBs that block drains, and adds an entry for each new block.
-pub(super) fn report_blocks(
-    tracks: &mut Trackers,
-    now: Stamp,
-    blocks: &mut BlockLog,
-    timeline: &mut Timeline,
-) {
-    for track in tracks.values_mut() {
-        let Some(block) = track.load.blocking() else { continue };
-        if track.may_be_draining() {
-            let budget = block.budget.clone();
-            let node = track.name.clone();
-            blocks.record(PdbBlock { budget, node, since: block.since, until: now });
-        }
-
-        let should_report = block.permanent_reason.is_some() || now.since(block.since) >= BLIP;
-        if !(track.phase.is_active() || track.marks.failed.is_some())
-            || track.is_block_reported
-            || !should_report
-        {
-            continue;
-        }
-
-        let permanent_reason = prefixed(": ", block.permanent_reason.as_ref());
-        let pods = prefixed(", cannot evict ", block.pods.first());
-        // A block is reported only once it has lasted, so its end would otherwise seem to come too soon.
-        let since = format!(" since {}", block.since.time_of_day());
-        let text = format!("{} is {}{since}{pods}{permanent_reason}", track.name, block.describe());
-        let entry = track.timeline_entry(now, TimelineEvent::Blocked, text);
-        track.is_block_reported = true;
-        timeline.push(entry);
-    }
-}
-
-/// Marks the nodes on which a tool's drain is stuck.
-pub(super) fn mark_stuck_nodes(tracks: &mut Trackers, stalls: &[Stall], cluster: &ClusterState) {
-    for name in stalls.iter().filter_map(|stall| stall.node.as_ref()) {
-        if let Some(track) = tracks.get_mut(name) {
-            let is_marked = track.marks.at_work.is_some()
-                || track.marks.failed.is_some()
-                || cluster.actors.iter().any(|actor| actor.node.as_ref() == Some(name));
-            let is_blocked_tool_drain =
-                is_marked && !track.is_single_node_run && track.load.blocking().is_some();
-            let is_autoscaler_drain = track.is_karpenter_update && track.phase == NodePhase::Draining;
-            track.was_stuck |= is_blocked_tool_drain || is_autoscaler_drain;
-        }
-    }
 }
