@@ -15,6 +15,7 @@ use crate::observe::timing::{NODE_PHASE, POD_MOVE, QUIET};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
+/// A phase is overdue once it has lasted this many times its usual duration.
 const STALL_FACTOR: u32 = 3;
 /// The number of readiness losses after which a returned node counts as unstable. Each flap would otherwise
 /// look like progress.
@@ -33,7 +34,25 @@ pub struct Stall {
     pub permanent_reason: Option<String>,
 }
 
+/// The order in which stalls are listed.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Priority {
+    PermanentBlock,
+    Block,
+    Other,
+}
+
 impl Stall {
+    fn priority(&self) -> Priority {
+        if self.permanent_reason.is_some() {
+            Priority::PermanentBlock
+        } else if self.budget.is_some() {
+            Priority::Block
+        } else {
+            Priority::Other
+        }
+    }
+
     pub(super) fn of_node(track: &NodeTracker, since: Stamp, why: String) -> Self {
         Self { since, node: Some(track.name.clone()), budget: None, why, permanent_reason: None }
     }
@@ -59,7 +78,7 @@ impl<'a> StallFinder<'a> {
         Self { update, fleet: &update.fleet, timings: &update.timings }
     }
 
-    /// Returns all stalls: permanent blocks first, then other PDB blocks, then the rest, each oldest first.
+    /// Returns all stalls by priority, and the oldest first within each.
     pub fn find_all(&self, now: Stamp) -> Vec<Stall> {
         if !self.update.is_rolling() || !self.update.coverage.is_live {
             return Vec::new();
@@ -67,22 +86,35 @@ impl<'a> StallFinder<'a> {
 
         let tracks: Vec<&NodeTracker> =
             self.fleet.unfinished().chain(self.fleet.leaving_surge_nodes()).collect();
-        // Some tools cordon all nodes at once, so a cordon is overdue only if the whole update stands still.
-        let is_queued = |track: &&NodeTracker| track.is_only_cordoned() || track.phase == NodePhase::Failed;
-        let is_at_rest = !tracks.is_empty() && tracks.iter().all(is_queued) && self.update.is_recognized();
-        let at_rest_since = if is_at_rest { self.fleet.totals().moved } else { None };
+        let standstill_since = self.standstill_since(&tracks);
         let mut all: Vec<Stall> =
-            tracks.iter().filter_map(|track| self.node_stall(track, at_rest_since, now)).collect();
+            tracks.iter().filter_map(|track| self.node_stall(track, standstill_since, now)).collect();
+
         if let Some(stall) = self.missing_nodes_stall(now) {
             // It explains the stalls of the removed nodes.
             all.retain(|other| !self.is_of_removed_node(other));
             all.push(stall);
         }
-
         all.extend(self.surge_stall(now));
         all.extend(self.claim_stall(now));
-        all.sort_by_key(|stall| (stall.permanent_reason.is_none(), stall.budget.is_none(), stall.since));
+
+        all.sort_by_key(|stall| (stall.priority(), stall.since));
         all
+    }
+
+    /// Returns when the update last progressed, if none of its unfinished nodes is being worked on.
+    fn standstill_since(&self, tracks: &[&NodeTracker]) -> Option<Stamp> {
+        let is_unattended =
+            |track: &&NodeTracker| track.is_only_cordoned() || track.phase == NodePhase::Failed;
+        if tracks.is_empty() || !tracks.iter().all(is_unattended) || !self.update.is_recognized() {
+            return None;
+        }
+        self.fleet.totals().moved
+    }
+
+    /// A period without observations may hide progress, so it does not count toward a timeout.
+    fn observed_time_since(&self, since: Stamp, now: Stamp) -> Duration {
+        self.update.coverage.gaps.observed_time(since, now)
     }
 
     fn is_of_removed_node(&self, stall: &Stall) -> bool {
@@ -91,7 +123,7 @@ impl<'a> StallFinder<'a> {
     }
 
     /// Returns the most specific reason why a node does not progress.
-    fn node_stall(&self, track: &NodeTracker, at_rest_since: Option<Stamp>, now: Stamp) -> Option<Stall> {
+    fn node_stall(&self, track: &NodeTracker, standstill_since: Option<Stamp>, now: Stamp) -> Option<Stall> {
         if track.has_left_another_pool() {
             return None;
         }
@@ -104,7 +136,7 @@ impl<'a> StallFinder<'a> {
         {
             return Some(stall);
         }
-        flapping_stall(track).or_else(|| self.overdue_stall(track, at_rest_since, now))
+        flapping_stall(track).or_else(|| self.overdue_stall(track, standstill_since, now))
     }
 
     fn failure_stall(&self, track: &NodeTracker, now: Stamp) -> Stall {
@@ -121,15 +153,22 @@ impl<'a> StallFinder<'a> {
     }
 
     /// Returns a stall if the node has been in its phase for much longer than other nodes were.
-    fn overdue_stall(&self, track: &NodeTracker, at_rest_since: Option<Stamp>, now: Stamp) -> Option<Stall> {
+    fn overdue_stall(
+        &self,
+        track: &NodeTracker,
+        standstill_since: Option<Stamp>,
+        now: Stamp,
+    ) -> Option<Stall> {
         let since = if track.is_only_cordoned() {
-            at_rest_since?.max(track.moved)
+            // Some tools cordon all nodes at once, so a cordon is overdue only if the whole update stands still.
+            standstill_since?.max(track.moved)
         } else if is_in_drain_phase(track) {
+            // A large drain takes long, so the time counts from its last progress.
             track.moved
         } else {
             track.since
         };
-        if self.update.coverage.gaps.observed_time(since, now) <= self.stall_timeout(track.phase) {
+        if self.observed_time_since(since, now) <= self.stall_timeout(track.phase) {
             return None;
         }
 
@@ -149,34 +188,36 @@ impl<'a> StallFinder<'a> {
         Some(Stall::of_node(track, since, format!("{name} is {}{note}: {activity}{next}", track.phase)))
     }
 
-    /// Returns a stall if the update removes nodes and none joins. It takes less time to be sure of that if
-    /// the tool has moved on to other nodes, or if pods have nowhere to run.
+    /// Returns a stall if the update removes nodes and none joins.
     fn missing_nodes_stall(&self, now: Stamp) -> Option<Stall> {
         let is_missing =
             |track: &&NodeTracker| track.is_gone && track.phase == NodePhase::Down && !track.is_in_other_pool;
         let missing: Vec<&NodeTracker> = self.fleet.unfinished().filter(is_missing).collect();
         let first = missing.iter().min_by_key(|track| track.since)?;
-        if self.fleet.totals().last_completion > Some(first.since)
-            || self.fleet.surge_nodes().next().is_some()
-        {
+
+        let has_node_completed_since = self.fleet.totals().last_completion.is_some_and(|at| at > first.since);
+        let has_node_joined = self.fleet.surge_nodes().next().is_some();
+        if has_node_completed_since || has_node_joined {
             return None;
         }
 
+        // One missing node that harms nothing is an ordinary replacement, with the timeout of its phase.
         let is_harmful =
             self.update.applications().caused().any(|it| !it.is_over && it.prospect == Prospect::Failing);
-        let has_moved_on = missing.len() > 1;
-        if !has_moved_on && !is_harmful {
+        let are_several_missing = missing.len() > 1;
+        if !are_several_missing && !is_harmful {
             return None;
         }
 
+        // Without a measured duration, more evidence means a shorter wait.
         let timeout = if self.timings.phase_duration(NodePhase::Down).is_some() {
             self.stall_timeout(NodePhase::Down)
-        } else if has_moved_on && is_harmful {
+        } else if are_several_missing && is_harmful {
             POD_MOVE + QUIET
         } else {
             NODE_PHASE
         };
-        if self.update.coverage.gaps.observed_time(first.since, now) <= timeout {
+        if self.observed_time_since(first.since, now) <= timeout {
             return None;
         }
 
@@ -189,12 +230,14 @@ impl<'a> StallFinder<'a> {
 
     /// Returns a stall if the update waits for a new node that has never been Ready.
     fn surge_stall(&self, now: Stamp) -> Option<Stall> {
-        if self.fleet.totals().pending() == 0 || self.fleet.unfinished().next().is_some() {
+        let has_work_left = self.fleet.totals().pending() > 0;
+        let is_node_in_progress = self.fleet.unfinished().next().is_some();
+        if !has_work_left || is_node_in_progress {
             return None;
         }
-        let track = self.fleet.surge_nodes().find(|it| {
-            it.was_unready && self.update.coverage.gaps.observed_time(it.since, now) > NODE_PHASE
-        })?;
+
+        let is_overdue = |track: &NodeTracker| self.observed_time_since(track.since, now) > NODE_PHASE;
+        let track = self.fleet.surge_nodes().find(|track| track.was_unready && is_overdue(track))?;
         let why = format!(
             "the new node {} has not become Ready{}",
             track.name,
@@ -203,7 +246,7 @@ impl<'a> StallFinder<'a> {
         Some(Stall::of_node(track, track.since, why))
     }
 
-    /// Returns a stall if the update is idle while its tool claims a node that cannot release the claim.
+    /// Returns a stall if the update is idle while a deleted node holds its tool's lock, such as kured's.
     fn claim_stall(&self, now: Stamp) -> Option<Stall> {
         let is_idle = self.update.idle_for(now).is_some();
         if !is_idle {

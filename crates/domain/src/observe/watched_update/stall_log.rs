@@ -70,11 +70,10 @@ pub(super) fn report_blocks(
             blocks.record(PdbBlock { budget, node, since: block.since, until: now });
         }
 
-        let should_report = block.permanent_reason.is_some() || now.since(block.since) >= BLIP;
-        if !(track.phase.is_active() || track.marks.failed.is_some())
-            || track.is_block_reported
-            || !should_report
-        {
+        let is_node_in_update = track.phase.is_active() || track.marks.failed.is_some();
+        let is_lasting = block.permanent_reason.is_some() || now.since(block.since) >= BLIP;
+        let is_due = is_node_in_update && is_lasting && !track.is_block_reported;
+        if !is_due {
             continue;
         }
 
