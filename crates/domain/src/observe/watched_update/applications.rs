@@ -245,7 +245,7 @@ impl Applications {
 
     /// Stops reading for an update that has ended.
     pub fn close(&mut self) {
-        self.working.workloads.close();
+        self.working.workloads.reset();
     }
 }
 

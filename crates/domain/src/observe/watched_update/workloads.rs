@@ -37,11 +37,25 @@ impl SizeRequest {
         self.answer.as_ref()?.desired
     }
 
+    fn has_failed(&self) -> bool {
+        self.answer.is_some() && self.desired().is_none()
+    }
+
     fn is_due(&self, now: Stamp) -> bool {
         // A read can fail, and the status of a DaemonSet follows its nodes with a delay.
         let may_be_short = self.desired().is_none_or(|desired| desired > self.existing);
         self.requested_at.is_none_or(|at| may_be_short && now.since(at) >= BLIP)
     }
+}
+
+/// What it means that a DaemonSet has fewer pods than before.
+enum Shrinking {
+    /// It still has pods, and is not known to want more.
+    Harmless,
+    /// It wants this many more.
+    LacksPods(usize),
+    /// It has no pods, and is not known to want any.
+    Empty,
 }
 
 /// What one comparison works on.
@@ -106,21 +120,13 @@ impl WorkloadComparison {
     }
 
     fn compare_unready(&mut self, round: &mut Round<'_>) -> Vec<Fault> {
-        let mut one_unready_per_app: BTreeMap<Application, &PodRow> = BTreeMap::new();
-        for pod in round.work.cluster.pods().unready().filter(|pod| !pod.is_placeholder()) {
-            if one_unready_per_app.len() < MAX_COMPARED || pod.is_daemon() {
-                one_unready_per_app.extend(Application::from_pod(pod).map(|app| (app, pod)));
-            }
-        }
-
         let mut faults = Vec::new();
-        for (app, pods) in group_by_app(one_unready_per_app.values().flat_map(|pod| pods_of(pod, round.pods)))
-        {
+        for (app, pods) in apps_with_unready_pods(round) {
             let health = health_of(&app, &pods);
             match round.baseline.trend_of(&app, health) {
                 Trend::Worse(state) => {
-                    let is_linked = self.link_unstarted(round, &pods);
-                    if !is_linked && is_lasting(&pods, round) {
+                    let has_unstarted_pods = self.follow_unstarted(round, &pods);
+                    if !has_unstarted_pods && is_lasting(&pods, round) {
                         faults.extend(unrelated_fault(&app, &state, round.record));
                     }
                 }
@@ -133,12 +139,13 @@ impl WorkloadComparison {
         faults
     }
 
-    /// Hands the pods that cannot start on a node of the update to the tracker. Returns whether there are any.
-    fn link_unstarted(&mut self, round: &mut Round<'_>, pods: &AppPods<'_>) -> bool {
-        let mut is_linked = false;
+    /// Returns whether any pod has not started on a node of the update. Hands those to the tracker that have had
+    /// time to start.
+    fn follow_unstarted(&mut self, round: &mut Round<'_>, pods: &AppPods<'_>) -> bool {
+        let mut has_unstarted_pods = false;
         for pod in &pods.unready {
             let Some((node, since)) = unstarted_since(pod, round) else { continue };
-            is_linked = true;
+            has_unstarted_pods = true;
 
             // An error is clearer evidence than a slow start, so it gets half the time. That still allows an agent
             // a crash or two while the node's network comes up.
@@ -149,7 +156,7 @@ impl WorkloadComparison {
                 self.is_settling = true;
             }
         }
-        is_linked
+        has_unstarted_pods
     }
 
     fn compare_shrunk_daemon_sets(
@@ -157,8 +164,7 @@ impl WorkloadComparison {
         round: &mut Round<'_>,
         daemons: &BTreeMap<Application, AppPods<'_>>,
     ) -> Vec<Fault> {
-        // When a node last came back into service.
-        let Some((_, returned)) = round.work.last_return() else { return Vec::new() };
+        let Some((last_node, returned_at)) = round.work.last_return() else { return Vec::new() };
         let mut earlier = std::mem::take(&mut self.sizes);
 
         let mut faults = Vec::new();
@@ -170,52 +176,30 @@ impl WorkloadComparison {
                 continue;
             }
 
-            // A size that was read before that, or for another number of pods, is outdated.
+            // A size is outdated if it was read before the last node returned, or for another number of pods.
             let size = match earlier.remove(app) {
-                Some(size) if size.existing == existing && size.needed_since >= returned => size,
+                Some(size) if size.existing == existing && size.needed_since >= returned_at => size,
                 _ => SizeRequest { needed_since: round.now, existing, ..SizeRequest::default() },
             };
-            faults.extend(self.judge_shrunk(round, app, &pods, &size));
+
+            let waited = round.now.since(size.needed_since);
+            self.is_settling |= size.answer.is_none() && waited < BLIP;
+            match explain_shrinking(app, &pods, &size, round.baseline) {
+                Shrinking::Harmless => {}
+                // Its controller may still create them.
+                Shrinking::LacksPods(_) if waited < QUIET => self.is_settling = true,
+                Shrinking::LacksPods(count) => {
+                    round.tracker.add_uncreated(app, count, last_node, size.needed_since);
+                }
+                Shrinking::Empty => {
+                    // Only the size shows whether the update is to blame, so a failed read gets time to be repeated.
+                    self.is_settling |= size.has_failed() && waited < QUIET;
+                    faults.extend(self.fault_of_empty_daemon_set(round, app, &size));
+                }
+            }
             self.sizes.insert(app.clone(), size);
         }
         faults
-    }
-
-    /// Decides whether a DaemonSet lacks pods that it should have, or is only meant to have fewer.
-    ///
-    /// Pods that stay missing go to the tracker. A fault is returned only for a DaemonSet that is left empty.
-    fn judge_shrunk(
-        &mut self,
-        round: &mut Round<'_>,
-        app: &Application,
-        pods: &AppPods<'_>,
-        size: &SizeRequest,
-    ) -> Option<Fault> {
-        let waited = round.now.since(size.needed_since);
-        self.is_settling |= size.answer.is_none() && waited < BLIP;
-
-        // Until the size is read, no pod is known to be missing.
-        let desired = size.desired().unwrap_or(size.existing);
-        let health = WorkloadHealth { desired: Some(desired), ..health_of(app, pods) };
-        let lacks_pods =
-            desired > size.existing && round.baseline.trend_of(app, health).is_worse_or_unknown();
-        if lacks_pods {
-            if waited < QUIET {
-                self.is_settling = true;
-            } else if let Some((node, _)) = round.work.last_return() {
-                round.tracker.add_uncreated(app, desired - size.existing, node, size.needed_since);
-            }
-            return None;
-        }
-
-        if size.existing > 0 {
-            return None;
-        }
-
-        // Only the size shows whether the update is to blame, so a failed read gets time to be repeated.
-        let has_read_failed = size.answer.is_some() && size.desired().is_none();
-        self.is_settling |= has_read_failed && waited < QUIET;
-        self.fault_of_empty_daemon_set(round, app, size)
     }
 
     fn fault_of_empty_daemon_set(
@@ -243,7 +227,7 @@ impl WorkloadComparison {
         queries
     }
 
-    pub fn close(&mut self) {
+    pub fn reset(&mut self) {
         self.sizes.clear();
         self.last_nodes = None;
     }
@@ -254,6 +238,37 @@ impl WorkloadComparison {
         {
             size.answer = Some(reading.clone());
         }
+    }
+}
+
+/// Returns the applications that have an unready pod, each with all of its pods.
+fn apps_with_unready_pods<'a>(round: &Round<'a>) -> BTreeMap<Application, AppPods<'a>> {
+    let mut samples: BTreeMap<Application, &PodRow> = BTreeMap::new();
+    for pod in round.work.cluster.pods().unready().filter(|pod| !pod.is_placeholder()) {
+        let is_within_limit = samples.len() < MAX_COMPARED || pod.is_daemon();
+        if is_within_limit && let Some(app) = Application::from_pod(pod) {
+            samples.insert(app, pod);
+        }
+    }
+    group_by_app(samples.into_values().flat_map(|sample| pods_of(sample, round.pods)))
+}
+
+fn explain_shrinking(
+    app: &Application,
+    pods: &AppPods<'_>,
+    size: &SizeRequest,
+    baseline: &Baseline,
+) -> Shrinking {
+    // Until the size is read, no pod is known to be missing.
+    let desired = size.desired().unwrap_or(size.existing);
+    let health = WorkloadHealth { desired: Some(desired), ..health_of(app, pods) };
+
+    if desired > size.existing && baseline.trend_of(app, health).is_worse_or_unknown() {
+        Shrinking::LacksPods(desired - size.existing)
+    } else if size.existing == 0 {
+        Shrinking::Empty
+    } else {
+        Shrinking::Harmless
     }
 }
 
