@@ -31,7 +31,7 @@ pub struct OwnedSystem {
     pub kind: MemberKind,
     /// The UIDs of the controllers of those members.
     pub controllers: Vec<Text>,
-    /// The nodes of those that are more than copies.
+    /// The nodes that run one of them.
     pub nodes: BTreeSet<NodeName>,
     /// The nodes of those that hold data and are Ready.
     pub ready_on: BTreeSet<NodeName>,
@@ -65,7 +65,7 @@ impl OwnedSystem {
             && !self.report.is_blank()
     }
 
-    /// Returns whether a roll is expected to wait for it. Work is awaited only if its owner replaces the pod.
+    /// Returns whether a roll is expected to wait for it. For a pod that runs to completion, the run decides later.
     pub fn is_awaited(&self) -> bool {
         self.kind == MemberKind::Data && self.is_comparable()
     }
@@ -172,15 +172,15 @@ impl OwnerSurvey {
     }
 
     /// Returns labeled rows with up to `limit` owners each. If the run `waits`, they state for which systems.
-    /// Otherwise they omit the faults, which are warnings.
+    /// The faults of other systems are omitted, because they are warnings.
     pub fn rows(&self, waits: bool, limit: usize) -> Vec<(&'static str, String)> {
         let mut awaited = Vec::new();
         let mut others = Vec::new();
         for system in &self.systems {
             if waits && system.is_awaited() {
                 let is_faulty = system.status().health == OwnerHealth::Unhealthy;
-                let limit = if is_faulty { "; only until that is no worse" } else { "" };
-                awaited.push(format!("{}{limit}", system.status()));
+                let caveat = if is_faulty { "; only until that is no worse" } else { "" };
+                awaited.push(format!("{}{caveat}", system.status()));
             } else if waits && system.will_be_read_again() {
                 awaited.push(format!("{}; the run reads it again", system.status()));
             } else if system.status().health != OwnerHealth::Unhealthy {

@@ -1,4 +1,7 @@
 //! Finds the custom resources that pods belong to, and reads their status.
+//!
+//! Such a resource is a *system*, like a database cluster, and its stateful pods are its *members*. A survey
+//! follows the owners of each pod's controller and PDBs up to that resource.
 
 use futures::FutureExt;
 use futures::future::try_join_all;
@@ -39,18 +42,18 @@ impl Workload<'_> {
 /// The PDBs that have an owner, by namespace.
 type BudgetOwners<'a> = BTreeMap<&'a Text, Vec<(BudgetRow, Owner)>>;
 
-/// Returns whether `plan` stops for an owner's failure. A drain is the user's own decision about the pods.
+/// Returns whether `plan` stops for an owner's failure. Only one that reboots does; a drain reports it.
 pub(crate) fn protects_members(plan: &Plan) -> bool {
     plan.kind.rules().reboots && plan.roll_action() != Some(&RollAction::DrainOnly)
 }
 
-/// Surveys the stateful pods of a whole cluster. What cannot be read is a gap.
+/// Surveys the stateful pods of a whole cluster. A failed read is noted in the survey's `gap`.
 pub async fn of_cluster(cluster: &Cluster, state: &ClusterState) -> OwnerSurvey {
     let pods = state.pods().all().filter(|pod| pod.needs_eviction() && pod.may_hold_data());
     survey(cluster, pods.collect(), Some(state)).boxed().await.unwrap_or_else(unread)
 }
 
-/// Surveys the pods that leave `nodes`, taken from `state` if that has pods. What cannot be read is a gap.
+/// Surveys the pods that leave `nodes`, taken from `state` if that has pods. A failed read is noted in `gap`.
 pub(crate) async fn of_nodes(
     cluster: &Cluster,
     nodes: &[NodeName],
@@ -60,7 +63,7 @@ pub(crate) async fn of_nodes(
         return list_and_survey(cluster, nodes).boxed().await.unwrap_or_else(unread);
     };
 
-    // A remedy quotes the owner of a PDB whatever its pods are, so a plan does too.
+    // `pitstop resolve` shows the owner of a PDB even if its pods are stateless, and a plan must agree with it.
     let is_relevant = |pod: &&PodRow| {
         pod.needs_eviction() && (pod.may_hold_data() || state.budgets_covering(pod).next().is_some())
     };
@@ -136,16 +139,17 @@ async fn find_systems(
     Ok(survey)
 }
 
-/// Keeps the order of appearance, except that stateless workloads come last.
+/// Keeps the order of appearance, except that stateless workloads come last, so that a limit cuts those first.
 fn group_by_controller(pods: Vec<&PodRow>) -> Vec<Workload<'_>> {
     let mut workloads: Vec<Workload<'_>> = Vec::new();
-    let mut positions = BTreeMap::new();
+    let mut positions: BTreeMap<&Text, usize> = BTreeMap::new();
     for pod in pods {
         let Some(controller) = pod.owner.as_deref() else { continue };
-        let position = *positions.entry(&controller.uid).or_insert(workloads.len());
-        match workloads.get_mut(position) {
-            Some(workload) => workload.pods.push(pod),
-            None => workloads.push(Workload { namespace: &pod.key.namespace, controller, pods: vec![pod] }),
+        if let Some(&position) = positions.get(&controller.uid) {
+            workloads[position].pods.push(pod);
+        } else {
+            positions.insert(&controller.uid, workloads.len());
+            workloads.push(Workload { namespace: &pod.key.namespace, controller, pods: vec![pod] });
         }
     }
     workloads.sort_by_cached_key(|workload| workload.kind() == MemberKind::Stateless);
@@ -196,7 +200,7 @@ async fn read_owner_reports(
         reports.extend(cluster.find_owner(workload.namespace, owner).boxed().await?);
     }
 
-    // A resource without statements yields to one that has some, unless that one could not be read.
+    // If any of these resources reports its health, drop those that report none.
     let has_readable_statements =
         |report: &OwnerReport| !report.is_blank() && report.reading().known().is_some();
     if reports.iter().any(has_readable_statements) {
@@ -221,7 +225,7 @@ fn add_to_system(systems: &mut Vec<OwnedSystem>, report: OwnerReport, workload: 
         systems.len() - 1
     });
 
-    // The owner of stateless pods is only quoted, so they are not its members.
+    // Stateless pods are no members. Their owner's status is shown, but stops nothing.
     if kind == MemberKind::Stateless {
         return;
     }
@@ -239,24 +243,24 @@ fn add_to_system(systems: &mut Vec<OwnedSystem>, report: OwnerReport, workload: 
     }
 }
 
-/// Each member can have a controller of its own, so this may have to follow every other one in the namespace.
+/// Returns whether `system` has redundancy to protect. If that is unknown, it is assumed.
 async fn has_several_members(cluster: &Cluster, system: &OwnedSystem) -> Result<bool, Error> {
     let key = &system.status().key;
     let pods = cluster.list_pods_in_namespace(&key.namespace).await?;
-    let is_known = |pod: &&PodRow| pod.owner.as_ref().is_some_and(|it| system.controllers.contains(&it.uid));
-    let (known, others): (Vec<&PodRow>, Vec<&PodRow>) =
-        pods.iter().filter(|pod| pod.needs_eviction() && pod.may_hold_data()).partition(is_known);
-    if known.len() > 1 || wants_several_pods(cluster, &known).await {
+    let stateful = pods.iter().filter(|pod| pod.needs_eviction() && pod.may_hold_data());
+    let is_member = |pod: &&PodRow| pod.owner.as_ref().is_some_and(|it| system.controllers.contains(&it.uid));
+    let (members, other_pods): (Vec<&PodRow>, Vec<&PodRow>) = stateful.partition(is_member);
+    if members.len() > 1 || wants_several_pods(cluster, &members).await {
         return Ok(true);
     }
 
-    let others = find_systems(cluster, others, None).boxed().await?;
+    // Some operators give each member a controller of its own, so the other pods may lead to this system too.
+    let other_survey = find_systems(cluster, other_pods, None).boxed().await?;
     let is_same = |other: &OwnedSystem| other.status().key == *key && other.kind == MemberKind::Data;
-    // If the survey is incomplete, another member may be in the part that it lacks.
-    Ok(others.gap.is_some() || others.systems.iter().any(is_same))
+    Ok(other_survey.gap.is_some() || other_survey.systems.iter().any(is_same))
 }
 
-/// Members that could not be created still count: the last one is the most important. So does an unreadable size.
+/// Returns whether a controller is meant to have more than one pod, which shows members that it failed to create.
 async fn wants_several_pods(cluster: &Cluster, members: &[&PodRow]) -> bool {
     for (app, pods) in group_by_app(members.iter().copied()) {
         match cluster.fetch_app_size(&app, pods.custom_api_version().as_deref()).boxed().await {
