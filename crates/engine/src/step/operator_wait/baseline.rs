@@ -1,6 +1,6 @@
 //! Reads and records what the custom resources of a node's stateful pods state before its cordon.
 
-use super::{TIMEOUT, is_waived, list_members, pause, timeout_hint};
+use super::{TIMEOUT, is_waived, list_members, sleep_between_reads, timeout_hint};
 use crate::check::owners;
 use crate::context::StepContext;
 use crate::store::checkpoint::AwaitedOwner;
@@ -79,7 +79,7 @@ pub(super) async fn read(ctx: &StepContext) -> Result<OwnerSurvey, Failure> {
 
         let Some(status) = pending else { return Ok(survey) };
         ctx.set_status(format!("{status}; retrying"));
-        pause(ctx, round).await;
+        sleep_between_reads(ctx, round).await;
     }
 }
 

@@ -105,30 +105,38 @@ async fn take_turn(ctx: &StepContext, roll: &RollState, awaited: Vec<AwaitedOwne
     let node = ctx.node()?;
     let started = Instant::now();
     let mut has_waited = false;
-    while let Err(earlier) = roll.claim_owners(node, &awaited) {
+    while let Err(other_claim) = roll.claim_owners(node, &awaited) {
         has_waited = true;
 
-        // That node was skipped or postponed, or has failed, before its own wait ended.
-        let is_abandoned = !roll.active_nodes().contains(&earlier.node);
-        if is_abandoned || is_waived(ctx, &earlier.key) {
-            // This node finishes the wait instead. For a waived owner, that only records the waiver.
-            if !needs_drained_node(ctx, &earlier).await? {
-                wait_until_no_worse(ctx, std::slice::from_ref(&earlier)).await?;
-            }
-            roll.release_owners(std::slice::from_ref(&earlier));
+        let has_other_node_ended = !roll.active_nodes().contains(&other_claim.node);
+        if has_other_node_ended || is_waived(ctx, &other_claim.key) {
+            finish_wait_of(ctx, roll, *other_claim).await?;
         } else if started.elapsed() > TURN_TIMEOUT {
-            let failure = failure!(Timeout, "{} is still moving a member of {}", earlier.node, earlier.key);
+            let AwaitedOwner { node, key, .. } = *other_claim;
+            let failure = failure!(Timeout, "{node} is still moving a member of {key}");
             return Err(failure.with_hint("finish that node, then retry"));
         } else {
-            ctx.set_status(format!("waiting for {} to recover from {}", earlier.key, earlier.node));
-            pause(ctx, Instant::now()).await;
+            ctx.set_status(format!("waiting for {} to recover from {}", other_claim.key, other_claim.node));
+            let round_began = Instant::now();
+            sleep_between_reads(ctx, round_began).await;
         }
     }
+
     ctx.save(|checkpoint| checkpoint.awaited_owners = awaited)?;
     Ok(has_waited)
 }
 
-/// Follows the wait for the node's pods, which has ended with `outcome`.
+/// Takes over the wait of another node, and releases its claim. For a waived owner, this only records the waiver.
+async fn finish_wait_of(ctx: &StepContext, roll: &RollState, claim: AwaitedOwner) -> Result<(), Failure> {
+    let claims = [claim];
+    if !needs_drained_node(ctx, &claims[0]).await? {
+        wait_until_no_worse(ctx, &claims).await?;
+    }
+    roll.release_owners(&claims);
+    Ok(())
+}
+
+/// Waits for the owners that this node has claimed. `outcome` is that of the preceding wait for its pods.
 pub(crate) async fn after_recovery(ctx: &StepContext, outcome: Outcome) -> StepResult {
     let Some(roll) = &ctx.shared.roll else { return Ok(outcome) };
 
@@ -144,8 +152,9 @@ pub(crate) async fn after_recovery(ctx: &StepContext, outcome: Outcome) -> StepR
         }
     }
 
-    // A run that only puts its node back into service before it stops is followed by no drain.
-    if awaited.is_empty() || ctx.shared.wrap_up.is_some() {
+    // A roll that is stopping has no later drain to protect.
+    let is_roll_stopping = ctx.shared.wrap_up.is_some();
+    if awaited.is_empty() || is_roll_stopping {
         return Ok(outcome);
     }
 
@@ -179,26 +188,30 @@ async fn wait_until_no_worse(ctx: &StepContext, owners: &[AwaitedOwner]) -> Resu
     loop {
         let began = Instant::now();
         let round = Box::pin(Round::read(ctx, owners)).await?;
-        let holding = round.awaited.iter().find(|owner| owner.trend.is_worse_or_unknown());
+        let blocker = round.awaited.iter().find(|owner| owner.trend.is_worse_or_unknown());
 
-        // A failed read neither ends the wait nor starts it again.
-        if round.is_worse() {
-            steady_since = None;
-        } else if holding.is_none() {
-            steady_since.get_or_insert(began);
-        }
-        let is_steady = holding.is_none() && steady_since.is_some_and(|since| began >= since + STEADY_FOR);
+        let is_steady = match blocker {
+            None => began >= *steady_since.get_or_insert(began) + STEADY_FOR,
+            Some(_) if round.is_worse() => {
+                steady_since = None;
+                false
+            }
+            // A failed read neither ends the wait nor starts it again.
+            Some(_) => false,
+        };
         let is_accepted = ctx.shared.accepted.contains(&GateId::OperatorHealth, ctx.step.kind);
         if is_steady || is_accepted || round.awaited.is_empty() {
+            // Submitting marks a check as accepted if the user has waived it.
             for gate in round.waived_gates().into_iter().chain([round.gate()]) {
                 ctx.submit_gate(gate).await;
             }
             return Ok(round.evidence);
         }
 
+        // Show what is still awaited, and for how long.
         let remaining = TIMEOUT.saturating_sub(started.elapsed());
         ctx.emit_gate(round.gate().with_deadline(Some(now().plus(remaining)))).await;
-        if let Some(owner) = holding
+        if let Some(owner) = blocker
             && remaining.is_zero()
         {
             return Err(timeout_failure(owner));
@@ -206,7 +219,7 @@ async fn wait_until_no_worse(ctx: &StepContext, owners: &[AwaitedOwner]) -> Resu
 
         let steady = format_duration(STEADY_FOR);
         ctx.set_status(format!("waiting until the status is no worse for {steady}; {}", round.evidence));
-        pause(ctx, began).await;
+        sleep_between_reads(ctx, began).await;
     }
 }
 
@@ -236,9 +249,10 @@ fn is_waived(ctx: &StepContext, key: &ObjectKey) -> bool {
     ids.iter().any(|id| ctx.shared.accepted.contains(id, ctx.step.kind))
 }
 
-/// Sleeps until the next reading. The time since `read_began` does not count toward the step's own timeout.
-async fn pause(ctx: &StepContext, read_began: Instant) {
+/// Sleeps for one poll interval. These waits have their own timeouts, so the step's timeout is extended by the
+/// whole round.
+async fn sleep_between_reads(ctx: &StepContext, round_began: Instant) {
     let interval = ctx.settings().timing.poll * POLL_FACTOR;
-    ctx.extend(read_began.elapsed() + interval);
+    ctx.extend(round_began.elapsed() + interval);
     tokio::time::sleep(interval).await;
 }
