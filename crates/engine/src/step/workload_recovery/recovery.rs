@@ -2,12 +2,13 @@
 
 use crate::context::StepContext;
 use crate::store::checkpoint::Checkpoint;
+use pitstop_backend::kube::ReadyEndpoint;
 use pitstop_domain::base::text::{abbreviate, pluralize};
 use pitstop_domain::cluster::apps::{
     AppBefore, AppPods, AppSize, Application, group_by_app, under_replicated,
 };
 use pitstop_domain::health::record::{
-    self, HealthChange, HealthRecord, Reading, Readings, ServiceHealth, ServiceKey, Subject, Trend,
+    self, Health, HealthChange, HealthRecord, Reading, Readings, ServiceHealth, ServiceKey, Subject, Trend,
     WorkloadHealth,
 };
 use pitstop_domain::{
@@ -18,28 +19,40 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_LISTED: usize = 3;
 
-/// Returns how many pods of an application may be left waiting for a cordoned node.
-fn tolerated_displacement(ctx: &StepContext) -> usize {
-    match &ctx.shared.plan.resolve {
-        Some(remedy) => remedy.announced_shortfall(),
-        None if is_last_and_stays_cordoned(ctx) => usize::MAX,
-        None => 0,
+/// The endpoints of a namespace, by the name of their Service.
+type ReadyEndpoints = BTreeMap<String, Vec<ReadyEndpoint>>;
+
+/// Returns how many of an application's `unplaced` pods, which no node can take, the run may leave behind.
+fn tolerated_displacement(ctx: &StepContext, unplaced: usize) -> usize {
+    if let Some(remedy) = &ctx.shared.plan.resolve {
+        // The user has confirmed a remedy for a PDB, and with it this many missing pods.
+        unplaced.min(remedy.announced_shortfall())
+    } else if is_last_node(ctx) && stays_cordoned(ctx) {
+        // They may need this node, and no later step can make things worse for them.
+        unplaced
+    } else {
+        0
     }
 }
 
-/// Returns whether this is the run's last node and it stays cordoned, after a drain or because it was already
-/// cordoned.
-///
-/// In that case no later step can make things worse for pods that can only run on a cordoned node.
-fn is_last_and_stays_cordoned(ctx: &StepContext) -> bool {
+fn is_last_node(ctx: &StepContext) -> bool {
     let plan = &ctx.shared.plan;
-    let has_more = plan.steps.iter().skip(ctx.index).any(|step| step.kind == StepKind::Drain);
-    let was_skipped = |step: &StepView| {
+    let is_part_of_roll = plan.parent.is_some();
+    let has_later_drain = plan.steps.iter().skip(ctx.index).any(|step| step.kind == StepKind::Drain);
+    !is_part_of_roll && !has_later_drain
+}
+
+fn stays_cordoned(ctx: &StepContext) -> bool {
+    let kind = ctx.shared.plan.kind;
+    if kind.rules().leaves_cordoned {
+        return true;
+    }
+
+    // A reboot keeps a cordon that it has found, in which case it has skipped its own.
+    let was_not_needed = |step: &StepView| {
         matches!(step.state, StepState::Ended(Outcome::Skipped(SkipReason::NotNeeded(_)), _))
     };
-    let stays_cordoned = plan.kind.rules().leaves_cordoned
-        || plan.kind == Kind::Reboot && ctx.shared.events.any_step(StepKind::Cordon, was_skipped);
-    stays_cordoned && plan.parent.is_none() && !has_more
+    kind == Kind::Reboot && ctx.shared.events.any_step(StepKind::Cordon, was_not_needed)
 }
 
 /// How far the applications have recovered.
@@ -56,28 +69,51 @@ pub(super) struct Recovery {
     unchecked: Option<String>,
 }
 
-/// An application as it is now.
-struct Current<'a> {
+/// An application before the run and now.
+struct AppState<'a> {
+    app: &'a Application,
+    earlier: WorkloadHealth,
+    current: WorkloadHealth,
     pods: AppPods<'a>,
     /// Read only if the application has fewer Ready pods than before.
     size: Result<Option<AppSize>, pitstop_backend::Error>,
 }
 
-impl Current<'_> {
+impl<'a> AppState<'a> {
+    async fn read(ctx: &StepContext, entry: &'a AppBefore, pods: AppPods<'a>) -> Self {
+        let app = &entry.app;
+        let earlier = expected_health(ctx, entry);
+        let mut size = Ok(None);
+        if pods.ready.len() < earlier.ready {
+            size = ctx.cluster().fetch_app_size(app, entry.api_version.as_deref()).await;
+        }
+
+        let desired = if let Ok(Some(size)) = &size { Some(size.desired) } else { None };
+        Self { app, earlier, current: WorkloadHealth::of(app, &pods, desired), pods, size }
+    }
+
+    /// Returns how many pods must be Ready: as many as before, or fewer after a scale-down.
+    fn required(&self) -> usize {
+        self.current.required_ready(&self.earlier)
+    }
+
     /// Counts the pods that no node can take.
     fn unplaced(&self) -> usize {
         self.pods.unready.iter().filter(|pod| pod.unschedulable_reason().is_some()).count()
     }
 
-    fn to_offender(&self, app: &Application, required: usize) -> Offender {
-        let Self { pods, size } = self;
-        let known = size.as_ref().ok().and_then(Option::as_ref);
-        let total = known.map_or(required.max(pods.ready.len() + pods.unready.len()), |size| size.desired);
-        let mut offender = under_replicated(app, pods, total, known.and_then(|size| size.failure.as_deref()));
-        if let Err(error) = size {
-            offender.what.push_str(&format!("; its desired size is unknown ({error})"));
+    fn to_offender(&self) -> Offender {
+        let Self { app, pods, .. } = self;
+        let estimated_size = self.required().max(pods.ready.len() + pods.unready.len());
+        match &self.size {
+            Ok(Some(size)) => under_replicated(app, pods, size.desired, size.failure.as_deref()),
+            Ok(None) => under_replicated(app, pods, estimated_size, None),
+            Err(error) => {
+                let mut offender = under_replicated(app, pods, estimated_size, None);
+                offender.what.push_str(&format!("; its desired size is unknown ({error})"));
+                offender
+            }
         }
-        offender
     }
 }
 
@@ -92,10 +128,14 @@ struct ExcusedServices {
 }
 
 impl ExcusedServices {
-    fn add(&mut self, app: &Application, pods: &AppPods<'_>) {
+    fn add(&mut self, AppState { app, pods, .. }: &AppState<'_>) {
         // A Deployment's pods are alike, so the remaining ones show its Services. Others may each have their own.
         self.may_be_any |= app.kind.as_str() != "Deployment" || pods.ready.is_empty();
         self.pods.extend(pods.ready.iter().map(|pod| pod.key.name.clone()));
+    }
+
+    fn covers(&self, endpoints: &[ReadyEndpoint]) -> bool {
+        endpoints.iter().filter_map(|it| it.pod.as_ref()).any(|pod| self.pods.contains(pod))
     }
 }
 
@@ -104,13 +144,17 @@ impl Recovery {
         let mut recovery = Self::default();
         let namespaces: BTreeSet<&Text> = apps.iter().map(|entry| &entry.app.namespace).collect();
         for namespace in namespaces {
-            let local: Vec<&AppBefore> =
-                apps.iter().filter(|entry| entry.app.namespace == *namespace).collect();
-            let offenders_elsewhere = recovery.offenders.len();
-            let excused = recovery.compare_workloads(ctx, &local, &list_pods(ctx, namespace).await?).await;
+            let pods = list_pods(ctx, namespace).await?;
+            let mut pods_by_app = group_by_app(&pods);
+            let offender_count_before = recovery.offenders.len();
+            let mut excused = ExcusedServices::default();
+            for entry in apps.iter().filter(|entry| entry.app.namespace == *namespace) {
+                let pods = pods_by_app.remove(&entry.app).unwrap_or_default();
+                recovery.add_app(ctx, &AppState::read(ctx, entry, pods).await, &mut excused);
+            }
 
             // Endpoints follow the pods, so they add nothing while an application here lacks some.
-            let have_pods_recovered = recovery.offenders.len() == offenders_elsewhere;
+            let have_pods_recovered = recovery.offenders.len() == offender_count_before;
             if have_pods_recovered {
                 recovery.compare_services(ctx, namespace, &excused).await;
             }
@@ -118,59 +162,30 @@ impl Recovery {
         Ok(recovery)
     }
 
-    async fn compare_workloads(
-        &mut self,
-        ctx: &StepContext,
-        apps: &[&AppBefore],
-        pods: &[PodRow],
-    ) -> ExcusedServices {
-        let mut pods = group_by_app(pods);
-        let mut excused = ExcusedServices::default();
-        let mut before = HealthRecord::default();
-        let mut after = HealthRecord::default();
-        let mut current = BTreeMap::new();
-        for entry in apps {
-            let app = &entry.app;
-            let earlier = expected_health(ctx, entry);
-            let pods = pods.remove(app).unwrap_or_default();
-            let mut size = Ok(None);
-            if pods.ready.len() < earlier.ready {
-                size = ctx.cluster().fetch_app_size(app, entry.api_version.as_deref()).await;
-            }
-
-            let desired = size.as_ref().ok().and_then(Option::as_ref).map(|size| size.desired);
-            let health = WorkloadHealth::of(app, &pods, desired);
-            let required = health.required_ready(&earlier);
-            if required < earlier.ready {
-                self.scaled_down.push(app.clone());
-                excused.add(app, &pods);
-            }
-
-            before.workloads.insert(app.clone(), Reading::Known(earlier));
-            after.workloads.insert(app.clone(), Reading::Known(health));
-            current.insert(Subject::Workload(app.clone()), (app, required, Current { pods, size }));
+    fn add_app(&mut self, ctx: &StepContext, reading: &AppState<'_>, excused: &mut ExcusedServices) {
+        let app = reading.app;
+        let required = reading.required();
+        if required < reading.earlier.ready {
+            self.scaled_down.push(app.clone());
+            excused.add(reading);
         }
 
-        for HealthChange { subject, trend } in record::compare(&before, &after) {
-            let Some((app, required, current)) = current.get(&subject) else { continue };
-            if let Trend::Unstable(text) = &trend {
-                self.unstable.push(format!("{app} {text}"));
-            }
-            if !trend.is_worse_or_unknown() {
-                continue;
-            }
-
-            let ready = current.pods.ready.len();
-            let waiting_for_node = current.unplaced().min(tolerated_displacement(ctx));
-            let lacks_only_those = ready + waiting_for_node >= *required;
-            if lacks_only_those {
-                self.unschedulable.push(format!("{app} ({ready}/{required} pods Ready)"));
-                excused.add(app, &current.pods);
-            } else {
-                self.offenders.push(current.to_offender(app, *required));
-            }
+        let trend = reading.current.trend_since(&reading.earlier);
+        if let Trend::Unstable(text) = &trend {
+            self.unstable.push(format!("{app} {text}"));
         }
-        excused
+        if !trend.is_worse_or_unknown() {
+            return;
+        }
+
+        let ready = reading.pods.ready.len();
+        let lacks_only_tolerated_pods = ready + tolerated_displacement(ctx, reading.unplaced()) >= required;
+        if lacks_only_tolerated_pods {
+            self.unschedulable.push(format!("{app} ({ready}/{required} pods Ready)"));
+            excused.add(reading);
+        } else {
+            self.offenders.push(reading.to_offender());
+        }
     }
 
     /// Other node runs take endpoints away, so nothing is compared while one is active.
@@ -188,8 +203,11 @@ impl Recovery {
             return;
         }
 
-        let services = match read_services(ctx, namespace, &mut earlier, excused).await {
-            Ok(services) => services,
+        let services = match ctx.cluster().list_ready_endpoints(namespace).await {
+            Ok(endpoints) => {
+                earlier.retain(|key, _| !excused.covers(endpoints_of(&endpoints, key)));
+                read_services(ctx, &earlier, &endpoints).await
+            }
             // The endpoints are optional for a role, and the baseline may be that of another user.
             Err(error) if error.kind == FailureKind::Forbidden && ctx.shared.is_resumed => {
                 self.unchecked = Some("the role may not list EndpointSlices".to_owned());
@@ -270,33 +288,33 @@ async fn list_pods(ctx: &StepContext, namespace: &Text) -> Result<Vec<PodRow>, F
         && boot_before.as_ref() == Some(&containers.boot_id)
     {
         for pod in &mut pods {
-            pod.ready &= !containers.is_unchanged(pod);
+            if containers.is_unchanged(pod) {
+                pod.ready = false;
+            }
         }
     }
     Ok(pods)
 }
 
-/// Reads the Services in `earlier`, from which it removes the excused ones.
+fn endpoints_of<'a>(endpoints: &'a ReadyEndpoints, key: &ServiceKey) -> &'a [ReadyEndpoint] {
+    endpoints.get(key.name.as_str()).map_or(&[], Vec::as_slice)
+}
+
+/// Returns the current state of the Services that had the `earlier` numbers of endpoints.
 async fn read_services(
     ctx: &StepContext,
-    namespace: &Text,
-    earlier: &mut BTreeMap<ServiceKey, usize>,
-    excused: &ExcusedServices,
-) -> Result<Readings<ServiceKey, ServiceHealth>, pitstop_backend::Error> {
-    let cluster = ctx.cluster();
-    let ready = cluster.list_ready_endpoints(namespace).await?;
-    earlier.retain(|key, _| {
-        let endpoints = ready.get(key.name.as_str()).into_iter().flatten();
-        !endpoints.filter_map(|it| it.pod.as_ref()).any(|pod| excused.pods.contains(pod))
-    });
-
+    earlier: &BTreeMap<ServiceKey, usize>,
+    endpoints: &ReadyEndpoints,
+) -> Readings<ServiceKey, ServiceHealth> {
     let mut services = Readings::default();
-    for (key, count) in earlier.iter() {
-        let endpoints = ready.get(key.name.as_str()).map_or(0, Vec::len);
-        let is_deleted =
-            endpoints < *count && !cluster.service_exists(namespace, &key.name).await.unwrap_or(true);
-        let reading = if is_deleted { Reading::Absent } else { Reading::Known(ServiceHealth { endpoints }) };
+    for (key, earlier_count) in earlier {
+        let count = endpoints_of(endpoints, key).len();
+        // A Service that cannot be read may still exist, so it is not excused.
+        let is_deleted = count < *earlier_count
+            && !ctx.cluster().service_exists(&key.namespace, &key.name).await.unwrap_or(true);
+        let reading =
+            if is_deleted { Reading::Absent } else { Reading::Known(ServiceHealth { endpoints: count }) };
         services.insert(key.clone(), reading);
     }
-    Ok(services)
+    services
 }
