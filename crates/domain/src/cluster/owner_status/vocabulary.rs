@@ -1,16 +1,20 @@
 //! The words with which operators commonly name and describe health.
+//!
+//! A status has three kinds of entries, each with its own lists: *flags* such as `Ready: True`, *states* such as
+//! `health: yellow`, and *keys* whose presence is a fault, such as `failedMembers`.
 
 use super::{Level, Scope};
 
 /// The last word of a column or field whose value is a state in words.
 const STATE_NAMES: [&str; 4] = ["health", "status", "state", "phase"];
-/// The conditions and flags that are true for a healthy system.
-const GOOD_IF_TRUE: [&str; 6] =
+/// The flags that are about the whole system, and true if it is healthy.
+const GOOD_SYSTEM_FLAGS: [&str; 6] =
     ["Ready", "Available", "Healthy", "ClusterReady", "ClusterAvailable", "AllReplicasReady"];
-const BAD_IF_TRUE: [&str; 8] =
+/// Those that are true for a fault.
+const BAD_SYSTEM_FLAGS: [&str; 8] =
     ["Degraded", "NotReady", "Unavailable", "Unhealthy", "Failed", "Failure", "Error", "Stalled"];
 /// The last word of any other flag that is true for a fault.
-const FAULT_FLAGS: [&str; 7] =
+const BAD_FLAG_ENDINGS: [&str; 7] =
     ["degraded", "failed", "failure", "error", "stalled", "unhealthy", "unavailable"];
 /// A name with one of these is about the past, an intention or other work than serving.
 const OTHER_TOPICS: [&str; 12] = [
@@ -28,10 +32,10 @@ const OTHER_TOPICS: [&str; 12] = [
     "maintenance",
 ];
 
-const HEALTHY: [&str; 8] =
+const HEALTHY_STATES: [&str; 8] =
     ["green", "ok", "healthy", "ready", "available", "online", "normal", "operational"];
 /// These add nothing to a value, as in `HEALTH_OK` or `Cluster in healthy state`.
-const FILLERS: [&str; 15] = [
+const STATE_FILLERS: [&str; 15] = [
     "the",
     "all",
     "and",
@@ -48,7 +52,7 @@ const FILLERS: [&str; 15] = [
     "pods",
     "replicas",
 ];
-const UNSETTLED: [&str; 20] = [
+const UNSETTLED_STATES: [&str; 20] = [
     "unknown",
     "pending",
     "waiting",
@@ -70,12 +74,12 @@ const UNSETTLED: [&str; 20] = [
     "recovering",
     "rebalancing",
 ];
-const FAILED: [&str; 7] = ["red", "err", "unavailable", "offline", "critical", "aborted", "faulted"];
+const FAILED_STATES: [&str; 7] = ["red", "err", "unavailable", "offline", "critical", "aborted", "faulted"];
 /// These also count within a word, as in `syncfailed`.
-const FAILED_PARTS: [&str; 5] = ["error", "fail", "unhealthy", "notready", "unready"];
-const DEGRADED_PARTS: [&str; 3] = ["yellow", "warn", "degraded"];
+const FAILED_STATE_FRAGMENTS: [&str; 5] = ["error", "fail", "unhealthy", "notready", "unready"];
+const DEGRADED_STATE_FRAGMENTS: [&str; 3] = ["yellow", "warn", "degraded"];
 /// A key with one of these lists or flags a fault.
-const FAULT_KEYS: [&str; 12] = [
+const FAULT_KEY_WORDS: [&str; 12] = [
     "degraded",
     "down",
     "errors",
@@ -91,7 +95,7 @@ const FAULT_KEYS: [&str; 12] = [
 ];
 
 /// Splits text into lowercase words, at punctuation and where a capital starts a word.
-fn words(text: &str) -> Vec<String> {
+fn split_words(text: &str) -> Vec<String> {
     let chars: Vec<char> = text.chars().collect();
     let mut spaced = String::new();
     for (index, &current) in chars.iter().enumerate() {
@@ -110,12 +114,12 @@ fn has_any(words: &[String], list: &[&str]) -> bool {
 }
 
 pub(super) fn is_other_topic(name: &str) -> bool {
-    has_any(&words(name), &OTHER_TOPICS)
+    has_any(&split_words(name), &OTHER_TOPICS)
 }
 
 /// Returns the scope of a column or field whose value is a state in words.
 pub(super) fn scope_of_state(name: &str) -> Option<Scope> {
-    let words = words(name);
+    let words = split_words(name);
     if !STATE_NAMES.contains(&words.last()?.as_str()) {
         return None;
     }
@@ -130,10 +134,10 @@ pub(super) fn scope_of_state(name: &str) -> Option<Scope> {
 }
 
 /// Returns whether two adjacent words only look like a fault, as `NoWarnings` and `FailoverCompleted` do.
-fn is_denial(first: &str, second: &str) -> bool {
+fn only_looks_like_fault(first: &str, second: &str) -> bool {
     match first {
         "no" | "without" => true,
-        "not" => FAULT_FLAGS.contains(&second),
+        "not" => BAD_FLAG_ENDINGS.contains(&second),
         // Only a plural shows that this is a count, and not the end of a name, as in `db-0 failed`.
         "0" => matches!(second, "errors" | "failures" | "warnings"),
         "errors" | "failures" | "warnings" => second == "0",
@@ -144,13 +148,13 @@ fn is_denial(first: &str, second: &str) -> bool {
     }
 }
 
-/// Replaces each denial with a word in no list. The value is then neither a fault nor health.
-fn mask_denials(words: Vec<String>) -> Vec<String> {
+/// Replaces each such pair with a word that is in no list. The value is then neither a fault nor health.
+fn mask_false_faults(words: Vec<String>) -> Vec<String> {
     let mut masked = Vec::new();
     let mut words = words.into_iter().peekable();
     while let Some(word) = words.next() {
-        if words.next_if(|next| is_denial(&word, next)).is_some() {
-            masked.push("denial".to_owned());
+        if words.next_if(|next| only_looks_like_fault(&word, next)).is_some() {
+            masked.push("masked".to_owned());
             // It extends to the alternatives, as in `no errors or warnings`.
             while words.next_if(|next| next == "or").is_some() {
                 words.next();
@@ -164,83 +168,106 @@ fn mask_denials(words: Vec<String>) -> Vec<String> {
 
 /// Reads a state in words. A fault can be anywhere in it, but health must be all of it.
 pub(super) fn level_of_state(value: &str, scope: Scope) -> Level {
-    let mut words = mask_denials(words(value));
-    let has_part = |parts: &[&str]| words.iter().any(|word| parts.iter().any(|part| word.contains(part)));
+    let mut words = mask_false_faults(split_words(value));
+    let has_fragment = |list: &[&str]| words.iter().any(|word| list.iter().any(|it| word.contains(it)));
 
-    // An optional part may well be `NotConfigured`, or be waiting for work.
+    // `NotReady` is always a failure. `NotConfigured` is one for a system, but not for an optional part.
     let is_system = scope == Scope::System;
-    let names_health = has_any(&words, &HEALTHY) || has_any(&words, &["running"]);
+    let names_health = has_any(&words, &HEALTHY_STATES) || has_any(&words, &["running"]);
     let is_negated = has_any(&words, &["not"]) && (is_system || names_health);
     // With other words, as in `ScalingDown`, it names no fault.
     let is_down = words == ["down"];
-    if is_negated || is_down || has_any(&words, &FAILED) || has_part(&FAILED_PARTS) {
+    if is_negated || is_down || has_any(&words, &FAILED_STATES) || has_fragment(&FAILED_STATE_FRAGMENTS) {
         return Level::Failed;
     }
 
     // A whole system that waits lacks something, such as its members.
     let is_waiting_system = is_system && has_any(&words, &["waiting"]);
-    if has_part(&DEGRADED_PARTS) || is_waiting_system {
+    if has_fragment(&DEGRADED_STATE_FRAGMENTS) || is_waiting_system {
         return Level::Degraded;
     }
-    if has_any(&words, &UNSETTLED) {
+    if has_any(&words, &UNSETTLED_STATES) {
         return Level::Unsettled;
     }
 
-    words.retain(|word| !FILLERS.contains(&word.as_str()));
-    let is_whole = words.iter().all(|word| word == "running" || HEALTHY.contains(&word.as_str()));
-    if !names_health || !is_whole {
+    words.retain(|word| !STATE_FILLERS.contains(&word.as_str()));
+    let has_only_health_words =
+        words.iter().all(|word| word == "running" || HEALTHY_STATES.contains(&word.as_str()));
+    if !names_health || !has_only_health_words {
         Level::Unfamiliar
-    } else if has_any(&words, &HEALTHY) {
+    } else if has_any(&words, &HEALTHY_STATES) {
         Level::Healthy
     } else {
         Level::Running
     }
 }
 
-/// Reads a condition or a flag. Returns `None` if it is about something else, or only denies a fault.
-pub(super) fn read_flag(name: &str, value: &str) -> Option<(Scope, Level)> {
-    let words = words(name);
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let is_system = GOOD_IF_TRUE.iter().chain(&BAD_IF_TRUE).any(|known| known.eq_ignore_ascii_case(name));
-    if !is_system && is_other_topic(name) {
+/// What it means if a flag is true.
+#[derive(Clone, Copy)]
+enum Polarity {
+    Good,
+    Bad,
+}
+
+fn is_listed(name: &str, list: &[&str]) -> bool {
+    list.iter().any(|known| known.eq_ignore_ascii_case(name))
+}
+
+/// Returns `None` for a flag that is about something else, or only denies a fault.
+fn polarity(name: &str) -> Option<Polarity> {
+    // These are compared whole, because a column such as `NOTREADY` does not split into words.
+    if is_listed(name, &GOOD_SYSTEM_FLAGS) {
+        return Some(Polarity::Good);
+    }
+    if is_listed(name, &BAD_SYSTEM_FLAGS) {
+        return Some(Polarity::Bad);
+    }
+    if is_other_topic(name) {
         return None;
     }
 
-    let offers_update = matches!(words[..], [.., "update" | "updates" | "version", "available"]);
-    let denies_fault = matches!(words[..], [.., "no" | "not", _]);
-    let is_good_if_true = match words[..] {
-        [.., "not", "ready" | "available" | "healthy"] => false,
-        _ if offers_update || denies_fault => return None,
-        [.., "ready" | "available" | "healthy"] => true,
-        [.., last] if FAULT_FLAGS.contains(&last) => false,
-        // A printer column may be in one case throughout.
-        _ if is_system => GOOD_IF_TRUE.iter().any(|known| known.eq_ignore_ascii_case(name)),
-        _ => return None,
-    };
-
-    let is_outage = is_system && words != ["degraded"];
-    let fault = if is_outage { Level::Failed } else { Level::Degraded };
-    let level = match (value.to_lowercase().as_str(), is_good_if_true) {
-        ("true" | "yes", true) => Level::Healthy,
-        ("true" | "yes", false) | ("false" | "no", true) => fault,
-        // Some operators put a state in words where a flag is expected.
-        (other, true) if other.starts_with(char::is_alphabetic) => match level_of_state(value, Scope::Part) {
-            Level::Failed => fault,
-            Level::Degraded => Level::Degraded,
-            Level::Healthy | Level::Running | Level::Unfamiliar | Level::Unsettled => Level::Unsettled,
-        },
-        // This includes counts such as `3/3`, because Ready pods prove nothing about their data.
-        _ => return None,
-    };
-    Some((if is_system { Scope::System } else { Scope::Part }, level))
+    // The longer endings must come first.
+    match split_words(name).iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        [.., "not", "ready" | "available" | "healthy"] => Some(Polarity::Bad),
+        [.., "update" | "updates" | "version", "available"] | [.., "no" | "not", _] => None,
+        [.., "ready" | "available" | "healthy"] => Some(Polarity::Good),
+        [.., last] if BAD_FLAG_ENDINGS.contains(&last) => Some(Polarity::Bad),
+        _ => None,
+    }
 }
 
+/// Reads a condition or a flag. Returns `None` unless it shows health, a fault or a doubt.
+pub(super) fn read_flag(name: &str, value: &str) -> Option<(Scope, Level)> {
+    let polarity = polarity(name)?;
+    let is_system = is_listed(name, &GOOD_SYSTEM_FLAGS) || is_listed(name, &BAD_SYSTEM_FLAGS);
+    let scope = if is_system { Scope::System } else { Scope::Part };
+    let is_outage = is_system && !name.eq_ignore_ascii_case("Degraded");
+    let fault = if is_outage { Level::Failed } else { Level::Degraded };
+
+    let level = match (polarity, value.to_lowercase().as_str()) {
+        (Polarity::Good, "true" | "yes") => Level::Healthy,
+        (Polarity::Good, "false" | "no") | (Polarity::Bad, "true" | "yes") => fault,
+        // Some operators put a state in words where a flag is expected.
+        (Polarity::Good, text) if text.starts_with(char::is_alphabetic) => {
+            match level_of_state(value, Scope::Part) {
+                Level::Failed => fault,
+                Level::Degraded => Level::Degraded,
+                Level::Healthy | Level::Running | Level::Unfamiliar | Level::Unsettled => Level::Unsettled,
+            }
+        }
+        // Neither a count such as `3/3` nor the absence of one fault proves that the data is safe.
+        (Polarity::Good | Polarity::Bad, _) => return None,
+    };
+    Some((scope, level))
+}
+
+/// Returns whether an entry under `key` is a fault, as under `failedMembers` but not under `scaleDown`.
 pub(super) fn names_fault(key: &str) -> bool {
-    let words = words(key);
+    let words = split_words(key);
     match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [.., "not", "ready" | "available" | "healthy"] => true,
         [.., "scale" | "scaled" | "scaling" | "cool", "down"] => false,
-        _ => has_any(&words, &FAULT_KEYS) && !has_any(&words, &["no", "not"]),
+        _ => has_any(&words, &FAULT_KEY_WORDS) && !has_any(&words, &["no", "not"]),
     }
 }
 
