@@ -75,7 +75,7 @@ impl Level {
 pub enum Scope {
     /// The whole system, as with `health` or `Ready`. Only this can show health.
     System,
-    /// One aspect, as with `quorumStatus`. It can add a doubt.
+    /// One aspect, as with `quorumStatus`. It can show a fault or a doubt.
     Part,
     /// An entry deeper in the status, such as a member or an alert. It matters only if it changes.
     Detail,

@@ -1,9 +1,12 @@
 //! Finds the statements about health in a custom resource and its printer columns.
+//!
+//! All statements are stored, so that a later status can be compared with them. Some also have an *effect* on
+//! the resource's overall health, and the worst effect decides it.
 
 use super::vocabulary::{is_code, is_other_topic, level_of_state, names_fault, read_flag, scope_of_state};
 use super::{Level, OwnerContent, OwnerHealth, OwnerReport, OwnerStatements, OwnerStatus, Scope, Statement};
 use crate::base::secret::clean;
-use crate::base::text::{abbreviate, join, prefixed};
+use crate::base::text::{abbreviate, join};
 use crate::cluster::temporary_change::ObjectKey;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -15,82 +18,98 @@ const MAX_STORED_CHARS: usize = 80;
 const MAX_STATEMENTS: usize = 64;
 const MAX_DEPTH: usize = 4;
 
+/// The form of a statement's value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    /// Such as `health: yellow`.
+    State,
+    /// Such as `Ready: True`.
+    Flag,
+}
+
+fn effect_of(scope: Scope, form: Form, level: Level) -> Option<OwnerHealth> {
+    match (scope, level) {
+        (Scope::System, Level::Healthy | Level::Running) => Some(OwnerHealth::Healthy),
+        (Scope::System, Level::Unfamiliar | Level::Unsettled) => Some(OwnerHealth::Unknown),
+
+        // A flag such as `MonitoringReady` is also false for a part that is switched off.
+        (Scope::Part, Level::Degraded | Level::Failed) if form == Form::Flag => Some(OwnerHealth::Unknown),
+        (Scope::System | Scope::Part, Level::Degraded | Level::Failed) => Some(OwnerHealth::Unhealthy),
+
+        // A part cannot prove health, and a detail matters only if it changes.
+        (Scope::Part | Scope::Detail, _) => None,
+    }
+}
+
 /// A statement, with its effect on the health of the resource.
 struct Found {
+    /// The key under which it is stored.
     name: String,
     statement: Statement,
     effect: Option<OwnerHealth>,
+    /// How it is shown to the user.
     quote: String,
 }
 
 impl Found {
-    fn new(name: String, scope: Scope, level: Level, value: &str, quote: String) -> Self {
-        let effect = match (scope, level) {
-            (Scope::System | Scope::Part, Level::Degraded | Level::Failed) => Some(OwnerHealth::Unhealthy),
-            (Scope::System, Level::Healthy | Level::Running) => Some(OwnerHealth::Healthy),
-            (Scope::System, Level::Unfamiliar | Level::Unsettled) => Some(OwnerHealth::Unknown),
-            (Scope::Part | Scope::Detail, _) => None,
-        };
+    fn new(name: String, scope: Scope, form: Form, level: Level, value: &str, quote: String) -> Self {
         let value = value.chars().take(MAX_STORED_CHARS).collect();
-        Self { name, statement: Statement { scope, level, value, is_stale: false }, effect, quote }
+        let statement = Statement { scope, level, value, is_stale: false };
+        Self { name, statement, effect: effect_of(scope, form, level), quote }
     }
 
-    fn of_flag(name: &str, value: &str, quote: String) -> Option<Self> {
-        let (scope, level) = read_flag(name, value)?;
-        let mut found = Self::new(name.to_owned(), scope, level, value, quote);
-        // The part may be optional, so this is a doubt and no fault of the system.
-        if scope == Scope::Part && level.is_fault() {
-            found.effect = Some(OwnerHealth::Unknown);
-        }
-        Some(found)
-    }
-
-    /// Reads a printer column, or a field of the status.
-    fn of_column(name: &str, cell: &Value) -> Option<Self> {
+    /// Reads a printer column or a field of the status, which is to be stored as `stored_name`.
+    fn of_named_value(stored_name: String, name: &str, value: &Value) -> Option<Self> {
         let name = shorten(name);
-        let value = scalar(cell);
-        let quote = format!("{}: {value}", name.to_lowercase());
-
-        let Some(scope) = scope_of_state(&name) else {
-            let flag = Self::of_flag(&name, &value, quote)?;
-            return Some(Self { name: name.to_lowercase(), ..flag });
-        };
+        let value = text_or_bool(value);
         if value.is_empty() {
             return None;
         }
-        Some(Self::new(name.to_lowercase(), scope, level_of_state(&value, scope), &value, quote))
+
+        let quote = format!("{}: {value}", name.to_lowercase());
+        if let Some(scope) = scope_of_state(&name) {
+            return Some(Self::new(
+                stored_name,
+                scope,
+                Form::State,
+                level_of_state(&value, scope),
+                &value,
+                quote,
+            ));
+        }
+        let (scope, level) = read_flag(&name, &value)?;
+        Some(Self::new(stored_name, scope, Form::Flag, level, &value, quote))
     }
 
     fn of_condition(condition: &Value) -> Option<Self> {
-        let kind = scalar(&condition["type"]);
-        let value = scalar(&condition["status"]);
+        let kind = text_or_bool(&condition["type"]);
+        let value = text_or_bool(&condition["status"]);
         // Some operators append their past states as lowercase conditions, all of which stay true.
         if kind.starts_with(char::is_lowercase) {
             return None;
         }
+        let (scope, level) = read_flag(&kind, &value)?;
 
-        let mut found = Self::of_flag(&kind, &value, format!("{kind}={value}"))?;
-        if found.statement.level != Level::Healthy {
-            let parts = [scalar(&condition["reason"]), scalar(&condition["message"])];
-            let explanation = join(parts.iter().filter(|part| !part.is_empty()), ", ");
-            found.quote += &prefixed(": ", Some(explanation).filter(|text| !text.is_empty()));
+        let mut quote = format!("{kind}={value}");
+        let parts = [text_or_bool(&condition["reason"]), text_or_bool(&condition["message"])];
+        let explanation = join(parts.iter().filter(|part| !part.is_empty()), ", ");
+        if level != Level::Healthy && !explanation.is_empty() {
+            quote = format!("{quote}: {explanation}");
         }
-        Some(found)
+        Some(Self::new(kind, scope, Form::Flag, level, &value, quote))
     }
 
     fn of_detail(path: &str, level: Level, value: &str) -> Self {
-        Self::new(shorten(path), Scope::Detail, level, value, String::new())
+        Self::new(shorten(path), Scope::Detail, Form::State, level, value, String::new())
     }
 
     /// Keeps a statement from proving health. It can still prove a fault.
     fn demote_to_part(&mut self) {
         self.statement.scope = Scope::Part;
-        if self.effect != Some(OwnerHealth::Unhealthy) {
-            self.effect = None;
-        }
+        self.effect = effect_of(Scope::Part, Form::State, self.statement.level);
     }
 
-    fn says_the_same_as(&self, other: &Self) -> bool {
+    fn repeats(&self, other: &Self) -> bool {
         self.effect == other.effect && self.statement.value == other.statement.value
     }
 
@@ -135,46 +154,59 @@ fn most_important(mut found: Vec<Found>) -> BTreeMap<String, Statement> {
 
 fn find_statements(table: &Value, object: &Value) -> Vec<Found> {
     let status = &object["status"];
-    let is_outdated = |holder: &Value| {
-        let observed = &holder["observedGeneration"];
-        let observed = observed.as_i64().or_else(|| observed.as_str()?.parse().ok());
-        observed.zip(object["metadata"]["generation"].as_i64()).is_some_and(|(seen, current)| seen < current)
-    };
-
-    let columns = items(&table["columnDefinitions"]).zip(items(&table["rows"][0]["cells"]));
-    let mut found: Vec<Found> =
-        columns.filter_map(|(column, cell)| Found::of_column(column["name"].as_str()?, cell)).collect();
-
-    let has_system_column = found.iter().any(|it| it.statement.scope == Scope::System);
-    for (name, value) in status.as_object().into_iter().flatten() {
-        let Some(mut field) = Found::of_column(name, value) else {
-            find_details(&format!("status.{name}"), name, value, 1, &mut found);
-            continue;
-        };
-
-        // Beside the columns that its authors have chosen, a field can only add a fault.
-        if has_system_column && field.statement.scope == Scope::System {
-            field.demote_to_part();
-        }
-        // A column that shows this field is already quoted.
-        if found.iter().any(|it| it.says_the_same_as(&field)) {
-            field.effect = None;
-        }
-        found.push(Found { name: format!("status.{}", shorten(name)), ..field });
-    }
+    let mut found = read_columns(table);
+    add_fields(status, &mut found);
 
     for condition in items(&status["conditions"]) {
         let Some(mut read) = Found::of_condition(condition) else { continue };
-        if is_outdated(condition) {
+        if is_outdated(condition, object) {
             read.mark_stale();
         }
         found.push(read);
     }
 
-    if is_outdated(status) {
+    if is_outdated(status, object) {
         found.iter_mut().for_each(Found::mark_stale);
     }
     found
+}
+
+/// Returns whether a status or a condition describes an older spec of `object`.
+fn is_outdated(status: &Value, object: &Value) -> bool {
+    let observed = &status["observedGeneration"];
+    let observed = observed.as_i64().or_else(|| observed.as_str()?.parse().ok());
+    observed.zip(object["metadata"]["generation"].as_i64()).is_some_and(|(seen, current)| seen < current)
+}
+
+fn read_columns(table: &Value) -> Vec<Found> {
+    let mut found = Vec::new();
+    for (column, cell) in items(&table["columnDefinitions"]).zip(items(&table["rows"][0]["cells"])) {
+        let Some(name) = column["name"].as_str() else { continue };
+        // In lowercase, the column `Ready` is stored apart from the condition `Ready`.
+        found.extend(Found::of_named_value(shorten(name).to_lowercase(), name, cell));
+    }
+    found
+}
+
+/// Adds the fields of `status` to `found`, which has the columns.
+fn add_fields(status: &Value, found: &mut Vec<Found>) {
+    let has_system_column = found.iter().any(|it| it.statement.scope == Scope::System);
+    for (name, value) in status.as_object().into_iter().flatten() {
+        let Some(mut field) = Found::of_named_value(format!("status.{}", shorten(name)), name, value) else {
+            find_details(&format!("status.{name}"), name, value, 1, found);
+            continue;
+        };
+
+        // The operator's authors have chosen its columns to show the health, so a field can only add a fault.
+        if has_system_column && field.statement.scope == Scope::System {
+            field.demote_to_part();
+        }
+        // A column usually shows a field. Only statements with an effect are quoted, so this one is not repeated.
+        if found.iter().any(|earlier| field.repeats(earlier)) {
+            field.effect = None;
+        }
+        found.push(field);
+    }
 }
 
 /// Adds the states and the named faults below `key`. Lists of objects are skipped, because many are histories.
@@ -189,15 +221,13 @@ fn find_details(path: &str, key: &str, value: &Value, depth: usize, found: &mut 
         Value::Array(entries) => names_fault(key) && !entries.is_empty(),
         Value::Bool(is_set) => names_fault(key) && *is_set,
         // A scalar needs a key like `OSD_DOWN`. Under any other, it is a message, a counter or a setting.
-        Value::String(_) | Value::Number(_) => {
-            is_code(key) && names_fault(key) && *value != 0 && value != "0"
-        }
+        Value::String(_) | Value::Number(_) => is_code(key) && names_fault(key) && !is_zero(value),
         Value::Null => false,
     };
     if is_fault {
         found.push(Found::of_detail(path, Level::Degraded, ""));
     } else if value.is_string() && (key == "severity" || scope_of_state(key).is_some()) {
-        let state = scalar(value);
+        let state = text_or_bool(value);
         if !state.is_empty() {
             found.push(Found::of_detail(path, level_of_state(&state, Scope::Detail), &state));
         }
@@ -227,6 +257,15 @@ fn shorten(text: &str) -> String {
     clean(text).chars().take(MAX_QUOTE_CHARS).collect()
 }
 
-fn scalar(value: &Value) -> String {
-    value.as_bool().map_or_else(|| shorten(value.as_str().unwrap_or_default()), |flag| flag.to_string())
+fn is_zero(value: &Value) -> bool {
+    value.as_i64() == Some(0) || value.as_str() == Some("0")
+}
+
+/// Returns an empty string for any other value, such as a number.
+fn text_or_bool(value: &Value) -> String {
+    match value {
+        Value::Bool(flag) => flag.to_string(),
+        Value::String(text) => shorten(text),
+        _ => String::new(),
+    }
 }
