@@ -203,7 +203,7 @@ impl<'a> Play<'a> {
         if let Some(why) = simulation.input.inspection.start_failure(&row.key) {
             simulation.replacement_outcomes.insert(origin, Replacement::CannotStart { why: why.clone() });
         } else {
-            simulation.pending.push(PendingPod { is_extra: true, ..PendingPod::new(origin, row, true) });
+            simulation.pending.push(PendingPod::extra(origin, row));
         }
     }
 

@@ -31,6 +31,11 @@ impl<'a> PendingPod<'a> {
     pub(super) fn new(origin: usize, row: &'a PodRow, was_ready: bool) -> Self {
         Self { origin, row, was_ready, reason: None, is_admitted: false, cause: origin, is_extra: false }
     }
+
+    /// Creates a pod that is added beside the Ready pod `row`.
+    pub(super) fn extra(origin: usize, row: &'a PodRow) -> Self {
+        Self { is_extra: true, ..Self::new(origin, row, true) }
+    }
 }
 
 /// The reason why a replacement could not be scheduled.

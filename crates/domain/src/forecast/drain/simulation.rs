@@ -247,7 +247,7 @@ impl<'a> DrainSimulation<'a> {
         for node_index in std::mem::take(&mut self.targets) {
             self.space.restore_cordon(node_index);
         }
-        while self.settle() {}
+        self.settle_fully();
     }
 
     fn targets_on(&self, node_index: usize) -> Vec<DrainedPod<'a>> {
@@ -355,6 +355,11 @@ impl<'a> DrainSimulation<'a> {
         let index_failures = u32::from(row.index_failures.unwrap_or(0)) + repeats;
         let why = job.predict_failure(JobDisruption { stopped, index_failures, by_eviction })?;
         Some(format!("Job {} {why}", owner.name))
+    }
+
+    /// Lets the controllers and the scheduler work until nothing changes.
+    pub(super) fn settle_fully(&mut self) {
+        while self.settle() {}
     }
 
     /// Simulates one round of controller and scheduler activity. Returns whether anything changed.

@@ -50,12 +50,13 @@ fn owner_of(row: &PodRow) -> Option<&Text> {
 }
 
 impl<'a> DrainSimulation<'a> {
-    /// Returns what the drain does before it evicts `target`, if that is still open.
+    /// Returns what the drain does before it evicts `target`, or `None` if there is nothing to decide.
     fn decide_surge(&self, target: &DrainedPod<'a>) -> Option<Decision> {
         // An exclusion can end, as when the workload's other replicas become Ready.
-        let is_open = matches!(target.surge, None | Some(Surge::Excluded { .. }));
-        let is_due = !target.is_done && target.class == PodClass::Evict && self.is_ready(target.id);
-        if !(self.options.surge && is_open && is_due) {
+        let is_undecided = matches!(target.surge, None | Some(Surge::Excluded { .. }));
+        let is_serving_until_evicted =
+            !target.is_done && target.class == PodClass::Evict && self.is_ready(target.id);
+        if !(self.options.surge && is_undecided && is_serving_until_evicted) {
             return None;
         }
 
@@ -75,6 +76,7 @@ impl<'a> DrainSimulation<'a> {
         match (inspection.scaling.get(owner_of(row)?), &need.extra) {
             (Some(scaling), _) => Some(need.decide(scaling)),
             (None, Err(why)) => Some(Decision::Exclude(why.clone())),
+            // The workload was not read, so the forecast promises no successor.
             (None, Ok(_)) => None,
         }
     }
@@ -91,7 +93,7 @@ impl<'a> DrainSimulation<'a> {
         }
 
         // A replacement that becomes Ready can make a surge unnecessary.
-        while self.settle() {}
+        self.settle_fully();
 
         // The first pod of each workload decides for all of them.
         let mut decisions: BTreeMap<&Text, (&'a PodRow, Decision)> = BTreeMap::new();
@@ -107,7 +109,7 @@ impl<'a> DrainSimulation<'a> {
             }
             decisions.insert(owner, (target.row, decision));
         }
-        while self.settle() {}
+        self.settle_fully();
 
         let mut has_changed = false;
         for (owner, (row, decision)) in decisions {
@@ -134,8 +136,8 @@ impl<'a> DrainSimulation<'a> {
             if let Some(why) = inspection.start_failure(&target.row.key) {
                 self.replacement_outcomes.insert(origin, Replacement::CannotStart { why: why.clone() });
             } else {
-                let pod = PendingPod::new(origin, inspection.successor(target.row), true);
-                self.pending.push(PendingPod { is_extra: true, cause: target.id, ..pod });
+                let pod = PendingPod::extra(origin, inspection.successor(target.row));
+                self.pending.push(PendingPod { cause: target.id, ..pod });
             }
         }
     }
@@ -150,6 +152,7 @@ impl<'a> DrainSimulation<'a> {
         };
 
         for origin in self.successors.take(row) {
+            // A pod counts toward its PDBs as soon as it is Ready, so that must be undone too.
             if self.is_successor_ready(origin) {
                 self.budgets.record_lost(row);
             }
@@ -193,7 +196,9 @@ impl<'a> DrainSimulation<'a> {
     pub(super) fn remove_surged_pod(&mut self, id: usize, row: &'a PodRow, is_last_to_leave: bool) {
         let origins = if is_last_to_leave { self.successors.take(row) } else { Vec::new() };
         if origins.is_empty() {
-            return self.replace_pod(id, row, true);
+            // The count is still raised, so the controller replaces this pod, while a successor stands in for it.
+            let has_stand_in = true;
+            return self.replace_pod(id, row, has_stand_in);
         }
 
         // The first extra pod stays as this pod's replacement. Restoring the count deletes the others.
@@ -239,12 +244,15 @@ impl<'a> DrainSimulation<'a> {
 /// Merges the results of several scenarios. If they disagree on whether the successor starts, it is unclear.
 pub(super) fn merge<'s>(scenarios: impl Iterator<Item = Option<&'s Surge>>) -> Option<Surge> {
     let all: Vec<Option<&Surge>> = scenarios.collect();
-    let is_failure = |surge: &&Surge| matches!(surge, Surge::Fails { .. });
-    let failures: Vec<&Surge> = all.iter().copied().flatten().filter(is_failure).collect();
-    match failures.first() {
-        Some(Surge::Fails { why }) if failures.len() < all.len() => Some(Surge::Unclear { why: why.clone() }),
-        Some(failure) => Some((*failure).clone()),
-        // An exclusion in any scenario wins, because the pod is then unprotected.
-        None => all.into_iter().flatten().max_by_key(|surge| !surge.protects_pod()).cloned(),
+    let surges = || all.iter().copied().flatten();
+
+    let failures: Vec<&Surge> = surges().filter(|surge| matches!(surge, Surge::Fails { .. })).collect();
+    if let Some(Surge::Fails { why }) = failures.first() {
+        let why = why.clone();
+        return Some(if failures.len() == all.len() { Surge::Fails { why } } else { Surge::Unclear { why } });
     }
+
+    // An exclusion in any scenario wins, because the pod is then unprotected.
+    let exclusion = surges().rfind(|surge| !surge.protects_pod());
+    exclusion.or_else(|| surges().next_back()).cloned()
 }
