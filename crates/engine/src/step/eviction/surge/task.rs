@@ -74,6 +74,16 @@ pub(super) struct Task<'a> {
     pub(super) changed: Arc<Notify>,
 }
 
+/// How one attempt to surge has ended, unless it has failed.
+enum Attempt {
+    /// A successor has served while the pods left.
+    Covered,
+    /// The workload cannot be surged, for this reason.
+    Excluded(String),
+    /// No pod needs a successor at the moment.
+    NotNeeded,
+}
+
 /// What a task waits for.
 struct Goal<'w> {
     workload: &'w Workload,
@@ -82,6 +92,40 @@ struct Goal<'w> {
     earlier: BTreeSet<Text>,
     /// How many successors it needs.
     extra: usize,
+}
+
+impl<'w> Goal<'w> {
+    /// The workload is already starting a replica, so any Ready one elsewhere will do and no count is raised.
+    fn any_ready_replica(workload: &'w Workload) -> Self {
+        Self { workload, change: None, earlier: BTreeSet::new(), extra: 1 }
+    }
+}
+
+/// Measures the wait for a successor in ticks, so that an outage of the API server does not count.
+struct Patience {
+    timeout: Duration,
+    waited: Duration,
+    nothing_starting_for: Duration,
+}
+
+impl Patience {
+    fn new(timeout: Duration) -> Self {
+        Self { timeout, waited: Duration::ZERO, nothing_starting_for: Duration::ZERO }
+    }
+
+    fn tick(&mut self, replicas: &Replicas) {
+        self.waited += TICK;
+        if replicas.is_starting() {
+            self.nothing_starting_for = Duration::ZERO;
+        } else {
+            self.nothing_starting_for += TICK;
+        }
+    }
+
+    /// A slow start gets the whole timeout, but a pod that is failing or has no node gets less.
+    fn is_exhausted(&self) -> bool {
+        self.waited >= self.timeout || self.nothing_starting_for >= FAILURE_TIMEOUT
+    }
 }
 
 /// What to do for a workload, and what that is based on.
@@ -137,7 +181,7 @@ impl Task<'_> {
 
     async fn surge_when_needed(&mut self) -> Result<(), Failure> {
         let ctx = self.ctx;
-        // The user has seen this failure, and decided to evict the pod anyway.
+        // The user has accepted an earlier failure. Reporting it again lets the drain evict without a new surge.
         if let Some((_, why)) = ctx.checkpoint().failed_surges.into_iter().rfind(|(app, _)| *app == self.app)
             && ctx.shared.accepted.contains(&GateId::Successor, ctx.step.kind)
         {
@@ -146,47 +190,52 @@ impl Task<'_> {
         }
 
         while !self.sighting().to_evict.is_empty() {
-            let stage = match self.sighting().need {
-                None => Stage::Idle,
-                Some((_, Need { extra: Err(why), .. })) => Stage::Excluded(why),
+            let attempt = match self.sighting().need {
+                None => Attempt::NotNeeded,
+                Some((_, Need { extra: Err(why), .. })) => Attempt::Excluded(why),
                 Some(_) => self.surge_in_turn().await?,
             };
-            if stage == Stage::Serving {
-                self.set(stage);
-                break;
-            }
 
-            let delay = if matches!(stage, Stage::Excluded(_)) { EXCLUSION_TTL } else { RECHECK_INTERVAL };
-            // The last exclusion stays for the result, once the pod's eviction has begun.
-            let keeps_exclusion = stage == Stage::Idle && matches!(*self.stage.borrow(), Stage::Excluded(_));
-            if !keeps_exclusion {
-                self.set(stage);
+            match attempt {
+                Attempt::Covered => {
+                    self.set(Stage::Serving);
+                    break;
+                }
+                Attempt::Excluded(why) => {
+                    self.set(Stage::Excluded(why));
+                    self.pause(EXCLUSION_TTL).await;
+                }
+                Attempt::NotNeeded => {
+                    // An excluded pod has no need once its eviction starts, but the result must give the reason.
+                    let was_excluded = matches!(*self.stage.borrow(), Stage::Excluded(_));
+                    if !was_excluded {
+                        self.set(Stage::Idle);
+                    }
+                    self.pause(RECHECK_INTERVAL).await;
+                }
             }
-            self.pause(delay).await;
         }
         Ok(())
     }
 
     /// Waits until no other drain of this process surges the workload, and then decides.
-    async fn surge_in_turn(&mut self) -> Result<Stage, Failure> {
+    async fn surge_in_turn(&mut self) -> Result<Attempt, Failure> {
         let ctx = self.ctx;
         let key = reservation_key(&self.app);
-        let _turn = tokio::select! {
+        let _reservation = tokio::select! {
             biased;
-            turn = ctx.backends().reserved.reserve(&key) => turn,
-            () = self.drain_ended() => return Ok(Stage::Idle),
+            reservation = ctx.backends().reserved.reserve(&key) => reservation,
+            () = self.drain_ended() => return Ok(Attempt::NotNeeded),
         };
 
         let Some(Decided { decision, workload, ready_elsewhere }) = self.read_and_decide().await? else {
-            return Ok(Stage::Idle);
+            return Ok(Attempt::NotNeeded);
         };
         match (decision, workload) {
-            (Decision::Exclude(why), _) => Ok(Stage::Excluded(why)),
+            (Decision::Exclude(why), _) => Ok(Attempt::Excluded(why)),
             (Decision::Await, Some(workload)) => {
-                let goal = Goal { workload: &workload, change: None, earlier: BTreeSet::new(), extra: 1 };
-                self.await_successors(&goal).await?;
-                // No count was raised, so the caller looks at the need again.
-                Ok(Stage::Idle)
+                self.await_successors(&Goal::any_ready_replica(&workload)).await?;
+                Ok(Attempt::NotNeeded)
             }
             (Decision::Add(extra), Some(workload)) => self.surge(&workload, extra, ready_elsewhere).await,
             (Decision::Await | Decision::Add(_), None) => bail!(Unexpected, "its workload could not be read"),
@@ -227,7 +276,7 @@ impl Task<'_> {
         workload: &Workload,
         extra: i32,
         earlier: BTreeSet<Text>,
-    ) -> Result<Stage, Failure> {
+    ) -> Result<Attempt, Failure> {
         let ctx = self.ctx;
         self.set(Stage::Waiting(format!("starting a successor in {}", self.app)));
         let change = Box::pin(scale::raise(ctx, workload, extra)).await?;
@@ -246,8 +295,9 @@ impl Task<'_> {
         if ctx.checkpoint().pending_reverts.contains(&change) {
             let _ = Box::pin(restore(ctx, &change)).await;
         }
-        // The turn is kept until the roll's other drains see the extra pod terminate, so that none counts on it.
-        // This drain may end before that.
+
+        // The reservation is kept until the roll's other drains see the extra pod terminate, so that none counts
+        // on it. This drain may end before that.
         if !ctx.shared.siblings().is_empty() {
             ctx.cancel.run_until_cancelled(tokio::time::sleep(PROPAGATION + TICK)).await;
         }
@@ -256,14 +306,15 @@ impl Task<'_> {
 
     /// Lets the drain evict the pods whenever a successor serves, and returns once the count can be restored.
     ///
-    /// The result is `Idle` if the pods left without that, as when someone else deletes them.
-    async fn replace_pods(&mut self, goal: &Goal<'_>) -> Result<Stage, Failure> {
+    /// The result is `NotNeeded` if the pods left without that, as when someone else deletes them.
+    async fn replace_pods(&mut self, goal: &Goal<'_>) -> Result<Attempt, Failure> {
         let replicas = usize::try_from(goal.workload.replicas.unwrap_or(0)).unwrap_or(0);
-        // The number of pods with the surge, which the controller restores after each eviction.
+        // The number of pods with the surge, which the controller restores after each eviction. There can be
+        // more than `replicas` beforehand, as while the controller is still scaling down.
         let raised_total = self.sighting().active.max(replicas + goal.extra);
         self.await_successors(goal).await?;
 
-        let mut reached = Stage::Idle;
+        let mut attempt = Attempt::NotNeeded;
         loop {
             let sighting = self.sighting();
             if sighting.to_evict.is_empty() {
@@ -272,15 +323,16 @@ impl Task<'_> {
                 let are_gone = !sighting.is_terminating;
                 let are_replaced = sighting.active >= raised_total;
                 if are_gone || are_replaced {
-                    return Ok(reached);
+                    return Ok(attempt);
                 }
             } else if sighting.ready_elsewhere.is_empty() {
+                // No Ready pod is left elsewhere, so the wait begins again. A partial loss is left to the PDB.
                 self.await_successors(goal).await?;
                 continue;
             } else {
                 self.ensure_raised(goal).await?;
                 self.set(Stage::Serving);
-                reached = Stage::Serving;
+                attempt = Attempt::Covered;
             }
             let _ = tokio::time::timeout(TICK, self.seen.changed()).await;
         }
@@ -289,11 +341,7 @@ impl Task<'_> {
     /// Waits until the successors are Ready and in their Services, or no pod needs them any longer.
     async fn await_successors(&mut self, goal: &Goal<'_>) -> Result<(), Failure> {
         let before = self.ctx.checkpoint().apps.into_iter().find(|before| before.app == self.app);
-        let timeout = startup_timeout(before.as_ref());
-
-        // Ticks are counted, so that an outage of the API server uses up no patience.
-        let mut waited = Duration::ZERO;
-        let mut nothing_starting_for = Duration::ZERO;
+        let mut patience = Patience::new(startup_timeout(before.as_ref()));
         let mut serving_for = Duration::ZERO;
         loop {
             let sighting = self.sighting();
@@ -308,19 +356,17 @@ impl Task<'_> {
                     serving_for += TICK;
                     self.set(Stage::Waiting(format!("its successor in {} is Ready", self.app)));
                 }
-                // A slow start gets the whole timeout, but a pod that is failing or has no node gets less.
-                Some(why) if waited >= timeout || nothing_starting_for >= FAILURE_TIMEOUT => {
+                Some(why) if patience.is_exhausted() => {
                     let cause = self.read_creation_failure(goal.workload).await.unwrap_or(why);
-                    bail!(Timeout, "no successor served within {}: {cause}", format_duration(waited));
+                    bail!(
+                        Timeout,
+                        "no successor served within {}: {cause}",
+                        format_duration(patience.waited)
+                    );
                 }
                 Some(why) => {
-                    waited += TICK;
+                    patience.tick(&sighting.replicas);
                     serving_for = Duration::ZERO;
-                    if sighting.replicas.is_starting() {
-                        nothing_starting_for = Duration::ZERO;
-                    } else {
-                        nothing_starting_for += TICK;
-                    }
                     self.set(Stage::Waiting(format!("waiting for its successor: {why}")));
                 }
             }
