@@ -104,7 +104,7 @@ async fn roll_reports_the_outages_of_its_nodes_once_and_with_their_cause() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn loss_of_quorum_is_not_observed_although_no_watch_fails() {
+async fn loss_of_quorum_is_an_unobserved_period_although_no_watch_fails() {
     let env = TestEnv::new(&CLUSTER.replace("control_planes = 1", "control_planes = 3"));
     let mut run = begin(&env, Kind::Reboot, &["worker-1"]).await;
     run.wait_for_step(StepKind::Back).await;
@@ -242,7 +242,7 @@ async fn result_states_that_a_scale_down_has_prevented_the_comparison_of_endpoin
 }
 
 #[tokio::test(start_paused = true)]
-async fn endpoints_that_become_unreadable_stop_the_run() {
+async fn endpoints_that_become_unreadable_end_the_run_with_findings() {
     let env = TestEnv::new(&[CLUSTER, SLOW].concat());
     let mut run = begin(&env, Kind::Drain, &["worker-1"]).await;
     run.wait_for_step(StepKind::Drain).await;

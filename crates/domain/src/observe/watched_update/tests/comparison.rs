@@ -91,7 +91,7 @@ impl Simulation {
         self.put(pod.clone());
     }
 
-    fn account(&self) -> Value {
+    fn report_json(&self) -> Value {
         serde_json::to_value(self.rolling_update.final_report().expect("an ended update")).unwrap()
     }
 
@@ -120,7 +120,7 @@ fn pod_is_lost_when_its_node_is_deleted() {
 
         sim.advance(200);
         assert_eq!(sim.outcome(), Some(UpdateEnd::Failed));
-        let deletion = &sim.account()["applications"]["forced_deletions"][0];
+        let deletion = &sim.report_json()["applications"]["forced_deletions"][0];
         assert_eq!((&deletion["pods"], &deletion["budgets"][0]["name"]), (&3.into(), &"web".into()));
     }
 }
@@ -279,8 +279,10 @@ fn result_lists_a_node_that_failed_beside_the_update() {
     sim.advance(60);
 
     assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
-    let account = sim.account();
-    let [outage] = &account["node_outages"].as_array().expect("a list")[..] else { panic!("{account}") };
+    let report_json = sim.report_json();
+    let [outage] = &report_json["node_outages"].as_array().expect("a list")[..] else {
+        panic!("{report_json}")
+    };
     assert_eq!(outage["node"], "cp-1");
     assert_eq!(outage["until"].as_i64().unwrap() - outage["from"].as_i64().unwrap(), 80_000);
 }
@@ -297,7 +299,7 @@ fn result_lists_a_daemon_set_that_failed_beside_the_update() {
     sim.advance(60);
 
     assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
-    assert_eq!(sim.account()["applications"]["unrelated"][0]["app"]["name"], "agent");
+    assert_eq!(sim.report_json()["applications"]["unrelated"][0]["app"]["name"], "agent");
 }
 
 #[test]
@@ -366,6 +368,6 @@ fn result_states_the_periods_that_were_not_observed() {
         sim.advance(60);
 
         assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
-        assert_eq!(sim.account()["unobserved"].as_array().map(Vec::len), Some(1), "{table:?}");
+        assert_eq!(sim.report_json()["unobserved"].as_array().map(Vec::len), Some(1), "{table:?}");
     }
 }
