@@ -47,6 +47,21 @@ async fn forecast_follows_the_dry_run_unless_it_is_read_only() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn refusal_with_another_code_is_a_wait_only_from_a_webhook_that_is_known_to_move_the_pod() {
+    for (name, is_wait) in [("strimzi-drain-cleaner.strimzi.io", true), ("policy.example.net", false)] {
+        let env = TestEnv::new(&format!(
+            "size = {{ control_planes = 1, workers = 3 }}\n\
+             workload = [{{ kind = 'StatefulSet', namespace = 'shop', name = 'app', replicas = 3 }}]\n\
+             webhook = [{{ name = '{name}', code = 500, message = 'it will be rolled', labels = {{ app = 'app' }} }}]"
+        ));
+
+        let nodes = ["worker-1".into()];
+        let forecast = forecast(&env.backends.cluster, &nodes, &DrainOptions::default()).await.unwrap();
+        assert_eq!(matches!(forecast.verdict(), DrainVerdict::Waits { .. }), is_wait, "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn waiting_is_recommended_only_if_the_operator_moves_the_pod() {
     let machine = "budget = { min_available = 2 }, labels = { 'kubevirt.io' = 'virt-launcher' }";
     for fields in ["port = 80", "budget = { min_available = 2 }", machine] {

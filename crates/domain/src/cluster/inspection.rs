@@ -32,7 +32,7 @@ pub enum Hazard {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EvictionAnswer {
     Admitted,
-    /// A webhook responds with 429, which asks for a retry. Its operator may move the pod meanwhile.
+    /// A webhook responds with 429, which asks for a retry, or is known to have its operator move the pod.
     Deferred(String),
     Refused(String),
 }

@@ -8,6 +8,7 @@ use crate::kube::{Cluster, RefusalClass};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use pitstop_domain::cluster::inspection::{EvictionAnswer, EvictionAnswers};
+use pitstop_domain::cluster::operators::Operator;
 use pitstop_domain::{FailureKind, PodKey};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,7 +122,9 @@ impl Cluster {
             Some(RefusalClass::Webhook { name, message }) if message.contains("does not support dry run") => {
                 Err(format!("webhook {name} does not support dry runs"))
             }
-            Some(RefusalClass::Webhook { name, message }) if error.code == Some(429) => {
+            Some(RefusalClass::Webhook { name, message })
+                if error.code == Some(429) || Operator::moves_refused_pods(name) =>
+            {
                 Ok(Some(EvictionAnswer::Deferred(format!("webhook {name} asks to wait: {message}"))))
             }
             Some(RefusalClass::Webhook { name, message }) => {

@@ -70,6 +70,17 @@ impl Operator {
         table::OPERATORS.iter().find(|operator| operator.labels.iter().all(has))
     }
 
+    /// Returns whether `webhook` is an operator's component whose only job is to move each pod that it refuses.
+    pub fn moves_refused_pods(webhook: &str) -> bool {
+        let mut with_component =
+            table::OPERATORS.iter().filter(|it| matches!(it.release, Release::OnRequestTo(_)));
+        with_component.any(|operator| {
+            // An operator names its webhooks and its labels in the same domain.
+            let Some((domain, _)) = operator.cluster_label.split_once('/') else { return false };
+            webhook.ends_with(&format!(".{domain}"))
+        })
+    }
+
     /// Returns the operator's commands for `pod`, omitting any with a placeholder that cannot be filled.
     pub fn commands(&self, pod: &PodRow, standby: Option<&PodRow>) -> Vec<String> {
         self.fill(self.commands, pod, standby)
