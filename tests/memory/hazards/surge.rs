@@ -320,6 +320,28 @@ async fn concurrent_nodes_of_a_roll_surge_a_shared_workload_in_turn() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn queued_node_of_a_parallel_drain_surges_a_workload_again() {
+    let hosts = "affinity = { 'kubernetes.io/hostname' = ['worker-1', 'worker-3', 'worker-4'] }";
+    let pair = app("pair", &format!("replicas = 2\nbudget = {{ min_available = 2 }}\n{hosts}"));
+    // This keeps worker-2 busy, so that worker-3 starts only after the surge on worker-1 has ended.
+    let slow = "[[workload]]\nkind = 'StatefulSet'\nnamespace = 'other'\nname = 'slow'\nreplicas = 1\n\
+        grace = 100\nstop = '90s'\nnode_selector = { 'kubernetes.io/hostname' = 'worker-2' }\n";
+    let env = TestEnv::new(&format!(
+        "[size]\ncontrol_planes = 1\nworkers = 4\n[[node]]\nname = 'worker-4'\ncordoned = true\n\
+         [[event]]\nat = '1ms'\naction = {{ do = 'uncordon', node = 'worker-4' }}\n{pair}{slow}"
+    ));
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(["worker-1", "worker-3"].map(|node| pods_on(&env, "shop", node)), [1, 1]);
+
+    let nodes = ["worker-1", "worker-2", "worker-3"].map(Into::into).to_vec();
+    let mut request = surging(Request::new(Kind::Drain, nodes));
+    request.drain.parallel = 2;
+    let (result, seen) = observe(&env, run(&env, &request)).await;
+    assert_eq!((result, seen["pair"]), (Ok(()), Extremes { fewest_ready: 2, highest_count: 3 }));
+    assert_eq!((pods_on(&env, "shop", "worker-4"), replicas(&env, "pair")), (2, json!(2)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn unattended_roll_postpones_the_node_whose_surge_fails() {
     let env = cluster_as(None, &app("web", "start = '3h'")).await;
     let options = RollOptions { canary: false, ..RollOptions::default() };

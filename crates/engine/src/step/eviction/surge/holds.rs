@@ -25,6 +25,14 @@ struct Link {
     stage: watch::Receiver<Stage>,
 }
 
+impl Link {
+    /// Returns whether the task has ended because all pods that it knew of have left.
+    fn is_finished(&self) -> bool {
+        let has_ended = self.stage.has_changed().is_err();
+        has_ended && !matches!(*self.stage.borrow(), Stage::Failed(_))
+    }
+}
+
 /// The surges of one drain. Dropping it ends their tasks.
 pub(crate) struct Surges<'a> {
     ctx: &'a StepContext,
@@ -124,6 +132,12 @@ impl<'a> Surges<'a> {
     fn update_app(&mut self, app: &Application, sighting: Sighting) -> Option<Hold> {
         let has_need = sighting.need.is_some();
         let has_successor = !sighting.ready_elsewhere.is_empty();
+
+        // A node that was queued until now can have further pods of the workload.
+        if has_need && self.links.get(app).is_some_and(Link::is_finished) {
+            self.links.remove(app);
+        }
+
         let stage = match self.links.get(app) {
             Some(link) => {
                 link.sighting
