@@ -14,12 +14,10 @@ use crate::cluster::pod::{PodPhase, PodRow};
 use crate::health::record::{Trend, WorkloadHealth};
 use crate::observe::impact::{AppQuery, AppReading, AppRecord, ImpactTracker, pods_of};
 use crate::observe::timing::{BLIP, POD_MOVE, QUIET};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Beyond this many, further workloads are compared only if they are DaemonSets.
 const MAX_COMPARED: usize = 500;
-/// The nodes of a DaemonSet are remembered once it has no more pods than this.
-const MAX_REMEMBERED_NODES: usize = 50;
 
 /// The request for the desired size of a DaemonSet that has fewer pods than before.
 #[derive(Debug, Clone, Default)]
@@ -71,8 +69,9 @@ pub(super) struct Round<'a> {
 #[derive(Debug, Clone, Default)]
 pub(super) struct WorkloadComparison {
     sizes: BTreeMap<Application, SizeRequest>,
-    /// The nodes on which each small DaemonSet last had pods, or `None` before the first look.
-    last_nodes: Option<BTreeMap<Application, Vec<NodeName>>>,
+    /// The nodes on which each DaemonSet last had pods. They show why one has none left.
+    last_nodes: BTreeMap<Application, Vec<NodeName>>,
+    last_nodes_read_at: Option<Stamp>,
     /// Whether a workload is worse, and it is too early to blame the update.
     pub is_settling: bool,
 }
@@ -83,40 +82,40 @@ impl WorkloadComparison {
         self.is_settling = false;
         let mut faults = self.compare_unready(round);
 
-        // While a node is replaced, its DaemonSets rightly lack a pod. The first round still records their nodes,
-        // because the update may not be idle again before those are gone.
+        // While a node is replaced, its DaemonSets rightly lack a pod, so their sizes are compared only between
+        // nodes. Their nodes are recorded meanwhile too, because some updates are idle only at their end.
         let is_idle = round.work.update.fleet.active().is_empty();
-        let is_first_round = self.last_nodes.is_none();
-        if !is_idle && !is_first_round {
+        let are_nodes_recent = self.last_nodes_read_at.is_some_and(|at| round.now.since(at) < QUIET);
+        if !is_idle && are_nodes_recent {
             return faults;
         }
 
         let daemons = group_by_app(round.pods.values().filter(|pod| pod.is_daemon()));
-        self.remember_nodes(&daemons);
+        self.remember_nodes(&daemons, round.now);
         if is_idle {
             faults.extend(self.compare_shrunk_daemon_sets(round, &daemons));
         }
         faults
     }
 
-    fn remember_nodes(&mut self, daemons: &BTreeMap<Application, AppPods<'_>>) {
-        let remembered = self.last_nodes.get_or_insert_default();
+    fn remember_nodes(&mut self, daemons: &BTreeMap<Application, AppPods<'_>>, now: Stamp) {
+        self.last_nodes_read_at = Some(now);
         for (app, pods) in daemons {
-            let nodes = pods.ready.iter().chain(&pods.unready).filter_map(|pod| pod.node.clone());
-            let nodes: Vec<NodeName> = nodes.take(MAX_REMEMBERED_NODES + 1).collect();
-            if nodes.len() > MAX_REMEMBERED_NODES {
-                remembered.remove(app);
-            } else if !nodes.is_empty() {
-                remembered.insert(app.clone(), nodes);
+            let nodes: Vec<NodeName> =
+                pods.ready.iter().chain(&pods.unready).filter_map(|pod| pod.node.clone()).collect();
+            // A DaemonSet without a running pod keeps the nodes that it had before.
+            if !nodes.is_empty() {
+                self.last_nodes.insert(app.clone(), nodes);
             }
         }
     }
 
     /// Returns whether the last pods of `app` were all on nodes that the update has replaced.
     fn went_with_its_nodes(&self, app: &Application, round: &Round<'_>) -> bool {
-        let Some(nodes) = self.last_nodes.as_ref().and_then(|nodes| nodes.get(app)) else { return false };
-        let tracks = &round.work.update.fleet.tracks;
-        nodes.iter().all(|node| tracks.values().any(|track| track.replaces.as_ref() == Some(node)))
+        let Some(nodes) = self.last_nodes.get(app) else { return false };
+        let tracks = round.work.update.fleet.tracks.values();
+        let replaced: BTreeSet<&NodeName> = tracks.filter_map(|track| track.replaces.as_ref()).collect();
+        nodes.iter().all(|node| replaced.contains(node))
     }
 
     fn compare_unready(&mut self, round: &mut Round<'_>) -> Vec<Fault> {
@@ -229,7 +228,8 @@ impl WorkloadComparison {
 
     pub fn reset(&mut self) {
         self.sizes.clear();
-        self.last_nodes = None;
+        self.last_nodes.clear();
+        self.last_nodes_read_at = None;
     }
 
     pub fn apply_reading(&mut self, reading: &AppReading) {

@@ -159,6 +159,40 @@ fn daemon_set_whose_pods_went_with_their_nodes_fails_the_update() {
 }
 
 #[test]
+fn daemon_set_is_judged_by_its_last_pods_although_the_update_is_never_idle() {
+    for (workers, has_new_pods, end) in [(60, false, UpdateEnd::Failed), (3, true, UpdateEnd::Complete)] {
+        let mut sim = Simulation::with_agents(workers);
+        sim.sizes.insert("agent", 0);
+        let numbers = 1..=workers;
+        for number in numbers.clone() {
+            sim.cordon(&format!("worker-{number}"), "provider");
+        }
+        sim.advance(20);
+
+        for number in numbers.clone() {
+            let new = format!("new-{number}");
+            sim.add(&new);
+            sim.set_ready(&new);
+            if has_new_pods {
+                sim.put(agent(&new));
+            }
+        }
+        sim.advance(60);
+
+        // If it has run on the new nodes, someone has switched it off.
+        for number in numbers {
+            let old = format!("worker-{number}");
+            sim.delete(agent(&format!("new-{number}")));
+            sim.drain_keeping_agents(&old);
+            sim.delete(agent(&old));
+            sim.remove(&old);
+        }
+        sim.advance(600);
+        assert_eq!(sim.outcome(), Some(end), "{workers} workers");
+    }
+}
+
+#[test]
 fn daemon_set_that_is_switched_off_fails_nothing() {
     let mut sim = Simulation::with_agents(2);
     sim.sizes.insert("agent", 0);
