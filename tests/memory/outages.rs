@@ -1,8 +1,8 @@
 //! A run's result lists everything that went down, and the run waits only for what it has touched.
 
 use pitstop::domain::{
-    Attendance, Caveat, DrainOptions, Exit, Kind, Outcome, Request, RollOptions, RunResult, RunState,
-    StepKind, run::result::Departure,
+    Attendance, DrainOptions, Exit, Kind, Outcome, Request, RollOptions, RunResult, RunState, StepKind,
+    run::result::Departure,
 };
 use pitstop::sim::Action;
 use pitstop::sim::store::DeleteOptions;
@@ -168,7 +168,7 @@ async fn drain_counts_the_missing_replacements_after_its_wait_for_volumes() {
     finish(&mut run).await;
 
     let caveat = run.view().steps.iter().find_map(|step| step.caveat.clone());
-    assert!(matches!(caveat, None | Some(Caveat::ReplacementsNotReady { count: 1, .. })), "{caveat:?}");
+    assert_eq!(caveat, None, "the replacements have become Ready during that wait");
 }
 
 #[tokio::test(start_paused = true)]
