@@ -35,8 +35,13 @@ impl SizeRequest {
         self.answer.as_ref()?.desired
     }
 
-    fn has_failed(&self) -> bool {
-        self.answer.is_some() && self.desired().is_none()
+    /// Returns whether to wait for the size. One read takes seconds; an essential size also gets time for retries.
+    fn is_awaited(&self, is_essential: bool, now: Stamp) -> bool {
+        let waited = now.since(self.needed_since);
+        match &self.answer {
+            None => waited < BLIP,
+            Some(answer) => is_essential && answer.desired.is_none() && waited < QUIET,
+        }
     }
 
     fn is_due(&self, now: Stamp) -> bool {
@@ -72,7 +77,7 @@ pub(super) struct WorkloadComparison {
     /// The nodes on which each DaemonSet last had pods. They show why one has none left.
     last_nodes: BTreeMap<Application, Vec<NodeName>>,
     last_nodes_read_at: Option<Stamp>,
-    /// Whether a workload is worse, and it is too early to blame the update.
+    /// Whether a workload is worse, and it is too early to blame the update, which therefore must not end yet.
     pub is_settling: bool,
 }
 
@@ -164,7 +169,8 @@ impl WorkloadComparison {
         daemons: &BTreeMap<Application, AppPods<'_>>,
     ) -> Vec<Fault> {
         let Some((last_node, returned_at)) = round.work.last_return() else { return Vec::new() };
-        let mut earlier = std::mem::take(&mut self.sizes);
+        // A request that is not put back is no longer needed.
+        let mut previous_requests = std::mem::take(&mut self.sizes);
 
         let mut faults = Vec::new();
         for app in round.baseline.daemon_sets() {
@@ -176,29 +182,44 @@ impl WorkloadComparison {
             }
 
             // A size is outdated if it was read before the last node returned, or for another number of pods.
-            let size = match earlier.remove(app) {
+            let size = match previous_requests.remove(app) {
                 Some(size) if size.existing == existing && size.needed_since >= returned_at => size,
                 _ => SizeRequest { needed_since: round.now, existing, ..SizeRequest::default() },
             };
 
-            let waited = round.now.since(size.needed_since);
-            self.is_settling |= size.answer.is_none() && waited < BLIP;
-            match explain_shrinking(app, &pods, &size, round.baseline) {
-                Shrinking::Harmless => {}
-                // Its controller may still create them.
-                Shrinking::LacksPods(_) if waited < QUIET => self.is_settling = true,
-                Shrinking::LacksPods(count) => {
-                    round.tracker.add_uncreated(app, count, last_node, size.needed_since);
-                }
-                Shrinking::Empty => {
-                    // Only the size shows whether the update is to blame, so a failed read gets time to be repeated.
-                    self.is_settling |= size.has_failed() && waited < QUIET;
-                    faults.extend(self.fault_of_empty_daemon_set(round, app, &size));
-                }
-            }
+            faults.extend(self.judge_shrunk(round, app, &pods, &size, last_node));
             self.sizes.insert(app.clone(), size);
         }
         faults
+    }
+
+    /// Hands a DaemonSet that lacks pods to the tracker, and returns a fault for one that is empty.
+    fn judge_shrunk(
+        &mut self,
+        round: &mut Round<'_>,
+        app: &Application,
+        pods: &AppPods<'_>,
+        size: &SizeRequest,
+        last_node: &NodeName,
+    ) -> Option<Fault> {
+        // For an empty DaemonSet, only the size shows whether the update is to blame.
+        let is_size_essential = size.existing == 0;
+        self.is_settling |= size.is_awaited(is_size_essential, round.now);
+
+        match explain_shrinking(app, pods, size, round.baseline) {
+            Shrinking::Harmless => None,
+            Shrinking::LacksPods(count) => {
+                let may_still_be_created = round.now.since(size.needed_since) < QUIET;
+                if may_still_be_created {
+                    self.is_settling = true;
+                } else {
+                    round.tracker.add_uncreated(app, count, last_node, size.needed_since);
+                }
+                None
+            }
+            // Each round finds the faults anew, so this one is corrected once the size is known.
+            Shrinking::Empty => self.fault_of_empty_daemon_set(round, app, size),
+        }
     }
 
     fn fault_of_empty_daemon_set(
