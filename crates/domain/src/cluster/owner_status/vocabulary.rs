@@ -2,6 +2,9 @@
 //!
 //! A status has three kinds of entries, each with its own lists: *flags* such as `Ready: True`, *states* such as
 //! `health: yellow`, and *keys* whose presence is a fault, such as `failedMembers`.
+//!
+//! Add words with care: `Failed` stops a reboot before it takes a Ready member, whereas `Degraded` only makes a
+//! roll wait if it is new.
 
 use super::{Level, Scope};
 
@@ -241,13 +244,16 @@ pub(super) fn read_flag(name: &str, value: &str) -> Option<(Scope, Level)> {
     let polarity = polarity(name)?;
     let is_system = is_listed(name, &GOOD_SYSTEM_FLAGS) || is_listed(name, &BAD_SYSTEM_FLAGS);
     let scope = if is_system { Scope::System } else { Scope::Part };
+
+    // A part may be optional, so its flag never stops a reboot.
     let is_outage = is_system && !name.eq_ignore_ascii_case("Degraded");
     let fault = if is_outage { Level::Failed } else { Level::Degraded };
 
     let level = match (polarity, value.to_lowercase().as_str()) {
         (Polarity::Good, "true" | "yes") => Level::Healthy,
         (Polarity::Good, "false" | "no") | (Polarity::Bad, "true" | "yes") => fault,
-        // Some operators put a state in words where a flag is expected.
+        // Some operators put a state in words where a flag is expected. That can show a fault, but only a true
+        // flag proves health.
         (Polarity::Good, text) if text.starts_with(char::is_alphabetic) => {
             match level_of_state(value, Scope::Part) {
                 Level::Failed => fault,
