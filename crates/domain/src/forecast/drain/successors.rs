@@ -170,7 +170,8 @@ impl<'a> DrainSimulation<'a> {
         Some(replacement.why().unwrap_or("it may not become Ready").to_owned())
     }
 
-    /// Predicts whether a replica that the workload of `row` lacks becomes Ready.
+    /// Predicts whether a replica that the workload of `row` lacks becomes Ready. One on a drained node stands
+    /// for its replacement, which is likely to behave the same.
     fn judge_starting_replicas(&mut self, row: &'a PodRow) -> Surge {
         let cluster = self.input.cluster;
         let others = cluster.pods().in_namespace(&row.key.namespace);
@@ -201,7 +202,8 @@ impl<'a> DrainSimulation<'a> {
             return self.replace_pod(id, row, has_stand_in);
         }
 
-        // The first extra pod stays as this pod's replacement. Restoring the count deletes the others.
+        // The first extra pod stays as this pod's replacement. Restoring the count deletes the others, which
+        // `record_surge` has already taken out of the PDBs.
         self.delete(id, row);
         self.replacement_outcomes.insert(id, Replacement::Elsewhere);
         for origin in origins.into_iter().skip(1) {
@@ -253,6 +255,6 @@ pub(super) fn merge<'s>(scenarios: impl Iterator<Item = Option<&'s Surge>>) -> O
     }
 
     // An exclusion in any scenario wins, because the pod is then unprotected.
-    let exclusion = surges().rfind(|surge| !surge.protects_pod());
-    exclusion.or_else(|| surges().next_back()).cloned()
+    let exclusion = surges().find(|surge| !surge.protects_pod());
+    exclusion.or_else(|| surges().next()).cloned()
 }
