@@ -404,5 +404,5 @@ async fn estimate_counts_the_wait_for_a_readable_owner() {
     let waiting = plan(&env, &roll("1")).await.estimate.unwrap().total;
     forbid_reading(&env);
     let plain = plan(&env, &roll("1")).await.estimate.unwrap().total;
-    assert_eq!(waiting, plain + Duration::from_mins(2));
+    assert_eq!(waiting, plain + Duration::from_mins(2), "one steady minute after each node");
 }

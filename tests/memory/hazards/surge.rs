@@ -52,7 +52,7 @@ async fn until_scaled_up(env: &TestEnv, name: &str) {
     }
 }
 
-/// The fewest Ready pods and the most pods that an application has had.
+/// The fewest Ready pods and the highest `spec.replicas` that an application has had.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Extremes {
     fewest_ready: usize,

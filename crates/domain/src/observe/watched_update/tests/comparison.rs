@@ -80,6 +80,11 @@ impl Simulation {
         .with_spec(|spec| spec.rules = Some(rules.into()))
     }
 
+    /// A reboot takes all pods from its node, and this brings the agent back.
+    fn restart_agent(&mut self, node: &str) {
+        self.put(agent(node));
+    }
+
     fn crash(&mut self, pod: &mut PodRow) {
         (pod.ready, pod.ready_changed) = (false, Some(self.now));
         self.put(pod.clone());
@@ -104,10 +109,14 @@ impl Simulation {
 fn pod_is_lost_when_its_node_is_deleted() {
     for is_cordoned in [true, false] {
         let mut sim = Simulation::new(0, 2);
+        // The first node's replacement shows that this is an update.
         sim.surge("worker-1", "new-1", None);
+
+        // The second has its successor, but the PDB of `shop/web` keeps its pods until the node is deleted.
         sim.add("new-2");
         sim.set_ready("new-2");
-        sim.set_budget(3, 3, 0);
+        let (healthy, required, allowed) = (3, 3, 0);
+        sim.set_budget(healthy, required, allowed);
         if is_cordoned {
             sim.cordon("worker-2", "provider");
         }
@@ -116,7 +125,10 @@ fn pod_is_lost_when_its_node_is_deleted() {
         sim.remove("worker-2");
         sim.advance(5);
         assert_eq!((sim.outcome(), sim.harmed()), (None, vec!["shop/web".to_owned()]));
-        assert!(!sim.events("new-2").contains(&TimelineEvent::Unblocked));
+        assert!(
+            !sim.events("new-2").contains(&TimelineEvent::Unblocked),
+            "overriding a PDB is no unblocking"
+        );
 
         sim.advance(200);
         assert_eq!(sim.outcome(), Some(UpdateEnd::Failed));
@@ -254,16 +266,19 @@ fn moved_pod_that_restarts_twice_fails_the_update_unless_its_predecessor_did() {
 }
 
 #[test]
-fn restarts_count_only_on_a_node_that_was_updated() {
-    for (node, end) in [("worker-1", UpdateEnd::Failed), ("worker-3", UpdateEnd::Complete)] {
+fn restarts_count_only_after_the_update_of_their_node() {
+    // The agent crashes on a node that was rebooted, or on one that is still to come.
+    for (node, earlier_restarts, end) in
+        [("worker-1", 3, UpdateEnd::Failed), ("worker-3", 0, UpdateEnd::Complete)]
+    {
         let mut sim = Simulation::with_agents(3);
         sim.reboot("worker-1", "kubectl");
         sim.reboot("worker-2", "kubectl");
-        sim.put(agent("worker-2"));
+        sim.restart_agent("worker-1");
+        sim.restart_agent("worker-2");
 
-        // The reboot has restarted each of its containers.
-        let mut pod = PodRow { restarts: if node == "worker-1" { 3 } else { 0 }, ..agent(node) };
-        sim.put(agent("worker-1"));
+        // The earlier restarts are those of the reboot, and no crashes.
+        let mut pod = PodRow { restarts: earlier_restarts, ..agent(node) };
         sim.put(pod.clone());
         for _ in 0..2 {
             sim.advance(100);
@@ -271,7 +286,7 @@ fn restarts_count_only_on_a_node_that_was_updated() {
         }
 
         sim.reboot("worker-3", "kubectl");
-        sim.put(agent("worker-3"));
+        sim.restart_agent("worker-3");
         sim.advance(400);
         assert_eq!(sim.outcome(), Some(end), "{node}");
     }
