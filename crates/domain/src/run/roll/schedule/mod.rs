@@ -303,14 +303,15 @@ impl<'a> Scheduler<'a> {
         baseline: &Baseline,
         in_progress: &BTreeSet<NodeName>,
     ) -> BTreeSet<NodeName> {
-        let before = baseline.nodes.union(&baseline.cordoned);
-        let mut nodes: BTreeSet<NodeName> =
-            before.filter(|node| !in_progress.contains(*node)).cloned().collect();
+        let mut nodes: BTreeSet<NodeName> = baseline.nodes.union(&baseline.cordoned).cloned().collect();
         if self.roll.options.action == RollAction::DrainOnly {
             let drained =
                 self.roll.node_runs.iter().filter(|node_run| self.view.steps[node_run.step].state.is_done());
             nodes.extend(drained.map(|node_run| node_run.node.clone()));
         }
+
+        // Any node takes a slot during its run and the pause after it.
+        nodes.retain(|node| !in_progress.contains(node));
         nodes
     }
 }

@@ -127,6 +127,19 @@ fn a_slot_is_taken_by_a_run_a_pause_or_any_unavailable_worker() {
 }
 
 #[test]
+fn node_that_stays_drained_keeps_its_slot_only_for_its_pause() {
+    let mut roll = Situation::new(&THREE_WORKERS, "1");
+    roll.view.roll.as_mut().unwrap().options.action = RollAction::DrainOnly;
+    roll.start(0);
+    roll.rows[0].cordoned = true;
+
+    roll.end(8, 0, done());
+    assert_eq!(roll.next(), NextNode::Wait(Wait::BetweenNodes(Stamp(13))));
+    roll.end(0, 0, done());
+    assert_eq!(roll.next(), NextNode::Start(1));
+}
+
+#[test]
 fn labeled_postponed_cordoned_and_own_nodes_go_last() {
     let mut roll = Situation::new(&THREE_WORKERS, "3");
     roll.own_node = Some("w0".into());
