@@ -218,6 +218,19 @@ async fn pod_keeps_serving_if_its_successor_never_becomes_ready() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn last_of_several_replicas_keeps_serving_if_no_replacement_has_a_node() {
+    let env = cluster_as(None, &app("web", "replicas = 3")).await;
+    let take_capacity = || {
+        let taint =
+            |node: &mut Value| node["spec"]["taints"] = json!([{"key": "full", "effect": "NoSchedule"}]);
+        env.sim.store().modify(&NODES, "", "worker-2", taint).unwrap();
+    };
+
+    let (result, seen) = observe(&env, run_with(&env, &surging(drain()), take_capacity)).await;
+    assert_eq!((result.is_err(), seen["web"].fewest_ready), (true, 1), "{result:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn count_that_another_changes_is_not_fought_over() {
     for (theirs, pods_left) in [(1, 1), (5, 0)] {
         let env = cluster_as(None, &app("web", "ready = '40s'")).await;

@@ -103,6 +103,13 @@ impl Need {
         Some(Self { ready: count(ready.len()), is_last, extra })
     }
 
+    /// Returns whether the last of several replicas would get a successor, because all of them must leave.
+    pub fn is_ahead(pod: &PodRow, names_node: bool, neighbors: &[Neighbor<'_>]) -> bool {
+        let mut ready = neighbors.iter().filter(|it| it.is_ready && it.is_replica_of(pod));
+        let may_surge = Application::from_pod(pod).is_some() && overlap_reason(pod, names_node).is_none();
+        may_surge && ready.all(|it| it.is_leaving)
+    }
+
     /// Decides with what was read about the workload.
     pub fn decide(&self, scaling: &Scaling) -> Decision {
         let extra = match &self.extra {
@@ -172,9 +179,6 @@ pub fn candidates<'a>(
     options: &DrainOptions,
 ) -> Vec<&'a PodRow> {
     let drained: BTreeSet<&NodeName> = nodes.iter().collect();
-    // If all replicas leave, the last can need a successor once the others are gone.
-    let at_once = DrainOptions { disable_eviction: true, ..options.clone() };
-
     let mut owners = BTreeSet::new();
     let mut found = Vec::new();
     for pod in nodes.iter().flat_map(|node| cluster.pods().on_node(node)) {
@@ -194,9 +198,8 @@ pub fn candidates<'a>(
                 Neighbor { row, is_ready: row.ready, is_leaving }
             })
             .collect();
-        let needs =
-            |options| Need::of(pod, false, &neighbors, cluster, options).is_some_and(|it| it.extra.is_ok());
-        if needs(options) || (options.surge && needs(&at_once)) {
+        let needs_now = Need::of(pod, false, &neighbors, cluster, options).is_some_and(|it| it.extra.is_ok());
+        if needs_now || (options.surge && Need::is_ahead(pod, false, &neighbors)) {
             found.push(&**pod);
         }
         if found.len() == MAX_CANDIDATES {

@@ -350,9 +350,9 @@ impl<'a> Safeguards<'a> {
 
         // Either a replica stays Ready on another node, or there is no second one to protect.
         let is_safe = before.is_some_and(|before| before.ready > local + displaced || before.ready < 2);
-        // The exemption only saves polling. With a watch, current counts cost nothing.
-        let is_watched = ledger.cluster.was_listed(TableKind::Pods);
-        if is_safe && !is_watched && self.is_baseline_current && drains.len() == 1 {
+        // The exemption only saves polling. With a watch, or the polls of surges, current counts cost nothing.
+        let are_counts_free = ledger.cluster.was_listed(TableKind::Pods) || self.surges.is_some();
+        if is_safe && !are_counts_free && self.is_baseline_current && drains.len() == 1 {
             return None;
         }
         Some(Pace::new(before, now))

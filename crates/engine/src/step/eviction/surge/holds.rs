@@ -77,14 +77,27 @@ impl<'a> Surges<'a> {
 
         let mut holds = BTreeMap::new();
         for (app, leaving) in apps {
+            let holdable: Vec<&PodDrain> =
+                leaving.pods.iter().copied().filter(|pod| is_holdable(pod)).collect();
+            let mut last = None;
             let hold = match pods_in(&app.namespace) {
-                Some(rows) => self.update_app(&app, self.observe(&leaving, &rows, drains, ledger)),
+                Some(rows) => {
+                    let sighting = self.observe(&leaving, &rows, drains, ledger);
+                    if sighting.has_need_ahead && holdable.len() > 1 {
+                        last = holdable.last();
+                    }
+                    self.update_app(&app, sighting)
+                }
                 None => Some(Hold::waiting(format!("counting the replicas of {app}"))),
             };
-            let Some(hold) = hold else { continue };
-            let hold = Hold { precedes_budget: true, ..hold };
-            for pod in leaving.pods.iter().filter(|pod| is_holdable(pod)) {
-                holds.insert(pod.row.key.clone(), hold.clone());
+
+            if let Some(hold) = hold {
+                let hold = Hold { precedes_budget: true, ..hold };
+                holds.extend(holdable.iter().map(|pod| (pod.row.key.clone(), hold.clone())));
+            } else if let Some(pod) = last {
+                // Otherwise several replicas could leave at once, and none would be seen as the last.
+                let hold = Hold::waiting(format!("waiting for a Ready replacement in {app}"));
+                holds.insert(pod.row.key.clone(), hold);
             }
         }
         holds
@@ -108,8 +121,9 @@ impl<'a> Surges<'a> {
             .collect();
 
         let next = leaving.pods.iter().find(|pod| is_holdable(pod)).map(|pod| &pod.row);
+        let owner = next.and_then(|pod| pod.owner.as_ref());
+        let names_node = owner.is_some_and(|owner| leaving.drain.naming_node.contains(&owner.uid));
         let need = next.and_then(|pod| {
-            let names_node = pod.owner.as_ref().is_some_and(|it| leaving.drain.naming_node.contains(&it.uid));
             let need = Need::of(pod, names_node, &neighbors, &ledger.cluster, &self.ctx.shared.plan.drain)?;
             // A list that is older than the node's own watch may not show the pod as Ready yet.
             Some((pod.clone(), Need { ready: need.ready.max(1), ..need }))
@@ -119,6 +133,8 @@ impl<'a> Surges<'a> {
         let ready_elsewhere = replicas.iter().filter(|it| it.is_ready && !it.is_leaving);
         let to_evict = leaving.pods.iter().filter(|pod| !pod.is_terminating());
         Sighting {
+            has_need_ahead: need.is_none()
+                && next.is_some_and(|pod| Need::is_ahead(pod, names_node, &neighbors)),
             need,
             to_evict: to_evict.map(|pod| pod.row.key.name.clone()).collect(),
             is_terminating: leaving.pods.iter().any(|pod| pod.is_terminating()),

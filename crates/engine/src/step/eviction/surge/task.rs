@@ -33,6 +33,8 @@ const ROLLOUT_REREADS: u32 = 3;
 pub(super) struct Sighting {
     /// The pod to evict next, if the workload cannot spare it.
     pub need: Option<(PodRow, Need)>,
+    /// Whether it can spare that pod, but not its last, because none is Ready elsewhere.
+    pub has_need_ahead: bool,
     /// The names of the pods that have to leave and are not terminating yet.
     pub to_evict: BTreeSet<Text>,
     pub is_terminating: bool,
