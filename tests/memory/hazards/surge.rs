@@ -248,6 +248,22 @@ async fn count_that_another_changes_is_not_fought_over() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn workload_is_surged_if_a_scale_down_removes_the_awaited_replica() {
+    let env = cluster_as(None, &app("web", "replicas = 2\nready = '40s'")).await;
+    let scale_down = async {
+        while pods_on(&env, "shop", "worker-2") == 0 {
+            sleep(Duration::from_secs(1)).await;
+        }
+        sleep(Duration::from_secs(15)).await;
+        edit(&env, "web", |spec| spec["replicas"] = json!(1));
+    };
+
+    let request = surging(drain());
+    let ((result, seen), ()) = tokio::join!(observe(&env, run(&env, &request)), scale_down);
+    assert_eq!((result, seen["web"].fewest_ready, replicas(&env, "web")), (Ok(()), 1, json!(1)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn surge_is_not_claimed_if_another_deletes_the_pod_first() {
     let env = cluster_as(None, &app("web", "ready = '5m'")).await;
     let old = env.sim.store().list(&PODS, Some("shop")).remove(0);

@@ -340,14 +340,14 @@ impl Task<'_> {
         }
     }
 
-    /// Waits until the successors are Ready and in their Services, or no pod needs them any longer.
+    /// Waits until the successors are Ready and in their Services, or until there are none to wait for.
     async fn await_successors(&mut self, goal: &Goal<'_>) -> Result<(), Failure> {
         let before = self.ctx.checkpoint().apps.into_iter().find(|before| before.app == self.app);
         let mut patience = Patience::new(startup_timeout(before.as_ref()));
         let mut serving_for = Duration::ZERO;
         loop {
             let sighting = self.sighting();
-            if sighting.to_evict.is_empty() {
+            if sighting.to_evict.is_empty() || self.was_scaled_down(&sighting, goal).await? {
                 return Ok(());
             }
             self.ensure_raised(goal).await?;
@@ -374,6 +374,19 @@ impl Task<'_> {
             }
             self.pause(TICK).await;
         }
+    }
+
+    /// Returns whether the workload no longer lacks the replica that is awaited instead of a surge.
+    async fn was_scaled_down(&self, sighting: &Sighting, goal: &Goal<'_>) -> Result<bool, Failure> {
+        let Some((pod, need)) = &sighting.need else { return Ok(false) };
+        let Some(owner) = &pod.owner else { return Ok(false) };
+        if goal.change.is_some() || !sighting.replicas.is_settled() {
+            return Ok(false);
+        }
+
+        let read = || scaling::read_one(self.ctx.cluster(), &pod.key.namespace, owner);
+        let (_, scaling) = self.ctx.retry("reading the workload", read).await?;
+        Ok(scaling.desired <= need.ready)
     }
 
     async fn why_not_serving(&self, sighting: &Sighting, goal: &Goal<'_>) -> Result<Option<String>, Failure> {
