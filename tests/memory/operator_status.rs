@@ -18,11 +18,15 @@ use std::time::Duration;
 
 /// Starts a cluster in which the Ring `db` owns a StatefulSet. The Ring `other` owns nothing.
 fn cluster(health: &str, fields: &str) -> TestEnv {
+    cluster_with(health, fields, "")
+}
+
+fn cluster_with(health: &str, fields: &str, other_workloads: &str) -> TestEnv {
     let ring = "namespace = 'data', kind = 'example.org/v1 Ring'";
     let env = TestEnv::new(&format!(
         "size = {{ control_planes = 1, workers = 3 }}\n\
          object = [{{ {ring}, name = 'db', status = {{ health = '{health}' }} }}, {{ {ring}, name = 'other' }}]\n\
-         workload = [{{ namespace = 'data', kind = 'StatefulSet', name = 'db', replicas = 3, {fields} }}]"
+         workload = [{{ namespace = 'data', kind = 'StatefulSet', name = 'db', replicas = 3, {fields} }}, {other_workloads}]"
     ));
 
     let owner = reference(&env, "db");
@@ -245,6 +249,43 @@ async fn next_node_waits_for_a_member_that_has_found_a_node_late_but_not_for_one
         let second = env.sim.store().get(&NODES, "", "worker-2").unwrap();
         assert_eq!(second["spec"]["unschedulable"] == true, !finds_node);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_waits_for_the_owner_of_a_member_that_arrived_while_it_was_queued() {
+    let log = "{ namespace = 'data', kind = 'StatefulSet', name = 'log', \
+        affinity = { 'kubernetes.io/hostname' = ['worker-1', 'worker-2'] } }";
+    let env = cluster_with("green", "port = 80", log);
+    let owner = reference(&env, "other");
+    env.sim
+        .store()
+        .modify(&STATEFUL_SETS, "data", "log", |set| set["metadata"]["ownerReferences"] = owner)
+        .unwrap();
+    set_status(&env, "other", &json!({"health": "green"}));
+
+    // Move its pod to worker-1.
+    let set_cordon = |is_set: bool| {
+        env.sim
+            .store()
+            .modify(&NODES, "", "worker-2", |it| it["spec"]["unschedulable"] = is_set.into())
+            .unwrap();
+    };
+    set_cordon(true);
+    env.sim.store().remove(&PODS, "data", "log-0").unwrap();
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    set_cordon(false);
+    let node_of_log = || env.sim.store().get(&PODS, "data", "log-0").unwrap()["spec"]["nodeName"].clone();
+    assert_eq!(node_of_log(), "worker-1");
+
+    // Both nodes start at once, and worker-2 has to wait because of `db`.
+    let mut driver = begin(&env, &roll("2")).await;
+    assert_eq!(node_of_log(), "worker-2");
+    while reboots(&env) == 1 {
+        driver.follow_for(Duration::from_secs(1)).await;
+    }
+
+    set_status(&env, "other", &json!({"health": "yellow"}));
+    assert_ne!(driver.finish().await.0.state, RunState::Done);
 }
 
 #[tokio::test(start_paused = true)]

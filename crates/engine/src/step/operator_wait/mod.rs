@@ -57,7 +57,18 @@ async fn check_single_node(ctx: &StepContext) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Claims the owners for this node, once no other node is moving a member of theirs.
 async fn check_and_claim(ctx: &StepContext, roll: &RollState) -> Result<(), Failure> {
+    let started = Instant::now();
+    // During a wait, any system may fail and further members may move to this node, so all is read again.
+    while let Some(other_claim) = Box::pin(try_claim(ctx, roll)).await? {
+        Box::pin(wait_for_release(ctx, roll, other_claim, started)).await?;
+    }
+    Ok(())
+}
+
+/// Checks and claims the owners of the node's pods, or returns the claim of another node that prevents it.
+async fn try_claim(ctx: &StepContext, roll: &RollState) -> Result<Option<AwaitedOwner>, Failure> {
     // Another node may make or release a claim during the reading, so the claims before and after both count.
     let mut disturbed = roll.claimed_owners();
     let survey = Box::pin(baseline::read(ctx)).await?;
@@ -70,16 +81,19 @@ async fn check_and_claim(ctx: &StepContext, roll: &RollState) -> Result<(), Fail
 
     let awaited = Box::pin(baseline::record(ctx, &survey, &disturbed)).await?;
     if awaited.is_empty() {
-        return Ok(());
+        return Ok(None);
     }
-    let has_waited = Box::pin(take_turn(ctx, roll, awaited)).await?;
+    if let Err(other_claim) = roll.claim_owners(ctx.node()?, &awaited) {
+        return Ok(Some(*other_claim));
+    }
+    ctx.save(|checkpoint| checkpoint.awaited_owners = awaited)?;
 
-    // The disturbed systems have recovered by now, and any other may have failed during the wait.
-    let has_deferred_systems = undisturbed.systems.len() < survey.systems.len();
-    if (has_deferred_systems || has_waited) && is_check_due(ctx) {
+    // No other node claims them now, so the disturbed systems have recovered and can be judged.
+    let has_unjudged_systems = undisturbed.systems.len() < survey.systems.len();
+    if has_unjudged_systems && is_check_due(ctx) {
         ensure_none_at_risk(ctx, &Box::pin(baseline::read(ctx)).await?).await?;
     }
-    Ok(())
+    Ok(None)
 }
 
 /// After the cordon, a failure may be the run's own doing, and stopping would only keep the node out of service.
@@ -99,31 +113,28 @@ async fn ensure_none_at_risk(ctx: &StepContext, survey: &OwnerSurvey) -> Result<
     super::gates::checks_failure(&gates).map_or(Ok(()), Err)
 }
 
-/// Claims the owners for this node, once no other node is moving a member of theirs. Returns whether it
-/// had to wait.
-async fn take_turn(ctx: &StepContext, roll: &RollState, awaited: Vec<AwaitedOwner>) -> Result<bool, Failure> {
-    let node = ctx.node()?;
-    let started = Instant::now();
-    let mut has_waited = false;
-    while let Err(other_claim) = roll.claim_owners(node, &awaited) {
-        has_waited = true;
-
-        let has_other_node_ended = !roll.active_nodes().contains(&other_claim.node);
-        if has_other_node_ended || is_waived(ctx, &other_claim.key) {
-            finish_wait_of(ctx, roll, *other_claim).await?;
-        } else if started.elapsed() > TURN_TIMEOUT {
-            let AwaitedOwner { node, key, .. } = *other_claim;
-            let failure = failure!(Timeout, "{node} is still moving a member of {key}");
-            return Err(failure.with_hint("finish that node, then retry"));
-        } else {
-            ctx.set_status(format!("waiting for {} to recover from {}", other_claim.key, other_claim.node));
-            let round_began = Instant::now();
-            sleep_between_reads(ctx, round_began).await;
+/// Waits until another node has released `claim`. `started` is when this node began to wait for any.
+async fn wait_for_release(
+    ctx: &StepContext,
+    roll: &RollState,
+    claim: AwaitedOwner,
+    started: Instant,
+) -> Result<(), Failure> {
+    while roll.claimed_owners().contains(&claim) {
+        let has_other_node_ended = !roll.active_nodes().contains(&claim.node);
+        if has_other_node_ended || is_waived(ctx, &claim.key) {
+            return finish_wait_of(ctx, roll, claim).await;
         }
-    }
+        if started.elapsed() > TURN_TIMEOUT {
+            let failure = failure!(Timeout, "{} is still moving a member of {}", claim.node, claim.key);
+            return Err(failure.with_hint("finish that node, then retry"));
+        }
 
-    ctx.save(|checkpoint| checkpoint.awaited_owners = awaited)?;
-    Ok(has_waited)
+        ctx.set_status(format!("waiting for {} to recover from {}", claim.key, claim.node));
+        let round_began = Instant::now();
+        sleep_between_reads(ctx, round_began).await;
+    }
+    Ok(())
 }
 
 /// Takes over the wait of another node, and releases its claim. For a waived owner, this only records the waiver.
