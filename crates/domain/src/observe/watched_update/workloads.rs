@@ -254,9 +254,10 @@ impl WorkloadComparison {
     }
 
     pub fn apply_reading(&mut self, reading: &AppReading) {
-        if let Some(size) = self.sizes.get_mut(&reading.query.app)
-            && reading.query.at >= size.needed_since
-        {
+        let Some(size) = self.sizes.get_mut(&reading.query.app) else { return };
+        let is_outdated = reading.query.at < size.needed_since;
+        let would_erase_size = reading.desired.is_none() && size.desired().is_some();
+        if !is_outdated && !would_erase_size {
             size.answer = Some(reading.clone());
         }
     }

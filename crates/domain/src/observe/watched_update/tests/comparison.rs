@@ -205,6 +205,19 @@ fn daemon_set_is_judged_by_its_last_pods_although_the_update_is_never_idle() {
 }
 
 #[test]
+fn failed_read_does_not_erase_the_size_of_a_daemon_set() {
+    let mut sim = Simulation::with_agents(2);
+    sim.sizes.insert("agent", 2);
+    sim.surge("worker-1", "new-1", Some(agent("new-1")));
+    sim.surge("worker-2", "new-2", None);
+    sim.advance(8);
+
+    sim.are_sizes_unreadable = true;
+    sim.advance(600);
+    assert_eq!(sim.outcome(), Some(UpdateEnd::Failed));
+}
+
+#[test]
 fn daemon_set_that_is_switched_off_fails_nothing() {
     let mut sim = Simulation::with_agents(2);
     sim.sizes.insert("agent", 0);

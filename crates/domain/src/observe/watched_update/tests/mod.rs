@@ -36,6 +36,7 @@ pub(super) struct Simulation {
     pub(super) desired: Option<usize>,
     /// The replicas of other applications, by name.
     pub(super) sizes: BTreeMap<&'static str, usize>,
+    pub(super) are_sizes_unreadable: bool,
 }
 
 pub(super) fn node(name: &str) -> NodeRow {
@@ -85,6 +86,7 @@ impl Simulation {
             boots: 0,
             desired: None,
             sizes: BTreeMap::new(),
+            are_sizes_unreadable: false,
         };
 
         for row in &nodes {
@@ -121,6 +123,7 @@ impl Simulation {
                 })
                 .count();
             let desired = self.sizes.get(query.app.name.as_str()).copied().or(self.desired).or(Some(active));
+            let desired = if self.are_sizes_unreadable { None } else { desired };
             self.rolling_update.apply_reading(&AppReading { query, desired, failure: None, event: None });
         }
 
