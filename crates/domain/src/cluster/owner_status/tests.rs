@@ -95,6 +95,7 @@ fn longer_name_can_only_add_a_doubt() {
         (with_ready("StorageDegraded", "True"), Unknown),
         (with_ready("BackupReady", "False"), Healthy),
         (with_ready("UpdateAvailable", "False"), Healthy),
+        (with_ready("NoReplicasAvailable", "False"), Healthy),
     ] {
         assert_eq!(OwnerReport::sample(&status).status.health, health, "{status}");
     }

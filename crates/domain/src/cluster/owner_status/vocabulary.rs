@@ -230,9 +230,12 @@ fn polarity(name: &str) -> Option<Polarity> {
     }
 
     // The longer endings must come first.
-    match split_words(name).iter().map(String::as_str).collect::<Vec<_>>()[..] {
+    let words = split_words(name);
+    match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [.., "not", "ready" | "available" | "healthy"] => Some(Polarity::Bad),
-        [.., "update" | "updates" | "version", "available"] | [.., "no" | "not", _] => None,
+        [.., "update" | "updates" | "version", "available"] => None,
+        // Any other negation can mean either, as `NoErrors` and `NoReplicasAvailable` show.
+        _ if has_any(&words, &["no", "not"]) => None,
         [.., "ready" | "available" | "healthy"] => Some(Polarity::Good),
         [.., last] if BAD_FLAG_ENDINGS.contains(&last) => Some(Polarity::Bad),
         _ => None,
