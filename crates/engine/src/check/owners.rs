@@ -47,9 +47,13 @@ pub(crate) fn protects_members(plan: &Plan) -> bool {
     plan.kind.rules().reboots && plan.roll_action() != Some(&RollAction::DrainOnly)
 }
 
+fn may_be_member(pod: &PodRow) -> bool {
+    pod.needs_eviction() && pod.may_hold_data()
+}
+
 /// Surveys the stateful pods of a whole cluster. A failed read is noted in the survey's `gap`.
 pub async fn of_cluster(cluster: &Cluster, state: &ClusterState) -> OwnerSurvey {
-    let pods = state.pods().all().filter(|pod| pod.needs_eviction() && pod.may_hold_data());
+    let pods = state.pods().all().filter(|pod| may_be_member(pod));
     survey(cluster, pods.collect(), Some(state)).boxed().await.unwrap_or_else(unread)
 }
 
@@ -60,10 +64,11 @@ pub(crate) async fn of_nodes(
     state: Option<&ClusterState>,
 ) -> OwnerSurvey {
     let Some(state) = state.filter(|state| state.was_listed(TableKind::Pods)) else {
+        // This finds only members. The owners that it omits stop nothing, and are not worth listing all PDBs.
         return list_and_survey(cluster, nodes).boxed().await.unwrap_or_else(unread);
     };
 
-    // `pitstop resolve` shows the owner of a PDB even if its pods are stateless, and a plan must agree with it.
+    // `pitstop resolve` shows the owner of a PDB even if its pods are stateless, so a plan shows it too.
     let is_relevant = |pod: &&PodRow| {
         pod.needs_eviction() && (pod.may_hold_data() || state.budgets_covering(pod).next().is_some())
     };
@@ -80,15 +85,14 @@ fn unread(error: Error) -> OwnerSurvey {
 
 /// Lists the stateful pods on `nodes`, and surveys them.
 pub(crate) async fn list_and_survey(cluster: &Cluster, nodes: &[NodeName]) -> Result<OwnerSurvey, Error> {
-    let is_member = |pod: &PodRow| pod.needs_eviction() && pod.may_hold_data();
     let mut pods: Vec<PodRow> = Vec::new();
     if nodes.len() > MAX_LISTED_NODES {
         let all = cluster.list_pods().await?;
         let on_nodes = nodes.iter().flat_map(|node| all.on_node(node)).map(|pod| &**pod);
-        pods.extend(on_nodes.filter(|pod| is_member(pod)).cloned());
+        pods.extend(on_nodes.filter(|pod| may_be_member(pod)).cloned());
     } else {
         for node in nodes {
-            pods.extend(cluster.list_pods_on_node(node).await?.into_iter().filter(is_member));
+            pods.extend(cluster.list_pods_on_node(node).await?.into_iter().filter(may_be_member));
         }
     }
     survey(cluster, pods.iter().collect(), None).boxed().await
@@ -200,7 +204,8 @@ async fn read_owner_reports(
         reports.extend(cluster.find_owner(workload.namespace, owner).boxed().await?);
     }
 
-    // If any of these resources reports its health, drop those that report none.
+    // A resource without a status, such as a node pool, would show as unknown beside the one that reports the
+    // system's health. Without such a one it stays, so that the plan can name it.
     let has_readable_statements =
         |report: &OwnerReport| !report.is_blank() && report.reading().known().is_some();
     if reports.iter().any(has_readable_statements) {
@@ -247,7 +252,7 @@ fn add_to_system(systems: &mut Vec<OwnedSystem>, report: OwnerReport, workload: 
 async fn has_several_members(cluster: &Cluster, system: &OwnedSystem) -> Result<bool, Error> {
     let key = &system.status().key;
     let pods = cluster.list_pods_in_namespace(&key.namespace).await?;
-    let stateful = pods.iter().filter(|pod| pod.needs_eviction() && pod.may_hold_data());
+    let stateful = pods.iter().filter(|pod| may_be_member(pod));
     let is_member = |pod: &&PodRow| pod.owner.as_ref().is_some_and(|it| system.controllers.contains(&it.uid));
     let (members, other_pods): (Vec<&PodRow>, Vec<&PodRow>) = stateful.partition(is_member);
     if members.len() > 1 || wants_several_pods(cluster, &members).await {

@@ -5,7 +5,8 @@
 //!
 //! In a roll, a node *claims* the owners of its stateful pods before its cordon. A claimed owner is *disturbed*,
 //! and other nodes with one of its members wait. The node releases its claim once the owner is no worse than
-//! before. If the node ends without that, the next one with a member finishes the wait.
+//! before. If the node ends without that, the next one with a member finishes the wait, unless a member
+//! cannot start until the earlier node is uncordoned.
 
 mod baseline;
 mod round;
@@ -139,6 +140,8 @@ async fn wait_for_release(
 
 /// Takes over the wait of another node, and releases its claim. For a waived owner, this only records the waiver.
 async fn finish_wait_of(ctx: &StepContext, roll: &RollState, claim: AwaitedOwner) -> Result<(), Failure> {
+    // A member that still has no node cannot recover by waiting. The user has seen it among the missing pods,
+    // and the PDB and the drain's forecast decide whether another member may go.
     let claims = [claim];
     if !needs_drained_node(ctx, &claims[0]).await? {
         wait_until_no_worse(ctx, &claims).await?;
