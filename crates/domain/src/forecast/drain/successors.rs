@@ -163,7 +163,7 @@ impl<'a> DrainSimulation<'a> {
 
     fn why_not_serving(&mut self, origin: usize, row: &'a PodRow) -> Option<String> {
         let replacement = self.replacement_of(origin, row);
-        let will_be_ready = self.is_successor_ready(origin) || self.has_node_of_its_own(row);
+        let will_be_ready = self.is_successor_ready(origin) || self.gets_fargate_node(row);
         if replacement == Replacement::Elsewhere && will_be_ready {
             return None;
         }
@@ -202,8 +202,8 @@ impl<'a> DrainSimulation<'a> {
             return self.replace_pod(id, row, has_stand_in);
         }
 
-        // The first extra pod stays as this pod's replacement. Restoring the count deletes the others, which
-        // `record_surge` has already taken out of the PDBs.
+        // The first extra pod stays as this pod's replacement. Restoring the count deletes the others. That
+        // changes no PDB, because `record_surge` has left only one extra pod counted there.
         self.delete(id, row);
         self.replacement_outcomes.insert(id, Replacement::Elsewhere);
         for origin in origins.into_iter().skip(1) {
@@ -220,8 +220,9 @@ impl<'a> DrainSimulation<'a> {
         self.successor_id(origin).is_some_and(|id| self.is_ready(id))
     }
 
-    /// Returns whether an autoscaler adds a node for the pod. The model has no such node, so the pod has no ID.
-    fn has_node_of_its_own(&self, row: &PodRow) -> bool {
+    /// Returns whether Fargate starts a node for any new copy of `row`. The model has no such node, so that pod
+    /// has no ID, and a failed surge cannot remove it.
+    fn gets_fargate_node(&self, row: &PodRow) -> bool {
         self.on_new_nodes.iter().any(|other| other.key == row.key)
     }
 
