@@ -139,7 +139,8 @@ fn pod_is_lost_when_its_node_is_deleted() {
 
 #[test]
 fn daemon_set_fails_the_update_if_a_new_node_has_no_capacity_for_it() {
-    for delay in [0, 300] {
+    // The agent loses its place at once, or long after its node has joined.
+    for delay in [0, 5 * crate::observe::timing::POD_MOVE.as_secs()] {
         let mut sim = Simulation::with_agents(2);
         sim.surge("worker-1", "new-1", Some(agent("new-1")));
         sim.advance(delay);
@@ -170,38 +171,46 @@ fn daemon_set_whose_pods_went_with_their_nodes_fails_the_update() {
     }
 }
 
-#[test]
-fn daemon_set_is_judged_by_its_last_pods_although_the_update_is_never_idle() {
-    for (workers, has_new_pods, end) in [(60, false, UpdateEnd::Failed), (3, true, UpdateEnd::Complete)] {
-        let mut sim = Simulation::with_agents(workers);
-        sim.sizes.insert("agent", 0);
-        let numbers = 1..=workers;
-        for number in numbers.clone() {
-            sim.cordon(&format!("worker-{number}"), "provider");
-        }
-        sim.advance(20);
-
-        for number in numbers.clone() {
-            let new = format!("new-{number}");
-            sim.add(&new);
-            sim.set_ready(&new);
-            if has_new_pods {
-                sim.put(agent(&new));
-            }
-        }
-        sim.advance(60);
-
-        // If it has run on the new nodes, someone has switched it off.
-        for number in numbers {
-            let old = format!("worker-{number}");
-            sim.delete(agent(&format!("new-{number}")));
-            sim.drain_keeping_agents(&old);
-            sim.delete(agent(&old));
-            sim.remove(&old);
-        }
-        sim.advance(600);
-        assert_eq!(sim.outcome(), Some(end), "{workers} workers");
+/// Replaces all workers in one batch, after which `agent` wants no pods, and returns the outcome.
+fn replace_all_at_once(workers: usize, agent_runs_on_new_nodes: bool) -> Option<UpdateEnd> {
+    let mut sim = Simulation::with_agents(workers);
+    sim.sizes.insert("agent", 0);
+    let pairs: Vec<(String, String)> =
+        (1..=workers).map(|number| (format!("worker-{number}"), format!("new-{number}"))).collect();
+    for (old, _) in &pairs {
+        sim.cordon(old, "provider");
     }
+    sim.advance(20);
+
+    for (_, new) in &pairs {
+        sim.add(new);
+        sim.set_ready(new);
+        if agent_runs_on_new_nodes {
+            sim.put(agent(new));
+        }
+    }
+    sim.advance(60);
+
+    for (old, new) in &pairs {
+        sim.delete(agent(new));
+        sim.drain_keeping_agents(old);
+        sim.delete(agent(old));
+        sim.remove(old);
+    }
+    sim.advance(600);
+    sim.outcome()
+}
+
+#[test]
+fn daemon_set_of_any_size_fails_an_update_that_is_never_idle_if_it_selects_no_new_node() {
+    for workers in [3, 60] {
+        assert_eq!(replace_all_at_once(workers, false), Some(UpdateEnd::Failed), "{workers}");
+    }
+}
+
+#[test]
+fn daemon_set_that_ran_on_the_new_nodes_was_switched_off_although_the_update_was_never_idle() {
+    assert_eq!(replace_all_at_once(3, true), Some(UpdateEnd::Complete));
 }
 
 #[test]
@@ -410,7 +419,9 @@ fn unreadable_pods_make_the_result_unknown() {
             sim.advance(20);
             sim.uncordon(node);
         }
-        assert_eq!(sim.outcome().is_some(), is_from_start, "pods that were readable are retried");
+
+        // Without a baseline there is nothing to wait for. With one, the result waits for the pods to be readable.
+        assert_eq!(sim.outcome().is_some(), is_from_start);
 
         sim.advance(400);
         assert_eq!(sim.outcome(), Some(UpdateEnd::Unknown));
