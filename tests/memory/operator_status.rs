@@ -182,6 +182,8 @@ async fn roll_follows_the_owner_of_the_pdb() {
 
 #[tokio::test(start_paused = true)]
 async fn transient_error_before_the_drain_is_retried_and_a_lasting_one_holds_nothing() {
+    // A retry obtains the baseline, so the later failure stops the roll. Without one, nothing is awaited.
+    // The throttling lasts for several reads.
     for (effect, times, is_done) in [
         (Effect::Fail(500), Some(1), false),
         (Effect::Throttle(1), Some(8), false),
@@ -365,12 +367,12 @@ async fn failure_stops_the_plan_and_the_run_before_a_cordon_unless_it_is_accepte
     undrained.drain.skip = true;
     for mut request in [on_first_worker(Kind::Reboot), undrained, roll("1")] {
         let mut env = cluster("red", "port = 80");
-        // The history would lack the confirmations of the commands.
+        // `with_yes` bypasses `User`, so the auditor would see changes without a confirmation.
         env.auditor = None;
         assert_eq!(plan(&env, &request).await.readiness(), Readiness::Stops);
         let started = tokio::time::Instant::now();
         assert_eq!(with_yes(&env.backends, request.clone()).await, Exit::Findings);
-        assert!(started.elapsed() < Duration::from_mins(2), "only a scheduled Job postpones the node");
+        assert!(started.elapsed() < Duration::from_mins(2), "--yes fails at once, without postponing");
         assert_eq!(reboots(&env), 0);
         assert!(env.nodes().iter().all(|node| node["spec"]["unschedulable"] != true));
 

@@ -204,7 +204,7 @@ async fn pod_keeps_serving_if_its_successor_never_becomes_ready() {
     for extra in ["", "autoscale = { min = 1, max = 3 }"] {
         let env =
             cluster_as(None, &(app("web", &format!("start = '3h'\n{extra}")) + &app("other", ""))).await;
-        // An autoscaler keeps the failed pod for a while, which must not make the second run evict the first.
+        // An autoscaler keeps the failed pod for a while, which must not make the next run evict the original.
         for _ in 0..2 {
             let (result, seen) = observe(&env, run(&env, &surging(drain()))).await;
             assert!(result.is_err() && seen["web"] == SURGED, "{result:?} {seen:?}");

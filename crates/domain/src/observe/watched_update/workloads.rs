@@ -39,7 +39,9 @@ impl SizeRequest {
     fn is_awaited(&self, is_essential: bool, now: Stamp) -> bool {
         let waited = now.since(self.needed_since);
         match &self.answer {
+            // The first read is still running, which normally takes far less than this.
             None => waited < BLIP,
+            // A read has failed. It is repeated once per `BLIP`, so this allows for two more.
             Some(answer) => is_essential && answer.desired.is_none() && waited < QUIET,
         }
     }
@@ -168,6 +170,7 @@ impl WorkloadComparison {
         round: &mut Round<'_>,
         daemons: &BTreeMap<Application, AppPods<'_>>,
     ) -> Vec<Fault> {
+        // A pod that was never created has no node, so the latest one stands for the update as the cause.
         let Some((last_node, returned_at)) = round.work.last_return() else { return Vec::new() };
         // A request that is not put back is no longer needed.
         let mut previous_requests = std::mem::take(&mut self.sizes);

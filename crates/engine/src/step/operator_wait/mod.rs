@@ -80,6 +80,7 @@ async fn try_claim(ctx: &StepContext, roll: &RollState) -> Result<Option<Awaited
     undisturbed.systems.retain(|system| disturbed.iter().all(|other| other.key != system.status().key));
     ensure_none_at_risk(ctx, &undisturbed).await?;
 
+    // This includes every disturbed system in the survey, so an empty list leaves none unjudged.
     let awaited = Box::pin(baseline::record(ctx, &survey, &disturbed)).await?;
     if awaited.is_empty() {
         return Ok(None);
@@ -89,7 +90,8 @@ async fn try_claim(ctx: &StepContext, roll: &RollState) -> Result<Option<Awaited
     }
     ctx.save(|checkpoint| checkpoint.awaited_owners = awaited)?;
 
-    // No other node claims them now, so the disturbed systems have recovered and can be judged.
+    // The waits for the disturbed systems have ended, and the claim keeps other nodes from disturbing them
+    // during this check. If it fails, the claim stays, and the next node with a member finishes the wait.
     let has_unjudged_systems = undisturbed.systems.len() < survey.systems.len();
     if has_unjudged_systems && is_check_due(ctx) {
         ensure_none_at_risk(ctx, &Box::pin(baseline::read(ctx)).await?).await?;
