@@ -69,11 +69,14 @@ fn of_step(model: &Model, run: &RunView, node: &NodeName) -> Option<Service> {
 fn of_other_tool(model: &Model, node: &NodeName) -> Option<Service> {
     let update = &model.watch.update;
     let track = update.track(node).filter(|track| update.is_recognized() && !track.was_unready)?;
-    // The API server shows a node that has gone down as Ready for most of a minute.
+    let is_empty = || !model.known.cluster.pods().on_node(node).iter().any(|pod| pod.needs_eviction());
+    let is_untouched = track.marks.at_work.is_none() && track.load.evicted() == 0;
+
     let may_be_down = match track.phase {
-        NodePhase::Cordoned | NodePhase::Draining => {
-            !model.known.cluster.pods().on_node(node).iter().any(|pod| pod.needs_eviction())
-        }
+        // The API server shows a node that has gone down as Ready for most of a minute.
+        NodePhase::Cordoned | NodePhase::Draining => is_empty(),
+        // A cordon that no drain has followed announces no reboot.
+        NodePhase::Down if is_untouched && !is_empty() => false,
         NodePhase::Down | NodePhase::Back | NodePhase::Ready => track.is_claimed_by_tool(),
         NodePhase::Waiting | NodePhase::Done | NodePhase::Failed => false,
     };
