@@ -82,7 +82,7 @@ const FAILED_STATES: [&str; 7] = ["red", "err", "unavailable", "offline", "criti
 const FAILED_STATE_FRAGMENTS: [&str; 5] = ["error", "fail", "unhealthy", "notready", "unready"];
 const DEGRADED_STATE_FRAGMENTS: [&str; 3] = ["yellow", "warn", "degraded"];
 /// A key with one of these lists or flags a fault.
-const FAULT_KEY_WORDS: [&str; 12] = [
+const FAULT_KEY_TERMS: [&str; 12] = [
     "degraded",
     "down",
     "errors",
@@ -98,7 +98,7 @@ const FAULT_KEY_WORDS: [&str; 12] = [
 ];
 
 /// Splits text into lowercase words, at punctuation and where a capital starts a word.
-fn split_words(text: &str) -> Vec<String> {
+fn tokenize(text: &str) -> Vec<String> {
     let chars: Vec<char> = text.chars().collect();
     let mut spaced = String::new();
     for (index, &current) in chars.iter().enumerate() {
@@ -117,12 +117,12 @@ fn has_any(words: &[String], list: &[&str]) -> bool {
 }
 
 pub(super) fn is_other_topic(name: &str) -> bool {
-    has_any(&split_words(name), &OTHER_TOPICS)
+    has_any(&tokenize(name), &OTHER_TOPICS)
 }
 
 /// Returns the scope of a column or field whose value is a state in words.
 pub(super) fn scope_of_state(name: &str) -> Option<Scope> {
-    let words = split_words(name);
+    let words = tokenize(name);
     if !STATE_NAMES.contains(&words.last()?.as_str()) {
         return None;
     }
@@ -137,7 +137,7 @@ pub(super) fn scope_of_state(name: &str) -> Option<Scope> {
 }
 
 /// Returns whether two adjacent words only look like a fault, as `NoWarnings` and `FailoverCompleted` do.
-fn only_looks_like_fault(first: &str, second: &str) -> bool {
+fn is_false_fault(first: &str, second: &str) -> bool {
     match first {
         "no" | "without" => true,
         "not" => BAD_FLAG_ENDINGS.contains(&second),
@@ -156,7 +156,7 @@ fn mask_false_faults(words: Vec<String>) -> Vec<String> {
     let mut masked = Vec::new();
     let mut words = words.into_iter().peekable();
     while let Some(word) = words.next() {
-        if words.next_if(|next| only_looks_like_fault(&word, next)).is_some() {
+        if words.next_if(|next| is_false_fault(&word, next)).is_some() {
             masked.push("masked".to_owned());
             // It extends to the alternatives, as in `no errors or warnings`.
             while words.next_if(|next| next == "or").is_some() {
@@ -171,7 +171,7 @@ fn mask_false_faults(words: Vec<String>) -> Vec<String> {
 
 /// Reads a state in words. A fault can be anywhere in it, but health must be all of it.
 pub(super) fn level_of_state(value: &str, scope: Scope) -> Level {
-    let mut words = mask_false_faults(split_words(value));
+    let mut words = mask_false_faults(tokenize(value));
     let has_fragment = |list: &[&str]| words.iter().any(|word| list.iter().any(|it| word.contains(it)));
 
     // `NotReady` is always a failure. `NotConfigured` is one for a system, but not for an optional part.
@@ -230,7 +230,7 @@ fn polarity(name: &str) -> Option<Polarity> {
     }
 
     // The longer endings must come first.
-    let words = split_words(name);
+    let words = tokenize(name);
     match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [.., "not", "ready" | "available" | "healthy"] => Some(Polarity::Bad),
         [.., "update" | "updates" | "version", "available"] => None,
@@ -272,11 +272,11 @@ pub(super) fn read_flag(name: &str, value: &str) -> Option<(Scope, Level)> {
 
 /// Returns whether an entry under `key` is a fault, as under `failedMembers` but not under `scaleDown`.
 pub(super) fn names_fault(key: &str) -> bool {
-    let words = split_words(key);
+    let words = tokenize(key);
     match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [.., "not", "ready" | "available" | "healthy"] => true,
         [.., "scale" | "scaled" | "scaling" | "cool", "down"] => false,
-        _ => has_any(&words, &FAULT_KEY_WORDS) && !has_any(&words, &["no", "not"]),
+        _ => has_any(&words, &FAULT_KEY_TERMS) && !has_any(&words, &["no", "not"]),
     }
 }
 
