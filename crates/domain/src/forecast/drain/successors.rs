@@ -197,7 +197,7 @@ impl<'a> DrainSimulation<'a> {
     pub(super) fn remove_surged_pod(&mut self, id: usize, row: &'a PodRow, is_last_to_leave: bool) {
         let origins = if is_last_to_leave { self.successors.take(row) } else { Vec::new() };
         if origins.is_empty() {
-            // The count is still raised, so the controller replaces this pod, while a successor stands in for it.
+            // The count is still raised, so the controller replaces this pod, while a successor serves.
             let has_stand_in = true;
             return self.replace_pod(id, row, has_stand_in);
         }

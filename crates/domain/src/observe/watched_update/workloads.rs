@@ -172,7 +172,7 @@ impl WorkloadComparison {
     ) -> Vec<Fault> {
         // A pod that was never created has no node, so the latest one stands for the update as the cause.
         let Some((last_node, returned_at)) = round.work.last_return() else { return Vec::new() };
-        // A request that is not put back is no longer needed.
+        // Only the requests that are still needed are inserted again.
         let mut previous_requests = std::mem::take(&mut self.sizes);
 
         let mut faults = Vec::new();

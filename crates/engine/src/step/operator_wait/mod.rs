@@ -142,7 +142,7 @@ async fn wait_for_release(
 
 /// Takes over the wait of another node, and releases its claim. For a waived owner, this only records the waiver.
 async fn finish_wait_of(ctx: &StepContext, roll: &RollState, claim: AwaitedOwner) -> Result<(), Failure> {
-    // A member that still has no node cannot recover by waiting. The user has seen it among the missing pods,
+    // A member that still has no node cannot recover by waiting. Its node's run reports it as a missing pod,
     // and the PDB and the drain's forecast decide whether another member may go.
     let claims = [claim];
     if !needs_drained_node(ctx, &claims[0]).await? {
