@@ -73,6 +73,13 @@ pub struct AppPods<'a> {
 }
 
 impl AppPods<'_> {
+    /// Counts the Ready pods for which `is_unhealthy` holds among the unready ones.
+    #[must_use]
+    pub fn demote(mut self, is_unhealthy: impl Fn(&PodRow) -> bool) -> Self {
+        self.unready.extend(self.ready.extract_if(.., |pod| is_unhealthy(pod)));
+        self
+    }
+
     /// Returns the `apiVersion` of the pods' controller if it is a custom resource.
     pub fn custom_api_version(&self) -> Option<Text> {
         let owner = self.ready.iter().chain(&self.unready).find_map(|pod| pod.owner.as_ref())?;
@@ -160,13 +167,20 @@ pub fn under_replicated(
     };
     let namespace = &app.namespace;
     // Prefer a pod with a waiting reason over one that is only starting.
-    let Some(pod) = pods.unready.iter().max_by_key(|pod| (pod.waiting.is_some(), pod.restarts)) else {
+    let rank = |pod: &&&PodRow| (pod.waiting.is_some() || pod.crash.is_some(), pod.restarts);
+    let Some(pod) = pods.unready.iter().max_by_key(rank) else {
         let reason = failure.unwrap_or("the remaining pods were not created");
         let hint = crate::cmd!("kubectl -n {} describe {} {}", namespace, app.kind.to_lowercase(), app.name);
         return offender(format!("{ready_summary}: {reason}")).hint(hint);
     };
 
-    let default_reason = if pod.phase == PodPhase::Pending { "not started" } else { "not Ready" };
+    // A container that crashes has a waiting reason for only a part of each cycle.
+    let has_crashed = pod.waiting.is_none() && pod.crash.is_some();
+    let default_reason = match pod.phase {
+        _ if has_crashed => "crashing",
+        PodPhase::Pending => "not started",
+        _ => "not Ready",
+    };
     let reason = pod.waiting.as_deref().unwrap_or(default_reason);
     let name = &pod.key.name;
     let describe = crate::cmd!("kubectl -n {} describe pod {}", namespace, name);
@@ -176,6 +190,7 @@ pub fn under_replicated(
             format!("check that the image exists and the registry is reachable: {describe}")
         }
         "CrashLoopBackOff" => crate::cmd!("kubectl -n {} logs {} --previous", namespace, name),
+        _ if has_crashed => crate::cmd!("kubectl -n {} logs {}", namespace, name),
         READINESS_GATES_NOT_READY => {
             format!("check the controller that sets this readiness gate: {describe}")
         }

@@ -5,6 +5,7 @@ pub mod actor;
 pub mod apps;
 pub mod boot;
 pub mod budget;
+pub mod crash;
 pub mod daemon_set;
 pub mod detail;
 pub mod etcd;

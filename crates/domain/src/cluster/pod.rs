@@ -1,5 +1,6 @@
 //! The compact representation of a pod used for counting, classification and forecasts.
 
+use super::crash::Crash;
 use super::scheduling::{ResourceAmounts, SchedulingRules, UnreachableToleration};
 use crate::base::ids::{NodeName, PodKey, Text};
 use crate::base::labels::Labels;
@@ -82,6 +83,9 @@ pub struct PodRow {
     /// Why its most often restarted container last terminated, such as `OOMKilled`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_termination: Option<Text>,
+    /// The crash of a container that is down or, if none is, the latest one that followed a short run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crash: Option<Box<Crash>>,
     /// The earliest `startedAt` of its running containers, by the node's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<Stamp>,

@@ -11,9 +11,15 @@ use tokio::time::Instant;
 /// How long to wait for missing components to recover.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Counts the components in the data fetched for the checks.
+/// Counts the components in the data fetched for the checks. A pod that is Ready only between two crashes
+/// counts as unready, so that it is not expected back.
 pub fn count_from_input(input: &GateInput) -> Result<Vec<ExpectedComponent>, Failure> {
-    let pods: Vec<&PodRow> = input.pods()?.all().collect();
+    let (crashing, mut pods): (Vec<&PodRow>, Vec<&PodRow>) =
+        input.pods()?.all().partition(|pod| !pod.mirror && pod.is_crashing(input.clock));
+    let unready: Vec<PodRow> =
+        crashing.into_iter().map(|pod| PodRow { ready: false, ..pod.clone() }).collect();
+    pods.extend(&unready);
+
     let nodes = input.nodes()?;
     let daemons = input.daemons.as_ref().map_err(Clone::clone)?;
     Ok(checklist::count_components(&input.settings.components, nodes, &pods, daemons))

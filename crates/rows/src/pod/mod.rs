@@ -1,5 +1,7 @@
 //! Converts Pods to rows.
 
+mod crash;
+
 use crate::page::{ParsedPage, parse_page};
 use crate::pod_markers::{PodAnnotations, describe_readiness_gates};
 use crate::quantity::{Quantities, max_amounts, parse_amounts};
@@ -174,10 +176,16 @@ struct LastState {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 struct TerminatedState {
     #[serde(deserialize_with = "nullable")]
     reason: Text,
+    #[serde(deserialize_with = "nullable")]
+    exit_code: i32,
+    #[serde(deserialize_with = "super::time")]
+    started_at: Option<Stamp>,
+    #[serde(deserialize_with = "super::time")]
+    finished_at: Option<Stamp>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -185,6 +193,7 @@ struct TerminatedState {
 struct ContainerState {
     waiting: Option<WaitingState>,
     running: Option<RunningState>,
+    terminated: Option<TerminatedState>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -231,6 +240,7 @@ impl Wire for PodWire {
         let scheduled = scheduled.and_then(|condition| condition.last_transition_time);
         let unscheduled = scheduled.zip(metadata.creation_timestamp).map(|(at, created)| at.since(created));
         let unscheduled_secs = unscheduled.map(|span| u16::try_from(span.as_secs()).unwrap_or(u16::MAX));
+        let may_exit = matches!(spec.restart_policy.as_deref(), Some("Never" | "OnFailure"));
         let spec_grace = spec.termination_grace_period_seconds.unwrap_or(30);
 
         let owner = metadata.owner_references.into_iter().find(|owner| owner.controller == Some(true));
@@ -242,7 +252,7 @@ impl Wire for PodWire {
             ready_changed: ready.and_then(|condition| condition.last_transition_time),
             deleting: metadata.deletion_timestamp,
             owner: owner.map(|wire| convert_owner(wire).into()),
-            may_exit: matches!(spec.restart_policy.as_deref(), Some("Never" | "OnFailure")),
+            may_exit,
             is_preempted: status
                 .conditions
                 .iter()
@@ -253,6 +263,7 @@ impl Wire for PodWire {
             claims: sanitize_all(spec.volumes.iter().filter_map(|volume| volume.claim_name(&metadata.name))),
             restarts: status.containers().map(|container| container.restart_count).sum(),
             last_termination: status.last_termination(),
+            crash: status.crash(may_exit).map(Box::new),
             started: status.containers().filter_map(|one| one.state.running.as_ref()?.started_at).min(),
             waiting: status.waiting_reason(),
             labels: sanitize_labels(metadata.labels).into(),

@@ -141,6 +141,32 @@ fn pods_with_same_owner_share_data() {
 }
 
 #[test]
+fn crash_is_an_exit_of_a_container_that_should_run() {
+    let exit = |code: i32, reason: &str, minute: u32| {
+        let finished = format!("2027-01-01T00:{minute:02}:05Z");
+        json!({"terminated":
+            {"exitCode": code, "reason": reason, "startedAt": "2027-01-01T00:00:00Z", "finishedAt": finished}})
+    };
+    let running = json!({"running": {"startedAt": "2027-01-01T01:00:00Z"}});
+    // The list, the state, the last state, and whether a crash is recorded and its container is down.
+    let cases = [
+        ("containerStatuses", exit(1, "Error", 0), json!({}), Some(true)),
+        ("containerStatuses", exit(0, "Completed", 30), json!({}), Some(true)),
+        ("containerStatuses", running.clone(), exit(137, "OOMKilled", 0), Some(false)),
+        ("containerStatuses", running.clone(), exit(137, "OOMKilled", 10), None),
+        ("containerStatuses", running, exit(255, "Unknown", 0), None),
+        ("initContainerStatuses", exit(1, "Error", 0), json!({}), Some(true)),
+        ("initContainerStatuses", exit(0, "Completed", 0), exit(1, "Error", 0), None),
+    ];
+    for (list, state, last, expected) in cases {
+        let mut pod = typical_pod();
+        pod["status"][list] = json!([{"restartCount": 1, "state": state, "lastState": last}]);
+        let is_down = parse_row(pod).crash.map(|crash| crash.restarted.is_none());
+        assert_eq!(is_down, expected, "{list}: {state}, {last}");
+    }
+}
+
+#[test]
 fn startup_time_ignores_the_time_without_a_node() {
     let mut pod = typical_pod();
     pod["status"] = json!({"phase": "Running", "conditions": [

@@ -138,6 +138,23 @@ fn failure_elsewhere_neither_counts_nor_hides_a_stranded_pod() {
 }
 
 #[test]
+fn crash_loop_is_no_news_however_long_its_pod_was_last_seen_ready() {
+    for (last_run, is_earlier) in [(5, true), (3600, false)] {
+        let crashed = |ran, restarted| {
+            let ran = std::time::Duration::from_secs(ran);
+            Some(Box::new(crate::cluster::crash::Crash { ran, restarted, restarts: 9 }))
+        };
+        let ready = PodRow { crash: crashed(5, Some(Stamp(0))), ..pod("web-2", "worker-2") };
+        let mut case = Case::new(&[pod("web-1", "worker-1"), ready]);
+        case.wait(60);
+        case.set(PodRow { crash: crashed(last_run, None), ..unready("web-2") });
+
+        let outages: Vec<bool> = case.impact.apps.unrelated.iter().map(|it| it.is_earlier).collect();
+        assert_eq!(outages, [is_earlier]);
+    }
+}
+
+#[test]
 fn application_that_is_as_broken_as_before_has_recovered() {
     let mut case = Case::new(&[pod("web-1", "worker-1"), unready("web-2")]);
     case.replace("web-1", unready("web-3"));

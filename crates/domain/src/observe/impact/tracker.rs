@@ -182,7 +182,7 @@ impl ImpactTracker {
             }
         }
 
-        replica.blame = match self.history_of(old, loss, sample) {
+        replica.blame = match self.history_of(old, new, loss, sample) {
             History::Relapsed(recovery) => {
                 replica.relapses = recovery.relapses + u32::from(loss == Loss::Failed);
                 recovery.blame.clone()
@@ -201,14 +201,23 @@ impl ImpactTracker {
         self.add(old, replica, sample);
     }
 
-    fn history_of(&self, pod: &PodRow, loss: Loss, sample: &Sample<'_>) -> History<'_> {
+    fn history_of(
+        &self,
+        pod: &PodRow,
+        later: Option<&PodRow>,
+        loss: Loss,
+        sample: &Sample<'_>,
+    ) -> History<'_> {
         let is_node_up = match (sample.maintenance.cluster(), &pod.node) {
             (Some(cluster), Some(node)) => cluster.nodes.get(node).is_some_and(|row| row.is_ready()),
             _ => true,
         };
         let fails_by_itself = loss == Loss::Failed && is_node_up;
-        let is_flapping =
+        let was_briefly_ready =
             pod.restarts > 2 && pod.ready_changed.is_some_and(|at| sample.now.since(at) < PROBATION);
+        // The lengths of its runs show a crash loop even if the watch has stalled in between.
+        let crashes_again = pod.has_crashed_repeatedly() && later.is_some_and(PodRow::has_crashed_repeatedly);
+        let is_flapping = was_briefly_ready || crashes_again;
 
         // An earlier fault is over once a pod without a history of crashes has served.
         let is_repaired = |it: &Recovery| {

@@ -5,7 +5,7 @@
 
 use super::GateInput;
 use super::pods::{is_critical, is_unready, is_unscheduled, workload_key};
-use pitstop_domain::{Baseline, PodRow, Pods};
+use pitstop_domain::{Baseline, PodRow, Pods, Stamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How often a node may become NotReady within the flap detection period and still count as stable. A reboot
@@ -19,8 +19,10 @@ fn group_key(pod: &PodRow) -> String {
     }
 }
 
-fn is_failing_critical_pod(pod: &PodRow) -> bool {
-    is_critical(pod) && (is_unready(pod) || is_unscheduled(pod))
+fn is_failing_critical_pod(pod: &PodRow, now: Stamp) -> bool {
+    // A static pod that has just restarted is expected to stay up.
+    let is_between_crashes = pod.is_active() && !pod.mirror && pod.is_crashing(now);
+    is_critical(pod) && (is_unready(pod) || is_unscheduled(pod) || is_between_crashes)
 }
 
 /// Builds the baseline from data gathered before any change. Data that could not be read excuses nothing.
@@ -30,7 +32,7 @@ pub fn build_baseline(input: &GateInput) -> Baseline {
     let mut baseline = Baseline::default();
     for pod in input.cluster.pods().all() {
         let is_on_replaced = replaced.is_some() && pod.node.as_ref() == replaced;
-        if is_failing_critical_pod(pod) && !is_on_replaced {
+        if is_failing_critical_pod(pod, input.clock) && !is_on_replaced {
             baseline.pods.entry(group_key(pod)).or_default().insert(pod.key.name.clone().into());
         }
     }

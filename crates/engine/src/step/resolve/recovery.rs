@@ -5,11 +5,12 @@ use super::{fetch_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
 use crate::step::workload_recovery;
 use futures::FutureExt;
+use pitstop_backend::clock::now;
 use pitstop_domain::base::text::{abbreviate, prefixed};
 use pitstop_domain::cluster::apps::{AppBefore, Application, group_by_app, recovery_timeout};
 use pitstop_domain::health::record::WorkloadHealth;
 use pitstop_domain::remedy::{BudgetFacts, PodToMove};
-use pitstop_domain::{Failure, FailureKind, Outcome, Remedy, Resolution, cmd};
+use pitstop_domain::{Failure, FailureKind, Outcome, PodRow, Remedy, Resolution, cmd};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -24,7 +25,8 @@ pub(super) fn record_baseline(ctx: &StepContext, facts: &BudgetFacts) -> Result<
     let running = group_by_app(rows());
 
     let mut baseline: BTreeMap<Application, AppBefore> = BTreeMap::new();
-    for pod in rows().filter(|pod| is_repair || (pod.ready && pod.is_active())) {
+    let is_healthy = |pod: &PodRow| pod.ready && pod.is_active() && !pod.is_in_crash_loop(now());
+    for pod in rows().filter(|pod| is_repair || is_healthy(pod)) {
         let Some(app) = Application::from_pod(pod) else { continue };
         let entry = baseline.entry(app).or_insert_with_key(|app| {
             let pods = running.get(app).cloned().unwrap_or_default();

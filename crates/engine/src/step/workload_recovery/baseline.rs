@@ -1,11 +1,12 @@
 //! Records the applications on a node before the run disrupts it.
 
 use crate::context::StepContext;
+use pitstop_backend::clock::now;
 use pitstop_domain::base::selector;
 use pitstop_domain::base::text::join;
 use pitstop_domain::cluster::apps::{AppBefore, AppPods, Application, group_by_app};
 use pitstop_domain::{Failure, Kind, NodeName, Plan, PodRow, Text};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Records the Ready pod counts of the applications on `node` before it is changed. `pods` must include the
 /// pods on all nodes.
@@ -15,9 +16,9 @@ pub(crate) async fn record_app_baseline<'a>(
     pods: impl Iterator<Item = &'a PodRow> + Clone,
 ) -> Result<(), Failure> {
     let is_touched = |pod: &&PodRow| pod.node.as_ref() == Some(node) && is_disrupted(&ctx.shared.plan, pod);
-    let local_apps = group_by_app(pods.clone().filter(is_touched));
+    let local_apps = group_healthy(pods.clone().filter(is_touched));
     let namespaces: BTreeSet<&Text> = local_apps.keys().map(|app| &app.namespace).collect();
-    let all = group_by_app(pods.filter(|pod| namespaces.contains(&pod.key.namespace)));
+    let all = group_healthy(pods.filter(|pod| namespaces.contains(&pod.key.namespace)));
 
     let mut baseline = ctx.checkpoint().apps;
     let affected = || all.iter().filter(|(app, _)| local_apps.contains_key(app));
@@ -45,6 +46,13 @@ pub(crate) async fn record_app_baseline<'a>(
         ctx.note(format!("ignoring applications that are already under-replicated: {degraded}")).await;
     }
     ctx.save(|checkpoint| checkpoint.apps = baseline)
+}
+
+/// Groups pods by application. One that is Ready only between two crashes counts as unready.
+fn group_healthy<'a>(pods: impl Iterator<Item = &'a PodRow>) -> BTreeMap<Application, AppPods<'a>> {
+    let now = now();
+    let groups = group_by_app(pods).into_iter();
+    groups.map(|(app, pods)| (app, pods.demote(|pod| pod.is_in_crash_loop(now)))).collect()
 }
 
 /// Returns whether the run evicts or restarts a pod on its node. A drain leaves some pods running.

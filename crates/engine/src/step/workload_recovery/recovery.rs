@@ -2,6 +2,7 @@
 
 use crate::context::StepContext;
 use crate::store::checkpoint::Checkpoint;
+use pitstop_backend::clock::now;
 use pitstop_backend::kube::ReadyEndpoint;
 use pitstop_domain::base::text::{abbreviate, pluralize};
 use pitstop_domain::cluster::apps::{
@@ -82,6 +83,7 @@ struct AppState<'a> {
 impl<'a> AppState<'a> {
     async fn read(ctx: &StepContext, entry: &'a AppBefore, pods: AppPods<'a>) -> Self {
         let app = &entry.app;
+        let pods = pods.demote(|pod| pod.is_crashing(now()));
         let earlier = expected_health(ctx, entry);
         let mut size = Ok(None);
         if pods.ready.len() < earlier.ready {

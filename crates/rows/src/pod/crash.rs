@@ -1,0 +1,35 @@
+//! Finds the crashes in the statuses of a pod's containers.
+
+use super::{ContainerStatusWire, PodWireStatus};
+use pitstop_domain::cluster::crash::{Crash, STABLE_RUN};
+
+impl PodWireStatus {
+    /// Returns the crash that matters most. With `may_exit`, the pod's own containers may end with a success.
+    pub(super) fn crash(&self, may_exit: bool) -> Option<Crash> {
+        if matches!(self.phase.as_str(), "Succeeded" | "Failed") {
+            return None;
+        }
+        let of_init = self.init_container_statuses.iter().filter_map(|status| crash_of(status, true));
+        let of_main = self.container_statuses.iter().filter_map(|status| crash_of(status, may_exit));
+        of_init.chain(of_main).max_by_key(|crash| (crash.restarted.is_none(), crash.restarted))
+    }
+}
+
+fn crash_of(status: &ContainerStatusWire, may_succeed: bool) -> Option<Crash> {
+    // Between an exit and the next back-off, the container is shown as terminated and has no waiting reason.
+    let exit = status.state.terminated.as_ref().or(status.last_state.terminated.as_ref())?;
+    let is_complete = may_succeed && exit.exit_code == 0;
+    // The runtime has these reasons for a container that was lost in a reboot.
+    let is_lost = matches!(exit.reason.as_str(), "Unknown" | "ContainerStatusUnknown");
+    if is_complete || is_lost {
+        return None;
+    }
+
+    let ran = exit.finished_at?.since(exit.started_at?);
+    let restarted = match &status.state.running {
+        Some(_) if ran >= STABLE_RUN => return None,
+        Some(running) => Some(running.started_at?),
+        None => None,
+    };
+    Some(Crash { ran, restarted, restarts: status.restart_count })
+}
