@@ -6,11 +6,11 @@ use super::request::{ApiRequest, core_path, path};
 use super::rows::sanitize_owned;
 use super::shapes::{KubeObject, ObjectStatus};
 use crate::Result;
+use pitstop_domain::Labels;
 use pitstop_domain::cluster::apps::{AppSize, Application};
 use pitstop_domain::cluster::pod::TEMPLATE_HASH_LABELS;
 use pitstop_domain::observe::impact::{AppQuery, AppReading};
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::Value;
 
 type SizeWire = KubeObject<WorkloadSpec, ObjectStatus>;
@@ -20,6 +20,12 @@ type SizeWire = KubeObject<WorkloadSpec, ObjectStatus>;
 struct WorkloadSpec {
     replicas: Option<usize>,
     template: KubeObject,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ServiceSpec {
+    selector: Labels,
 }
 
 /// Adds up the desired replicas of the objects that make up `app`. Those that are being deleted need none.
@@ -155,9 +161,10 @@ impl Cluster {
         Ok(live.as_ref().map_or(Some(0), replicas))
     }
 
-    /// Returns whether a Service exists.
-    pub async fn service_exists(&self, namespace: &str, name: &str) -> Result<bool> {
+    /// Fetches the selector of a Service, or `None` if it does not exist.
+    pub async fn fetch_service_selector(&self, namespace: &str, name: &str) -> Result<Option<Labels>> {
         let url = core_path(namespace, &["services", name]);
-        Ok(self.get_opt::<IgnoredAny>("read Service", name, url).await?.is_some())
+        let service = self.get_opt::<KubeObject<ServiceSpec>>("read Service", name, url).await?;
+        Ok(service.map(|service| service.spec.selector))
     }
 }

@@ -7,6 +7,7 @@ pub mod baseline;
 pub mod checklist;
 pub mod drain_findings;
 pub mod drift;
+pub mod endpoints;
 pub mod finding;
 pub mod gate;
 pub mod network_loss;

@@ -8,6 +8,7 @@ use crate::store::lock::LeaseRenewer;
 use parking_lot::Mutex;
 use pitstop_domain::cluster::apps::{AppBefore, Application};
 use pitstop_domain::cluster::pod_network::WorkingPath;
+use pitstop_domain::health::endpoints::ServiceBefore;
 use pitstop_domain::run::policy::WrapUp;
 use pitstop_domain::{Baseline, NodeName, RunId, Stamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,9 +70,9 @@ pub struct RollContext {
 struct ReadyPods {
     /// The highest count seen during the roll.
     expected: BTreeMap<Application, AppBefore>,
-    /// The original number of ready endpoints of each Service that lost some, by `namespace/name`.
-    endpoints: BTreeMap<String, usize>,
-    /// Whether `first` or `endpoints` changed since the roll last saved them.
+    /// The original state of each Service that has lost endpoints.
+    services: Vec<ServiceBefore>,
+    /// Whether `expected` or `services` changed since the roll last saved them.
     is_unsaved: bool,
     /// The counts on each active node before it was drained.
     displaced: BTreeMap<NodeName, BTreeMap<Application, usize>>,
@@ -105,24 +106,26 @@ impl RollState {
         }
     }
 
-    /// Records how many ready endpoints a Service had before it lost some. The first count is kept.
-    pub(crate) fn expect_endpoints(&self, service: String, count: usize) {
+    /// Records the state of a Service before it lost endpoints. The first one is kept.
+    pub(crate) fn expect_endpoints(&self, before: &ServiceBefore) {
         let mut apps = self.apps.lock();
-        apps.is_unsaved |= !apps.endpoints.contains_key(&service);
-        apps.endpoints.entry(service).or_insert(count);
+        if apps.services.iter().all(|known| known.service != before.service) {
+            apps.services.push(before.clone());
+            apps.is_unsaved = true;
+        }
     }
 
     /// Returns the baseline of applications and Services if it changed since the last call.
-    pub(crate) fn take_unsaved(&self) -> Option<(Vec<AppBefore>, BTreeMap<String, usize>)> {
+    pub(crate) fn take_unsaved(&self) -> Option<(Vec<AppBefore>, Vec<ServiceBefore>)> {
         let mut apps = self.apps.lock();
         let is_unsaved = std::mem::take(&mut apps.is_unsaved);
-        is_unsaved.then(|| (apps.expected.values().cloned().collect(), apps.endpoints.clone()))
+        is_unsaved.then(|| (apps.expected.values().cloned().collect(), apps.services.clone()))
     }
 
     /// Restores the baseline and the accepted findings from the roll's checkpoint.
     pub(crate) fn restore(&self, mut checkpoint: Checkpoint) {
         self.raise_baseline(&mut checkpoint.apps);
-        self.apps.lock().endpoints = checkpoint.endpoints;
+        self.apps.lock().services = checkpoint.services;
         *self.accepted.lock() = checkpoint.accepted_on_resume;
         *self.took_over.lock() = checkpoint.took_over;
         *self.untested_networks.lock() = checkpoint.untested_networks;

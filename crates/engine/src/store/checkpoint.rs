@@ -5,6 +5,7 @@ use pitstop_domain::cluster::apps::AppBefore;
 use pitstop_domain::cluster::node::baseline::NodeBaseline;
 use pitstop_domain::cluster::owner_status::OwnerStatements;
 use pitstop_domain::cluster::pod_network::{NetworkBaseline, WorkingPath};
+use pitstop_domain::health::endpoints::ServiceBefore;
 use pitstop_domain::observe::block_log::BlockLog;
 use pitstop_domain::observe::impact::Impact;
 use pitstop_domain::run::change::RecordedChanges;
@@ -160,7 +161,10 @@ pub struct Checkpoint {
     pub components: Option<Vec<ExpectedComponent>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub apps: Vec<AppBefore>,
-    /// Ready endpoint counts of the affected Services before the drain, keyed by `namespace/name`.
+    /// The Services of `apps`. A roll keeps those that have lost endpoints.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<ServiceBefore>,
+    /// What releases up to 0.8 stored instead: the ready endpoints of each Service, keyed by `namespace/name`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub endpoints: BTreeMap<String, usize>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]

@@ -75,11 +75,11 @@ impl Roll<'_> {
             self.shared.events.warn(step, failure.to_line()).await;
         }
 
-        let Some((apps, endpoints)) = self.runs.state.take_unsaved().filter(|(apps, _)| !apps.is_empty())
+        let Some((apps, services)) = self.runs.state.take_unsaved().filter(|(apps, _)| !apps.is_empty())
         else {
             return;
         };
-        if let Err(failure) = self.shared.save(|saved| (saved.apps, saved.endpoints) = (apps, endpoints)) {
+        if let Err(failure) = self.shared.save(|saved| (saved.apps, saved.services) = (apps, services)) {
             self.shared.events.warn(step, failure.to_line()).await;
         }
     }

@@ -68,11 +68,7 @@ pub async fn run(ctx: &StepContext) -> StepResult {
         nodes.extend(undrained);
     }
 
-    let endpoints_before = services::read_baseline(ctx, &nodes).await;
-    if let Ok(ready) = &endpoints_before {
-        services::save_endpoint_counts(ctx, &nodes, ready.clone()).await?;
-    }
-
+    let endpoints_before = services::fetch_affected_endpoints(ctx.cluster(), &nodes).await;
     let options = &ctx.shared.plan.drain;
     let drain = nodes::Drain::new(ctx, nodes, options.clone());
     let result = if options.surge { Box::pin(surge::run(ctx, drain)).await } else { drain.run(None).await };

@@ -2,41 +2,23 @@
 //! probe.
 
 use crate::context::StepContext;
-use crate::setup::backoff::backoff_delay;
 use futures::{StreamExt, TryStreamExt};
 use pitstop_backend::kube::ReadyEndpoint;
 use pitstop_backend::{Cluster, Error};
-use pitstop_domain::cluster::apps::Application;
-use pitstop_domain::{Failure, NodeName, PodRow, StepKind};
+use pitstop_domain::{NodeName, PodRow};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_CONCURRENT_REQUESTS: usize = 8;
-const MAX_RETRIES: u32 = 4;
 
 /// The ready endpoints of each Service, keyed by `namespace/name`.
 type ReadyEndpoints = BTreeMap<String, Vec<ReadyEndpoint>>;
 
-/// Reads the endpoints before a drain. Without them, the run cannot wait for a Service.
-pub(super) async fn read_baseline(ctx: &StepContext, nodes: &[NodeName]) -> Result<ReadyEndpoints, Error> {
-    let mut tries = 0;
-    loop {
-        match fetch_affected_endpoints(ctx.cluster(), nodes).await {
-            Err(error) if error.kind.is_transient() && tries < MAX_RETRIES => {
-                tokio::time::sleep(error.retry_after.unwrap_or_else(|| backoff_delay(tries))).await;
-                tries += 1;
-            }
-            Err(error) => {
-                ctx.note(format!("endpoints not checked: {error}")).await;
-                return Err(error);
-            }
-            Ok(ready) => return Ok(ready),
-        }
-    }
-}
-
 /// Fetches the ready endpoints in every namespace that has pods to evict from `nodes`, except for those of
 /// the pods on `nodes` that run to completion.
-async fn fetch_affected_endpoints(cluster: &Cluster, nodes: &[NodeName]) -> Result<ReadyEndpoints, Error> {
+pub(super) async fn fetch_affected_endpoints(
+    cluster: &Cluster,
+    nodes: &[NodeName],
+) -> Result<ReadyEndpoints, Error> {
     let mut leaving = Vec::new();
     for node in nodes {
         leaving.extend(cluster.list_pods_on_node(node).await?.into_iter().filter(PodRow::needs_eviction));
@@ -71,35 +53,6 @@ async fn fetch_endpoints(cluster: &Cluster, namespaces: BTreeSet<String>) -> Res
     Ok(found.into_iter().flatten().collect())
 }
 
-/// Saves the ready endpoint count of each Service that has an endpoint on `nodes`, if the run waits for it to
-/// recover. Pods that no workload keeps running do not count. Counts from an earlier attempt are kept.
-pub(super) async fn save_endpoint_counts(
-    ctx: &StepContext,
-    nodes: &[NodeName],
-    mut ready: ReadyEndpoints,
-) -> Result<(), Failure> {
-    if !ctx.shared.plan.steps.iter().any(|step| step.kind == StepKind::WorkloadRecovery) {
-        return Ok(());
-    }
-
-    let is_affected = |endpoints: &[ReadyEndpoint]| endpoints.iter().any(|one| nodes.contains(&one.node));
-    ready.retain(|_, endpoints| is_affected(endpoints));
-
-    let namespaces: BTreeSet<String> = ready.keys().map(|service| namespace_of(service).to_owned()).collect();
-    let list = |namespace: String| async move { ctx.cluster().list_pods_in_namespace(&namespace).await };
-    let lists: Vec<_> =
-        futures::stream::iter(namespaces).map(list).buffer_unordered(MAX_CONCURRENT_REQUESTS).collect().await;
-    // If the pods cannot be listed, all endpoints count.
-    let pods = lists.iter().flatten().flatten();
-    remove_endpoints(&mut ready, pods.filter(|pod| Application::from_pod(pod).is_none()));
-
-    ctx.save(|checkpoint| {
-        for (name, endpoints) in ready.iter().filter(|(_, endpoints)| is_affected(endpoints)) {
-            checkpoint.endpoints.entry(name.clone()).or_insert(endpoints.len());
-        }
-    })
-}
-
 /// Warns about every Service that had a ready endpoint before and has none now.
 pub(super) async fn warn_about_lost_endpoints(ctx: &StepContext, before: Result<ReadyEndpoints, Error>) {
     let cluster = ctx.cluster();
@@ -113,7 +66,7 @@ pub(super) async fn warn_about_lost_endpoints(ctx: &StepContext, before: Result<
         Ok(lost) if lost.is_empty() => {}
         Ok(lost) if lost.len() == 1 => ctx.warn(format!("Service {} has no ready endpoints", lost[0])).await,
         Ok(lost) => ctx.warn(format!("Services {} have no ready endpoints", lost.join(", "))).await,
-        Err(error) => ctx.set_status(format!("could not verify Service endpoints: {error}")),
+        Err(error) => ctx.note(format!("not checked for Services without endpoints: {error}")).await,
     }
 }
 

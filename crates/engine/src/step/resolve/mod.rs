@@ -101,6 +101,10 @@ pub(crate) async fn diagnose(ctx: &StepContext) -> StepResult {
         analysis.findings.iter().map(pitstop_domain::remedy::BlockFinding::summary).collect();
     ctx.progress(Progress { text: analysis.summary.clone(), items, ..Progress::default() });
     recovery::record_baseline(ctx, &facts)?;
+    if remedy == Remedy::DisableEviction {
+        // It removes the pods of other applications too.
+        super::workload_recovery::record_service_baseline(ctx, ctx.node()?).boxed().await?;
+    }
     if !analysis.is_blocked {
         return Ok(Outcome::Done(analysis.summary));
     }

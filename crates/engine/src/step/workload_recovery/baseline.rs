@@ -1,24 +1,60 @@
 //! Records the applications on a node before the run disrupts it.
 
+use super::endpoints;
 use crate::context::StepContext;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::selector;
 use pitstop_domain::base::text::join;
 use pitstop_domain::cluster::apps::{AppBefore, AppPods, Application, group_by_app};
-use pitstop_domain::{Failure, Kind, NodeName, Plan, PodRow, Text};
+use pitstop_domain::health::endpoints::ServiceBefore;
+use pitstop_domain::{Failure, Kind, NodeName, Plan, PodRow, StepKind, Text};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Records the Ready pod counts of the applications on `node` before it is changed. `pods` must include the
-/// pods on all nodes.
+/// The applications that have a pod on a node.
+struct NodeApps<'a> {
+    /// With their pods on that node.
+    local: BTreeMap<Application, AppPods<'a>>,
+    /// All applications of their namespaces, with all their pods.
+    all: BTreeMap<Application, AppPods<'a>>,
+}
+
+impl<'a> NodeApps<'a> {
+    fn new(plan: &Plan, node: &NodeName, pods: impl Iterator<Item = &'a PodRow> + Clone) -> Self {
+        let is_touched = |pod: &&PodRow| pod.node.as_ref() == Some(node) && is_disrupted(plan, pod);
+        let local = group_healthy(pods.clone().filter(is_touched));
+        let namespaces: BTreeSet<&Text> = local.keys().map(|app| &app.namespace).collect();
+        let all = group_healthy(pods.filter(|pod| namespaces.contains(&pod.key.namespace)));
+        Self { local, all }
+    }
+
+    /// Returns the run's Services, with those of these applications if it waits for them.
+    async fn services(&self, ctx: &StepContext, node: &NodeName) -> Vec<ServiceBefore> {
+        let mut services = ctx.checkpoint().services;
+        if ctx.shared.plan.steps.iter().any(|step| step.kind == StepKind::WorkloadRecovery) {
+            Box::pin(endpoints::record(ctx, node, &self.local, &self.all, &mut services)).await;
+        }
+        services
+    }
+}
+
+/// Records only the Services of the applications on `node`, for a run that has its own baseline of pods.
+pub(crate) async fn record_service_baseline(ctx: &StepContext, node: &NodeName) -> Result<(), Failure> {
+    let pods = ctx.retry("listing pods", || ctx.cluster().list_pods()).await?;
+    let apps = NodeApps::new(&ctx.shared.plan, node, pods.all());
+    let services = apps.services(ctx, node).await;
+    ctx.save(|checkpoint| checkpoint.services = services)
+}
+
+/// Records the Ready pods and the endpoints of the applications on `node` before it is changed. `pods` must
+/// include the pods on all nodes.
 pub(crate) async fn record_app_baseline<'a>(
     ctx: &StepContext,
     node: &NodeName,
     pods: impl Iterator<Item = &'a PodRow> + Clone,
 ) -> Result<(), Failure> {
-    let is_touched = |pod: &&PodRow| pod.node.as_ref() == Some(node) && is_disrupted(&ctx.shared.plan, pod);
-    let local_apps = group_healthy(pods.clone().filter(is_touched));
-    let namespaces: BTreeSet<&Text> = local_apps.keys().map(|app| &app.namespace).collect();
-    let all = group_healthy(pods.filter(|pod| namespaces.contains(&pod.key.namespace)));
+    let apps = NodeApps::new(&ctx.shared.plan, node, pods);
+    let services = apps.services(ctx, node).await;
+    let NodeApps { local: local_apps, all } = apps;
 
     let mut baseline = ctx.checkpoint().apps;
     let affected = || all.iter().filter(|(app, _)| local_apps.contains_key(app));
@@ -45,7 +81,7 @@ pub(crate) async fn record_app_baseline<'a>(
     if !degraded.is_empty() {
         ctx.note(format!("ignoring applications that are already under-replicated: {degraded}")).await;
     }
-    ctx.save(|checkpoint| checkpoint.apps = baseline)
+    ctx.save(|checkpoint| (checkpoint.apps, checkpoint.services) = (baseline, services))
 }
 
 /// Groups pods by application. One that is Ready only between two crashes counts as unready.

@@ -1,12 +1,13 @@
 //! Waits for the applications that had pods on a node to recover before the next node starts.
 //!
-//! Each application must have as many Ready pods as before, and its Services as many endpoints. Shortfalls
+//! Each application must have as many Ready pods as before, and as many of them in its Services. Shortfalls
 //! that predate the run are logged up front and ignored.
 
 mod baseline;
+mod endpoints;
 mod recovery;
 
-pub(crate) use baseline::record_app_baseline;
+pub(crate) use baseline::{record_app_baseline, record_service_baseline};
 
 use crate::check::gate::DetailCache;
 use crate::context::{StepContext, StepResult};

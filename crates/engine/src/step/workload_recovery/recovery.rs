@@ -1,27 +1,21 @@
 //! Reads the applications that a run has touched, and compares them with its baseline.
 
+use super::endpoints::{Compared, Recovered};
 use crate::context::StepContext;
 use crate::store::checkpoint::Checkpoint;
 use pitstop_backend::clock::now;
-use pitstop_backend::kube::ReadyEndpoint;
 use pitstop_domain::base::text::{abbreviate, pluralize};
 use pitstop_domain::cluster::apps::{
     AppBefore, AppPods, AppSize, Application, group_by_app, under_replicated,
 };
-use pitstop_domain::health::record::{
-    self, Health, HealthChange, HealthRecord, Reading, Readings, ServiceHealth, ServiceKey, Subject, Trend,
-    WorkloadHealth,
-};
+use pitstop_domain::health::endpoints::Reduction;
+use pitstop_domain::health::record::{Health, Trend, WorkloadHealth};
 use pitstop_domain::{
-    Failure, FailureKind, Kind, Offender, Outcome, PodRow, SkipReason, StepKind, StepState, StepView, Text,
-    cmd,
+    Failure, Kind, Offender, Outcome, PodRow, SkipReason, StepKind, StepState, StepView, Text, cmd,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_LISTED: usize = 3;
-
-/// The endpoints of a namespace, by the name of their Service.
-type ReadyEndpoints = BTreeMap<String, Vec<ReadyEndpoint>>;
 
 /// Returns how many of an application's `unplaced` pods, which no node can take, the run may leave behind.
 fn tolerated_displacement(ctx: &StepContext, unplaced: usize) -> usize {
@@ -119,57 +113,46 @@ impl<'a> AppState<'a> {
     }
 }
 
-/// The Services of a namespace that rightly have fewer endpoints, because their application was scaled down or
-/// needs a drained node.
-#[derive(Default)]
-struct ExcusedServices {
-    /// A Service is excused if one of these pods is among its endpoints.
-    pods: BTreeSet<Text>,
-    /// Whether it is unknown which Services have lost endpoints for such a reason.
-    may_be_any: bool,
-}
-
-impl ExcusedServices {
-    fn add(&mut self, AppState { app, pods, .. }: &AppState<'_>) {
-        // A Deployment's pods are alike, so the remaining ones show its Services. Others may each have their own.
-        self.may_be_any |= app.kind.as_str() != "Deployment" || pods.ready.is_empty();
-        self.pods.extend(pods.ready.iter().map(|pod| pod.key.name.clone()));
-    }
-
-    fn covers(&self, endpoints: &[ReadyEndpoint]) -> bool {
-        endpoints.iter().filter_map(|it| it.pod.as_ref()).any(|pod| self.pods.contains(pod))
-    }
-}
-
 impl Recovery {
     pub async fn read(ctx: &StepContext, apps: &[AppBefore]) -> Result<Self, Failure> {
         let mut recovery = Self::default();
-        let namespaces: BTreeSet<&Text> = apps.iter().map(|entry| &entry.app.namespace).collect();
+        let services = ctx.checkpoint().services;
+        let mut namespaces: BTreeSet<&Text> = apps.iter().map(|entry| &entry.app.namespace).collect();
+        namespaces.extend(services.iter().map(|before| &before.service.namespace));
+
         for namespace in namespaces {
             let pods = list_pods(ctx, namespace).await?;
-            let mut pods_by_app = group_by_app(&pods);
+            let pods_by_app = group_by_app(&pods);
             let offender_count_before = recovery.offenders.len();
-            let mut excused = ExcusedServices::default();
+            let mut recovered =
+                Recovered { namespace, apps: &pods_by_app, reductions: BTreeMap::new(), lost: 0 };
             for entry in apps.iter().filter(|entry| entry.app.namespace == *namespace) {
-                let pods = pods_by_app.remove(&entry.app).unwrap_or_default();
-                recovery.add_app(ctx, &AppState::read(ctx, entry, pods).await, &mut excused);
+                let pods = pods_by_app.get(&entry.app).cloned().unwrap_or_default();
+                if let Some(reduction) = recovery.add_app(ctx, &AppState::read(ctx, entry, pods).await) {
+                    recovered.lost += entry.ready.saturating_sub(reduction.remaining());
+                    recovered.reductions.insert(entry.app.clone(), reduction);
+                }
             }
 
             // Endpoints follow the pods, so they add nothing while an application here lacks some.
-            let have_pods_recovered = recovery.offenders.len() == offender_count_before;
-            if have_pods_recovered {
-                recovery.compare_services(ctx, namespace, &excused).await;
+            if recovery.offenders.len() > offender_count_before {
+                continue;
+            }
+            match Box::pin(recovered.compare_services(ctx)).await {
+                Compared::Offenders(offenders) => recovery.offenders.extend(offenders),
+                Compared::NotChecked(cause) => recovery.unchecked = Some(cause),
             }
         }
         Ok(recovery)
     }
 
-    fn add_app(&mut self, ctx: &StepContext, reading: &AppState<'_>, excused: &mut ExcusedServices) {
+    /// Judges an application. Returns how far it has shrunk, if it passes with fewer pods than before.
+    fn add_app(&mut self, ctx: &StepContext, reading: &AppState<'_>) -> Option<Reduction> {
         let app = reading.app;
         let required = reading.required();
-        if required < reading.earlier.ready {
+        let is_scaled_down = required < reading.earlier.ready;
+        if is_scaled_down {
             self.scaled_down.push(app.clone());
-            excused.add(reading);
         }
 
         let trend = reading.current.trend_since(&reading.earlier);
@@ -177,70 +160,17 @@ impl Recovery {
             self.unstable.push(format!("{app} {text}"));
         }
         if !trend.is_worse_or_unknown() {
-            return;
+            return is_scaled_down.then_some(Reduction::ScaledDown(required));
         }
 
         let ready = reading.pods.ready.len();
         let lacks_only_tolerated_pods = ready + tolerated_displacement(ctx, reading.unplaced()) >= required;
-        if lacks_only_tolerated_pods {
-            self.unschedulable.push(format!("{app} ({ready}/{required} pods Ready)"));
-            excused.add(reading);
-        } else {
+        if !lacks_only_tolerated_pods {
             self.offenders.push(reading.to_offender());
+            return None;
         }
-    }
-
-    /// Other node runs take endpoints away, so nothing is compared while one is active.
-    async fn compare_services(&mut self, ctx: &StepContext, namespace: &Text, excused: &ExcusedServices) {
-        let saved = ctx.checkpoint().endpoints;
-        let services = saved.iter().filter_map(|(path, count)| Some((ServiceKey::parse(path)?, *count)));
-        let mut earlier: BTreeMap<ServiceKey, usize> =
-            services.filter(|(key, _)| key.namespace == *namespace).collect();
-        let is_other_node_active = !ctx.shared.siblings().is_empty();
-        if earlier.is_empty() || is_other_node_active {
-            return;
-        }
-        if excused.may_be_any {
-            self.unchecked = Some(format!("an application in {namespace} is meant to have fewer pods"));
-            return;
-        }
-
-        let services = match ctx.cluster().list_ready_endpoints(namespace).await {
-            Ok(endpoints) => {
-                earlier.retain(|key, _| !excused.covers(endpoints_of(&endpoints, key)));
-                read_services(ctx, &earlier, &endpoints).await
-            }
-            // The endpoints are optional for a role, and the baseline may be that of another user.
-            Err(error) if error.kind == FailureKind::Forbidden && ctx.shared.is_resumed => {
-                self.unchecked = Some("the role may not list EndpointSlices".to_owned());
-                return;
-            }
-            Err(error) => Readings::unreadable(error.to_string()),
-        };
-        let counts = earlier.iter().map(|(key, count)| (key.clone(), ServiceHealth { endpoints: *count }));
-        let before = HealthRecord { services: Readings::complete(counts), ..HealthRecord::default() };
-        let after = HealthRecord { services, ..HealthRecord::default() };
-
-        for HealthChange { subject, trend } in record::compare(&before, &after) {
-            let Subject::Service(key) = subject else { continue };
-            let offender =
-                |problem| Offender::new("Service", key.name.as_str(), problem).in_namespace(namespace);
-            match trend {
-                Trend::Worse(problem) => {
-                    // The later nodes of a roll must not take the reduced count as their baseline.
-                    if let (Some(roll), Some(count)) = (&ctx.shared.roll, earlier.get(&key)) {
-                        roll.expect_endpoints(key.to_string(), *count);
-                    }
-                    let command = cmd!("kubectl -n {} describe service {}", namespace, key.name);
-                    let hint = format!("make sure that its selector matches Ready pods: {command}");
-                    self.offenders.push(offender(problem).hint(hint));
-                }
-                Trend::Unknown(cause) => {
-                    self.offenders.push(offender(format!("has endpoints that could not be read ({cause})")));
-                }
-                Trend::NoWorse { .. } | Trend::Unstable(_) | Trend::Deleted | Trend::NotChecked(_) => {}
-            }
-        }
+        self.unschedulable.push(format!("{app} ({ready}/{required} pods Ready)"));
+        Some(Reduction::Displaced(ready))
     }
 
     /// States the result for `count` applications, of which none is an offender.
@@ -296,27 +226,4 @@ async fn list_pods(ctx: &StepContext, namespace: &Text) -> Result<Vec<PodRow>, F
         }
     }
     Ok(pods)
-}
-
-fn endpoints_of<'a>(endpoints: &'a ReadyEndpoints, key: &ServiceKey) -> &'a [ReadyEndpoint] {
-    endpoints.get(key.name.as_str()).map_or(&[], Vec::as_slice)
-}
-
-/// Returns the current state of the Services that had the `earlier` numbers of endpoints.
-async fn read_services(
-    ctx: &StepContext,
-    earlier: &BTreeMap<ServiceKey, usize>,
-    endpoints: &ReadyEndpoints,
-) -> Readings<ServiceKey, ServiceHealth> {
-    let mut services = Readings::default();
-    for (key, earlier_count) in earlier {
-        let count = endpoints_of(endpoints, key).len();
-        // A Service that cannot be read may still exist, so it is not excused.
-        let is_deleted = count < *earlier_count
-            && !ctx.cluster().service_exists(&key.namespace, &key.name).await.unwrap_or(true);
-        let reading =
-            if is_deleted { Reading::Absent } else { Reading::Known(ServiceHealth { endpoints: count }) };
-        services.insert(key.clone(), reading);
-    }
-    services
 }
