@@ -65,6 +65,7 @@ mod reboot_request;
 pub mod refusal;
 mod removal;
 mod request;
+mod restarts;
 mod run_status;
 mod service;
 mod shapes;

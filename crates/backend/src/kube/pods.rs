@@ -122,6 +122,20 @@ impl Cluster {
             return Ok(all);
         };
 
+        self.list_each(namespaces).await
+    }
+
+    /// Lists at least the pods in `namespaces`, with as few requests as possible.
+    pub async fn list_pods_in_any_of(&self, namespaces: &BTreeSet<String>) -> Result<Pods> {
+        let pages = self.last_pod_count().unwrap_or_default().div_ceil(PAGE_SIZE);
+        if namespaces.len() < pages {
+            self.list_each(namespaces.clone()).await
+        } else {
+            self.list_pods().await
+        }
+    }
+
+    async fn list_each(&self, namespaces: BTreeSet<String>) -> Result<Pods> {
         let list = |namespace: String| async move {
             self.inner.list::<SharedPodWire>(&namespace_pods_scope(&namespace)).await.map(|(rows, _)| rows)
         };

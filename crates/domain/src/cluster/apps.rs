@@ -30,6 +30,12 @@ impl Application {
         Some(Self { namespace: pod.key.namespace.clone(), kind, name: name.into() })
     }
 
+    /// Returns the application that an offender of the check `applications` stands for.
+    pub fn of_offender(offender: &Offender) -> Self {
+        let namespace = offender.namespace.as_deref().unwrap_or_default().into();
+        Self { namespace, kind: offender.kind.as_str().into(), name: offender.name.as_str().into() }
+    }
+
     /// Returns `namespace/name`.
     pub fn path(&self) -> String {
         format!("{}/{}", self.namespace, self.name)
@@ -72,7 +78,11 @@ pub struct AppPods<'a> {
     pub unready: Vec<&'a PodRow>,
 }
 
-impl AppPods<'_> {
+impl<'a> AppPods<'a> {
+    pub fn all(&self) -> impl Iterator<Item = &'a PodRow> {
+        self.ready.iter().chain(&self.unready).copied()
+    }
+
     /// Counts the Ready pods for which `is_unhealthy` holds among the unready ones.
     #[must_use]
     pub fn demote(mut self, is_unhealthy: impl Fn(&PodRow) -> bool) -> Self {
@@ -82,12 +92,12 @@ impl AppPods<'_> {
 
     /// Returns the `apiVersion` of the pods' controller if it is a custom resource.
     pub fn custom_api_version(&self) -> Option<Text> {
-        let owner = self.ready.iter().chain(&self.unready).find_map(|pod| pod.owner.as_ref())?;
+        let owner = self.all().find_map(|pod| pod.owner.as_ref())?;
         (!owner.is_builtin()).then(|| owner.api_version.clone())
     }
 
     pub fn most_restarts(&self) -> Option<u32> {
-        self.ready.iter().chain(&self.unready).map(|pod| pod.restarts).max()
+        self.all().map(|pod| pod.restarts).max()
     }
 
     /// Estimates how long a pod takes from its scheduling to Ready, or returns zero if no pod can be
@@ -118,6 +128,28 @@ pub struct AppBefore {
     /// The highest restart count among its pods. Older releases did not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restarts: Option<u32>,
+    /// Older releases did not record it, so their applications count as released since.
+    #[serde(default, skip_serializing_if = "PodOrigin::is_empty")]
+    pub origin: PodOrigin,
+}
+
+/// What separates the pods that a run answers for from a release and from earlier failures.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PodOrigin {
+    /// The hashes of the pod templates, each with whether a pod of it was healthy.
+    pub revisions: BTreeMap<Text, bool>,
+    /// The pods of those healthy templates that were failing.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub failing: BTreeSet<Text>,
+    /// When the newest pod from before the run was created.
+    pub newest: Option<Stamp>,
+}
+
+impl PodOrigin {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 impl AppBefore {
@@ -128,7 +160,13 @@ impl AppBefore {
             starts_in: pods.startup_time(),
             api_version: pods.custom_api_version(),
             restarts: pods.most_restarts(),
+            origin: PodOrigin::default(),
         }
+    }
+
+    /// Returns how long its pods take to start, if that could be measured.
+    pub fn usual_startup(&self) -> Option<Duration> {
+        (!self.starts_in.is_zero()).then_some(self.starts_in)
     }
 }
 

@@ -57,8 +57,7 @@ impl<'a> PodOutlook<'a> {
             None => {}
         }
 
-        let allowed = around.usual_startup.map_or(STARTUP_LIMIT, recovery_timeout).min(STARTUP_LIMIT);
-        let until = pod.starting_since().unwrap_or(now).plus(allowed);
+        let until = startup_deadline(pod, around.usual_startup, now);
         if pod.restarts <= HARMLESS_RESTARTS && now < until {
             Self::Starting { until }
         } else {
@@ -96,6 +95,29 @@ impl<'a> Fault<'a> {
         let was_just_ready = pod.ready_changed.is_some() && is_newly_unready(pod, now);
         (pod.restarts >= FAILING_RESTARTS && !was_just_ready).then_some(Self::Restarts(pod.restarts))
     }
+}
+
+fn startup_deadline(pod: &PodRow, usual_startup: Option<Duration>, now: Stamp) -> Stamp {
+    let allowed = usual_startup.map_or(STARTUP_LIMIT, recovery_timeout).min(STARTUP_LIMIT);
+    pod.starting_since().unwrap_or(now).plus(allowed)
+}
+
+/// Returns whether a pod has visibly failed on its node. One that is starting or has no node has not.
+pub fn has_failed(pod: &PodRow, usual_startup: Option<Duration>, now: Stamp) -> bool {
+    if pod.is_crashing(now) {
+        return true;
+    }
+    if pod.ready || pod.node.is_none() {
+        return false;
+    }
+
+    // The condition of a pod that was never Ready is older than its containers. The times have whole seconds.
+    let has_lost_readiness = pod.restarts == 0
+        && pod
+            .ready_changed
+            .zip(pod.started)
+            .is_some_and(|(lost, started)| lost.since(started).as_secs() > 1);
+    pod.container_error().is_some() || has_lost_readiness || now >= startup_deadline(pod, usual_startup, now)
 }
 
 /// Returns whether a starting pod may be waiting for a person, so that its recovery must not be promised.

@@ -113,7 +113,7 @@ fn count_selected(pods: &AppPods<'_>, ready: &BTreeSet<&Text>) -> usize {
 
 /// Returns whether a Service with this selector belongs to a member of a StatefulSet that was scaled away.
 pub fn selects_removed_member(selector: &Labels, apps: &BTreeMap<Application, AppPods<'_>>) -> bool {
-    let mut pods = apps.values().flat_map(|pods| pods.ready.iter().chain(&pods.unready));
+    let mut pods = apps.values().flat_map(AppPods::all);
     POD_IDENTITY_LABELS.iter().any(|label| selector.contains_key(label))
         && !pods.any(|pod| pod.labels.contains_all(selector))
 }

@@ -14,6 +14,7 @@ pub mod network_loss;
 pub mod owners;
 pub mod probe;
 pub mod record;
+pub mod relapse;
 pub mod restore;
 pub mod startup;
 pub mod upgrade;

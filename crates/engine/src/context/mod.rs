@@ -77,6 +77,8 @@ pub struct RunContext {
     pub(crate) first_pass: Mutex<Option<FirstPass>>,
     /// When the health checks passed, until the disruption that they guard has started.
     pub health_passed: Mutex<Option<Stamp>>,
+    /// When the forecast of a roll's node has shown that no application has failed since an earlier node.
+    pub(crate) apps_checked: Mutex<Option<tokio::time::Instant>>,
     pub silencer: Silencer,
     pub(crate) remedy_ticket: Mutex<RemedyTicket>,
     /// The last step whose intent a Job has stored in the cluster.
@@ -124,6 +126,7 @@ impl RunContext {
             seen_ready: Mutex::default(),
             first_pass: Mutex::default(),
             health_passed: Mutex::default(),
+            apps_checked: Mutex::default(),
             silencer: Silencer::default(),
             stored_step: Mutex::default(),
             selection: Mutex::default(),

@@ -23,6 +23,8 @@ const MAX_UNTESTED_NETWORKS: usize = 3;
 #[derive(Default)]
 pub struct RollState {
     active_nodes: Mutex<BTreeSet<NodeName>>,
+    /// The nodes that are verified after their update, or are drained in a roll that only drains.
+    serviced_nodes: Mutex<BTreeSet<NodeName>>,
     /// The problems that existed before the first node started.
     baseline: Mutex<Option<Baseline>>,
     /// In a resumed roll of reboots, the boot ID of each node when the roll started.
@@ -40,7 +42,9 @@ pub struct RollState {
     awaited_owners: Mutex<Vec<AwaitedOwner>>,
     /// See [`Checkpoint::known_owners`].
     known_owners: Mutex<BTreeSet<String>>,
-    /// Whether one of the three fields above has changed since the roll saved them.
+    /// See [`Checkpoint::accepted_apps`].
+    accepted_apps: Mutex<BTreeSet<Application>>,
+    /// Whether one of the four fields above has changed since the roll saved them.
     pub(crate) has_unsaved_checks: AtomicBool,
     /// Whether every node has been started.
     pub(crate) is_queue_empty: AtomicBool,
@@ -68,7 +72,7 @@ pub struct RollContext {
 /// Ready pod counts per application.
 #[derive(Default)]
 struct ReadyPods {
-    /// The highest count seen during the roll.
+    /// The baseline of every application that the roll has touched.
     expected: BTreeMap<Application, AppBefore>,
     /// The original state of each Service that has lost endpoints.
     services: Vec<ServiceBefore>,
@@ -79,8 +83,7 @@ struct ReadyPods {
 }
 
 impl RollState {
-    /// Records the Ready pods on `node`, and raises the counts in `before` to the highest seen during the
-    /// roll.
+    /// Records the Ready pods on `node`, and raises the counts in `before` to those of the roll.
     pub(crate) fn record_node_pods(
         &self,
         node: &NodeName,
@@ -91,19 +94,51 @@ impl RollState {
         self.raise_baseline(before);
     }
 
-    /// Merges Ready counts into the roll's baseline, which never decreases, and raises `before` to that
-    /// baseline.
+    /// Merges Ready counts into the roll's baseline without lowering it, and raises `before` to that baseline.
     pub(crate) fn raise_baseline(&self, before: &mut [AppBefore]) {
-        let mut apps = self.apps.lock();
+        let ReadyPods { expected, is_unsaved, .. } = &mut *self.apps.lock();
         for entry in before {
-            match apps.expected.get(&entry.app).map(|expected| expected.ready) {
-                Some(ready) if ready >= entry.ready => entry.ready = ready,
-                _ => {
-                    apps.expected.insert(entry.app.clone(), entry.clone());
-                    apps.is_unsaved = true;
-                }
-            }
+            let is_new = !expected.contains_key(&entry.app);
+            let known = expected.entry(entry.app.clone()).or_insert_with(|| entry.clone());
+            *is_unsaved |= is_new || known.ready < entry.ready;
+            known.ready = known.ready.max(entry.ready);
+            entry.ready = known.ready;
         }
+    }
+
+    /// Applies `refresh` to the baseline of an application that an earlier node has touched, and returns that.
+    pub(crate) fn refresh_app(
+        &self,
+        app: &Application,
+        refresh: impl FnOnce(&mut AppBefore),
+    ) -> Option<AppBefore> {
+        let ReadyPods { expected, is_unsaved, .. } = &mut *self.apps.lock();
+        let known = expected.get_mut(app)?;
+        let earlier = known.clone();
+        refresh(known);
+        *is_unsaved |= *known != earlier;
+        Some(known.clone())
+    }
+
+    pub(crate) fn expected_apps(&self) -> Vec<AppBefore> {
+        self.apps.lock().expected.values().cloned().collect()
+    }
+
+    pub(crate) fn accepted_apps(&self) -> BTreeSet<Application> {
+        self.accepted_apps.lock().clone()
+    }
+
+    pub(crate) fn accept_apps(&self, apps: impl IntoIterator<Item = Application>) {
+        self.accepted_apps.lock().extend(apps);
+        self.has_unsaved_checks.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn serviced_nodes(&self) -> BTreeSet<NodeName> {
+        self.serviced_nodes.lock().clone()
+    }
+
+    pub(crate) fn add_serviced(&self, nodes: impl IntoIterator<Item = NodeName>) {
+        self.serviced_nodes.lock().extend(nodes);
     }
 
     /// Records the state of a Service before it lost endpoints. The first one is kept.
@@ -131,6 +166,7 @@ impl RollState {
         *self.untested_networks.lock() = checkpoint.untested_networks;
         *self.awaited_owners.lock() = checkpoint.awaited_owners;
         *self.known_owners.lock() = checkpoint.known_owners;
+        *self.accepted_apps.lock() = checkpoint.accepted_apps;
     }
 
     pub(crate) fn known_owners(&self) -> BTreeSet<String> {

@@ -85,6 +85,7 @@ fn dispatch(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
                 operator_wait::before_cordon(ctx).boxed().await?;
             }
             pod_network::refresh(ctx).boxed().await?;
+            workload_recovery::relapse::before_cordon(ctx).boxed().await?;
             cordon::cordon(ctx).boxed().await
         }),
         StepKind::WaitForPods => pod_wait::wait_for_pods(ctx).boxed(),
@@ -116,7 +117,10 @@ fn dispatch(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
         StepKind::Taint => taint::taint_pending(ctx).boxed(),
         StepKind::NodeRun => roll::undo_node_run(ctx).boxed(),
         StepKind::Command => command::run(ctx).boxed(),
-        StepKind::Components => cluster_check::check_cluster(ctx).boxed(),
+        StepKind::Components => Box::pin(async move {
+            let outcome = cluster_check::check_cluster(ctx).boxed().await?;
+            workload_recovery::relapse::at_end(ctx, outcome).boxed().await
+        }),
         StepKind::RemoveMember => replace::remove_members(ctx).boxed(),
         StepKind::DeleteNode => replace::delete_node_object(ctx).boxed(),
         StepKind::Provision => replace::provision(ctx).boxed(),

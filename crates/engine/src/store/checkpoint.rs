@@ -161,6 +161,9 @@ pub struct Checkpoint {
     pub components: Option<Vec<ExpectedComponent>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub apps: Vec<AppBefore>,
+    /// The applications whose failure a user has accepted at a prompt of a roll.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub accepted_apps: BTreeSet<pitstop_domain::cluster::apps::Application>,
     /// The Services of `apps`. A roll keeps those that have lost endpoints.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub services: Vec<ServiceBefore>,

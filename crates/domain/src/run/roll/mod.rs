@@ -9,6 +9,7 @@ mod excluded;
 mod legacy;
 mod needed;
 mod quota;
+mod recovery;
 pub mod schedule;
 mod skipped;
 mod view;

@@ -32,6 +32,8 @@ pub enum Wait {
         node: NodeName,
         command: Option<String>,
     },
+    /// An application that the roll has touched fails, and may still recover. Holds the evidence.
+    Recovery(String),
     /// The probes show a slow application.
     Slowdown(String),
     /// The pause after a control-plane node.
@@ -98,6 +100,7 @@ impl fmt::Display for Wait {
             Self::Approval { node, command: Some(command) } => {
                 write!(f, "control-plane node {node} awaits approval; to approve it, run {command}")
             }
+            Self::Recovery(evidence) => write!(f, "waiting because {evidence}"),
             Self::Slowdown(cause) => write!(f, "{cause}. No other node starts until this clears"),
             Self::AfterControlPlane(_) => f.write_str("pausing after the control-plane node"),
             Self::AfterCanary { node, .. } => write!(f, "pausing after canary {node}"),

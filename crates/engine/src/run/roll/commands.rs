@@ -61,7 +61,9 @@ impl Roll<'_> {
             RunCommand::Postpone(step) => self.postpone_node(step).await,
             RunCommand::HandOver => self.shared.hand_over.cancel(),
             RunCommand::ForNode { step, command } => self.forward_command(step, *command).await,
-            RunCommand::Accept { step, gate, reason } => self.driver.accept_gate(step, gate, reason).await,
+            RunCommand::Accept { step, gate, reason } => {
+                Box::pin(self.accept_finding(step, gate, reason)).await
+            }
             RunCommand::Settle(_)
             | RunCommand::SkipPod(_)
             | RunCommand::Extend { .. }
@@ -87,6 +89,7 @@ impl Roll<'_> {
             return;
         }
         if self.runs.next_step() == Some(step) {
+            self.note_passed_apps();
             self.driver.control.apply(Trigger::NodeConfirmed);
             self.runs.confirmed = Some(step);
             self.driver.record_decision(step, RunCommand::Confirm(step), ()).await;
@@ -112,6 +115,9 @@ impl Roll<'_> {
         // Switching to automatic mode counts as confirming a canary that has ended, or as approving the one
         // node that waits.
         self.approve_waiting_node(&RunCommand::Automatic);
+        if next_step.is_some() {
+            self.note_passed_apps();
+        }
         self.runs.is_past_canary |= next_step.is_some() && self.has_canary_ended();
         self.driver.enable_automatic(index).await;
 

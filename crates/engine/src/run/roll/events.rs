@@ -1,9 +1,10 @@
 //! Forwards events from node runs and handles the cases that the roll can decide without the user.
 
 use super::Roll;
+use super::relapse::RelapseCheck;
 use super::state::{Disposition, NodeRun, NodeRunMessage};
 use pitstop_domain::run::policy::{Abandoned, NodeAction, NodeStop, Trigger, when_node_abandoned};
-use pitstop_domain::{Hold, RunChange, RunCommand, RunEvent, RunState, RunView};
+use pitstop_domain::{Hold, RunChange, RunCommand, RunEvent, RunState, RunView, StepKind};
 
 impl Roll<'_> {
     /// Dispatches a message from the node run for `step`.
@@ -23,6 +24,12 @@ impl Roll<'_> {
     async fn handle_node_event(&mut self, step: usize, event: Box<RunEvent>) {
         let Some(child) = self.runs.active.get_mut(&step) else { return };
         RunView::observe(&mut child.view, &event);
+        // The node receives pods before its run ends.
+        if matches!(event.change, RunChange::StepEnded { .. })
+            && child.view.as_ref().is_some_and(|view| view.has_completed(StepKind::Verify))
+        {
+            self.runs.state.add_serviced([child.node.clone()]);
+        }
         if let RunChange::Finished { outages: Some(outages), .. } = &event.change {
             self.driver.impact.add_node_run(&self.shared, outages);
         }
@@ -47,6 +54,9 @@ impl Roll<'_> {
 
     /// Handles a node run that is waiting for a decision.
     async fn handle_stuck_node_run(&mut self, step: usize) {
+        if self.withhold_for_relapse(step).await {
+            return;
+        }
         if self.status().is_winding_down() {
             return self.release_stuck_nodes().await;
         }
@@ -86,6 +96,20 @@ impl Roll<'_> {
                     .await;
             }
         }
+    }
+
+    /// Returns a node to service if the failure of an application has stopped its run, and then stops the roll. Any
+    /// other node would meet the same failure.
+    async fn withhold_for_relapse(&mut self, step: usize) -> bool {
+        let Some(child) = self.runs.active.get_mut(&step).filter(|child| child.is_stuck()) else {
+            return false;
+        };
+        let uncommitted = child.view.as_ref().filter(|view| !view.is_committed());
+        let Some(gate) = uncommitted.and_then(RunView::relapse).cloned() else { return false };
+
+        child.undo(Disposition::Postpone(gate.evidence.clone())).await;
+        self.runs.relapse = RelapseCheck::Withheld { step, gate: Box::new(gate) };
+        true
     }
 
     /// Ends the node runs that wait for a decision that can no longer arrive.

@@ -11,6 +11,7 @@ mod events;
 mod node_run;
 mod postponed;
 mod recheck;
+mod relapse;
 mod remaining;
 mod resume;
 mod schedule;
@@ -133,6 +134,7 @@ impl<'a> Roll<'a> {
         let mut begun = roll.node_runs.iter().filter(|node_run| node_run.began.is_some());
         self.runs.is_past_canary = begun.any(|node_run| node_run.group == RollGroup::Workers);
         self.runs.state.restore(self.shared.checkpoint());
+        self.runs.state.add_serviced(view.iter().flat_map(|view| view.serviced_nodes()));
 
         if self.driver.is_resumed() && roll.options.action == RollAction::Reboot {
             let nodes = self.shared.checkpoint().found.into_iter().flat_map(|found| found.nodes);

@@ -1,6 +1,7 @@
 //! Starts, resumes and finishes the per-node runs of a roll.
 
 use super::Roll;
+use super::relapse::RelapseCheck;
 use super::resume::{NodeRunStart, final_check_warning, node_run_outcome};
 use super::state::{Disposition, NodeRun};
 use crate::context::RunContext;
@@ -237,7 +238,10 @@ impl Roll<'_> {
         match (view.map(|view| view.state), child.disposition.clone()) {
             (Some(RunState::Done), _) => self.handle_node_run_success(step, &child, elapsed).await,
             (Some(RunState::Aborted), Disposition::Postpone(reason)) if !is_committed => {
-                self.runs.postponed.record(step, &child);
+                // A node that was withheld has no problem of its own to wait for.
+                if !matches!(self.runs.relapse, RelapseCheck::Withheld { .. }) {
+                    self.runs.postponed.record(step, &child);
+                }
                 let reason = format!("{} postponed: {reason}; its changes were reverted", child.node);
                 self.requeue_last(step, reason).await;
             }
@@ -317,6 +321,9 @@ impl Roll<'_> {
 
     /// Removes the node's taint and ends its step with `outcome`.
     async fn complete_node_run(&mut self, step: usize, node: &NodeName, outcome: Outcome, elapsed: Duration) {
+        if matches!(outcome, Outcome::Done(_) | Outcome::Warned(_)) {
+            self.runs.state.add_serviced([node.clone()]);
+        }
         // The node is done, so the scheduler no longer needs to avoid it.
         if let Some(failure) = self.untaint_node(step, node).await {
             let text = format!("{node} is still tainted: {}", failure.to_line());

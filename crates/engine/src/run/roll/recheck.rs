@@ -28,9 +28,9 @@ use tokio::time::Instant;
 
 /// How long a resumed roll waits for the warnings to clear before it stops again.
 const GRACE_PERIOD: Duration = Duration::from_mins(1);
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout of one reading of the applications.
-const READ_TIMEOUT: Duration = Duration::from_mins(2);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The state of the check that a resumed roll makes before it starts another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,6 +70,7 @@ impl Roll<'_> {
                 saved.untested_networks = state.untested_networks();
                 saved.awaited_owners = state.claimed_owners();
                 saved.known_owners = state.known_owners();
+                saved.accepted_apps = state.accepted_apps();
             })
         {
             self.shared.events.warn(step, failure.to_line()).await;
@@ -228,7 +229,7 @@ impl Roll<'_> {
     }
 }
 
-async fn read_applications(ctx: &mut StepContext) -> Gate {
+pub(super) async fn read_applications(ctx: &mut StepContext) -> Gate {
     ctx.step.kind = StepKind::WorkloadRecovery;
     let read = tokio::time::timeout(READ_TIMEOUT, workload_recovery::check(ctx)).await;
     match read {

@@ -3,6 +3,7 @@
 
 use super::Roll;
 use super::recheck::ResumeCheck;
+use super::relapse::RelapseCheck;
 use super::state::WaitStatus;
 use crate::plan::estimate::{estimate_by_role, estimate_next_run};
 use pitstop_backend::clock::now;
@@ -52,6 +53,7 @@ impl Roll<'_> {
 
         self.hold_for_pause().await?;
         Box::pin(self.wait_while_paused(None)).await?;
+        Box::pin(self.hold_for_relapses()).await?;
         Box::pin(self.recheck_warnings()).await?;
 
         match Box::pin(self.select_next_node()).await {
@@ -69,7 +71,9 @@ impl Roll<'_> {
             }
             NextNode::Exclude(step, node) => self.skip_excluded(step, &node).await,
             NextNode::Start(step) => {
+                Box::pin(self.check_relapses(step)).await?;
                 Box::pin(self.wait_before_start(step)).await?;
+                self.runs.relapse = RelapseCheck::Due;
                 self.runs.brakes.end_request();
                 self.start_node_run(step).await;
             }

@@ -4,17 +4,19 @@
 use super::brakes::BrakeState;
 use super::postponed::PostponedNodes;
 use super::recheck::ResumeCheck;
+use super::relapse::RelapseCheck;
 use crate::context::roll_context::RollState;
 use crate::plan::estimate::RoleEstimates;
 use crate::run::driver::Run;
 use crate::setup::plan_input::PlanInput;
+use pitstop_domain::cluster::apps::Application;
 use pitstop_domain::run::policy::RollPhase;
 use pitstop_domain::run::roll::Wait;
 use pitstop_domain::{
     Failure, FailureKind, NodeName, Outcome, RunCommand, RunEvent, RunState, RunView, Stamp, StepState,
     StepView,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::Instant;
@@ -181,6 +183,9 @@ pub(super) struct NodeRuns {
     pub unblocked: BTreeMap<usize, RunCommand>,
     pub brakes: BrakeState,
     pub recheck: ResumeCheck,
+    pub relapse: RelapseCheck,
+    /// The applications in the warning in spite of which a user has confirmed the next node.
+    pub passed_apps: BTreeSet<Application>,
     /// Whether a wrap-up has finished with the nodes that were in progress.
     pub has_returned_nodes: bool,
     /// When to next check whether a postponed node can be drained.
@@ -219,6 +224,8 @@ impl NodeRuns {
             unblocked: BTreeMap::new(),
             brakes: BrakeState::default(),
             recheck: ResumeCheck::NotNeeded,
+            relapse: RelapseCheck::Due,
+            passed_apps: BTreeSet::new(),
             has_returned_nodes: false,
             recheck_at: None,
             estimates: None,

@@ -45,7 +45,9 @@ impl Roll<'_> {
         }
         Box::pin(self.recheck_warnings()).await?;
 
-        if self.first_queued().is_some() {
+        if let Some(step) = self.first_queued() {
+            Box::pin(self.hold_for_relapses()).await?;
+            Box::pin(self.check_relapses(step)).await?;
             self.runs.phase = RollPhase::Aborting;
         }
         self.wait_for(Wait::Nodes, None).await

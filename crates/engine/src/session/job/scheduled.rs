@@ -11,6 +11,7 @@ use crate::plan::{brakes, restore};
 use crate::store::journal::Record;
 use pitstop_backend::clock::now;
 use pitstop_domain::run::policy::WrapUp;
+use pitstop_domain::run::progress::HoldReason;
 use pitstop_domain::run::resume::resume_blocker;
 use pitstop_domain::{
     Change, Exit, Failure, FailureKind, LeaseRow, LockChoice, Outcome, RunChange, RunCommand, RunEvent,
@@ -211,6 +212,7 @@ fn find_obstacle(records: &[Record], continued: Option<&Record>) -> Option<Endin
             .warning_after_node()
             .map(str::to_owned)
             .or_else(|| describe_node_failure(view))
+            .or_else(|| describe_missing_recovery(view))
             .filter(|_| !is_continued);
         let (exit, reason) = match problem {
             Some(problem) => (Exit::Findings, format!("stopped on a problem: {problem}")),
@@ -224,6 +226,12 @@ fn find_obstacle(records: &[Record], continued: Option<&Record>) -> Option<Endin
         Some(Ending::new(exit, summary))
     });
     endings.min_by_key(|ending| ending.exit == Exit::Done)
+}
+
+/// Describes what has failed after the roll's nodes had passed their own checks.
+fn describe_missing_recovery(view: &RunView) -> Option<String> {
+    let hold = view.unanswered.hold.as_ref()?;
+    (hold.reason == HoldReason::NotRecovered).then(|| hold.why.clone())
 }
 
 /// Describes the failure of a node that the run had begun to take out of service.

@@ -1,6 +1,7 @@
 //! Records the applications on a node before the run disrupts it.
 
 use super::endpoints;
+use super::relapse::{self, Judge};
 use crate::context::StepContext;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::selector;
@@ -52,16 +53,23 @@ pub(crate) async fn record_app_baseline<'a>(
     node: &NodeName,
     pods: impl Iterator<Item = &'a PodRow> + Clone,
 ) -> Result<(), Failure> {
+    Box::pin(relapse::check_in_advance(ctx, pods.clone().collect())).await;
     let apps = NodeApps::new(&ctx.shared.plan, node, pods);
     let services = apps.services(ctx, node).await;
     let NodeApps { local: local_apps, all } = apps;
 
     let mut baseline = ctx.checkpoint().apps;
     let affected = || all.iter().filter(|(app, _)| local_apps.contains_key(app));
+    let nodes = Judge::new(ctx).nodes;
     for (app, pods) in affected() {
-        if baseline.iter().all(|before| before.app != *app) {
-            baseline.push(AppBefore::of(app, pods));
+        if baseline.iter().any(|before| before.app == *app) {
+            continue;
         }
+        let refresh = |known: &mut AppBefore| known.refresh(pods, &nodes, now());
+        baseline.push(match ctx.shared.roll.as_ref().and_then(|roll| roll.refresh_app(app, refresh)) {
+            Some(known) => AppBefore { ready: known.ready, origin: known.origin, ..AppBefore::of(app, pods) },
+            None => AppBefore::of(app, pods).first(pods, now()),
+        });
     }
 
     if let Some(roll) = &ctx.shared.roll {

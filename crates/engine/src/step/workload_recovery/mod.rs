@@ -6,6 +6,7 @@
 mod baseline;
 mod endpoints;
 mod recovery;
+pub(crate) mod relapse;
 
 pub(crate) use baseline::{record_app_baseline, record_service_baseline};
 
@@ -13,7 +14,7 @@ use crate::check::gate::DetailCache;
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::{join, pluralize};
-use pitstop_domain::cluster::apps::{AppBefore, MAX_STARTUP_TIME, recovery_timeout};
+use pitstop_domain::cluster::apps::{AppBefore, Application, MAX_STARTUP_TIME, recovery_timeout};
 use pitstop_domain::{
     Failure, Gate, GateId, NodeName, Offender, Outcome, Progress, Step, StepKind, Verdict, cmd,
 };
@@ -110,10 +111,21 @@ fn is_offender(entry: &AppBefore, offenders: &[Offender]) -> bool {
 /// Reports the applications that are still under-replicated. They stay in the baseline, for a resume and for
 /// later nodes.
 async fn handle_timeout(ctx: &StepContext, gate: Gate) -> StepResult {
-    // A notification quotes the outcome, and its readers may not be allowed to read a pod's log.
-    let without_log = |entry: &Offender| Offender { log: None, ..entry.clone() }.line(gate.at);
-    let lines: Vec<String> = gate.offenders.iter().map(without_log).collect();
+    let lines = describe_offenders(&gate);
+    Ok(if submit(ctx, gate).await { Outcome::Done(lines) } else { Outcome::Warned(lines) })
+}
 
+/// A notification quotes this, and its readers may not be allowed to read a pod's log.
+fn describe_offenders(gate: &Gate) -> String {
+    join(gate.offenders.iter().map(|entry| Offender { log: None, ..entry.clone() }.line(gate.at)), "; ")
+}
+
+/// Publishes the finding, and returns whether the user has accepted it. Its applications then hold no later node.
+async fn submit(ctx: &StepContext, gate: Gate) -> bool {
+    let apps: Vec<Application> = gate.offenders.iter().map(Application::of_offender).collect();
     let is_accepted = ctx.submit_gate(gate).await;
-    Ok(if is_accepted { Outcome::Done(lines.join("; ")) } else { Outcome::Warned(lines.join("; ")) })
+    if is_accepted && let Some(roll) = &ctx.shared.roll {
+        roll.accept_apps(apps);
+    }
+    is_accepted
 }

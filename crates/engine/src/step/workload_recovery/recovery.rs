@@ -1,6 +1,7 @@
 //! Reads the applications that a run has touched, and compares them with its baseline.
 
 use super::endpoints::{Compared, Recovered};
+use super::relapse::Judge;
 use crate::context::StepContext;
 use crate::store::checkpoint::Checkpoint;
 use pitstop_backend::clock::now;
@@ -60,6 +61,8 @@ pub(super) struct Recovery {
     scaled_down: Vec<Application>,
     /// Describes the applications whose pods are Ready, but have restarted repeatedly.
     unstable: Vec<String>,
+    /// The applications that lack pods, which a user has accepted at an earlier node.
+    accepted: Vec<Application>,
     /// Why the endpoints were not checked.
     unchecked: Option<String>,
 }
@@ -116,6 +119,7 @@ impl<'a> AppState<'a> {
 impl Recovery {
     pub async fn read(ctx: &StepContext, apps: &[AppBefore]) -> Result<Self, Failure> {
         let mut recovery = Self::default();
+        let mut judge = Judge::new(ctx);
         let services = ctx.checkpoint().services;
         let mut namespaces: BTreeSet<&Text> = apps.iter().map(|entry| &entry.app.namespace).collect();
         namespaces.extend(services.iter().map(|before| &before.service.namespace));
@@ -128,7 +132,10 @@ impl Recovery {
                 Recovered { namespace, apps: &pods_by_app, reductions: BTreeMap::new(), lost: 0 };
             for entry in apps.iter().filter(|entry| entry.app.namespace == *namespace) {
                 let pods = pods_by_app.get(&entry.app).cloned().unwrap_or_default();
-                if let Some(reduction) = recovery.add_app(ctx, &AppState::read(ctx, entry, pods).await) {
+                let state = AppState::read(ctx, entry, pods).await;
+                if let Some(relapse) = Box::pin(judge.find(ctx, entry, &state.pods)).await {
+                    recovery.offenders.push(relapse.offender);
+                } else if let Some(reduction) = recovery.add_app(ctx, &state, &judge.accepted) {
                     recovered.lost += entry.ready.saturating_sub(reduction.remaining());
                     recovered.reductions.insert(entry.app.clone(), reduction);
                 }
@@ -147,7 +154,12 @@ impl Recovery {
     }
 
     /// Judges an application. Returns how far it has shrunk, if it passes with fewer pods than before.
-    fn add_app(&mut self, ctx: &StepContext, reading: &AppState<'_>) -> Option<Reduction> {
+    fn add_app(
+        &mut self,
+        ctx: &StepContext,
+        reading: &AppState<'_>,
+        accepted: &BTreeSet<Application>,
+    ) -> Option<Reduction> {
         let app = reading.app;
         let required = reading.required();
         let is_scaled_down = required < reading.earlier.ready;
@@ -164,6 +176,11 @@ impl Recovery {
         }
 
         let ready = reading.pods.ready.len();
+        if accepted.contains(app) {
+            self.accepted.push(app.clone());
+            return Some(Reduction::Displaced(ready));
+        }
+
         let lacks_only_tolerated_pods = ready + tolerated_displacement(ctx, reading.unplaced()) >= required;
         if !lacks_only_tolerated_pods {
             self.offenders.push(reading.to_offender());
@@ -176,7 +193,7 @@ impl Recovery {
     /// States the result for `count` applications, of which none is an offender.
     pub fn describe(&self, ctx: &StepContext, count: usize) -> String {
         let mut parts = Vec::new();
-        let unchanged = count - self.scaled_down.len();
+        let unchanged = count.saturating_sub(self.scaled_down.len() + self.accepted.len());
         if !self.unschedulable.is_empty() {
             let when = match ctx.node() {
                 Ok(node) => format!("{node} is schedulable ({})", cmd!("pitstop uncordon {}", node)),
@@ -189,6 +206,12 @@ impl Recovery {
 
         if !self.scaled_down.is_empty() {
             parts.push(format!("deleted or scaled down: {}", abbreviate(&self.scaled_down, MAX_LISTED)));
+        }
+        if !self.accepted.is_empty() {
+            parts.push(format!(
+                "still under-replicated, as accepted: {}",
+                abbreviate(&self.accepted, MAX_LISTED)
+            ));
         }
         if !self.unstable.is_empty() {
             parts.push(abbreviate(&self.unstable, MAX_LISTED));

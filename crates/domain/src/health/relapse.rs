@@ -1,0 +1,215 @@
+//! Decides whether an application that a run has touched, and that may have recovered once, fails because of it.
+
+use crate::base::ids::{NodeName, Text};
+use crate::base::offender::Offender;
+use crate::base::time::Stamp;
+use crate::cluster::apps::{AppBefore, AppPods, under_replicated};
+use crate::cluster::outlook::has_failed;
+use crate::cluster::pod::PodRow;
+use std::collections::BTreeSet;
+
+/// What a run has done to the nodes.
+#[derive(Debug, Clone, Default)]
+pub struct RunNodes {
+    pub updated: BTreeSet<NodeName>,
+    /// Those that are down, or are being serviced. Their pods show nothing about the update.
+    pub unavailable: BTreeSet<NodeName>,
+}
+
+/// A failing pod that the run answers for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Relapse<'a> {
+    pub pod: &'a PodRow,
+    pub is_on_updated_node: bool,
+}
+
+fn revision_of(pod: &PodRow) -> &str {
+    pod.template_hash().unwrap_or_default()
+}
+
+fn is_on(nodes: &BTreeSet<NodeName>, pod: &PodRow) -> bool {
+    pod.node.as_ref().is_some_and(|node| nodes.contains(node))
+}
+
+impl AppBefore {
+    /// Returns the baseline for a run's first look at an application. Pods in a crash loop are unready in `pods`.
+    pub fn first(mut self, pods: &AppPods<'_>, now: Stamp) -> Self {
+        self.note_pods(pods, now, |_| false);
+        self.origin.newest = pods.all().filter_map(|pod| pod.created).max();
+        self
+    }
+
+    /// Adds what a later node of a roll sees before its cordon. What the roll has broken must not become the
+    /// normal state, but a release and other people's failures do.
+    pub fn refresh(&mut self, pods: &AppPods<'_>, nodes: &RunNodes, now: Stamp) {
+        let has_broken_release = self.unknown_revisions(pods).any(|pod| self.is_broken(pod, now));
+        self.ready = if has_broken_release { pods.ready.len() } else { self.ready.max(pods.ready.len()) };
+
+        let newest = self.origin.newest;
+        self.note_pods(pods, now, |pod| is_on(&nodes.updated, pod) || is_newer(pod, newest));
+    }
+
+    fn note_pods(&mut self, pods: &AppPods<'_>, now: Stamp, is_suspect: impl Fn(&PodRow) -> bool) {
+        for pod in &pods.ready {
+            self.origin.revisions.insert(revision_of(pod).into(), true);
+        }
+
+        // A revision whose pods are only starting stays unknown, and so counts as a release in progress.
+        let broken: Vec<&&PodRow> = pods.unready.iter().filter(|pod| self.is_broken(pod, now)).collect();
+        for pod in broken {
+            let has_worked = *self.origin.revisions.entry(revision_of(pod).into()).or_insert(false);
+            if has_worked && !is_suspect(pod) {
+                self.origin.failing.insert(pod.key.name.clone());
+            }
+        }
+    }
+
+    fn is_broken(&self, pod: &PodRow, now: Stamp) -> bool {
+        pod.is_in_crash_loop(now) || has_failed(pod, self.usual_startup(), now)
+    }
+
+    /// Returns the pods whose template the run has not seen.
+    fn unknown_revisions<'a>(&self, pods: &AppPods<'a>) -> impl Iterator<Item = &'a PodRow> {
+        pods.all().filter(|pod| !self.origin.revisions.contains_key(revision_of(pod)))
+    }
+
+    /// Returns whether only a changed template keeps a failure from counting.
+    pub fn fails_after_release(&self, pods: &AppPods<'_>, now: Stamp) -> bool {
+        self.unknown_revisions(pods).next().is_some()
+            && pods.all().any(|pod| has_failed(pod, self.usual_startup(), now))
+    }
+
+    /// Takes note that the templates of these revisions differ only by a restart of pitstop's own.
+    pub fn equate_revisions(&mut self, revisions: BTreeSet<Text>) {
+        let known = &mut self.origin.revisions;
+        if revisions.iter().any(|revision| known.get(revision) == Some(&true)) {
+            known.extend(revisions.into_iter().map(|revision| (revision, true)));
+        }
+    }
+
+    /// Returns a failing pod that the run answers for, preferably one on an updated node.
+    pub fn find_relapse<'a>(&self, pods: &AppPods<'a>, nodes: &RunNodes, now: Stamp) -> Option<Relapse<'a>> {
+        let origin = &self.origin;
+        if self.unknown_revisions(pods).next().is_some() {
+            return None;
+        }
+
+        let has_worked = |pod: &PodRow| origin.revisions.get(revision_of(pod)) == Some(&true);
+        let mut failing: Vec<&PodRow> = pods.all().filter(|pod| has_worked(pod)).collect();
+        failing.retain(|pod| !is_on(&nodes.unavailable, pod) && has_failed(pod, self.usual_startup(), now));
+
+        // The replacement of a pod that was failing has another name, so the numbers decide.
+        let is_short = pods.ready.len() < self.ready;
+        let had_failures = !origin.failing.is_empty();
+        if had_failures && (failing.len() <= origin.failing.len() || !is_short) {
+            return None;
+        }
+        failing.retain(|pod| !origin.failing.contains(&pod.key.name));
+
+        if let Some(pod) = failing.iter().find(|pod| is_on(&nodes.updated, pod)) {
+            return Some(Relapse { pod, is_on_updated_node: true });
+        }
+        // A newer pod is a replacement, unless the application has merely grown.
+        let moved = failing.into_iter().find(|pod| is_short && is_newer(pod, origin.newest));
+        moved.map(|pod| Relapse { pod, is_on_updated_node: false })
+    }
+}
+
+/// Compares two times of the API server, so that no clock skew matters. A DaemonSet's pods never move.
+fn is_newer(pod: &PodRow, newest: Option<Stamp>) -> bool {
+    !pod.is_daemon() && pod.created > newest
+}
+
+impl Relapse<'_> {
+    pub fn to_offender(self, before: &AppBefore, pods: &AppPods<'_>) -> Offender {
+        let shown = AppPods { ready: pods.ready.clone(), unready: vec![self.pod] };
+        let mut offender = under_replicated(&before.app, &shown, pods.all().count(), None);
+        let Some(node) = &self.pod.node else { return offender };
+
+        offender.what += &format!(" on {node}");
+        if self.is_on_updated_node {
+            offender.what += ", whose update is the suspect";
+        }
+        offender
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::apps::group_by_app;
+    use crate::cluster::pod::sample;
+
+    const NOW: Stamp = Stamp(10_000_000);
+
+    /// Builds pods from words such as `a1+u`: the name, whose letter is the revision and whose digit is the time
+    /// of its creation, then Ready (+), crashing (-) or starting (~), and the node.
+    fn pods(words: &str) -> Vec<PodRow> {
+        let pod = |word: &str| {
+            let (name, state, node) = (&word[..2], &word[2..3], &word[3..]);
+            let mut pod = sample("shop", name);
+            pod.labels.insert("controller-revision-hash".into(), name[..1].into());
+            PodRow {
+                node: Some(node.into()),
+                created: Some(Stamp(NOW.0 - 10_000 + name[1..].parse::<i64>().unwrap() * 1000)),
+                ready: state == "+",
+                waiting: (state == "-").then(|| "CrashLoopBackOff".to_owned()),
+                ..pod
+            }
+        };
+        words.split(' ').map(pod).collect()
+    }
+
+    /// Plays the baselines of a roll that has updated `u`, and returns the relapse in the last state.
+    fn relapse(states: &[&str]) -> Option<String> {
+        let nodes = RunNodes { updated: ["u".into()].into(), unavailable: ["d".into()].into() };
+        let states: Vec<Vec<PodRow>> = states.iter().map(|state| pods(state)).collect();
+        let mut groups = states.iter().map(|rows| group_by_app(rows).pop_first().unwrap());
+
+        let (app, first) = groups.next().unwrap();
+        let (_, last) = groups.next_back().unwrap();
+        let mut before = AppBefore::of(&app, &first).first(&first, NOW);
+        for (_, later) in groups {
+            before.refresh(&later, &nodes, NOW);
+        }
+        before.find_relapse(&last, &nodes, NOW).map(|relapse| relapse.pod.key.name.to_string())
+    }
+
+    #[test]
+    fn counts_a_moved_pod_or_one_on_an_updated_node() {
+        assert_eq!(relapse(&["a1+x a2+x", "a1+x a3-x"]).as_deref(), Some("a3"));
+        assert_eq!(relapse(&["a1+x a2+u", "a1+x a2-u"]).as_deref(), Some("a2"));
+        assert_eq!(relapse(&["a1+x", "a1+x a2-u"]).as_deref(), Some("a2"));
+        assert_eq!(relapse(&["a1+x a2+x", "a3-x a4-u"]).as_deref(), Some("a4"));
+
+        for unrelated in ["a1+x a2-x", "a1+x a3~u", "a1+x a2+x a3-x", "a1+x a3-d"] {
+            assert_eq!(relapse(&["a1+x a2+x", unrelated]), None, "{unrelated}");
+        }
+    }
+
+    #[test]
+    fn release_counts_only_once_it_has_worked() {
+        assert_eq!(relapse(&["a1+x", "b2-u"]), None);
+        assert_eq!(relapse(&["a1+x a2+x", "a3-u b4~x"]), None);
+        assert_eq!(relapse(&["a1+x b2~x", "a1+x b2-u"]), None);
+        assert_eq!(relapse(&["a1+x", "b2+x", "b3-u"]).as_deref(), Some("b3"));
+
+        // A release that was stuck before does not hide the failure of the revision that served.
+        assert_eq!(relapse(&["a1+x b2-x", "a3+u b4-u"]), None);
+        assert_eq!(relapse(&["a1+x b2-x", "a3-u b4-u"]).as_deref(), Some("a3"));
+    }
+
+    #[test]
+    fn earlier_failure_excuses_one_pod() {
+        assert_eq!(relapse(&["a1-x", "a2-u"]), None);
+        assert_eq!(relapse(&["a1+x a2-x", "a3~u a4-u"]), None);
+        assert_eq!(relapse(&["a1+x a2-x", "a1+x a3-u a4-u"]), None);
+        assert_eq!(relapse(&["a1+x a2-u", "a2-u a3-u"]).as_deref(), Some("a3"));
+    }
+
+    #[test]
+    fn later_node_excuses_only_the_failures_of_others() {
+        assert_eq!(relapse(&["a1+x a2+x", "a1+x a2-x", "a1+x a3-u"]), None);
+        assert_eq!(relapse(&["a1+x a2+x", "a1+x a3-u", "a1+x a3-u"]).as_deref(), Some("a3"));
+    }
+}

@@ -1,0 +1,258 @@
+//! Reads whether the applications that a run has touched fail because of it, and waits while they do.
+
+use crate::check::gate::DetailCache;
+use crate::context::{StepContext, StepResult};
+use crate::step::gates::report_hold;
+use pitstop_backend::clock::now;
+use pitstop_domain::base::text::join;
+use pitstop_domain::cluster::apps::{AppBefore, AppPods, Application, group_by_app, recovery_timeout};
+use pitstop_domain::health::relapse::RunNodes;
+use pitstop_domain::{
+    Failure, FailureKind, Gate, GateId, Kind, Offender, Outcome, PodRow, Progress, RunView, StepKind, Text,
+};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// For this long, the pods of a node's forecast also serve its check before the cordon.
+const MAX_FORECAST_AGE: Duration = Duration::from_secs(5);
+/// A reading can list all pods, so it is made only once in this many poll intervals.
+const POLL_FACTOR: u32 = 3;
+
+/// Which failures count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    AllNodes,
+    UpdatedNodes,
+}
+
+impl Reach {
+    /// With `--keep-going`, only a failure that the next update could spread holds a node.
+    pub(crate) fn before_node(ctx: &StepContext) -> Self {
+        let keeps_going = ctx.shared.plan.roll.as_ref().is_some_and(|roll| roll.options.keep_going);
+        if keeps_going { Self::UpdatedNodes } else { Self::AllNodes }
+    }
+}
+
+/// What a run knows beside the baseline of its applications.
+pub(super) struct Judge {
+    pub nodes: RunNodes,
+    /// The applications whose failure a user has accepted.
+    pub accepted: BTreeSet<Application>,
+}
+
+/// An application that fails because of the run.
+pub(super) struct Found {
+    pub offender: Offender,
+    is_on_updated_node: bool,
+}
+
+impl Judge {
+    pub fn new(ctx: &StepContext) -> Self {
+        let shared = &ctx.shared;
+        let (mut updated, accepted) = match &shared.roll {
+            Some(roll) => (roll.serviced_nodes(), roll.accepted_apps()),
+            None => {
+                let serviced = shared.events.with_view(RunView::serviced_nodes).unwrap_or_default();
+                (serviced, ctx.checkpoint().accepted_apps)
+            }
+        };
+
+        let only_drains = shared.plan.kind == Kind::Drain || shared.leaves_nodes_cordoned();
+        if only_drains {
+            updated.clear();
+        } else if shared.plan.kind == Kind::Reboot && ctx.step.kind == StepKind::WorkloadRecovery {
+            updated.extend(ctx.step.node.clone());
+        }
+        let unavailable = &shared.siblings() - &updated;
+        Self { nodes: RunNodes { updated, unavailable }, accepted }
+    }
+
+    /// Judges one application. Pods that are crashing are unready in `pods`.
+    pub async fn find(&mut self, ctx: &StepContext, before: &AppBefore, pods: &AppPods<'_>) -> Option<Found> {
+        if pods.unready.is_empty() || self.accepted.contains(&before.app) {
+            return None;
+        }
+
+        let mut before = before.clone();
+        if before.app.kind == "Deployment" && before.fails_after_release(pods, now()) {
+            // Without this evidence, the changed template is a release.
+            before.equate_revisions(ctx.cluster().fetch_own_restart(&before.app).await.unwrap_or_default());
+        }
+
+        loop {
+            let relapse = before.find_relapse(pods, &self.nodes, now())?;
+            let node = relapse.pod.node.as_ref()?;
+            // A node that is down has a check of its own, which names the real cause.
+            if ctx.cluster().fetch_node_object(node).await.is_ok_and(|row| !row.is_ready()) {
+                self.nodes.unavailable.insert(node.clone());
+                continue;
+            }
+            let offender = relapse.to_offender(&before, pods);
+            return Some(Found { offender, is_on_updated_node: relapse.is_on_updated_node });
+        }
+    }
+}
+
+/// One reading of all applications that a roll has touched.
+#[derive(Default)]
+pub(crate) struct Relapses {
+    offenders: Vec<Offender>,
+    /// The longest usual startup time among them.
+    startup_time: Duration,
+}
+
+impl Relapses {
+    pub(crate) async fn read(ctx: &StepContext, reach: Reach) -> Result<Self, Failure> {
+        let apps = touched_apps(ctx);
+        if apps.is_empty() {
+            return Ok(Self::default());
+        }
+
+        let namespaces = apps.iter().map(|before| before.app.namespace.to_string()).collect();
+        let pods = ctx.retry("listing pods", || ctx.cluster().list_pods_in_any_of(&namespaces)).await?;
+        Ok(Self::among(ctx, &apps, pods.all().collect(), reach).await)
+    }
+
+    async fn among(ctx: &StepContext, apps: &[AppBefore], mut pods: Vec<&PodRow>, reach: Reach) -> Self {
+        // Grouping all pods of a large cluster would take long, and most namespaces have nothing to find.
+        let unhealthy = pods.iter().filter(|pod| pod.is_active() && (!pod.ready || pod.crash.is_some()));
+        let namespaces: BTreeSet<Text> = unhealthy.map(|pod| pod.key.namespace.clone()).collect();
+        pods.retain(|pod| namespaces.contains(&pod.key.namespace));
+        let mut pods_by_app = group_by_app(pods);
+
+        let mut judge = Judge::new(ctx);
+        let mut relapses = Self::default();
+        for before in apps {
+            let pods =
+                pods_by_app.remove(&before.app).unwrap_or_default().demote(|pod| pod.is_crashing(now()));
+            let Some(found) = Box::pin(judge.find(ctx, before, &pods)).await else { continue };
+            if reach == Reach::AllNodes || found.is_on_updated_node {
+                relapses.offenders.push(found.offender);
+                relapses.startup_time = relapses.startup_time.max(before.starts_in);
+            }
+        }
+        relapses
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.offenders.is_empty()
+    }
+
+    /// Returns how long to wait for them. One for which a node of the roll has waited in vain gets no more time.
+    pub(crate) fn timeout(&self, ctx: &StepContext) -> Duration {
+        let reported = ctx.shared.events.with_view(RunView::unrecovered_apps).unwrap_or_default();
+        let are_all_reported =
+            self.offenders.iter().all(|it| reported.contains(&Application::of_offender(it)));
+        if are_all_reported || is_accepted(ctx) {
+            Duration::ZERO
+        } else {
+            recovery_timeout(self.startup_time)
+        }
+    }
+
+    pub(crate) async fn into_finding(self, ctx: &StepContext, details: &mut DetailCache) -> Gate {
+        super::finding(ctx, self.offenders, details).await
+    }
+}
+
+/// Returns the baseline of a roll, once it has serviced a node.
+fn touched_apps(ctx: &StepContext) -> Vec<AppBefore> {
+    match &ctx.shared.roll {
+        Some(roll) if roll.serviced_nodes().is_empty() => Vec::new(),
+        Some(roll) => roll.expected_apps(),
+        None if ctx.shared.plan.kind == Kind::Roll => ctx.checkpoint().apps,
+        None => Vec::new(),
+    }
+}
+
+/// Returns whether the user has accepted the failure of any application. At a roll's prompt, an acceptance covers
+/// only those that it showed.
+pub(crate) fn is_accepted(ctx: &StepContext) -> bool {
+    let name = GateId::Applications.as_str();
+    if ctx.shared.plan.kind == Kind::Roll {
+        ctx.shared.plan.accept.contains_key(name) || ctx.checkpoint().accepted_on_resume.contains_key(name)
+    } else {
+        ctx.shared.accepted.contains(&GateId::Applications, ctx.step.kind)
+    }
+}
+
+/// Spares the check before the cordon a list of its own, if `pods` show no relapse.
+pub(super) async fn check_in_advance(ctx: &StepContext, pods: Vec<&PodRow>) {
+    let apps = touched_apps(ctx);
+    let is_clear =
+        !apps.is_empty() && Relapses::among(ctx, &apps, pods, Reach::before_node(ctx)).await.is_empty();
+    *ctx.shared.apps_checked.lock() = is_clear.then(Instant::now);
+}
+
+/// Fails if a node of a roll must not be cordoned, because an application has failed since an earlier node.
+pub(crate) async fn before_cordon(ctx: &StepContext) -> Result<(), Failure> {
+    let checked = ctx.shared.apps_checked.lock().take();
+    if checked.is_some_and(|at| at.elapsed() <= MAX_FORECAST_AGE) {
+        return Ok(());
+    }
+    ensure_none(ctx, Reach::before_node(ctx)).await
+}
+
+async fn ensure_none(ctx: &StepContext, reach: Reach) -> Result<(), Failure> {
+    let Some(gate) = Box::pin(wait(ctx, reach)).await? else { return Ok(()) };
+    if super::submit(ctx, gate.clone()).await {
+        return Ok(());
+    }
+
+    let hint = gate.offenders.iter().find_map(|offender| offender.hint.clone());
+    Err(Failure { hint, ..Failure::new(FailureKind::Denied, gate.evidence) })
+}
+
+/// Adds the applications that have failed to `outcome`, that of a roll's final check.
+pub(crate) async fn at_end(ctx: &StepContext, outcome: Outcome) -> StepResult {
+    if ctx.shared.plan.kind != Kind::Roll {
+        return Ok(outcome);
+    }
+    let Some(gate) = Box::pin(wait(ctx, Reach::AllNodes)).await? else { return Ok(outcome) };
+
+    let lines = super::describe_offenders(&gate);
+    if is_accepted(ctx) {
+        ctx.submit_gate(gate).await;
+        return Ok(outcome);
+    }
+    ctx.emit_gate(gate).await;
+    Ok(match outcome {
+        Outcome::Warned(other) => Outcome::Warned(format!("{lines}; {other}")),
+        _ => Outcome::Warned(lines),
+    })
+}
+
+/// Waits as for any recovery. Returns the finding if that times out.
+async fn wait(ctx: &StepContext, reach: Reach) -> Result<Option<Gate>, Failure> {
+    let started = Instant::now();
+    let interval = ctx.settings().timing.poll * POLL_FACTOR;
+    let mut details = DetailCache::default();
+    loop {
+        let round = Instant::now();
+        let relapses = Relapses::read(ctx, reach).await?;
+        if relapses.is_empty() {
+            return Ok(None);
+        }
+
+        let remaining = relapses.timeout(ctx).saturating_sub(started.elapsed());
+        let gate = relapses.into_finding(ctx, &mut details).await;
+        if remaining.is_zero() {
+            return Ok(Some(gate));
+        }
+
+        report_hold(ctx, &Failure::new(FailureKind::Denied, &gate.evidence)).await;
+        ctx.progress(Progress {
+            text: format!(
+                "waiting for {} to recover",
+                join(gate.offenders.iter().map(Offender::title), ", ")
+            ),
+            items: gate.offenders.iter().map(|offender| offender.line(now())).collect(),
+            deadline: Some(now().plus(remaining)),
+            ..Progress::default()
+        });
+        // This wait has its own timeout.
+        ctx.extend(round.elapsed() + interval);
+        tokio::time::sleep(interval).await;
+    }
+}
