@@ -127,8 +127,14 @@ impl Relapse<'_> {
         let Some(node) = &self.pod.node else { return offender };
 
         offender.what += &format!(" on {node}");
-        if self.is_on_updated_node {
-            offender.what += ", whose update is the suspect";
+        if !self.is_on_updated_node {
+            return offender;
+        }
+
+        offender.what += ", whose update is the suspect";
+        // Any other pod may have nowhere else to go.
+        if let (Some(hint), false) = (&mut offender.hint, self.pod.may_hold_data()) {
+            *hint += &format!("; to move it elsewhere, cordon {node} and then delete the pod");
         }
         offender
     }

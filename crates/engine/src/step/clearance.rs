@@ -3,6 +3,7 @@
 //! A step calls [`check`], journals its request, and calls [`Checked::confirm`] last. Journaling can take
 //! long, so `confirm` repeats whatever has become stale since.
 
+use super::workload_recovery::relapse;
 use super::{defragment, gates, node_check, power_check, recheck, residual, stable_peers};
 use crate::check::gate::GateInput;
 use crate::context::host_access::reach_etcd;
@@ -161,6 +162,11 @@ async fn wait_for_peers(
                 recheck::recheck_if_stale(ctx).await?;
             }
             started = ctx.checkpoint().rechecked.unwrap_or_else(now);
+        }
+
+        // The kubelet's restart only completes an upgrade that has begun.
+        if matches!(disruption, Disruption::Service | Disruption::Patch) {
+            relapse::before_update(ctx).boxed().await?;
         }
 
         let read = now();

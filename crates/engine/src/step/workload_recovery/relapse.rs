@@ -194,6 +194,12 @@ pub(crate) async fn before_cordon(ctx: &StepContext) -> Result<(), Failure> {
     ensure_none(ctx, Reach::before_node(ctx)).await
 }
 
+/// Fails if a node of a roll must not be updated, because pods fail on one that is. They may be able to run only
+/// here.
+pub(crate) async fn before_update(ctx: &StepContext) -> Result<(), Failure> {
+    ensure_none(ctx, Reach::UpdatedNodes).await
+}
+
 async fn ensure_none(ctx: &StepContext, reach: Reach) -> Result<(), Failure> {
     let Some(gate) = Box::pin(wait(ctx, reach)).await? else { return Ok(()) };
     if super::submit(ctx, gate.clone()).await {
