@@ -35,7 +35,7 @@ use pitstop_domain::{
     Verdict,
 };
 use roll_context::{RollContext, RollState};
-use run_state::{FirstPass, Silencer};
+use run_state::{FirstPass, Silencer, SteadyOwners};
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
@@ -79,6 +79,7 @@ pub struct RunContext {
     pub health_passed: Mutex<Option<Stamp>>,
     /// When the forecast of a roll's node has shown that no application has failed since an earlier node.
     pub(crate) apps_checked: Mutex<Option<tokio::time::Instant>>,
+    pub(crate) steady_owners: Mutex<Option<SteadyOwners>>,
     pub silencer: Silencer,
     pub(crate) remedy_ticket: Mutex<RemedyTicket>,
     /// The last step whose intent a Job has stored in the cluster.
@@ -127,6 +128,7 @@ impl RunContext {
             first_pass: Mutex::default(),
             health_passed: Mutex::default(),
             apps_checked: Mutex::default(),
+            steady_owners: Mutex::default(),
             silencer: Silencer::default(),
             stored_step: Mutex::default(),
             selection: Mutex::default(),

@@ -17,6 +17,13 @@ pub struct StabilitySnapshot {
 /// When all checks first passed, and the state that the second pass must match.
 pub(crate) type FirstPass = (Instant, Box<StabilitySnapshot>);
 
+/// An unbroken series of readings in which the owners of a node were no worse, and their members Ready.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SteadyOwners {
+    pub since: Instant,
+    pub last_read: Instant,
+}
+
 /// Holds the node that this process has silenced, with the task that renews the silences.
 #[derive(Default)]
 pub struct Silencer(pub(crate) Mutex<Option<(NodeName, AbortOnDropHandle<()>)>>);

@@ -3,6 +3,7 @@
 use crate::check::gate::etcd_samples::keep_sampling;
 use crate::context::{StepContext, StepResult};
 use crate::run::roll;
+use crate::step::operator_wait::head_start;
 use crate::step::{
     backup, cluster_check, command, cordon, defragment, drain, hooks, leader, lock, migration, node_return,
     patch, pod_wait, power, predict, preflight, reboot, recheck, replace, residual, restore, settle,
@@ -30,15 +31,37 @@ pub fn execute(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
         crate::context::host_access::prepare_step(ctx).boxed().await?;
         stale_marks::remove_if_due(ctx).boxed().await;
         let Some(node) = endpoint_outage::node_at_risk(ctx) else {
-            return dispatch_while_sampling(ctx).await;
+            return dispatch_while_observing(ctx).await;
         };
         tokio::select! {
             biased;
-            result = dispatch_while_sampling(ctx) => result,
+            result = dispatch_while_observing(ctx) => result,
             never = endpoint_outage::watch(ctx, node).boxed() => match never {},
         }
     }
     .boxed()
+}
+
+/// Dispatches the step. Until the recovery of a roll's node has ended, observes the owners that it then waits for.
+fn dispatch_while_observing(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
+    // The recovery's own wait for the owners reads them itself.
+    if ctx.step.kind == StepKind::WorkloadRecovery {
+        return dispatch_while_sampling(ctx);
+    }
+    observing_owners(ctx, dispatch_while_sampling(ctx))
+}
+
+fn observing_owners<'a>(ctx: &'a StepContext, work: BoxFuture<'a, StepResult>) -> BoxFuture<'a, StepResult> {
+    if !head_start::is_due(ctx) {
+        return work;
+    }
+    Box::pin(async move {
+        tokio::select! {
+            biased;
+            result = work => result,
+            never = head_start::keep_observing(ctx).boxed() => match never {},
+        }
+    })
 }
 
 /// Dispatches the step. If the run checks etcd, samples it during the steps that wait before a check.
@@ -109,7 +132,7 @@ fn dispatch(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
             resolve::await_recovery(ctx).boxed()
         }
         StepKind::WorkloadRecovery => Box::pin(async move {
-            let outcome = workload_recovery::wait_for_recovery(ctx).boxed().await?;
+            let outcome = observing_owners(ctx, workload_recovery::wait_for_recovery(ctx).boxed()).await?;
             operator_wait::after_recovery(ctx, outcome).boxed().await
         }),
         StepKind::Restore => restore::revert_changes(ctx).boxed(),

@@ -145,7 +145,8 @@ fn compare_each<K: Ord + Clone, V: Health>(
     before.keys().chain(added).map(change).collect()
 }
 
-fn trend<V: Health>(before: &Reading<V>, after: &Reading<V>) -> Trend {
+/// Compares one subject.
+pub fn trend<V: Health>(before: &Reading<V>, after: &Reading<V>) -> Trend {
     use Reading::{Absent, Known, Unreadable};
     match (before, after) {
         (Known(before), Known(after)) => after.trend_since(before),

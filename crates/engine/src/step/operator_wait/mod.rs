@@ -9,6 +9,7 @@
 //! cannot start until the earlier node is uncordoned.
 
 mod baseline;
+pub(crate) mod head_start;
 mod round;
 
 use crate::check::owners::protects_members;
@@ -22,7 +23,7 @@ use pitstop_domain::cluster::owner_status::OwnerStatus;
 use pitstop_domain::cluster::temporary_change::ObjectKey;
 use pitstop_domain::health::owners::OwnerSurvey;
 use pitstop_domain::health::record::Trend;
-use pitstop_domain::{Failure, GateId, Outcome, PodRow};
+use pitstop_domain::{Failure, GateId, Outcome, PodRow, Verdict};
 use round::{Compared, Round};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -146,7 +147,7 @@ async fn finish_wait_of(ctx: &StepContext, roll: &RollState, claim: AwaitedOwner
     // and the PDB and the drain's forecast decide whether another member may go.
     let claims = [claim];
     if !needs_drained_node(ctx, &claims[0]).await? {
-        wait_until_no_worse(ctx, &claims).await?;
+        wait_until_no_worse(ctx, &claims, None).await?;
     }
     roll.release_owners(&claims);
     Ok(())
@@ -174,7 +175,16 @@ pub(crate) async fn after_recovery(ctx: &StepContext, outcome: Outcome) -> StepR
         return Ok(outcome);
     }
 
-    let evidence = wait_until_no_worse(ctx, &awaited).await?;
+    // The pause after the node starts here, and runs beside this wait.
+    if ctx
+        .shared
+        .events
+        .with_step(ctx.index, |step| step.gates.iter().all(|gate| gate.name != GateId::Applications))
+    {
+        ctx.emit_gate(GateId::Applications.gate(Verdict::Passed, message, now())).await;
+    }
+
+    let evidence = wait_until_no_worse(ctx, &awaited, head_start::steady_since(ctx)).await?;
     roll.release_owners(&awaited);
     Ok(Outcome::Done(format!("{message}; {evidence}")))
 }
@@ -198,9 +208,13 @@ async fn list_members(ctx: &StepContext, owner: &AwaitedOwner) -> Result<Vec<Pod
 }
 
 /// Returns what the owners report once they have been no worse for long enough, or if that is accepted.
-async fn wait_until_no_worse(ctx: &StepContext, owners: &[AwaitedOwner]) -> Result<String, Failure> {
+/// `steady_since` is the start of the readings that have shown this until now.
+async fn wait_until_no_worse(
+    ctx: &StepContext,
+    owners: &[AwaitedOwner],
+    mut steady_since: Option<Instant>,
+) -> Result<String, Failure> {
     let started = Instant::now();
-    let mut steady_since: Option<Instant> = None;
     loop {
         let began = Instant::now();
         let round = Box::pin(Round::read(ctx, owners)).await?;

@@ -6,8 +6,8 @@ use crate::store::checkpoint::AwaitedOwner;
 use futures::FutureExt;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::join;
-use pitstop_domain::cluster::owner_status::OwnerStatus;
-use pitstop_domain::health::record::{HealthChange, HealthRecord, Reading, Subject, Trend, compare};
+use pitstop_domain::cluster::owner_status::{OwnerReport, OwnerStatus};
+use pitstop_domain::health::record::{Reading, Trend, trend};
 use pitstop_domain::{Failure, Gate, GateId, Offender, Verdict};
 
 pub(super) struct Compared {
@@ -28,6 +28,11 @@ impl Compared {
     }
 }
 
+/// Compares what an owner reports with what it stated before the drain.
+pub(super) fn trend_of(owner: &AwaitedOwner, report: &OwnerReport) -> Trend {
+    trend(&Reading::Known(owner.before.clone()), &report.reading())
+}
+
 pub(super) struct Round {
     /// The owners that the roll still waits for.
     pub awaited: Vec<Compared>,
@@ -39,9 +44,7 @@ pub(super) struct Round {
 
 impl Round {
     pub(super) async fn read(ctx: &StepContext, owners: &[AwaitedOwner]) -> Result<Self, Failure> {
-        let mut before = HealthRecord::default();
-        let mut after = HealthRecord::default();
-        let mut statuses = Vec::new();
+        let mut compared = Vec::new();
         let mut evidence = Vec::new();
         for owner in owners {
             let fetch = || ctx.cluster().fetch_owner(&owner.key).boxed();
@@ -55,19 +58,10 @@ impl Round {
                 continue;
             }
 
-            before.owners.insert(owner.key.clone(), Reading::Known(owner.before.clone()));
-            after.owners.insert(owner.key.clone(), report.reading());
             evidence.push(report.status.to_string());
-            statuses.push(report.status);
-        }
-
-        let mut compared = Vec::new();
-        for HealthChange { subject, trend } in compare(&before, &after) {
-            let status = statuses.iter().find(|status| subject == Subject::Owner(status.key.clone()));
-            if let Some(status) = status
-                && trend != Trend::Deleted
-            {
-                compared.push(Compared { status: status.clone(), trend });
+            let trend = trend_of(owner, &report);
+            if trend != Trend::Deleted {
+                compared.push(Compared { status: report.status, trend });
             }
         }
 

@@ -9,6 +9,7 @@ mod recovery;
 pub(crate) mod relapse;
 
 pub(crate) use baseline::{record_app_baseline, record_service_baseline};
+pub(crate) use recovery::mark_stale_pods;
 
 use crate::check::gate::DetailCache;
 use crate::context::{StepContext, StepResult};

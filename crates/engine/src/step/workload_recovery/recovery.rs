@@ -233,20 +233,23 @@ fn expected_health(ctx: &StepContext, entry: &AppBefore) -> WorkloadHealth {
     }
 }
 
-/// A pod whose status dates from before the reboot does not count as Ready.
 async fn list_pods(ctx: &StepContext, namespace: &Text) -> Result<Vec<PodRow>, Failure> {
     let mut pods = ctx.retry("listing pods", || ctx.cluster().list_pods_in_namespace(namespace)).await?;
+    mark_stale_pods(ctx, &mut pods);
+    Ok(pods)
+}
 
+/// A pod whose status dates from before the reboot does not count as Ready.
+pub(crate) fn mark_stale_pods(ctx: &StepContext, pods: &mut [PodRow]) {
     // The containers count only if they were recorded in the boot that this run has ended.
     let Checkpoint { containers_before, boot_before, .. } = ctx.checkpoint();
     if let Some(containers) = containers_before
         && boot_before.as_ref() == Some(&containers.boot_id)
     {
-        for pod in &mut pods {
+        for pod in pods {
             if containers.is_unchanged(pod) {
                 pod.ready = false;
             }
         }
     }
-    Ok(pods)
 }
