@@ -1,9 +1,10 @@
 //! Estimates the duration of a roll from the configured waits, the drain forecast and earlier runs.
 
-use super::node_cost::{PodDelays, REQUESTS, default_of, default_service, final_wait, pod_delays};
+use super::node_cost::{
+    PodDelays, REQUESTS, add_owner_waits, default_of, default_service, final_wait, pod_delays,
+};
 use crate::check::forecast::DrainForecast;
 use crate::setup::settings::Settings;
-use crate::step::operator_wait::STEADY_FOR;
 use crate::store::journal::{self, Record};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::base::time::format_duration;
@@ -103,17 +104,22 @@ impl PastRuns {
         is_control_plane: bool,
         delays: Option<PodDelays>,
     ) -> Duration {
-        let service =
-            median(&self.service).unwrap_or_else(|| default_service(settings, action, is_control_plane));
-        let wait = final_wait(&settings.timing, action, is_control_plane);
+        let service = self.service_time(settings, action, is_control_plane);
         let measured = median(&self.pods);
         let pods = match delays {
             Some(delays) if delays.is_empty() => Duration::ZERO,
             // Only a measurement shows whether pods use their whole grace period.
-            Some(delays) => delays.total(service + wait).max(measured.unwrap_or_default()),
+            Some(delays) => delays.total(service).max(measured.unwrap_or_default()),
             None => measured.unwrap_or_else(|| default_of(StepKind::Drain, is_control_plane)),
         };
-        REQUESTS + pods + service + wait
+        REQUESTS + pods + service
+    }
+
+    /// Returns the time from the end of the drain until the recovery begins.
+    fn service_time(&self, settings: &Settings, action: &RollAction, is_control_plane: bool) -> Duration {
+        let service =
+            median(&self.service).unwrap_or_else(|| default_service(settings, action, is_control_plane));
+        service + final_wait(&settings.timing, action, is_control_plane)
     }
 }
 
@@ -171,9 +177,7 @@ pub fn estimate_roll(
     for (_, delays) in delays.iter_mut().filter(|(node, _)| balanced.contains(*node)) {
         delays.drain += settings.timing.load_balancer_delay;
     }
-    for node in owners.awaited_nodes() {
-        delays.entry(node).or_default().owners = STEADY_FOR;
-    }
+    add_owner_waits(&mut delays, owners, forecast);
 
     let average = |past: &PastRuns, is_control_plane: bool| {
         let nodes =
@@ -194,17 +198,32 @@ pub fn estimate_roll(
     let others = group_size(RollGroup::Workers);
     let concurrency = options.max_unavailable.resolve(canaries + others);
     let groups = [
-        (control_planes, control_plane.each, options.control_plane_interval),
-        (canaries, worker.each, options.canary_pause.max(options.node_interval)),
-        (others.div_ceil(concurrency), worker.each, options.node_interval),
+        (RollGroup::ControlPlane, control_plane.each, options.control_plane_interval),
+        (RollGroup::Canary, worker.each, options.canary_pause.max(options.node_interval)),
+        (RollGroup::Workers, worker.each, options.node_interval),
     ];
 
-    let rounds =
-        groups.into_iter().flat_map(|(count, each, pause)| std::iter::repeat_n((each, pause), count));
+    let mut rounds = Vec::new();
+    for (group, each, pause) in groups {
+        let is_control_plane = group == RollGroup::ControlPlane;
+        let past = if is_control_plane { &past_control_planes } else { &past_workers };
+        let service = past.service_time(settings, &options.action, is_control_plane);
+        let nodes = roll.nodes.iter().filter(|node| node.group == group);
+        let owner_waits: Vec<Duration> = nodes
+            .map(|node| delays.get(&node.node).map_or(Duration::ZERO, |it| it.owner_wait(service)))
+            .collect();
+
+        // The pause runs beside the wait for operators.
+        let at_a_time = if group == RollGroup::Workers { concurrency.max(1) } else { 1 };
+        let served =
+            owner_waits.chunks(at_a_time).map(|waits| waits.iter().copied().min().unwrap_or_default());
+        rounds.extend(served.map(|served| (each, pause.saturating_sub(served))));
+    }
     // No pause follows the last node.
-    let (nodes, _) = rounds.fold((Duration::ZERO, Duration::ZERO), |(sum, previous_pause), (each, pause)| {
-        (sum.saturating_add(previous_pause).saturating_add(each), pause)
-    });
+    let (nodes, _) =
+        rounds.into_iter().fold((Duration::ZERO, Duration::ZERO), |(sum, previous_pause), (each, pause)| {
+            (sum.saturating_add(previous_pause).saturating_add(each), pause)
+        });
     let total =
         nodes.saturating_add(own_steps(settings, roll, control_planes > 0, concurrency.min(others) > 1));
 

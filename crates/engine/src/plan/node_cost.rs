@@ -2,13 +2,15 @@
 
 use crate::check::forecast::DrainForecast;
 use crate::setup::settings::{Settings, Timing};
+use crate::step::operator_wait::STEADY_FOR;
 use pitstop_domain::cluster::apps::{Application, group_by_app};
 use pitstop_domain::forecast::drain::{NodeForecast, Replacement};
+use pitstop_domain::health::owners::OwnerSurvey;
 use pitstop_domain::run::progress::TypicalDurations;
 use pitstop_domain::{
-    BudgetKey, Expectation, NodeName, PodKey, PodRow, Roll, RollAction, RollGroup, StepKind,
+    BudgetKey, Expectation, NodeName, PodKey, PodRow, Roll, RollAction, RollGroup, StepKind, Text,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The time for the requests of a run itself: checks, lock, cordon and uncordon.
@@ -58,12 +60,20 @@ pub(crate) fn final_wait(timing: &Timing, action: &RollAction, is_control_plane:
     }
 }
 
+/// When the steady time of the operators whose members a node's drain moves can begin.
+#[derive(Debug, Clone, Copy)]
+enum OwnerWait {
+    /// Once their replacements are Ready on other nodes.
+    AfterMove,
+    /// A member needs the node itself, or the drain was not forecast.
+    AfterRecovery,
+}
+
 /// The expected delays from moving the pods of one node.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct PodDelays {
     pub drain: Duration,
-    /// The wait for the status of operators, which follows the recovery of the pods.
-    pub owners: Duration,
+    owners: Option<OwnerWait>,
     /// The longest startup of a replacement on another node, which runs while the node is serviced.
     elsewhere: Duration,
     /// The longest startup of a replacement that waits for the node to return.
@@ -75,13 +85,58 @@ pub(crate) struct PodDelays {
 impl PodDelays {
     /// Returns whether the drain has nothing to wait for.
     pub fn is_empty(self) -> bool {
-        self.drain.is_zero() && self.owners.is_zero()
+        self.drain.is_zero() && self.owners.is_none()
     }
 
     /// Returns the time for the drain and for the applications to recover, if servicing the node takes
     /// `service`.
     pub fn total(self, service: Duration) -> Duration {
-        self.drain + self.on_return.max(self.elsewhere.saturating_sub(service)) + self.owners
+        self.drain + self.recovery(service) + self.owner_wait(service)
+    }
+
+    fn recovery(self, service: Duration) -> Duration {
+        self.on_return.max(self.elsewhere.saturating_sub(service))
+    }
+
+    /// Returns what remains of the operators' steady time after the recovery.
+    pub fn owner_wait(self, service: Duration) -> Duration {
+        match self.owners {
+            None => Duration::ZERO,
+            Some(OwnerWait::AfterRecovery) => STEADY_FOR,
+            Some(OwnerWait::AfterMove) => {
+                (self.elsewhere + STEADY_FOR).saturating_sub(service + self.recovery(service))
+            }
+        }
+    }
+}
+
+/// Adds the wait for operators to the nodes that have one of their members.
+pub(crate) fn add_owner_waits(
+    delays: &mut BTreeMap<NodeName, PodDelays>,
+    owners: &OwnerSurvey,
+    forecast: Option<&DrainForecast>,
+) {
+    let awaited = owners.systems.iter().filter(|system| system.is_awaited());
+    let controllers: BTreeSet<&Text> = awaited.flat_map(|system| &system.controllers).collect();
+
+    // The nodes on which every member has another node to go to.
+    let mut moving = BTreeSet::new();
+    if let Some(forecast) = forecast {
+        let is_member = |key: &PodKey| {
+            let owner = forecast.cluster.pods().rows().get(key).and_then(|row| row.owner.as_ref());
+            owner.is_some_and(|owner| controllers.contains(&owner.uid))
+        };
+        for node in &forecast.nodes {
+            let mut members = node.pods.iter().filter(|pod| is_member(&pod.pod));
+            if members.all(|pod| pod.replacement == Replacement::Elsewhere) {
+                moving.insert(&node.node);
+            }
+        }
+    }
+
+    for node in owners.awaited_nodes() {
+        let wait = if moving.contains(&node) { OwnerWait::AfterMove } else { OwnerWait::AfterRecovery };
+        delays.entry(node).or_default().owners = Some(wait);
     }
 }
 

@@ -5,7 +5,7 @@ use super::{RunState, RunView, StepState, StepView};
 use crate::base::time::{Stamp, format_duration};
 use crate::run::kinds::Kind;
 use crate::run::plan::StepKind;
-use crate::run::roll::{PauseRole, RollAction, RollView};
+use crate::run::roll::{NodeRunView, PauseRole, RollAction, RollView};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -122,6 +122,9 @@ impl TypicalDurations {
     /// Adds the roll's nodes of one role. Nodes that this roll has already completed are the best evidence.
     fn add_node_runs(&self, sum: &mut Sum, run: &RunView, roll: &RollView, role: PauseRole, now: Stamp) {
         let of_role = roll.node_runs.iter().filter(|node_run| node_run.group.role() == role);
+        let finished = of_role.clone().filter(|node_run| node_run.ended.is_some());
+        let served = median(finished.map(NodeRunView::pause_served).collect()).unwrap_or_default();
+        let interval = roll.options.interval(role).saturating_sub(served);
         let steps: Vec<&StepView> = of_role.filter_map(|node_run| run.steps.get(node_run.step)).collect();
         let done = steps.iter().filter(|view| view.state.is_done()).map(|view| view.elapsed(now));
         let is_control_plane = role == PauseRole::ControlPlane;
@@ -138,8 +141,7 @@ impl TypicalDurations {
         let limit = if is_control_plane { 1 } else { roll.options.max_unavailable.resolve(steps.len()) };
         let concurrency = u32::try_from(limit.min(open).max(1)).unwrap_or(u32::MAX);
         for view in steps {
-            let pause =
-                if view.state == StepState::Pending { roll.options.interval(role) } else { Duration::ZERO };
+            let pause = if view.state == StepState::Pending { interval } else { Duration::ZERO };
             let weight = Estimate { duration: (each.duration + pause) / concurrency, ..each };
             let has_ended = matches!(view.state, StepState::Ended(..));
             sum.add(weight, if has_ended { 1.0 } else { completed_share(view, each.duration, now) });

@@ -4,6 +4,7 @@ use super::{Brake, ExcludedNode, PauseRole, RollGroup, RollOptions};
 use crate::base::ids::{NodeName, RunId};
 use crate::base::text::join;
 use crate::base::time::Stamp;
+use crate::health::gate::GateId;
 use crate::run::change::PatchState;
 use crate::run::kinds::Kind;
 use crate::run::plan::{Plan, StepKind};
@@ -12,6 +13,7 @@ use crate::run::progress::{
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// The state of one node's run within a roll.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +45,9 @@ pub struct NodeRunView {
     /// its status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub down: Option<(Stamp, Option<Stamp>)>,
+    /// When the node's applications had recovered, and when the wait for their owners ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner_wait: Option<(Stamp, Option<Stamp>)>,
 }
 
 impl NodeRunView {
@@ -59,6 +64,42 @@ impl NodeRunView {
             }
             _ => {}
         }
+    }
+
+    fn track_owner_wait(&mut self, event: &RunEvent) {
+        let is_recovery = |step: usize| {
+            let view = self.child.as_ref().and_then(|run| run.steps.get(step));
+            view.is_some_and(|view| view.step.kind == StepKind::WorkloadRecovery)
+        };
+        match &event.change {
+            RunChange::StepStarted { step, .. } if is_recovery(*step) => self.owner_wait = None,
+            RunChange::GateRead { step, gate }
+                if is_recovery(*step)
+                    && gate.name == GateId::Applications
+                    && gate.verdict.allows_progress() =>
+            {
+                self.owner_wait = Some((event.at, None));
+            }
+            RunChange::StepEnded { step, .. } if is_recovery(*step) => {
+                if let Some((_, ended)) = &mut self.owner_wait {
+                    *ended = Some(event.at);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns how much of the pause after the node has passed in its wait for owners.
+    pub fn pause_served(&self) -> Duration {
+        match self.owner_wait {
+            Some((recovered, Some(ended))) => ended.since(recovered),
+            Some((_, None)) | None => Duration::ZERO,
+        }
+    }
+
+    /// Returns when a pause of this length after the node ends, or `None` until the node has.
+    pub fn pause_end(&self, pause: Duration) -> Option<Stamp> {
+        Some(self.ended?.plus(pause.saturating_sub(self.pause_served())))
     }
 
     /// Returns whether the node's step has ended and its run needs no further attention.
@@ -299,6 +340,7 @@ impl RollView {
                     _ => node_run.child = RunView::from_first_event(child).map(Box::new),
                 }
                 node_run.track_outage(child);
+                node_run.track_owner_wait(child);
                 node_run.still_needs_reboot |=
                     matches!(&child.change, RunChange::Queried { need, .. } if need.is_persistent);
                 node_run.patch = node_run.child.as_deref().and_then(RunView::patch_state);

@@ -100,10 +100,8 @@ impl<'a> Scheduler<'a> {
         let mut pauses = BTreeMap::new();
         for node_run in self.roll.node_runs.iter().filter(|node_run| node_run.group.role() == role) {
             // No pause follows a node that was not serviced.
-            let (Some(_), Some(_), Some(ended)) = (node_run.began, &node_run.run, node_run.ended) else {
-                continue;
-            };
-            let until = ended.plus(self.roll.options.interval(role));
+            let end = node_run.pause_end(self.roll.options.interval(role));
+            let (Some(_), Some(_), Some(until)) = (node_run.began, &node_run.run, end) else { continue };
             if until > self.now {
                 pauses.insert(&node_run.node, until);
             }
@@ -150,7 +148,7 @@ impl<'a> Scheduler<'a> {
         let canary = self.roll.node_runs.iter().find(|node_run| node_run.group == RollGroup::Canary)?;
         let step = self.view.steps.get(canary.step).filter(|step| step.state.is_done())?;
         let node = canary.node.clone();
-        let ended = canary.ended?;
+        let until = canary.pause_end(self.roll.options.canary_pause.max(self.roll.options.node_interval))?;
         let is_clean = step.warning().is_none() || self.has_recovered;
         if self.who == Attendance::User || !is_clean && !keeps_going(self.view) {
             return Some(NextNode::ConfirmCanary(
@@ -158,7 +156,6 @@ impl<'a> Scheduler<'a> {
                 self.queued().next()?.step,
             ));
         }
-        let until = ended.plus(self.roll.options.canary_pause.max(self.roll.options.node_interval));
         if until > self.now { Some(NextNode::Wait(Wait::AfterCanary { node, until })) } else { None }
     }
 
