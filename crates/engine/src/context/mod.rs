@@ -80,6 +80,8 @@ pub struct RunContext {
     /// When the forecast of a roll's node has shown that no application has failed since an earlier node.
     pub(crate) apps_checked: Mutex<Option<tokio::time::Instant>>,
     pub(crate) steady_owners: Mutex<Option<SteadyOwners>>,
+    /// How many milliseconds the API server's clock is ahead of this machine's.
+    clock_offset: OnceLock<i64>,
     pub silencer: Silencer,
     pub(crate) remedy_ticket: Mutex<RemedyTicket>,
     /// The last step whose intent a Job has stored in the cluster.
@@ -129,6 +131,7 @@ impl RunContext {
             health_passed: Mutex::default(),
             apps_checked: Mutex::default(),
             steady_owners: Mutex::default(),
+            clock_offset: OnceLock::new(),
             silencer: Silencer::default(),
             stored_step: Mutex::default(),
             selection: Mutex::default(),
@@ -382,6 +385,17 @@ impl StepContext {
     /// Fetches a node with its heartbeat, retrying transient errors.
     pub async fn fetch_node(&self, node: &NodeName) -> Result<NodeRow, Failure> {
         self.retry("reading the node", || self.cluster().fetch_node(node)).await
+    }
+
+    /// Returns the API server's time, against which the times in a pod's status are measured.
+    pub(crate) async fn server_now(&self) -> Stamp {
+        let offset = &self.shared.clock_offset;
+        if offset.get().is_none()
+            && let Ok(time) = self.cluster().server_time().boxed().await
+        {
+            offset.get_or_init(|| time.0.saturating_sub(now().0));
+        }
+        Stamp(now().0.saturating_add(offset.get().copied().unwrap_or(0)))
     }
 
     /// Sleeps for the configured polling interval.

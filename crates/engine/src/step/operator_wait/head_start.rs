@@ -8,9 +8,8 @@ use crate::context::run_state::SteadyOwners;
 use crate::step::workload_recovery::mark_stale_pods;
 use crate::store::checkpoint::AwaitedOwner;
 use pitstop_backend::Error;
-use pitstop_backend::clock::now;
 use pitstop_domain::cluster::apps::{AppPods, group_by_app};
-use pitstop_domain::{PodKey, PodRow, StepKind, Text};
+use pitstop_domain::{PodKey, PodRow, Stamp, StepKind, Text};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -61,7 +60,7 @@ async fn are_steady(ctx: &StepContext) -> Result<bool, Error> {
         // The members come first, so that the status is newer than their readiness.
         let mut pods = ctx.cluster().list_pods_in_namespace(&owner.key.namespace).await?;
         mark_stale_pods(ctx, &mut pods);
-        if !are_members_back(ctx, &owner, &pods) {
+        if !are_members_back(ctx, &owner, &pods, ctx.server_now().await) {
             return Ok(false);
         }
         if trend_of(&owner, &ctx.cluster().fetch_owner(&owner.key).await?).is_worse_or_unknown() {
@@ -90,7 +89,7 @@ async fn may_lack_operator(ctx: &StepContext) -> Result<bool, Error> {
     Ok(false)
 }
 
-fn are_members_back(ctx: &StepContext, owner: &AwaitedOwner, pods: &[PodRow]) -> bool {
+fn are_members_back(ctx: &StepContext, owner: &AwaitedOwner, pods: &[PodRow], now: Stamp) -> bool {
     let is_member = |pod: &&PodRow| {
         !pod.is_finished() && pod.owner.as_ref().is_some_and(|it| owner.controllers.contains(&it.uid))
     };
@@ -100,7 +99,7 @@ fn are_members_back(ctx: &StepContext, owner: &AwaitedOwner, pods: &[PodRow]) ->
     let is_node_back = ctx.shared.events.any_step(StepKind::Uncordon, |step| step.state.is_done_or_skipped());
     let is_back = |pod: &&PodRow| {
         let is_safe = is_node_back || pod.node.as_ref() != Some(&owner.node);
-        is_safe && pod.ready && pod.deleting.is_none() && !pod.is_crashing(now())
+        is_safe && pod.ready && pod.deleting.is_none() && !pod.is_crashing(now)
     };
 
     // A member may not have been created again yet.

@@ -100,7 +100,7 @@ pub(crate) async fn diagnose(ctx: &StepContext) -> StepResult {
     let items: Vec<String> =
         analysis.findings.iter().map(pitstop_domain::remedy::BlockFinding::summary).collect();
     ctx.progress(Progress { text: analysis.summary.clone(), items, ..Progress::default() });
-    recovery::record_baseline(ctx, &facts)?;
+    recovery::record_baseline(ctx, &facts).await?;
     if remedy == Remedy::DisableEviction {
         // It removes the pods of other applications too.
         super::workload_recovery::record_service_baseline(ctx, ctx.node()?).boxed().await?;

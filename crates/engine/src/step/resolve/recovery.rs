@@ -5,7 +5,6 @@ use super::{fetch_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
 use crate::step::workload_recovery;
 use futures::FutureExt;
-use pitstop_backend::clock::now;
 use pitstop_domain::base::text::{abbreviate, prefixed};
 use pitstop_domain::cluster::apps::{AppBefore, Application, group_by_app, recovery_timeout};
 use pitstop_domain::health::record::WorkloadHealth;
@@ -18,14 +17,15 @@ use std::time::Duration;
 const MIN_STARTUP_TIME: Duration = Duration::from_mins(1);
 
 /// Records the Ready pods that each application under the PDB must regain.
-pub(super) fn record_baseline(ctx: &StepContext, facts: &BudgetFacts) -> Result<(), Failure> {
+pub(super) async fn record_baseline(ctx: &StepContext, facts: &BudgetFacts) -> Result<(), Failure> {
     // The pods of a dead node are not Ready, but must become so.
     let is_repair = planned_resolution(ctx)?.remedy == Remedy::OutOfService;
     let rows = || facts.pods.iter().map(|pod| &*pod.row);
     let running = group_by_app(rows());
 
     let mut baseline: BTreeMap<Application, AppBefore> = BTreeMap::new();
-    let is_healthy = |pod: &PodRow| pod.ready && pod.is_active() && !pod.is_in_crash_loop(now());
+    let now = ctx.server_now().await;
+    let is_healthy = |pod: &PodRow| pod.ready && pod.is_active() && !pod.is_in_crash_loop(now);
     for pod in rows().filter(|pod| is_repair || is_healthy(pod)) {
         let Some(app) = Application::from_pod(pod) else { continue };
         let entry = baseline.entry(app).or_insert_with_key(|app| {

@@ -3,12 +3,11 @@
 use super::endpoints;
 use super::relapse::{self, Judge};
 use crate::context::StepContext;
-use pitstop_backend::clock::now;
 use pitstop_domain::base::selector;
 use pitstop_domain::base::text::join;
 use pitstop_domain::cluster::apps::{AppBefore, AppPods, Application, group_by_app};
 use pitstop_domain::health::endpoints::ServiceBefore;
-use pitstop_domain::{Failure, Kind, NodeName, Plan, PodRow, StepKind, Text};
+use pitstop_domain::{Failure, Kind, NodeName, Plan, PodRow, Stamp, StepKind, Text};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The applications that have a pod on a node.
@@ -20,11 +19,11 @@ struct NodeApps<'a> {
 }
 
 impl<'a> NodeApps<'a> {
-    fn new(plan: &Plan, node: &NodeName, pods: impl Iterator<Item = &'a PodRow> + Clone) -> Self {
+    fn new(plan: &Plan, node: &NodeName, pods: impl Iterator<Item = &'a PodRow> + Clone, now: Stamp) -> Self {
         let is_touched = |pod: &&PodRow| pod.node.as_ref() == Some(node) && is_disrupted(plan, pod);
-        let local = group_healthy(pods.clone().filter(is_touched));
+        let local = group_healthy(pods.clone().filter(is_touched), now);
         let namespaces: BTreeSet<&Text> = local.keys().map(|app| &app.namespace).collect();
-        let all = group_healthy(pods.filter(|pod| namespaces.contains(&pod.key.namespace)));
+        let all = group_healthy(pods.filter(|pod| namespaces.contains(&pod.key.namespace)), now);
         Self { local, all }
     }
 
@@ -41,7 +40,8 @@ impl<'a> NodeApps<'a> {
 /// Records only the Services of the applications on `node`, for a run that has its own baseline of pods.
 pub(crate) async fn record_service_baseline(ctx: &StepContext, node: &NodeName) -> Result<(), Failure> {
     let pods = ctx.retry("listing pods", || ctx.cluster().list_pods()).await?;
-    let apps = NodeApps::new(&ctx.shared.plan, node, pods.all());
+    let now = ctx.server_now().await;
+    let apps = NodeApps::new(&ctx.shared.plan, node, pods.all(), now);
     let services = apps.services(ctx, node).await;
     ctx.save(|checkpoint| checkpoint.services = services)
 }
@@ -54,7 +54,8 @@ pub(crate) async fn record_app_baseline<'a>(
     pods: impl Iterator<Item = &'a PodRow> + Clone,
 ) -> Result<(), Failure> {
     Box::pin(relapse::check_in_advance(ctx, pods.clone().collect())).await;
-    let apps = NodeApps::new(&ctx.shared.plan, node, pods);
+    let now = ctx.server_now().await;
+    let apps = NodeApps::new(&ctx.shared.plan, node, pods, now);
     let services = apps.services(ctx, node).await;
     let NodeApps { local: local_apps, all } = apps;
 
@@ -65,10 +66,10 @@ pub(crate) async fn record_app_baseline<'a>(
         if baseline.iter().any(|before| before.app == *app) {
             continue;
         }
-        let refresh = |known: &mut AppBefore| known.refresh(pods, &nodes, now());
+        let refresh = |known: &mut AppBefore| known.refresh(pods, &nodes, now);
         baseline.push(match ctx.shared.roll.as_ref().and_then(|roll| roll.refresh_app(app, refresh)) {
             Some(known) => AppBefore { ready: known.ready, origin: known.origin, ..AppBefore::of(app, pods) },
-            None => AppBefore::of(app, pods).first(pods, now()),
+            None => AppBefore::of(app, pods).first(pods, now),
         });
     }
 
@@ -93,8 +94,10 @@ pub(crate) async fn record_app_baseline<'a>(
 }
 
 /// Groups pods by application. One that is Ready only between two crashes counts as unready.
-fn group_healthy<'a>(pods: impl Iterator<Item = &'a PodRow>) -> BTreeMap<Application, AppPods<'a>> {
-    let now = now();
+fn group_healthy<'a>(
+    pods: impl Iterator<Item = &'a PodRow>,
+    now: Stamp,
+) -> BTreeMap<Application, AppPods<'a>> {
     let groups = group_by_app(pods).into_iter();
     groups.map(|(app, pods)| (app, pods.demote(|pod| pod.is_in_crash_loop(now)))).collect()
 }

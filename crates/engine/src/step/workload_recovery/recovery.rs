@@ -4,7 +4,6 @@ use super::endpoints::{Compared, Recovered};
 use super::relapse::Judge;
 use crate::context::StepContext;
 use crate::store::checkpoint::Checkpoint;
-use pitstop_backend::clock::now;
 use pitstop_domain::base::text::{abbreviate, pluralize};
 use pitstop_domain::cluster::apps::{
     AppBefore, AppPods, AppSize, Application, group_by_app, under_replicated,
@@ -80,7 +79,8 @@ struct AppState<'a> {
 impl<'a> AppState<'a> {
     async fn read(ctx: &StepContext, entry: &'a AppBefore, pods: AppPods<'a>) -> Self {
         let app = &entry.app;
-        let pods = pods.demote(|pod| pod.is_crashing(now()));
+        let now = ctx.server_now().await;
+        let pods = pods.demote(|pod| pod.is_crashing(now));
         let earlier = expected_health(ctx, entry);
         let mut size = Ok(None);
         if pods.ready.len() < earlier.ready {

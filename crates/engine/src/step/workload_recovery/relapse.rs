@@ -74,14 +74,15 @@ impl Judge {
             return None;
         }
 
+        let now = ctx.server_now().await;
         let mut before = before.clone();
-        if before.app.kind == "Deployment" && before.fails_after_release(pods, now()) {
+        if before.app.kind == "Deployment" && before.fails_after_release(pods, now) {
             // Without this evidence, the changed template is a release.
             before.equate_revisions(ctx.cluster().fetch_own_restart(&before.app).await.unwrap_or_default());
         }
 
         loop {
-            let relapse = before.find_relapse(pods, &self.nodes, now())?;
+            let relapse = before.find_relapse(pods, &self.nodes, now)?;
             let node = relapse.pod.node.as_ref()?;
             // A node that is down has a check of its own, which names the real cause.
             if ctx.cluster().fetch_node_object(node).await.is_ok_and(|row| !row.is_ready()) {
@@ -121,11 +122,11 @@ impl Relapses {
         pods.retain(|pod| namespaces.contains(&pod.key.namespace));
         let mut pods_by_app = group_by_app(pods);
 
+        let now = ctx.server_now().await;
         let mut judge = Judge::new(ctx);
         let mut relapses = Self::default();
         for before in apps {
-            let pods =
-                pods_by_app.remove(&before.app).unwrap_or_default().demote(|pod| pod.is_crashing(now()));
+            let pods = pods_by_app.remove(&before.app).unwrap_or_default().demote(|pod| pod.is_crashing(now));
             let Some(found) = Box::pin(judge.find(ctx, before, &pods)).await else { continue };
             if reach == Reach::AllNodes || found.is_on_updated_node {
                 relapses.offenders.push(found.offender);
