@@ -36,6 +36,7 @@ mod rbac;
 mod reconfigured;
 mod recorder;
 mod rehearsed;
+mod relapse;
 mod render;
 mod repeated;
 mod resolve;

@@ -9,6 +9,7 @@
 )]
 
 pub mod auditor;
+pub mod bad_update;
 pub mod console;
 pub mod driver;
 pub mod env;
