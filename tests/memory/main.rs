@@ -13,6 +13,7 @@ mod console;
 mod contract;
 mod defrag;
 mod detach;
+mod endpoints;
 mod evidence;
 mod faults;
 mod final_check;
