@@ -29,6 +29,7 @@ mod node_state;
 mod operator_status;
 mod outages;
 mod overdue_lock;
+mod owner_timing;
 mod owners;
 mod pod_network;
 mod prepare;
