@@ -1,6 +1,7 @@
 //! A case: a cluster, the commands that users run on it, and the faults that each command meets.
 
 use pitstop::domain::StepKind;
+use pitstop_testkit::bad_update::BadUpdate;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -50,6 +51,8 @@ pub struct Cluster {
     pub isolates_pods: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub owner: Option<OwnerStart>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub bad_update: Option<BadUpdate>,
     /// How long the patch command runs. If 0, there is none.
     #[serde(skip_serializing_if = "is_default")]
     pub patch_seconds: u64,

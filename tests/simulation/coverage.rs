@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const RARE_SEEDS: [u64; 3] = [186, 266, 332];
 
 /// In how many cases each invariant must have had something to compare.
-const COMPARISONS: [(&str, usize); 22] = [
+const COMPARISONS: [(&str, usize); 23] = [
     ("configuration/check", 3),
     ("configuration/command", 2),
     ("forgotten", 1),
@@ -28,6 +28,7 @@ const COMPARISONS: [(&str, usize); 22] = [
     ("result/application", 5),
     ("result/node", 3),
     ("screen/all-clear", 3),
+    ("spreading", 2),
     ("stable-peers", 4),
     ("summary/outage", 2),
     ("surge", 8),

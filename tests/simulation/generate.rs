@@ -125,6 +125,7 @@ pub fn generate(seed: u64) -> Case {
     let mut case = Case { seed, violates: None, resumes, cluster: generator.cluster, processes };
     crate::beside::widen(&mut case);
     crate::surges::widen(&mut case);
+    crate::spreading::widen(&mut case);
     case
 }
 

@@ -31,6 +31,7 @@ mod process;
 mod programs;
 mod remedies;
 mod shrink;
+mod spreading;
 mod surges;
 mod twin;
 mod update_course;

@@ -117,7 +117,11 @@ pub fn play(case: &Case) -> Played {
         // A user can continue after the warning that an application has not recovered.
         let has_user =
             case.processes.iter().any(|it| matches!(it.front_end, FrontEnd::Keys | FrontEnd::Console));
-        world.history.add(Fact::Undisturbed(!has_user && !case.cluster.is_busy));
+        let has_failing_pods = case.cluster.is_busy || case.cluster.bad_update.is_some();
+        world.history.add(Fact::Undisturbed(!has_user && !has_failing_pods));
+        if let Some(fault) = case.cluster.bad_update {
+            tokio::spawn(crate::spreading::spoil(world.clone(), fault));
+        }
         if case.cluster.is_busy {
             world.reached.lock().insert("busy cluster".to_owned());
             tokio::spawn(crate::beside::live(world.clone()));
@@ -126,11 +130,13 @@ pub fn play(case: &Case) -> Played {
         let mut availability = Availability::new(world.sim.store());
         let mut owner = Owner::new(&world);
         let mut surges = crate::surges::Surges::new(&world);
+        let mut spreading = crate::spreading::Spreading::new(&world);
         let mut stage = Stage { case, world, commands: Vec::new(), processes: Vec::new() };
         tokio::select! {
             biased;
             () = availability.follow() => panic!("the store has stopped"),
             () = surges.follow() => panic!("the store has stopped"),
+            () = spreading.follow() => panic!("the store has stopped"),
             () = owner.operate(case.seed) => panic!("the operator has stopped"),
             () = Box::pin(stage.play_and_recover()) => {}
         }
@@ -145,6 +151,7 @@ pub fn play(case: &Case) -> Played {
         let periods = availability.periods(backend::clock::now().0);
         let mut of_results = stage.check_results(&history, &periods, &mut reached);
         of_results.extend(owner.check(case, &history, &mut reached));
+        of_results.extend(spreading.check(case, &history, &mut reached));
 
         let mut played =
             Played { violations: verdict.violations, history, reached, trace: stage.processes[0].trace() };

@@ -43,7 +43,8 @@ fn simplifications(case: &Case) -> Vec<Case> {
         }
     }
 
-    let options: [fn(&mut Cluster); 13] = [
+    let options: [fn(&mut Cluster); 14] = [
+        |cluster| cluster.bad_update = None,
         |cluster| cluster.surges = false,
         |cluster| cluster.owner = None,
         |cluster| cluster.isolates_pods = false,

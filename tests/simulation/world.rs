@@ -78,6 +78,10 @@ fn scenario(spec: &Cluster, has_blocker: bool) -> Scenario {
         text += &crate::surges::workloads();
     }
 
+    if spec.bad_update.is_some() {
+        text += &crate::spreading::workloads();
+    }
+
     if spec.owner.is_some() {
         text += crate::owner::SCENARIO;
     }
