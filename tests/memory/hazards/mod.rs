@@ -3,6 +3,7 @@
 mod pinned;
 mod replicas;
 mod surge;
+mod webhook_cycles;
 mod webhooks;
 
 use crate::captured::capture_to_string;

@@ -82,6 +82,7 @@ fn to_pod_webhook(webhook: WebhookWire, selectors: &Selectors) -> Option<PodWebh
     Some(PodWebhook {
         name: sanitize(&webhook.name),
         namespace: sanitize(&service.0),
+        service: sanitize(&service.1),
         backends,
         namespace_selector: parse_selector(Some(webhook.namespace_selector.unwrap_or_default())),
         object_selector: parse_selector(Some(webhook.object_selector.unwrap_or_default())),

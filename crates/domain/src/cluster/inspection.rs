@@ -2,6 +2,7 @@
 
 use super::pod::PodRow;
 use super::scheduling::{NamespaceLabels, ResourceAmounts};
+use super::webhook_cycle::{AwaitedWebhook, WebhookCycle};
 use crate::base::ids::{PodKey, Text};
 use crate::base::selector::Selector;
 use crate::base::table::Table;
@@ -114,6 +115,8 @@ pub struct PodFindings {
     hazards: Vec<(PodKey, Hazard)>,
     /// The pods whose template names their node.
     pinned: Vec<PodKey>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    webhook_cycles: Vec<WebhookCycle>,
 }
 
 impl PodFindings {
@@ -121,15 +124,17 @@ impl PodFindings {
         Self {
             hazards: inspection.hazards.clone().into_iter().collect(),
             pinned: inspection.new_pods.keys().filter(|pod| inspection.names_node(pod)).cloned().collect(),
+            webhook_cycles: inspection.webhook_cycles.clone(),
         }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.hazards.is_empty() && self.pinned.is_empty()
+        self.hazards.is_empty() && self.pinned.is_empty() && self.webhook_cycles.is_empty()
     }
 
     pub fn add_to(&self, inspection: &mut Inspection, pods: &Table<PodRow>) {
         inspection.hazards.extend(self.hazards.iter().cloned());
+        inspection.webhook_cycles.clone_from(&self.webhook_cycles);
         for row in self.pinned.iter().filter_map(|pod| pods.get(pod)) {
             let new = NewPod {
                 row: row.clone(),
@@ -147,6 +152,10 @@ impl PodFindings {
 pub struct Inspection {
     /// The most severe hazard of each pod that has one.
     pub hazards: BTreeMap<PodKey, Hazard>,
+    /// The cycles of webhooks in which one of the pods is a backend.
+    pub webhook_cycles: Vec<WebhookCycle>,
+    /// The last backends that must wait now for another webhook of their cycle.
+    pub awaited_webhooks: BTreeMap<PodKey, AwaitedWebhook>,
     /// The UIDs of the StatefulSets with `podManagementPolicy: Parallel`.
     pub parallel_sets: BTreeSet<Text>,
     pub evictions: EvictionAnswers,

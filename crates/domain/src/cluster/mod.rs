@@ -30,4 +30,5 @@ pub mod sighting;
 pub mod state;
 pub mod temporary_change;
 pub mod usage;
+pub mod webhook_cycle;
 pub mod workload_rollout;

@@ -11,3 +11,4 @@ pub mod pod_webhook;
 pub mod size;
 pub mod surge;
 pub mod wave;
+pub mod webhook_needs;

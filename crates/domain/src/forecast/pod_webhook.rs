@@ -16,6 +16,7 @@ pub struct PodWebhook {
     pub name: String,
     /// The namespace of its Service.
     pub namespace: String,
+    pub service: String,
     /// The selector of its Service.
     pub backends: Labels,
     pub namespace_selector: Selector,
@@ -31,7 +32,7 @@ impl PodWebhook {
             && pod.labels.contains_all(&self.backends)
     }
 
-    /// Returns whether [`Self::hazard_of`] needs more of the namespace than its name.
+    /// Returns whether its scope depends on more of a namespace than its name.
     pub fn needs_namespace_labels(&self) -> bool {
         let Selector { labels, expressions, .. } = &self.namespace_selector;
         labels.keys().chain(expressions.iter().map(|it| it.key.as_str())).any(|key| key != NAMESPACE_NAME)
@@ -61,7 +62,7 @@ impl PodWebhook {
             return blocks_others();
         }
 
-        let doubt = match self.covers_own_namespace(namespace_labels) {
+        let doubt = match self.scope_of(&self.namespace, namespace_labels) {
             NamespaceScope::Exempt => return blocks_others(),
             NamespaceScope::Unknown => Some("the labels of its namespace cannot be read"),
             NamespaceScope::Covered => {
@@ -81,13 +82,18 @@ impl PodWebhook {
         )))
     }
 
-    fn covers_own_namespace(&self, labels: Option<&Labels>) -> NamespaceScope {
+    /// Returns `false` only if the namespace is known to be exempt.
+    pub fn may_cover_namespace(&self, namespace: &str, labels: Option<&Labels>) -> bool {
+        !matches!(self.scope_of(namespace, labels), NamespaceScope::Exempt)
+    }
+
+    fn scope_of(&self, namespace: &str, labels: Option<&Labels>) -> NamespaceScope {
         if labels.is_none() && self.needs_namespace_labels() {
             return NamespaceScope::Unknown;
         }
 
         let mut labels = labels.cloned().unwrap_or_default();
-        labels.insert(NAMESPACE_NAME.to_owned(), self.namespace.clone());
+        labels.insert(NAMESPACE_NAME.to_owned(), namespace.to_owned());
         if self.namespace_selector.matches(&labels) {
             NamespaceScope::Covered
         } else {

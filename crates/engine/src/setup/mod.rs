@@ -20,3 +20,4 @@ pub mod service;
 pub mod settings;
 pub(crate) mod system_pods;
 pub mod watched_updates;
+pub(crate) mod webhook_turns;

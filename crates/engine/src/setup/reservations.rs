@@ -5,6 +5,7 @@
 //! one `Reservations`.
 
 use super::remedy_queue::RemedyQueues;
+use super::webhook_turns::WebhookTurns;
 use pitstop_domain::{BudgetKey, PodKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,6 +26,7 @@ pub struct Reservations {
     /// Pods that the user has chosen to skip and that no drain has acknowledged yet.
     skip_requests: Arc<watch::Sender<BTreeSet<PodKey>>>,
     pub(crate) remedy_queues: RemedyQueues,
+    pub(crate) webhook_turns: WebhookTurns,
 }
 
 impl Reservations {

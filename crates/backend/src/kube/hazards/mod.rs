@@ -59,7 +59,11 @@ impl Cluster {
         let mut inspection = replacements?;
         inspection.single_node_claims = inspector.single_node_claims.into_inner();
 
-        for (pod, hazard) in claims?.into_iter().chain(backends?) {
+        let backends = backends?;
+        inspection.webhook_cycles = backends.cycles;
+        inspection.awaited_webhooks = backends.awaited;
+
+        for (pod, hazard) in claims?.into_iter().chain(backends.hazards) {
             inspection.add(&pod, hazard);
         }
         for (reason, subjects) in inspector.unchecked.into_inner() {

@@ -21,6 +21,8 @@ pub(super) enum BlockReason {
     Exhausted(BudgetKey, i32, i32),
     /// An operator decides on the eviction in addition to the PDB, based on state that is not observed.
     Operator(Option<BudgetKey>, String),
+    /// The drain keeps the last backend of a webhook while this one, of the same cycle, has none.
+    Webhook(String),
 }
 
 impl BlockReason {
@@ -30,6 +32,7 @@ impl BlockReason {
             Self::MultipleBudgets(keys) => keys.first(),
             Self::Never(key, _) | Self::Stale(key) | Self::Exhausted(key, ..) => Some(key),
             Self::Operator(key, _) => key.as_ref(),
+            Self::Webhook(_) => None,
         }
     }
 }

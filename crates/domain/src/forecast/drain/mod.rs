@@ -86,6 +86,10 @@ impl<'a> ForecastInput<'a> {
     fn scheduling_model(&'a self, leaving: impl Iterator<Item = &'a PodRow>) -> SchedulingModel<'a> {
         let mut model =
             SchedulingModel::for_pods(self.cluster, leaving.map(|pod| self.inspection.successor(pod)));
+        // A webhook's backends matter to the others of its cycle, wherever they run.
+        for member in self.inspection.webhook_cycles.iter().flat_map(|cycle| &cycle.members) {
+            model.track_namespace(self.cluster, &member.namespace);
+        }
         model.namespace_labels = Some(&self.inspection.namespace_labels);
         model
     }

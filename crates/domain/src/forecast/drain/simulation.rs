@@ -12,6 +12,7 @@ use crate::base::ids::{BudgetKey, NodeName, Text};
 use crate::cluster::job::JobDisruption;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::cluster::webhook_cycle::CycleMember;
 use crate::forecast::options::DrainOptions;
 use crate::forecast::placement::{PlacedPod, Preference, SchedulingModel};
 use crate::forecast::pod_class::PodClass;
@@ -264,6 +265,10 @@ impl<'a> DrainSimulation<'a> {
     }
 
     fn try_evict(&mut self, target: &DrainedPod<'a>) -> Result<(), BlockReason> {
+        if let Some(webhook) = self.awaited_webhook(target) {
+            return Err(BlockReason::Webhook(webhook));
+        }
+
         let is_ready = self.is_ready(target.id);
         match target.class {
             PodClass::Evict if !self.options.disable_eviction => {
@@ -277,6 +282,22 @@ impl<'a> DrainSimulation<'a> {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Returns the name of the webhook that must get a backend before `target` leaves.
+    fn awaited_webhook(&self, target: &DrainedPod<'a>) -> Option<String> {
+        if target.class != PodClass::Evict || !self.is_ready(target.id) {
+            return None;
+        }
+
+        let other_backends = |member: &CycleMember| {
+            let placed = self.space.pods_in(&member.namespace);
+            let ready =
+                placed.filter(|(id, _)| *id != target.id && self.is_ready(*id)).map(|(_, pod)| pod.row);
+            ready.chain(self.on_new_nodes.iter().copied()).filter(|row| member.is_served_by(row)).count()
+        };
+        let mut cycles = self.input.inspection.webhook_cycles.iter();
+        Some(cycles.find_map(|cycle| cycle.awaited_by(target.row, other_backends))?.name.clone())
     }
 
     /// Removes a pod that is not replaced.

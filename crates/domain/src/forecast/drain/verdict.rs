@@ -11,6 +11,7 @@ use crate::cluster::node::{OUT_OF_SERVICE, Readiness};
 use crate::cluster::operators::{AllowsEviction, BudgetManager, Operator, Release, find_budget_manager};
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::cluster::webhook_cycle::describe_wait;
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::PodClass;
 use crate::forecast::surge::Surge;
@@ -302,6 +303,10 @@ fn merge_expectations(input: &ForecastInput<'_>, scenarios: &[SimulatedPod<'_>])
                 (!awaited.is_empty()).then(|| condition.to_owned()).or_else(|| describe_lag(input, block));
             let helps =
                 helps.or_else(|| super::running_job(scenarios[0].row).map(|job| format!("{job} finishes")));
+            let helps = match block {
+                BlockReason::Webhook(_) => Some("that webhook gets a Ready pod".to_owned()),
+                _ => helps,
+            };
             Expectation::Blocked { budget, why, helps }
         } else {
             Expectation::Unclear { budget, why }
@@ -355,7 +360,10 @@ pub fn permanent_block(cluster: &ClusterState, pod: &PodRow) -> Option<(BudgetKe
         BlockReason::Never(..) => {
             matches!(release_expectation(cluster, pod, &block), None | Some(Expectation::Blocked { .. }))
         }
-        BlockReason::Stale(_) | BlockReason::Exhausted(..) | BlockReason::Operator(..) => false,
+        BlockReason::Stale(_)
+        | BlockReason::Exhausted(..)
+        | BlockReason::Operator(..)
+        | BlockReason::Webhook(_) => false,
     };
     Some((block.budget().filter(|_| is_permanent)?.clone(), describe_block(&block, &[])))
 }
@@ -392,6 +400,7 @@ fn describe_block(block: &BlockReason, awaited: &[String]) -> String {
             format!("covered by multiple PDBs ({names}), so eviction always fails")
         }
         BlockReason::Never(_, why) | BlockReason::Operator(_, why) => why.clone(),
+        BlockReason::Webhook(name) => describe_wait(name),
         BlockReason::Stale(_) => "its status is out of date, so allowed disruptions are unknown".to_owned(),
         BlockReason::Exhausted(_, desired, healthy) if awaited.is_empty() && healthy > desired => {
             format!("0 disruptions allowed yet ({healthy} healthy, {desired} required)")

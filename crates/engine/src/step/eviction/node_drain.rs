@@ -398,8 +398,13 @@ impl NodeDrain {
                 }
             };
 
+            if !entry.take_turn() {
+                entry.state = EvictionState::Waiting(Wait::new("queued"));
+                continue;
+            }
             if let Some(budget) = budget {
                 if !ledger.try_reserve(&budget, &key.name, now) {
+                    entry.turn = None;
                     entry.state = EvictionState::Waiting(Wait::new("queued"));
                     continue;
                 }
@@ -489,6 +494,7 @@ impl NodeDrain {
             return DrainAction::Continue;
         };
 
+        entry.turn = None;
         let Err(error) = response else {
             entry.state = EvictionState::Terminating(now);
             self.newly_moved.push(key.uid.clone().into());

@@ -1,6 +1,7 @@
 //! Tracks and describes the eviction state of a single pod.
 
 use super::ledger::Wait;
+use crate::setup::webhook_turns::{Round, WebhookTurn, WebhookTurns};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::forecast::wave::Wave;
 use pitstop_domain::{Failure, FailureKind, GateId, PodClass, PodRow, Stamp};
@@ -98,6 +99,10 @@ pub(super) struct PodDrain {
     pub(super) wave: Wave,
     pub(super) state: EvictionState,
     pub(super) hold: Option<Hold>,
+    /// Set for a backend of webhooks that need each other, with the round of its inspection.
+    pub(super) needs_turn: Option<(WebhookTurns, Round)>,
+    /// Held while the eviction of such a pod is in flight.
+    pub(super) turn: Option<WebhookTurn>,
     /// Set if RBAC forbade the last eviction attempt.
     pub(super) denial: Option<Obstacle>,
     /// Number of refused eviction attempts.
@@ -122,11 +127,20 @@ impl PodDrain {
             class,
             state,
             hold: None,
+            needs_turn: None,
+            turn: None,
             denial: None,
             tries: 0,
             is_bypassed: false,
             is_stuck_reported: false,
         }
+    }
+
+    /// Takes the pod's turn among the backends of webhooks, if it needs one. Returns whether it may be evicted.
+    pub(super) fn take_turn(&mut self) -> bool {
+        let Some((turns, round)) = &self.needs_turn else { return true };
+        self.turn = turns.try_take(*round);
+        self.turn.is_some()
     }
 
     /// Returns whether the pod has to leave the node.

@@ -9,6 +9,7 @@ use super::pod_drain::{Hold, PodDrain};
 use super::surge::Surges;
 use crate::context::StepContext;
 use crate::setup::reservations::{BudgetReservation, ReservationPurpose};
+use crate::setup::webhook_turns::Round;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -18,6 +19,7 @@ use pitstop_backend::kube::MAX_INSPECTED_OWNERS;
 use pitstop_domain::base::text::prefixed;
 use pitstop_domain::cluster::apps::{AppBefore, Application};
 use pitstop_domain::cluster::inspection::{Hazard, Inspection};
+use pitstop_domain::cluster::webhook_cycle::{AwaitedWebhook, describe_wait};
 use pitstop_domain::forecast::drain::{is_protected, needs_inspection, replicated_app};
 use pitstop_domain::{BudgetKey, Failure, GateId, NodeName, PodKey, PodRow, TableKind, Text};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +34,8 @@ const INSPECTING: &str = "checking that its replacement can start";
 
 /// The response to a background request.
 pub(super) enum Fetched {
-    Inspection(Vec<PodKey>, Result<Inspection, Error>),
+    /// The pods, the round in which their inspection began, and its result.
+    Inspection(Vec<PodRow>, Round, Result<Inspection, Error>),
     Pods(Text, Result<Vec<PodRow>, Error>),
     /// The desired size of an application, if it could be read.
     Size(Application, Option<usize>),
@@ -48,12 +51,19 @@ struct PolledPods {
     due: Option<Instant>,
 }
 
+/// What the inspection of a backend in a cycle of webhooks has found.
+struct CycleBackend {
+    round: Round,
+    awaited: Option<AwaitedWebhook>,
+}
+
 /// Decides which pods of a drain must not be evicted yet.
 pub(super) struct Safeguards<'a> {
     ctx: &'a StepContext,
     requests: FuturesUnordered<BoxFuture<'static, Fetched>>,
     /// The time and result of each pod's last inspection.
     inspected: BTreeMap<PodKey, (Instant, Option<Hazard>)>,
+    cycle_backends: BTreeMap<PodKey, CycleBackend>,
     /// The earliest time of the next inspection, or `None` while one is in flight.
     inspection_due: Option<Instant>,
     inspection_error: Option<String>,
@@ -82,6 +92,7 @@ impl<'a> Safeguards<'a> {
             ctx,
             requests: FuturesUnordered::new(),
             inspected: BTreeMap::new(),
+            cycle_backends: BTreeMap::new(),
             inspection_due: Some(Instant::now()),
             inspection_error: None,
             unstartable: checkpoint.unstartable,
@@ -111,21 +122,26 @@ impl<'a> Safeguards<'a> {
     pub(super) fn apply(&mut self, fetched: Fetched) -> Result<(), Failure> {
         let now = Instant::now();
         match fetched {
-            Fetched::Inspection(_, Err(error)) | Fetched::Pods(_, Err(error))
+            Fetched::Inspection(.., Err(error)) | Fetched::Pods(_, Err(error))
                 if !error.kind.is_transient() =>
             {
                 return Err(error.into());
             }
-            Fetched::Inspection(_, Err(error)) => {
+            Fetched::Inspection(.., Err(error)) => {
                 self.inspection_due = Some(now + POLL_INTERVAL);
                 self.inspection_error = Some(error.to_string());
             }
-            Fetched::Inspection(pods, Ok(mut inspection)) => {
+            Fetched::Inspection(pods, round, Ok(mut inspection)) => {
                 self.inspection_due = Some(now);
                 self.inspection_error = None;
                 for pod in pods {
-                    let hazard = inspection.hazards.remove(&pod);
-                    self.inspected.insert(pod, (now, hazard));
+                    self.cycle_backends.remove(&pod.key);
+                    if inspection.webhook_cycles.iter().any(|cycle| cycle.includes(&pod)) {
+                        let awaited = inspection.awaited_webhooks.remove(&pod.key);
+                        self.cycle_backends.insert(pod.key.clone(), CycleBackend { round, awaited });
+                    }
+                    let hazard = inspection.hazards.remove(&pod.key);
+                    self.inspected.insert(pod.key, (now, hazard));
                 }
             }
             Fetched::Surge => {}
@@ -149,6 +165,8 @@ impl<'a> Safeguards<'a> {
         ledger: &Ledger,
         now: Instant,
     ) {
+        self.forget_outdated_backends();
+
         let mut holds = self.surge_holds(drains, active, ledger, now);
         let mut apps: BTreeMap<Application, Vec<&PodDrain>> = BTreeMap::new();
         let is_paced =
@@ -192,10 +210,20 @@ impl<'a> Safeguards<'a> {
             holds.extend(pods.iter().skip(allowed).map(|entry| (entry.row.key.clone(), hold.clone())));
         }
 
+        let turns = &self.ctx.backends().reserved.webhook_turns;
         for drain in drains {
             for (key, entry) in &mut drain.pods {
                 entry.hold = holds.remove(key);
+                entry.needs_turn = self.cycle_backends.get(key).map(|backend| (turns.clone(), backend.round));
             }
+        }
+    }
+
+    /// Has the backends in cycles of webhooks inspected again, if another one was evicted meanwhile.
+    fn forget_outdated_backends(&mut self) {
+        let round = self.ctx.backends().reserved.webhook_turns.round();
+        for (pod, _) in self.cycle_backends.extract_if(.., |_, backend| backend.round != round) {
+            self.inspected.remove(&pod);
         }
     }
 
@@ -230,6 +258,7 @@ impl<'a> Safeguards<'a> {
             is_held
                 && last.is_none_or(|(at, _)| now - *at >= INSPECTION_TTL)
                 && (self.has_hazard(&entry.row)
+                    || self.awaited_webhook(&entry.row).is_some()
                     || entry.hold.as_ref().is_some_and(|hold| hold.awaits_inspection))
         };
 
@@ -241,9 +270,10 @@ impl<'a> Safeguards<'a> {
 
         self.inspection_due = None;
         let cluster = self.ctx.cluster().clone();
+        let round = self.ctx.backends().reserved.webhook_turns.round();
         let request = async move {
             let inspection = cluster.inspect_pods(&rows).await;
-            Fetched::Inspection(rows.into_iter().map(|row| row.key).collect(), inspection)
+            Fetched::Inspection(rows, round, inspection)
         };
         self.requests.push(request.boxed());
     }
@@ -257,6 +287,13 @@ impl<'a> Safeguards<'a> {
             self.inspected.get(&pod.key),
             None | Some((_, None | Some(Hazard::Inconclusive(_) | Hazard::BlocksOthers(_))))
         )
+    }
+
+    /// Returns the webhook that must get a backend before `pod` leaves. An acceptance ends only a wait that
+    /// cannot help, because it may have been meant for another pod.
+    fn awaited_webhook(&self, pod: &PodRow) -> Option<&AwaitedWebhook> {
+        let awaited = self.cycle_backends.get(&pod.key)?.awaited.as_ref()?;
+        (awaited.is_returning || !self.is_accepted(&GateId::CannotStart)).then_some(awaited)
     }
 
     fn is_unstartable(&self, pod: &PodRow) -> bool {
@@ -276,10 +313,10 @@ impl<'a> Safeguards<'a> {
                 format!("its replacement would not start: {why}"),
                 Some(GateId::CannotStart),
             )),
-            Some(Hazard::Transient(why)) if !is_accepted => Some(Hold {
-                wait: Wait::new(format!("waiting because {why}")).uncertain(),
-                ..Hold::waiting(String::new())
-            }),
+            _ if let Some(webhook) = self.awaited_webhook(&entry.row) => {
+                Some(uncertain_hold(&describe_wait(&webhook.name)))
+            }
+            Some(Hazard::Transient(why)) if !is_accepted => Some(uncertain_hold(why)),
             _ if last.is_some_and(|(at, _)| now - *at < INSPECTION_TTL) => None,
             _ => {
                 // The inspection before a retry must not hide the refusal, which a timeout has to report.
@@ -435,6 +472,10 @@ fn known_pods<'p>(
         return Some(ledger.cluster.pods().in_namespace(namespace).map(|pod| &**pod).collect());
     }
     Some(polled.get(namespace)?.rows.as_ref()?.iter().collect())
+}
+
+fn uncertain_hold(why: &str) -> Hold {
+    Hold { wait: Wait::new(format!("waiting because {why}")).uncertain(), ..Hold::waiting(String::new()) }
 }
 
 fn last_replica_hold(app: &Application, why: &str) -> Hold {
