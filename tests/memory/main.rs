@@ -4,6 +4,7 @@
 #![expect(clippy::expect_used, clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod animations;
+mod api_outage;
 mod api_server;
 mod apps;
 mod captured;

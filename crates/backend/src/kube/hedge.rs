@@ -76,10 +76,12 @@ impl ClusterInner {
 
         let started = Instant::now();
         loop {
-            let response = self.send_hedged(request).await?;
+            let response = self.send_hedged(request).await;
+            let response = response.inspect_err(|error| self.outages.record_failure(request, error))?;
             let code = response.status();
             if code.is_success() {
                 self.auth_errors.unauthorized_is_final.store(false, Ordering::Relaxed);
+                self.outages.record_success(request);
             }
             if !matches!(code, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
                 return Ok(response);
@@ -89,7 +91,7 @@ impl ClusterInner {
             let body = self.read_body(request, response).await?;
             let is_unauthorized = code == StatusCode::UNAUTHORIZED;
             if !(is_unauthorized || api_error::is_rbac_denial(&body))
-                || !self.may_be_starting(is_unauthorized, started).await
+                || !self.may_be_starting(request, is_unauthorized, started).await
             {
                 let mut response = Response::new(Body::from(body));
                 *response.status_mut() = code;
@@ -101,7 +103,7 @@ impl ClusterInner {
     }
 
     /// Returns whether an auth error may be caused by a server that is still starting, based on `/readyz`.
-    async fn may_be_starting(&self, is_unauthorized: bool, since: Instant) -> bool {
+    async fn may_be_starting(&self, denied: &ApiRequest, is_unauthorized: bool, since: Instant) -> bool {
         let AuthErrorState { forbidden_is_final, unauthorized_is_final } = &self.auth_errors;
         let is_final = if is_unauthorized { unauthorized_is_final } else { forbidden_is_final };
         if is_final.load(Ordering::Relaxed) {
@@ -116,7 +118,9 @@ impl ClusterInner {
             Some(code) if code.is_server_error() => since.elapsed() < STARTUP_GRACE,
             _ => {
                 let has_expired = since.elapsed() >= UNKNOWN_READINESS_GRACE;
-                is_final.store(has_expired, Ordering::Relaxed);
+                // A slow start must not make the denials of the next one final.
+                let is_doubtful = !is_unauthorized && self.outages.doubts_denial(denied);
+                is_final.store(has_expired && !is_doubtful, Ordering::Relaxed);
                 !has_expired
             }
         }
@@ -178,6 +182,7 @@ impl ClusterInner {
                     _ => {}
                 },
                 () = &mut next_attempt, if has_more => {
+                    self.outages.record_silence(request);
                     next_attempt = Box::pin(sleep(RETRY_INTERVAL));
                     if targets.is_none() {
                         let others = self.routes.reachable().await.into_iter().map(Some);

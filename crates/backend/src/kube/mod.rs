@@ -55,6 +55,7 @@ mod manifest;
 mod node_status;
 mod observe;
 mod other_tools;
+mod outage_memory;
 mod owners;
 mod pod_addresses;
 mod pods;
@@ -194,6 +195,7 @@ struct ClusterInner {
     read_only: bool,
     cache: cache::ListCache,
     auth_errors: hedge::AuthErrorState,
+    outages: outage_memory::OutageMemory,
 }
 
 impl ClusterInner {
@@ -203,8 +205,8 @@ impl ClusterInner {
         timeout: Option<Duration>,
         read_only: bool,
     ) -> Arc<Self> {
-        let (cache, auth_errors) = Default::default();
-        Arc::new(Self { routes, identity, request_timeout: timeout, read_only, cache, auth_errors })
+        let (cache, auth_errors, outages) = Default::default();
+        Arc::new(Self { routes, identity, request_timeout: timeout, read_only, cache, auth_errors, outages })
     }
 }
 

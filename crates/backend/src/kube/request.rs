@@ -207,6 +207,19 @@ impl ApiRequest {
         Some(format!("apiGroups: [\"{group}\"], resources: [\"{resource}\"], verbs: [\"{verb}\"]"))
     }
 
+    /// Returns a key that is the same for the requests that one RBAC permission allows.
+    pub(super) fn permission(&self) -> String {
+        let path = self.path.split_once('?').map_or(self.path.as_str(), |(path, _)| path);
+        let Some((_, resource, verb)) = self.resource_attributes() else { return path.to_owned() };
+
+        // Roles limit other kinds to certain names, but pods and nodes come and go.
+        let scope = match resource.split('/').next() {
+            Some(kind @ ("pods" | "nodes")) => path.rsplit_once(&format!("/{kind}/")).map(|(scope, _)| scope),
+            _ => None,
+        };
+        format!("{verb} {resource} {}", scope.unwrap_or(path))
+    }
+
     /// Returns whether the response can be large and expensive to produce: a list, or the server's metrics.
     pub(super) fn is_bulk_read(&self) -> bool {
         self.path == "/metrics" || matches!(self.resource_attributes(), Some((_, _, "list")))

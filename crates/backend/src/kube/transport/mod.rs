@@ -5,6 +5,7 @@
 
 use super::endpoints::Route;
 use super::list::PAGE_SIZE;
+use super::outage_memory::as_outage;
 use super::request::ApiRequest;
 use super::shapes::Items;
 use super::{Cluster, ClusterInner, api_error};
@@ -208,10 +209,16 @@ impl ClusterInner {
     pub(super) async fn read_error(&self, request: &ApiRequest, response: Response<Body>) -> Error {
         let code = response.status().as_u16();
         let delay = retry_after(response.headers());
-        match self.read_body(request, response).await {
-            Ok(body) => api_error::from_response(request, code, delay, &body, &self.identity),
-            Err(error) => error,
-        }
+        let body = match self.read_body(request, response).await {
+            Ok(body) => body,
+            Err(error) => return error,
+        };
+
+        let error = api_error::from_response(request, code, delay, &body, &self.identity);
+        self.outages.record_failure(request, &error);
+
+        let is_denial = error.kind == FailureKind::Forbidden && api_error::is_rbac_denial(&body);
+        if is_denial && self.outages.doubts_denial(request) { as_outage(error) } else { error }
     }
 
     /// Runs a whole exchange, with a timeout only if the request limits its total duration.
@@ -244,6 +251,8 @@ impl ClusterInner {
             result = call => return result,
             () = route.sleep_outside_logins(timeout) => {}
         }
+
+        self.outages.record_silence(request);
 
         let route = self.routes.current();
         let timeout = format_duration(timeout);
