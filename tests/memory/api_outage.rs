@@ -1,7 +1,8 @@
 //! A run names a loss of quorum, outlasts the 403s of a starting API server, and does not count its own
 //! interruption as an outage.
 
-use pitstop::domain::{FailureKind, Kind, Outcome, Request, RollOptions, StepKind};
+use pitstop::domain::run::progress::text::describe_outages;
+use pitstop::domain::{FailureKind, Kind, Outcome, Request, RollOptions, RunResult, RunState, StepKind};
 use pitstop::sim::Action;
 use pitstop_testkit::env::TestEnv;
 use pitstop_testkit::{RunDriver, User};
@@ -30,6 +31,54 @@ async fn finish(run: &mut RunDriver) -> Value {
     run.abandon();
     run.wait_for_end().await;
     serde_json::to_value(run.events.last()).expect("JSON")["outages"].clone()
+}
+
+async fn until_down(env: &TestEnv, run: &mut RunDriver, node: &str) {
+    while env.sim.machine(node).expect("a machine").power().borrow().is_serving() {
+        run.follow_for(Duration::from_secs(1)).await;
+    }
+}
+
+fn seconds(period: &Value) -> i64 {
+    (period["until"].as_i64().unwrap_or_default() - period["from"].as_i64().unwrap_or_default()) / 1000
+}
+
+#[tokio::test(start_paused = true)]
+async fn run_names_the_members_that_are_down_while_quorum_is_lost() {
+    let cases = [
+        (Kind::Reboot, "cp-2", &["cp-3"][..]),
+        (Kind::Roll, "cp-2", &["cp-3"]),
+        (Kind::Reboot, "worker-1", &["cp-2", "cp-3"]),
+    ];
+    for (kind, node, stopped) in cases {
+        let env = cluster(3);
+        let mut run = begin(&env, kind, node).await;
+        until_down(&env, &mut run, node).await;
+
+        stopped.iter().for_each(|node| env.set_member_stopped(node, true));
+        run.follow_for(Duration::from_mins(1)).await;
+        let names_loss = |text: &String| ["quorum", "cp-2", "cp-3"].iter().all(|word| text.contains(word));
+        assert!(run.warnings.iter().any(names_loss), "{kind:?} {node}: {:?}", run.warnings);
+
+        stopped.iter().for_each(|node| env.set_member_stopped(node, false));
+        let outages = finish(&mut run).await;
+        let [loss] = &outages["quorum"].as_array().expect("a list")[..] else { panic!("{outages}") };
+        assert_eq!((&loss["down"], &loss["is_over"]), (&json!(["cp-2", "cp-3"]), &json!(true)));
+        assert!((40..=70).contains(&seconds(loss)), "{outages}");
+        assert!(describe_outages(run.view()).iter().any(names_loss));
+        assert!(!RunResult::of(run.view()).is_clean());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn outage_of_the_api_alone_is_no_loss_of_quorum() {
+    let env = cluster(3);
+    let mut run = begin(&env, Kind::Reboot, "cp-2").await;
+    until_down(&env, &mut run, "cp-2").await;
+    act(&env, json!({"do": "api-down", "for": "60s"})).await;
+
+    assert_eq!(finish(&mut run).await["quorum"], Value::Null);
+    assert_eq!(run.view().state, RunState::Done);
 }
 
 /// Denies reading nodes from before the node's return. Returns the outcome of the wait, and its duration.

@@ -38,6 +38,11 @@ impl Cluster {
         (others.len() >= ATTEMPTS && others.iter().all(|other| *other == first)).then(|| owner.name.clone())
     }
 
+    /// Returns whether a request has recently failed or stalled as it does in an outage of the API.
+    pub fn has_outage_within(&self, period: Duration) -> bool {
+        self.inner.outages.has_outage_within(period)
+    }
+
     /// Returns whether a new client would get a response from the endpoint, or `None` if there is no endpoint.
     pub async fn is_endpoint_up(&self) -> Option<bool> {
         self.configured_route()?;

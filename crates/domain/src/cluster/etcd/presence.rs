@@ -80,6 +80,10 @@ impl EtcdView {
         self.quorum_presence() == Presence::Down
     }
 
+    pub fn unresponsive_members(&self) -> impl Iterator<Item = &MemberRow> {
+        self.members.iter().filter(|member| !member.is_responsive())
+    }
+
     /// Returns `true` if the member responds and has no leader. A follower's health port never names its
     /// leader, so a partial view does not show this.
     pub fn shows_no_leader_for(&self, member: &MemberRow) -> bool {

@@ -46,8 +46,7 @@ pub fn quorum_loss(etcd: &EtcdView) -> Option<Problem> {
     if !etcd.has_lost_quorum() {
         return None;
     }
-    let down = etcd.members.iter().filter(|member| !member.is_responsive());
-    let nodes: Vec<NodeName> = down.filter_map(|member| member.node.clone()).collect();
+    let nodes: Vec<NodeName> = etcd.unresponsive_members().filter_map(|member| member.node.clone()).collect();
     let mut problem = Problem::new(ProblemKind::QuorumLost, Urgency::Critical, etcd.describe_quorum_loss());
     if etcd.has_responding_majority() {
         problem

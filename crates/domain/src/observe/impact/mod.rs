@@ -11,6 +11,7 @@ mod merge;
 mod nodes;
 mod outage;
 mod period;
+mod quorum;
 mod reason;
 mod replica;
 mod report;
@@ -28,6 +29,7 @@ pub use jobs::FailedJob;
 pub use merge::merge_records;
 pub use nodes::{NodeOutage, NodeOutageTracker, NodeReadiness, describe_node_outages};
 pub use outage::{AppOutage, AppRecord, Prospect, whole_seconds};
+pub use quorum::QuorumOutage;
 pub use report::{EndpointOutage, OutageReport, Unobserved, describe_unobserved};
 pub use run::{RunImpactTracker, RunScope};
 pub use statuses::WorkloadStatus;
@@ -154,6 +156,8 @@ pub struct Impact {
     pub endpoint_outages: Vec<EndpointOutage>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub node_outages: Vec<NodeOutage>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub quorum_outages: Vec<QuorumOutage>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unobserved: Vec<Unobserved>,
 }

@@ -2,7 +2,8 @@
 
 use super::bystanders::keep_longest;
 use super::{
-    AppOutage, AppRecord, Impact, NodeOutage, Prospect, describe_node_outages, merge_records, whole_seconds,
+    AppOutage, AppRecord, Impact, NodeOutage, Prospect, QuorumOutage, describe_node_outages, merge_records,
+    whole_seconds,
 };
 use crate::base::ids::NodeName;
 use crate::base::text::{abbreviate, prefixed};
@@ -88,6 +89,8 @@ pub struct OutageReport {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub api_endpoint: Vec<EndpointOutage>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub quorum: Vec<QuorumOutage>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unobserved: Vec<Unobserved>,
     /// Set for a reboot of its own, once the node is back: the time from its request until then.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -113,6 +116,7 @@ impl OutageReport {
             applications,
             is_truncated: dropped > 0 || impact.is_truncated,
             api_endpoint,
+            quorum: impact.quorum_outages.clone(),
             unobserved: impact.unobserved.clone(),
             reboot_seconds: None,
         };
@@ -124,7 +128,8 @@ impl OutageReport {
         let duration = whole_seconds(Duration::from_secs(self.reboot_seconds?));
         let line = format!("{node} took {duration} to come back");
         // Each of these has its own statement, and a period without observations may hide any outage.
-        if !self.api_endpoint.is_empty() || describe_unobserved(&self.unobserved).is_some() {
+        let has_api_outage = !self.api_endpoint.is_empty() || !self.quorum.is_empty();
+        if has_api_outage || describe_unobserved(&self.unobserved).is_some() {
             return Some(line);
         }
 
@@ -138,7 +143,9 @@ impl OutageReport {
         let (outages, unrelated) = self.applications.iter().cloned().partition(|it| it.node.is_some());
         let record = AppRecord { outages, unrelated, ..AppRecord::default() };
         let api = self.api_endpoint.iter().map(EndpointOutage::statement).collect();
-        [api, describe_node_outages(&self.nodes), record.unrelated_statements(), record.statements()].concat()
+        let quorum = self.quorum.iter().map(QuorumOutage::statement).collect();
+        [quorum, api, describe_node_outages(&self.nodes), record.unrelated_statements(), record.statements()]
+            .concat()
     }
 
     /// Names the applications that stay down because the run's evicted pods have nowhere to run.
@@ -153,6 +160,11 @@ impl OutageReport {
 
     /// Names what went down although no forecast could have announced it.
     pub fn warning(&self) -> Option<String> {
+        // It explains whatever else went down.
+        if let Some(outage) = self.quorum.iter().max_by_key(|it| it.until.since(it.from)) {
+            return Some(outage.statement());
+        }
+
         // An autoscaler stops a machine before it deletes the Node.
         let nodes = self.nodes.iter().filter(|it| !it.is_deleted && (!it.is_over || it.duration() >= BLIP));
         let mut nodes: BTreeSet<String> = nodes.map(|outage| outage.node.to_string()).collect();

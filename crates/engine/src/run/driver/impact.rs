@@ -2,6 +2,7 @@
 
 use super::impact_feeds::{Feed, Feeds, Observed, choose_source};
 use super::impact_probe::record_silences;
+use super::quorum::record_losses;
 use crate::context::RunContext;
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
@@ -149,6 +150,7 @@ async fn follow(
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
 
     let mut probe = record_silences(&shared).boxed();
+    let mut quorum = record_losses(&shared).boxed();
     let mut has_pods = false;
     let mut journaled = Vec::new();
     loop {
@@ -157,6 +159,7 @@ async fn follow(
             Some(reading) = readings.next() => tracker.lock().apply_reading(&reading),
             // A roll probes for its node runs.
             never = &mut probe, if scope.has_bystanders => match never {},
+            never = &mut quorum, if scope.has_bystanders => match never {},
             _ = tick.tick() => {
                 let queries = tracker.lock().take_queries(now());
                 readings.extend(queries.into_iter().map(|query| cluster.read_app(query).boxed()));

@@ -26,6 +26,7 @@ mod impact_probe;
 mod imported;
 mod leftovers;
 mod probes;
+mod quorum;
 mod remaining;
 mod run_probes;
 mod selection;

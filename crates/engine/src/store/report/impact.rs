@@ -4,8 +4,8 @@ use super::{RemedyReport, in_progress_at};
 use crate::store::journal::Record;
 use pitstop_domain::base::text::{join, pluralize};
 use pitstop_domain::observe::impact::{
-    AppRecord, FinalNodeState, NodeOutage, Unobserved, describe_node_outages, describe_unobserved,
-    merge_records, whole_seconds,
+    AppRecord, FinalNodeState, NodeOutage, QuorumOutage, Unobserved, describe_node_outages,
+    describe_unobserved, merge_records, whole_seconds,
 };
 use pitstop_domain::run::progress::absence::Absence;
 use pitstop_domain::{Change, NodeName, PodKey, Readiness, Remedy};
@@ -53,6 +53,8 @@ pub struct ObservedImpact {
     /// When nodes were not Ready although the run did not mean them to be down.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub node_outages: Vec<NodeOutage>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub quorum_outages: Vec<QuorumOutage>,
     /// The state of each node at the end of its run.
     pub nodes: BTreeMap<NodeName, FinalNodeState>,
     #[serde(skip)]
@@ -97,13 +99,14 @@ impl ObservedImpact {
             apps: merge_records(records),
             unobserved: impact.unobserved.clone(),
             node_outages: impact.node_outages.clone(),
+            quorum_outages: impact.quorum_outages.clone(),
             ..observed
         }
     }
 
     /// Returns one statement per fact, with the worst news about nodes first.
     pub(super) fn statements(&self) -> Vec<String> {
-        let mut statements = Vec::new();
+        let mut statements: Vec<String> = self.quorum_outages.iter().map(QuorumOutage::statement).collect();
         for (node, absence) in self.absences.iter().filter(|(_, absence)| !absence.is_over) {
             statements.push(format!("{node} was not back after {}", whole_seconds(absence.duration)));
         }

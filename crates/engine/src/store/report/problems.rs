@@ -4,12 +4,13 @@ use super::{RunReport, StepReport};
 use crate::store::checkpoint::{Checkpoint, RemoteBackup};
 use pitstop_backend::host::BACKUP_DIRECTORY;
 use pitstop_domain::base::text::prefixed;
-use pitstop_domain::observe::impact::{ComponentFault, describe_node_outages, whole_seconds};
+use pitstop_domain::observe::impact::{ComponentFault, QuorumOutage, describe_node_outages, whole_seconds};
 use pitstop_domain::{Outcome, Stamp, StepKind};
 
 /// Returns the problems of the run and its node runs.
 pub(super) fn describe(report: &RunReport) -> Vec<String> {
-    let mut problems = Vec::new();
+    let mut problems: Vec<String> =
+        report.observed.quorum_outages.iter().map(QuorumOutage::statement).collect();
     for run in report.with_node_runs() {
         problems.extend(run.unmet_goal.clone());
         problems.extend(run.faults.iter().map(|fault| describe_fault(run, fault)));
