@@ -3,6 +3,7 @@
 
 use pitstop::domain::run::progress::text::describe_outages;
 use pitstop::domain::{FailureKind, Kind, Outcome, Request, RollOptions, RunResult, RunState, StepKind};
+use pitstop::engine::journal;
 use pitstop::sim::Action;
 use pitstop_testkit::env::TestEnv;
 use pitstop_testkit::{RunDriver, User};
@@ -37,6 +38,15 @@ async fn until_down(env: &TestEnv, run: &mut RunDriver, node: &str) {
     while env.sim.machine(node).expect("a machine").power().borrow().is_serving() {
         run.follow_for(Duration::from_secs(1)).await;
     }
+}
+
+async fn interrupt_and_resume(env: &TestEnv, run: RunDriver, pause: Duration) -> RunDriver {
+    run.run.cancel.cancel();
+    assert_eq!(run.finish().await.0.state, RunState::Interrupted);
+    sleep(pause).await;
+
+    let record = journal::find(&env.backends.settings.state_dir, None).expect("a journal");
+    User::new(&env.restarted()).resume(&record).await.expect("resumable")
 }
 
 fn seconds(period: &Value) -> i64 {
@@ -126,4 +136,40 @@ async fn denial_of_a_request_that_has_never_worked_is_final_after_an_outage() {
     let kind = async |namespace| api.list_pods_in_namespace(namespace).await.expect_err("denied").kind;
     assert_eq!(kind("default").await, FailureKind::Forbidden);
     assert!(kind("kube-system").await.is_transient());
+}
+
+#[tokio::test(start_paused = true)]
+async fn resume_reports_how_long_the_node_really_took() {
+    let env = cluster(1);
+    let mut run = begin(&env, Kind::Reboot, "worker-1").await;
+    let expected = finish(&mut run).await["reboot_seconds"].as_u64().expect("a duration");
+
+    // The node returns after the first pause, and during the second. The clocks of these clusters are minutes
+    // behind, because each starts at the real time.
+    for pause in [Duration::from_mins(1), Duration::from_mins(10)] {
+        let env = cluster(1);
+        let mut run = begin(&env, Kind::Reboot, "worker-1").await;
+        run.wait_for_step(StepKind::Back).await;
+        let mut run = interrupt_and_resume(&env, run, pause).await;
+
+        let took = finish(&mut run).await["reboot_seconds"].as_u64().expect("a duration");
+        assert!(took.abs_diff(expected) <= 12, "{took}s instead of {expected}s after {pause:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn interruption_is_not_added_to_an_outage_of_the_api() {
+    let env = cluster(1);
+    let mut run = begin(&env, Kind::Reboot, "worker-1").await;
+    run.wait_for_step(StepKind::Back).await;
+    act(&env, json!({"do": "api-down", "for": "2m"})).await;
+    run.follow_for(Duration::from_secs(30)).await;
+    let mut run = interrupt_and_resume(&env, run, Duration::from_mins(10)).await;
+
+    let outages = finish(&mut run).await;
+    let [outage, interruption] = &outages["unobserved"].as_array().expect("a list")[..] else {
+        panic!("{outages}")
+    };
+    assert!(seconds(outage) <= 120 && outage["why"].is_string(), "{outages}");
+    assert_eq!((&interruption["is_interruption"], &interruption["why"]), (&json!(true), &Value::Null));
 }

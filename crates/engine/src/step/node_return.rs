@@ -8,7 +8,7 @@ use super::reboot::last_known_node;
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Timing;
 use crate::store::checkpoint::Checkpoint;
-use pitstop_backend::clock::now;
+use pitstop_backend::clock::{ago, now};
 use pitstop_domain::base::answer::Answer;
 use pitstop_domain::base::text::{prefixed, short_boot_id};
 use pitstop_domain::base::time::{format_duration, format_timer};
@@ -22,6 +22,8 @@ const EARLY_PERIOD: Duration = Duration::from_secs(30);
 /// How many times more often the Node is read until then. Its stability window starts when it is first seen
 /// Ready.
 const EARLY_POLL_FACTOR: u32 = 4;
+/// How often a kubelet renews its Lease.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a host key mismatch is tolerated while the host boots.
 const HOST_KEY_GRACE: Duration = Duration::from_mins(2);
 
@@ -58,7 +60,10 @@ pub(crate) async fn wait_for_return(ctx: &StepContext) -> StepResult {
 
     let current = wait_for_ready(ctx, &row, &boot, &checkpoint).await?;
     *ctx.shared.seen_ready.lock() = Some((current.boot_id.clone(), tokio::time::Instant::now()));
-    ctx.save(|checkpoint| checkpoint.returned = current.ready_since)?;
+    ctx.save(|checkpoint| {
+        checkpoint.returned = current.ready_since;
+        checkpoint.back_at = checkpoint.back_at.or(local_ready_time(&current));
+    })?;
     super::reboot_record::close(ctx, &current).await;
     Box::pin(super::command::check_after_reboot(ctx, &current)).await?;
 
@@ -66,6 +71,14 @@ pub(crate) async fn wait_for_return(ctx: &StepContext) -> StepResult {
         format!("Ready after {} with boot ID {new} (was {old})", format_timer(now().since(started)));
     let external_change = super::node_check::describe_external_change(ctx, &current);
     Ok(super::node_check::outcome_after_reboot(ctx, message, external_change).await)
+}
+
+/// Returns when the node became Ready. Its last heartbeat is recent, which limits the error of its clock.
+fn local_ready_time(row: &NodeRow) -> Option<Stamp> {
+    let since = row.ready_since?;
+    let ready_for = row.heartbeat?.since(since);
+    let latest = ago(ready_for);
+    Some(since.max(ago(ready_for + HEARTBEAT_INTERVAL)).min(latest))
 }
 
 /// Polls until the host reports a boot ID other than `before`, and returns it.

@@ -129,6 +129,9 @@ pub struct Checkpoint {
     pub other_members: Vec<MemberBefore>,
     /// The node's Ready transition time when it came back. A different time means that it went down again.
     pub returned: Option<Stamp>,
+    /// When the node first became Ready after its reboot, by the clock of the run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub back_at: Option<Stamp>,
     /// When the containers on the node started, as read before the reboot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub containers_before: Option<pitstop_domain::cluster::boot::ContainerStarts>,

@@ -178,10 +178,19 @@ impl Impact {
         record
     }
 
-    /// Adds a period, or extends the last one if they touch.
+    /// Records the time between two processes of a run.
+    pub fn add_interruption(&mut self, from: Stamp, until: Stamp) {
+        // Nobody saw the endpoint fail after that. If it still does, the next process records another outage.
+        for fault in self.faults.iter_mut().filter(|fault| fault.component == EndpointOutage::COMPONENT) {
+            fault.until.get_or_insert(from.max(fault.from));
+        }
+        self.add_unobserved(Unobserved { is_interruption: true, ..Unobserved::new(from, until) });
+    }
+
+    /// Adds a period, or extends the last one if they touch and are of the same kind.
     pub fn add_unobserved(&mut self, period: Unobserved) {
         match self.unobserved.last_mut() {
-            Some(last) if period.from <= last.until => {
+            Some(last) if period.from <= last.until && period.is_interruption == last.is_interruption => {
                 last.from = last.from.min(period.from);
                 last.until = last.until.max(period.until);
                 last.why = last.why.take().or(period.why);

@@ -24,9 +24,16 @@ pub struct Unobserved {
     /// The cause, if it is more than a reconnecting watch, such as a missing permission.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
+    /// Whether no process was running the run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_interruption: bool,
 }
 
 impl Unobserved {
+    pub fn new(from: Stamp, until: Stamp) -> Self {
+        Self { from, until, why: None, is_interruption: false }
+    }
+
     pub fn duration(&self) -> Duration {
         self.until.since(self.from)
     }
@@ -34,18 +41,21 @@ impl Unobserved {
 
 /// Describes all `periods` in one statement. Reconnecting a watch is too short to hide an outage.
 pub fn describe_unobserved(periods: &[Unobserved]) -> Option<String> {
-    let long: Vec<&Unobserved> = periods.iter().filter(|period| period.duration() >= WATCH_LAG).collect();
-    if long.is_empty() {
-        return None;
-    }
+    let long = periods.iter().filter(|period| period.duration() >= WATCH_LAG);
+    let (interruptions, gaps): (Vec<&Unobserved>, Vec<&Unobserved>) = long.partition(|it| it.is_interruption);
 
     let describe =
         |it: &&Unobserved| format!("{} from {}Z", whole_seconds(it.duration()), it.from.time_of_day());
-    let why = prefixed(": ", long.iter().find_map(|period| period.why.as_ref()));
-    Some(format!(
-        "the cluster was not observed for {}{why}",
-        abbreviate(long.iter().map(describe), MAX_NAMED)
-    ))
+    let list = |periods: &[&Unobserved]| abbreviate(periods.iter().map(describe), MAX_NAMED);
+
+    let mut parts = Vec::new();
+    if !interruptions.is_empty() {
+        parts.push(format!("{} while the run was interrupted", list(&interruptions)));
+    }
+    if !gaps.is_empty() {
+        parts.push(list(&gaps) + &prefixed(": ", gaps.iter().find_map(|period| period.why.as_ref())));
+    }
+    (!parts.is_empty()).then(|| format!("the cluster was not observed for {}", parts.join(", and for ")))
 }
 
 /// A period in which the kubeconfig's API endpoint did not respond, although the run may have used another
@@ -205,6 +215,27 @@ mod tests {
         assert_eq!(report.describe_reboot(&node).unwrap(), "cp-1 took 30s to come back");
         assert_eq!(report.statements(), ["the API endpoint did not respond for about 25s"]);
         assert!(report.warning().is_some());
+    }
+
+    #[test]
+    fn interruption_extends_no_outage_of_the_api() {
+        let fault = ComponentFault {
+            node: "cp-1".into(),
+            component: EndpointOutage::COMPONENT.to_owned(),
+            text: String::new(),
+            step: 0,
+            from: Stamp(0),
+            until: None,
+        };
+        let mut impact = Impact { faults: vec![fault], ..Impact::default() };
+        impact.add_unobserved(Unobserved::new(Stamp(0), Stamp(30_000)));
+        impact.add_interruption(Stamp(30_000), Stamp(600_000));
+        impact.add_unobserved(Unobserved::new(Stamp(600_000), Stamp(610_000)));
+
+        let report = OutageReport::of(&impact).unwrap();
+        assert_eq!(report.api_endpoint, [EndpointOutage { from: Stamp(0), until: Some(Stamp(30_000)) }]);
+        let periods = report.unobserved.iter().map(|it| (it.duration().as_secs(), it.is_interruption));
+        assert_eq!(periods.collect::<Vec<_>>(), [(30, false), (570, true), (10, false)]);
     }
 
     #[test]

@@ -122,6 +122,7 @@ impl RunView {
         }
         if let RunChange::Resumed { view: Some(view), by, .. } = &event.change {
             let mut view = Self { op: event.op, ..(**view).clone() };
+            view.absence.apply(event, &view.steps);
             view.reopen(by);
             return Some(view);
         }
@@ -303,9 +304,9 @@ impl RunView {
     }
 
     /// Returns how long the node has been gone, if this view has seen its reboot begin. A wait that has not
-    /// finished counts until `end`.
-    pub fn absence(&self, end: Stamp) -> Option<Absence> {
-        self.absence.absence(end)
+    /// finished counts until `end`. `returned` is when the node became Ready, by its own account.
+    pub fn absence(&self, end: Stamp, returned: Option<Stamp>) -> Option<Absence> {
+        self.absence.absence(end, returned)
     }
 
     fn has_undo_steps(&self) -> bool {

@@ -11,6 +11,7 @@ use crate::run::roll::report_remaining_nodes;
 use crate::setup::backoff::backoff_delay;
 use crate::setup::cancel::unless_cancelled;
 use crate::store::change_status;
+use crate::store::checkpoint::Checkpoint;
 use crate::store::lock::taken_over_failure;
 use crate::store::observed_state::capture_state;
 use futures::FutureExt as _;
@@ -201,7 +202,8 @@ impl Driver {
 
 fn report_outages(shared: &RunContext) -> Option<OutageReport> {
     let mut report = shared.with_impact(|impact| OutageReport::of(impact));
-    let absence = shared.events.with_view(|view| view.absence(now())).flatten();
+    let Checkpoint { back_at, returned, .. } = shared.checkpoint();
+    let absence = shared.events.with_view(|view| view.absence(now(), back_at.or(returned))).flatten();
     if let Some(absence) = absence
         && absence.is_over
         && shared.plan.kind == Kind::Reboot

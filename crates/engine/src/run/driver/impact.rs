@@ -73,7 +73,7 @@ impl ImpactWatch {
     /// Returns a token that is cancelled once the pods are listed, or cannot be.
     fn start(&mut self, shared: &Arc<RunContext>, has_begun: bool) -> CancellationToken {
         if has_begun && let Some(from) = self.interrupted_at {
-            shared.with_impact(|impact| impact.add_unobserved(Unobserved { from, until: now(), why: None }));
+            shared.with_impact(|impact| impact.add_interruption(from, now()));
         }
 
         let scope = scope_of(shared);
@@ -195,7 +195,7 @@ async fn wait_for_pod_count(shared: &RunContext) {
         tokio::time::sleep(TICK).await;
         shared.with_impact(|impact| {
             impact.has_gap = true;
-            impact.add_unobserved(Unobserved { from, until: now(), why: None });
+            impact.add_unobserved(Unobserved::new(from, now()));
         });
     }
 }

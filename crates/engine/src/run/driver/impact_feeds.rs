@@ -102,7 +102,7 @@ impl Feeds {
 
     fn note_failure(&mut self, feed: Feed, error: &Error) {
         self.failing.insert(feed);
-        let gap = self.gap.get_or_insert(Unobserved { from: now(), until: now(), why: None });
+        let gap = self.gap.get_or_insert(Unobserved::new(now(), now()));
         if error.kind == FailureKind::Forbidden {
             gap.why = Some(error.to_string());
         }

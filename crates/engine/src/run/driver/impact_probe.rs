@@ -27,7 +27,7 @@ pub(super) async fn record_silences(shared: &RunContext) -> Infallible {
         }
         if failures >= MIN_FAILURES {
             let why = Some("the API did not respond".to_owned());
-            let period = Unobserved { from: last_response, until: now(), why };
+            let period = Unobserved { why, ..Unobserved::new(last_response, now()) };
             shared.with_impact(|impact| impact.add_unobserved(period));
         }
 
