@@ -187,16 +187,17 @@ impl Impact {
         self.add_unobserved(Unobserved { is_interruption: true, ..Unobserved::new(from, until) });
     }
 
-    /// Adds a period, or extends the last one if they touch and are of the same kind.
-    pub fn add_unobserved(&mut self, period: Unobserved) {
-        match self.unobserved.last_mut() {
-            Some(last) if period.from <= last.until && period.is_interruption == last.is_interruption => {
-                last.from = last.from.min(period.from);
-                last.until = last.until.max(period.until);
-                last.why = last.why.take().or(period.why);
-            }
-            _ => self.unobserved.push(period),
+    /// Adds a period, and joins it with the last ones if they touch and are of the same kind.
+    pub fn add_unobserved(&mut self, mut period: Unobserved) {
+        while let Some(last) = self
+            .unobserved
+            .pop_if(|last| period.from <= last.until && period.is_interruption == last.is_interruption)
+        {
+            period.from = period.from.min(last.from);
+            period.until = period.until.max(last.until);
+            period.why = last.why.or(period.why);
         }
+        self.unobserved.push(period);
 
         if self.unobserved.len() > MAX_UNOBSERVED
             && let Some(shortest) = (0..MAX_UNOBSERVED).min_by_key(|index| self.unobserved[*index].duration())

@@ -239,6 +239,16 @@ mod tests {
     }
 
     #[test]
+    fn period_that_covers_several_earlier_ones_is_listed_once() {
+        let mut impact = Impact::default();
+        for (from, until) in [(0, 5_000), (10_000, 60_000), (70_000, 80_000), (10_000, 90_000)] {
+            impact.add_unobserved(Unobserved::new(Stamp(from), Stamp(until)));
+        }
+        let starts: Vec<Stamp> = impact.unobserved.iter().map(|period| period.from).collect();
+        assert_eq!(starts, [Stamp(0), Stamp(10_000)]);
+    }
+
+    #[test]
     fn roll_lists_the_endpoint_outages_of_its_nodes_once() {
         let mut tracker = super::super::RunImpactTracker::default();
         let mut impact = Impact::default();
