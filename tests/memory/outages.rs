@@ -227,7 +227,7 @@ async fn scale_down_excuses_only_its_own_service() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn result_states_that_a_scale_down_has_prevented_the_comparison_of_endpoints() {
+async fn result_names_a_scale_down_during_the_drain() {
     let db = "[[workload]]\nkind = 'StatefulSet'\nnamespace = 'shop'\nname = 'db'\nreplicas = 3\n";
     let env = TestEnv::new(&[CLUSTER, SLOW, db].concat());
     let mut run = begin(&env, Kind::Drain, &["worker-1"]).await;
@@ -238,7 +238,10 @@ async fn result_states_that_a_scale_down_has_prevented_the_comparison_of_endpoin
 
     finish(&mut run).await;
     let outcome = run.outcome(StepKind::WorkloadRecovery);
-    assert!(matches!(outcome, Outcome::Done(text) if text.contains("endpoints not checked")), "{outcome:?}");
+    assert!(
+        matches!(outcome, Outcome::Done(text) if text.contains("scaled down: StatefulSet shop/db")),
+        "{outcome:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
