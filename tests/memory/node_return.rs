@@ -180,3 +180,19 @@ async fn boot_id_decides_after_a_command_has_lost_its_connection() {
         assert_eq!((view.state, env.reboots("worker-1")), (state, u32::from(reboots)));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn host_that_boots_again_before_it_is_ready_returns_to_service() {
+    let env = cluster(Behavior::Nothing);
+    let request = Request::new(Kind::Reboot, vec!["worker-1".into()]);
+    let mut driver = User::new(&env.backends).begin(&request).await;
+    let is_up =
+        |change: &RunChange| matches!(change, RunChange::Progressed { progress, .. } if progress.is_host_up);
+    driver.wait_until(is_up).await;
+
+    let machine = env.sim.machine("worker-1").expect("a machine");
+    machine.power_off();
+    machine.power_on();
+
+    assert_eq!((driver.finish().await.0.state, is_cordoned(&env, "worker-1").await), (RunState::Done, false));
+}

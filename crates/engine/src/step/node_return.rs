@@ -58,7 +58,7 @@ pub(crate) async fn wait_for_return(ctx: &StepContext) -> StepResult {
     let new = short_boot_id(&boot);
     ctx.note(format!("{node} responded with boot ID {new} after {elapsed}")).await;
 
-    let current = wait_for_ready(ctx, &row, &boot, &checkpoint).await?;
+    let current = wait_for_ready(ctx, &row, boot.clone(), &checkpoint).await?;
     *ctx.shared.seen_ready.lock() = Some((current.boot_id.clone(), tokio::time::Instant::now()));
     ctx.save(|checkpoint| {
         checkpoint.returned = current.ready_since;
@@ -67,6 +67,7 @@ pub(crate) async fn wait_for_return(ctx: &StepContext) -> StepResult {
     super::reboot_record::close(ctx, &current).await;
     Box::pin(super::command::check_after_reboot(ctx, &current)).await?;
 
+    let new = short_boot_id(&current.boot_id);
     let message =
         format!("Ready after {} with boot ID {new} (was {old})", format_timer(now().since(started)));
     let external_change = super::node_check::describe_external_change(ctx, &current);
@@ -185,11 +186,11 @@ fn next_step(row: &NodeRow, chain: Option<&StartupChain>) -> String {
         .unwrap_or_else(|| "read the kubelet log on the machine's console".to_owned())
 }
 
-/// Polls until the node is Ready with boot ID `boot`, and returns it.
+/// Polls until the node is Ready with boot ID `boot`, or with that of a later boot, and returns it.
 async fn wait_for_ready(
     ctx: &StepContext,
     row: &NodeRow,
-    boot: &str,
+    mut boot: String,
     checkpoint: &Checkpoint,
 ) -> Result<NodeRow, Failure> {
     let timing = &ctx.settings().timing;
@@ -205,7 +206,12 @@ async fn wait_for_ready(
         let mut text = match reading {
             Ok(current) => {
                 super::node_check::ensure_same_node(ctx, &current)?;
-                let Some(reason) = pending_reason(&current, boot, checkpoint) else { return Ok(current) };
+                if current.boot_id != boot && Box::pin(has_booted_again(ctx, row, &current)).await {
+                    boot.clone_from(&current.boot_id);
+                    let id = short_boot_id(&boot);
+                    ctx.warn(format!("{} has booted again, and now has boot ID {id}", row.name)).await;
+                }
+                let Some(reason) = pending_reason(&current, &boot, checkpoint) else { return Ok(current) };
                 latest = NodeRow { roles: row.roles.clone(), ..current };
                 reason
             }
@@ -250,6 +256,15 @@ async fn wait_for_ready(
         let is_early = now().since(started) < EARLY_PERIOD;
         tokio::time::sleep(if is_early { timing.poll / EARLY_POLL_FACTOR } else { timing.poll }).await;
     }
+}
+
+/// Returns whether the kubelet reports a boot after the reboot request, and the host confirms that it is the
+/// current one.
+async fn has_booted_again(ctx: &StepContext, row: &NodeRow, current: &NodeRow) -> bool {
+    let checkpoint = ctx.checkpoint();
+    let Some(before) = &checkpoint.boot_before else { return false };
+    checkpoint.shows_boot_after(current, before)
+        && fetch_boot_id_after_request(ctx, row, before).await.is_ok_and(|boot| boot == current.boot_id)
 }
 
 /// Returns why the node does not count as returned yet, or `None` if it does.
