@@ -113,7 +113,7 @@ async fn run_command(global: &GlobalFlags, command: CliCommand) -> Result<Exit, 
         CliCommand::Sim { dir, replace: Some(node), .. } => sim::replace_node(&dir, &node).await,
         CliCommand::Sim { dir, rehearsal: demo_options, .. } => sim::serve(&dir, &demo_options).await,
         CliCommand::Replay { file, speed, step } => replay::execute(&file, speed, step).await,
-        CliCommand::Check { hosts, output } => check::execute(global, hosts, output).await,
+        CliCommand::Check { hosts, output } => Box::pin(check::execute(global, hosts, output)).await,
         CliCommand::Info { output, .. } => info::execute(global, output).await,
         CliCommand::Capture { to, anonymous } => {
             capture::execute(global, &capture::CaptureArgs { to, anonymous }).await

@@ -65,12 +65,16 @@ async fn run_names_the_members_that_are_down_while_quorum_is_lost() {
         let mut run = begin(&env, kind, node).await;
         until_down(&env, &mut run, node).await;
 
-        stopped.iter().for_each(|node| env.set_member_stopped(node, true));
+        for node in stopped {
+            env.set_member_stopped(node, true);
+        }
         run.follow_for(Duration::from_mins(1)).await;
         let names_loss = |text: &String| ["quorum", "cp-2", "cp-3"].iter().all(|word| text.contains(word));
         assert!(run.warnings.iter().any(names_loss), "{kind:?} {node}: {:?}", run.warnings);
 
-        stopped.iter().for_each(|node| env.set_member_stopped(node, false));
+        for node in stopped {
+            env.set_member_stopped(node, false);
+        }
         let outages = finish(&mut run).await;
         let [loss] = &outages["quorum"].as_array().expect("a list")[..] else { panic!("{outages}") };
         assert_eq!((&loss["down"], &loss["is_over"]), (&json!(["cp-2", "cp-3"]), &json!(true)));

@@ -33,6 +33,7 @@ fn is_on(nodes: &BTreeSet<NodeName>, pod: &PodRow) -> bool {
 
 impl AppBefore {
     /// Returns the baseline for a run's first look at an application. Pods in a crash loop are unready in `pods`.
+    #[must_use]
     pub fn first(mut self, pods: &AppPods<'_>, now: Stamp) -> Self {
         self.note_pods(pods, now, |_| false);
         self.origin.newest = pods.all().filter_map(|pod| pod.created).max();

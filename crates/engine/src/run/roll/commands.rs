@@ -62,7 +62,7 @@ impl Roll<'_> {
             RunCommand::HandOver => self.shared.hand_over.cancel(),
             RunCommand::ForNode { step, command } => self.forward_command(step, *command).await,
             RunCommand::Accept { step, gate, reason } => {
-                Box::pin(self.accept_finding(step, gate, reason)).await
+                Box::pin(self.accept_finding(step, gate, reason)).await;
             }
             RunCommand::Settle(_)
             | RunCommand::SkipPod(_)
