@@ -199,13 +199,15 @@ pub fn under_replicated(
     desired: usize,
     failure: Option<&str>,
 ) -> Offender {
-    let ready_summary = format!("has {}/{desired} pods Ready", pods.ready.len());
+    // A pod that is Ready between two crashes does not count as healthy, but the count must match kubectl's.
+    let ready = pods.ready.len() + pods.unready.iter().filter(|pod| pod.ready).count();
+    let ready_summary = format!("has {ready}/{desired} pods Ready");
     let offender = |message: String| {
         Offender::new(app.kind.as_str(), app.name.as_str(), message).in_namespace(&app.namespace)
     };
     let namespace = &app.namespace;
     // Prefer a pod with a waiting reason over one that is only starting.
-    let rank = |pod: &&&PodRow| (pod.waiting.is_some() || pod.crash.is_some(), pod.restarts);
+    let rank = |pod: &&&PodRow| (!pod.ready, pod.waiting.is_some() || pod.crash.is_some(), pod.restarts);
     let Some(pod) = pods.unready.iter().max_by_key(rank) else {
         let reason = failure.unwrap_or("the remaining pods were not created");
         let hint = crate::cmd!("kubectl -n {} describe {} {}", namespace, app.kind.to_lowercase(), app.name);
@@ -214,6 +216,7 @@ pub fn under_replicated(
 
     // A container that crashes has a waiting reason for only a part of each cycle.
     let has_crashed = pod.waiting.is_none() && pod.crash.is_some();
+    let has_restarted = has_crashed && pod.ready;
     let default_reason = match pod.phase {
         _ if has_crashed => "crashing",
         PodPhase::Pending => "not started",
@@ -228,6 +231,7 @@ pub fn under_replicated(
             format!("check that the image exists and the registry is reachable: {describe}")
         }
         "CrashLoopBackOff" => crate::cmd!("kubectl -n {} logs {} --previous", namespace, name),
+        _ if has_restarted => crate::cmd!("kubectl -n {} logs {} --previous", namespace, name),
         _ if has_crashed => crate::cmd!("kubectl -n {} logs {}", namespace, name),
         READINESS_GATES_NOT_READY => {
             format!("check the controller that sets this readiness gate: {describe}")
@@ -239,7 +243,11 @@ pub fn under_replicated(
     };
 
     let since = pods.unready.iter().filter_map(|pod| unready_since(pod)).min();
-    let offender = offender(format!("{ready_summary}: {reason} ({name})"));
+    let offender = if has_restarted {
+        offender(format!("{ready_summary}, but {name} has just restarted after a crash"))
+    } else {
+        offender(format!("{ready_summary}: {reason} ({name})"))
+    };
     Offender { pod: Some(name.to_string()), since, ..offender }.on_node(pod.node.as_ref()).hint(hint)
 }
 
@@ -252,6 +260,20 @@ pub fn unready_since(pod: &PodRow) -> Option<Stamp> {
 mod tests {
     use super::*;
     use crate::cluster::pod::{Owner, sample};
+
+    #[test]
+    fn pod_that_is_ready_after_a_crash_is_described_as_ready() {
+        let crash = crate::cluster::crash::Crash { ran: Duration::ZERO, restarted: None, restarts: 1 };
+        for (ready, expected) in [
+            (true, "has 1/1 pods Ready, but web-1 has just restarted after a crash"),
+            (false, "has 0/1 pods Ready: crashing (web-1)"),
+        ] {
+            let pod = PodRow { ready, crash: Some(Box::new(crash)), ..sample("shop", "web-1") };
+            let app = Application::from_pod(&pod).unwrap();
+            let pods = AppPods { ready: Vec::new(), unready: vec![&pod] };
+            assert_eq!(under_replicated(&app, &pods, 1, None).what, expected);
+        }
+    }
 
     #[test]
     fn resolves_top_level_workload_of_pod() {

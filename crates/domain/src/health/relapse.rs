@@ -106,6 +106,7 @@ impl AppBefore {
             return None;
         }
         failing.retain(|pod| !origin.failing.contains(&pod.key.name));
+        failing.sort_by_key(|pod| pod.ready);
 
         if let Some(pod) = failing.iter().find(|pod| is_on(&nodes.updated, pod)) {
             return Some(Relapse { pod, is_on_updated_node: true });
@@ -123,7 +124,8 @@ fn is_newer(pod: &PodRow, newest: Option<Stamp>) -> bool {
 
 impl Relapse<'_> {
     pub fn to_offender(self, before: &AppBefore, pods: &AppPods<'_>) -> Offender {
-        let shown = AppPods { ready: pods.ready.clone(), unready: vec![self.pod] };
+        let others = pods.all().filter(|pod| pod.ready && pod.key != self.pod.key);
+        let shown = AppPods { ready: others.collect(), unready: vec![self.pod] };
         let mut offender = under_replicated(&before.app, &shown, pods.all().count(), None);
         let Some(node) = &self.pod.node else { return offender };
 
