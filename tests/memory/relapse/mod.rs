@@ -64,6 +64,12 @@ fn was_cordoned(env: &TestEnv, node: &str) -> bool {
     })
 }
 
+fn names_a_suspect(env: &TestEnv) -> bool {
+    let history = journal::History::open(&env.backends.settings.state_dir);
+    let mut records = history.recent_in("sim").filter_map(journal::Entry::skim);
+    records.any(|record| std::fs::read_to_string(&record.path).unwrap().contains("is the suspect"))
+}
+
 pub(crate) async fn until(condition: impl Fn() -> bool) {
     while !condition() {
         sleep(Duration::from_millis(200)).await;
@@ -132,6 +138,7 @@ async fn reboot_is_withheld_while_a_replacement_fails_on_an_updated_node() {
         let gates = view.steps.iter().flat_map(|step| &step.gates);
         let suspects: Vec<_> = gates.flat_map(|gate| &gate.offenders).map(|it| it.node.clone()).collect();
         assert_eq!(suspects, [Some("worker-1".into())]);
+        assert!(names_a_suspect(&env));
     }
 }
 
@@ -165,6 +172,7 @@ async fn reboot_follows_if_the_replacement_recovers_in_time() {
     };
     let exit = run_beside(&env, roll(RollOptions::default()), repair).await;
     assert_eq!((exit, reboots(&env)), (Exit::Done, [1, 1]));
+    assert!(!names_a_suspect(&env));
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,8 +2,9 @@
 
 use crate::base::ids::{NodeName, Text};
 use crate::base::offender::Offender;
+use crate::base::text::prefixed;
 use crate::base::time::Stamp;
-use crate::cluster::apps::{AppBefore, AppPods, under_replicated};
+use crate::cluster::apps::{AppBefore, AppPods, Application, under_replicated};
 use crate::cluster::outlook::has_failed;
 use crate::cluster::pod::PodRow;
 use std::collections::BTreeSet;
@@ -127,19 +128,34 @@ impl Relapse<'_> {
         let others = pods.all().filter(|pod| pod.ready && pod.key != self.pod.key);
         let shown = AppPods { ready: others.collect(), unready: vec![self.pod] };
         let mut offender = under_replicated(&before.app, &shown, pods.all().count(), None);
-        let Some(node) = &self.pod.node else { return offender };
-
-        offender.what += &format!(" on {node}");
-        if !self.is_on_updated_node {
-            return offender;
-        }
-
-        offender.what += ", whose update is the suspect";
-        // Any other pod may have nowhere else to go.
-        if let (Some(hint), false) = (&mut offender.hint, self.pod.may_hold_data()) {
-            *hint += &format!("; to move it elsewhere, cordon {node} and then delete the pod");
-        }
+        offender.what += &prefixed(" on ", self.pod.node.as_ref());
         offender
+    }
+
+    pub fn suspect(self, app: &Application) -> Option<Suspect> {
+        let node = self.pod.node.clone().filter(|_| self.is_on_updated_node)?;
+        Some(Suspect { app: app.clone(), node, is_movable: !self.pod.may_hold_data() })
+    }
+}
+
+/// An updated node on which an application fails. It is named only after a wait in vain, because pods also crash
+/// while their database is being moved.
+#[derive(Debug, Clone)]
+pub struct Suspect {
+    app: Application,
+    node: NodeName,
+    /// A pod with data may have nowhere else to go.
+    is_movable: bool,
+}
+
+impl Suspect {
+    pub fn add_to(&self, offenders: &mut [Offender]) {
+        for offender in offenders.iter_mut().filter(|it| Application::of_offender(it) == self.app) {
+            offender.what += ", whose update is the suspect";
+            if let (Some(hint), true) = (&mut offender.hint, self.is_movable) {
+                *hint += &format!("; to move it elsewhere, cordon {} and then delete the pod", self.node);
+            }
+        }
     }
 }
 

@@ -92,6 +92,7 @@ impl Roll<'_> {
             return ControlFlow::Continue(());
         };
 
+        let waited = since.elapsed();
         let read =
             tokio::time::timeout(READ_TIMEOUT, Box::pin(Relapses::read(&ctx, Reach::before_node(&ctx))));
         let unknown =
@@ -100,7 +101,7 @@ impl Roll<'_> {
             None => return ControlFlow::Break(None),
             Some(Ok(Ok(relapses))) => {
                 let timeout = relapses.timeout(&ctx);
-                (relapses.into_finding(&ctx, &mut DetailCache::default()).await, timeout)
+                (relapses.into_finding(&ctx, waited, &mut DetailCache::default()).await, timeout)
             }
             Some(Ok(Err(failure))) => unknown(failure.to_line()),
             Some(Err(_)) => unknown("timed out listing pods".to_owned()),
@@ -114,7 +115,7 @@ impl Roll<'_> {
             }
             return ControlFlow::Continue(());
         }
-        if since.elapsed() >= timeout {
+        if waited >= timeout {
             return self.stop_for_relapse(step, gate).await;
         }
 

@@ -47,8 +47,9 @@ pub(crate) fn plan_for_nodes(nodes: &[NodeName]) -> Step {
 /// Compares the applications with the run's baseline once, and returns the result as the finding
 /// `applications`.
 pub(crate) async fn check(ctx: &StepContext) -> Result<Gate, Failure> {
-    let offenders = Recovery::read(ctx, &ctx.checkpoint().apps).await?.offenders;
-    Ok(finding(ctx, offenders, &mut DetailCache::default()).await)
+    let mut recovery = Recovery::read(ctx, &ctx.checkpoint().apps).await?;
+    recovery.name_suspects();
+    Ok(finding(ctx, recovery.offenders, &mut DetailCache::default()).await)
 }
 
 async fn finding(ctx: &StepContext, offenders: Vec<Offender>, details: &mut DetailCache) -> Gate {
@@ -72,7 +73,7 @@ pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
     loop {
         let is_accepted = ctx.shared.accepted.contains(&GateId::Applications, ctx.step.kind);
         let before = baseline::with_preempted(ctx, ctx.checkpoint().apps);
-        let recovery = Recovery::read(ctx, &before).await?;
+        let mut recovery = Recovery::read(ctx, &before).await?;
         let offenders = &recovery.offenders;
         if offenders.is_empty() && ctx.shared.events.with_step(ctx.index, |step| !step.gates.is_empty()) {
             // Replace the finding of the earlier attempt.
@@ -86,8 +87,12 @@ pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
         let startup_time = lagging.map(|entry| entry.starts_in).max().unwrap_or_default();
         let base_timeout = if is_accepted { Duration::ZERO } else { recovery_timeout(startup_time) };
         let timeout = base_timeout + ctx.extra_time();
+        let is_overdue = started.elapsed() >= timeout;
+        if is_overdue {
+            recovery.name_suspects();
+        }
         let gate = finding(ctx, recovery.offenders, &mut details).await;
-        if started.elapsed() >= timeout {
+        if is_overdue {
             return handle_timeout(ctx, gate).await;
         }
 

@@ -10,6 +10,7 @@ use pitstop_domain::cluster::apps::{
 };
 use pitstop_domain::health::endpoints::Reduction;
 use pitstop_domain::health::record::{Health, Trend, WorkloadHealth};
+use pitstop_domain::health::relapse::Suspect;
 use pitstop_domain::{
     Failure, Kind, Offender, Outcome, PodRow, SkipReason, StepKind, StepState, StepView, Text, cmd,
 };
@@ -55,6 +56,7 @@ fn stays_cordoned(ctx: &StepContext) -> bool {
 pub(super) struct Recovery {
     /// What the run has to wait for.
     pub offenders: Vec<Offender>,
+    suspects: Vec<Suspect>,
     /// Describes the applications that only lack pods that need a drained node.
     unschedulable: Vec<String>,
     scaled_down: Vec<Application>,
@@ -135,6 +137,7 @@ impl Recovery {
                 let state = AppState::read(ctx, entry, pods).await;
                 if let Some(relapse) = Box::pin(judge.find(ctx, entry, &state.pods)).await {
                     recovery.offenders.push(relapse.offender);
+                    recovery.suspects.extend(relapse.suspect);
                 } else if let Some(reduction) = recovery.add_app(ctx, &state, &judge.accepted) {
                     recovered.lost += entry.ready.saturating_sub(reduction.remaining());
                     recovered.reductions.insert(entry.app.clone(), reduction);
@@ -151,6 +154,13 @@ impl Recovery {
             }
         }
         Ok(recovery)
+    }
+
+    /// Names the updated nodes on which the offenders fail.
+    pub fn name_suspects(&mut self) {
+        for suspect in std::mem::take(&mut self.suspects) {
+            suspect.add_to(&mut self.offenders);
+        }
     }
 
     /// Judges an application. Returns how far it has shrunk, if it passes with fewer pods than before.

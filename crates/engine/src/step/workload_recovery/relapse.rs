@@ -6,7 +6,7 @@ use crate::step::gates::report_hold;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::join;
 use pitstop_domain::cluster::apps::{AppBefore, AppPods, Application, group_by_app, recovery_timeout};
-use pitstop_domain::health::relapse::RunNodes;
+use pitstop_domain::health::relapse::{RunNodes, Suspect};
 use pitstop_domain::{
     Failure, FailureKind, Gate, GateId, Kind, Offender, Outcome, PodRow, Progress, RunView, StepKind, Text,
 };
@@ -44,7 +44,7 @@ pub(super) struct Judge {
 /// An application that fails because of the run.
 pub(super) struct Found {
     pub offender: Offender,
-    is_on_updated_node: bool,
+    pub suspect: Option<Suspect>,
 }
 
 impl Judge {
@@ -90,7 +90,7 @@ impl Judge {
                 continue;
             }
             let offender = relapse.to_offender(&before, pods);
-            return Some(Found { offender, is_on_updated_node: relapse.is_on_updated_node });
+            return Some(Found { offender, suspect: relapse.suspect(&before.app) });
         }
     }
 }
@@ -99,6 +99,7 @@ impl Judge {
 #[derive(Default)]
 pub(crate) struct Relapses {
     offenders: Vec<Offender>,
+    suspects: Vec<Suspect>,
     /// The longest usual startup time among them.
     startup_time: Duration,
 }
@@ -128,7 +129,8 @@ impl Relapses {
         for before in apps {
             let pods = pods_by_app.remove(&before.app).unwrap_or_default().demote(|pod| pod.is_crashing(now));
             let Some(found) = Box::pin(judge.find(ctx, before, &pods)).await else { continue };
-            if reach == Reach::AllNodes || found.is_on_updated_node {
+            if reach == Reach::AllNodes || found.suspect.is_some() {
+                relapses.suspects.extend(found.suspect);
                 relapses.offenders.push(found.offender);
                 relapses.startup_time = relapses.startup_time.max(before.starts_in);
             }
@@ -152,7 +154,18 @@ impl Relapses {
         }
     }
 
-    pub(crate) async fn into_finding(self, ctx: &StepContext, details: &mut DetailCache) -> Gate {
+    /// Returns the finding after the run has `waited` for them.
+    pub(crate) async fn into_finding(
+        mut self,
+        ctx: &StepContext,
+        waited: Duration,
+        details: &mut DetailCache,
+    ) -> Gate {
+        if waited >= self.timeout(ctx) {
+            for suspect in &self.suspects {
+                suspect.add_to(&mut self.offenders);
+            }
+        }
         super::finding(ctx, self.offenders, details).await
     }
 }
@@ -242,8 +255,9 @@ async fn wait(ctx: &StepContext, reach: Reach) -> Result<Option<Gate>, Failure> 
             return Ok(None);
         }
 
-        let remaining = relapses.timeout(ctx).saturating_sub(started.elapsed());
-        let gate = relapses.into_finding(ctx, &mut details).await;
+        let waited = started.elapsed();
+        let remaining = relapses.timeout(ctx).saturating_sub(waited);
+        let gate = relapses.into_finding(ctx, waited, &mut details).await;
         if remaining.is_zero() {
             return Ok(Some(gate));
         }
