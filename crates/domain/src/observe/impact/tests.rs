@@ -155,6 +155,25 @@ fn crash_loop_is_no_news_however_long_its_pod_was_last_seen_ready() {
 }
 
 #[test]
+fn successor_that_continues_a_crash_loop_is_not_blamed_on_the_run() {
+    let crashed = |restarts, restarted| {
+        let ran = std::time::Duration::from_secs(45);
+        Some(Box::new(crate::cluster::crash::Crash { ran, restarted, restarts }))
+    };
+    // One crash is no loop, and a loop in one of two pods says nothing about a successor.
+    for (restarts, has_sibling, is_earlier) in [(2, false, true), (1, false, false), (2, true, false)] {
+        let mut pods = vec![PodRow { crash: crashed(restarts, Some(Stamp(0))), ..pod("web-1", "worker-1") }];
+        pods.extend(has_sibling.then(|| pod("web-9", "worker-2")));
+        let mut case = Case::new(&pods);
+        case.replace("web-1", pod("web-2", "worker-2"));
+        case.set(PodRow { crash: crashed(0, None), ..unready("web-2") });
+
+        assert_eq!(case.impact.apps.current().is_empty(), is_earlier, "{restarts} {has_sibling}");
+        assert_eq!(case.impact.apps.unrelated.iter().any(|it| it.is_earlier), is_earlier);
+    }
+}
+
+#[test]
 fn application_that_is_as_broken_as_before_has_recovered() {
     let mut case = Case::new(&[pod("web-1", "worker-1"), unready("web-2")]);
     case.replace("web-1", unready("web-3"));

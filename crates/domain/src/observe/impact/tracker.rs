@@ -56,6 +56,8 @@ pub struct ImpactTracker {
     apps: BTreeMap<Application, Shortfall>,
     /// The node whose maintenance has moved or restarted each pod, by UID, for as long as the pod exists.
     moved: BTreeMap<Text, NodeName>,
+    /// The applications whose pods were all in a crash loop at the first observation.
+    crash_loops: BTreeSet<Application>,
     jobs: StoppedJobs,
     evaluated_at: Stamp,
     queried_at: Stamp,
@@ -118,6 +120,7 @@ impl ImpactTracker {
             return;
         }
 
+        self.crash_loops = find_crash_loops(sample);
         for pod in sample.pods.values().filter(|pod| !pod.is_finished() && !is_serving(pod)) {
             if let (None, Some(replica)) = (self.replica_of(pod), already_lost(pod, sample)) {
                 self.add(pod, replica, sample);
@@ -224,7 +227,14 @@ impl ImpactTracker {
             it.blame == Blame::Earlier && !it.has_restarted && sample.now.since(it.at) >= BLIP
         };
 
-        if let Some(recovery) = self.recovery_of(pod)
+        // A successor has no restarts of its own that would show the loop.
+        let continues_loop = fails_by_itself
+            && later.is_some_and(|pod| pod.crash.is_some())
+            && workload_of(pod).is_some_and(|app| self.crash_loops.contains(&app));
+
+        if continues_loop {
+            History::Flapping
+        } else if let Some(recovery) = self.recovery_of(pod)
             && (fails_by_itself || is_flapping)
             && !is_repaired(recovery)
         {
@@ -356,6 +366,25 @@ impl ImpactTracker {
             self.evaluated_at = Stamp::default();
         }
     }
+}
+
+/// Returns the applications in which every pod keeps crashing, apart from any that the maintenance may have broken.
+fn find_crash_loops(sample: &Sample<'_>) -> BTreeSet<Application> {
+    let keeps_crashing = |pod: &PodRow| {
+        pod.crash.as_ref().is_some_and(|crash| crash.restarts > 1)
+            && pod.is_in_crash_loop(sample.now)
+            && !sample.maintenance.may_have_moved(pod)
+    };
+
+    let mut verdicts = BTreeMap::new();
+    for pod in sample.pods.values().filter(|pod| keeps_crashing(pod)) {
+        let Some(app) = workload_of(pod) else { continue };
+        verdicts.entry(app).or_insert_with(|| {
+            pods_of(pod, sample.pods).into_iter().filter(|pod| pod.is_active()).all(keeps_crashing)
+        });
+    }
+    verdicts.retain(|_, is_loop| *is_loop);
+    verdicts.into_keys().collect()
 }
 
 /// Returns the replica of a pod that is not serving at the first observation.
