@@ -35,6 +35,27 @@ async fn release_that_crashes_holds_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn report_does_not_date_a_failure_between_two_nodes_before_the_roll() {
+    for is_before in [false, true] {
+        let env = cluster(2, "worker-2", &["name = 'orders'; replicas = 2"]).await;
+        let release = || {
+            edit_deployment(&env, "orders", |spec| {
+                spec["template"]["metadata"]["annotations"]["sim.pitstop.dev/crash"] = json!("true");
+            });
+        };
+        if is_before {
+            release();
+            tokio::time::sleep(std::time::Duration::from_mins(1)).await;
+        }
+        assert_eq!(roll_with(&env, async { release() }).await, (Exit::Done, [1, 1]));
+
+        let record = pitstop::engine::journal::find(&env.backends.settings.state_dir, None).unwrap();
+        let unrelated = pitstop::engine::report::RunReport::new(&record).observed.apps.unrelated;
+        assert_eq!(unrelated.iter().any(|outage| outage.is_earlier), is_before, "{unrelated:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn restart_is_a_release_unless_it_is_pitstops_own() {
     for (manager, expected) in
         [("kubectl-rollout", (Exit::Done, [1, 1])), ("pitstop", (Exit::Findings, [1, 0]))]

@@ -95,8 +95,18 @@ impl ObservedImpact {
 
         // A roll observes the whole cluster for its node runs.
         let impact = &record.checkpoint.impact;
+        let mut apps = merge_records(records);
+
+        // A later node's run takes what has failed since the roll's start for an earlier fault.
+        let started = record.view.as_ref().map(|view| view.started);
+        let seen_by_roll = impact.all_apps().unrelated;
+        apps.unrelated.retain(|outage| {
+            let is_own = seen_by_roll.iter().any(|own| own.is_earlier && own.app == outage.app);
+            let is_later = !node_runs.is_empty() && started.is_some_and(|started| outage.from > started);
+            !outage.is_earlier || is_own || !is_later
+        });
         Self {
-            apps: merge_records(records),
+            apps,
             unobserved: impact.unobserved.clone(),
             node_outages: impact.node_outages.clone(),
             quorum_outages: impact.quorum_outages.clone(),
