@@ -21,7 +21,8 @@ pub(super) fn check(scenario: &Scenario) -> Result<(), String> {
         + listed.clone().map(|node| u64::from(node.control_plane)).sum::<u64>();
 
     let added = listed.map(|node| u64::from(!is_generated(&node.name, "worker-", size.workers))).sum::<u64>();
-    let nodes = u64::from(size.control_planes) + u64::from(size.workers) + added;
+    let on_demand = scenario.autoscaler.as_ref().map_or(0, |autoscaler| u64::from(autoscaler.max));
+    let nodes = u64::from(size.control_planes) + u64::from(size.workers) + added + on_demand;
     let workloads = scenario.workloads.iter().map(|workload| peak_pods(scenario, workload, nodes));
     let pods = u64::from(size.pods) + workloads.sum::<u64>();
     let limits = [

@@ -6,6 +6,7 @@
 
 pub mod actor;
 mod admission;
+pub mod autoscaler;
 pub mod build;
 pub mod captured;
 mod custom;
@@ -26,6 +27,7 @@ use super::api::webhook::Webhook;
 use super::etcd::EtcdSpec;
 use super::machine::MachineSpec;
 pub use actor::{ActorKind, ActorSpec, Relief, Work};
+pub use autoscaler::{AutoscalerKind, AutoscalerSpec, StatusFormat};
 pub(crate) use build::create_workload;
 pub use build::populate;
 pub use captured::Capture;
@@ -104,6 +106,7 @@ pub struct Scenario {
     /// Other tools and people that maintain nodes independently.
     #[serde(rename = "actor")]
     pub actors: Vec<ActorSpec>,
+    pub autoscaler: Option<AutoscalerSpec>,
     /// A capture of a real cluster, which replaces the generated objects.
     #[serde(skip)]
     pub captured: Option<Arc<Capture>>,

@@ -64,6 +64,9 @@ pub struct NodeSpec {
     /// The node that an actor replaces with this machine, or empty if this node exists from the start.
     #[serde(skip)]
     pub replaces: String,
+    /// Whether the machine stays off until the autoscaler requests it.
+    #[serde(skip)]
+    pub is_on_demand: bool,
 }
 
 /// A kubelet that alternates between Ready and NotReady, restarting its containers each time.
@@ -77,9 +80,9 @@ pub struct Unsteady {
 }
 
 impl NodeSpec {
-    /// Returns `true` if this is a replacement that joins only when an actor launches it.
+    /// Returns `true` if the machine joins only when an actor or the autoscaler launches it.
     pub fn is_spare(&self) -> bool {
-        !self.replaces.is_empty()
+        !self.replaces.is_empty() || self.is_on_demand
     }
 
     /// Returns the spec of the node's machine, with the default boot time.
@@ -129,6 +132,9 @@ pub fn expand(scenario: &Scenario) -> Vec<NodeSpec> {
     }
 
     nodes.sort_by_key(|node| !node.control_plane);
+    if let Some(autoscaler) = &scenario.autoscaler {
+        autoscaler.extend_pool(&mut nodes);
+    }
     assign_zones(&mut nodes, scenario.size.zones);
     for actor in scenario.actors.iter().filter(|actor| actor.kind.replaces_machines()) {
         let targets = actor.target_nodes(&nodes);

@@ -12,7 +12,7 @@ use super::read::{Key, fingerprint, is_deleting, name, namespace, uid};
 use super::settle::PodBatch;
 use super::work_queue::WorkQueue;
 use crate::api::faults::Faults;
-use crate::scenario::{ClusterSpec, Timings, Unsteady};
+use crate::scenario::{AutoscalerSpec, ClusterSpec, Timings, Unsteady};
 use crate::store::resources::{self, Resource};
 use crate::store::{DeleteOptions, clock};
 use crate::{JsonExt, Machine, NodeSpec, Object, Pace, Scenario, Store};
@@ -34,6 +34,7 @@ pub struct Context {
     pub cluster: ClusterSpec,
     /// The simulated delays, at speed 1.
     pub timings: Timings,
+    pub autoscaler: Option<AutoscalerSpec>,
     pub kubelets: BTreeSet<String>,
     pub is_disruption_stalled: bool,
     /// The nodes whose kubelet and containers are restarting without a reboot.
@@ -76,6 +77,7 @@ impl Context {
             specs,
             cluster: scenario.cluster.clone(),
             timings: scenario.timings.clone(),
+            autoscaler: scenario.autoscaler.clone(),
             has_quorum: true,
             etcd: None,
             pace,

@@ -23,6 +23,7 @@ mod kubelet;
 mod leadership;
 mod lifecycle;
 mod moves;
+pub mod node_autoscaler;
 mod node_cache;
 mod node_status;
 pub mod nodes;
@@ -149,7 +150,7 @@ struct Engine {
 
 impl Engine {
     fn new(context: Context, script: script::Script) -> Self {
-        let controllers: Vec<Box<dyn Controller>> = vec![
+        let mut controllers: Vec<Box<dyn Controller>> = vec![
             Box::<static_pods::StaticPods>::default(),
             Box::new(kubelet::Kubelets::default()),
             Box::new(lifecycle::Lifecycle::default()),
@@ -169,6 +170,9 @@ impl Engine {
             Box::new(quotas::Quotas::default()),
             Box::new(operated::Operated::default()),
         ];
+        if let Some(spec) = context.autoscaler.clone().filter(|_| !context.is_settling()) {
+            controllers.push(Box::new(node_autoscaler::NodeAutoscaler::new(spec)));
+        }
 
         let mut engine = Self { context, controllers, script, changes: None, was_up: true };
         engine.for_each_controller(|controller, context| controller.on_start(context));

@@ -113,6 +113,14 @@ impl NodeCache {
         self.best_candidate(&constraints, context.index.nodes_by_pod_count(), context)
     }
 
+    /// Returns why `pod` could not run on `node`, which has not joined yet.
+    pub fn rejection_by_new_node(&self, pod: &Value, node: &Object, context: &Context) -> Option<String> {
+        let mut nodes = self.nodes.clone();
+        nodes.insert(name(node).to_owned(), node.clone());
+        let spreads = SpreadConstraint::for_pod(pod, context, &nodes);
+        Constraints { spreads, ..Constraints::for_pod(pod, context, self) }.rejection_reason(node, 0, context)
+    }
+
     fn best_candidate<'a>(
         &self,
         constraints: &Constraints,
