@@ -87,6 +87,7 @@ fn is_calm(case: &Case, played: &Played) -> bool {
         && cluster.mess.is_none()
         && !cluster.is_busy
         && cluster.owner.is_none()
+        && cluster.autoscaler.is_none()
         && cluster.distribution == Distribution::Kubeadm
         && !played.history.iter().any(is_cut_short)
 }
@@ -102,6 +103,7 @@ fn must_complete(case: &Case) -> bool {
     };
     // A user may abort, a Job may hand over, and the awaited pods never finish.
     is_safe
+        && cluster.autoscaler.as_ref().is_none_or(crate::autoscaler::Autoscaler::lets_drain_finish)
         && first.front_end == FrontEnd::Yes
         && !first.command.contains("--wait-for-pods")
         && case.processes.iter().all(|it| !it.overlaps)

@@ -53,6 +53,8 @@ pub struct Cluster {
     pub owner: Option<OwnerStart>,
     #[serde(skip_serializing_if = "is_default")]
     pub bad_update: Option<BadUpdate>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub autoscaler: Option<crate::autoscaler::Autoscaler>,
     /// How long the patch command runs. If 0, there is none.
     #[serde(skip_serializing_if = "is_default")]
     pub patch_seconds: u64,

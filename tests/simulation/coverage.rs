@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const RARE_SEEDS: [u64; 3] = [186, 266, 332];
 
 /// In how many cases each invariant must have had something to compare.
-const COMPARISONS: [(&str, usize); 23] = [
+const COMPARISONS: [(&str, usize); 24] = [
     ("configuration/check", 3),
     ("configuration/command", 2),
     ("forgotten", 1),
@@ -22,6 +22,7 @@ const COMPARISONS: [(&str, usize); 23] = [
     ("one-reboot/retry", 4),
     ("own-cluster", 5),
     ("owner", 1),
+    ("patience", 3),
     ("recovered", 2),
     ("recovery/remedy", 5),
     ("report", 80),

@@ -126,6 +126,7 @@ pub fn generate(seed: u64) -> Case {
     crate::beside::widen(&mut case);
     crate::surges::widen(&mut case);
     crate::spreading::widen(&mut case);
+    crate::autoscaler::widen(&mut case);
     case
 }
 

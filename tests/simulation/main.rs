@@ -9,6 +9,7 @@
 mod admission;
 mod agreement;
 mod aim;
+mod autoscaler;
 mod availability;
 mod beside;
 mod case;
@@ -145,6 +146,9 @@ fn cases_of(seed: u64) -> Vec<(String, Case)> {
     }
     if seed.is_multiple_of(meanwhile::STRIDE) {
         cases.push((format!("seed {seed} --changes"), meanwhile::generate(seed)));
+    }
+    if option("AUTOSCALERS") == Some(true) {
+        cases.retain(|(_, case)| case.cluster.autoscaler.is_some());
     }
     if option("SURGES") == Some(true) {
         cases.retain(|(_, case)| case.cluster.surges);

@@ -131,12 +131,14 @@ pub fn play(case: &Case) -> Played {
         let mut owner = Owner::new(&world);
         let mut surges = crate::surges::Surges::new(&world);
         let mut spreading = crate::spreading::Spreading::new(&world);
+        let mut patience = crate::autoscaler::Patience::new(&world);
         let mut stage = Stage { case, world, commands: Vec::new(), processes: Vec::new() };
         tokio::select! {
             biased;
             () = availability.follow() => panic!("the store has stopped"),
             () = surges.follow() => panic!("the store has stopped"),
             () = spreading.follow() => panic!("the store has stopped"),
+            () = patience.follow() => panic!("the store has stopped"),
             () = owner.operate(case.seed) => panic!("the operator has stopped"),
             () = Box::pin(stage.play_and_recover()) => {}
         }
@@ -157,6 +159,7 @@ pub fn play(case: &Case) -> Played {
             Played { violations: verdict.violations, history, reached, trace: stage.processes[0].trace() };
         played.violations.extend(of_results);
         played.violations.extend(surges.violations);
+        played.violations.extend(patience.violation);
         played.violations.extend(crate::admission::check(case, &played));
         played
     });

@@ -43,9 +43,10 @@ fn simplifications(case: &Case) -> Vec<Case> {
         }
     }
 
-    let options: [fn(&mut Cluster); 14] = [
+    let options: [fn(&mut Cluster); 15] = [
         |cluster| cluster.bad_update = None,
         |cluster| cluster.surges = false,
+        |cluster| cluster.autoscaler = None,
         |cluster| cluster.owner = None,
         |cluster| cluster.isolates_pods = false,
         |cluster| cluster.is_busy = false,

@@ -82,6 +82,10 @@ fn scenario(spec: &Cluster, has_blocker: bool) -> Scenario {
         text += &crate::spreading::workloads();
     }
 
+    if let Some(autoscaler) = &spec.autoscaler {
+        text += &autoscaler.scenario(*workers);
+    }
+
     if spec.owner.is_some() {
         text += crate::owner::SCENARIO;
     }
@@ -98,6 +102,9 @@ fn scenario(spec: &Cluster, has_blocker: bool) -> Scenario {
                 "[[node]]\nname = '{prefix}-{number}'\n\
                  host = {{ stop_job = {shutdown_seconds}, reboot_required = true, forwarding = '{forwarding}' }}\n"
             );
+            if let Some(autoscaler) = spec.autoscaler.as_ref().filter(|_| prefix == "worker") {
+                text += autoscaler.node_keys(&format!("worker-{number}"));
+            }
             if spec.distribution != Distribution::Kubeadm {
                 text += "without = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler']\n";
             }
@@ -342,7 +349,7 @@ impl World {
     }
 
     async fn make_mess(&self, mess: Mess) {
-        let last = self.sim.machines().last().expect("a machine");
+        let last = self.sim.machines().iter().rfind(|it| it.is_on()).expect("a machine");
         match mess {
             Mess::CrashingScheduler => {
                 self.sim

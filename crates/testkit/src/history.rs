@@ -427,6 +427,10 @@ impl Recorder {
 
             let is_control_plane = machine.is_control_plane();
             let is_serving = machine.power().borrow().is_serving();
+            // A machine that an autoscaler has yet to request is no part of the cluster.
+            if known.is_none() && !is_serving && self.store.get(&NODES, "", machine.name()).is_none() {
+                continue;
+            }
             let is_up = is_serving && (!is_control_plane || self.etcd.is_up(machine.name()));
             let state = MachineState { is_control_plane, is_up, is_serving, reboots: machine.reboots() };
             if known.as_ref() != Some(&state) {

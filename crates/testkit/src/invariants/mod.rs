@@ -70,6 +70,8 @@ struct Checker {
     lock_owner: Option<Since<ProcessNumber>>,
     former_lock_owners: BTreeSet<ProcessNumber>,
     foreign_cordons: BTreeSet<String>,
+    /// The workers whose Node was deleted without a replacement, as in a scale-down.
+    scaled_down: BTreeSet<String>,
     /// For each node, the boots in which its host accepted a reboot.
     reboot_requests: BTreeMap<String, BTreeSet<u32>>,
     /// For each node and run ID, the boot in which the host accepted that run's reboot.
@@ -133,7 +135,12 @@ impl Checker {
     fn apply(&mut self, fact: &Fact) {
         match fact.clone() {
             Fact::Node { name, state } => self.update_node(name, state),
-            Fact::Machine { name, state } => self.update_machine(name, state),
+            Fact::Machine { name, state } => {
+                if state.is_up {
+                    self.scaled_down.remove(&name);
+                }
+                self.update_machine(name, state);
+            }
             Fact::Pod { name, node: Some(node) } => drop(self.pods.insert(name, Since(node, self.now))),
             Fact::Pod { name, node: None } => drop(self.pods.remove(&name)),
             Fact::HostPod { name, exists: true } => drop(self.host_pods.insert(name)),

@@ -105,6 +105,8 @@ impl Checker {
             self.check_is_lost(node, "removed");
         } else if self.runs.values().any(|run| run.goal == Goal::Replace) {
             self.violate("scope/removal", format!("{node} is removed, but was not confirmed"));
+        } else if self.machines.get(node).is_some_and(|machine| !machine.0.is_control_plane) {
+            self.scaled_down.insert(node.to_owned());
         }
     }
 

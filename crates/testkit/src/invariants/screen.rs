@@ -16,6 +16,10 @@ impl Checker {
         let mut unexpected = Vec::new();
         let mut wrongly_expected = Vec::new();
         for (name, Since(state, since)) in self.machines.iter().filter(|(_, machine)| !machine.0.is_up) {
+            if self.scaled_down.contains(name) {
+                continue;
+            }
+
             let down_for = self.now.saturating_sub(*since);
             if screen.expected.contains(name) {
                 let was_requested = self.runs_of(name).next().is_some();
