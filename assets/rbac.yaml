@@ -65,6 +65,14 @@ rules:
   - apiGroups: ["autoscaling"]
     resources: ["horizontalpodautoscalers"]
     verbs: ["get", "list", "watch"]
+  # whether the cluster can grow, and whether a node is coming; without these two rules, only Events and node labels show that
+  - apiGroups: [""]
+    resources: ["configmaps"]
+    resourceNames: ["cluster-autoscaler-status"]
+    verbs: ["get"]
+  - apiGroups: ["karpenter.sh"]
+    resources: ["nodepools", "nodeclaims"]
+    verbs: ["list"]
   # kubelet heartbeats, control-plane leader election, the maintenance lock and the leases of other maintenance tools
   - apiGroups: ["coordination.k8s.io"]
     resources: ["leases"]

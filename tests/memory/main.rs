@@ -7,6 +7,7 @@ mod animations;
 mod api_outage;
 mod api_server;
 mod apps;
+mod autoscaler;
 mod captured;
 mod causes;
 mod compared;

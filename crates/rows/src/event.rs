@@ -24,7 +24,7 @@ pub struct EventWire {
     #[serde(deserialize_with = "nullable")]
     pub reason: String,
     #[serde(deserialize_with = "nullable")]
-    message: String,
+    pub message: String,
     #[serde(rename = "type", deserialize_with = "nullable")]
     kind: String,
     count: Option<u32>,

@@ -20,6 +20,7 @@ mod access;
 mod address;
 mod admission;
 mod api_error;
+mod autoscalers;
 mod backups;
 mod balancer;
 mod body;

@@ -118,7 +118,10 @@ impl NodeForecasts {
             | Observation::Volumes(Delta::Reset(_))
             | Observation::Slots(Delta::Reset(_))
             | Observation::Jobs(Delta::Reset(_)) => changes.is_everything = true,
-            Observation::Volumes(_) | Observation::Slots(_) | Observation::Jobs(_) => {}
+            Observation::Volumes(_)
+            | Observation::Slots(_)
+            | Observation::Jobs(_)
+            | Observation::Autoscaling(_) => {}
             _ => return,
         }
         self.last_change = Some(now);

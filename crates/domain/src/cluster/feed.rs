@@ -1,5 +1,6 @@
 //! Updates that watches deliver to the cluster tables, and the liveness of each data source.
 
+use super::autoscaler::Autoscaling;
 use super::budget::BudgetRow;
 use super::job::JobRow;
 use super::lock::LeaseRow;
@@ -138,6 +139,8 @@ pub enum Observation {
     Volumes(Delta<VolumeRow>),
     Slots(Delta<SlotRow>),
     Jobs(Delta<JobRow>),
+    /// `None` if the autoscalers could not be read.
+    Autoscaling(Option<Shared<Autoscaling>>),
     /// The API server addresses behind the `kubernetes` Service.
     ApiServers(Vec<String>),
     /// The addresses or the name of kubeadm's `controlPlaneEndpoint`.

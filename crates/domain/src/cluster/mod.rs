@@ -3,6 +3,7 @@
 
 pub mod actor;
 pub mod apps;
+pub mod autoscaler;
 pub mod boot;
 pub mod budget;
 pub mod crash;

@@ -44,6 +44,8 @@ pub struct Surroundings<'a> {
     pub usual_startup: Option<Duration>,
     /// Whether the scheduler would accept the pod on the node that is being drained.
     pub fits_drained_node: bool,
+    /// Whether the pod's `NodeProspect` is worth waiting for.
+    pub awaits_node: bool,
 }
 
 impl<'a> PodOutlook<'a> {
@@ -52,6 +54,9 @@ impl<'a> PodOutlook<'a> {
             return Self::Ready;
         }
         match Fault::of(pod, around.node, now) {
+            Some(Fault::Unschedulable) if around.awaits_node => {
+                return Self::Starting { until: now.plus(super::autoscaler::NODE_TIMEOUT) };
+            }
             Some(Fault::Unschedulable) if around.fits_drained_node => return Self::Displaced,
             Some(fault) => return Self::Failing(fault),
             None => {}

@@ -4,7 +4,7 @@ use super::node::NodeRow;
 use super::pod::PodRow;
 use crate::base::ids::{NodeName, Text};
 use crate::base::labels::Labels;
-use crate::base::selector::{Requirement, Selector};
+use crate::base::selector::{Requirement, Selector, SelectorOperator};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -271,18 +271,38 @@ pub(crate) fn ports(pod: &PodRow) -> impl Iterator<Item = &String> {
 pub(crate) fn pinned_host(terms: &[NodeTerm]) -> Option<&str> {
     let [term] = terms else { return None };
     term.expressions.iter().chain(&term.fields).find_map(|requirement| {
-        let key = requirement.key.as_str();
-        let is_host = HOST_KEYS.contains(&key)
-            || ["/node", "/nodename", "/nodeid"].iter().any(|end| key.ends_with(end));
         let [value] = requirement.values.as_slice() else { return None };
-        is_host.then_some(value.as_str())
+        is_host_key(&requirement.key).then_some(value.as_str())
     })
+}
+
+/// Returns whether each node has its own value for the label `key`.
+pub(crate) fn is_host_key(key: &str) -> bool {
+    HOST_KEYS.contains(&key) || ["/node", "/nodename", "/nodeid"].iter().any(|end| key.ends_with(end))
+}
+
+/// Returns whether only certain hosts can run `pod`, so that no new node could take it.
+pub(crate) fn needs_existing_node<'a>(
+    pod: &PodRow,
+    mut volumes: impl Iterator<Item = &'a VolumeRow>,
+) -> bool {
+    let names_hosts = |it: &Requirement| it.operator == SelectorOperator::In && is_host_key(&it.key);
+    let all_name_hosts = |terms: &[NodeTerm]| {
+        !terms.is_empty()
+            && terms.iter().all(|term| term.expressions.iter().chain(&term.fields).any(names_hosts))
+    };
+    let affinity = pod.rules.as_ref().and_then(|rules| rules.node_terms.as_deref());
+
+    pod.is_daemon()
+        || HOST_KEYS.iter().any(|key| pod.node_selector.contains_key(key))
+        || affinity.is_some_and(all_name_hosts)
+        || !pod.claims.is_empty()
+            && volumes.any(|volume| volume.is_claimed_by(pod) && all_name_hosts(&volume.terms))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::selector::SelectorOperator;
 
     #[test]
     fn tolerations_match_taints_like_scheduler() {

@@ -11,6 +11,7 @@ use crate::base::shared::Shared;
 use crate::base::table::Table;
 use crate::base::time::Stamp;
 use crate::cluster::apps::AppPods;
+use crate::cluster::autoscaler::{NodeProspect, Prospects};
 use crate::cluster::budget::{Amount, BudgetConstraint, BudgetRow};
 use crate::cluster::feed::TableKind;
 use crate::cluster::inspection::{EvictionAnswer, EvictionAnswers};
@@ -22,6 +23,7 @@ use crate::cluster::owner_status::OwnerStatus;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::cluster::temporary_change::{BudgetSpec, ObjectKey};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The lease age above which the kube-controller-manager is considered to have no leader. The leader renews
@@ -93,7 +95,7 @@ pub struct Rollout {
     /// because of a quota.
     pub failure: Option<String>,
     /// The revision of a Deployment, and of each ReplicaSet that has one of the pods, by UID.
-    pub revisions: std::collections::BTreeMap<Text, u64>,
+    pub revisions: BTreeMap<Text, u64>,
 }
 
 /// A `HorizontalPodAutoscaler` that targets a workload.
@@ -181,6 +183,8 @@ pub struct BudgetFacts {
     /// The pods of the namespace if a known operator manages a covered pod, which may have standbys under
     /// another PDB.
     pub peers: Vec<Shared<PodRow>>,
+    /// What an autoscaler does for each unschedulable pod.
+    pub prospects: BTreeMap<PodKey, NodeProspect>,
 }
 
 impl BudgetFacts {
@@ -200,9 +204,15 @@ impl BudgetFacts {
         let is_operated = pods.iter().any(|pod| Operator::from_labels(&pod.labels).is_some());
         let peers = is_operated.then(neighbors).into_iter().flatten();
         let others = cluster.budgets_in(&budget.key.namespace).filter(|other| other.key != budget.key);
+        let mut prospects = BTreeMap::new();
+        let judge = std::cell::LazyCell::new(|| Prospects::new(cluster));
+        for pod in pods.iter().filter(|pod| pod.unschedulable_reason().is_some()) {
+            prospects.insert(pod.key.clone(), judge.of(pod));
+        }
 
         Self {
             now,
+            prospects,
             budget: budget.clone(),
             spec: BudgetSpec { demand: budget.demand, unhealthy: Some(budget.unhealthy) },
             ownership: Ownership::default(),
@@ -246,7 +256,14 @@ impl BudgetFacts {
             node: self.node_of(pod),
             usual_startup: self.usual_startup(pod),
             fits_drained_node: false,
+            awaits_node: self.prospects.get(&pod.key).is_some_and(NodeProspect::is_awaited),
         }
+    }
+
+    /// Describes the node that a pod of the PDB is waiting for, if there is one.
+    pub fn describe_awaited_node(&self) -> Option<String> {
+        let (pod, best) = self.prospects.iter().min_by_key(|(_, prospect)| *prospect)?;
+        if best.is_awaited() { best.describe(&pod.name) } else { None }
     }
 
     /// A running pod is measured by its Ready siblings. Before that, it may be pulling an image that they had.

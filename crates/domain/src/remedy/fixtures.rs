@@ -101,6 +101,7 @@ pub fn facts(demand: BudgetConstraint, replicas: i32) -> BudgetFacts {
         server_minor: Ok(34),
         cluster: Err("not built".into()),
         peers: Vec::new(),
+        prospects: std::collections::BTreeMap::new(),
         budget,
     }
 }

@@ -206,6 +206,7 @@ pub(crate) async fn forecast_inspecting(
         state.observe(Observation::Jobs(Delta::Reset(rows)));
     }
 
+    super::autoscaling::add_decisions(cluster, &mut state).boxed().await?;
     if options.surge {
         inspection.scaling = super::scaling::read_all(cluster, &state, inspected, options).boxed().await?;
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod api_dependents;
 pub(crate) mod attachments;
+pub(crate) mod autoscaling;
 pub mod checklist;
 pub mod forecast;
 pub mod gate;

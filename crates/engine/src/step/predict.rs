@@ -6,6 +6,7 @@ use crate::check::forecast::{
 use crate::check::{owners, scaling};
 use crate::context::{StepContext, StepResult};
 use pitstop_domain::base::text::{abbreviate, pluralize};
+use pitstop_domain::cluster::autoscaler::{NodeProspect, Prospects};
 use pitstop_domain::cluster::inspection::Hazard;
 use pitstop_domain::health::drain_findings::findings;
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
@@ -141,6 +142,7 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     record_unstartable(ctx, &prediction)?;
     record_pinned(ctx, &prediction)?;
     record_naming_node(ctx, &prediction)?;
+    record_awaited_pods(ctx, &prediction)?;
     evaluate_forecast(ctx, &prediction).await
 }
 
@@ -173,6 +175,17 @@ fn record_pinned(ctx: &StepContext, prediction: &DrainForecast) -> Result<(), Fa
         return Ok(());
     }
     ctx.save(|checkpoint| checkpoint.pinned = pinned)
+}
+
+/// Saves whether the drain must look for pods that already wait for a node, which is costly on a large cluster.
+fn record_awaited_pods(ctx: &StepContext, prediction: &DrainForecast) -> Result<(), Failure> {
+    let prospects = Prospects::new(&prediction.cluster);
+    let mut unbound = prediction.cluster.pods().unbound().iter();
+    let has_awaited_pods = unbound.any(|pod| prospects.of(pod) != NodeProspect::Absent);
+    if has_awaited_pods == ctx.checkpoint().has_awaited_pods {
+        return Ok(());
+    }
+    ctx.save(|checkpoint| checkpoint.has_awaited_pods = has_awaited_pods)
 }
 
 /// Saves the owners whose template sets `nodeName`, so that the drain evicts their pods only once.

@@ -193,6 +193,9 @@ pub struct Checkpoint {
     /// UIDs of the owners whose pods the forecast found pinned to the node that is drained.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub pinned: BTreeSet<pitstop_domain::Text>,
+    /// Whether the forecast found an unschedulable pod with which an autoscaler is concerned.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_awaited_pods: bool,
     /// For how long PDBs have blocked the run's drains.
     #[serde(default, skip_serializing_if = "BlockLog::is_empty")]
     pub blocks: BlockLog,

@@ -4,6 +4,8 @@
 //! applies backpressure to the watches. When the API recovers from an outage, all watches reconnect
 //! immediately.
 
+mod autoscalers;
+
 use super::events::EventReader;
 use super::rows::{
     BudgetWire, CsiNodeWire, EventRow, EventWire, Heartbeat, HeartbeatWire, JobWire, Lock, LockWire,
@@ -81,6 +83,7 @@ async fn run(cluster: &Cluster, tx: mpsc::Sender<Observation>) {
     let mut endpoint_timer = tokio::time::interval(ENDPOINT_REFRESH_INTERVAL);
     endpoint_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut state = ObserverState { tx: Some(tx), ..ObserverState::default() };
+    let mut autoscalers = state.unschedulable.poll(cluster);
     state.send(Observation::Liveness(Liveness::Connecting)).await;
 
     loop {
@@ -112,6 +115,7 @@ async fn run(cluster: &Cluster, tx: mpsc::Sender<Observation>) {
             Some(item) = lock.next() => state.handle_lock(item).await,
             Some(item) = node_events.next() => state.handle_events("node events", item).await,
             Some(item) = pod_events.next() => state.handle_events("pod events", item).await,
+            Some(reading) = autoscalers.next() => state.send(reading).await,
             _ = flush_timer.tick() => {
                 state.flush_heartbeats().await;
                 state.log_stall_warning(cluster).await;
@@ -136,6 +140,7 @@ struct ObserverState {
     events: BTreeMap<&'static str, EventReader>,
     /// The current error message of each failing watch, and whether it was logged.
     watch_errors: BTreeMap<&'static str, (String, bool)>,
+    unschedulable: autoscalers::UnschedulablePods,
     last_live: Option<Stamp>,
     has_failed: bool,
     version: Option<String>,
@@ -274,6 +279,7 @@ impl ObserverState {
         let mut batch = Vec::with_capacity(items.len());
         for item in items {
             let Some(mut delta) = self.report_errors("pods", TableKind::Pods, item).await else { continue };
+            self.unschedulable.apply(&delta);
             if let Delta::Reset(rows) = &mut delta {
                 batch.clear();
                 // Send a long list in chunks, so that the receiver can keep drawing.

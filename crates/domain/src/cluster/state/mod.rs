@@ -15,6 +15,7 @@ pub use pods::Pods;
 pub use roles::infer_control_plane_roles;
 
 use super::actor::Actor;
+use super::autoscaler::Autoscaling;
 use super::budget::BudgetRow;
 use super::etcd::EtcdView;
 use super::feed::{Delta, Liveness, Observation, TableKind, apply, apply_heartbeats};
@@ -50,6 +51,8 @@ pub struct ClusterState {
     pub control_plane_endpoint: Vec<String>,
     pub lock: Option<LeaseRow>,
     pub actors: Vec<Actor>,
+    /// The node autoscalers, or `None` if they were not read.
+    pub autoscaling: Option<Shared<Autoscaling>>,
     /// What was last read about the replacements of some pods. It is not stored.
     pub inspection: Shared<crate::cluster::inspection::Inspection>,
     /// Tables that have been listed at least once.
@@ -160,6 +163,7 @@ impl ClusterState {
                 }
                 self.lock = lock;
             }
+            Observation::Autoscaling(reading) => self.autoscaling = reading,
             Observation::ControlPlaneEndpoint(hosts) => self.control_plane_endpoint = hosts,
             Observation::ApiServers(addresses) => self.set_api_servers(addresses),
             Observation::EtcdHosts(hosts) => self.etcd_hosts = hosts,

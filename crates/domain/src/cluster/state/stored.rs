@@ -3,8 +3,10 @@
 use super::ClusterState;
 use crate::base::failure::Failure;
 use crate::base::ids::NodeName;
+use crate::base::shared::Shared;
 use crate::base::table::Table;
 use crate::cluster::actor::Actor;
+use crate::cluster::autoscaler::Autoscaling;
 use crate::cluster::budget::BudgetRow;
 use crate::cluster::etcd::EtcdView;
 use crate::cluster::feed::{Delta, TableKind};
@@ -37,6 +39,8 @@ pub(super) struct StoredState {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     control_plane_endpoint: Vec<String>,
     actors: Vec<Actor>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    autoscaling: Option<Shared<Autoscaling>>,
 }
 
 impl From<ClusterState> for StoredState {
@@ -58,6 +62,7 @@ impl From<ClusterState> for StoredState {
             api_servers: state.api_servers,
             control_plane_endpoint: state.control_plane_endpoint,
             actors: state.actors,
+            autoscaling: state.autoscaling,
         }
     }
 }
@@ -87,6 +92,7 @@ impl From<StoredState> for ClusterState {
         state.etcd_hosts = stored.etcd_hosts;
         state.control_plane_endpoint = stored.control_plane_endpoint;
         state.actors = stored.actors;
+        state.autoscaling = stored.autoscaling;
         state
     }
 }

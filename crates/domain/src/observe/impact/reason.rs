@@ -1,7 +1,9 @@
 //! Explains why the pod of a lost replica is not Ready.
 
 use super::Prospect;
+use crate::base::text::prefixed;
 use crate::base::time::Stamp;
+use crate::cluster::autoscaler::NodeProspect;
 use crate::cluster::outlook::{PodOutlook, Surroundings};
 use crate::cluster::pod::{PodPhase, PodRow};
 use crate::cluster::scheduling::pinned_host;
@@ -15,9 +17,15 @@ pub(super) fn explain(
     now: Stamp,
 ) -> (Prospect, String) {
     if let Some(message) = pod.unschedulable_reason() {
+        let node = cluster.map_or(NodeProspect::Absent, |cluster| cluster.node_prospect(pod));
+        if node.is_awaited() {
+            return (Prospect::Starting, node.describe("it").unwrap_or_default());
+        }
+
         let known =
             cluster.and_then(|cluster| explain_volume(pod, cluster).or_else(|| explain_pin(pod, cluster)));
-        return known.unwrap_or_else(|| (Prospect::Failing, scheduler_reasons(message)));
+        let (prospect, reason) = known.unwrap_or_else(|| (Prospect::Failing, scheduler_reasons(message)));
+        return (prospect, reason + &prefixed("; ", node.describe("it")));
     }
 
     let Some(node) = &pod.node else {

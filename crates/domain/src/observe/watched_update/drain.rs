@@ -32,6 +32,9 @@ pub struct BlockingBudget {
     /// The reason why waiting will not help, or `None` if it might.
     #[serde(rename = "never")]
     pub permanent_reason: Option<String>,
+    /// Whether the PDB waits for a pod that is to get a new node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_node: bool,
 }
 
 impl BlockingBudget {
@@ -44,6 +47,7 @@ impl BlockingBudget {
     pub(super) fn cause(&self) -> String {
         match &self.second {
             Some(second) => format!("{} and {second}, which cover the same pod", self.budget),
+            None if self.awaits_node => format!("{}, which waits for a new node", self.budget),
             None => format!("{} (requires {}, has {})", self.budget, self.needs, self.has),
         }
     }
@@ -184,8 +188,12 @@ fn main_block(
 
     let blocked_pods: Vec<&PodRow> =
         blocked.iter().filter(|(_, other, _)| other.key == budget.key).map(|(pod, ..)| *pod).collect();
-    let since =
-        previous.filter(|previous| previous.budget == budget.key).map_or(now, |previous| previous.since);
+    let permanent_reason = reason(budget);
+    let awaits_node = permanent_reason.is_none()
+        && cluster.pods_covered_by(budget).any(|pod| cluster.node_prospect(pod).is_awaited());
+    // The pod's start begins only when its node has come.
+    let is_continued = |it: &&BlockingBudget| it.budget == budget.key && (awaits_node || !it.awaits_node);
+    let since = previous.filter(is_continued).map_or(now, |previous| previous.since);
     Some(BlockingBudget {
         budget: budget.key.clone(),
         second: second.map(|second| second.key.clone()),
@@ -194,6 +202,7 @@ fn main_block(
         held: blocked_pods.len() as u64,
         pods: blocked_pods.iter().take(MAX_LISTED_PODS).map(|pod| pod.key.clone()).collect(),
         since,
-        permanent_reason: reason(budget),
+        permanent_reason,
+        awaits_node,
     })
 }

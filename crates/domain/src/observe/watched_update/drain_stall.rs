@@ -17,7 +17,7 @@ pub(super) fn drain_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
 
 fn budget_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
     let block = track.load.blocking()?;
-    if block.permanent_reason.is_none() && now.since(block.since) <= POD_MOVE {
+    if block.awaits_node || block.permanent_reason.is_none() && now.since(block.since) <= POD_MOVE {
         return None;
     }
 

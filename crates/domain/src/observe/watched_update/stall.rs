@@ -159,6 +159,10 @@ impl<'a> StallFinder<'a> {
         standstill_since: Option<Stamp>,
         now: Stamp,
     ) -> Option<Stall> {
+        if is_in_drain_phase(track) && track.load.blocking().is_some_and(|block| block.awaits_node) {
+            return None;
+        }
+
         let since = if track.is_only_cordoned() {
             // Some tools cordon all nodes at once, so a cordon is overdue only if the whole update stands still.
             standstill_since?.max(track.moved)

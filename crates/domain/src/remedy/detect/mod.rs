@@ -5,6 +5,7 @@ use super::facts::{BudgetFacts, CoveredPod};
 use super::managers::primary_role;
 use crate::base::text::{abbreviate, join, pluralize};
 use crate::base::time::format_duration;
+use crate::cluster::autoscaler::NodeProspect;
 use crate::cluster::budget::{Amount, BudgetConstraint, UnhealthyPolicy};
 use crate::cluster::inspection::EvictionAnswer;
 use crate::cluster::node::NodeRow;
@@ -146,7 +147,9 @@ pub(super) fn relevant_pods(facts: &BudgetFacts) -> impl Iterator<Item = &Covere
 
 fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
     let mut starting: Vec<&PodRow> = facts.reachable_pods().map(|pod| &*pod.row).collect();
-    starting.retain(|pod| pod.is_active() && facts.outlook(pod).is_starting());
+    starting.retain(|pod| {
+        pod.is_active() && pod.unschedulable_reason().is_none() && facts.outlook(pod).is_starting()
+    });
     let mut evidence = Vec::new();
     for pod in &starting {
         if let Some(age) = pod.starting_since().map(|start| format_duration(facts.now.since(start))) {
@@ -300,9 +303,18 @@ fn detect_no_capacity(facts: &BudgetFacts) -> Option<BlockFinding> {
     let failures = facts.workloads.iter().flatten().filter_map(|workload| {
         Some(format!("{} cannot create a pod: {}", workload.key, workload.rollout.failure.as_ref()?))
     });
-    let evidence: Vec<String> = pods.chain(failures).collect();
-    let brief = format!("{} unschedulable", pluralize(evidence.len(), "pod"));
-    finding(BlockClass::NoCapacity, Waiting::MayHelp, &brief, evidence)
+    let mut evidence: Vec<String> = pods.chain(failures).collect();
+    let mut brief = format!("{} unschedulable", pluralize(evidence.len(), "pod"));
+
+    let coming = facts.prospects.values().filter(|it| matches!(it, NodeProspect::Coming(_))).count();
+    let mut waiting = Waiting::MayHelp;
+    if coming == evidence.len() {
+        "a node is coming".clone_into(&mut brief);
+        waiting = Waiting::Helps;
+    }
+    let best = facts.prospects.iter().min_by_key(|(_, prospect)| *prospect);
+    evidence.splice(..0, best.and_then(|(pod, prospect)| prospect.describe(&pod.name)));
+    finding(BlockClass::NoCapacity, waiting, &brief, evidence)
 }
 
 fn detect_overlap(facts: &BudgetFacts) -> Option<BlockFinding> {

@@ -28,6 +28,7 @@ pub(super) fn offer_wait(diagnosis: &Diagnosis<'_>) -> Offer {
     let advice = match operator {
         _ if diagnosis.has(BlockClass::Webhook) => (met == Met::Yes && !diagnosis.is_degraded())
             .then(|| "its operator moves the pod once a drain requests the eviction".to_owned()),
+        _ if let Some(node) = diagnosis.facts.describe_awaited_node() => Some(node),
         Some(_) if overdue_switchover(diagnosis.facts).is_some() || diagnosis.has_nowhere_to_replicate() => {
             None
         }
@@ -48,5 +49,9 @@ pub(super) fn offer_wait(diagnosis: &Diagnosis<'_>) -> Offer {
     Offer { advice, ..Offer::new(Remedy::Wait, "Waits until the pod can leave; changes nothing") }
         .with_condition(Condition::new("waiting can help", met, reason))
         .with_command(kubectl::watch(diagnosis.facts))
-        .with_warning("stops after 10m, or when waiting can no longer help")
+        .with_warning(if diagnosis.facts.describe_awaited_node().is_some() {
+            "stops if no node comes within 15m"
+        } else {
+            "stops after 10m, or when waiting can no longer help"
+        })
 }

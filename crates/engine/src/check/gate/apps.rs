@@ -41,5 +41,14 @@ fn app_offender(input: &GateInput, app: &Application, pods: &AppPods<'_>) -> Opt
         && (failure.is_some()
             || pods.unready.is_empty()
             || pods.unready.iter().any(|pod| is_stuck(pod, input.clock)));
-    is_under_replicated.then(|| under_replicated(app, pods, desired, failure))
+    if !is_under_replicated {
+        return None;
+    }
+
+    let offender = under_replicated(app, pods, desired, failure);
+    let blamed = pods.unready.iter().find(|pod| offender.pod.as_deref() == Some(pod.key.name.as_str()));
+    Some(match blamed {
+        Some(pod) => input.cluster.node_prospect(pod).explain(offender),
+        None => offender,
+    })
 }

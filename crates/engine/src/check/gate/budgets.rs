@@ -66,19 +66,21 @@ fn budget_offender(budget: &BudgetRow, cluster: &ClusterState) -> Option<Offende
         None if is_violated(budget) => {
             format!("is violated: {} of {} required pods are healthy", budget.healthy, budget.desired)
         }
-        None => format!(
-            "allows no disruptions: pod {} is unschedulable",
-            unschedulable_pod(budget, covered.clone())?
-        ),
+        None => {
+            format!("allows no disruptions: pod {} is unschedulable", unschedulable_pod(budget, cluster)?)
+        }
     };
     let hint = format!("to list remedies, run {}", cmd!("pitstop plan resolve {}", budget.key));
     Some(pdb_offender(&budget.key, problem, covered).hint(hint))
 }
 
-/// Returns an unschedulable pod of a PDB that allows no disruptions. Waiting does not help in that case.
-fn unschedulable_pod<'a>(budget: &BudgetRow, mut pods: impl Iterator<Item = &'a PodRow>) -> Option<&'a str> {
-    pods.find(|pod| is_exhausted(budget) && pod.unschedulable_reason().is_some())
-        .map(|pod| pod.key.name.as_str())
+/// Returns an unschedulable pod of a PDB that allows no disruptions. Waiting does not help in that case, unless
+/// a node is coming.
+fn unschedulable_pod<'a>(budget: &BudgetRow, cluster: &'a ClusterState) -> Option<&'a str> {
+    let is_stuck =
+        |pod: &PodRow| pod.unschedulable_reason().is_some() && !cluster.node_prospect(pod).is_awaited();
+    let mut pods = cluster.pods_covered_by(budget);
+    pods.find(|pod| is_exhausted(budget) && is_stuck(pod)).map(|pod| pod.key.name.as_str())
 }
 
 /// Returns whether the PDB has fewer healthy pods than it requires, so that even unready pods cannot be

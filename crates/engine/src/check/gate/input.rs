@@ -390,6 +390,8 @@ impl GateInput {
         }
         input.cluster.store_result(TableKind::Lock, lease, |state, lock| state.lock = lock);
 
+        // Without the autoscalers, an unschedulable pod is still reported.
+        let _ = crate::check::autoscaling::add_decisions(cluster, &mut input.cluster).boxed().await;
         input.complete_etcd(backends, &scope).boxed().await;
         input.other_store = backends.datastore().other().map(str::to_owned);
         input.at = now();

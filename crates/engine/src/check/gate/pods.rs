@@ -247,7 +247,7 @@ pub(super) fn check_critical_pods(input: &GateInput) -> RuleResult {
 
     let mut offenders = Vec::new();
     for pod in super::baseline::new_failures(baseline, &failing, pods) {
-        offenders.push(unhealthy_pod_offender(pod));
+        offenders.push(input.cluster.node_prospect(pod).explain(unhealthy_pod_offender(pod)));
     }
     offenders.extend(restarted);
 

@@ -94,6 +94,8 @@ fn build_input(cluster: &ClusterState, polled: &PolledChecks, settings: &Setting
         subset.set_pods(relevant_pods(cluster, polled, clock).into_iter().collect());
     });
     subset.lock.clone_from(&cluster.lock);
+    subset.volumes = cluster.volumes.clone();
+    subset.autoscaling.clone_from(&cluster.autoscaling);
 
     let etcd = cluster.etcd.clone().map(|view| Samples { first: Ok(view.clone()), second: Ok(view) });
     GateInput {

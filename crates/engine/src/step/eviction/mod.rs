@@ -9,7 +9,8 @@
 //! `nodes` holds the main loop and `feeds` its watches. `node_drain` and `pod_drain` track a node's pods,
 //! `ledger` tracks the PDBs, and `response` interprets refusals. `replacement` finds the pods that replace
 //! evicted ones. `safeguards` holds back harmful evictions, `pacing` those of last replicas, and `surge` those
-//! that wait for a successor. `estimate` and `progress` report progress.
+//! that wait for a successor. `new_nodes` follows the autoscaler for them. `estimate` and `progress` report
+//! progress.
 
 mod block_times;
 mod estimate;
@@ -18,6 +19,7 @@ mod freshness;
 mod ledger;
 mod log_message;
 mod manifest;
+mod new_nodes;
 mod node_drain;
 mod nodes;
 mod pacing;

@@ -5,14 +5,15 @@
 
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::apps::{AppBefore, required_ready};
+use pitstop_domain::cluster::autoscaler::{Denial, NodeWaitState};
 use pitstop_domain::forecast::drain::{Health, predict_health};
 use pitstop_domain::{NodeName, PodKey, PodRow, Stamp};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long replacements may be unschedulable before the remaining replicas are evicted, as the forecast
-/// warned.
+/// How long replacements may be unschedulable, with no node coming, before the remaining replicas are evicted,
+/// as the forecast warned.
 const UNSCHEDULABLE_GRACE: Duration = Duration::from_secs(15);
 /// How long to wait for a replacement that has failed or was not created.
 pub(super) const FAILURE_TIMEOUT: Duration = Duration::from_mins(2);
@@ -39,6 +40,8 @@ pub(super) struct Replicas {
     failure: Option<String>,
     /// Describes a pod that has no node.
     misfit: Option<String>,
+    /// Whether a node is coming for the unschedulable pods.
+    pub(super) node_wait: Option<NodeWaitState>,
 }
 
 impl Replicas {
@@ -76,7 +79,8 @@ impl Replicas {
     /// Says why there is not one more Ready pod.
     pub(super) fn describe_lack(&self) -> String {
         let state = if self.is_starting() { "it is not Ready yet" } else { "it has not been created" };
-        self.failure.clone().or_else(|| self.misfit.clone()).unwrap_or_else(|| state.to_owned())
+        let prospect = self.node_wait.as_ref().and_then(|wait| wait.describe("it"));
+        self.failure.clone().or(prospect).or_else(|| self.misfit.clone()).unwrap_or_else(|| state.to_owned())
     }
 
     /// Returns whether no pod is being replaced, so that any shortfall may be the result of scaling down.
@@ -93,6 +97,8 @@ pub(super) enum Allowance {
     Limited(usize),
     /// None, because no replacement became Ready for this reason and the application would go down.
     Exhausted(String),
+    /// None, because the node that a replacement was waiting for has not come.
+    NoNode(Denial),
 }
 
 /// The pacing state of one application.
@@ -126,6 +132,15 @@ impl Pace {
 
     pub(super) fn allowance(&mut self, replicas: &Replicas, now: Instant) -> Allowance {
         self.expected = self.expected.max(replicas.ready);
+        // A pod may have been waiting for a node since before the drain. It then counts as the first replacement.
+        match &replicas.node_wait {
+            _ if replicas.safe > 0 => {}
+            Some(NodeWaitState::Unread) => return Allowance::Limited(0),
+            Some(NodeWaitState::Waiting(_) | NodeWaitState::InVain(_)) => {
+                self.expected = self.expected.max(replicas.ready + 1);
+            }
+            Some(NodeWaitState::Unaided(_)) | None => {}
+        }
         self.is_exposed |= replicas.safe == 0 && self.expected > 1;
         if !self.is_exposed || self.is_released {
             self.waiting_since = now;
@@ -137,6 +152,17 @@ impl Pace {
         if available > 0 || (replicas.is_stopping && (replicas.is_stateful || replicas.unschedulable == 0)) {
             self.waiting_since = now;
             return Allowance::Limited(available);
+        }
+
+        match &replicas.node_wait {
+            Some(NodeWaitState::Unread | NodeWaitState::Waiting(_)) => {
+                self.waiting_since = now;
+                return Allowance::Limited(0);
+            }
+            Some(NodeWaitState::InVain(denial)) if replicas.starting == 0 => {
+                return Allowance::NoNode(denial.clone());
+            }
+            Some(NodeWaitState::InVain(_) | NodeWaitState::Unaided(_)) | None => {}
         }
 
         let is_unschedulable = replicas.starting == 0 && replicas.unschedulable > 0;

@@ -82,6 +82,10 @@ impl Hold {
             }
             None => "save or discard the data, then retry".to_owned(),
         };
+        Self::blocked_with_hint(reason, finding, hint)
+    }
+
+    pub(super) fn blocked_with_hint(reason: String, finding: Option<GateId>, hint: String) -> Self {
         let failure = Failure::new(FailureKind::Denied, reason.clone()).with_hint(hint);
         Self {
             wait: Wait::new(format!("blocked: {reason}")).blocked(),

@@ -26,6 +26,8 @@ pub(super) struct DrainSummary<'a> {
     /// The finished and total node counts, if several nodes are drained.
     pub(super) nodes: Option<(usize, usize)>,
     pub(super) is_listing: bool,
+    /// Describes the wait for a new node.
+    pub(super) node_wait: Option<&'a str>,
 }
 
 /// Builds the progress report for all nodes of a drain.
@@ -70,7 +72,9 @@ pub(super) fn build_progress(
     let total = gone + terminating + waiting;
     let pod_count = pluralize(total, "pod");
     let mut text = format!("{gone} of {pod_count} removed, {terminating} terminating, {waiting} waiting");
-    if total > gone {
+    if let Some(wait) = summary.node_wait {
+        text = format!("{wait}; {text}");
+    } else if total > gone {
         text.push_str(&time_left.describe());
     }
     if summary.is_listing {

@@ -3,10 +3,12 @@
 //! Each pod is inspected shortly before its eviction, because the forecast may be minutes or hours old.
 
 use super::ledger::{Ledger, Wait};
+use super::new_nodes::{NewNodes, no_node_hold};
 use super::node_drain::NodeDrain;
 use super::pacing::{Allowance, Pace, Replicas};
 use super::pod_drain::{Hold, PodDrain};
 use super::surge::Surges;
+use crate::check::autoscaling::{is_unschedulable, read_prospects};
 use crate::context::StepContext;
 use crate::setup::reservations::{BudgetReservation, ReservationPurpose};
 use crate::setup::webhook_turns::Round;
@@ -18,6 +20,7 @@ use pitstop_backend::clock::now as wall;
 use pitstop_backend::kube::MAX_INSPECTED_OWNERS;
 use pitstop_domain::base::text::prefixed;
 use pitstop_domain::cluster::apps::{AppBefore, Application};
+use pitstop_domain::cluster::autoscaler::Prospects;
 use pitstop_domain::cluster::inspection::{Hazard, Inspection};
 use pitstop_domain::cluster::webhook_cycle::{AwaitedWebhook, describe_wait};
 use pitstop_domain::forecast::drain::{is_protected, needs_inspection, replicated_app};
@@ -39,6 +42,7 @@ pub(super) enum Fetched {
     Pods(Text, Result<Vec<PodRow>, Error>),
     /// The desired size of an application, if it could be read.
     Size(Application, Option<usize>),
+    Prospects(Result<Prospects, Error>),
     /// A surge has reached another stage.
     Surge,
 }
@@ -83,6 +87,9 @@ pub(super) struct Safeguards<'a> {
     /// When each application's desired size was last requested.
     sized_at: BTreeMap<Application, Instant>,
     surges: Option<Surges<'a>>,
+    pub(super) new_nodes: NewNodes,
+    /// Whether a pod was waiting for a node before the drain, so that a single Ready replica may have a sibling.
+    has_awaited_pods: bool,
 }
 
 impl<'a> Safeguards<'a> {
@@ -104,6 +111,8 @@ impl<'a> Safeguards<'a> {
             polled: BTreeMap::new(),
             sized_at: BTreeMap::new(),
             surges,
+            new_nodes: NewNodes::default(),
+            has_awaited_pods: checkpoint.has_awaited_pods,
         }
     }
 
@@ -144,6 +153,7 @@ impl<'a> Safeguards<'a> {
                     self.inspected.insert(pod.key, (now, hazard));
                 }
             }
+            Fetched::Prospects(prospects) => self.new_nodes.store(prospects, now),
             Fetched::Surge => {}
             Fetched::Size(app, desired) => {
                 if let (Some(Some(pace)), Some(desired)) = (self.paces.get_mut(&app), desired) {
@@ -166,7 +176,7 @@ impl<'a> Safeguards<'a> {
         now: Instant,
     ) {
         self.forget_outdated_backends();
-
+        self.follow_new_nodes(drains, ledger, now);
         let mut holds = self.surge_holds(drains, active, ledger, now);
         let mut apps: BTreeMap<Application, Vec<&PodDrain>> = BTreeMap::new();
         let is_paced =
@@ -201,13 +211,29 @@ impl<'a> Safeguards<'a> {
             let (allowed, hold) = match self.allowance(&app, pods.len(), drains, ledger, now) {
                 Allowance::All => continue,
                 Allowance::Limited(count) => {
-                    (count, Hold::waiting(format!("waiting for a Ready replacement in {app}")))
+                    let node =
+                        prefixed("; ", self.new_nodes.state(&app).and_then(|wait| wait.describe("it")));
+                    (count, Hold::waiting(format!("waiting for a Ready replacement in {app}{node}")))
                 }
                 Allowance::Exhausted(why) => (0, last_replica_hold(&app, &why)),
+                Allowance::NoNode(denial) => {
+                    (0, no_node_hold(&format!("{app} lacks a replica"), &denial, Some(GateId::LastReplica)))
+                }
             };
             // A pod whose eviction is refused must not keep the others waiting.
             pods.sort_by_key(|entry| (entry.tries, entry.wave));
             holds.extend(pods.iter().skip(allowed).map(|entry| (entry.row.key.clone(), hold.clone())));
+        }
+
+        // Whoever has accepted a block is going to resolve it while the drain waits.
+        if !self.ctx.shared.plan.drain.disable_eviction && !self.is_accepted(&GateId::DrainBlocked) {
+            let pods_in = |namespace: &Text| known_pods(&self.polled, ledger, namespace);
+            for (pod, hold) in self.new_nodes.budget_holds(drains, &ledger.cluster, pods_in) {
+                // A surge reports its own failure, and must first be undone.
+                if holds.get(&pod).is_none_or(|other| !other.precedes_budget) {
+                    holds.insert(pod, hold);
+                }
+            }
         }
 
         let turns = &self.ctx.backends().reserved.webhook_turns;
@@ -227,6 +253,26 @@ impl<'a> Safeguards<'a> {
         }
     }
 
+    /// Judges the unschedulable pods of the drained applications, and reads the autoscalers if there are any.
+    fn follow_new_nodes(&mut self, drains: &mut [NodeDrain], ledger: &Ledger, now: Instant) {
+        // A remedy removes the pods that the user has chosen, with the effect that it has announced.
+        if self.ctx.shared.plan.resolve.is_some() {
+            return;
+        }
+
+        let watched = ledger.cluster.pods().unbound().iter().map(|pod| &**pod);
+        let polled = self.polled.values().flat_map(|polled| polled.rows.iter().flatten());
+        let pending: Vec<&PodRow> = watched.chain(polled).filter(|pod| is_unschedulable(pod)).collect();
+        let has_claims = pending.iter().any(|pod| !pod.claims.is_empty());
+        self.new_nodes.update(&pending, drains);
+
+        if self.new_nodes.begin_reading(now) {
+            let cluster = self.ctx.cluster().clone();
+            self.requests
+                .push(async move { Fetched::Prospects(read_prospects(&cluster, has_claims).await) }.boxed());
+        }
+    }
+
     /// Returns the holds of the pods that wait for a successor.
     fn surge_holds(
         &mut self,
@@ -241,7 +287,9 @@ impl<'a> Safeguards<'a> {
             }
         }
         let Some(surges) = &mut self.surges else { return BTreeMap::new() };
-        surges.update(drains, active, ledger, |namespace| known_pods(&self.polled, ledger, namespace))
+        surges.update(drains, active, ledger, &self.new_nodes, |namespace| {
+            known_pods(&self.polled, ledger, namespace)
+        })
     }
 
     /// Starts an inspection of the pods that wait for nothing else, and of those whose hazard may have
@@ -386,7 +434,8 @@ impl<'a> Safeguards<'a> {
         };
 
         // Either a replica stays Ready on another node, or there is no second one to protect.
-        let is_safe = before.is_some_and(|before| before.ready > local + displaced || before.ready < 2);
+        let is_single = |before: &AppBefore| before.ready < 2 && !self.has_awaited_pods;
+        let is_safe = before.is_some_and(|before| before.ready > local + displaced || is_single(before));
         // The exemption only saves polling. With a watch, or the polls of surges, current counts cost nothing.
         let are_counts_free = ledger.cluster.was_listed(TableKind::Pods) || self.surges.is_some();
         if is_safe && !are_counts_free && self.is_baseline_current && drains.len() == 1 {
@@ -416,7 +465,9 @@ impl<'a> Safeguards<'a> {
         let evicted: BTreeSet<&PodKey> = drains.iter().flat_map(NodeDrain::evicted_pods).collect();
         let drained =
             drains.iter().map(|drain| drain.node.clone()).chain(self.ctx.shared.siblings()).collect();
-        Some(Replicas::count(pods.into_iter(), &evicted, &drained, wall()))
+        let mut replicas = Replicas::count(pods.into_iter(), &evicted, &drained, wall());
+        replicas.node_wait = self.new_nodes.state(app).cloned();
+        Some(replicas)
     }
 
     /// Reserves `app` among the drains of a roll. Returns `false` if another drain holds it.

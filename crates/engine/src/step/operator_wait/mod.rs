@@ -12,6 +12,7 @@ mod baseline;
 pub(crate) mod head_start;
 mod round;
 
+use crate::check::autoscaling::{is_unschedulable, read_prospects};
 use crate::check::owners::protects_members;
 use crate::context::roll_context::RollState;
 use crate::context::{StepContext, StepResult};
@@ -194,7 +195,16 @@ async fn needs_drained_node(ctx: &StepContext, owner: &AwaitedOwner) -> Result<b
     if !ctx.fetch_node(&owner.node).await.is_ok_and(|row| row.cordoned) {
         return Ok(false);
     }
-    Ok(list_members(ctx, owner).await?.iter().any(|pod| pod.unschedulable_reason().is_some()))
+    let mut pending = list_members(ctx, owner).await?;
+    pending.retain(is_unschedulable);
+    if pending.is_empty() {
+        return Ok(false);
+    }
+
+    let has_claims = pending.iter().any(|pod| !pod.claims.is_empty());
+    let prospects =
+        ctx.retry("reading the autoscalers", || read_prospects(ctx.cluster(), has_claims)).await?;
+    Ok(pending.iter().any(|pod| !prospects.of(pod).is_awaited()))
 }
 
 /// Lists the active pods of the owner's controllers on all nodes.

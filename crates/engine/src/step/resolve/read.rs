@@ -106,6 +106,7 @@ pub async fn list_blocks(cluster: &Cluster, node: Option<&NodeName>) -> Result<V
     let left: Vec<_> =
         left.filter(|pod| pod.needs_eviction() && pod.is_active()).map(|pod| pod.key.clone()).collect();
     state.inspection.evictions = Box::pin(cluster.try_evictions(&left)).await?;
+    crate::check::autoscaling::add_decisions(cluster, &mut state).await?;
     Ok(find_blocks(&state, node, now()))
 }
 
@@ -180,6 +181,7 @@ async fn fetch_state(cluster: &Cluster, key: &BudgetKey) -> Result<(ClusterState
         Ok(pods) => pods,
         Err(_) => cluster.list_pods_in_namespace(&key.namespace).await?.into_iter().collect(),
     });
+    crate::check::autoscaling::add_decisions(cluster, &mut state).await?;
     Ok((state, has_all_pods))
 }
 

@@ -2,11 +2,14 @@
 //! reverted.
 
 use super::{WAIT_TIMEOUT, fetch_facts, planned_resolution, temporary};
+use crate::check::autoscaling::{is_unschedulable, read_prospects};
 use crate::context::{StepContext, StepResult};
+use pitstop_backend::clock::now;
 use pitstop_domain::base::time::format_duration;
+use pitstop_domain::cluster::autoscaler::{NodeWait, NodeWaitState};
 use pitstop_domain::forecast::eviction;
 use pitstop_domain::remedy::{PodToMove, detect, is_blocking, summary};
-use pitstop_domain::{Failure, FailureKind, Outcome, Progress, Waiting};
+use pitstop_domain::{Failure, FailureKind, Outcome, PodRow, Progress, Waiting};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -68,6 +71,8 @@ pub(super) struct Wait<'a> {
     cause_read: Instant,
     /// How many searches in a row have found a cause.
     sightings: u32,
+    node_wait: NodeWait,
+    has_awaited_node: bool,
 }
 
 impl<'a> Wait<'a> {
@@ -81,6 +86,8 @@ impl<'a> Wait<'a> {
             cause: None,
             cause_read: started,
             sightings: 0,
+            node_wait: NodeWait::default(),
+            has_awaited_node: false,
         }
     }
 
@@ -109,7 +116,7 @@ impl<'a> Wait<'a> {
         }
 
         if self.cause_read.elapsed() >= CAUSE_INTERVAL {
-            self.update_cause().await;
+            self.update_cause().await?;
         }
         ctx.progress(Progress {
             text: status,
@@ -124,27 +131,68 @@ impl<'a> Wait<'a> {
         Ok(())
     }
 
-    /// A cause is logged once, and only if it lasts.
-    async fn update_cause(&mut self) {
-        self.cause = Box::pin(find_cause(self.ctx)).await;
+    /// Returns whether a node is coming for the unschedulable ones among `pods`, if there are any.
+    async fn follow_new_node(&mut self, pods: &[PodRow]) -> Option<(NodeWaitState, Option<String>)> {
+        let pending: Vec<&PodRow> = pods.iter().filter(|pod| is_unschedulable(pod)).collect();
+        let Some(first) = pending.first() else {
+            self.node_wait = NodeWait::default();
+            return None;
+        };
+
+        let has_claims = pending.iter().any(|pod| !pod.claims.is_empty());
+        let prospects = read_prospects(self.ctx.cluster(), has_claims).await.ok();
+        let best = prospects.and_then(|prospects| pending.iter().map(|pod| prospects.of(pod)).min());
+        let state = self.node_wait.update(best.as_ref(), &first.key, now());
+        let text = state.describe(&first.key);
+        Some((state, text))
+    }
+
+    /// A cause is logged once, and only if it lasts. Fails if a pod has waited for a node in vain.
+    async fn update_cause(&mut self) -> Result<(), Failure> {
+        let pods = list_covered_pods(self.ctx).await;
+        let node_wait = match &pods {
+            Some(pods) => Box::pin(self.follow_new_node(pods)).await,
+            None => None,
+        };
         self.cause_read = Instant::now();
+
+        self.cause = match (node_wait, pods) {
+            (Some((NodeWaitState::Waiting(text), _)), _) => {
+                self.renew();
+                self.has_awaited_node = true;
+                Some(text)
+            }
+            (Some((NodeWaitState::InVain(denial), Some(text))), _) if self.has_awaited_node => {
+                let hint = format!("{}: {}", denial.advice, denial.command);
+                return Err(Failure::new(FailureKind::Denied, text).with_hint(hint));
+            }
+            (Some((_, Some(text))), _) => Some(text),
+            (_, Some(pods)) => Box::pin(find_cause(self.ctx, &pods)).await,
+            (_, None) => None,
+        };
         self.sightings = if self.cause.is_some() { self.sightings + 1 } else { 0 };
         if let Some(cause) = self.cause.as_ref()
             && self.sightings == 2
         {
             self.ctx.warn(format!("still waiting: {cause}")).await;
         }
+        Ok(())
     }
 }
 
-/// Returns why the PDB's newest pod is not Ready, or why none was created.
-async fn find_cause(ctx: &StepContext) -> Option<String> {
+async fn list_covered_pods(ctx: &StepContext) -> Option<Vec<PodRow>> {
     let cluster = ctx.cluster();
     let key = &planned_resolution(ctx).ok()?.budget;
     let budget = cluster.fetch_budget(key).await.ok()?.row;
     let mut pods = cluster.list_pods_in_namespace(&key.namespace).await.ok()?;
     pods.retain(|pod| budget.covers(pod));
+    Some(pods)
+}
 
+/// Returns why the newest of the PDB's `pods` is not Ready, or why none was created.
+async fn find_cause(ctx: &StepContext, pods: &[PodRow]) -> Option<String> {
+    let cluster = ctx.cluster();
+    let key = &planned_resolution(ctx).ok()?.budget;
     if let Some(pod) = pods.iter().filter(|pod| pod.is_active() && !pod.ready).max_by_key(|pod| pod.created) {
         let event = cluster.fetch_last_event("Pod", &key.namespace, &pod.key.name).await.ok().flatten();
         return event

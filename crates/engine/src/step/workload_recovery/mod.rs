@@ -5,6 +5,7 @@
 
 mod baseline;
 mod endpoints;
+mod node_waits;
 mod recovery;
 pub(crate) mod relapse;
 
@@ -13,6 +14,7 @@ pub(crate) use recovery::mark_stale_pods;
 
 use crate::check::gate::DetailCache;
 use crate::context::{StepContext, StepResult};
+use node_waits::NodeWaits;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::{join, pluralize};
 use pitstop_domain::cluster::apps::{AppBefore, Application, MAX_STARTUP_TIME, recovery_timeout};
@@ -47,7 +49,7 @@ pub(crate) fn plan_for_nodes(nodes: &[NodeName]) -> Step {
 /// Compares the applications with the run's baseline once, and returns the result as the finding
 /// `applications`.
 pub(crate) async fn check(ctx: &StepContext) -> Result<Gate, Failure> {
-    let mut recovery = Recovery::read(ctx, &ctx.checkpoint().apps).await?;
+    let mut recovery = Recovery::read(ctx, &ctx.checkpoint().apps, &mut NodeWaits::default()).await?;
     recovery.name_suspects();
     Ok(finding(ctx, recovery.offenders, &mut DetailCache::default()).await)
 }
@@ -67,13 +69,15 @@ pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
     if ctx.checkpoint().apps.is_empty() {
         return Ok(Outcome::not_needed("no applications were affected"));
     }
-    let started = Instant::now();
+    let began = Instant::now();
+    let mut started = began;
+    let mut waits = NodeWaits::default();
     let mut details = DetailCache::default();
 
     loop {
         let is_accepted = ctx.shared.accepted.contains(&GateId::Applications, ctx.step.kind);
         let before = baseline::with_preempted(ctx, ctx.checkpoint().apps);
-        let mut recovery = Recovery::read(ctx, &before).await?;
+        let mut recovery = Recovery::read(ctx, &before, &mut waits).await?;
         let offenders = &recovery.offenders;
         if offenders.is_empty() && ctx.shared.events.with_step(ctx.index, |step| !step.gates.is_empty()) {
             // Replace the finding of the earlier attempt.
@@ -81,6 +85,12 @@ pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
         }
         if offenders.is_empty() {
             return Ok(Outcome::Done(recovery.describe(ctx, before.len())));
+        }
+
+        // A pod's start begins when its node has come. That wait has its own limit, besides the user's.
+        if recovery.awaits_node && !is_accepted {
+            let limit = ctx.shared.plan.drain.timeout;
+            started = if limit.is_zero() || began.elapsed() < limit { Instant::now() } else { began };
         }
 
         let lagging = before.iter().filter(|entry| is_offender(entry, offenders));

@@ -1,13 +1,15 @@
 //! Reads the applications that a run has touched, and compares them with its baseline.
 
 use super::endpoints::{Compared, Recovered};
+use super::node_waits::NodeWaits;
 use super::relapse::Judge;
 use crate::context::StepContext;
 use crate::store::checkpoint::Checkpoint;
-use pitstop_domain::base::text::{abbreviate, pluralize};
+use pitstop_domain::base::text::{abbreviate, pluralize, prefixed};
 use pitstop_domain::cluster::apps::{
     AppBefore, AppPods, AppSize, Application, group_by_app, under_replicated,
 };
+use pitstop_domain::cluster::autoscaler::NodeWaitState;
 use pitstop_domain::health::endpoints::Reduction;
 use pitstop_domain::health::record::{Health, Trend, WorkloadHealth};
 use pitstop_domain::health::relapse::Suspect;
@@ -57,6 +59,8 @@ pub(super) struct Recovery {
     /// What the run has to wait for.
     pub offenders: Vec<Offender>,
     suspects: Vec<Suspect>,
+    /// Whether one of them waits for a new node.
+    pub awaits_node: bool,
     /// Describes the applications that only lack pods that need a drained node.
     unschedulable: Vec<String>,
     scaled_down: Vec<Application>,
@@ -76,21 +80,25 @@ struct AppState<'a> {
     pods: AppPods<'a>,
     /// Read only if the application has fewer Ready pods than before.
     size: Result<Option<AppSize>, pitstop_backend::Error>,
+    /// Whether a node is coming for the pods that it lacks.
+    node_wait: Option<NodeWaitState>,
 }
 
 impl<'a> AppState<'a> {
-    async fn read(ctx: &StepContext, entry: &'a AppBefore, pods: AppPods<'a>) -> Self {
+    async fn read(ctx: &StepContext, entry: &'a AppBefore, pods: AppPods<'a>, waits: &mut NodeWaits) -> Self {
         let app = &entry.app;
         let now = ctx.server_now().await;
         let pods = pods.demote(|pod| pod.is_crashing(now));
         let earlier = expected_health(ctx, entry);
         let mut size = Ok(None);
+        let mut node_wait = None;
         if pods.ready.len() < earlier.ready {
             size = ctx.cluster().fetch_app_size(app, entry.api_version.as_deref()).await;
+            node_wait = Box::pin(waits.judge(ctx, app, &pods.unready)).await;
         }
 
         let desired = if let Ok(Some(size)) = &size { Some(size.desired) } else { None };
-        Self { app, earlier, current: WorkloadHealth::of(app, &pods, desired), pods, size }
+        Self { app, earlier, current: WorkloadHealth::of(app, &pods, desired), pods, size, node_wait }
     }
 
     /// Returns how many pods must be Ready: as many as before, or fewer after a scale-down.
@@ -98,8 +106,11 @@ impl<'a> AppState<'a> {
         self.current.required_ready(&self.earlier)
     }
 
-    /// Counts the pods that no node can take.
+    /// Counts the pods that no node can take, and for which no new one was expected.
     fn unplaced(&self) -> usize {
+        if !matches!(self.node_wait, None | Some(NodeWaitState::Unaided(_))) {
+            return 0;
+        }
         self.pods.unready.iter().filter(|pod| pod.unschedulable_reason().is_some()).count()
     }
 
@@ -119,7 +130,7 @@ impl<'a> AppState<'a> {
 }
 
 impl Recovery {
-    pub async fn read(ctx: &StepContext, apps: &[AppBefore]) -> Result<Self, Failure> {
+    pub async fn read(ctx: &StepContext, apps: &[AppBefore], waits: &mut NodeWaits) -> Result<Self, Failure> {
         let mut recovery = Self::default();
         let mut judge = Judge::new(ctx);
         let services = ctx.checkpoint().services;
@@ -134,7 +145,7 @@ impl Recovery {
                 Recovered { namespace, apps: &pods_by_app, reductions: BTreeMap::new(), lost: 0 };
             for entry in apps.iter().filter(|entry| entry.app.namespace == *namespace) {
                 let pods = pods_by_app.get(&entry.app).cloned().unwrap_or_default();
-                let state = AppState::read(ctx, entry, pods).await;
+                let state = AppState::read(ctx, entry, pods, waits).await;
                 if let Some(relapse) = Box::pin(judge.find(ctx, entry, &state.pods)).await {
                     recovery.offenders.push(relapse.offender);
                     recovery.suspects.extend(relapse.suspect);
@@ -193,10 +204,16 @@ impl Recovery {
 
         let lacks_only_tolerated_pods = ready + tolerated_displacement(ctx, reading.unplaced()) >= required;
         if !lacks_only_tolerated_pods {
-            self.offenders.push(reading.to_offender());
+            let offender = reading.to_offender();
+            self.offenders.push(match &reading.node_wait {
+                Some(wait) => wait.explain(offender),
+                None => offender,
+            });
+            self.awaits_node |= reading.node_wait.as_ref().is_some_and(NodeWaitState::is_open);
             return None;
         }
-        self.unschedulable.push(format!("{app} ({ready}/{required} pods Ready)"));
+        let refusal = prefixed("; ", reading.node_wait.as_ref().and_then(|wait| wait.describe("it")));
+        self.unschedulable.push(format!("{app} ({ready}/{required} pods Ready{refusal})"));
         Some(Reduction::Displaced(ready))
     }
 

@@ -6,6 +6,7 @@ mod search;
 pub(super) use search::fitting_drained_node;
 
 use super::{Diagnosis, Offer};
+use crate::cluster::autoscaler::{Denial, NodeProspect};
 use crate::cluster::pod::PodRow;
 use crate::cluster::scheduling::pinned_host;
 use crate::cmd;
@@ -14,7 +15,7 @@ use crate::health::gate::GateId;
 use crate::remedy::facts::BudgetFacts;
 use crate::remedy::impact::{is_interchangeable, members};
 use crate::remedy::placement::pinning_volumes;
-use crate::remedy::{BlockClass, Harm, Remedy};
+use crate::remedy::{BlockClass, Harm, Remedy, Waiting};
 
 const MAX_DESCRIBED_PODS: usize = 2;
 const ADD_CAPACITY: &str = "add a node or make room first";
@@ -39,6 +40,14 @@ pub(super) fn offer_capacity(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Opt
         return Some(offer);
     }
 
+    if let Some(node) = facts.describe_awaited_node() {
+        // If the new pod will not be enough, the choice of a remedy must still wait for it.
+        let needs_more = diagnosis.findings.iter().any(|finding| finding.waiting == Waiting::Never);
+        let title = "wait for the new node, then review the remedies again";
+        let commands = vec![crate::remedy::kubectl::watch(facts)];
+        return needs_more.then(|| Repair { title, advice: node, commands }.into());
+    }
+
     let harm = least_harm(narrow);
     let has_other_way = diagnosis.operator_in_charge().is_some()
         || diagnosis.has_any(&[BlockClass::RunningJob, BlockClass::Webhook]);
@@ -46,6 +55,11 @@ pub(super) fn offer_capacity(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Opt
         let mut repair = search::find(diagnosis, narrow).or_else(|| replace_stranded(facts));
         if repair.is_none() && harm.is_none() {
             repair = recover_volume(facts).or_else(|| return_node(diagnosis));
+        }
+        if repair.is_none()
+            && let Some(denial) = facts.prospects.values().find_map(NodeProspect::denial)
+        {
+            return Some(lift_limit(denial));
         }
         let best = narrow.iter().find(|offer| harm.is_some() && offer.harm() == harm);
         let precaution = || add_capacity(diagnosis, best?).or_else(|| dead_end::find(diagnosis, best?));
@@ -56,6 +70,12 @@ pub(super) fn offer_capacity(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Opt
 
     let is_unsafe = harm.is_none() && narrow.iter().any(|offer| !offer.needs.risks.is_empty());
     (diagnosis.is_degraded() || is_unsafe && !has_other_way).then(|| investigate(diagnosis, narrow))
+}
+
+/// Advises what makes the autoscaler add a node.
+fn lift_limit(Denial { reason, advice, command }: &Denial) -> Offer {
+    let repair = Repair { title: "", advice: reason.clone(), commands: vec![command.clone()] };
+    Offer { title: advice.clone(), ..repair.into() }
 }
 
 fn least_harm(offers: &[Offer]) -> Option<Harm> {

@@ -79,6 +79,8 @@ pub(super) struct Drain<'a> {
     /// No requests are sent until this time, because the API server is shedding load.
     paused_until: Option<Instant>,
     has_started: bool,
+    /// Describes the wait for a new node.
+    node_wait: Option<String>,
     last_progress: Option<(Instant, Progress)>,
     /// Whether a progress update was held back by rate limiting.
     is_progress_stale: bool,
@@ -115,6 +117,7 @@ impl<'a> Drain<'a> {
             polled_sources: BTreeSet::new(),
             paused_until: None,
             has_started: false,
+            node_wait: None,
             last_progress: None,
             is_progress_stale: false,
         }
@@ -361,6 +364,7 @@ impl<'a> Drain<'a> {
             .filter(|index| matches!(self.states[*index], NodeState::Active(_)))
             .collect();
         safeguards.update_holds(&mut self.drains, &active, &self.ledger, now);
+        self.node_wait = safeguards.new_nodes.describe();
 
         for &index in &active {
             let capacity = MAX_IN_FLIGHT.saturating_sub(in_flight.len() + ready.len());
@@ -448,6 +452,7 @@ impl<'a> Drain<'a> {
             paused_until: self.paused_until,
             nodes: (self.nodes.len() > 1).then(|| (ended.count(), self.nodes.len())),
             is_listing: !self.is_synced(),
+            node_wait: self.node_wait.as_deref(),
         };
 
         self.replacements.surplus = self.ctx.shared.with_impact(|impact| impact.apps.surplus.0.clone());

@@ -1,6 +1,7 @@
 //! Tells each surge what the drain sees of its workload, and holds back the pods that wait for a successor.
 
 use super::super::ledger::Ledger;
+use super::super::new_nodes::NewNodes;
 use super::super::node_drain::NodeDrain;
 use super::super::pacing::Replicas;
 use super::super::pod_drain::{Hold, PodDrain};
@@ -62,6 +63,7 @@ impl<'a> Surges<'a> {
         drains: &[NodeDrain],
         active: &[usize],
         ledger: &Ledger,
+        new_nodes: &NewNodes,
         pods_in: impl Fn(&Text) -> Option<Vec<&'p PodRow>>,
     ) -> BTreeMap<PodKey, Hold> {
         let mut apps: BTreeMap<Application, Leaving<'_>> = BTreeMap::new();
@@ -82,7 +84,8 @@ impl<'a> Surges<'a> {
             let mut last = None;
             let hold = match pods_in(&app.namespace) {
                 Some(rows) => {
-                    let sighting = self.observe(&leaving, &rows, drains, ledger);
+                    let mut sighting = self.observe(&leaving, &rows, drains, ledger);
+                    sighting.replicas.node_wait = new_nodes.state(&app).cloned();
                     if sighting.has_need_ahead && holdable.len() > 1 {
                         last = holdable.last();
                     }

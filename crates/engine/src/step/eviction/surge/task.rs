@@ -9,6 +9,7 @@ use crate::step::resolve::scale;
 use pitstop_domain::base::text::join;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::cluster::autoscaler::{Denial, NodeWaitState};
 use pitstop_domain::forecast::surge::{Decision, Need};
 use pitstop_domain::remedy::facts::Workload;
 use pitstop_domain::run::progress::note::NoteTopic;
@@ -116,6 +117,11 @@ impl Patience {
     }
 
     fn tick(&mut self, replicas: &Replicas) {
+        // The wait for a node has its own limit.
+        if replicas.node_wait.as_ref().is_some_and(NodeWaitState::is_open) {
+            return;
+        }
+
         self.waited += TICK;
         if replicas.is_starting() {
             self.nothing_starting_for = Duration::ZERO;
@@ -357,6 +363,13 @@ impl Task<'_> {
                 None => {
                     serving_for += TICK;
                     self.set(Stage::Waiting(format!("its successor in {} is Ready", self.app)));
+                }
+                Some(why)
+                    if let Some(NodeWaitState::InVain(Denial { advice, .. })) =
+                        &sighting.replicas.node_wait
+                        && !sighting.replicas.is_starting() =>
+                {
+                    bail!(Timeout, "{why}; {advice}");
                 }
                 Some(why) if patience.is_exhausted() => {
                     let cause = self.read_creation_failure(goal.workload).await.unwrap_or(why);

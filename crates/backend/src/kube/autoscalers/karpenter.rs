@@ -1,0 +1,87 @@
+//! Reads Karpenter's NodePools and NodeClaims.
+
+use super::quote;
+use crate::Result;
+use crate::kube::Cluster;
+use crate::kube::request::ApiRequest;
+use crate::kube::rows::parse_exact_milli;
+use pitstop_domain::Stamp;
+use pitstop_domain::cluster::autoscaler::{NodeClaim, NodePool, Statement};
+use serde_json::Value;
+
+impl Cluster {
+    pub(super) async fn list_node_pools(&self) -> Result<Vec<NodePool>> {
+        let request = ApiRequest::get("list NodePools", "", "/apis/karpenter.sh/v1/nodepools".into());
+        self.fetch_reduced(&request, |pool| Some(parse_pool(&pool))).await
+    }
+
+    /// Lists the NodeClaims whose node is not in service yet.
+    pub(super) async fn list_node_claims(&self) -> Result<Vec<NodeClaim>> {
+        let request = ApiRequest::list("list NodeClaims", "/apis/karpenter.sh/v1/nodeclaims".into());
+        self.fetch_reduced(&request, |claim| parse_claim(&claim)).await
+    }
+}
+
+fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
+    object["status"]["conditions"].as_array()?.iter().find(|condition| condition["type"] == kind)
+}
+
+fn stamp(value: &Value) -> Option<Stamp> {
+    Stamp::parse(value.as_str()?)
+}
+
+fn parse_pool(pool: &Value) -> NodePool {
+    let is_reached = |(resource, limit): (&String, &Value)| {
+        let used = parse_exact_milli(&pool["status"]["resources"][resource]).unwrap_or(0);
+        // A limit of 0 on a device only rules out the machines that have one.
+        let applies = used > 0 || matches!(resource.as_str(), "cpu" | "memory" | "nodes");
+        applies && parse_exact_milli(limit).is_some_and(|limit| used >= limit)
+    };
+    let is_ready = condition(pool, "Ready").is_none_or(|ready| ready["status"] == "True");
+
+    NodePool {
+        name: quote(pool["metadata"]["name"].as_str().unwrap_or_default()),
+        grows_on_demand: is_ready
+            && pool["spec"]["replicas"].is_null()
+            && pool["metadata"]["deletionTimestamp"].is_null(),
+        is_at_limit: pool["spec"]["limits"].as_object().into_iter().flatten().any(is_reached),
+    }
+}
+
+fn parse_claim(claim: &Value) -> Option<NodeClaim> {
+    let is_initialized = condition(claim, "Initialized").is_some_and(|it| it["status"] == "True");
+    if is_initialized || !claim["metadata"]["deletionTimestamp"].is_null() {
+        return None;
+    }
+
+    let created = stamp(&claim["metadata"]["creationTimestamp"])?;
+    // While Karpenter retries a launch, the status stays Unknown.
+    let has_failed =
+        |launched: &&Value| launched["status"] == "False" || launched["reason"] == "LaunchFailed";
+    let failure = condition(claim, "Launched").filter(has_failed).map(|launched| Statement {
+        at: stamp(&launched["lastTransitionTime"]).unwrap_or(created),
+        text: quote(launched["message"].as_str().unwrap_or("the launch has failed")),
+    });
+    Some(NodeClaim { created, failure })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn pool_grows_while_it_is_ready_dynamic_and_below_its_limits() {
+        let parse = |spec: Value, ready: &str| {
+            let conditions = json!([{ "type": "Ready", "status": ready }]);
+            let status = json!({ "resources": { "cpu": "16", "memory": "64Gi" }, "conditions": conditions });
+            let pool = parse_pool(&json!({ "spec": spec, "status": status }));
+            (pool.grows_on_demand, pool.is_at_limit)
+        };
+        assert_eq!(parse(json!({}), "True"), (true, false));
+        assert_eq!(parse(json!({ "limits": { "cpu": 17, "nvidia.com/gpu": 0 } }), "True"), (true, false));
+        assert_eq!(parse(json!({ "limits": { "cpu": "1k", "memory": "65536Mi" } }), "True"), (true, true));
+        assert_eq!(parse(json!({ "replicas": 3 }), "True"), (false, false));
+        assert_eq!(parse(json!({}), "False"), (false, false));
+    }
+}

@@ -1,0 +1,140 @@
+//! Tests the prospects of an unschedulable pod, and the end of a wait for its node.
+
+use super::NodeAutoscaler::{ClusterAutoscaler, Karpenter};
+use super::NodeProspect::{Absent, Coming, Failed, Refused, Undecided};
+use super::*;
+use crate::cluster::node;
+use crate::cluster::pod::{PodRow, sample};
+use crate::cluster::state::ClusterState;
+
+const NOW: Stamp = Stamp(100_000_000);
+const FULL: &str = "pod didn't trigger scale-up: 1 max node group size reached";
+
+fn ago(seconds: i64) -> Stamp {
+    Stamp(NOW.0 - seconds * 1000)
+}
+
+fn pending(age: i64) -> PodRow {
+    let waiting = Some("Unschedulable: 0/3 nodes are available".to_owned());
+    PodRow { node: None, ready: false, waiting, created: Some(ago(age)), ..sample("shop", "web-1") }
+}
+
+fn status(age: i64, scale_up: ScaleUp) -> Autoscaling {
+    let group = NodeGroup { name: "blue".into(), headroom: Some(0), is_unhealthy: false, scale_up };
+    let status = ScalerStatus { updated: Some(ago(age)), groups: vec![group], ..ScalerStatus::default() };
+    Autoscaling { status: Some(status), ..unpublished() }
+}
+
+fn unpublished() -> Autoscaling {
+    Autoscaling { at: NOW, ..Autoscaling::default() }
+}
+
+impl Autoscaling {
+    fn with(mut self, by: NodeAutoscaler, event: ScalingEvent, pod: &str, age: i64, text: &str) -> Self {
+        let pod = (!pod.is_empty()).then(|| sample("shop", pod).key.uid);
+        self.events.entry(by).or_default().add(event, pod, Statement { at: ago(age), text: text.into() });
+        self
+    }
+
+    fn requested(self, by: NodeAutoscaler, pod: &str, age: i64) -> Self {
+        self.with(by, ScalingEvent::Request(ago(age)), pod, age, "")
+    }
+
+    fn refused(self, age: i64) -> Self {
+        self.with(ClusterAutoscaler, ScalingEvent::Refusal, "web-1", age, FULL)
+    }
+
+    fn failed(self, age: i64) -> Self {
+        self.with(ClusterAutoscaler, ScalingEvent::Failure, "", age, "quota exceeded")
+    }
+
+    fn judge_with(self, node: NodeRow, pod: &PodRow) -> NodeProspect {
+        let mut cluster = ClusterState::from_nodes([node]);
+        cluster.autoscaling = Some(self.into());
+        cluster.node_prospect(pod)
+    }
+
+    fn judge(self, age: i64) -> NodeProspect {
+        self.judge_with(node::sample(), &pending(age))
+    }
+}
+
+fn coming(seconds: u64) -> NodeProspect {
+    Coming(Duration::from_secs(seconds))
+}
+
+#[test]
+fn live_autoscaler_gets_a_minute_to_decide() {
+    assert_eq!(unpublished().judge(5), Absent);
+    assert_eq!(status(5, ScaleUp::Idle).judge(59), Undecided(ClusterAutoscaler));
+    assert!(matches!(status(5, ScaleUp::Idle).judge(60), Refused(_)));
+
+    let labeled = NodeRow { labels: [(KARPENTER_LABEL, "default")].into(), ..node::sample() };
+    assert_eq!(unpublished().judge_with(labeled.clone(), &pending(5)), Undecided(Karpenter));
+    let without_pools = Autoscaling { pools: Some(Vec::new()), ..unpublished() };
+    assert_eq!(without_pools.judge_with(labeled, &pending(5)), Absent);
+}
+
+#[test]
+fn scale_up_counts_without_an_event_for_the_pod_unless_the_status_is_stale() {
+    let growing = |age| status(age, ScaleUp::InProgress(Some(ago(200))));
+    assert_eq!(growing(5).judge(100), coming(100));
+    assert_eq!(growing(600).judge(100), Absent);
+    assert_eq!(growing(600).requested(ClusterAutoscaler, "other", 610).judge(100), Absent);
+    assert_eq!(unpublished().requested(ClusterAutoscaler, "other", 200).judge(100), coming(100));
+
+    let expendable = pending(100).with_spec(|spec| spec.priority = -11);
+    assert!(matches!(growing(5).judge_with(node::sample(), &expendable), Refused(_)));
+}
+
+#[test]
+fn node_is_coming_until_shortly_after_it_is_ready() {
+    let joined = |age| NodeRow { created: Some(ago(100)), ready_since: Some(ago(age)), ..node::sample() };
+    assert_eq!(status(5, ScaleUp::Idle).judge_with(joined(30), &pending(200)), coming(100));
+    assert!(matches!(status(5, ScaleUp::Idle).judge_with(joined(70), &pending(200)), Refused(_)));
+    assert_eq!(unpublished().judge_with(joined(30), &pending(200)), Absent);
+}
+
+#[test]
+fn refusal_is_quoted_and_outweighs_the_scale_up_of_another_pod() {
+    let Refused(denial) = status(5, ScaleUp::InProgress(None)).refused(3).judge(10) else { panic!() };
+    assert!(denial.reason.contains(FULL) && denial.advice.contains("blue"), "{denial:?}");
+    assert_eq!(unpublished().refused(90).requested(ClusterAutoscaler, "web-1", 20).judge(100), coming(20));
+    assert_eq!(unpublished().refused(3).requested(Karpenter, "web-1", 8).judge(10), coming(8));
+}
+
+#[test]
+fn request_fails_unless_another_group_is_tried() {
+    let requested = |scale_up| status(5, scale_up).requested(ClusterAutoscaler, "web-1", 200);
+    assert_eq!(requested(ScaleUp::Idle).failed(300).judge(210), coming(200));
+    assert_eq!(requested(ScaleUp::Idle).failed(10).judge(210), Undecided(ClusterAutoscaler));
+    assert_eq!(requested(ScaleUp::InProgress(Some(ago(80)))).failed(90).judge(210), coming(200));
+    assert!(matches!(requested(ScaleUp::Idle).failed(90).judge(210), Failed(_)));
+    assert!(matches!(requested(ScaleUp::Backoff(String::new())).judge(210), Failed(_)));
+    assert!(matches!(requested(ScaleUp::Idle).refused(5).judge(210), Failed(_)));
+    assert!(matches!(unpublished().requested(Karpenter, "web-1", 901).judge(910), Failed(_)));
+}
+
+#[test]
+fn pod_that_needs_one_host_never_waits() {
+    let pinned = pending(5).with_spec(|spec| {
+        spec.node_selector.insert("kubernetes.io/hostname".into(), "worker-1".into());
+    });
+    assert_eq!(status(5, ScaleUp::InProgress(None)).judge_with(node::sample(), &pinned), Absent);
+}
+
+#[test]
+fn refusal_ends_a_wait_in_vain_only_after_the_time_for_a_decision() {
+    let refused = status(5, ScaleUp::Idle).refused(3).judge(10);
+    for (waited, is_in_vain) in [(20, false), (200, true)] {
+        let mut wait = NodeWait::default();
+        assert_eq!(wait.update(None, "web", ago(waited)), NodeWaitState::Unread);
+        assert!(wait.update(Some(&coming(1)), "web", ago(waited)).is_open());
+        assert!(wait.update(Some(&coming(1)), "web", ago(1)).is_open());
+        assert_eq!(matches!(wait.update(Some(&refused), "web", NOW), NodeWaitState::InVain(_)), is_in_vain);
+    }
+
+    let mut wait = NodeWait::default();
+    wait.update(Some(&coming(1)), "web", ago(901));
+    assert!(matches!(wait.update(Some(&coming(1)), "web", NOW), NodeWaitState::InVain(_)));
+}
