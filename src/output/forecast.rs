@@ -27,6 +27,8 @@ struct VerdictJson {
     blocks: Vec<BlockJson>,
     /// The PDBs that the drain waits for, as `namespace/name`.
     waits_for: Vec<String>,
+    /// Whether the verdict is `waits`, and assumes that an autoscaler adds a node.
+    needs_new_node: bool,
     /// The reasons why the outcome cannot be predicted.
     unclear: Vec<String>,
 }
@@ -67,7 +69,7 @@ struct PodJson {
     budget: Option<String>,
     /// The reason why the eviction is delayed, blocked or unpredictable.
     why: Option<String>,
-    /// `none`, `elsewhere`, `nowhere`, `unclear`, `lost` or `returns`.
+    /// `none`, `elsewhere`, `new_node`, `nowhere`, `unclear`, `lost` or `returns`.
     replacement: &'static str,
     /// The reason why the replacement pod cannot or may not start.
     replacement_why: Option<String>,
@@ -114,12 +116,14 @@ impl VerdictJson {
             summary: verdict.describe(),
             blocks: Vec::new(),
             waits_for: Vec::new(),
+            needs_new_node: false,
             unclear: Vec::new(),
         };
 
         match verdict {
             DrainVerdict::Finishes => {}
-            DrainVerdict::Waits { on } => {
+            DrainVerdict::Waits { on, new_node } => {
+                json.needs_new_node = *new_node;
                 json.verdict = "waits";
                 json.waits_for = on.iter().map(ToString::to_string).collect();
             }
@@ -187,6 +191,7 @@ impl PodJson {
             | Replacement::Behind { why: reason }
             | Replacement::Untested { why: reason } => ("unclear", Some(reason), None),
             Replacement::CannotStart { why: reason } => ("nowhere", Some(reason), None),
+            Replacement::NewNode => ("new_node", None, None),
             Replacement::Lost => ("lost", None, None),
             Replacement::FailsJob { why: reason } => ("lost", Some(reason), None),
             Replacement::Returns { why: reason, .. } => ("returns", Some(reason), None),
@@ -220,7 +225,7 @@ pub(crate) fn format_forecast(label: &str, forecast: &DrainForecast, is_verbose:
             "will finish only if cannot-start is resolved or accepted".to_owned()
         }
         // The summary has the details.
-        DrainVerdict::Waits { on } if !is_verbose && on.len() > 1 => {
+        DrainVerdict::Waits { on, new_node: false } if !is_verbose && on.len() > 1 => {
             format!("will finish after waiting for {} PDBs", on.len())
         }
         DrainVerdict::Unclear { .. } if !is_verbose => "unknown".to_owned(),

@@ -1,5 +1,6 @@
 //! Tests on clusters whose nodes are added and removed by Cluster Autoscaler or Karpenter.
 
+mod growth;
 mod prospects;
 
 use crate::repeated::with_yes;

@@ -4,6 +4,7 @@
 //! only affects the capacity elsewhere, and is picked up at an interval that grows with the cluster.
 
 use pitstop_domain::base::ids::Text;
+use pitstop_domain::cluster::autoscaler::Growth;
 use pitstop_domain::forecast::drain::DrainObstacles;
 use pitstop_domain::{BudgetKey, ClusterState, Delta, NodeName, Observation, PodRow, Shared, Stamp};
 use serde::{Deserialize, Serialize};
@@ -118,6 +119,12 @@ impl NodeForecasts {
             | Observation::Volumes(Delta::Reset(_))
             | Observation::Slots(Delta::Reset(_))
             | Observation::Jobs(Delta::Reset(_)) => changes.is_everything = true,
+            Observation::Autoscaling(reading)
+                if reading.as_ref().and_then(|it| Growth::according_to(it, cluster))
+                    != Growth::of(cluster) =>
+            {
+                changes.is_everything = true;
+            }
             Observation::Volumes(_)
             | Observation::Slots(_)
             | Observation::Jobs(_)

@@ -22,6 +22,18 @@ pub(crate) async fn add_decisions(cluster: &Cluster, state: &mut ClusterState) -
     Box::pin(read_into(cluster, state, has_claims)).await
 }
 
+/// Adds the autoscalers' limits to `state`, and their decisions if any of its pods is unschedulable.
+pub(crate) async fn add_limits_and_decisions(
+    cluster: &Cluster,
+    state: &mut ClusterState,
+) -> Result<(), Error> {
+    add_decisions(cluster, state).await?;
+    if state.autoscaling.is_none() {
+        state.autoscaling = Some(Box::pin(cluster.read_autoscaling(false)).await?.into());
+    }
+    Ok(())
+}
+
 /// Reads the prospects for a caller that has only pods. `has_claims` is whether an unschedulable one has any.
 pub(crate) async fn read_prospects(cluster: &Cluster, has_claims: bool) -> Result<Prospects, Error> {
     let nodes = match cluster.list_node_objects().await {

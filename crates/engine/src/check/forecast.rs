@@ -11,7 +11,7 @@ use pitstop_domain::forecast::surge::Surge;
 use pitstop_domain::health::drain_findings::blocking_findings;
 use pitstop_domain::{
     BudgetRow, ClusterState, Delta, DrainOptions, DrainVerdict, Expectation, FailureKind, Forecast, NodeName,
-    Observation, PodClass, PodRow, Pods, Table, WebhookBackends,
+    Observation, PodClass, PodRow, Pods, Replacement, Table, WebhookBackends,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -40,6 +40,8 @@ pub struct DrainForecast {
     pub warnings: Vec<String>,
     /// The names of the nodes' VolumeAttachments that fail to detach.
     pub stuck_attachments: BTreeSet<String>,
+    /// Whether the drain would be refused if the cluster could not grow.
+    pub relies_on_growth: bool,
     pub cluster: Box<ClusterState>,
     pub inspection: Inspection,
     /// The Services of type `LoadBalancer`, if they were needed to rank outages.
@@ -138,12 +140,13 @@ pub(crate) async fn forecast_inspecting(
     options: &DrainOptions,
 ) -> Result<DrainForecast, Error> {
     let targets: Vec<NodeName> = waves.concat();
-    let (nodes, (pods, early), budgets, admission, attachments) = futures::join!(
+    let (nodes, (pods, early), budgets, admission, attachments, autoscaling) = futures::join!(
         cluster.list_node_objects_cached(),
         list_pods_and_inspect(cluster, inspected, options).boxed(),
         cluster.list_budgets(),
         cluster.fetch_admission(),
-        cluster.list_attachments(&targets)
+        cluster.list_attachments(&targets),
+        cluster.read_autoscaling(false).boxed()
     );
 
     let nodes = nodes?;
@@ -192,6 +195,7 @@ pub(crate) async fn forecast_inspecting(
     let mut state = ClusterState::from_nodes(nodes);
     state.set_pods(pods);
     state.set_budgets(budgets);
+    state.autoscaling = Some(autoscaling?.into());
 
     if let Some(rows) = volumes {
         let are_attached = rows.iter().any(|volume| volume.driver.is_some());
@@ -220,20 +224,45 @@ pub(crate) async fn forecast_inspecting(
         now: now(),
     };
 
-    let widest = waves.iter().map(Vec::len).max().unwrap_or(1).max(1);
-    let batch_size = if targets.len() > MAX_BATCH_NODES { MAX_BATCH_NODES / widest } else { waves.len() };
-    let simulate = |batch| pitstop_domain::forecast::drain::forecast_in_waves(&input, batch, options);
-    let nodes = waves.chunks(batch_size.max(1)).flat_map(simulate).collect();
+    let nodes = simulate(&input, waves, options);
+    let relies_on_growth = relies_on_growth(&input, waves, options, &nodes);
     let inspection = input.inspection;
     Ok(DrainForecast {
         nodes,
         gaps: notes,
         warnings,
         stuck_attachments,
+        relies_on_growth,
         cluster: Box::new(state),
         inspection,
         balanced: Vec::new(),
     })
+}
+
+fn simulate(input: &ForecastInput<'_>, waves: &[Vec<NodeName>], options: &DrainOptions) -> Vec<NodeForecast> {
+    let widest = waves.iter().map(Vec::len).max().unwrap_or(1).max(1);
+    let is_large = waves.iter().map(Vec::len).sum::<usize>() > MAX_BATCH_NODES;
+    let batch_size = if is_large { MAX_BATCH_NODES / widest } else { waves.len() };
+    let simulate = |batch| pitstop_domain::forecast::drain::forecast_in_waves(input, batch, options);
+    waves.chunks(batch_size.max(1)).flat_map(simulate).collect()
+}
+
+/// Returns whether the forecast `nodes` would have another finding that stops a run, without new nodes.
+fn relies_on_growth(
+    input: &ForecastInput<'_>,
+    waves: &[Vec<NodeName>],
+    options: &DrainOptions,
+    nodes: &[NodeForecast],
+) -> bool {
+    if nodes.iter().flat_map(|node| &node.pods).all(|pod| pod.replacement != Replacement::NewNode) {
+        return false;
+    }
+
+    let mut fixed = input.cluster.clone();
+    fixed.autoscaling = None;
+    let without = simulate(&ForecastInput { cluster: &fixed, ..input.clone() }, waves, options);
+    let known: BTreeSet<String> = blocking_findings(nodes).collect();
+    blocking_findings(&without).any(|finding| !known.contains(&finding))
 }
 
 /// Checks what evicting the pods on `nodes` would destroy, and whether their replacements could start.
@@ -411,6 +440,9 @@ pub fn describe_pod(pod: &Forecast) -> String {
         (PodClass::Awaited, Expectation::Moves) => "finishes before the drain (--wait-for-pods)".to_owned(),
         (PodClass::Evict, Expectation::Moves) if pod.surge.as_ref().is_some_and(Surge::protects_pod) => {
             "evictable once its successor is Ready".to_owned()
+        }
+        (PodClass::Evict, Expectation::Moves) if pod.replacement == Replacement::NewNode => {
+            "evictable; its replacement needs a new node".to_owned()
         }
         (PodClass::Evict, Expectation::Moves) => "evictable now".to_owned(),
     }

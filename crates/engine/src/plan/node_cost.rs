@@ -19,6 +19,8 @@ pub(crate) const REQUESTS: Duration = Duration::from_secs(2);
 const POD_STOP: Duration = Duration::from_secs(8);
 /// How long a pod is assumed to take to become Ready if no pod of its application can be measured.
 const POD_START: Duration = Duration::from_secs(10);
+/// How long an autoscaler is assumed to take to add a node.
+const NODE_START: Duration = Duration::from_mins(3);
 
 /// Returns the default duration of a step.
 pub(crate) fn default_of(kind: StepKind, is_control_plane: bool) -> Duration {
@@ -128,7 +130,7 @@ pub(crate) fn add_owner_waits(
         };
         for node in &forecast.nodes {
             let mut members = node.pods.iter().filter(|pod| is_member(&pod.pod));
-            if members.all(|pod| pod.replacement == Replacement::Elsewhere) {
+            if members.all(|pod| pod.replacement.moves()) {
                 moving.insert(&node.node);
             }
         }
@@ -174,7 +176,7 @@ pub(crate) fn pod_delays(roll: &Roll, forecast: &DrainForecast) -> BTreeMap<Node
 
             delays.drain = delays.drain.max(evicted_after + stop);
             match pod.replacement {
-                Replacement::Elsewhere => {
+                Replacement::Elsewhere | Replacement::NewNode => {
                     delays.elsewhere = delays.elsewhere.max(start.saturating_sub(stop));
                     if let Some(budget) = row.and_then(|row| forecast.cluster.budgets_covering(row).next()) {
                         *moved.entry(&budget.key).or_default() += start;
@@ -183,6 +185,12 @@ pub(crate) fn pod_delays(roll: &Roll, forecast: &DrainForecast) -> BTreeMap<Node
                 Replacement::Nowhere { returns: true, .. } => delays.on_return = delays.on_return.max(start),
                 _ => {}
             }
+        }
+
+        if node.pods.iter().any(|pod| pod.replacement == Replacement::NewNode) {
+            // Without a PDB to wait for, the drain ends before the node has come.
+            let delay = if queues.is_empty() { &mut delays.elsewhere } else { &mut delays.drain };
+            *delay += NODE_START;
         }
         PodDelays { passed_on: moved.into_values().max().unwrap_or_default(), ..delays }
     };

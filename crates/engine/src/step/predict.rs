@@ -24,7 +24,7 @@ pub(crate) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
     let what = format!("forecast whether each pod on {node} is evicted, stays or is blocked");
     let command = cmd!("kubectl drain {} {} --dry-run=server; kubectl get pdb -A", node, *drain);
     Step {
-        unchecked: vec!["capacity that an autoscaler would add".to_owned()],
+        unchecked: vec!["whether an autoscaler with headroom adds a node that fits".to_owned()],
         ..Step::for_node(StepKind::Predict, node, what, command)
     }
 }
@@ -143,6 +143,7 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     record_pinned(ctx, &prediction)?;
     record_naming_node(ctx, &prediction)?;
     record_awaited_pods(ctx, &prediction)?;
+    record_reliance_on_growth(ctx, &prediction)?;
     evaluate_forecast(ctx, &prediction).await
 }
 
@@ -186,6 +187,21 @@ fn record_awaited_pods(ctx: &StepContext, prediction: &DrainForecast) -> Result<
         return Ok(());
     }
     ctx.save(|checkpoint| checkpoint.has_awaited_pods = has_awaited_pods)
+}
+
+/// Saves that the drain must see the cluster grow before it evicts a last replica. A resume keeps that duty.
+fn record_reliance_on_growth(ctx: &StepContext, prediction: &DrainForecast) -> Result<(), Failure> {
+    if !prediction.relies_on_growth || ctx.checkpoint().needs_node_after.is_some() {
+        return Ok(());
+    }
+    let newest = prediction
+        .cluster
+        .nodes
+        .values()
+        .filter(|node| node.is_ready())
+        .filter_map(|node| node.created)
+        .max();
+    ctx.save(|checkpoint| checkpoint.needs_node_after = Some(newest.unwrap_or_default()))
 }
 
 /// Saves the owners whose template sets `nodeName`, so that the drain evicts their pods only once.

@@ -196,6 +196,10 @@ pub struct Checkpoint {
     /// Whether the forecast found an unschedulable pod with which an autoscaler is concerned.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_awaited_pods: bool,
+    /// Set if the drain was allowed only because the cluster can grow. Holds the creation time of the newest
+    /// node at that point.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub needs_node_after: Option<pitstop_domain::Stamp>,
     /// For how long PDBs have blocked the run's drains.
     #[serde(default, skip_serializing_if = "BlockLog::is_empty")]
     pub blocks: BlockLog,

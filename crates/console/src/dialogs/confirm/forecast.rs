@@ -123,6 +123,7 @@ impl DrainSummary {
             DrainVerdict::Waits { .. } | DrainVerdict::Finishes if self.has_blockers => {
                 "This drain would finish, but is not safe".to_owned()
             }
+            DrainVerdict::Waits { new_node: true, .. } => "This drain needs a new node".to_owned(),
             DrainVerdict::Waits { .. } => "This drain will finish after a delay".to_owned(),
             DrainVerdict::Finishes => "This drain will finish: no pods are blocked".to_owned(),
         };

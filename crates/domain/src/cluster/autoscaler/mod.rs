@@ -1,13 +1,15 @@
 //! What Cluster Autoscaler and Karpenter publish, and what follows from it.
 //!
 //! `prospect` decides whether a node is coming for an unschedulable pod, and `wait` how long a run waits for
-//! it. Nothing here models node groups or instance types.
+//! it. `growth` tells a forecast whether to count on one. Nothing here models node groups or instance types.
 
+mod growth;
 mod prospect;
 #[cfg(test)]
 mod tests;
 mod wait;
 
+pub use growth::Growth;
 pub use prospect::{Denial, NodeProspect, Prospects};
 pub use wait::{NodeWait, NodeWaitState};
 

@@ -3,6 +3,7 @@
 
 use super::{DrainBlock, DrainVerdict, Forecast, NodeForecast, Replacement, SurgeSummary, WarningKind};
 use crate::base::text::{abbreviate, pluralize};
+use crate::cluster::autoscaler::Growth;
 use crate::cluster::node::load_balancer::BalancedService;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
@@ -63,6 +64,7 @@ pub fn digest(
         );
     }
 
+    add("New node", Vec::from_iter(describe_growth(&pods, cluster)));
     add("Downtime", downtime(&pods, cluster, balanced));
     let surges = SurgeSummary::of(pods.iter().copied(), cluster);
     add(
@@ -98,7 +100,7 @@ pub fn digest(
         }
     }
 
-    if let DrainVerdict::Waits { on } = &verdict {
+    if let DrainVerdict::Waits { on, .. } = &verdict {
         let mut awaited = Vec::from_iter((!on.is_empty()).then(|| format!("PDB {}", abbreviate(on, 2))));
         for pod in &pods {
             if let super::Expectation::Waits { budget: None, why } = &pod.expectation {
@@ -117,6 +119,12 @@ pub fn digest(
     }
     add("Warning", first_and_count(minor));
     rows
+}
+
+fn describe_growth(pods: &[&Forecast], cluster: &ClusterState) -> Option<String> {
+    let count = pods.iter().filter(|pod| pod.replacement == Replacement::NewNode).count();
+    let growth = Growth::of(cluster).filter(|_| count > 0)?;
+    Some(format!("no room for {}; that {growth} adds a node is an assumption", pluralize(count, "pod")))
 }
 
 /// Describes a few blocks in full. Many are grouped by whether waiting can help.
@@ -153,7 +161,7 @@ fn downtime(pods: &[&Forecast], cluster: &ClusterState, balanced: &[BalancedServ
             row.claims.is_empty(),
         );
 
-        let is_notable = role.is_some() || stays_down(pod);
+        let is_notable = role.is_some() || stays_down(pod) || pod.replacement == Replacement::NewNode;
         outages.push((
             rank,
             is_notable,
@@ -202,6 +210,7 @@ fn duration(pod: &Forecast) -> String {
             format!(", until {node} is back (pinned)")
         }
         Replacement::Nowhere { returns: true, .. } => ", until its node is back".to_owned(),
+        Replacement::NewNode => ", until a new node is Ready".to_owned(),
         Replacement::Unclear { .. } => ", possibly until its node is back".to_owned(),
         other => crate::base::text::prefixed(": ", other.warning().filter(|_| stays_down(pod))),
     }

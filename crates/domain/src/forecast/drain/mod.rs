@@ -141,6 +141,8 @@ pub enum Replacement {
     None,
     /// The replacement is scheduled on another node.
     Elsewhere,
+    /// The replacement lacks only room, and an autoscaler is assumed to add a node for it.
+    NewNode,
     /// The replacement is unschedulable.
     Nowhere {
         why: String,
@@ -216,6 +218,11 @@ pub struct NodeForecast {
 }
 
 impl Replacement {
+    /// Returns whether the replacement is expected to start on another node, which may be a new one.
+    pub fn moves(&self) -> bool {
+        matches!(self, Self::Elsewhere | Self::NewNode)
+    }
+
     /// Returns the reason why the replacement may not run on another node.
     pub fn why(&self) -> Option<&str> {
         match self {
@@ -226,7 +233,7 @@ impl Replacement {
             | Self::FailsJob { why }
             | Self::Behind { why }
             | Self::Returns { why, .. } => Some(why),
-            Self::None | Self::Elsewhere | Self::Lost => None,
+            Self::None | Self::Elsewhere | Self::NewNode | Self::Lost => None,
         }
     }
 
@@ -255,7 +262,7 @@ impl Replacement {
             Self::Behind { why } | Self::Untested { why } => format!("may not restart: {why}"),
             Self::Returns { why, names_node: true } => format!("returns to this node: {why}"),
             Self::Returns { why, .. } => format!("may be rescheduled to this node and stay there: {why}"),
-            Self::None | Self::Elsewhere | Self::Lost => return None,
+            Self::None | Self::Elsewhere | Self::NewNode | Self::Lost => return None,
         })
     }
 }

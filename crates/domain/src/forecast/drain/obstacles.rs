@@ -22,6 +22,8 @@ enum_table! {
         Capacity => "capacity",
         /// A replacement would not start, or a Job would fail.
         Loss => "loss",
+        /// A replacement needs a node that an autoscaler is assumed to add.
+        NewNode => "new-node",
         Downtime => "downtime",
         /// A pod can run only on this node.
         Pinned => "pinned",
@@ -50,6 +52,7 @@ impl ObstacleKind {
             Self::Stuck => format!("blocked by {pods}"),
             Self::Capacity => format!("no node for {pods}"),
             Self::Loss => format!("{pods} may not restart"),
+            Self::NewNode => "needs a new node".to_owned(),
             Self::Downtime => format!("downtime for {}", pluralize(count, "app")),
             Self::Pinned => format!("{pods} pinned"),
             Self::Risk => "other pods at risk".to_owned(),
@@ -161,6 +164,9 @@ impl DrainObstacles {
             | Replacement::Lost => ObstacleKind::Loss,
             Replacement::Unclear { .. } | Replacement::Returns { names_node: false, .. } => {
                 ObstacleKind::Unclear
+            }
+            Replacement::NewNode => {
+                return self.add(ObstacleKind::NewNode, &pod.pod, "no existing node has room");
             }
             Replacement::None | Replacement::Elsewhere => return,
         };

@@ -83,6 +83,10 @@ pub fn play(input: &ForecastInput<'_>, budget: &BudgetRow, steps: &[RemedyStep<'
             let mut simulation =
                 DrainSimulation::new(input, space.clone(), pods.iter().copied(), &options, assumption);
             pods.iter().filter_map(|pod| pod.node.as_ref()).for_each(|node| simulation.cordon(node));
+            // A remedy that adds first can be undone if no node comes. One that removes first cannot.
+            if !assumption.recovers && steps.iter().any(|step| matches!(step, RemedyStep::Remove(_))) {
+                simulation.growth = None;
+            }
 
             let mut play = Play {
                 simulation,

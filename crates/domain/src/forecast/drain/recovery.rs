@@ -47,7 +47,9 @@ impl DrainSimulation<'_> {
         }
 
         for row in cluster.pods().unbound().iter().filter(|pod| pod.deleting.is_none()) {
-            if self.budgets.covers(row) && predict_health(row, None, self.input.now) == Health::Ready {
+            if self.budgets.covers(row)
+                && (predict_health(row, None, self.input.now) == Health::Ready || self.awaits_node(row))
+            {
                 self.budgets.record_ready(row);
                 has_changed = true;
             }

@@ -52,7 +52,7 @@ pub(super) fn warn_about_last_replicas(
     let mut evicted: BTreeMap<&PodKey, (usize, bool)> = BTreeMap::new();
     for (node, wave) in forecasts.iter().zip(wave_of_node) {
         for pod in node.pods.iter().filter(|pod| pod.class == PodClass::Evict) {
-            let can_move = matches!(pod.replacement, Replacement::Elsewhere | Replacement::Returns { .. });
+            let can_move = pod.replacement.moves() || matches!(pod.replacement, Replacement::Returns { .. });
             evicted.insert(&pod.pod, (wave, can_move));
         }
     }

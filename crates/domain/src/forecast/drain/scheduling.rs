@@ -187,12 +187,35 @@ impl<'a> DrainSimulation<'a> {
         }
 
         let Some(target) = target.or_else(|| self.preempt(row, pending.cause)) else {
+            if let Some(node) = self.add_node_for(row) {
+                self.bind(pending, node, Replacement::NewNode);
+                return Ok(());
+            }
             let Some(owner) = plain_owner(row) else { return Err(Unscheduled::Retry(None)) };
             self.unschedulable.full_at.insert(owner, self.space.capacity_generation());
             return Err(Unscheduled::NoCapacity);
         };
         self.bind(pending, target, Replacement::Elsewhere);
         Ok(())
+    }
+
+    /// Adds a node for a pod that fits none, if an autoscaler is expected to do so.
+    fn add_node_for(&mut self, row: &PodRow) -> Option<usize> {
+        let growth = self.growth.as_ref()?;
+        // What the autoscaler has answered for a pod of the same owner is better evidence than its headroom.
+        let cluster = self.input.cluster;
+        let mut siblings = cluster.pods().unbound().iter().filter(|other| other.owner == row.owner);
+        if siblings.any(|other| cluster.node_prospect(other).denial().is_some()) {
+            return None;
+        }
+
+        let template = self.space.find_template(row, growth)?;
+        Some(self.space.add_node_like(template))
+    }
+
+    /// Returns whether an existing pod is unschedulable only until its node has come.
+    pub(super) fn awaits_node(&self, row: &PodRow) -> bool {
+        self.input.cluster.node_prospect(row).is_awaited()
     }
 
     fn return_to_node(&mut self, pending: &PendingPod<'a>, outcome: Replacement) {
@@ -207,8 +230,8 @@ impl<'a> DrainSimulation<'a> {
     fn stuck_predecessor(&self, row: &PodRow) -> Option<String> {
         let is_earlier = predecessor_test(row)?;
         let mut unbound = self.input.cluster.pods().unbound().iter();
-        if let Some(other) = unbound.find(|other| is_earlier(other) && other.unschedulable_reason().is_some())
-        {
+        let is_stuck = |other: &PodRow| other.unschedulable_reason().is_some() && !self.awaits_node(other);
+        if let Some(other) = unbound.find(|other| is_earlier(other) && is_stuck(other)) {
             return Some(format!("earlier pod {} is unschedulable", other.key.name));
         }
 

@@ -9,6 +9,7 @@ use super::starting::StartingPod;
 use super::successors::Successors;
 use super::{ForecastInput, Replacement, Victim, has_daemonset};
 use crate::base::ids::{BudgetKey, NodeName, Text};
+use crate::cluster::autoscaler::Growth;
 use crate::cluster::job::JobDisruption;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
@@ -95,6 +96,8 @@ pub(super) struct DrainSimulation<'a> {
     /// Whether any result depended on the recovery assumption.
     pub(super) is_uncertain: bool,
     pub(super) unschedulable: UnschedulableCache<'a>,
+    /// Set if a pod that lacks room gets a new node.
+    pub(super) growth: Option<Growth>,
 }
 
 /// Simulates draining nodes wave by wave.
@@ -180,6 +183,7 @@ impl<'a> DrainSimulation<'a> {
             has_extra_pods: false,
             is_uncertain: false,
             unschedulable: UnschedulableCache::default(),
+            growth: Growth::of(input.cluster),
         }
     }
 

@@ -164,7 +164,7 @@ impl<'a> DrainSimulation<'a> {
     fn why_not_serving(&mut self, origin: usize, row: &'a PodRow) -> Option<String> {
         let replacement = self.replacement_of(origin, row);
         let will_be_ready = self.is_successor_ready(origin) || self.gets_fargate_node(row);
-        if replacement == Replacement::Elsewhere && will_be_ready {
+        if replacement.moves() && will_be_ready {
             return None;
         }
         Some(replacement.why().unwrap_or("it may not become Ready").to_owned())
@@ -180,7 +180,11 @@ impl<'a> DrainSimulation<'a> {
         let mut why = "its other replicas do not become Ready".to_owned();
         for other in unready {
             let node = other.node.as_ref().and_then(|node| cluster.nodes.get(node));
-            let health = predict_health(other, node, self.input.now);
+            let health = if self.awaits_node(other) {
+                Health::Ready
+            } else {
+                predict_health(other, node, self.input.now)
+            };
             self.is_uncertain |= matches!(health, Health::Uncertain(_));
             match health {
                 Health::Ready => return Surge::Planned { extra: 0 },
@@ -205,7 +209,10 @@ impl<'a> DrainSimulation<'a> {
         // The first extra pod stays as this pod's replacement. Restoring the count deletes the others. That
         // changes no PDB, because `record_surge` has left only one extra pod counted there.
         self.delete(id, row);
-        self.replacement_outcomes.insert(id, Replacement::Elsewhere);
+        let needs_node =
+            origins.iter().any(|it| self.replacement_outcomes.get(it) == Some(&Replacement::NewNode));
+        let outcome = if needs_node { Replacement::NewNode } else { Replacement::Elsewhere };
+        self.replacement_outcomes.insert(id, outcome);
         for origin in origins.into_iter().skip(1) {
             self.remove_successor(origin, row);
         }

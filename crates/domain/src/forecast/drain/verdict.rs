@@ -69,8 +69,13 @@ pub enum DrainVerdict {
     /// Every pod can be evicted immediately.
     #[default]
     Finishes,
-    /// The drain finishes, but some evictions wait for these PDBs or, without any, for an operator.
-    Waits { on: Vec<BudgetKey> },
+    /// The drain finishes, but some evictions wait for these PDBs, for a new node, or else for an operator.
+    Waits {
+        on: Vec<BudgetKey>,
+        /// Whether some replacement needs a node that an autoscaler is assumed to add.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        new_node: bool,
+    },
     /// The drain cannot finish unless something changes.
     Blocked { by: Vec<DrainBlock> },
     /// The result cannot be predicted.
@@ -82,8 +87,11 @@ impl DrainVerdict {
     pub fn describe(&self) -> String {
         match self {
             Self::Finishes => "will finish".to_owned(),
-            Self::Waits { on } if on.is_empty() => "waits for an operator, for an unknown time".to_owned(),
-            Self::Waits { on } => format!("will finish after waiting for {}", join(on, ", ")),
+            Self::Waits { new_node: true, .. } => "needs a new node".to_owned(),
+            Self::Waits { on, .. } if on.is_empty() => {
+                "waits for an operator, for an unknown time".to_owned()
+            }
+            Self::Waits { on, .. } => format!("will finish after waiting for {}", join(on, ", ")),
             Self::Blocked { by } => format!("will not finish: {}", summarize_blocks(by)),
             Self::Unclear { why } => format!("unknown: {}", why.join("; ")),
         }
@@ -99,25 +107,34 @@ impl DrainVerdict {
         let mut on: Option<BTreeSet<BudgetKey>> = None;
         let mut by = Vec::new();
         let mut why = Vec::new();
+        let mut needs_node = false;
         for verdict in verdicts {
             match verdict {
                 Self::Finishes => {}
-                Self::Waits { on: items } => on.get_or_insert_default().extend(items.iter().cloned()),
+                Self::Waits { on: items, new_node } => {
+                    on.get_or_insert_default().extend(items.iter().cloned());
+                    needs_node |= new_node;
+                }
                 Self::Blocked { by: items } => by.extend(items.iter().cloned()),
                 Self::Unclear { why: items } => why.extend(items.iter().cloned()),
             }
         }
-        Self::most_severe(on, by, why)
+        Self::most_severe(on, needs_node, by, why)
     }
 
     /// Returns the most severe verdict that has any details.
-    fn most_severe(on: Option<BTreeSet<BudgetKey>>, by: Vec<DrainBlock>, why: Vec<String>) -> Self {
+    fn most_severe(
+        on: Option<BTreeSet<BudgetKey>>,
+        new_node: bool,
+        by: Vec<DrainBlock>,
+        why: Vec<String>,
+    ) -> Self {
         if !by.is_empty() {
             Self::Blocked { by }
         } else if !why.is_empty() {
             Self::Unclear { why }
-        } else if let Some(on) = on {
-            Self::Waits { on: on.into_iter().collect() }
+        } else if on.is_some() || new_node {
+            Self::Waits { on: on.into_iter().flatten().collect(), new_node }
         } else {
             Self::Finishes
         }
@@ -201,7 +218,7 @@ pub(super) fn merge<'a>(
             all.extend(others.iter().filter_map(|scenario| scenario.get(&pod.row.key).cloned()));
 
             let merged = merge_replacements(&all);
-            let stranded = stranded.get(&pod.row.key).filter(|_| merged == Replacement::Elsewhere);
+            let stranded = stranded.get(&pod.row.key).filter(|_| merged.moves());
             let replacement = stranded.cloned().unwrap_or(merged);
             let termination = termination_expectation(input, options, pod.row, &pod.class);
             let answer = input.inspection.evictions.pods.get(&pod.row.key);
@@ -425,6 +442,10 @@ pub(super) fn common_replacement(evicted: &[&Replacement]) -> Replacement {
     if evicted.iter().all(|other| std::mem::discriminant(*other) == std::mem::discriminant(*first)) {
         return (*first).clone();
     }
+    // Which pods get the room that is left depends on their order.
+    if evicted.iter().all(|other| other.moves()) {
+        return Replacement::NewNode;
+    }
     Replacement::Unclear { why: evicted.iter().find_map(|other| other.why()).unwrap_or_default().to_owned() }
 }
 
@@ -513,7 +534,8 @@ pub(super) fn node_verdict(
     }
 
     uncertainties.extend(blocked_replacements(scenarios));
-    DrainVerdict::most_severe(on, by, uncertainties)
+    let new_node = pods.iter().any(|pod| pod.replacement == Replacement::NewNode);
+    DrainVerdict::most_severe(on, new_node, by, uncertainties)
 }
 
 fn blocked_replacements(scenarios: &[&SimulatedDrain<'_>]) -> BTreeSet<String> {

@@ -149,6 +149,21 @@ pub(super) fn find_obstacle(
     capacity: &NodeCapacity<'_>,
     state: &FilterState<'_, '_>,
 ) -> Option<Obstacle> {
+    check_node(pod, capacity, state)
+        .or_else(|| check_resources(pod, capacity))
+        .or_else(|| check_topology(pod, capacity.row, state))
+}
+
+/// Like [`find_obstacle`], for a node of any size.
+pub(super) fn find_rule_obstacle(
+    pod: &PodRow,
+    capacity: &NodeCapacity<'_>,
+    state: &FilterState<'_, '_>,
+) -> Option<Obstacle> {
+    check_node(pod, capacity, state).or_else(|| check_topology(pod, capacity.row, state))
+}
+
+fn check_node(pod: &PodRow, capacity: &NodeCapacity<'_>, state: &FilterState<'_, '_>) -> Option<Obstacle> {
     let node = capacity.row;
     if is_blocked_by_cordon(pod, capacity) {
         return Some(Obstacle::Cordoned);
@@ -169,7 +184,7 @@ pub(super) fn find_obstacle(
     if capacity.slots.is_some_and(|slots| exceeds_volume_limit(slots, &capacity.attached, &state.volumes)) {
         return Some(Obstacle::VolumeLimit);
     }
-    check_resources(pod, capacity).or_else(|| check_topology(pod, node, state))
+    None
 }
 
 fn exceeds_volume_limit(slots: &SlotRow, attached: &[&VolumeRow], requested: &[&VolumeRow]) -> bool {

@@ -110,6 +110,9 @@ pub(super) fn expected_loss(
         (Replacement::Nowhere { why, .. }, Some(successor)) if !fits(successor, pod) => {
             lasting(app, format!("may have no node when {node} is replaced, not even a new one: {why}"))
         }
+        (Replacement::NewNode, Some(successor)) if !fits(successor, pod) => {
+            lasting(app, format!("may have no node when {node} is replaced: it does not fit the new ones"))
+        }
         // The order in which the tool adds and drains nodes may not have been seen yet.
         (Replacement::Nowhere { why, returns: true, .. }, Some(_)) => {
             temporary(app, format!("will lack a pod unless a new node joins before {node} is drained: {why}"))

@@ -9,13 +9,15 @@
 //! `nodes` holds the main loop and `feeds` its watches. `node_drain` and `pod_drain` track a node's pods,
 //! `ledger` tracks the PDBs, and `response` interprets refusals. `replacement` finds the pods that replace
 //! evicted ones. `safeguards` holds back harmful evictions, `pacing` those of last replicas, and `surge` those
-//! that wait for a successor. `new_nodes` follows the autoscaler for them. `estimate` and `progress` report
+//! that wait for a successor. `new_nodes` follows the autoscaler, and `growth_trial` keeps the
+//! last replicas until it has delivered. `estimate` and `progress` report
 //! progress.
 
 mod block_times;
 mod estimate;
 mod feeds;
 mod freshness;
+mod growth_trial;
 mod ledger;
 mod log_message;
 mod manifest;

@@ -25,9 +25,20 @@ pub(super) struct NewNodes {
     requested: Option<Instant>,
     due: Option<Instant>,
     apps: BTreeMap<Application, AppWait>,
+    /// Whether the drain was allowed only because the cluster can grow. A refusal then stops it too.
+    is_growth_required: bool,
 }
 
 impl NewNodes {
+    pub(super) fn new(is_growth_required: bool) -> Self {
+        Self { is_growth_required, ..Self::default() }
+    }
+
+    /// Returns whether it is too early to give up on some node.
+    pub(super) fn has_open_wait(&self) -> bool {
+        self.apps.values().any(|known| known.state.is_open())
+    }
+
     /// Returns whether the caller must read the prospects now, and pass them to [`Self::store`].
     pub(super) fn begin_reading(&mut self, now: Instant) -> bool {
         let is_due =
@@ -62,7 +73,18 @@ impl NewNodes {
                 .entry(app.clone())
                 .or_insert_with(|| AppWait { wait: NodeWait::default(), state: NodeWaitState::Unread });
             let prospect = self.prospects.as_ref().and_then(|it| pods.iter().map(|pod| it.of(pod)).min());
-            let state = known.wait.update(prospect.as_ref(), app.path(), wall());
+            let needs_node = self.is_growth_required
+                && self
+                    .prospects
+                    .as_ref()
+                    .is_some_and(|it| pods.iter().any(|pod| it.could_use_new_node(pod)));
+            let state = match known.wait.update(prospect.as_ref(), app.path(), wall()) {
+                NodeWaitState::Unaided(Some(denial)) if needs_node => NodeWaitState::InVain(denial),
+                NodeWaitState::Unaided(None) if needs_node => {
+                    NodeWaitState::in_vain("no autoscaler is reporting".to_owned())
+                }
+                state => state,
+            };
 
             if std::mem::discriminant(&state) != std::mem::discriminant(&known.state) {
                 let message = if state.is_open() { LogMessage::info } else { LogMessage::warning };

@@ -2,6 +2,7 @@
 //!
 //! Each pod is inspected shortly before its eviction, because the forecast may be minutes or hours old.
 
+use super::growth_trial::{GrowthTrial, Outlook};
 use super::ledger::{Ledger, Wait};
 use super::new_nodes::{NewNodes, no_node_hold};
 use super::node_drain::NodeDrain;
@@ -43,6 +44,7 @@ pub(super) enum Fetched {
     /// The desired size of an application, if it could be read.
     Size(Application, Option<usize>),
     Prospects(Result<Prospects, Error>),
+    Outlook(Result<Outlook, Error>),
     /// A surge has reached another stage.
     Surge,
 }
@@ -90,6 +92,7 @@ pub(super) struct Safeguards<'a> {
     pub(super) new_nodes: NewNodes,
     /// Whether a pod was waiting for a node before the drain, so that a single Ready replica may have a sibling.
     has_awaited_pods: bool,
+    trial: Option<GrowthTrial>,
 }
 
 impl<'a> Safeguards<'a> {
@@ -111,7 +114,8 @@ impl<'a> Safeguards<'a> {
             polled: BTreeMap::new(),
             sized_at: BTreeMap::new(),
             surges,
-            new_nodes: NewNodes::default(),
+            new_nodes: NewNodes::new(checkpoint.needs_node_after.is_some()),
+            trial: checkpoint.needs_node_after.map(GrowthTrial::new),
             has_awaited_pods: checkpoint.has_awaited_pods,
         }
     }
@@ -131,7 +135,9 @@ impl<'a> Safeguards<'a> {
     pub(super) fn apply(&mut self, fetched: Fetched) -> Result<(), Failure> {
         let now = Instant::now();
         match fetched {
-            Fetched::Inspection(.., Err(error)) | Fetched::Pods(_, Err(error))
+            Fetched::Inspection(.., Err(error))
+            | Fetched::Pods(_, Err(error))
+            | Fetched::Outlook(Err(error))
                 if !error.kind.is_transient() =>
             {
                 return Err(error.into());
@@ -154,6 +160,11 @@ impl<'a> Safeguards<'a> {
                 }
             }
             Fetched::Prospects(prospects) => self.new_nodes.store(prospects, now),
+            Fetched::Outlook(outlook) => {
+                if let Some(trial) = &mut self.trial {
+                    trial.store(outlook.ok(), now);
+                }
+            }
             Fetched::Surge => {}
             Fetched::Size(app, desired) => {
                 if let (Some(Some(pace)), Some(desired)) = (self.paces.get_mut(&app), desired) {
@@ -181,6 +192,7 @@ impl<'a> Safeguards<'a> {
         let mut apps: BTreeMap<Application, Vec<&PodDrain>> = BTreeMap::new();
         let is_paced =
             !self.ctx.shared.plan.drain.disable_eviction && !self.is_accepted(&GateId::LastReplica);
+        let mut candidates = Vec::new();
         let unsent = active.iter().flat_map(|index| drains[*index].pods.values());
         for entry in unsent.filter(|entry| entry.is_evictable() && entry.wait().is_some()) {
             let row = &entry.row;
@@ -189,6 +201,7 @@ impl<'a> Safeguards<'a> {
                 self.inspected.remove(&row.key);
                 continue;
             }
+            candidates.push(row);
             if self.has_hazard(row) && self.is_accepted(&GateId::CannotStart) {
                 self.unstartable.extend(row.owner.as_ref().map(|owner| owner.uid.clone()));
             }
@@ -223,6 +236,17 @@ impl<'a> Safeguards<'a> {
             // A pod whose eviction is refused must not keep the others waiting.
             pods.sort_by_key(|entry| (entry.tries, entry.wave));
             holds.extend(pods.iter().skip(allowed).map(|entry| (entry.row.key.clone(), hold.clone())));
+        }
+
+        if let Some(trial) = self.trial.as_mut().filter(|_| is_paced) {
+            let pods_in = |namespace: &Text| known_pods(&self.polled, ledger, namespace);
+            for (pod, hold) in trial.holds(&candidates, drains, &ledger.cluster, &self.new_nodes, pods_in) {
+                if holds.get(&pod).is_none_or(|other| other.awaits_inspection) {
+                    holds.insert(pod, hold);
+                }
+            }
+            let forecast = trial.begin_forecast(self.ctx, drains, now);
+            self.requests.extend(forecast.map(|forecast| forecast.map(Fetched::Outlook).boxed()));
         }
 
         // Whoever has accepted a block is going to resolve it while the drain waits.
@@ -281,7 +305,7 @@ impl<'a> Safeguards<'a> {
         ledger: &Ledger,
         now: Instant,
     ) -> BTreeMap<PodKey, Hold> {
-        if self.surges.is_some() && !ledger.cluster.was_listed(TableKind::Pods) {
+        if (self.surges.is_some() || self.trial.is_some()) && !ledger.cluster.was_listed(TableKind::Pods) {
             for (key, _) in active.iter().flat_map(|index| drains[*index].targets()) {
                 self.poll(&key.namespace, now);
             }

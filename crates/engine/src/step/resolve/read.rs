@@ -181,7 +181,7 @@ async fn fetch_state(cluster: &Cluster, key: &BudgetKey) -> Result<(ClusterState
         Ok(pods) => pods,
         Err(_) => cluster.list_pods_in_namespace(&key.namespace).await?.into_iter().collect(),
     });
-    crate::check::autoscaling::add_decisions(cluster, &mut state).await?;
+    crate::check::autoscaling::add_limits_and_decisions(cluster, &mut state).await?;
     Ok((state, has_all_pods))
 }
 

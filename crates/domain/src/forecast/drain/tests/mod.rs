@@ -260,7 +260,10 @@ fn waits_for_budget_to_recover() {
     let pods = replicas_on("web", "worker-1", &["a", "b", "c"]);
     let result =
         forecast_worker_1(&[node("worker-1"), node("worker-2")], &pods, &[budget("web", 1, 3, 2, 3)]);
-    assert_eq!(result.verdict, DrainVerdict::Waits { on: vec![budget("web", 0, 0, 0, 0).key] });
+    assert_eq!(
+        result.verdict,
+        DrainVerdict::Waits { on: vec![budget("web", 0, 0, 0, 0).key], new_node: false }
+    );
     assert_eq!(result.pods[0].expectation, Expectation::Moves);
     assert!(
         matches!(&result.pods[1].expectation, Expectation::Waits { why, .. } if why.contains("requires 2"))

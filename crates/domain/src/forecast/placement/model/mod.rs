@@ -4,6 +4,8 @@
 //! of nodes, it tracks individual pods only in the relevant namespaces and searches nodes from the emptiest
 //! or fullest one instead of testing all.
 
+mod new_node;
+
 use super::Obstacle;
 use super::anti_affinity::AntiAffinityIndex;
 use super::filters::{
@@ -12,7 +14,7 @@ use super::filters::{
 use crate::base::ids::{NodeName, Text};
 use crate::cluster::node::NodeRow;
 use crate::cluster::pod::PodRow;
-use crate::cluster::scheduling::{PodTerm, Spread, VolumeRow};
+use crate::cluster::scheduling::{PodTerm, Spread, VolumeRow, is_host_key};
 use crate::cluster::state::ClusterState;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -38,6 +40,8 @@ pub struct SchedulingModel<'a> {
     /// The nodes, sorted by name.
     nodes: Vec<NodeCapacity<'a>>,
     node_indexes: HashMap<&'a NodeName, usize>,
+    /// The node that each new node copies. The indexes of new nodes follow those of `nodes`.
+    templates: Vec<usize>,
     /// The tracked pods by ID, with `None` for removed ones.
     pods: Vec<Option<PlacedPod<'a>>>,
     by_node: HashMap<usize, Vec<usize>>,
@@ -199,7 +203,8 @@ impl<'a> SchedulingModel<'a> {
     /// Removes a pod and frees its resources.
     pub fn remove(&mut self, id: usize) {
         if let Some(placed) = self.lift(id) {
-            self.capacity_generation += u64::from(self.nodes[placed.node_index].is_schedulable());
+            let node = self.nodes.get(placed.node_index);
+            self.capacity_generation += u64::from(node.is_some_and(NodeCapacity::is_schedulable));
         }
     }
 
@@ -403,7 +408,8 @@ impl<'a> SchedulingModel<'a> {
     }
 
     fn label(&self, index: usize, key: &str) -> Option<&'a str> {
-        self.nodes[index].row.labels.get(key)
+        let template = self.template_of(index);
+        self.nodes[template].row.labels.get(key).filter(|_| template == index || !is_host_key(key))
     }
 
     fn filter_state<'p>(&self, pod: &'p PodRow) -> FilterState<'a, 'p> {
@@ -451,7 +457,7 @@ impl<'a> SchedulingModel<'a> {
         }
 
         for (_, placed) in self.pods_in(&pod.key.namespace) {
-            if counted.contains(&placed.node_index)
+            if counted.contains(&self.template_of(placed.node_index))
                 && placed.row.deleting.is_none()
                 && spread.selector.matches(&placed.row.labels)
                 && let Some(count) =

@@ -1,0 +1,100 @@
+//! The forecast counts on an autoscaler's headroom, and the drain tests that assumption.
+
+use super::*;
+use pitstop::domain::DrainVerdict;
+
+async fn verdict(env: &TestEnv) -> DrainVerdict {
+    plan(env, &drain()).await.forecast.expect("a forecast").verdict()
+}
+
+fn needs_new_node(verdict: &DrainVerdict) -> bool {
+    matches!(verdict, DrainVerdict::Waits { new_node: true, .. })
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_visible_headroom_turns_a_block_into_a_wait() {
+    let cases = [
+        (Some(KINDS[0]), true),
+        (Some(KINDS[1]), true),
+        (Some("status = 'text'"), true),
+        (Some("status = 'none'"), false),
+        (Some("max = 2"), false),
+        (Some("kind = 'karpenter'\nmax = 2"), false),
+        (None, false),
+    ];
+    for (autoscaler, grows) in cases {
+        let verdict = verdict(&cluster(autoscaler, &app("web", GUARDED)).await).await;
+        assert_eq!((needs_new_node(&verdict), verdict.is_blocked()), (grows, !grows), "{autoscaler:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn roles_can_read_the_headroom() {
+    for kind in KINDS {
+        let env = cluster_as(Some("viewer"), Some(kind), &app("web", GUARDED)).await;
+        assert!(needs_new_node(&verdict(&env).await), "{kind}");
+
+        use_older_role(&env);
+        assert_eq!(needs_new_node(&verdict(&env).await), kind == KINDS[1], "only labels remain");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_node_helps_only_pods_that_lack_room() {
+    let pinned = "node_selector = { 'kubernetes.io/hostname' = 'worker-1' }";
+    let local =
+        app("web", &format!("{GUARDED}\nclaim = true\nlocal = true")).replace("Deployment", "StatefulSet");
+    for workload in [app("web", &format!("{GUARDED}\n{pinned}")), local] {
+        assert!(verdict(&cluster(Some(KINDS[0]), &workload).await).await.is_blocked(), "{workload}");
+    }
+
+    let one_per_node = app("web", "replicas = 2\nspread = true").replace("7Gi", "1Gi");
+    assert!(needs_new_node(&verdict(&cluster(Some(KINDS[0]), &one_per_node).await).await));
+    let small = app("web", GUARDED).replace("7Gi", "1Gi");
+    assert!(!needs_new_node(&verdict(&cluster(Some(KINDS[0]), &small).await).await));
+}
+
+#[tokio::test(start_paused = true)]
+async fn drain_that_relies_on_a_new_node_finishes() {
+    for kind in KINDS {
+        let env = cluster(Some(kind), &(app("web", GUARDED) + &app("solo", ""))).await;
+        let watch_solo = async {
+            sleep(Duration::from_mins(3)).await;
+            count_ready(&env)["solo"]
+        };
+        let (seen, solo_ready) = tokio::join!(observe(&env, drain()), watch_solo);
+        assert_eq!((seen.exit, seen.fewest_ready["web"], solo_ready), (Exit::Done, 2, 1), "{kind}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn last_replicas_stay_if_the_assumption_is_wrong() {
+    for kind in KINDS {
+        for flaw in ["taints = ['gpu=true:NoSchedule']", FAILURE] {
+            let workloads = app("web", "replicas = 2\nbudget = { max_unavailable = 1 }") + &app("solo", "");
+            let env = cluster(Some(&format!("{kind}\n{flaw}")), &workloads).await;
+            let seen = observe(&env, drain()).await;
+            let expected = [("solo".to_owned(), 1), ("web".to_owned(), 1)].into();
+            assert_eq!((seen.exit, &seen.fewest_ready), (Exit::Findings, &expected), "{kind} {flaw}");
+            assert!(seen.took > Duration::from_secs(5), "the drain has started");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn single_replica_alone_is_evicted_as_on_a_fixed_cluster() {
+    let env = cluster(Some(KINDS[0]), &app("solo", "")).await;
+    assert!(needs_new_node(&verdict(&env).await));
+    assert_eq!(observe(&env, drain()).await.exit, Exit::Done);
+}
+
+#[tokio::test(start_paused = true)]
+async fn surge_waits_for_its_node() {
+    for kind in KINDS {
+        let env = cluster(Some(kind), &app("solo", "")).await;
+        let mut request = drain();
+        request.drain.surge = true;
+        let seen = observe(&env, request).await;
+        assert_eq!((seen.exit, seen.fewest_ready["solo"]), (Exit::Done, 1), "{kind}");
+    }
+}
