@@ -1,5 +1,6 @@
 //! Tests on clusters whose nodes are added and removed by Cluster Autoscaler or Karpenter.
 
+mod diagnosis;
 mod growth;
 mod prospects;
 

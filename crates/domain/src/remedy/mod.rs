@@ -15,6 +15,7 @@ pub mod facts;
 mod fixtures;
 mod impact;
 mod kubectl;
+pub mod later;
 pub mod managers;
 mod offer;
 pub mod ownership;

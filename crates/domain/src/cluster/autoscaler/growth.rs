@@ -46,6 +46,15 @@ impl Growth {
 
 impl_display!(Growth, |growth| "{}", crate::base::text::join(&growth.autoscalers, " or "));
 
+impl ClusterState {
+    /// Returns what lets the cluster grow again, and a command, if an autoscaler is at its maximum.
+    pub(crate) fn advise_on_growth(&self) -> Option<(String, String)> {
+        let reading = self.autoscaling.as_ref()?;
+        let full = NodeAutoscaler::ALL.into_iter().find(|it| reading.is_full(*it))?;
+        Some((reading.advise_on_maximum(full), reading.status_command(full)))
+    }
+}
+
 impl Autoscaling {
     /// Returns `None` if the autoscaler's limits are not published, or may not be read.
     fn has_headroom(&self, autoscaler: NodeAutoscaler) -> Option<bool> {

@@ -41,13 +41,19 @@ pub fn digest(
             let blocks: Vec<DrainBlock> = by.iter().filter(|block| !block.refused).cloned().collect();
             add("Blocked", blocked_lines(&blocks));
             let budgets: BTreeSet<_> = blocks.iter().filter_map(|block| block.budget.as_ref()).collect();
-            let command = |budget: &&crate::base::ids::BudgetKey| match nodes {
-                [only] => crate::cmd!("pitstop plan resolve {} --node {}", budget, only.node),
-                _ => crate::cmd!("pitstop plan resolve {}", budget),
+            let command = |budget: &&crate::base::ids::BudgetKey| {
+                let node = nodes.iter().find(|node| is_blocked_by(node, budget))?;
+                Some(crate::cmd!("pitstop plan resolve {} --node {}", budget, node.node))
             };
-            let mut commands: Vec<String> = budgets.iter().map(command).collect();
+            let mut commands: Vec<String> = budgets.iter().filter_map(command).collect();
             if commands.len() > 2 {
                 commands.splice(1.., ["and the same for each other PDB".to_owned()]);
+            }
+            // A diagnosis is for one node, and cannot see that the others have taken its room.
+            let lacks_room =
+                |pod: &&Forecast| matches!(pod.replacement, Replacement::Nowhere { tied_to: None, .. });
+            if nodes.len() > 1 && !commands.is_empty() && pods.iter().any(lacks_room) {
+                commands.push("or add a node, or drain fewer nodes together".to_owned());
             }
             add("Remedies", commands);
         }
@@ -119,6 +125,10 @@ pub fn digest(
     }
     add("Warning", first_and_count(minor));
     rows
+}
+
+fn is_blocked_by(node: &NodeForecast, budget: &crate::base::ids::BudgetKey) -> bool {
+    matches!(&node.verdict, DrainVerdict::Blocked { by } if by.iter().any(|it| it.budget.as_ref() == Some(budget)))
 }
 
 fn describe_growth(pods: &[&Forecast], cluster: &ClusterState) -> Option<String> {

@@ -186,6 +186,20 @@ impl<'a> DrainSimulation<'a> {
             return Ok(());
         }
 
+        if target.is_none()
+            && let Some(own) = self.unexplained_node(row)
+        {
+            self.is_uncertain = true;
+            if !self.assumptions.recovers {
+                return Err(Unscheduled::Unknown(
+                    "it requests more than its own node lists, so it is unknown where it fits",
+                ));
+            }
+            let node = self.space.add_node_like(own);
+            self.bind(pending, node, Replacement::Elsewhere);
+            return Ok(());
+        }
+
         let Some(target) = target.or_else(|| self.preempt(row, pending.cause)) else {
             if let Some(node) = self.add_node_for(row) {
                 self.bind(pending, node, Replacement::NewNode);
@@ -197,6 +211,15 @@ impl<'a> DrainSimulation<'a> {
         };
         self.bind(pending, target, Replacement::Elsewhere);
         Ok(())
+    }
+
+    /// Returns the node of the pod that `row` replaces, if the model cannot explain why that pod fits there. A
+    /// device from a DRA driver, for example, is in no node's allocatable resources.
+    pub(super) fn unexplained_node(&self, row: &PodRow) -> Option<usize> {
+        let running = self.input.cluster.pods().rows().get(&row.key)?;
+        let own = self.space.node_index(running.node.as_ref()?)?;
+        (running.ready && running.requests == row.requests && !self.space.is_large_enough(running, own))
+            .then_some(own)
     }
 
     /// Adds a node for a pod that fits none, if an autoscaler is expected to do so.

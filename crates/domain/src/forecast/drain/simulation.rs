@@ -464,7 +464,7 @@ impl<'a> DrainSimulation<'a> {
         Replacement::Nowhere {
             why,
             tied_to: self.space.pinned_node(row).cloned(),
-            returns: self.space.can_return_to_node(row),
+            returns: self.space.can_return_to_node(row) || self.unexplained_node(row).is_some(),
         }
     }
 

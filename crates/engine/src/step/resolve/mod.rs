@@ -8,6 +8,7 @@
 mod access;
 mod ahead;
 mod eviction;
+mod later;
 mod out_of_service;
 mod queue;
 mod read;
@@ -56,7 +57,12 @@ pub async fn diagnose_budget(
     budget: &BudgetKey,
     targets: &Targets,
 ) -> Result<Analysis, Failure> {
-    Ok(analyze_for_user(cluster, &load_facts(cluster, budget, targets).await?).await)
+    let facts = load_facts(cluster, budget, targets).await?;
+    let mut analysis = analyze_for_user(cluster, &facts).await;
+    if !analysis.is_blocked {
+        Box::pin(later::diagnose(cluster, &facts, targets, &mut analysis)).await?;
+    }
+    Ok(analysis)
 }
 
 async fn load_facts(

@@ -107,7 +107,12 @@ pub async fn list_blocks(cluster: &Cluster, node: Option<&NodeName>) -> Result<V
         left.filter(|pod| pod.needs_eviction() && pod.is_active()).map(|pod| pod.key.clone()).collect();
     state.inspection.evictions = Box::pin(cluster.try_evictions(&left)).await?;
     crate::check::autoscaling::add_decisions(cluster, &mut state).await?;
-    Ok(find_blocks(&state, node, now()))
+
+    let mut blocks = find_blocks(&state, node, now());
+    if let Some(node) = node {
+        Box::pin(super::later::add_blocks(cluster, node, &mut blocks)).await?;
+    }
+    Ok(blocks)
 }
 
 /// Reads the status of the custom resource behind the pods to move. Of several, the least healthy counts.

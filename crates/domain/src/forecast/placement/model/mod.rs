@@ -355,17 +355,22 @@ impl<'a> SchedulingModel<'a> {
     /// Returns `true` if the pod's current node is large enough and satisfies its affinity, tolerations and
     /// volumes.
     pub fn can_return_to_node(&self, pod: &PodRow) -> bool {
-        let own = pod.node.as_ref().and_then(|node| self.node(self.node_index(node)?));
-        let Some(node) = own else { return false };
-        let empty = NodeCapacity::new(node, crate::cluster::scheduling::Load::default());
+        let Some(own) = pod.node.as_ref().and_then(|node| self.node_index(node)) else { return false };
+        let node = self.nodes[own].row;
         // Taints that Kubernetes sets automatically disappear with their cause.
         let is_tolerated =
             untolerated_taint(pod, node).is_none_or(|key| key.starts_with("node.kubernetes.io/"));
 
         is_tolerated
             && matches_node_affinity(pod, node)
-            && super::filters::check_resources(pod, &empty).is_none()
+            && self.is_large_enough(pod, own)
             && self.bound_volumes(pod).iter().all(|volume| volume.is_accessible_from(node))
+    }
+
+    /// Returns whether the node `index` would have the resources for `pod` if it were empty.
+    pub(crate) fn is_large_enough(&self, pod: &PodRow, index: usize) -> bool {
+        let empty = NodeCapacity::new(self.nodes[index].row, crate::cluster::scheduling::Load::default());
+        super::filters::check_resources(pod, &empty).is_none()
     }
 
     /// Returns the only node that the pod's selector, affinity and volumes allow, if the cluster has others.

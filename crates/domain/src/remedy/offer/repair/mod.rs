@@ -74,8 +74,14 @@ pub(super) fn offer_capacity(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Opt
 
 /// Advises what makes the autoscaler add a node.
 fn lift_limit(Denial { reason, advice, command }: &Denial) -> Offer {
-    let repair = Repair { title: "", advice: reason.clone(), commands: vec![command.clone()] };
-    Offer { title: advice.clone(), ..repair.into() }
+    Offer::repair(advice.clone(), reason.clone(), command.clone())
+}
+
+impl Offer {
+    /// Creates a `capacity` offer.
+    pub(in crate::remedy) fn repair(title: String, advice: String, command: String) -> Self {
+        Self { title, ..Repair { title: "", advice, commands: vec![command] }.into() }
+    }
 }
 
 fn least_harm(offers: &[Offer]) -> Option<Harm> {

@@ -1,0 +1,62 @@
+//! Forecasts a drain for a diagnosis, to find the blocks that arise only after its first evictions.
+
+use crate::check::forecast::{DrainForecast, forecast_later};
+use pitstop_backend::{Cluster, Error};
+use pitstop_domain::remedy::facts::BudgetFacts;
+use pitstop_domain::remedy::later::{LaterBlock, add_later_blocks};
+use pitstop_domain::remedy::{Analysis, Block, NodeChoice, Targets};
+use pitstop_domain::{DrainOptions, FailureKind, NodeName};
+
+/// Returns `None` if the user may diagnose a PDB, but not read what a forecast needs.
+async fn forecast(cluster: &Cluster, node: &NodeName) -> Result<Option<DrainForecast>, Error> {
+    // A drain starts only with the flags that its pods need, and all of them compete for room.
+    let options = DrainOptions { force: true, delete_emptydir_data: true, ..DrainOptions::default() };
+    match forecast_later(cluster, node, &options).await {
+        Err(error) if error.kind == FailureKind::Forbidden => Ok(None),
+        forecast => forecast.map(Some),
+    }
+}
+
+/// Completes an `analysis` which found that the PDB allows the next eviction.
+pub(super) async fn diagnose(
+    cluster: &Cluster,
+    facts: &BudgetFacts,
+    targets: &Targets,
+    analysis: &mut Analysis,
+) -> Result<(), Error> {
+    let mut hosts = facts.pods.iter().filter_map(|pod| facts.node_of(&pod.row));
+    let node = match targets {
+        Targets::OnNode(node) => hosts.find(|row| row.name == *node),
+        Targets::Inferred => hosts.find(|row| row.cordoned),
+        Targets::OnNodes(_) | Targets::Named(_) | Targets::Exact(_) => None,
+    };
+    let Some(node) = node.filter(|_| !facts.is_unprotected()) else { return Ok(()) };
+    let Some(forecast) = forecast(cluster, &node.name).await? else {
+        analysis
+            .notes
+            .push("only the next eviction was checked; a forecast needs more permissions".to_owned());
+        return Ok(());
+    };
+
+    let find = |drain| LaterBlock::find(&facts.budget.key, drain, &forecast.cluster);
+    if let Some(block) = forecast.nodes.iter().find_map(find) {
+        block.apply_to(analysis);
+        analysis.node_choice = NodeChoice::Certain;
+        analysis.is_node_schedulable = !node.cordoned && node.is_ready();
+    }
+    Ok(())
+}
+
+/// Completes the list of the PDBs that block `node` now.
+pub(super) async fn add_blocks(
+    cluster: &Cluster,
+    node: &NodeName,
+    blocks: &mut Vec<Block>,
+) -> Result<(), Error> {
+    if let Some(forecast) = forecast(cluster, node).await? {
+        for drain in &forecast.nodes {
+            add_later_blocks(blocks, drain, &forecast.cluster);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,61 @@
+//! A block that arises only after the first eviction has a diagnosis.
+
+use super::*;
+use pitstop::domain::remedy::{BlockClass, Targets};
+use pitstop::domain::{BudgetKey, DrainVerdict, NodeName, Remedy};
+use pitstop::engine::resolve::{diagnose_budget, list_blocks};
+use pitstop::sim::store::resources::REPLICA_SETS;
+use serde_json::json;
+
+#[tokio::test(start_paused = true)]
+async fn diagnosis_agrees_with_the_forecast() {
+    let pinned = format!("{GUARDED}\nnode_selector = {{ 'kubernetes.io/hostname' = 'worker-1' }}");
+    let cases = [
+        (None, app("web", GUARDED), Some(BlockClass::NoCapacity)),
+        (Some("max = 2"), app("web", GUARDED), Some(BlockClass::NoCapacity)),
+        (Some(KINDS[0]), app("web", &pinned), Some(BlockClass::PinnedPod)),
+        (Some(KINDS[0]), app("web", GUARDED), None),
+        (None, app("web", GUARDED).replace("7Gi", "1Gi"), None),
+    ];
+    let node = NodeName::from("worker-1");
+    let budget = BudgetKey { namespace: "shop".into(), name: "web".into() };
+    for (autoscaler, workload, class) in cases {
+        let env = cluster(autoscaler, &workload).await;
+        let cluster = &env.backends.cluster;
+        assert_eq!(plan(&env, &drain()).await.forecast.unwrap().verdict().is_blocked(), class.is_some());
+
+        let analysis = diagnose_budget(cluster, &budget, &Targets::OnNode(node.clone())).await.unwrap();
+        assert_eq!(
+            analysis.findings.first().map(|finding| finding.class),
+            class,
+            "{autoscaler:?} {workload}"
+        );
+        assert_eq!(analysis.is_blocked, class.is_some());
+        assert_eq!(analysis.offer(Remedy::Capacity).is_some(), class.is_some());
+        assert_eq!(list_blocks(cluster, Some(&node)).await.unwrap().len(), usize::from(class.is_some()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn forecast_is_unclear_for_a_device_that_no_node_lists() {
+    let env = cluster(None, &app("web", GUARDED)).await;
+    let store = env.sim.store();
+    let add_device = |spec: &mut Value| {
+        for amounts in ["requests", "limits"] {
+            spec["containers"][0]["resources"][amounts]["example.com/gpu"] = json!("1");
+        }
+    };
+    for pod in store.list(&PODS, Some("shop")) {
+        let name = pod["metadata"]["name"].as_str().unwrap();
+        store.modify(&PODS, "shop", name, |pod| add_device(&mut pod["spec"])).unwrap();
+    }
+    for set in store.list(&REPLICA_SETS, Some("shop")) {
+        let name = set["metadata"]["name"].as_str().unwrap();
+        store
+            .modify(&REPLICA_SETS, "shop", name, |set| add_device(&mut set["spec"]["template"]["spec"]))
+            .unwrap();
+    }
+
+    let verdict = plan(&env, &drain()).await.forecast.unwrap().verdict();
+    assert!(matches!(verdict, DrainVerdict::Unclear { .. }), "{verdict:?}");
+}
