@@ -47,6 +47,9 @@ impl Summary {
                 &forecast.cluster,
                 &forecast.balanced,
             ));
+            if plan.kind == Kind::Drain || plan.roll_action() == Some(&RollAction::DrainOnly) {
+                summary.add("Autoscaler", forecast.cluster.describe_removals(&plan.nodes));
+            }
         }
 
         let helped = prepared.surge.would_help.as_ref();

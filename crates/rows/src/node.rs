@@ -159,6 +159,10 @@ impl Wire for NodeWire {
             os_image: sanitize_owned(status.node_info.os_image),
             boot_id: sanitize_owned(status.node_info.boot_id),
             is_reboot_pending,
+            kept_from: pitstop_domain::cluster::autoscaler::NodeAutoscaler::ALL
+                .into_iter()
+                .filter(|it| metadata.annotations.get(it.guard()).is_some_and(|value| value == "true"))
+                .collect(),
             has_exclude_annotation: metadata
                 .annotations
                 .get(brakes::EXCLUDE_LABEL)

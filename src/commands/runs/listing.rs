@@ -297,6 +297,7 @@ pub async fn show(
     }
     if let Some(view) = record.view.as_ref().filter(|_| record.state() == RunState::Done) {
         print_line(&RunResult::of(view).headline())?;
+        view.goal.iter().flat_map(|goal| &goal.notes).try_for_each(|text| print_line(text))?;
         uncordon_reminder(view).iter().try_for_each(|text| print_line(text))?;
     }
     if let Some(failure) = record.view.as_ref().and_then(RunView::goal_failure) {

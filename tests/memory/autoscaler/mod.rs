@@ -3,6 +3,7 @@
 mod diagnosis;
 mod growth;
 mod prospects;
+mod removal;
 
 use crate::repeated::with_yes;
 use pitstop::domain::{Exit, Kind, Policy, Request};

@@ -27,6 +27,12 @@ pub struct GoalReport {
     /// Those of these nodes that are deleted or down.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub lost: BTreeSet<NodeName>,
+    /// What an autoscaler has done or may do to the nodes. That is its job, and no warning.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+    /// The nodes that were deleted from a cluster with an autoscaler.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub scaled_down: BTreeSet<NodeName>,
 }
 
 /// A way in which the cluster differs from what a step has left.

@@ -1,10 +1,12 @@
 //! What Cluster Autoscaler and Karpenter publish, and what follows from it.
 //!
 //! `prospect` decides whether a node is coming for an unschedulable pod, and `wait` how long a run waits for
-//! it. `growth` tells a forecast whether to count on one. Nothing here models node groups or instance types.
+//! it. `growth` tells a forecast whether to count on one, and `removal` which nodes may vanish.
+//! Nothing here models node groups or instance types.
 
 mod growth;
 mod prospect;
+mod removal;
 #[cfg(test)]
 mod tests;
 mod wait;

@@ -122,6 +122,9 @@ pub struct NodeRow {
     /// Whether an annotation excludes the node from rolls.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_exclude_annotation: bool,
+    /// The autoscalers that an annotation keeps from removing the node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept_from: Vec<super::autoscaler::NodeAutoscaler>,
     /// `status.nodeInfo.machineID`.
     pub machine_id: String,
     /// The first address of type `InternalIP`.

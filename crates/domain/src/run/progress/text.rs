@@ -373,7 +373,10 @@ fn finished_entry(run: &RunView, state: RunState, leftovers: &[String]) -> LogEn
     let mut lines: Vec<String> =
         leftovers.iter().map(|leftovers| format!("remaining: {leftovers}")).collect();
     match state {
-        RunState::Done => lines.extend(uncordon_reminder(run)),
+        RunState::Done => {
+            lines.extend(run.goal.iter().flat_map(|goal| goal.notes.clone()));
+            lines.extend(uncordon_reminder(run));
+        }
         _ if lines.is_empty() => lines.push(describe_no_leftovers(run).to_owned()),
         _ => {}
     }

@@ -174,7 +174,7 @@ impl Driver {
         let uncleared = self.status.finish(shared, end).await;
         shared.doubts.uncleared.lock().extend(uncleared);
 
-        compare_with_initial_state(shared, end).await;
+        compare_with_initial_state(shared, end, &self.goal).await;
         self.finish_probes().await;
         report_remaining_nodes(shared, end).await;
         log_backup_locations(shared, end).await;
@@ -286,7 +286,7 @@ async fn log_backup_locations(shared: &RunContext, end: RunState) {
 
 /// Reads the cluster again and reports how it differs from the initial state. Does nothing for a run that
 /// stopped midway.
-async fn compare_with_initial_state(shared: &RunContext, end: RunState) {
+async fn compare_with_initial_state(shared: &RunContext, end: RunState, goal: &GoalReport) {
     let plan = &shared.plan;
     let temporary_changes = shared.checkpoint().all_temporary_changes();
     let should_compare = match end {
@@ -302,7 +302,8 @@ async fn compare_with_initial_state(shared: &RunContext, end: RunState) {
     let initial_state = shared.checkpoint().found;
     // An aborted run made none or only some of its intended changes.
     let intended = if end == RunState::Done { intended_changes(plan) } else { IntendedChanges::default() };
-    let mut differences = compare(&plan.nodes, initial_state.as_ref(), final_state.as_ref(), intended);
+    let nodes: Vec<_> = plan.nodes.iter().filter(|node| !goal.scaled_down.contains(*node)).cloned().collect();
+    let mut differences = compare(&nodes, initial_state.as_ref(), final_state.as_ref(), intended);
     for change in &temporary_changes {
         let fetch = change_status::fetch_object_state(&shared.backends.cluster, change);
         let current = tokio::time::timeout(READ_TIMEOUT, fetch).await.ok().and_then(Result::ok);

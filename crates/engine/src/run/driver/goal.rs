@@ -3,15 +3,18 @@
 use super::Driver;
 use crate::check::goal::{self, RecordedRun};
 use crate::context::host_access;
-use pitstop_domain::base::text::and_more;
+use pitstop_domain::base::text::{abbreviate, and_more};
 use pitstop_domain::run::goal::{Deviation, GoalReport};
 use pitstop_domain::run::resume::OnResume;
-use pitstop_domain::{Failure, FailureKind, RunState, StepKind, StepView, cmd};
+use pitstop_domain::{
+    ClusterState, Failure, FailureKind, Kind, NodeName, RollGroup, RunState, StepKind, StepView, cmd,
+};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long a signal waits for the reading, so that it rarely costs a run its success.
 const SIGNAL_GRACE: Duration = Duration::from_secs(2);
+const AUTOSCALER_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_LISTED: usize = 10;
 
 impl Driver {
@@ -62,10 +65,60 @@ impl Driver {
             deviations = Box::pin(read) => deviations,
             () = interrupted => return None,
         };
-        Some(match deviations {
-            Ok(deviations) => report(deviations, !checkpoint.naming_node.is_empty()),
-            Err(error) => self.report_unknown(&error),
-        })
+        let mut deviations = match deviations {
+            Ok(deviations) => deviations,
+            Err(error) => return Some(self.report_unknown(&error)),
+        };
+
+        let GoalReport { notes, scaled_down, .. } = Box::pin(self.report_autoscaling()).await;
+        deviations.retain(|it| !matches!(it, Deviation::Lost(node, _) if scaled_down.contains(node)));
+        let mut report = report(deviations, !checkpoint.naming_node.is_empty());
+        report.lost.extend(scaled_down.iter().cloned());
+        Some(GoalReport { notes, scaled_down, ..report })
+    }
+
+    /// Reports the run's nodes that an autoscaler has removed or may remove. The result does not depend on it,
+    /// so nothing is reported if the cluster cannot be read at once.
+    async fn report_autoscaling(&self) -> GoalReport {
+        let plan = &self.shared.plan;
+        let mut report = GoalReport::default();
+        // A node run needs its node until the end, and its roll has the final word.
+        if plan.parent.is_some() || plan.kind != Kind::Drain && plan.roll.is_none() {
+            return report;
+        }
+
+        let cluster = &self.shared.backends.cluster;
+        let read = futures::future::try_join(cluster.list_node_objects(), cluster.read_autoscaling(false));
+        let Ok(Ok((nodes, autoscaling))) = tokio::time::timeout(AUTOSCALER_TIMEOUT, read).await else {
+            return report;
+        };
+        let mut state = ClusterState::from_nodes(nodes);
+        state.autoscaling = Some(autoscaling.into());
+        let Some(autoscaler) = state.find_autoscaler() else { return report };
+
+        // No autoscaler removes a control-plane node.
+        let roll = self.shared.events.view().and_then(|view| view.roll.clone());
+        let is_control_plane = |node: &NodeName| {
+            let mut node_runs = roll.iter().flat_map(|roll| &roll.node_runs);
+            node_runs.any(|it| it.node == *node && it.group == RollGroup::ControlPlane)
+                || self
+                    .shared
+                    .checkpoint()
+                    .node
+                    .is_some_and(|row| row.name == *node && row.is_control_plane())
+        };
+        let gone =
+            plan.nodes.iter().filter(|node| !state.nodes.contains_key(*node) && !is_control_plane(node));
+        report.scaled_down = gone.cloned().collect();
+        if !report.scaled_down.is_empty() {
+            let names = abbreviate(&report.scaled_down, MAX_LISTED);
+            report.notes.push(format!("removed meanwhile, presumably by {autoscaler}: {names}"));
+        }
+
+        let is_cordoned = |node: &&NodeName| state.nodes.get(*node).is_some_and(|row| row.cordoned);
+        let drained: Vec<NodeName> = plan.nodes.iter().filter(is_cordoned).cloned().collect();
+        report.notes.extend(state.describe_removals(&drained));
+        report
     }
 
     fn report_unknown(&self, error: &Failure) -> GoalReport {
@@ -100,7 +153,7 @@ fn report(deviations: BTreeSet<Deviation>, has_returning_pods: bool) -> GoalRepo
         };
         Failure::new(FailureKind::Denied, shortened(unmet).join("; ")).with_hint(hint)
     });
-    GoalReport { failure, remarks: shortened(remarks), lost }
+    GoalReport { failure, remarks: shortened(remarks), lost, ..GoalReport::default() }
 }
 
 fn shortened(mut lines: Vec<String>) -> Vec<String> {

@@ -1,0 +1,70 @@
+//! Which autoscaler may remove a node once it is empty.
+
+use super::NodeAutoscaler;
+use crate::base::ids::NodeName;
+use crate::base::text::abbreviate;
+use crate::cluster::node::NodeRow;
+use crate::cluster::node::annotation::AUTOSCALER_GUARDS;
+use crate::cluster::state::ClusterState;
+
+const MAX_NAMED_NODES: usize = 3;
+
+impl NodeAutoscaler {
+    /// Returns the annotation with which a node is not removed.
+    pub fn guard(self) -> &'static str {
+        let [cluster_autoscaler, karpenter] = AUTOSCALER_GUARDS;
+        match self {
+            Self::ClusterAutoscaler => cluster_autoscaler,
+            Self::Karpenter => karpenter,
+        }
+    }
+}
+
+impl ClusterState {
+    /// Returns whether the cluster shows that `autoscaler` runs, with or without headroom.
+    fn is_scaled_by(&self, autoscaler: NodeAutoscaler) -> bool {
+        let is_published = self.autoscaling.as_ref().is_some_and(|reading| match autoscaler {
+            NodeAutoscaler::ClusterAutoscaler => reading.fresh_status().is_some(),
+            NodeAutoscaler::Karpenter => reading.pools.as_ref().is_some_and(|pools| !pools.is_empty()),
+        });
+        is_published || self.nodes.values().any(|node| autoscaler.has_created(node))
+    }
+
+    /// Returns an autoscaler that can have removed a node.
+    pub fn find_autoscaler(&self) -> Option<NodeAutoscaler> {
+        NodeAutoscaler::ALL.into_iter().find(|it| self.is_scaled_by(*it))
+    }
+
+    fn remover_of(&self, node: &NodeRow) -> Option<NodeAutoscaler> {
+        // Cluster Autoscaler does not publish which nodes are in its groups.
+        let remover = if NodeAutoscaler::Karpenter.has_created(node) {
+            NodeAutoscaler::Karpenter
+        } else {
+            Some(NodeAutoscaler::ClusterAutoscaler).filter(|it| self.is_scaled_by(*it))?
+        };
+        (!node.is_control_plane() && !node.kept_from.contains(&remover)).then_some(remover)
+    }
+
+    /// Says which of the `drained` nodes an autoscaler may remove, and how to keep them.
+    pub fn describe_removals(&self, drained: &[NodeName]) -> Vec<String> {
+        let mut lines = Vec::new();
+        for autoscaler in NodeAutoscaler::ALL {
+            let rows = drained.iter().filter_map(|name| self.nodes.get(name));
+            let names: Vec<&NodeName> =
+                rows.filter(|row| self.remover_of(row) == Some(autoscaler)).map(|row| &row.name).collect();
+            let (pronoun, argument) = match names[..] {
+                [] => continue,
+                [only] => ("it", only.as_str()),
+                _ => ("one", "NODE"),
+            };
+
+            let command =
+                crate::cmd!("kubectl annotate node {} {}", argument, format!("{}=true", autoscaler.guard()));
+            let names = abbreviate(&names, MAX_NAMED_NODES);
+            lines.push(format!(
+                "{autoscaler} may remove {names} once empty; to keep {pronoun}, run {command}"
+            ));
+        }
+        lines
+    }
+}
