@@ -44,6 +44,7 @@ async fn next_node_becomes_the_canary_if_the_first_is_removed() {
         let env = TestEnv::new("[size]\ncontrol_planes = 1\nworkers = 4\n[autoscaler]\n");
         sleep(Duration::from_secs(15)).await;
         let mut driver = User::new(&env.backends).automatic(true).begin(&roll()).await;
+        driver.next_event().await;
         let steps: Vec<StepKind> = driver.view().steps.iter().map(|view| view.step.kind).collect();
         let is_node_done = |change: &RunChange| matches!(change, RunChange::StepEnded { step, .. } if steps[*step] == StepKind::NodeRun);
         driver.wait_until(is_node_done).await;

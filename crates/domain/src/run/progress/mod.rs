@@ -436,6 +436,9 @@ pub enum RunChange {
         queue: Vec<usize>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         postponed: Option<usize>,
+        /// The finished canary, if its node was deleted before another worker started.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        removed_canary: Option<usize>,
         /// The reason for the change. Empty if it was planned.
         #[serde(default)]
         why: String,

@@ -244,7 +244,19 @@ impl RollView {
         if is_waiting { self.next } else { None }
     }
 
-    /// Makes the next worker the canary after the previous one was postponed or skipped.
+    pub fn canary(&self) -> Option<&NodeRunView> {
+        self.node_runs.iter().find(|node_run| node_run.group == RollGroup::Canary)
+    }
+
+    /// Returns whether a worker has started after the canary. One that started earlier was the canary then.
+    pub fn is_past_canary(&self) -> bool {
+        let follows_canary =
+            |began: Stamp| self.canary().is_none_or(|it| it.began.is_some_and(|at| at <= began));
+        let mut workers = self.node_runs.iter().filter(|node_run| node_run.group == RollGroup::Workers);
+        workers.any(|node_run| node_run.began.is_some_and(follows_canary))
+    }
+
+    /// Makes the next worker the canary after the previous one was postponed, skipped or removed.
     fn reassign_canary(&mut self, previous: usize) {
         let next = self.queue.iter().find(|step| {
             **step != previous
@@ -345,6 +357,7 @@ impl RollView {
                     matches!(&child.change, RunChange::Queried { need, .. } if need.is_persistent);
                 node_run.patch = node_run.child.as_deref().and_then(RunView::patch_state);
             }
+            RunChange::Queued { removed_canary: Some(step), .. } => self.reassign_canary(*step),
             RunChange::Queued { queue, postponed, .. } => {
                 self.queue.clone_from(queue);
                 if postponed.is_none() {

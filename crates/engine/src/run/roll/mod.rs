@@ -118,7 +118,10 @@ impl<'a> Roll<'a> {
         };
 
         if let Some(queue) = self.shared.events.with_roll(reorder) {
-            self.shared.events.emit(RunChange::Queued { queue, postponed: None, why: String::new() }).await;
+            self.shared
+                .events
+                .emit(RunChange::Queued { queue, postponed: None, removed_canary: None, why: String::new() })
+                .await;
         }
     }
 
@@ -130,9 +133,7 @@ impl<'a> Roll<'a> {
         let view = self.shared.events.view();
         let Some(roll) = view.as_ref().and_then(|view| view.roll.as_deref()) else { return };
 
-        // If another worker had started, the earlier process was already past the canary.
-        let mut begun = roll.node_runs.iter().filter(|node_run| node_run.began.is_some());
-        self.runs.is_past_canary = begun.any(|node_run| node_run.group == RollGroup::Workers);
+        self.runs.is_past_canary = roll.is_past_canary();
         self.runs.state.restore(self.shared.checkpoint());
         self.runs.state.add_serviced(view.iter().flat_map(|view| view.serviced_nodes()));
 

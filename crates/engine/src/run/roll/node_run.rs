@@ -352,7 +352,10 @@ impl Roll<'_> {
         let mut queue = self.shared.events.with_roll(|roll| Some(roll.queue.clone())).unwrap_or_default();
         queue.retain(|queued| *queued != step);
         queue.push(step);
-        self.shared.events.emit(RunChange::Queued { queue, postponed: Some(step), why: reason }).await;
+        self.shared
+            .events
+            .emit(RunChange::Queued { queue, postponed: Some(step), removed_canary: None, why: reason })
+            .await;
     }
 
     /// Records the nodes in progress in the maintenance lease.

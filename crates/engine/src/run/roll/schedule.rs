@@ -10,7 +10,7 @@ use pitstop_backend::clock::now;
 use pitstop_domain::run::roll::Wait;
 use pitstop_domain::run::roll::schedule::{NextNode, Readings, Scheduler};
 use pitstop_domain::run::window::Windows;
-use pitstop_domain::{ClusterState, Hold, RollGroup, Stamp};
+use pitstop_domain::{ClusterState, Hold, RollGroup, RunChange, Stamp};
 use std::ops::ControlFlow;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -109,6 +109,26 @@ impl Roll<'_> {
         };
         // If nodes have no role labels, the API server addresses identify the control plane.
         cluster.set_api_servers(backends.cluster.discover_endpoints().await.unwrap_or_default());
+
+        // Nobody could watch a canary that has been removed, so the next worker takes its place.
+        if let Some(canary) = roll.canary().filter(|it| !cluster.nodes.contains_key(&it.node))
+            && group == RollGroup::Workers
+            && !roll.is_past_canary()
+            && !scheduler.queued().any(|node_run| node_run.step == canary.step)
+        {
+            let removed_canary = Some(canary.step);
+            let queue = roll.queue.clone();
+            shared
+                .events
+                .emit(RunChange::Queued { queue, postponed: None, removed_canary, why: String::new() })
+                .await;
+            shared
+                .events
+                .note(canary.step, format!("{} was removed; the next node is the canary", canary.node))
+                .await;
+            self.runs.is_past_canary = false;
+            return Box::pin(self.select_next_node()).await;
+        }
 
         let queued = scheduler.queued().filter(|node_run| node_run.group == group).collect();
         let deferrals = self.find_deferrals(queued, scheduler.now).await;

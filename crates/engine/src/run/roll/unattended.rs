@@ -68,7 +68,10 @@ impl Roll<'_> {
         self.runs.unblocked.insert(step, command);
         if queue.contains(&step) {
             queue.sort_by_key(|queued| *queued != step);
-            self.shared.events.emit(RunChange::Queued { queue, postponed: None, why: String::new() }).await;
+            self.shared
+                .events
+                .emit(RunChange::Queued { queue, postponed: None, removed_canary: None, why: String::new() })
+                .await;
         }
     }
 
