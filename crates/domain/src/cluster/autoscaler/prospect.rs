@@ -131,7 +131,7 @@ impl Activity {
                 for group in reading.groups() {
                     match &group.scale_up {
                         ScaleUp::InProgress(since) => {
-                            scale_up = scale_up.max(Some(since.unwrap_or_default()))
+                            scale_up = scale_up.max(Some(since.unwrap_or_default()));
                         }
                         ScaleUp::Backoff(message) => {
                             let text = format!("node group {} is in backoff. {message}", group.name);

@@ -71,7 +71,7 @@ pub(super) struct Wait<'a> {
     cause_read: Instant,
     /// How many searches in a row have found a cause.
     sightings: u32,
-    node_wait: NodeWait,
+    new_node: NodeWait,
     has_awaited_node: bool,
 }
 
@@ -86,7 +86,7 @@ impl<'a> Wait<'a> {
             cause: None,
             cause_read: started,
             sightings: 0,
-            node_wait: NodeWait::default(),
+            new_node: NodeWait::default(),
             has_awaited_node: false,
         }
     }
@@ -135,14 +135,14 @@ impl<'a> Wait<'a> {
     async fn follow_new_node(&mut self, pods: &[PodRow]) -> Option<(NodeWaitState, Option<String>)> {
         let pending: Vec<&PodRow> = pods.iter().filter(|pod| is_unschedulable(pod)).collect();
         let Some(first) = pending.first() else {
-            self.node_wait = NodeWait::default();
+            self.new_node = NodeWait::default();
             return None;
         };
 
         let has_claims = pending.iter().any(|pod| !pod.claims.is_empty());
         let prospects = read_prospects(self.ctx.cluster(), has_claims).await.ok();
         let best = prospects.and_then(|prospects| pending.iter().map(|pod| prospects.of(pod)).min());
-        let state = self.node_wait.update(best.as_ref(), &first.key, now());
+        let state = self.new_node.update(best.as_ref(), &first.key, now());
         let text = state.describe(&first.key);
         Some((state, text))
     }
