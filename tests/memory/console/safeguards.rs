@@ -138,6 +138,28 @@ fn automatic_mode_does_not_skip_the_canary() {
 }
 
 #[test]
+fn small_screen_says_why_a_node_is_withheld_and_how_to_go_on() {
+    let scenario = format!("{CLUSTER}[[workload]]\nkind = 'DaemonSet'\nnamespace = 'shop'\nname = 'agent'\n");
+    with_console_sized((80, 24), &scenario, async |driver, env| {
+        open_roll_of_workers(driver).await;
+        driver.type_line("2").await;
+        driver.wait_for_dialog("A run all").await;
+        run_automatically(driver).await;
+        sleep(Duration::from_mins(4)).await;
+
+        crate::relapse::crash(env, "agent", "worker-1").await;
+        sleep(Duration::from_secs(10)).await;
+        run_automatically(driver).await;
+        sleep(Duration::from_mins(3)).await;
+
+        let screen = driver.wait_for("Reboot worker-2 now?").await;
+        assert!(["Withheld", "suspect", ":accept"].iter().all(|word| screen.contains(word)), "{screen}");
+        assert_eq!(env.reboots("worker-2"), 0);
+        driver.hang_up();
+    });
+}
+
+#[test]
 fn predicted_blocks_are_resolved_together() {
     let model = with_console(include_str!("two-blocks-ahead.toml"), async |driver, _| {
         driver.wait_for("will block").await;

@@ -90,7 +90,7 @@ pub(crate) fn pods(env: &TestEnv, app: &str) -> Vec<Value> {
     all.iter().filter(|pod| is_member(pod)).map(|pod| Value::clone(pod)).collect()
 }
 
-async fn crash(env: &TestEnv, app: &str, node: &str) {
+pub(crate) async fn crash(env: &TestEnv, app: &str, node: &str) {
     let on_node: Vec<Value> =
         pods(env, app).into_iter().filter(|it| it["spec"]["nodeName"] == node).collect();
     assert!(!on_node.is_empty(), "{app} has no pod on {node}");

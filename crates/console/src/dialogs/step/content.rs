@@ -13,7 +13,7 @@ use pitstop_domain::base::time::format_duration;
 use pitstop_domain::run::kinds::Kind;
 use pitstop_domain::run::progress::prompt::ActionPrompt;
 use pitstop_domain::run::undo::plan_undo;
-use pitstop_domain::{Outcome, RunView, StepKind, StepState, StepView};
+use pitstop_domain::{Gate, Outcome, RunView, StepKind, StepState, StepView};
 
 const MAX_FORECAST_ITEMS: usize = 6;
 const ACTION: &str = "action";
@@ -191,6 +191,11 @@ fn action_facts(
         warnings
             .extend(target.recent_warnings(index).map(|(kind, text)| format!("{}: {text}", kind.label())));
     }
+    if let Some(gate) = view.withheld_for() {
+        // The hold says the same, but as a warning that a small screen would cut short.
+        warnings.clear();
+        facts.extend(withheld_facts(gate));
+    }
     warnings.extend((!run.window.is_open()).then(|| run.window.describe()));
 
     if view.request_sent && view.step.kind == StepKind::Reboot {
@@ -226,6 +231,21 @@ fn action_facts(
     if model.setup.confirms_actions && view.step.kind != StepKind::NodeRun {
         facts.extend(following_facts(target, index));
     }
+    facts
+}
+
+/// Says why a roll withholds a node, and how to go on.
+fn withheld_facts(gate: &Gate) -> Vec<Fact> {
+    let mut facts = vec![
+        Fact::with_tone(FactTone::Bad, VERDICT, format!("Withheld: {}", gate.evidence)),
+        Fact::with_tone(
+            FactTone::Attention,
+            "note",
+            "starts only once this passes; Esc and :accept override it",
+        ),
+    ];
+    let hint = gate.offenders.iter().find_map(|offender| offender.hint.clone());
+    facts.extend(hint.map(|hint| Fact::plain("advice", hint)));
     facts
 }
 

@@ -12,6 +12,12 @@ impl StepView {
         self.gates.iter().find(|gate| gate.name == GateId::Applications && !gate.verdict.allows_progress())
     }
 
+    /// Returns the finding for which a roll withholds this node.
+    pub fn withheld_for(&self) -> Option<&Gate> {
+        let is_queued = self.step.kind == StepKind::NodeRun && !matches!(self.state, StepState::Ended(..));
+        self.open_applications_check().filter(|_| is_queued)
+    }
+
     /// Returns the applications that the step has reported, unless that was accepted.
     pub fn unrecovered_apps(&self) -> BTreeSet<Application> {
         let offenders = self.open_applications_check().into_iter().flat_map(|gate| &gate.offenders);
