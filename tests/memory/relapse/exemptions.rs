@@ -37,17 +37,20 @@ async fn release_that_crashes_holds_nothing() {
 #[tokio::test(start_paused = true)]
 async fn report_does_not_date_a_failure_between_two_nodes_before_the_roll() {
     for is_before in [false, true] {
-        let env = cluster(2, "worker-2", &["name = 'orders'; replicas = 2"]).await;
-        let release = || {
+        let scenario = "size = { control_planes = 1, workers = 3 }\n\
+            workload = [{ kind = 'Deployment', namespace = 'shop', name = 'orders', replicas = 3 }]";
+        let env = TestEnv { auditor: None, ..TestEnv::new(scenario) };
+        if is_before {
+            crash(&env, "orders", "worker-3").await;
+            tokio::time::sleep(std::time::Duration::from_mins(1)).await;
+        }
+        let release = async {
             edit_deployment(&env, "orders", |spec| {
                 spec["template"]["metadata"]["annotations"]["sim.pitstop.dev/crash"] = json!("true");
             });
         };
-        if is_before {
-            release();
-            tokio::time::sleep(std::time::Duration::from_mins(1)).await;
-        }
-        assert_eq!(roll_with(&env, async { release() }).await, (Exit::Done, [1, 1]));
+        let result = if is_before { roll_with(&env, async {}).await } else { roll_with(&env, release).await };
+        assert_eq!(result, (Exit::Done, [1, 1]));
 
         let record = pitstop::engine::journal::find(&env.backends.settings.state_dir, None).unwrap();
         let unrelated = pitstop::engine::report::RunReport::new(&record).observed.apps.unrelated;

@@ -99,12 +99,9 @@ impl ObservedImpact {
 
         // A later node's run takes what has failed since the roll's start for an earlier fault.
         let started = record.view.as_ref().map(|view| view.started);
-        let seen_by_roll = impact.all_apps().unrelated;
-        apps.unrelated.retain(|outage| {
-            let is_own = seen_by_roll.iter().any(|own| own.is_earlier && own.app == outage.app);
-            let is_later = !node_runs.is_empty() && started.is_some_and(|started| outage.from > started);
-            !outage.is_earlier || is_own || !is_later
-        });
+        if let Some(started) = started.filter(|_| !node_runs.is_empty()) {
+            apps.unrelated.retain(|outage| !outage.is_earlier || outage.from <= started);
+        }
         Self {
             apps,
             unobserved: impact.unobserved.clone(),
