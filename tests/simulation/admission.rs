@@ -103,7 +103,7 @@ fn must_complete(case: &Case) -> bool {
     };
     // A user may abort, a Job may hand over, and the awaited pods never finish.
     is_safe
-        && cluster.autoscaler.as_ref().is_none_or(crate::autoscaler::Autoscaler::lets_drain_finish)
+        && cluster.autoscaler.as_ref().is_none_or(|it| it.lets_drain_finish(cluster.surges))
         && first.front_end == FrontEnd::Yes
         && !first.command.contains("--wait-for-pods")
         && case.processes.iter().all(|it| !it.overlaps)

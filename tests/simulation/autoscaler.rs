@@ -34,11 +34,11 @@ pub enum Behavior {
 }
 
 impl Autoscaler {
-    /// Returns whether `crowd` can leave its node.
-    pub fn lets_drain_finish(&self) -> bool {
+    /// Returns whether `crowd` can leave its node. If the run `surges`, its last replica needs room for a successor.
+    pub fn lets_drain_finish(&self, surges: bool) -> bool {
         match self.behavior {
             Behavior::Grows | Behavior::Shrinks => true,
-            Behavior::IsFull => !self.has_budget,
+            Behavior::IsFull => !self.has_budget && !surges,
             Behavior::Fails => false,
         }
     }
