@@ -100,13 +100,16 @@ impl AppBefore {
         let mut failing: Vec<&PodRow> = pods.all().filter(|pod| has_worked(pod)).collect();
         failing.retain(|pod| !is_on(&nodes.unavailable, pod) && has_failed(pod, self.usual_startup(), now));
 
-        // The replacement of a pod that was failing has another name, so the numbers decide.
+        failing.retain(|pod| !origin.failing.contains(&pod.key.name));
+
+        // The replacement of a pod that was failing has another name, so the numbers decide. One that still
+        // exists, as on a node that was down, excuses no other.
+        let remaining = pods.all().filter(|pod| origin.failing.contains(&pod.key.name)).count();
+        let replaced = origin.failing.len().saturating_sub(remaining);
         let is_short = pods.ready.len() < self.ready;
-        let had_failures = !origin.failing.is_empty();
-        if had_failures && (failing.len() <= origin.failing.len() || !is_short) {
+        if !origin.failing.is_empty() && (failing.len() <= replaced || !is_short) {
             return None;
         }
-        failing.retain(|pod| !origin.failing.contains(&pod.key.name));
         failing.sort_by_key(|pod| pod.ready);
 
         if let Some(pod) = failing.iter().find(|pod| is_on(&nodes.updated, pod)) {
@@ -198,6 +201,12 @@ mod tests {
             before.refresh(&later, &nodes, NOW);
         }
         before.find_relapse(&last, &nodes, NOW).map(|relapse| relapse.pod.key.name.to_string())
+    }
+
+    #[test]
+    fn earlier_failure_excuses_only_its_replacement() {
+        assert_eq!(relapse(&["a1+x a2-d", "a3-u a2-d"]).as_deref(), Some("a3"));
+        assert_eq!(relapse(&["a1+x a2-d", "a1+x a3-u"]), None);
     }
 
     #[test]
