@@ -71,6 +71,7 @@ pub(super) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<
     };
     let message = observe_request(ctx, requested, &before).await?;
     if message.is_none() {
+        Box::pin(super::health::unplanned::check_before_resend(ctx)).await?;
         ctx.warn(format!("{}; resending the lost reboot request", unchanged_message(ctx)?)).await;
     }
     Ok(message)

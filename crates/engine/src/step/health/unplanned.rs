@@ -21,6 +21,11 @@ pub(crate) async fn check_before(ctx: &StepContext) -> Result<(), Failure> {
     if is_due && !has_passed { run_as(ctx, StepKind::Health).await } else { Ok(()) }
 }
 
+/// Runs the checks before a lost reboot request is sent again. The run has skipped its preflight by then.
+pub(crate) async fn check_before_resend(ctx: &StepContext) -> Result<(), Failure> {
+    run_as(ctx, StepKind::Health).await
+}
+
 /// Runs the checks after a step that ends the work on a node. A failure repeats that step, so it must be
 /// harmless.
 pub(crate) async fn check_after(ctx: &StepContext) -> Result<(), Failure> {
