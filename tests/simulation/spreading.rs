@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Nothing but a drain replaces their pods, and nobody releases or scales them.
+/// Only a drain replaces their pods, and they are never released or scaled.
 const APPS: [&str; 3] = ["fresh", "latest", "nightly"];
 /// How long a failure must have been visible.
 const NOTICE: Duration = Duration::from_secs(10);

@@ -13,7 +13,7 @@ use std::time::Duration;
 #[serde(rename_all = "kebab-case")]
 pub enum BadUpdate {
     NoPulls,
-    /// They crash for good at this age, in seconds.
+    /// They crash permanently at this age, in seconds.
     CrashesAfter(u64),
 }
 

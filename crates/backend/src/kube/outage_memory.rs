@@ -38,7 +38,7 @@ impl OutageMemory {
     }
 
     pub(super) fn record_failure(&self, request: &ApiRequest, error: &Error) {
-        // A webhook or an extension of the API can be down by itself, and for good.
+        // A webhook or an extension of the API can fail independently, and permanently.
         let is_about_server =
             error.code.is_none() || (self.has_worked(request) && Denial::parse(&error.message).is_none());
         if is_about_server && matches!(error.kind, FailureKind::Timeout | FailureKind::Unreachable) {

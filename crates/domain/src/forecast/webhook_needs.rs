@@ -40,7 +40,7 @@ impl ObservedWebhook<'_> {
         is_selected && other.may_cover_namespace(&self.webhook.namespace, self.namespace_labels.as_ref())
     }
 
-    /// Returns whether the webhook should get a Ready backend with nobody's help.
+    /// Returns whether the webhook should get a Ready backend without intervention.
     pub fn is_returning(&self, now: Stamp) -> bool {
         self.backends().any(|pod| match pod.deleting {
             // Some controllers create the replacement only after the old pod has stopped.

@@ -234,7 +234,7 @@ fn action_facts(
     facts
 }
 
-/// Says why a roll withholds a node, and how to go on.
+/// Says why a roll withholds a node, and how to continue.
 fn withheld_facts(gate: &Gate) -> Vec<Fact> {
     let mut facts = vec![
         Fact::with_tone(FactTone::Bad, VERDICT, format!("Withheld: {}", gate.evidence)),

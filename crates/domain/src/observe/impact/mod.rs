@@ -180,7 +180,7 @@ impl Impact {
 
     /// Records the time between two processes of a run.
     pub fn add_interruption(&mut self, from: Stamp, until: Stamp) {
-        // Nobody saw the endpoint fail after that. If it still does, the next process records another outage.
+        // The endpoint was not seen to fail after that. If it still does, the next process records another outage.
         for fault in self.faults.iter_mut().filter(|fault| fault.component == EndpointOutage::COMPONENT) {
             fault.until.get_or_insert(from.max(fault.from));
         }

@@ -110,7 +110,7 @@ impl Roll<'_> {
         // If nodes have no role labels, the API server addresses identify the control plane.
         cluster.set_api_servers(backends.cluster.discover_endpoints().await.unwrap_or_default());
 
-        // Nobody could watch a canary that has been removed, so the next worker takes its place.
+        // A removed canary cannot be observed, so the next worker takes its place.
         if let Some(canary) = roll.canary().filter(|it| !cluster.nodes.contains_key(&it.node))
             && group == RollGroup::Workers
             && !roll.is_past_canary()
