@@ -205,7 +205,19 @@ pub(super) fn track_update(resource: &Resource, old: &Value, new: &mut Value, wr
     let submitted = new["metadata"]["managedFields"].as_array();
     let reset =
         !previous.is_null() && submitted.is_some_and(|all| all.iter().all(|entry| *entry == json!({})));
-    let mut entries = if reset { Vec::new() } else { previous.items().to_vec() };
+    // A client may rewrite the entries, except through a subresource.
+    let mut entries = match submitted {
+        _ if reset => Vec::new(),
+        Some(submitted) if writer.subresource.is_empty() => submitted.clone(),
+        _ => previous.items().to_vec(),
+    };
+
+    // A Scale carries only the owners of the count, and an object without owners is not tracked.
+    let owns_count = |entry: &Value| entry["fieldsV1"]["f:spec"]["f:replicas"].is_object();
+    if writer.subresource == "scale" && !entries.iter().any(owns_count) {
+        return set_managed_fields(new, entries);
+    }
+
     let mut written = changed(old, new);
     if resource.status && writer.subresource.is_empty() {
         // The status belongs to whoever writes `/status`, even if the server set its initial value.

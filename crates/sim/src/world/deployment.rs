@@ -124,7 +124,8 @@ fn revision(set: &Value) -> i64 {
     annotation(set, REVISION_ANNOTATION).parse().unwrap_or_default()
 }
 
-/// Gives the new ReplicaSet the highest revision and copies that revision to the Deployment.
+/// Gives the new ReplicaSet the highest revision and the Deployment's `minReadySeconds`, and copies that revision
+/// to the Deployment.
 fn sync_revision(context: &Context, deployment: &Object, new: &Object, old: &[Object]) {
     let highest = old.iter().map(|set| revision(set)).max().unwrap_or_default();
     let number = if revision(new) > highest { revision(new) } else { highest + 1 };
@@ -136,6 +137,11 @@ fn sync_revision(context: &Context, deployment: &Object, new: &Object, old: &[Ob
     }
     if annotation(deployment, REVISION_ANNOTATION) != number.to_string() {
         context.modify(&DEPLOYMENTS, &Key::of(deployment), set_revision);
+    }
+
+    let min_ready = deployment["spec"]["minReadySeconds"].int();
+    if new["spec"]["minReadySeconds"].int() != min_ready {
+        context.modify(&REPLICA_SETS, &Key::of(new), |set| set["spec"]["minReadySeconds"] = min_ready.into());
     }
 }
 
