@@ -12,13 +12,11 @@ use pitstop_domain::cluster::node::condition::NodeCondition;
 use pitstop_domain::cluster::node::load_balancer::{EXCLUDE_LABEL, EXCLUDED_BY_PITSTOP};
 use pitstop_domain::cluster::node::stated_config::StatedConfig;
 use pitstop_domain::cluster::node::{CordonNote, NodeRow, Readiness, annotation};
+use pitstop_domain::cluster::temporary_change::FIELD_MANAGER;
 use pitstop_domain::run::roll::brakes;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-
-/// The field manager name that pitstop uses for its writes.
-pub const FIELD_MANAGER: &str = "pitstop";
 
 /// The age at which another tool's condition no longer shows work on a node that the tool has not cordoned.
 const STALE_CONDITION_AGE: Duration = Duration::from_hours(1);

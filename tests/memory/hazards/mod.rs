@@ -3,6 +3,7 @@
 mod pinned;
 mod replicas;
 mod surge;
+mod surge_ownership;
 mod webhook_cycles;
 mod webhooks;
 

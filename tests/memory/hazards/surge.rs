@@ -16,11 +16,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-fn app(name: &str, extra: &str) -> String {
+pub(super) fn app(name: &str, extra: &str) -> String {
     format!("[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = '{name}'\n{extra}\n")
 }
 
-fn surging(mut request: Request) -> Request {
+pub(super) fn surging(mut request: Request) -> Request {
     request.drain.surge = true;
     request
 }
@@ -29,24 +29,24 @@ fn accepting_failure() -> Request {
     surging(super::accepting(GateId::Successor.as_str()))
 }
 
-async fn plan(env: &TestEnv, request: &Request) -> Prepared {
+pub(super) async fn plan(env: &TestEnv, request: &Request) -> Prepared {
     prepare(&env.backends, &Policy::default(), request, &Caller::Plan).await.expect("a plan")
 }
 
-fn surges(prepared: &Prepared) -> Vec<Surge> {
+pub(super) fn surges(prepared: &Prepared) -> Vec<Surge> {
     let pods = prepared.forecast.iter().flat_map(|forecast| forecast.pods());
     pods.filter(|pod| pod.pod.namespace == "shop").filter_map(|pod| pod.surge.clone()).collect()
 }
 
-fn replicas(env: &TestEnv, name: &str) -> Value {
+pub(super) fn replicas(env: &TestEnv, name: &str) -> Value {
     env.sim.store().get(&DEPLOYMENTS, "shop", name).unwrap()["spec"]["replicas"].clone()
 }
 
-fn edit(env: &TestEnv, name: &str, change: impl FnOnce(&mut Value)) {
+pub(super) fn edit(env: &TestEnv, name: &str, change: impl FnOnce(&mut Value)) {
     env.sim.store().modify(&DEPLOYMENTS, "shop", name, |app| change(&mut app["spec"])).unwrap();
 }
 
-async fn until_scaled_up(env: &TestEnv, name: &str) {
+pub(super) async fn until_scaled_up(env: &TestEnv, name: &str) {
     while replicas(env, name) == 1 {
         sleep(Duration::from_millis(100)).await;
     }
@@ -54,15 +54,18 @@ async fn until_scaled_up(env: &TestEnv, name: &str) {
 
 /// The fewest Ready pods and the highest `spec.replicas` that an application has had.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Extremes {
-    fewest_ready: usize,
-    highest_count: u64,
+pub(super) struct Extremes {
+    pub fewest_ready: usize,
+    pub highest_count: u64,
 }
 
-const SURGED: Extremes = Extremes { fewest_ready: 1, highest_count: 2 };
+pub(super) const SURGED: Extremes = Extremes { fewest_ready: 1, highest_count: 2 };
 
 /// Awaits `work`, and also returns the extremes of each Deployment in `shop`.
-async fn observe<T>(env: &TestEnv, work: impl Future<Output = T>) -> (T, BTreeMap<String, Extremes>) {
+pub(super) async fn observe<T>(
+    env: &TestEnv,
+    work: impl Future<Output = T>,
+) -> (T, BTreeMap<String, Extremes>) {
     let store = env.sim.store();
     let mut seen = BTreeMap::new();
     let mut work = Box::pin(work);

@@ -140,12 +140,12 @@ impl Fixture {
     }
 
     /// Returns the successful writes to the API server, each as its verb, its resource or subresource, and
-    /// the `spec` of its body.
+    /// the `spec` of its body. Patches of metadata alone are omitted.
     pub fn write_requests(&self) -> Vec<String> {
         let history = self.env.sim.store().audit_log();
         history
             .iter()
-            .filter(|line| line.code < 300)
+            .filter(|line| line.code < 300 && !(line.verb == "patch" && line.body["spec"].is_null()))
             .map(|line| {
                 let segments: Vec<&str> = line.path.rsplit('/').take(2).collect();
                 let is_subresource = matches!(segments[0], "eviction" | "scale");

@@ -325,8 +325,8 @@ async fn concurrent_drain_does_not_use_relaxed_disruption() {
         .collect();
     assert_eq!(
         changes,
-        [("patch", false), ("create", true), ("patch", false)],
-        "one eviction, between the patches"
+        [("patch", false), ("create", true), ("patch", false), ("patch", false)],
+        "one eviction between the edit and its undo, and then the return of the field"
     );
 
     cancel.cancel();

@@ -37,6 +37,7 @@ pub fn patch(facts: &BudgetFacts, patched: BudgetSpec) -> (String, String) {
         before,
         ours: patched,
         why: String::new(),
+        trace: Box::default(),
     };
     (change(patched, facts.spec).revert_command(), change(facts.spec, patched).revert_command())
 }

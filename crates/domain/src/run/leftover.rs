@@ -64,6 +64,11 @@ pub enum ObjectReading {
     },
     /// The nodes that carry the taint.
     Marked(Vec<NodeName>),
+    /// The value is the one that the run set, but someone has chosen it since.
+    Claimed {
+        value: Box<ObjectReading>,
+        why: String,
+    },
     /// The object was replaced by another with the same name.
     Replaced,
     /// An object that the run created exists.
@@ -84,6 +89,7 @@ impl ObjectReading {
                 let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
                 format!("on {}", names.join(", "))
             }
+            Self::Claimed { value, why } => format!("{} ({why})", value.describe()),
             Self::Replaced => "a different object with the same name".to_owned(),
             Self::Present => "present".to_owned(),
             Self::Gone => "absent".to_owned(),
@@ -159,6 +165,7 @@ mod tests {
             before: spec(3),
             ours: spec(2),
             why: String::new(),
+            trace: Box::default(),
         };
         assert_eq!(change.state_for(&ObjectReading::Budget(spec(2))), LeftoverState::Still);
         assert_eq!(change.state_for(&ObjectReading::Budget(spec(3))), LeftoverState::PutBack);

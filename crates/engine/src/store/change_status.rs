@@ -7,7 +7,7 @@ use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::cluster::identity::Kinship;
 use pitstop_domain::cluster::node::condition::NodeCondition;
-use pitstop_domain::cluster::temporary_change::SCHEDULED_TAINT;
+use pitstop_domain::cluster::temporary_change::{SCHEDULED_TAINT, Witness};
 use pitstop_domain::run::leftover::ObjectReading;
 use pitstop_domain::{
     Change, FailureKind, Kind, Leftover, LeftoverChange, LeftoverState, NodeName, NodeRow, Plan, RollAction,
@@ -52,7 +52,27 @@ pub async fn fetch_object_state(cluster: &Cluster, change: &TemporaryChange) -> 
 
     match result {
         Err(error) if error.kind == FailureKind::NotFound => Ok(ObjectReading::Gone),
+        Ok(value) if change.field().is_some() && change.state_for(&value) == LeftoverState::Still => {
+            Ok(match Box::pin(find_later_decision(cluster, change, Witness::Later)).await? {
+                Some(why) => ObjectReading::Claimed { value: Box::new(value), why },
+                None => value,
+            })
+        }
         result => result,
+    }
+}
+
+/// For an edit whose value is still in place, describes the evidence that someone has chosen that value since.
+pub(crate) async fn find_later_decision(
+    cluster: &Cluster,
+    change: &TemporaryChange,
+    witness: Witness,
+) -> Result<Option<String>, Error> {
+    match cluster.fetch_edited(change).await {
+        Ok(object) => Ok(change.later_decision(&object.field, witness)),
+        // With the `scale` subresource alone, the value is the only evidence.
+        Err(error) if error.kind == FailureKind::Forbidden => Ok(None),
+        Err(error) => Err(error),
     }
 }
 

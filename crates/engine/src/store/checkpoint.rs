@@ -226,6 +226,9 @@ pub struct Checkpoint {
     /// The workloads whose surge has failed, with the cause.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_surges: Vec<(pitstop_domain::cluster::apps::Application, String)>,
+    /// The fields that pitstop has edited and could not return to their field managers.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub kept_fields: BTreeSet<String>,
     /// Temporary changes that still have to be reverted, in the order they were made.
     #[serde(default, rename = "debts")]
     pub pending_reverts: Vec<TemporaryChange>,

@@ -3,6 +3,8 @@
 //! Patches are conditional on the UID and `resourceVersion` that were read, and their responses are checked
 //! to confirm the change.
 
+mod ownership;
+
 use super::Cluster;
 use super::owners::{BudgetDetail, as_i32, budget_path, object_path, parse_budget_detail};
 use super::request::ApiRequest;

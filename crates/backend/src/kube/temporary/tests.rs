@@ -21,6 +21,7 @@ fn relax_change(current: &BudgetDetail, relaxed: BudgetSpec) -> Change {
         before: current.spec,
         ours: relaxed,
         why: String::new(),
+        trace: Box::default(),
     })
 }
 
@@ -93,7 +94,12 @@ async fn scale_patch_sends_preconditions() {
 
     let current = cluster.fetch_scale(&owner).await.unwrap();
     let permit = super::super::testing::resolve_permit(budget_key(), Remedy::Surge);
-    let change = Change::Borrow(TemporaryChange::OwnerScaled { owner: owner.clone(), before: 1, ours: 2 });
+    let change = Change::Borrow(TemporaryChange::OwnerScaled {
+        owner: owner.clone(),
+        before: 1,
+        ours: 2,
+        trace: Box::default(),
+    });
     let after = cluster.set_scale(&owner, &current, 2, &change, &permit).await.unwrap();
     assert_eq!((current.replicas, after.replicas), (1, 2));
 

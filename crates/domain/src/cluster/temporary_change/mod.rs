@@ -5,6 +5,10 @@
 //! in between leaves a list of changes to revert, each with the original value and the value that was set.
 //! Only the value that was set is ever reverted.
 
+mod trace;
+
+pub use trace::{EditTrace, FIELD_MANAGER, FieldOwner, FieldState, Witness, describe_kept_fields};
+
 use super::budget::{Amount, BudgetConstraint, UnhealthyPolicy};
 use crate::base::ids::{BudgetKey, NodeName};
 use crate::base::text::pluralize;
@@ -122,6 +126,8 @@ pub enum TemporaryChange {
         /// The spec that the run set.
         ours: BudgetSpec,
         why: String,
+        #[serde(default)]
+        trace: Box<EditTrace>,
     },
     OwnerScaled {
         owner: ObjectKey,
@@ -129,6 +135,8 @@ pub enum TemporaryChange {
         before: i32,
         /// The replica count that the run set.
         ours: i32,
+        #[serde(default)]
+        trace: Box<EditTrace>,
     },
     HpaRaised {
         autoscaler: ObjectKey,
@@ -136,6 +144,8 @@ pub enum TemporaryChange {
         before: Option<i32>,
         /// The minimum that the run set.
         ours: i32,
+        #[serde(default)]
+        trace: Box<EditTrace>,
     },
     /// A restart, which stays in effect once its rollout is complete.
     Restarting {
@@ -143,6 +153,8 @@ pub enum TemporaryChange {
         /// The template's original `restartedAt` annotation.
         before: Option<String>,
         ours: String,
+        #[serde(default)]
+        trace: Box<EditTrace>,
     },
     /// The nodes of a rolling update are tainted so that the scheduler prefers other nodes.
     NodesMarked { nodes: Vec<NodeName> },
@@ -203,10 +215,10 @@ impl TemporaryChange {
             Self::BudgetChanged { budget, before, ours, .. } => {
                 format!("PDB {budget} has {ours} instead of {before}")
             }
-            Self::OwnerScaled { owner, before, ours } => {
+            Self::OwnerScaled { owner, before, ours, .. } => {
                 format!("{owner} is scaled to {ours} instead of {before}")
             }
-            Self::HpaRaised { autoscaler, before, ours } => {
+            Self::HpaRaised { autoscaler, before, ours, .. } => {
                 let before = before.map_or_else(|| "its default".to_owned(), |count| count.to_string());
                 format!("{autoscaler} has minReplicas {ours} instead of {before}")
             }
@@ -236,7 +248,7 @@ impl TemporaryChange {
     pub(crate) fn describe_apply(&self) -> String {
         match self {
             Self::BudgetChanged { budget, ours, .. } => format!("change budget {budget} to {ours}"),
-            Self::OwnerScaled { owner, before, ours } => format!("scale {owner} from {before} to {ours}"),
+            Self::OwnerScaled { owner, before, ours, .. } => format!("scale {owner} from {before} to {ours}"),
             Self::HpaRaised { autoscaler, ours, .. } => {
                 format!("raise minReplicas of {autoscaler} to {ours}")
             }
@@ -272,7 +284,7 @@ impl TemporaryChange {
                 budget.name,
                 json!({"spec": before.patch_from(ours)})
             ),
-            Self::OwnerScaled { owner, before, ours } => crate::cmd!(
+            Self::OwnerScaled { owner, before, ours, .. } => crate::cmd!(
                 "kubectl -n {} scale {}/{} --current-replicas={} --replicas={}",
                 owner.namespace,
                 owner.kubectl_type(),

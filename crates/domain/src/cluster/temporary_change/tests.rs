@@ -12,7 +12,14 @@ fn spec(demand: BudgetConstraint, unhealthy: Option<UnhealthyPolicy>) -> BudgetS
 
 fn relaxed(before: BudgetSpec, ours: BudgetSpec) -> TemporaryChange {
     let budget = BudgetKey { namespace: "shop".into(), name: "web".into() };
-    TemporaryChange::BudgetChanged { budget, uid: "u1".into(), before, ours, why: "one eviction".into() }
+    TemporaryChange::BudgetChanged {
+        budget,
+        uid: "u1".into(),
+        before,
+        ours,
+        why: "one eviction".into(),
+        trace: Box::default(),
+    }
 }
 
 fn owner(kind: &str, api_version: &str) -> ObjectKey {
@@ -54,7 +61,12 @@ fn revert_command_restores_original_value() {
         relaxed(all_available, always_allow).revert_command()
     );
 
-    let scaled = TemporaryChange::OwnerScaled { owner: owner("Deployment", "apps/v1"), before: 1, ours: 2 };
+    let scaled = TemporaryChange::OwnerScaled {
+        owner: owner("Deployment", "apps/v1"),
+        before: 1,
+        ours: 2,
+        trace: Box::default(),
+    };
     assert_eq!(
         scaled.describe_with_command(),
         "Deployment shop/web is scaled to 2 instead of 1: kubectl -n shop scale deployment/web \
@@ -62,7 +74,7 @@ fn revert_command_restores_original_value() {
     );
 
     let autoscaler = owner("HorizontalPodAutoscaler", "autoscaling/v2");
-    let raised = TemporaryChange::HpaRaised { autoscaler, before: None, ours: 3 };
+    let raised = TemporaryChange::HpaRaised { autoscaler, before: None, ours: 3, trace: Box::default() };
     assert!(
         raised.revert_command().ends_with(r#"patch hpa web --type merge -p '{"spec":{"minReplicas":null}}'"#)
     );
@@ -75,11 +87,17 @@ fn temporary_changes_round_trip_through_json() {
     };
     let changes = [
         relaxed(spec(3), spec(2)),
-        TemporaryChange::OwnerScaled { owner: owner("Deployment", "apps/v1"), before: 1, ours: 2 },
+        TemporaryChange::OwnerScaled {
+            owner: owner("Deployment", "apps/v1"),
+            before: 1,
+            ours: 2,
+            trace: Box::default(),
+        },
         TemporaryChange::HpaRaised {
             autoscaler: owner("HorizontalPodAutoscaler", "autoscaling/v2"),
             before: Some(2),
             ours: 3,
+            trace: Box::default(),
         },
     ];
 
@@ -102,6 +120,7 @@ fn json_patch_and_budget_name_survive_a_paste() {
         before: spec,
         ours: BudgetSpec { demand: BudgetConstraint::MinAvailable(Amount::Pods(0)), ..spec },
         why: String::new(),
+        trace: Box::default(),
     };
     let pasted = paste(&change.revert_command());
     assert_eq!(pasted[..7], ["-n", "shop", "patch", "pdb", "--type", "merge", "-p"]);

@@ -15,6 +15,8 @@ pub struct SurgeSummary {
     pub covered: BTreeSet<String>,
     /// Those that are drained as without the option, each with the reason.
     pub excluded: BTreeMap<String, String>,
+    /// What a drain has left different from before, one clause each.
+    pub remarks: Vec<String>,
 }
 
 impl SurgeSummary {
@@ -59,6 +61,7 @@ impl SurgeSummary {
         if !self.excluded.is_empty() {
             parts.push(format!("not surged: {}", join(self.exclusions(), ", ")));
         }
+        parts.extend(self.remarks.iter().cloned());
         (!parts.is_empty()).then(|| parts.join("; "))
     }
 }

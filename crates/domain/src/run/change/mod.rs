@@ -82,6 +82,8 @@ pub enum Change {
     Borrow(TemporaryChange),
     /// Reverts a temporary change.
     Return(TemporaryChange),
+    /// Returns the field of a temporary change to its earlier field managers.
+    ReturnField(TemporaryChange),
     /// A restart that an older version recorded without its inverse.
     Restart(ObjectKey),
     /// Writes or removes a file. Holds a description of the operation.
@@ -170,6 +172,9 @@ impl Change {
             Self::ClearLock => "clear the maintenance lock".to_owned(),
             Self::Borrow(temporary) => temporary.describe_apply(),
             Self::Return(temporary) => temporary.describe_revert(),
+            Self::ReturnField(temporary) => {
+                format!("return {} to its field manager", temporary.describe_field())
+            }
             Self::Restart(owner) => format!("restart the rollout of {owner}"),
             Self::Defragment(description) | Self::File(description) | Self::Earlier(description) => {
                 description.clone()
@@ -194,6 +199,7 @@ impl Change {
             | Self::Unmark(_)
             | Self::ReturnLock
             | Self::Return(_)
+            | Self::ReturnField(_)
             | Self::Evict { .. }
             | Self::Delete { .. }
             | Self::MoveLeader(_)
@@ -273,6 +279,7 @@ impl Change {
             | Self::ClearLock
             | Self::Borrow(_)
             | Self::Return(_)
+            | Self::ReturnField(_)
             | Self::Restart(_)
             | Self::File(_)
             | Self::Earlier(_) => true,

@@ -139,6 +139,7 @@ impl Permit {
             (Change::Borrow(temporary) | Change::Return(temporary), None) if temporary.is_surge() => {
                 self.surges && self.kind.rules().drains
             }
+            (Change::ReturnField(temporary), _) => self.covers(&Change::Return(temporary.clone())),
             (Change::Tidy(_), _) => self.kind.rules().removes_stale_marks(),
             (_, Some(resolution)) => resolution.permits(change),
             (_, None) => (self.kind.rules().permits)(change),

@@ -10,6 +10,7 @@ mod ahead;
 mod eviction;
 mod later;
 mod out_of_service;
+mod ownership;
 mod queue;
 mod read;
 mod recheck;

@@ -4,7 +4,7 @@
 use super::surge::target_workload;
 use super::temporary::RevertOutcome;
 use super::wait::{self, Wait};
-use super::{WAIT_TIMEOUT, fetch_facts, planned_resolution};
+use super::{WAIT_TIMEOUT, fetch_facts, ownership, planned_resolution};
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::Error;
 use pitstop_backend::clock::{now, rfc3339};
@@ -39,7 +39,9 @@ pub(super) async fn restart_rollout(ctx: &StepContext) -> StepResult {
         owner: workload.key.clone(),
         before: workload.restarted_at,
         ours: stamp.clone(),
+        trace: Box::default(),
     };
+    let temporary = ownership::trace(ctx, temporary).await?;
     let change = Change::Borrow(temporary.clone());
     ctx.retry("restarting the rollout", || async {
         let request = ctx.cluster().restart_rollout(&workload.key, Some(&stamp), &change, ctx.permit());
@@ -65,6 +67,9 @@ pub(super) async fn finish(ctx: &StepContext, change: &TemporaryChange) -> StepR
     };
     ctx.emit_temporary_changes().await;
     let outcome = wait_for_rollout(ctx, owner).await?;
+    if let Some(advice) = ownership::return_field(ctx, change).await {
+        ctx.warn(advice).await;
+    }
     ctx.mark_reverted(change).await?;
     Ok(outcome)
 }
@@ -111,7 +116,7 @@ fn describe_progress(workload: &Workload) -> String {
 /// Restores the template unless the rollout is complete. Fails if the Deployment is still between two
 /// revisions afterward.
 pub(super) async fn roll_back(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
-    let TemporaryChange::Restarting { owner, before, ours } = change else {
+    let TemporaryChange::Restarting { owner, before, ours, .. } = change else {
         return Ok(RevertOutcome::Reverted(String::new()));
     };
 

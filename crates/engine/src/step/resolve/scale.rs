@@ -1,5 +1,6 @@
 //! Raises a workload's replica count, or its autoscaler's minimum, as a temporary change.
 
+use super::ownership;
 use super::temporary::overwritten;
 use crate::context::StepContext;
 use pitstop_backend::Error;
@@ -41,23 +42,21 @@ async fn scale_up(ctx: &StepContext, workload: &Workload, delta: i32) -> Result<
     let cluster = ctx.cluster();
     let owner = &workload.key;
     let original = ctx.retry("reading the replica count", || cluster.fetch_scale(owner)).await?;
-    let change = TemporaryChange::OwnerScaled {
-        owner: owner.clone(),
-        before: original.replicas,
-        ours: original.replicas + delta,
-    };
-    let TemporaryChange::OwnerScaled { before, ours: surged, .. } = &change else { return Ok(change) };
+    let (before, surged) = (original.replicas, original.replicas + delta);
+    let change =
+        TemporaryChange::OwnerScaled { owner: owner.clone(), before, ours: surged, trace: Box::default() };
+    let change = ownership::trace(ctx, change).await?;
 
     let mutation = Change::Borrow(change.clone());
     ctx.retry("scaling up", || async {
         let current = cluster.fetch_scale(owner).await?;
-        if current.replicas == *surged {
+        if current.replicas == surged {
             return Ok(());
         }
-        if current.replicas != *before || current.uid != owner.uid {
+        if current.replicas != before || current.uid != owner.uid {
             return Err(overwritten(&format!("set {owner} to {}", current.replicas)).into());
         }
-        let request = cluster.set_scale(owner, &current, *surged, &mutation, ctx.permit());
+        let request = cluster.set_scale(owner, &current, surged, &mutation, ctx.permit());
         ctx.apply_change(&mutation, request).await.map(drop)
     })
     .await?;
@@ -78,7 +77,14 @@ async fn raise_min_replicas(
         ctx.retry("reading the replica count", || cluster.fetch_scale(&workload.key)).await?.replicas;
     let original = ctx.retry("reading the autoscaler", || cluster.fetch_min_replicas(key)).await?;
     let surged = replicas + delta;
-    let change = TemporaryChange::HpaRaised { autoscaler: key.clone(), before: original.min, ours: surged };
+    let change = TemporaryChange::HpaRaised {
+        autoscaler: key.clone(),
+        before: original.min,
+        ours: surged,
+        trace: Box::default(),
+    };
+    let change = ownership::trace(ctx, change).await?;
+
     let mutation = Change::Borrow(change.clone());
     ctx.retry("raising the autoscaler's minReplicas", || async {
         let current = cluster.fetch_min_replicas(key).await?;

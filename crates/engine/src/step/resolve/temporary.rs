@@ -1,8 +1,11 @@
 //! Makes temporary changes to PDBs, and reverts temporary changes to PDBs, replica counts and autoscalers.
 
+use super::ownership;
 use crate::context::{StepContext, StepResult};
+use crate::store::change_status::find_later_decision;
 use pitstop_backend::Error;
 use pitstop_backend::kube::BudgetDetail;
+use pitstop_domain::cluster::temporary_change::Witness;
 use pitstop_domain::{BudgetSpec, Change, Failure, FailureKind, Outcome, TemporaryChange};
 use std::time::Duration;
 
@@ -17,6 +20,8 @@ pub(super) enum RevertOutcome {
     /// There is nothing to revert, because the object was replaced or someone else changed it. Holds the
     /// explanation.
     Superseded(String),
+    /// Someone has since chosen the value that the run set, so it stays. Holds the explanation.
+    Claimed(String),
 }
 
 /// Temporarily changes a PDB's spec.
@@ -35,9 +40,10 @@ pub(super) async fn change_budget(
         before,
         ours,
         why: reason.to_owned(),
+        trace: Box::default(),
     };
 
-    let change = Change::Borrow(temporary);
+    let change = Change::Borrow(ownership::trace(ctx, temporary).await?);
     let cluster = ctx.cluster();
     ctx.retry("updating the PDB", || async {
         let current = cluster.fetch_budget(&original.row.key).await?;
@@ -151,18 +157,27 @@ pub async fn revert(ctx: &StepContext, change: &TemporaryChange) -> Result<Strin
         tokio::time::sleep(ctx.settings().timing.poll).await;
     };
 
-    let message = match outcome {
-        Ok(RevertOutcome::Reverted(message) | RevertOutcome::Unchanged(message)) => message,
+    let (mut message, may_own_field) = match outcome {
+        Ok(RevertOutcome::Reverted(message) | RevertOutcome::Unchanged(message)) => (message, true),
+        Ok(RevertOutcome::Claimed(message)) => {
+            ctx.warn(message.clone()).await;
+            (message, true)
+        }
+        // If pitstop manages that other value, it is another run's.
         Ok(RevertOutcome::Superseded(message)) => {
             ctx.warn(message.clone()).await;
-            message
+            (message, false)
         }
         Err(failure) if failure.kind == FailureKind::NotFound => {
-            format!("{}: no longer exists", change.summary())
+            (format!("{}: no longer exists", change.summary()), false)
         }
         Err(failure) => return Err(failure.with_hint(change.revert_command())),
     };
 
+    // The change stays pending until here, so that a resume or an abort returns the field after a kill.
+    if may_own_field && let Some(advice) = Box::pin(ownership::return_field(ctx, change)).await {
+        message += &format!("; {advice}");
+    }
     ctx.mark_reverted(change).await?;
     Ok(message)
 }
@@ -198,6 +213,9 @@ async fn revert_budget(ctx: &StepContext, change: &TemporaryChange) -> Result<Re
             current.spec
         )));
     }
+    if let Some(claimed) = find_claim(ctx, change).await? {
+        return Ok(claimed);
+    }
 
     let undo = Change::Return(change.clone());
     ctx.revert_change(&undo, cluster.patch_budget(&current, before, &undo, ctx.permit())).await?;
@@ -205,7 +223,9 @@ async fn revert_budget(ctx: &StepContext, change: &TemporaryChange) -> Result<Re
 }
 
 async fn revert_scale(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
-    let TemporaryChange::OwnerScaled { owner, before, ours } = change else { return Ok(nothing_to_revert()) };
+    let TemporaryChange::OwnerScaled { owner, before, ours, .. } = change else {
+        return Ok(nothing_to_revert());
+    };
     let cluster = ctx.cluster();
     let current = cluster.fetch_scale(owner).await?;
     if current.uid != owner.uid {
@@ -221,6 +241,9 @@ async fn revert_scale(ctx: &StepContext, change: &TemporaryChange) -> Result<Rev
             current.replicas
         )));
     }
+    if let Some(claimed) = find_claim(ctx, change).await? {
+        return Ok(claimed);
+    }
 
     let undo = Change::Return(change.clone());
     ctx.revert_change(&undo, cluster.set_scale(owner, &current, *before, &undo, ctx.permit())).await?;
@@ -228,7 +251,7 @@ async fn revert_scale(ctx: &StepContext, change: &TemporaryChange) -> Result<Rev
 }
 
 async fn revert_autoscaler(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
-    let TemporaryChange::HpaRaised { autoscaler: key, before, ours } = change else {
+    let TemporaryChange::HpaRaised { autoscaler: key, before, ours, .. } = change else {
         return Ok(nothing_to_revert());
     };
 
@@ -249,10 +272,20 @@ async fn revert_autoscaler(ctx: &StepContext, change: &TemporaryChange) -> Resul
             current.min.unwrap_or(1)
         )));
     }
+    if let Some(claimed) = find_claim(ctx, change).await? {
+        return Ok(claimed);
+    }
 
     let undo = Change::Return(change.clone());
     ctx.revert_change(&undo, cluster.set_min_replicas(key, &current, *before, &undo, ctx.permit())).await?;
     Ok(RevertOutcome::Reverted(format!("{key} minReplicas reverted to {original_min}")))
+}
+
+/// Call this after reading the value. The precondition of the revert then covers this read too.
+async fn find_claim(ctx: &StepContext, change: &TemporaryChange) -> Result<Option<RevertOutcome>, Error> {
+    let witness = if ctx.shared.is_resumed { Witness::Later } else { Witness::Continuous };
+    let why = Box::pin(find_later_decision(ctx.cluster(), change, witness)).await?;
+    Ok(why.map(|why| RevertOutcome::Claimed(format!("{}, but {why}; not reverted", change.describe()))))
 }
 
 fn nothing_to_revert() -> RevertOutcome {

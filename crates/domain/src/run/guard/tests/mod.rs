@@ -37,7 +37,14 @@ fn relax(budget: &BudgetKey) -> Change {
     let budget = budget.clone();
     let uid = "u".into();
     let why = String::new();
-    Change::Borrow(TemporaryChange::BudgetChanged { budget, uid, before: spec(2), ours: spec(1), why })
+    Change::Borrow(TemporaryChange::BudgetChanged {
+        budget,
+        uid,
+        before: spec(2),
+        ours: spec(1),
+        why,
+        trace: Box::default(),
+    })
 }
 
 fn nodes(rows: impl IntoIterator<Item = NodeRow>) -> Table<NodeRow> {

@@ -68,7 +68,7 @@ fn remedy_permit_covers_only_that_remedy() {
         uid: "u".into(),
     };
 
-    let scaled = TemporaryChange::OwnerScaled { owner, before: 1, ours: 2 };
+    let scaled = TemporaryChange::OwnerScaled { owner, before: 1, ours: 2, trace: Box::default() };
     assert!(!permit.covers(&Change::Borrow(scaled.clone())));
     assert!(permit.covers(&evict(&"worker-1".into())));
     assert!(!permit.covers(&evict(&"worker-2".into())));

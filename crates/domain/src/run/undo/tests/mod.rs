@@ -258,9 +258,10 @@ fn reverts_temporary_changes_first_in_reverse_order() {
         uid: "u".into(),
     };
 
-    let scaled = TemporaryChange::OwnerScaled { owner: owner.clone(), before: 1, ours: 2 };
+    let scaled =
+        TemporaryChange::OwnerScaled { owner: owner.clone(), before: 1, ours: 2, trace: Box::default() };
     let autoscaler = ObjectKey { kind: "HorizontalPodAutoscaler".into(), ..owner };
-    let raised = TemporaryChange::HpaRaised { autoscaler, before: Some(1), ours: 2 };
+    let raised = TemporaryChange::HpaRaised { autoscaler, before: Some(1), ours: 2, trace: Box::default() };
     let mut view = run(Kind::Drain, vec![done(StepKind::Cordon)]);
     let change = RunChange::TemporaryChanges { changes: vec![scaled.clone(), raised.clone()] };
     apply_change(&mut view, change);

@@ -61,7 +61,12 @@ fn every_undo_step_has_a_timeout_and_can_be_skipped() {
         name: "web".into(),
         uid: "u".into(),
     };
-    view.temporary_changes.push(TemporaryChange::OwnerScaled { owner, before: 1, ours: 2 });
+    view.temporary_changes.push(TemporaryChange::OwnerScaled {
+        owner,
+        before: 1,
+        ours: 2,
+        trace: Box::default(),
+    });
 
     let plan = plan_undo(&patched(view, PatchState::Running));
     let minutes: Vec<_> = plan.steps.iter().map(|step| (step.kind, step.timeout.as_secs() / 60)).collect();

@@ -15,6 +15,8 @@ use super::nodes::Drain;
 use crate::context::{StepContext, StepResult};
 use futures::{FutureExt, StreamExt};
 use pitstop_backend::clock::now;
+use pitstop_domain::base::text::join;
+use pitstop_domain::cluster::temporary_change::describe_kept_fields;
 use pitstop_domain::forecast::drain::SurgeSummary;
 use pitstop_domain::{GateId, Outcome, Verdict};
 use task::Stage;
@@ -40,6 +42,11 @@ pub(super) async fn run(ctx: &StepContext, drain: Drain<'_>) -> StepResult {
             Stage::Excluded(why) | Stage::Failed(why) => drop(summary.excluded.insert(app.path(), why)),
             Stage::Idle | Stage::Waiting(_) => {}
         }
+    }
+
+    let kept_fields = ctx.checkpoint().kept_fields;
+    if !kept_fields.is_empty() {
+        summary.remarks.push(describe_kept_fields(&join(kept_fields, ", ")));
     }
 
     let Some(text) = summary.describe_result() else { return Ok(outcome) };
