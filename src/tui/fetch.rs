@@ -37,8 +37,7 @@ pub(super) async fn load(
             let (input, mut gates) =
                 target.clone().scope(Box::pin(check::evaluate(&backends, hosts, watched))).await?;
             let stopped = Box::pin(crate::engine::leftovers::list(&backends, drop)).await;
-            let _target = target.enter();
-            gates.extend(check::check_edits(&stopped, input.at));
+            gates.extend(target.scope(Box::pin(check::check_edits(&backends, &input, &stopped, drop))).await);
             return Ok(Content::Checks(gates, input.clock));
         }
         FetchRequest::HostLog(node, log) => {

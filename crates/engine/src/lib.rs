@@ -50,6 +50,8 @@ pub use step::{health, needed, resolve};
 pub use store::checkpoint::Checkpoint;
 pub use store::journal::{self, Record};
 pub use store::spec::{self, RunSpec};
-pub use store::{attach, change_status, handover, leftovers, lock, outage, remote_runs, report, simulations};
+pub use store::{
+    attach, change_status, handover, leftovers, lock, outage, remote_runs, report, simulations, surge_records,
+};
 
 use pitstop_domain::cmd;

@@ -12,7 +12,7 @@ use pitstop_domain::cluster::node::condition::NodeCondition;
 use pitstop_domain::cluster::node::load_balancer::{EXCLUDE_LABEL, EXCLUDED_BY_PITSTOP};
 use pitstop_domain::cluster::node::stated_config::StatedConfig;
 use pitstop_domain::cluster::node::{CordonNote, NodeRow, Readiness, annotation};
-use pitstop_domain::cluster::temporary_change::FIELD_MANAGER;
+use pitstop_domain::cluster::temporary_change::{FIELD_MANAGER, SurgeRecord};
 use pitstop_domain::run::roll::brakes;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,7 +128,12 @@ impl Wire for NodeWire {
         let clock = ready.and_then(|condition| condition.last_heartbeat_time).filter(|_| !is_foreign_cordon);
         let conditions = extra_conditions(&status.conditions, clock, &mut marks);
 
+        let annotations = metadata.annotations.iter();
+        let surges =
+            annotations.filter_map(|(key, value)| SurgeRecord::parse(&metadata.name, key, value)).collect();
+
         Some(NodeRow {
+            surges,
             has_stale_marks: !spec.unschedulable
                 && (has_own_metadata || conditions.iter().any(NodeCondition::is_own)),
             has_stale_annotations: is_foreign_cordon && has_own_annotations,

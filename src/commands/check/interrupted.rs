@@ -1,20 +1,42 @@
 //! Replaces the findings that an interrupted run explains with a single finding about that run.
 
 use crate::domain::base::text::join;
+use crate::domain::cluster::temporary_change::{RecordSite, SurgeRecord};
 use crate::domain::health::finding::Finding;
 use crate::domain::run::resume::resume_blocker;
 use crate::domain::{
-    ClusterState, Gate, GateId, LeftoverState, NodeName, Offender, OffenderKind, RunId, RunView, Stamp,
-    Verdict,
+    Change, ClusterState, Gate, GateId, LeftoverChange, LeftoverState, NodeName, Offender, OffenderKind,
+    RunId, RunView, Stamp, Verdict,
 };
-use crate::engine::Record;
 use crate::engine::leftovers::LeftBehind;
+use crate::engine::surge_records::{self, RaisedCount};
+use crate::engine::{Backends, GateInput, Record};
 use crate::output::summary::name_nodes;
 
-/// Returns the check `leftovers`, unless there are none.
-pub(crate) fn check_edits(runs: &[LeftBehind], now: Stamp) -> Option<Gate> {
+/// Returns the check `leftovers`, unless there are none. `notify` is called before a wait.
+pub(crate) async fn check_edits(
+    backends: &Backends,
+    input: &GateInput,
+    runs: &[LeftBehind],
+    notify: impl Fn(String),
+) -> Option<Gate> {
+    let now = input.at;
     let mut offenders = Vec::new();
     let mut unknown = Vec::new();
+
+    let journaled = runs.iter().flat_map(|run| run.record.leftovers()).filter_map(|left| left.change);
+    let journaled: Vec<Change> = journaled.collect();
+    for RaisedCount { record, state } in
+        surge_records::list(backends, &input.cluster.nodes, &journaled, notify).await
+    {
+        if state == LeftoverState::Still {
+            offenders.extend(record_offender(&record));
+        } else {
+            let change = LeftoverChange { what: record.change.describe(), now: Some(state) };
+            unknown.push(format!("a run of {} may have left a change {}", record.holder, change.line()));
+        }
+    }
+
     for LeftBehind { record, edits } in runs {
         let Some(view) = &record.view else { continue };
         let changes = join(edits.iter().map(|edit| edit.line()), "; ");
@@ -52,6 +74,18 @@ fn run_offender(record: &Record, view: &RunView) -> Offender {
         .with_owner(record.last_header().holder.clone())
         .since(Some(record.last_activity()))
         .hint(recovery_hint(view))
+}
+
+/// Describes a run that is known only from the record of its surge.
+fn record_offender(record: &SurgeRecord) -> Option<Offender> {
+    let RecordSite { node, run } = record.change.site()?;
+    let what = format!("has stopped during a surge for {node}; {}", record.change.describe());
+    let hint = format!(
+        "resume or abort it on that machine, drain {node} again, or run {}",
+        record.change.revert_command()
+    );
+    let offender = Offender::new("Run", run.as_str(), what).with_owner(record.holder.clone());
+    Some(offender.since(Some(record.renewed)).hint(hint))
 }
 
 fn merge_run(

@@ -132,7 +132,7 @@ pub async fn check(backends: &Backends, hosts: HostDetail, format: Format) -> Re
     let with_hosts = hosts != HostDetail::None;
     let (input, mut gates) = evaluate(backends, with_hosts, None).await?;
     let stopped = Box::pin(crate::engine::leftovers::list(backends, |text| print_notice(&text))).await;
-    gates.extend(check_edits(&stopped, input.at));
+    gates.extend(Box::pin(check_edits(backends, &input, &stopped, |text| print_notice(&text))).await);
 
     let (not_checked, omitted): (&[GateId], _) = if with_hosts || backends.host_pods().is_some() {
         (&[], "")

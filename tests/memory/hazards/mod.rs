@@ -4,6 +4,7 @@ mod pinned;
 mod replicas;
 mod surge;
 mod surge_ownership;
+mod surge_records;
 mod webhook_cycles;
 mod webhooks;
 

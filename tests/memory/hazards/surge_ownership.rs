@@ -42,6 +42,10 @@ pub(super) async fn merge(env: &TestEnv, path: &str, manager: &str, body: Value)
     );
 }
 
+pub(super) async fn scale_manually(env: &TestEnv, count: i32) {
+    merge(env, &format!("{WEB}/scale"), "kubectl", json!({"spec": {"replicas": count}})).await;
+}
+
 /// Returns the managers of the spec of `web`, and the fields of each.
 pub(super) fn owners(env: &TestEnv, resource: &'static pitstop::sim::Resource) -> Vec<(Value, Value)> {
     let object = env.sim.store().get(resource, "shop", "web").unwrap();

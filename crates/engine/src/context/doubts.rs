@@ -21,6 +21,9 @@ pub struct Doubts {
     pub(crate) may_be_undone: AtomicBool,
     /// The nodes whose conditions could not be removed.
     pub(crate) uncleared: Mutex<BTreeSet<NodeName>>,
+    /// The counts that a stopped run has raised, and that this one could not restore. They are not among its
+    /// own changes, because only a Node's annotation vouches for them.
+    pub(crate) inherited: Mutex<Vec<TemporaryChange>>,
     /// The requests that have no response. One can take effect after an undo has found nothing to revert.
     unanswered: Mutex<Vec<Unanswered>>,
 }

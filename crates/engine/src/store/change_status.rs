@@ -53,7 +53,11 @@ pub async fn fetch_object_state(cluster: &Cluster, change: &TemporaryChange) -> 
     match result {
         Err(error) if error.kind == FailureKind::NotFound => Ok(ObjectReading::Gone),
         Ok(value) if change.field().is_some() && change.state_for(&value) == LeftoverState::Still => {
-            Ok(match Box::pin(find_later_decision(cluster, change, Witness::Later)).await? {
+            let mut claim = Box::pin(find_later_decision(cluster, change, Witness::Later)).await?;
+            if claim.is_none() {
+                claim = Box::pin(find_later_surge(cluster, change)).await?;
+            }
+            Ok(match claim {
                 Some(why) => ObjectReading::Claimed { value: Box::new(value), why },
                 None => value,
             })
@@ -74,6 +78,21 @@ pub(crate) async fn find_later_decision(
         Err(error) if error.kind == FailureKind::Forbidden => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+/// For a raised count that is still in place, describes the run that has raised it to the same value since.
+pub(crate) async fn find_later_surge(
+    cluster: &Cluster,
+    change: &TemporaryChange,
+) -> Result<Option<String>, Error> {
+    if !change.is_surge() {
+        return Ok(None);
+    }
+    let nodes = cluster.list_node_objects().await?;
+    let records: Vec<_> = nodes.iter().flat_map(|row| &row.surges).collect();
+    Ok(change
+        .later_surge(&records)
+        .map(|record| format!("a later run of {} has set that value", record.holder)))
 }
 
 /// Compares the cluster of a run with this one. The result is unknown if that needs the nodes, and they

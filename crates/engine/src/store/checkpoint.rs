@@ -226,6 +226,9 @@ pub struct Checkpoint {
     /// The workloads whose surge has failed, with the cause.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_surges: Vec<(pitstop_domain::cluster::apps::Application, String)>,
+    /// The nodes that recorded the surge of another run when this one cordoned them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub surged_nodes: BTreeSet<NodeName>,
     /// The fields that pitstop has edited and could not return to their field managers.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub kept_fields: BTreeSet<String>,

@@ -17,5 +17,6 @@ pub mod report;
 pub mod simulations;
 pub mod snapshots;
 pub mod spec;
+pub mod surge_records;
 pub mod unfinished;
 pub(crate) mod untrusted;

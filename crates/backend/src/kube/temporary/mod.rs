@@ -4,6 +4,7 @@
 //! to confirm the change.
 
 mod ownership;
+mod records;
 
 use super::Cluster;
 use super::owners::{BudgetDetail, as_i32, budget_path, object_path, parse_budget_detail};

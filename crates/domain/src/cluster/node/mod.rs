@@ -125,6 +125,9 @@ pub struct NodeRow {
     /// The autoscalers that an annotation keeps from removing the node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept_from: Vec<super::autoscaler::NodeAutoscaler>,
+    /// The counts that runs have raised to drain the node.
+    #[serde(skip)]
+    pub surges: Vec<super::temporary_change::SurgeRecord>,
     /// `status.nodeInfo.machineID`.
     pub machine_id: String,
     /// The first address of type `InternalIP`.

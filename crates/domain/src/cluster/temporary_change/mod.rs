@@ -5,8 +5,10 @@
 //! in between leaves a list of changes to revert, each with the original value and the value that was set.
 //! Only the value that was set is ever reverted.
 
+mod record;
 mod trace;
 
+pub use record::{RecordSite, SurgeRecord};
 pub use trace::{EditTrace, FIELD_MANAGER, FieldOwner, FieldState, Witness, describe_kept_fields};
 
 use super::budget::{Amount, BudgetConstraint, UnhealthyPolicy};

@@ -1,7 +1,7 @@
 //! Who has set the field that a temporary change edits. Its value alone shows neither whom the field must be
 //! returned to, nor whether someone has since chosen the same value.
 
-use super::{RESTARTED_AT, TemporaryChange};
+use super::{RESTARTED_AT, RecordSite, TemporaryChange};
 use crate::cluster::budget::BudgetConstraint;
 use serde::{Deserialize, Serialize};
 
@@ -64,6 +64,9 @@ impl FieldState {
 pub struct EditTrace {
     /// The field before the edit.
     pub found: FieldState,
+    /// Where the cluster records a raised count.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub site: Option<RecordSite>,
 }
 
 /// How closely a process has followed an edit.

@@ -136,9 +136,11 @@ impl Permit {
             (Change::Borrow(temporary) | Change::Return(temporary), None) if temporary.is_host_pod() => {
                 self.kind.rules().uses_hosts || self.kind.rules().drains
             }
-            (Change::Borrow(temporary) | Change::Return(temporary), None) if temporary.is_surge() => {
+            (Change::Borrow(temporary), None) if temporary.is_surge() => {
                 self.surges && self.kind.rules().drains
             }
+            // Any drain restores the counts that a stopped run has raised for its nodes.
+            (Change::Return(temporary), None) if temporary.is_surge() => self.kind.rules().drains,
             (Change::ReturnField(temporary), _) => self.covers(&Change::Return(temporary.clone())),
             (Change::Tidy(_), _) => self.kind.rules().removes_stale_marks(),
             (_, Some(resolution)) => resolution.permits(change),

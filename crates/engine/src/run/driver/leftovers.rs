@@ -62,6 +62,7 @@ impl Leftovers<'_> {
             keeps_cordons: shared.plan.kind.rules().leaves_cordoned || shared.leaves_nodes_cordoned(),
             has_released_lock: false,
             initial: shared.checkpoint().found,
+            inherited: shared.doubts.inherited.lock().clone(),
         })
     }
 

@@ -57,6 +57,8 @@ pub(super) struct EndingRun {
     pub keeps_cordons: bool,
     pub has_released_lock: bool,
     pub initial: Option<StateSnapshot>,
+    /// The counts of stopped runs that it could not restore.
+    pub inherited: Vec<TemporaryChange>,
 }
 
 /// Returns everything that the run leaves changed. An empty list means that it is known to leave nothing.
@@ -85,6 +87,9 @@ pub(super) fn leftovers(run: &EndingRun, observed: &Observed, unanswered: &Unans
             .flat_map(|roll| &roll.node_runs)
             .filter_map(|node_run| node_run.child.as_deref());
         found.extend(node_runs.chain([&*run.view]).flat_map(hooks_in_doubt));
+    }
+    for change in &run.inherited {
+        add(&mut found, Change::Borrow(change.clone()), change.describe_with_command());
     }
     add_host_pods(&observed.host_pods, unanswered, &mut found);
 
@@ -413,6 +418,7 @@ mod tests {
             keeps_cordons: false,
             has_released_lock: true,
             initial: None,
+            inherited: Vec::new(),
         }
     }
 

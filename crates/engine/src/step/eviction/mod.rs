@@ -38,7 +38,7 @@ mod surge;
 mod tests;
 
 pub(crate) use selection::{Removal, Selection};
-pub(crate) use surge::restore_counts;
+pub(crate) use surge::{note_recorded_surges, restore_counts};
 
 use crate::context::{StepContext, StepResult};
 use pitstop_domain::base::command::LazyText;
@@ -74,8 +74,13 @@ pub async fn run(ctx: &StepContext) -> StepResult {
 
     let endpoints_before = services::fetch_affected_endpoints(ctx.cluster(), &nodes).await;
     let options = &ctx.shared.plan.drain;
-    let drain = nodes::Drain::new(ctx, nodes, options.clone());
-    let result = if options.surge { Box::pin(surge::run(ctx, drain)).await } else { drain.run(None).await };
+    let drain = nodes::Drain::new(ctx, nodes.clone(), options.clone());
+    let evictions =
+        async { if options.surge { Box::pin(surge::run(ctx, drain)).await } else { drain.run(None).await } };
+    let (result, inherited) =
+        futures::join!(Box::pin(evictions), Box::pin(surge::InheritedSurges::find(ctx, &nodes)));
+    Box::pin(inherited.restore(ctx)).await;
+
     if result.is_ok() {
         services::warn_about_lost_endpoints(ctx, endpoints_before).await;
     }

@@ -14,6 +14,7 @@ mod ownership;
 mod queue;
 mod read;
 mod recheck;
+mod record;
 mod recovery;
 mod relax;
 pub mod remote;
@@ -27,6 +28,7 @@ mod waiting_drains;
 
 pub use ahead::diagnose_ahead;
 pub use read::{fetch_budget_facts, list_blocks};
+pub(crate) use record::renewing;
 pub(crate) use recovery::await_recovery;
 pub use skip_node::restrict_skips;
 pub(crate) use skip_node::skip_node;
@@ -165,7 +167,7 @@ fn check_preconditions(analysis: &Analysis, remedy: Remedy) -> StepResult {
 
 /// Runs the remedy step, then reverts its temporary changes whether or not it succeeded.
 pub(crate) async fn run_remedy(ctx: &StepContext) -> StepResult {
-    let result = apply_and_revert(ctx).boxed().await;
+    let result = renewing(ctx, apply_and_revert(ctx).boxed()).await;
     if matches!(result, Err(_) | Ok(Outcome::Failed(_))) {
         ctx.shared.remedy_ticket.lock().leave_unrecovered();
     }

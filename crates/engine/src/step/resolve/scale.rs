@@ -1,21 +1,25 @@
 //! Raises a workload's replica count, or its autoscaler's minimum, as a temporary change.
 
-use super::ownership;
 use super::temporary::overwritten;
+use super::{ownership, record};
 use crate::context::StepContext;
 use pitstop_backend::Error;
+use pitstop_domain::cluster::temporary_change::{EditTrace, RecordSite};
 use pitstop_domain::remedy::facts::{Autoscaler, Workload};
-use pitstop_domain::{Change, Failure, TemporaryChange};
+use pitstop_domain::{Change, Failure, NodeName, TemporaryChange};
 
-/// Temporarily adds `delta` pods to the workload.
+/// Temporarily adds `delta` pods to the workload, so that its pods can leave `node`.
 pub(crate) async fn raise(
     ctx: &StepContext,
     workload: &Workload,
     delta: i32,
+    node: Option<NodeName>,
 ) -> Result<TemporaryChange, Failure> {
+    let site = node.map(|node| RecordSite { node, run: ctx.shared.run.clone() });
+    let trace = Box::new(EditTrace { site, ..EditTrace::default() });
     match &workload.autoscaler {
-        Ok(Some(autoscaler)) => raise_min_replicas(ctx, workload, autoscaler, delta).await,
-        _ => scale_up(ctx, workload, delta).await,
+        Ok(Some(autoscaler)) => raise_min_replicas(ctx, workload, autoscaler, delta, trace).await,
+        _ => scale_up(ctx, workload, delta, trace).await,
     }
 }
 
@@ -38,13 +42,17 @@ pub(crate) async fn find_lowering(
 }
 
 /// Temporarily adds `delta` replicas to the workload.
-async fn scale_up(ctx: &StepContext, workload: &Workload, delta: i32) -> Result<TemporaryChange, Failure> {
+async fn scale_up(
+    ctx: &StepContext,
+    workload: &Workload,
+    delta: i32,
+    trace: Box<EditTrace>,
+) -> Result<TemporaryChange, Failure> {
     let cluster = ctx.cluster();
     let owner = &workload.key;
     let original = ctx.retry("reading the replica count", || cluster.fetch_scale(owner)).await?;
     let (before, surged) = (original.replicas, original.replicas + delta);
-    let change =
-        TemporaryChange::OwnerScaled { owner: owner.clone(), before, ours: surged, trace: Box::default() };
+    let change = TemporaryChange::OwnerScaled { owner: owner.clone(), before, ours: surged, trace };
     let change = ownership::trace(ctx, change).await?;
 
     let mutation = Change::Borrow(change.clone());
@@ -57,7 +65,7 @@ async fn scale_up(ctx: &StepContext, workload: &Workload, delta: i32) -> Result<
             return Err(overwritten(&format!("set {owner} to {}", current.replicas)).into());
         }
         let request = cluster.set_scale(owner, &current, surged, &mutation, ctx.permit());
-        ctx.apply_change(&mutation, request).await.map(drop)
+        record::apply(ctx, &change, request).await
     })
     .await?;
     ctx.set_status(format!("{owner} scaled from {before} to {surged}"));
@@ -70,6 +78,7 @@ async fn raise_min_replicas(
     workload: &Workload,
     autoscaler: &Autoscaler,
     delta: i32,
+    trace: Box<EditTrace>,
 ) -> Result<TemporaryChange, Failure> {
     let cluster = ctx.cluster();
     let key = &autoscaler.key;
@@ -77,12 +86,8 @@ async fn raise_min_replicas(
         ctx.retry("reading the replica count", || cluster.fetch_scale(&workload.key)).await?.replicas;
     let original = ctx.retry("reading the autoscaler", || cluster.fetch_min_replicas(key)).await?;
     let surged = replicas + delta;
-    let change = TemporaryChange::HpaRaised {
-        autoscaler: key.clone(),
-        before: original.min,
-        ours: surged,
-        trace: Box::default(),
-    };
+    let change =
+        TemporaryChange::HpaRaised { autoscaler: key.clone(), before: original.min, ours: surged, trace };
     let change = ownership::trace(ctx, change).await?;
 
     let mutation = Change::Borrow(change.clone());
@@ -95,7 +100,7 @@ async fn raise_min_replicas(
             return Err(overwritten(&format!("set {key} to {}", current.min.unwrap_or(1))).into());
         }
         let request = cluster.set_min_replicas(key, &current, Some(surged), &mutation, ctx.permit());
-        ctx.apply_change(&mutation, request).await.map(drop)
+        record::apply(ctx, &change, request).await
     })
     .await?;
     ctx.set_status(format!("{key} minReplicas set to {surged}"));

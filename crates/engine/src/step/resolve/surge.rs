@@ -29,7 +29,8 @@ pub(super) async fn surge(ctx: &StepContext) -> StepResult {
     let workload = target_workload(&facts)?;
     let delta = analyze(&facts).offer(Remedy::Surge).and_then(|offer| offer.surge);
     let delta = delta.ok_or_else(|| failure!(Denied, "scaling up would no longer help"))?;
-    let temporary = super::scale::raise(ctx, &workload, delta).await?;
+    let node = facts.targets().find_map(|pod| pod.row.node.clone());
+    let temporary = Box::pin(super::scale::raise(ctx, &workload, delta, node)).await?;
     move_targets(ctx, &facts, &temporary).await
 }
 

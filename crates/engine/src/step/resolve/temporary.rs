@@ -1,8 +1,8 @@
 //! Makes temporary changes to PDBs, and reverts temporary changes to PDBs, replica counts and autoscalers.
 
-use super::ownership;
+use super::{ownership, record};
 use crate::context::{StepContext, StepResult};
-use crate::store::change_status::find_later_decision;
+use crate::store::change_status::{find_later_decision, find_later_surge};
 use pitstop_backend::Error;
 use pitstop_backend::kube::BudgetDetail;
 use pitstop_domain::cluster::temporary_change::Witness;
@@ -178,6 +178,7 @@ pub async fn revert(ctx: &StepContext, change: &TemporaryChange) -> Result<Strin
     if may_own_field && let Some(advice) = Box::pin(ownership::return_field(ctx, change)).await {
         message += &format!("; {advice}");
     }
+    Box::pin(record::remove(ctx, change)).await;
     ctx.mark_reverted(change).await?;
     Ok(message)
 }
@@ -283,7 +284,17 @@ async fn revert_autoscaler(ctx: &StepContext, change: &TemporaryChange) -> Resul
 
 /// Call this after reading the value. The precondition of the revert then covers this read too.
 async fn find_claim(ctx: &StepContext, change: &TemporaryChange) -> Result<Option<RevertOutcome>, Error> {
-    let witness = if ctx.shared.is_resumed { Witness::Later } else { Witness::Continuous };
+    let is_inherited = change.site().is_some_and(|site| site.run != ctx.shared.run);
+    let witness = if ctx.shared.is_resumed || is_inherited { Witness::Later } else { Witness::Continuous };
+    if witness == Witness::Later
+        && let Some(why) = Box::pin(find_later_surge(ctx.cluster(), change)).await?
+    {
+        return Ok(Some(RevertOutcome::Superseded(format!(
+            "{}, but {why}; not reverted",
+            change.describe()
+        ))));
+    }
+
     let why = Box::pin(find_later_decision(ctx.cluster(), change, witness)).await?;
     Ok(why.map(|why| RevertOutcome::Claimed(format!("{}, but {why}; not reverted", change.describe()))))
 }

@@ -2,17 +2,21 @@
 //!
 //! `holds` is the part that runs in the drain's loop. For each such workload it starts a `task`, which raises
 //! the count, waits and restores it, beside the drain and the other tasks. `restore` lowers whatever a task
-//! could not.
+//! could not, and `inherited` what a stopped run has left.
 
 mod holds;
+mod inherited;
 mod restore;
 mod task;
 
 pub(super) use holds::Surges;
+pub(super) use inherited::InheritedSurges;
+pub(crate) use inherited::note_recorded_surges;
 pub(crate) use restore::restore_counts;
 
 use super::nodes::Drain;
 use crate::context::{StepContext, StepResult};
+use crate::step::resolve::renewing;
 use futures::{FutureExt, StreamExt};
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::join;
@@ -28,7 +32,8 @@ pub(super) async fn run(ctx: &StepContext, drain: Drain<'_>) -> StepResult {
 
     let (surges, tasks) = Surges::new(ctx);
     let tasks = tasks.buffer_unordered(usize::MAX).collect::<Vec<_>>().boxed();
-    let (result, stages) = futures::join!(Box::pin(drain.run(Some(surges))), tasks);
+    let work = futures::future::join(Box::pin(drain.run(Some(surges))), tasks);
+    let (result, stages) = renewing(ctx, work).await;
     let outcome = match (result, restore_counts(ctx).await) {
         (result, Ok(())) => result?,
         (Ok(_), Err(unrestored)) => return Err(unrestored),

@@ -19,11 +19,11 @@ pub(crate) async fn restore_counts(ctx: &StepContext) -> Result<(), Failure> {
     for change in changes.iter().filter(|change| change.is_surge()) {
         restores.push(restore(ctx, change).boxed());
     }
-    futures::future::join_all(restores).await.into_iter().collect()
+    futures::future::join_all(restores).await.into_iter().try_for_each(|result| result.map(drop))
 }
 
-/// Restores one count, unless someone else has changed it.
-pub(super) async fn restore(ctx: &StepContext, change: &TemporaryChange) -> Result<(), Failure> {
+/// Restores one count, unless someone else has changed it, and describes the result.
+pub(super) async fn restore(ctx: &StepContext, change: &TemporaryChange) -> Result<String, Failure> {
     let timeout = || failure!(Timeout, "no response within 1m");
     let reverted =
         tokio::time::timeout(RESTORE_TIMEOUT, revert(ctx, change)).await.unwrap_or_else(|_| Err(timeout()));
@@ -32,10 +32,10 @@ pub(super) async fn restore(ctx: &StepContext, change: &TemporaryChange) -> Resu
             .with_cause(cause.message)
             .with_hint(change.revert_command())
     })?;
-    ctx.note(message).await;
+    ctx.note(message.clone()).await;
 
     // Until the controller has acted, the next drain would count on a pod that is about to be deleted.
-    let TemporaryChange::OwnerScaled { owner, .. } = change else { return Ok(()) };
+    let TemporaryChange::OwnerScaled { owner, .. } = change else { return Ok(message) };
     for _ in 0..SETTLE_READS {
         let workload = ctx.cluster().fetch_workload(&owner.namespace, &owner.as_owner()).await;
         if ctx.cancel.is_cancelled() || !workload.is_ok_and(|workload| workload.is_rolling_out()) {
@@ -43,5 +43,5 @@ pub(super) async fn restore(ctx: &StepContext, change: &TemporaryChange) -> Resu
         }
         tokio::time::sleep(SETTLE_INTERVAL).await;
     }
-    Ok(())
+    Ok(message)
 }

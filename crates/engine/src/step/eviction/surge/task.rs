@@ -287,7 +287,8 @@ impl Task<'_> {
     ) -> Result<Attempt, Failure> {
         let ctx = self.ctx;
         self.set(Stage::Waiting(format!("starting a successor in {}", self.app)));
-        let change = Box::pin(scale::raise(ctx, workload, extra)).await?;
+        let node = self.sighting().need.and_then(|(pod, _)| pod.node);
+        let change = Box::pin(scale::raise(ctx, workload, extra, node)).await?;
         ctx.shared.events.note_about(ctx.index, NoteTopic::Surge, change.describe_with_command()).await;
 
         let extra = usize::try_from(extra).unwrap_or(1);
