@@ -73,6 +73,8 @@ rbac:
   create: true
   # Let the runner raise and restore replica counts, which --surge needs.
   surge: false
+  # Let the runner patch Deployments, so that --surge can restart one whose count it cannot raise. This allows any pod template.
+  restart: false
   # Additional cluster-wide rules for the runner.
   extraRules: []
   # Who may use --detach, such as [{kind: Group, name: oncall}]. This grants root access to every node.

@@ -180,6 +180,13 @@
     verbs: ["get"]
 {{- end }}
 
+{{- define "pitstop.rules.restart" }}
+  # lets --surge restart a Deployment whose count it cannot raise, and return replicas to its field manager
+  - apiGroups: ["apps"]
+    resources: ["deployments"]
+    verbs: ["patch"]
+{{- end }}
+
 {{- define "pitstop.rules.surge" }}
   # --surge and the remedy surge; remove these two rules to forbid both
   - apiGroups: ["apps"]

@@ -2,6 +2,7 @@
 {{- if .Values.rbac.create }}
 {{- $rules := print (include "pitstop.rules.read" .) (include "pitstop.rules.service" .) }}
 {{- if .Values.rbac.surge }}{{ $rules = print $rules (include "pitstop.rules.surge" .) }}{{ end }}
+{{- if .Values.rbac.restart }}{{ $rules = print $rules (include "pitstop.rules.restart" .) }}{{ end }}
 {{- with .Values.rbac.extraRules }}{{ $rules = print $rules (toYaml . | nindent 2) }}{{ end }}
 {{- $roles := list
   (dict "suffix" "runner" "rules" $rules)
