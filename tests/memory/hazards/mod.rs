@@ -3,6 +3,7 @@
 mod pinned;
 mod replicas;
 mod surge;
+mod surge_choice;
 mod surge_ownership;
 mod surge_records;
 mod webhook_cycles;

@@ -96,11 +96,12 @@ pub(super) async fn observe<T>(
 async fn workloads_surge_at_the_same_time_and_keep_a_ready_pod() {
     let apps = [
         ("plain", ""),
-        ("served", "port = 80"),
+        ("served", "grace = 5"),
         ("guarded", "budget = { min_available = 1 }"),
         ("scaled", "autoscale = { min = 1, max = 3 }"),
     ];
-    let workloads = apps.map(|(name, extra)| app(name, &format!("ready = '40s'\n{extra}"))).concat();
+    let workloads =
+        apps.map(|(name, extra)| app(name, &format!("ready = '40s'\nport = 80\n{extra}"))).concat();
     let env = cluster_as(None, &workloads).await;
 
     let without = plan(&env, &drain()).await;
@@ -110,7 +111,7 @@ async fn workloads_surge_at_the_same_time_and_keep_a_ready_pod() {
         Some("shop/guarded, shop/plain, shop/scaled, shop/served")
     );
     let with = plan(&env, &surging(drain())).await;
-    assert_eq!((with.readiness(), surges(&with)), (Readiness::Ready, vec![Surge::Planned { extra: 1 }; 4]));
+    assert_eq!((with.readiness(), surges(&with)), (Readiness::Ready, vec![Surge::planned(1); 4]));
 
     let started = Instant::now();
     let (result, seen) = observe(&env, run(&env, &surging(drain()))).await;
@@ -141,8 +142,8 @@ async fn workloads_that_must_not_overlap_are_drained_as_without_the_option() {
         ("disk", "claim = true"),
         ("recreated", ""),
         ("strict", "max_surge = 0\nmax_unavailable = 1"),
-        ("synced", "managed_by = 'argocd-controller'"),
-        ("full", "autoscale = { min = 1, max = 1 }"),
+        ("synced", "managed_by = 'some-operator'"),
+        ("full", "autoscale = { min = 1, max = 1 }\nmax_unavailable = 1"),
         ("tolerant", "tolerates = ['*']\nnode_selector = { 'kubernetes.io/hostname' = 'worker-1' }"),
     ];
     let set = "[[workload]]\nkind = 'StatefulSet'\nnamespace = 'shop'\nname = 'db'\n";

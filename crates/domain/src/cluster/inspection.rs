@@ -1,6 +1,7 @@
 //! What the API server reports about pods' owners, references, quotas and admission.
 
 use super::pod::PodRow;
+pub use super::scaling::Scaling;
 use super::scheduling::{NamespaceLabels, ResourceAmounts};
 use super::webhook_cycle::{AwaitedWebhook, WebhookCycle};
 use crate::base::ids::{PodKey, Text};
@@ -94,19 +95,6 @@ pub struct NewPod {
 pub struct Revision {
     pub name: String,
     pub has_ready_pod: bool,
-}
-
-/// Whether a workload may run extra pods for a while.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Scaling {
-    /// `spec.replicas`.
-    pub desired: i32,
-    /// The `maxReplicas` of its autoscaler, if it has one.
-    pub max: Option<i32>,
-    /// Why its count must not be raised.
-    pub obstacle: Option<String>,
-    /// The RBAC permission that the user lacks to raise and restore its count.
-    pub denial: Option<String>,
 }
 
 /// The part of an [`Inspection`] that a forecast from watched pods lacks, in a form that can be recorded.

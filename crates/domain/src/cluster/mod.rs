@@ -26,6 +26,7 @@ pub mod owner_status;
 pub mod pod;
 pub mod pod_network;
 pub mod power;
+pub mod scaling;
 pub mod scheduling;
 pub mod sighting;
 pub mod state;

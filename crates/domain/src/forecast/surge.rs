@@ -7,8 +7,8 @@ use super::options::DrainOptions;
 use super::size::extra_pods;
 use crate::base::ids::NodeName;
 use crate::cluster::apps::Application;
-use crate::cluster::inspection::Scaling;
 use crate::cluster::pod::PodRow;
+use crate::cluster::scaling::{Scaling, Way};
 use crate::cluster::state::ClusterState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -18,16 +18,57 @@ use std::collections::BTreeSet;
 #[serde(rename_all = "snake_case", tag = "is")]
 pub enum Surge {
     /// The pod leaves once a successor is Ready. With no `extra` pod, that is a replica that is starting.
-    Planned { extra: i32 },
+    Planned {
+        extra: i32,
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        details: BTreeSet<SurgeDetail>,
+    },
     /// The successor may or may not start.
     Unclear { why: String },
     /// The successor would not start, so the pod stays.
     Fails { why: String },
     /// The pod is evicted as without the option.
-    Excluded { why: String },
+    Excluded {
+        why: String,
+        /// Whether the reason is that no successor could start, which only a forecast shows in advance.
+        #[serde(skip)]
+        is_foreseen: bool,
+    },
+}
+
+/// What sets a planned surge apart from the usual one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SurgeDetail {
+    /// A restart of the rollout replaces the pod, and no count is raised.
+    Restart,
 }
 
 impl Surge {
+    pub fn planned(extra: i32) -> Self {
+        Self::Planned { extra, details: BTreeSet::new() }
+    }
+
+    pub fn has(&self, detail: SurgeDetail) -> bool {
+        matches!(self, Self::Planned { details, .. } if details.contains(&detail))
+    }
+
+    /// Adds `detail` to a planned surge.
+    pub(crate) fn add(&mut self, detail: SurgeDetail) {
+        if let Self::Planned { details, .. } = self {
+            details.insert(detail);
+        }
+    }
+
+    /// Returns whether the drain may edit a count for it.
+    pub fn raises_count(&self) -> bool {
+        match self {
+            Self::Planned { extra, .. } => *extra > 0 && !self.has(SurgeDetail::Restart),
+            Self::Unclear { .. } | Self::Fails { .. } => true,
+            Self::Excluded { .. } => false,
+        }
+    }
+
     /// Returns whether the pod keeps serving until a successor does.
     pub fn protects_pod(&self) -> bool {
         !matches!(self, Self::Excluded { .. })
@@ -57,6 +98,8 @@ pub struct Need {
     pub ready: i32,
     /// Whether the drain would leave it with none.
     pub is_last: bool,
+    /// Whether all its pods have to leave.
+    pub is_whole: bool,
     /// How many extra pods let one leave, or why it must not or cannot get them.
     pub extra: Result<i32, String>,
 }
@@ -66,6 +109,8 @@ pub struct Need {
 pub enum Decision {
     /// Raises the count by this many.
     Add(i32),
+    /// Restarts the rollout, which replaces this many pods.
+    Restart(i32),
     /// Waits for a replica that the workload already lacks. Another would only fail alike.
     Await,
     Exclude(String),
@@ -100,7 +145,8 @@ impl Need {
             Some(why) => Err(why.to_owned()),
             None => for_budget.map(|extra| extra.max(1)),
         };
-        Some(Self { ready: count(ready.len()), is_last, extra })
+        let is_whole = neighbors.iter().filter(|it| it.is_replica_of(pod)).all(|it| it.is_leaving);
+        Some(Self { ready: count(ready.len()), is_last, is_whole, extra })
     }
 
     /// Returns whether the last of several replicas would get a successor, because all of them must leave.
@@ -116,24 +162,39 @@ impl Need {
             Ok(extra) => *extra,
             Err(why) => return Decision::Exclude(why.clone()),
         };
-        if let Some(why) = &scaling.obstacle {
-            return Decision::Exclude(why.clone());
-        }
-
-        let Scaling { desired, max, .. } = *scaling;
-        if self.ready < desired && self.is_last {
+        // A stopped run may have left the restart, whose new pod is then the successor.
+        if scaling.is_restarting && self.is_last {
             return Decision::Await;
         }
-        if self.ready < desired {
-            return Decision::Exclude(format!("only {} of its {desired} replicas are Ready", self.ready));
-        }
-        if let Some(max) = max
-            && desired + extra > max
-        {
-            return Decision::Exclude(format!("its autoscaler allows at most {max}"));
+
+        let way = scaling.choose(extra, self.is_whole);
+        let desired = scaling.desired;
+        // The wait edits nothing, so the autoscaler's maximum does not matter.
+        let may_wait = scaling.choose(0, false).is_ok();
+        if self.ready < desired && self.is_last && may_wait {
+            return Decision::Await;
         }
 
-        Decision::Add(extra)
+        match (way, &scaling.denial) {
+            (Err(why), _) => Decision::Exclude(why),
+            _ if self.ready < desired => {
+                Decision::Exclude(format!("only {} of its {desired} replicas are Ready", self.ready))
+            }
+            (Ok(Way::Restart), _) => Decision::Restart(desired),
+            (Ok(Way::Raise), Some(denial)) if self.is_best_effort(scaling) => {
+                Decision::Exclude(denial.clone())
+            }
+            (Ok(Way::Raise), _) => Decision::Add(extra),
+        }
+    }
+
+    /// Returns whether the pod is evicted as without the option if no successor can be started.
+    pub fn is_best_effort(&self, scaling: &Scaling) -> bool {
+        let is_awaiting = self.ready < scaling.desired;
+        match self.extra {
+            Ok(extra) if !is_awaiting => scaling.is_best_effort(extra),
+            _ => scaling.is_best_effort(0),
+        }
     }
 }
 

@@ -125,6 +125,14 @@ pub struct Workload {
     pub has_probe: bool,
     /// The annotation that the last `kubectl rollout restart` set on the template.
     pub restarted_at: Option<String>,
+    /// A digest of the pod template without that annotation, which only a release changes.
+    pub release: String,
+    /// Describes a volume whose data outlasts the pod, such as `a persistent volume`.
+    pub lasting_volume: Option<String>,
+    /// Whether an annotation forbids a second copy.
+    pub is_opted_out: bool,
+    /// `metadata.resourceVersion`.
+    pub version: String,
     pub autoscaler: Fetched<Option<Autoscaler>>,
     /// The UIDs of the workload and of the ReplicaSets between it and its pods.
     pub uids: Vec<Text>,
@@ -139,6 +147,14 @@ impl Workload {
             && rollout.replicas == desired
             && rollout.available >= desired
             && (self.key.kind != "Deployment" || rollout.updated == desired)
+    }
+
+    /// Returns whether a rollout needs nothing more of its new pods, although old ones may still be counted.
+    pub fn has_replaced_pods(&self) -> bool {
+        let rollout = &self.rollout;
+        let are_all_available =
+            rollout.updated >= self.replicas.unwrap_or(0) && rollout.available >= rollout.replicas;
+        rollout.observed >= rollout.generation && (rollout.updated == rollout.replicas || are_all_available)
     }
 
     /// Returns the name in kubectl's `kind/name` form, such as `deployment/web`.

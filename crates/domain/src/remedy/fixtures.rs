@@ -56,6 +56,10 @@ pub fn deployment(replicas: i32) -> Workload {
         },
         has_probe: true,
         restarted_at: None,
+        release: String::new(),
+        lasting_volume: None,
+        is_opted_out: false,
+        version: String::new(),
         autoscaler: Ok(None),
         uids: vec!["rs".into()],
     }

@@ -2,6 +2,7 @@
 
 use crate::base::labels::Labels;
 use crate::cluster::pod::Owner;
+use crate::cluster::temporary_change::FIELD_MANAGER;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -27,6 +28,11 @@ impl DeployTool {
         !matches!(self, Self::Helm)
     }
 
+    /// Returns whether the tool reconciles only the fields that a manifest declares.
+    pub fn is_gitops(self) -> bool {
+        matches!(self, Self::ArgoCd | Self::Flux)
+    }
+
     fn from_manager(manager: &str) -> Option<Self> {
         match manager {
             _ if manager.starts_with("argocd") || manager.starts_with("argo-cd") => Some(Self::ArgoCd),
@@ -45,8 +51,10 @@ impl DeployTool {
 pub struct Ownership {
     /// The owner reference with `controller: true`.
     pub controller: Option<Owner>,
-    /// Field managers by field path (such as `spec.replicas`), in `managedFields` order.
+    /// The managers that have set or declared each field (such as `spec.replicas`), in `managedFields` order.
     pub managers: BTreeMap<String, Vec<String>>,
+    /// The manager that owns a field although its manifest omits it, because the API server has defaulted it.
+    pub defaulted: BTreeMap<String, String>,
     /// The tools that track the object, each with its name for the object's source.
     pub trackers: BTreeMap<DeployTool, String>,
     /// The namespace of the Kustomization or HelmRelease that tracks the object.
@@ -87,6 +95,25 @@ impl Ownership {
                 evidence: format!("{field} is managed by {manager}"),
             })
         })
+    }
+
+    /// Returns the tool that would revert an edit of `field`.
+    pub fn reverter_of(&self, field: &str) -> Option<FieldManager> {
+        self.manager_of(&[field]).filter(|manager| manager.tool.reverts_changes())
+    }
+
+    /// Returns whether a reconciling tool owns `field` without declaring it.
+    pub fn is_defaulted_by_tool(&self, field: &str) -> bool {
+        let tool = self.defaulted.get(field).and_then(|manager| DeployTool::from_manager(manager));
+        tool.is_some_and(DeployTool::reverts_changes)
+    }
+
+    /// Returns whether pitstop has made the last restart of the rollout.
+    pub fn is_restarted_by_pitstop(&self) -> bool {
+        // Of the template, only the restart's annotation is listed here.
+        self.managers
+            .get("spec.template")
+            .is_some_and(|all| all.iter().any(|manager| manager == FIELD_MANAGER))
     }
 
     /// Returns the tools that track the object but do not manage `fields`.

@@ -21,7 +21,7 @@ mod offer;
 pub mod ownership;
 pub mod placement;
 mod recommend;
-mod scaling;
+pub mod scaling;
 
 pub use ahead::PendingNodes;
 pub use block::{Block, NodeChoice, Targets, budgets_blocking, find_blocks};

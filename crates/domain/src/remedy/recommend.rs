@@ -1,6 +1,6 @@
 //! Selects the one remedy that every front end recommends.
 
-use super::{Analysis, BlockClass, Offer, Remedy};
+use super::{Analysis, BlockClass, Condition, Offer, Remedy};
 use crate::cluster::owner_status::{OwnerHealth, OwnerStatus};
 use crate::cmd;
 use crate::health::gate::GateId;
@@ -37,7 +37,8 @@ impl Offer {
     pub fn harm(&self) -> Option<Harm> {
         let is_narrow = self.remedy == Remedy::Restart
             || (self.remedy.moves_pods() && self.remedy != Remedy::DisableEviction);
-        if !is_narrow || !self.needs.risks.is_empty() || !(self.is_runnable() || self.is_forbidden) {
+        let needs_consent = !self.needs.risks.is_empty() || self.objection.is_some();
+        if !is_narrow || needs_consent || !(self.is_runnable() || self.is_forbidden) {
             return None;
         }
 
@@ -198,10 +199,11 @@ impl Analysis {
         }
 
         let surge = self.offer(Remedy::Surge).filter(|surge| surge.forecast.is_some() && !surge.is_forbidden);
-        if let Some(unmet) = surge.and_then(Offer::first_unmet)
+        let unmet = surge.and_then(Offer::first_unmet).map(Condition::unmet_reason);
+        if let Some(why) = unmet.or_else(|| surge?.objection.as_deref())
             && best.downtime
         {
-            reason.push(format!("no surge: {}", unmet.unmet_reason()));
+            reason.push(format!("no surge: {why}"));
         }
         if self.offer(Remedy::Narrow).is_some() {
             reason.push("until you narrow the PDB, it can block other nodes too".to_owned());

@@ -1,12 +1,108 @@
-//! Decides whether a workload's replica count may be raised, for the surge remedy and for `--surge`.
+//! What a workload must be like to move without downtime. `--surge` and the remedies `surge` and `restart` all
+//! take their conditions from here.
 
 use super::facts::{Autoscaler, Strategy, Workload};
-use super::managers::Ownership;
-use crate::cluster::inspection::Scaling;
+use crate::cluster::budget::Amount;
+use crate::cluster::scaling::{CountOwner, Scaling, Way};
+
+/// The annotation by which a workload asks never to run a second copy.
+pub const NO_SURGE: &str = "pitstop.dev/no-surge";
+
+/// How a workload stands to one requirement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fit {
+    Met,
+    /// It would work, but the workload shows that it should not be done. Only a user who names the remedy
+    /// overrules that.
+    Unwanted,
+    Impossible,
+}
+
+pub(super) struct Requirement {
+    pub what: &'static str,
+    pub fit: Fit,
+    /// May be empty if the requirement is met.
+    pub evidence: String,
+}
+
+impl Requirement {
+    /// Creates a requirement that is met unless there is an `obstacle`.
+    fn unless(what: &'static str, obstacle: Option<String>, otherwise: Fit) -> Self {
+        match obstacle {
+            Some(evidence) => Self { what, fit: otherwise, evidence },
+            None => Self { what, fit: Fit::Met, evidence: String::new() },
+        }
+    }
+}
 
 impl Workload {
+    /// Returns whether its controller is still replacing or removing pods.
+    pub fn is_rolling_out(&self) -> bool {
+        let rollout = &self.rollout;
+        let has_old_pods = self.key.kind == "Deployment" && rollout.updated < rollout.replicas;
+        rollout.observed < rollout.generation || rollout.replicas > self.replicas.unwrap_or(0) || has_old_pods
+    }
+
+    /// Judges the workload for a move that no user reviews, so whatever a remedy only warns about is an obstacle.
+    pub fn scaling(&self, autoscaler: Option<&Autoscaler>) -> Scaling {
+        let first_unmet = |way| {
+            let unmet = self.requirements(way).into_iter().find(|requirement| requirement.fit != Fit::Met);
+            unmet.map(|requirement| requirement.evidence)
+        };
+
+        let mut obstacle = first_unmet(Way::Raise);
+        // The strategy of a custom kind is unknown.
+        if obstacle.is_none() && !self.key.as_owner().is_builtin() {
+            obstacle = Some(format!("an operator manages {}", self.key));
+        }
+
+        let template_keeper = self.ownership.reverter_of("spec.template");
+        Scaling {
+            desired: self.replicas.unwrap_or(0),
+            max: autoscaler.map(|autoscaler| autoscaler.max),
+            obstacle,
+            denial: None,
+            count: self.count_owner(autoscaler),
+            no_restart: first_unmet(Way::Restart)
+                .or(template_keeper.map(|tool| format!("{} would revert that too", tool.name()))),
+            is_restarting: self.is_rolling_out() && self.ownership.is_restarted_by_pitstop(),
+        }
+    }
+
+    /// Returns what the workload must be like to move in this way, apart from who may revert the edit.
+    pub(super) fn requirements(&self, way: Way) -> Vec<Requirement> {
+        let overlap = Requirement::unless("it may run a second copy", self.why_single(), Fit::Unwanted);
+        match way {
+            Way::Raise => {
+                let mut recreates = None;
+                if self.strategy == Strategy::Recreate {
+                    recreates = Some("its strategy is Recreate".to_owned());
+                }
+                vec![
+                    Requirement::unless("its count can be raised", self.why_unscalable(), Fit::Impossible),
+                    Requirement::unless("its strategy is not Recreate", recreates, Fit::Impossible),
+                    overlap,
+                    self.check_rollout(!self.is_rolling_out()),
+                ]
+            }
+            Way::Restart => {
+                let mut paused = None;
+                if self.rollout.is_paused {
+                    paused = Some("its rollout is paused".to_owned());
+                }
+                vec![
+                    self.check_strategy(),
+                    overlap,
+                    // A rollout removes the pods that are not available first.
+                    self.check_rollout(self.is_rolled_out()),
+                    Requirement::unless("its rollout is not paused", paused, Fit::Impossible),
+                ]
+            }
+        }
+    }
+
     /// Returns why pitstop never writes the workload's replica count.
-    pub(super) fn why_unscalable(&self) -> Option<String> {
+    fn why_unscalable(&self) -> Option<String> {
         let key = &self.key;
         if key.kind == "StatefulSet" {
             let reason = "a StatefulSet would add a new member, and scaling down removes the highest ordinal";
@@ -20,57 +116,94 @@ impl Workload {
         }
     }
 
-    /// Returns why the workload's strategy forbids two copies.
-    pub(super) fn why_exclusive(&self) -> Option<&'static str> {
-        (self.strategy == Strategy::Recreate).then_some("its strategy is Recreate")
-    }
-
-    /// Returns whether its controller is still replacing or removing pods.
-    pub fn is_rolling_out(&self) -> bool {
-        let rollout = &self.rollout;
-        let has_old_pods = self.key.kind == "Deployment" && rollout.updated < rollout.replicas;
-        rollout.observed < rollout.generation || rollout.replicas > self.replicas.unwrap_or(0) || has_old_pods
-    }
-
-    /// Judges a surge that no user has reviewed, so whatever the remedy only warns about is an obstacle.
-    pub fn scaling(&self, autoscaler: Option<&Autoscaler>) -> Scaling {
-        Scaling {
-            desired: self.replicas.unwrap_or(0),
-            max: autoscaler.map(|autoscaler| autoscaler.max),
-            obstacle: self.surge_obstacle(autoscaler),
-            denial: None,
+    /// Returns what shows that an extra pod must not run beside the others.
+    fn why_single(&self) -> Option<String> {
+        if self.is_opted_out {
+            Some(format!("it has the annotation {NO_SURGE}"))
+        } else if let Some(volume) = &self.lasting_volume {
+            Some(format!("it has {volume}"))
+        } else if matches!(self.strategy, Strategy::Rolling { .. }) && self.max_surge() == 0 {
+            Some("its maxSurge is 0".to_owned())
+        } else {
+            None
         }
     }
 
-    fn surge_obstacle(&self, autoscaler: Option<&Autoscaler>) -> Option<String> {
-        if let Some(why) = self.why_unscalable() {
-            return Some(why);
-        }
-        // The strategy of a custom kind is unknown.
-        if !self.key.as_owner().is_builtin() {
-            return Some(format!("an operator manages {}", self.key));
-        }
-        if let Some(why) = self.why_exclusive() {
-            return Some(why.to_owned());
-        }
-        if let Strategy::Rolling { surge, .. } = self.strategy
-            && surge.resolve(self.replicas.unwrap_or(0)) == 0
-        {
-            return Some("its maxSurge is 0".to_owned());
-        }
-        if self.is_rolling_out() {
-            return Some("it is in the middle of a rollout".to_owned());
-        }
-
-        let Some(autoscaler) = autoscaler else { return why_reverted(&self.ownership, "spec.replicas") };
-        match autoscaler.ownership.operator() {
-            Some(owner) => Some(format!("{} {} manages its autoscaler", owner.kind, owner.name)),
-            None => why_reverted(&autoscaler.ownership, "spec.minReplicas"),
+    /// Returns how many extra pods a rollout may run.
+    pub(super) fn max_surge(&self) -> i32 {
+        match self.strategy {
+            Strategy::Rolling { surge, .. } => surge.resolve(self.replicas.unwrap_or(0)),
+            Strategy::Recreate | Strategy::InPlace | Strategy::OnDelete | Strategy::None => 0,
         }
     }
-}
 
-fn why_reverted(ownership: &Ownership, field: &str) -> Option<String> {
-    let manager = ownership.manager_of(&[field])?;
-    manager.tool.reverts_changes().then(|| format!("{} would revert {field}", manager.name()))
+    /// As in `deployment_util.go`, a percentage rounds up for `maxSurge` and down for `maxUnavailable`.
+    fn check_strategy(&self) -> Requirement {
+        let what = "the rollout adds a pod before removing one";
+        let (surge, unavailable) = match self.strategy {
+            Strategy::Rolling { surge, unavailable } if self.key.kind == "Deployment" => (surge, unavailable),
+            Strategy::Recreate => {
+                return Requirement::unless(
+                    what,
+                    Some("its strategy is Recreate".to_owned()),
+                    Fit::Impossible,
+                );
+            }
+            _ => {
+                return Requirement::unless(what, Some("it is not a Deployment".to_owned()), Fit::Impossible);
+            }
+        };
+
+        let max_surge = self.max_surge();
+        let max_unavailable = match unavailable {
+            Amount::Pods(count) => count,
+            Amount::Percent(percent) => percent.saturating_mul(self.replicas.unwrap_or(0)).div_euclid(100),
+        };
+        let limits =
+            format!("maxSurge {surge} = {max_surge}, maxUnavailable {unavailable} = {max_unavailable}");
+        if max_surge >= 1 && max_unavailable == 0 {
+            return Requirement { what, fit: Fit::Met, evidence: limits };
+        }
+        Requirement { what, fit: Fit::Impossible, evidence: format!("its strategy has {limits}") }
+    }
+
+    fn check_rollout(&self, is_complete: bool) -> Requirement {
+        let what = "its last rollout is complete";
+        let (rollout, desired) = (&self.rollout, self.replicas.unwrap_or(0));
+        let counts =
+            format!("{} updated, {} available, {desired} desired", rollout.updated, rollout.available);
+        if is_complete {
+            return Requirement { what, fit: Fit::Met, evidence: counts };
+        }
+        Requirement { what, fit: Fit::Impossible, evidence: format!("its rollout is incomplete: {counts}") }
+    }
+
+    /// Returns who else decides the count that a surge would raise.
+    pub(super) fn count_owner(&self, autoscaler: Option<&Autoscaler>) -> CountOwner {
+        let (edited, field) = match autoscaler {
+            Some(autoscaler) => (&autoscaler.ownership, "spec.minReplicas"),
+            None => (&self.ownership, "spec.replicas"),
+        };
+
+        if let Some(owner) = autoscaler.and_then(|autoscaler| autoscaler.ownership.operator()) {
+            return CountOwner::Tool(format!("{} {} manages its autoscaler", owner.kind, owner.name));
+        }
+        if let Some(manager) = edited.reverter_of(field) {
+            let why = format!("{} would revert {field}", manager.name());
+            return if manager.tool.is_gitops() {
+                CountOwner::Tool(why)
+            } else {
+                CountOwner::Controller(why)
+            };
+        }
+
+        let declarer = self.ownership.reverter_of("spec.replicas");
+        if edited.is_defaulted_by_tool(field) {
+            CountOwner::Defaulted
+        } else if declarer.is_some_and(|manager| manager.tool.is_gitops()) {
+            CountOwner::Contested
+        } else {
+            CountOwner::None
+        }
+    }
 }

@@ -68,8 +68,18 @@ pub(crate) async fn read_one(
     };
 
     let mut scaling = workload.scaling(autoscaler);
-    if scaling.obstacle.is_none() {
+    if scaling.choose(0, false).is_ok() {
         scaling.denial = find_denial(cluster, &workload).await?;
+    }
+    if scaling.may_restart() {
+        let key = &workload.key;
+        if cluster
+            .review_object_access(("patch", "apps", "deployments"), namespace, &key.name)
+            .await?
+            .is_some()
+        {
+            scaling.no_restart = Some("your role may not patch Deployments".to_owned());
+        }
     }
     Ok((Some(workload), scaling))
 }
@@ -129,7 +139,7 @@ pub(crate) async fn preview(
     input.inspection.scaling = scaling;
     let forecast = forecast_in_waves(&input, waves, &DrainOptions { surge: true, ..options.clone() });
     let pods = forecast.iter().flat_map(|node| &node.pods);
-    let scaled_up = pods.filter(|pod| matches!(pod.surge, Some(Surge::Planned { extra: 1.. })));
+    let scaled_up = pods.filter(|pod| matches!(pod.surge, Some(Surge::Planned { extra: 1.., .. })));
     let would_help = SurgeSummary::of(scaled_up, input.cluster).name_covered();
     SurgePreview { scaling: input.inspection.scaling, would_help }
 }
@@ -137,7 +147,7 @@ pub(crate) async fn preview(
 /// Fails if the user may not make a surge that the forecast has planned.
 pub(crate) fn ensure_permitted(forecast: &DrainForecast) -> Result<(), Failure> {
     for pod in forecast.pods() {
-        if matches!(pod.surge, None | Some(Surge::Excluded { .. } | Surge::Planned { extra: 0 })) {
+        if !pod.surge.as_ref().is_some_and(Surge::raises_count) {
             continue;
         }
         let owner = forecast.cluster.pods().rows().get(&pod.pod).and_then(|row| row.owner.as_ref());

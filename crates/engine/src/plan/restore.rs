@@ -119,7 +119,9 @@ pub(crate) fn restore(
 pub(crate) fn needs_approval(change: &TemporaryChange, record: &Record, settings: &Settings) -> bool {
     let can_be_surge = match change {
         TemporaryChange::NodesMarked { .. } | TemporaryChange::HostPod { .. } => return false,
-        TemporaryChange::BudgetChanged { .. } | TemporaryChange::Restarting { .. } => false,
+        TemporaryChange::BudgetChanged { .. } => false,
+        // Its undo only sets the time of a restart, which is a rollout by the workload's own strategy.
+        TemporaryChange::Restarting { .. } => true,
         TemporaryChange::OwnerScaled { before, ours, .. } => {
             *before >= 1 && (1..=MAX_SURGE).contains(&ours.saturating_sub(*before))
         }

@@ -46,11 +46,7 @@ pub(crate) fn plan_for_nodes(nodes: &[NodeName], options: &DrainOptions) -> Step
 }
 
 fn describe_surge(options: &DrainOptions) -> &'static str {
-    if options.surge {
-        ", scaling up the workloads without a spare pod until their pods have left"
-    } else {
-        ""
-    }
+    if options.surge { ", starting a successor first for each workload without a spare pod" } else { "" }
 }
 
 /// Runs the drain and reports any pods or volumes left on the node as findings.

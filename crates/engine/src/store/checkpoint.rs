@@ -226,6 +226,9 @@ pub struct Checkpoint {
     /// The workloads whose surge has failed, with the cause.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_surges: Vec<(pitstop_domain::cluster::apps::Application, String)>,
+    /// The workloads for which no successor can be started, so that they are drained as without `--surge`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unsurged: Vec<Unsurged>,
     /// The nodes that recorded the surge of another run when this one cordoned them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub surged_nodes: BTreeSet<NodeName>,
@@ -334,6 +337,14 @@ impl Checkpoint {
         }
         all
     }
+}
+
+/// A workload whose pods leave a node without a successor.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unsurged {
+    pub app: pitstop_domain::cluster::apps::Application,
+    pub node: NodeName,
+    pub why: String,
 }
 
 /// A part of the control plane whose health depends on etcd.

@@ -1,7 +1,12 @@
 //! Determines which workloads own a PDB's pods, how they scale and which tools manage them. Objects are
 //! fetched individually, and only to diagnose a blocked eviction.
 
+mod management;
 mod status;
+mod template;
+
+pub(super) use management::parse_management;
+pub(super) use template::{HASH_LABEL, without_restart};
 
 use super::Cluster;
 use super::request::{ApiRequest, core_path, path};
@@ -11,7 +16,9 @@ use crate::{Error, Result};
 use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::cluster::temporary_change::ObjectKey;
 use pitstop_domain::remedy::facts::{Autoscaler, Rollout, Strategy, Workload};
-use pitstop_domain::remedy::managers::{DeployTool, Ownership};
+use pitstop_domain::remedy::managers::Ownership;
+use pitstop_domain::remedy::scaling::NO_SURGE;
+use pitstop_domain::run::roll::brakes::is_engaged;
 use pitstop_domain::{Amount, BudgetKey, BudgetRow, BudgetSpec, PodKey, PodRow, Text, UnhealthyPolicy};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -125,6 +132,7 @@ impl Cluster {
         }
         Ok(Workload {
             ownership: object.as_ref().map(parse_management).unwrap_or_default(),
+            is_opted_out: object.as_ref().is_some_and(is_opted_out),
             replicas: Some(replicas),
             is_scalable: true,
             rollout,
@@ -208,6 +216,10 @@ fn custom_workload(key: ObjectKey, uids: Vec<Text>) -> Workload {
         rollout: Rollout::default(),
         has_probe: false,
         restarted_at: None,
+        release: String::new(),
+        lasting_volume: None,
+        is_opted_out: false,
+        version: String::new(),
         autoscaler: Ok(None),
         uids,
     }
@@ -235,11 +247,19 @@ fn parse_workload(
             [pitstop_domain::cluster::temporary_change::RESTARTED_AT]
             .as_str()
             .map(str::to_owned),
+        release: template::digest(object),
+        lasting_volume: template::lasting_volume(pod),
+        is_opted_out: is_opted_out(object),
+        version: string_or_empty(&object["metadata"]["resourceVersion"]),
         key,
         ownership: management,
         autoscaler,
         uids,
     }
+}
+
+fn is_opted_out(object: &Value) -> bool {
+    object["metadata"]["annotations"][NO_SURGE].as_str().is_some_and(is_engaged)
 }
 
 fn parse_strategy(kind: &str, spec: &Value) -> Strategy {
@@ -310,67 +330,6 @@ fn parse_autoscaler(object: &Value, workload: &ObjectKey) -> Option<Autoscaler> 
         max: as_i32(&object["spec"]["maxReplicas"]).unwrap_or(1),
         ownership: parse_management(object),
     })
-}
-
-/// The fields that remedies may change: display name, key under `f:spec` in `managedFields`, and the path
-/// below that key.
-const MANAGED_FIELDS: &[(&str, &str, &[&str])] = &[
-    ("spec.replicas", "f:replicas", &[]),
-    ("spec.template", "f:template", &["f:metadata", "f:annotations", "f:kubectl.kubernetes.io/restartedAt"]),
-    ("spec.minAvailable", "f:minAvailable", &[]),
-    ("spec.maxUnavailable", "f:maxUnavailable", &[]),
-    ("spec.unhealthyPodEvictionPolicy", "f:unhealthyPodEvictionPolicy", &[]),
-    ("spec.minReplicas", "f:minReplicas", &[]),
-];
-
-/// The labels and annotations by which deployment tools track their objects. The value names the application
-/// or release.
-const TRACKING_KEYS: &[(&str, &str, DeployTool)] = &[
-    ("annotations", "argocd.argoproj.io/tracking-id", DeployTool::ArgoCd),
-    ("labels", "argocd.argoproj.io/instance", DeployTool::ArgoCd),
-    ("labels", "kustomize.toolkit.fluxcd.io/name", DeployTool::Flux),
-    ("labels", "helm.toolkit.fluxcd.io/name", DeployTool::Flux),
-    ("annotations", "meta.helm.sh/release-name", DeployTool::Helm),
-];
-
-/// Extracts an object's controller, field managers and deployment tools.
-pub(super) fn parse_management(object: &Value) -> Ownership {
-    let metadata = &object["metadata"];
-    let owners = metadata["ownerReferences"].as_array();
-    let controller = owners.into_iter().flatten().find(|owner| owner["controller"] == true);
-
-    let mut managers: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for entry in metadata["managedFields"].as_array().into_iter().flatten() {
-        for (name, field, subpath) in MANAGED_FIELDS {
-            let spec = &entry["fieldsV1"]["f:spec"][*field];
-            // An owned field is an empty object. Null means that it is not owned.
-            let owned = subpath.iter().fold(spec, |value, next| &value[*next]);
-            if !owned.is_null() {
-                managers.entry((*name).to_owned()).or_default().push(string_or_empty(&entry["manager"]));
-            }
-        }
-    }
-
-    let trackers = TRACKING_KEYS.iter().filter_map(|(section, key, tool)| {
-        let value = metadata[*section][*key].as_str()?;
-        let source = value.split(':').next().unwrap_or(value);
-        Some((*tool, sanitize_owned(source.to_owned())))
-    });
-
-    Ownership {
-        controller: controller.map(|owner| Owner {
-            api_version: string_or_empty(&owner["apiVersion"]).into(),
-            kind: string_or_empty(&owner["kind"]).into(),
-            name: string_or_empty(&owner["name"]).into(),
-            uid: string_or_empty(&owner["uid"]).into(),
-        }),
-        managers,
-        trackers: trackers.collect(),
-        flux_namespace: ["helm.toolkit.fluxcd.io/namespace", "kustomize.toolkit.fluxcd.io/namespace"]
-            .iter()
-            .find_map(|label| metadata["labels"].get(label))
-            .map(string_or_empty),
-    }
 }
 
 #[cfg(test)]

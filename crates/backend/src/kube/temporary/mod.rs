@@ -6,11 +6,14 @@
 mod ownership;
 mod records;
 
+pub(super) use ownership::{LAST_APPLIED, field_state};
+
 use super::Cluster;
 use super::owners::{BudgetDetail, as_i32, budget_path, object_path, parse_budget_detail};
 use super::request::ApiRequest;
 use crate::{Error, Result};
-use pitstop_domain::cluster::temporary_change::ObjectKey;
+use pitstop_domain::cluster::temporary_change::{ObjectKey, restart_patch};
+use pitstop_domain::remedy::facts::Workload;
 use pitstop_domain::{BudgetSpec, Change, Permit};
 use serde_json::{Value, json};
 
@@ -123,19 +126,18 @@ impl Cluster {
     }
 
     /// Restarts a Deployment's rollout, as `kubectl rollout restart` does. The previous `stamp` rolls it
-    /// back.
+    /// back. Fails with a conflict if the Deployment changed since it was read.
     pub async fn restart_rollout(
         &self,
-        key: &ObjectKey,
+        current: &Workload,
         stamp: Option<&str>,
         change: &Change,
         permit: &Permit,
     ) -> Result<()> {
         permit.check(change)?;
-        let op = "restart the rollout of";
-        let url = builtin_path(op, key, &[])?;
-        let body = json!({"metadata": {"uid": key.uid}, "spec": pitstop_domain::cluster::temporary_change::restart_patch(stamp)});
-        let request = ApiRequest::merge_patch(op, key, url, &body);
+        let (op, key) = ("restart the rollout of", &current.key);
+        let body = conditional_patch(&key.uid, &current.version, restart_patch(stamp));
+        let request = ApiRequest::merge_patch(op, key, builtin_path(op, key, &[])?, &body);
         self.inner.execute(&request).await.map(drop)
     }
 }

@@ -12,7 +12,7 @@ use pitstop_domain::cluster::temporary_change::{FieldOwner, FieldState};
 use pitstop_domain::{Change, Permit, TemporaryChange};
 use serde_json::{Value, json};
 
-const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+pub(in crate::kube) const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// The object of a temporary change, as it was read once.
 #[derive(Debug, Clone)]

@@ -189,6 +189,11 @@ impl TemporaryChange {
         matches!(self, Self::OwnerScaled { .. } | Self::HpaRaised { .. })
     }
 
+    /// Returns whether `--surge` can make it.
+    pub fn starts_successors(&self) -> bool {
+        self.is_surge() || matches!(self, Self::Restarting { .. })
+    }
+
     /// Returns `true` if both changes apply to the same object.
     pub fn has_same_target(&self, other: &Self) -> bool {
         match (self, other) {

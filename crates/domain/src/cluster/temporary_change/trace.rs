@@ -64,6 +64,9 @@ impl FieldState {
 pub struct EditTrace {
     /// The field before the edit.
     pub found: FieldState,
+    /// For a restart, the digest of the rest of the pod template.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub release: String,
     /// Where the cluster records a raised count.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<RecordSite>,

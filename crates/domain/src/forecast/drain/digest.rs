@@ -73,10 +73,7 @@ pub fn digest(
     add("New node", Vec::from_iter(describe_growth(&pods, cluster)));
     add("Downtime", downtime(&pods, cluster, balanced));
     let surges = SurgeSummary::of(pods.iter().copied(), cluster);
-    add(
-        "Surge",
-        Vec::from_iter(surges.name_covered().map(|names| format!("starts a successor first for {names}"))),
-    );
+    add("Surge", surges.describe_plan());
     add("No surge", surges.exclusions());
     let at_risk =
         pods.iter().filter_map(|pod| Some(format!("{}: {}", pod.pod, pod.warning(WarningKind::Dependents)?)));

@@ -18,7 +18,7 @@ use crate::forecast::options::DrainOptions;
 use crate::forecast::placement::{PlacedPod, Preference, SchedulingModel};
 use crate::forecast::pod_class::PodClass;
 use crate::forecast::pod_wait::classify_before_wait;
-use crate::forecast::surge::Surge;
+use crate::forecast::surge::{Surge, SurgeDetail};
 use crate::forecast::wave::Wave;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -227,6 +227,12 @@ impl<'a> DrainSimulation<'a> {
             if self.awaits_surge(target) {
                 // The next round decides, also if the need has arisen only in this one.
                 has_moved = true;
+                continue;
+            }
+            if target.surge.as_ref().is_some_and(|surge| surge.has(SurgeDetail::Restart)) {
+                target.is_done = true;
+                has_moved = true;
+                self.remove_restarted_pod(target.id, target.row);
                 continue;
             }
             if let Err(block) = self.try_evict(target) {

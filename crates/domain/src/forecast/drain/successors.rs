@@ -14,7 +14,7 @@ use super::simulation::{DrainSimulation, DrainedPod};
 use crate::base::ids::Text;
 use crate::cluster::pod::PodRow;
 use crate::forecast::pod_class::PodClass;
-use crate::forecast::surge::{Decision, Need, Neighbor, Surge};
+use crate::forecast::surge::{Decision, Need, Neighbor, Surge, SurgeDetail};
 use std::collections::BTreeMap;
 
 /// The extra pods of the workloads that are scaled up.
@@ -45,15 +45,21 @@ impl<'a> Successors<'a> {
     }
 }
 
+/// What the drain does for one workload.
+struct Intent {
+    decision: Decision,
+    is_best_effort: bool,
+}
+
 fn owner_of(row: &PodRow) -> Option<&Text> {
     row.owner.as_ref().map(|owner| &owner.uid)
 }
 
 impl<'a> DrainSimulation<'a> {
     /// Returns what the drain does before it evicts `target`, or `None` if there is nothing to decide.
-    fn decide_surge(&self, target: &DrainedPod<'a>) -> Option<Decision> {
+    fn decide_surge(&self, target: &DrainedPod<'a>) -> Option<Intent> {
         // An exclusion can end, as when the workload's other replicas become Ready.
-        let is_undecided = matches!(target.surge, None | Some(Surge::Excluded { .. }));
+        let is_undecided = matches!(target.surge, None | Some(Surge::Excluded { is_foreseen: false, .. }));
         let is_serving_until_evicted =
             !target.is_done && target.class == PodClass::Evict && self.is_ready(target.id);
         if !(self.options.surge && is_undecided && is_serving_until_evicted) {
@@ -74,8 +80,12 @@ impl<'a> DrainSimulation<'a> {
         let need =
             Need::of(row, inspection.names_node(&row.key), &neighbors, self.input.cluster, self.options)?;
         match (inspection.scaling.get(owner_of(row)?), &need.extra) {
-            (Some(scaling), _) => Some(need.decide(scaling)),
-            (None, Err(why)) => Some(Decision::Exclude(why.clone())),
+            (Some(scaling), _) => {
+                Some(Intent { decision: need.decide(scaling), is_best_effort: need.is_best_effort(scaling) })
+            }
+            (None, Err(why)) => {
+                Some(Intent { decision: Decision::Exclude(why.clone()), is_best_effort: false })
+            }
             // The workload was not read, so the forecast promises no successor.
             (None, Ok(_)) => None,
         }
@@ -96,28 +106,24 @@ impl<'a> DrainSimulation<'a> {
         self.settle_fully();
 
         // The first pod of each workload decides for all of them.
-        let mut decisions: BTreeMap<&Text, (&'a PodRow, Decision)> = BTreeMap::new();
+        let mut intents: BTreeMap<&Text, (&'a PodRow, Intent)> = BTreeMap::new();
         for target in &*targets {
-            let Some((owner, decision)) = owner_of(target.row).zip(self.decide_surge(target)) else {
+            let Some((owner, intent)) = owner_of(target.row).zip(self.decide_surge(target)) else {
                 continue;
             };
-            if decisions.contains_key(owner) {
+            if intents.contains_key(owner) {
                 continue;
             }
-            if let Decision::Add(extra) = decision {
-                self.add_successors(owner, target, extra);
+            if let Decision::Add(pods) | Decision::Restart(pods) = intent.decision {
+                self.add_successors(owner, target, pods);
             }
-            decisions.insert(owner, (target.row, decision));
+            intents.insert(owner, (target.row, intent));
         }
         self.settle_fully();
 
         let mut has_changed = false;
-        for (owner, (row, decision)) in decisions {
-            let surge = match decision {
-                Decision::Add(extra) => self.judge_successors(owner, row, extra),
-                Decision::Await => self.judge_starting_replicas(row),
-                Decision::Exclude(why) => Surge::Excluded { why },
-            };
+        for (owner, (row, intent)) in intents {
+            let surge = self.judge(owner, row, intent);
             for target in targets.iter_mut().filter(|it| !it.is_done && owner_of(it.row) == Some(owner)) {
                 has_changed |= target.surge.as_ref() != Some(&surge);
                 target.surge = Some(surge.clone());
@@ -126,9 +132,41 @@ impl<'a> DrainSimulation<'a> {
         has_changed
     }
 
+    fn judge(&mut self, owner: &Text, row: &'a PodRow, intent: Intent) -> Surge {
+        let surge = match intent.decision {
+            Decision::Exclude(why) => return Surge::Excluded { why, is_foreseen: false },
+            Decision::Await => self.judge_starting_replicas(row),
+            Decision::Add(extra) => {
+                let surge = self.judge_successors(owner, row, extra);
+                if matches!(surge, Surge::Planned { .. }) {
+                    self.budgets.record_surge(row, extra);
+                }
+                surge
+            }
+            Decision::Restart(pods) => {
+                let mut surge = self.judge_successors(owner, row, pods);
+                surge.add(SurgeDetail::Restart);
+                surge
+            }
+        };
+
+        let Surge::Fails { why } = surge else { return surge };
+        let pinned_to = self.space.pinned_node(self.input.inspection.successor(row));
+        if pinned_to.is_some() && pinned_to == row.node.as_ref() {
+            Surge::Excluded { why: "it is pinned to its node".to_owned(), is_foreseen: true }
+        } else if intent.is_best_effort {
+            Surge::Excluded { why: format!("no successor would start: {why}"), is_foreseen: true }
+        } else {
+            Surge::Fails { why }
+        }
+    }
+
     fn add_successors(&mut self, owner: &'a Text, target: &DrainedPod<'a>, extra: i32) {
         // The drain evicts other pods meanwhile, so their replacements may come first.
         self.is_uncertain = true;
+
+        // A restart on an earlier node has left its pods here. They are replicas now.
+        self.successors.take(target.row);
 
         let inspection = &self.input.inspection;
         for _ in 0..extra {
@@ -146,10 +184,7 @@ impl<'a> DrainSimulation<'a> {
     fn judge_successors(&mut self, owner: &Text, row: &'a PodRow, extra: i32) -> Surge {
         let origins = self.successors.origins(owner).to_vec();
         let failure = origins.iter().find_map(|origin| self.why_not_serving(*origin, row));
-        let Some(why) = failure else {
-            self.budgets.record_surge(row, extra);
-            return Surge::Planned { extra };
-        };
+        let Some(why) = failure else { return Surge::planned(extra) };
 
         for origin in self.successors.take(row) {
             // A pod counts toward its PDBs as soon as it is Ready, so that must be undone too.
@@ -174,8 +209,11 @@ impl<'a> DrainSimulation<'a> {
     /// for its replacement, which is likely to behave the same.
     fn judge_starting_replicas(&mut self, row: &'a PodRow) -> Surge {
         let cluster = self.input.cluster;
+        // During a rollout, it has another owner.
+        let is_replica =
+            |other: &PodRow| other.workload() == row.workload() && other.owner_kind() == row.owner_kind();
         let others = cluster.pods().in_namespace(&row.key.namespace);
-        let unready = others.filter(|other| other.owner == row.owner && other.is_active() && !other.ready);
+        let unready = others.filter(|other| is_replica(other) && other.is_active() && !other.ready);
 
         let mut why = "its other replicas do not become Ready".to_owned();
         for other in unready {
@@ -187,14 +225,28 @@ impl<'a> DrainSimulation<'a> {
             };
             self.is_uncertain |= matches!(health, Health::Uncertain(_));
             match health {
-                Health::Ready => return Surge::Planned { extra: 0 },
-                Health::Uncertain(_) if self.assumptions.recovers => return Surge::Planned { extra: 0 },
+                Health::Ready => return Surge::planned(0),
+                Health::Uncertain(_) if self.assumptions.recovers => return Surge::planned(0),
                 Health::Uncertain(state) | Health::Stuck(state) => {
                     why = format!("{} is {state}", other.key.name);
                 }
             }
         }
         Surge::Fails { why }
+    }
+
+    /// Removes a pod that a restart has replaced. Its controller deletes it, whatever its PDB allows.
+    pub(super) fn remove_restarted_pod(&mut self, id: usize, row: &'a PodRow) {
+        self.budgets.record_lost(row);
+        self.delete(id, row);
+        let origins = owner_of(row).map_or(&[][..], |owner| self.successors.origins(owner));
+        self.replacement_outcomes.insert(id, self.place_of(origins));
+    }
+
+    fn place_of(&self, origins: &[usize]) -> Replacement {
+        let needs_node =
+            origins.iter().any(|it| self.replacement_outcomes.get(it) == Some(&Replacement::NewNode));
+        if needs_node { Replacement::NewNode } else { Replacement::Elsewhere }
     }
 
     /// Removes a pod that has a successor. After the last one of its workload, the count is restored.
@@ -209,10 +261,7 @@ impl<'a> DrainSimulation<'a> {
         // The first extra pod stays as this pod's replacement. Restoring the count deletes the others. That
         // changes no PDB, because `record_surge` has left only one extra pod counted there.
         self.delete(id, row);
-        let needs_node =
-            origins.iter().any(|it| self.replacement_outcomes.get(it) == Some(&Replacement::NewNode));
-        let outcome = if needs_node { Replacement::NewNode } else { Replacement::Elsewhere };
-        self.replacement_outcomes.insert(id, outcome);
+        self.replacement_outcomes.insert(id, self.place_of(&origins));
         for origin in origins.into_iter().skip(1) {
             self.remove_successor(origin, row);
         }

@@ -3,7 +3,7 @@
 use super::{Expectation, Forecast};
 use crate::base::text::{abbreviate, join};
 use crate::cluster::state::ClusterState;
-use crate::forecast::surge::Surge;
+use crate::forecast::surge::{Surge, SurgeDetail};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_NAMED: usize = 8;
@@ -13,6 +13,8 @@ const MAX_NAMED: usize = 8;
 pub struct SurgeSummary {
     /// Those whose successor starts first.
     pub covered: BTreeSet<String>,
+    /// Those of them whose successor a restart starts.
+    pub restarted: BTreeSet<String>,
     /// Those that are drained as without the option, each with the reason.
     pub excluded: BTreeMap<String, String>,
     /// What a drain has left different from before, one clause each.
@@ -30,17 +32,34 @@ impl SurgeSummary {
             let name = format!("{}/{}", row.key.namespace, row.workload().unwrap_or(&row.key.name));
             let leaves = matches!(pod.expectation, Expectation::Moves | Expectation::Waits { .. });
             match surge {
-                Surge::Planned { .. } if leaves => drop(summary.covered.insert(name)),
-                Surge::Excluded { why } => drop(summary.excluded.insert(name, why.clone())),
+                Surge::Planned { .. } if leaves => summary.add_covered(name, surge),
+                Surge::Excluded { why, .. } => drop(summary.excluded.insert(name, why.clone())),
                 _ => {}
             }
         }
         summary
     }
 
+    fn add_covered(&mut self, name: String, surge: &Surge) {
+        if surge.has(SurgeDetail::Restart) {
+            self.restarted.insert(name.clone());
+        }
+        self.covered.insert(name);
+    }
+
+    /// Describes what a drain will do for the covered workloads, one line for each aspect.
+    pub fn describe_plan(&self) -> Vec<String> {
+        let mut lines =
+            Vec::from_iter(self.name_covered().map(|names| format!("starts a successor first for {names}")));
+        lines.extend(
+            name(&self.restarted).map(|names| format!("restarts {names}, whose count it cannot raise")),
+        );
+        lines
+    }
+
     /// Names the covered workloads, if there are any.
     pub fn name_covered(&self) -> Option<String> {
-        (!self.covered.is_empty()).then(|| abbreviate(&self.covered, MAX_NAMED))
+        name(&self.covered)
     }
 
     /// Returns one line for each reason, with the workloads that it excludes.
@@ -57,11 +76,17 @@ impl SurgeSummary {
 
     /// Describes what a drain has done, or returns `None` if no workload needed a successor.
     pub fn describe_result(&self) -> Option<String> {
-        let mut parts = Vec::from_iter(self.name_covered().map(|names| format!("surged {names}")));
+        let raised = &self.covered - &self.restarted;
+        let mut parts = Vec::from_iter(name(&raised).map(|names| format!("surged {names}")));
+        parts.extend(name(&self.restarted).map(|names| format!("restarted {names}")));
         if !self.excluded.is_empty() {
             parts.push(format!("not surged: {}", join(self.exclusions(), ", ")));
         }
         parts.extend(self.remarks.iter().cloned());
         (!parts.is_empty()).then(|| parts.join("; "))
     }
+}
+
+fn name(workloads: &BTreeSet<String>) -> Option<String> {
+    if workloads.is_empty() { None } else { Some(abbreviate(workloads, MAX_NAMED)) }
 }

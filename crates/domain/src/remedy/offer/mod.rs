@@ -108,6 +108,9 @@ pub struct Offer {
     /// The tool or operator that may revert the remedy's change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reverted_by: Option<String>,
+    /// What shows that the workload must not run a second copy. The remedy is then never recommended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub objection: Option<String>,
     /// The command that keeps it from doing so, if one is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspend_command: Option<String>,
@@ -159,11 +162,6 @@ impl Offer {
     /// Adds a precondition that is either met or not met.
     fn require(self, description: &str, is_met: bool, reason: impl Into<String>) -> Self {
         self.with_condition(Condition::check(description, is_met, reason))
-    }
-
-    /// Adds a precondition whose `reason` applies only if it is not met.
-    fn unless(self, is_unmet: bool, description: &str, reason: &str) -> Self {
-        self.require(description, !is_unmet, if is_unmet { reason } else { "" })
     }
 
     fn with_command(self, command: String) -> Self {

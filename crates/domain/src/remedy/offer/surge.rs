@@ -2,11 +2,12 @@
 
 use super::{Condition, Diagnosis, Met, Offer, surge_size};
 use crate::base::text::pluralize;
-use crate::cluster::budget::Amount;
 use crate::cluster::pod::PodRow;
+use crate::cluster::scaling::{CountOwner, Way};
 use crate::forecast::drain::RemedyStep;
 use crate::remedy::class::BlockClass;
-use crate::remedy::facts::{Autoscaler, Strategy, Workload};
+use crate::remedy::facts::{Autoscaler, Workload};
+use crate::remedy::scaling::Fit;
 use crate::remedy::{Remedy, kubectl};
 
 /// Offers to scale up, evict the pods and scale back down.
@@ -23,6 +24,7 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
     offer.surge = Some(delta);
     let Ok(Some(workload)) = diagnosis.workload() else { return Some(offer) };
 
+    offer = offer.with_requirements(workload, Way::Raise);
     // Never write a replica count that was not read or that an operator manages.
     let can_scale = workload.is_scalable && workload.ownership.operator().is_none();
     if !can_scale {
@@ -34,10 +36,7 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
 
     let targets: Vec<&PodRow> = diagnosis.targets().map(|pod| &*pod.row).collect();
     let count = pluralize(usize::try_from(surged).unwrap_or(0), "replica");
-    let exclusive = workload.why_exclusive();
     offer = offer
-        .require("its strategy is not Recreate", exclusive.is_none(), exclusive.unwrap_or_default())
-        .with_condition(check_rollout_complete(workload))
         .require(
             "all its pods are healthy",
             row.healthy >= diagnosis.facts.expected(),
@@ -95,6 +94,10 @@ fn raise_min_replicas(mut offer: Offer, workload: &Workload, autoscaler: &Autosc
         offer.conditions.push(Condition::new("no operator reverts minReplicas", Met::Unknown, message));
     }
 
+    if workload.count_owner(Some(autoscaler)) == CountOwner::Contested {
+        offer = offer.with_manager_check(&workload.ownership, "spec.replicas", &workload.key.namespace);
+    }
+
     offer
         .require(&format!("the autoscaler allows scaling to {desired}"), desired <= autoscaler.max, reason)
         .with_manager_check(&autoscaler.ownership, "spec.minReplicas", &autoscaler.key.namespace)
@@ -107,29 +110,31 @@ fn raise_min_replicas(mut offer: Offer, workload: &Workload, autoscaler: &Autosc
 }
 
 fn check_single_workload(diagnosis: &Diagnosis<'_>) -> Condition {
-    let description = "its pods belong to one workload that can be scaled";
+    let description = "its pods belong to one workload";
     Condition::from_fetched(description, &diagnosis.workload(), |workload| match workload {
         None => (false, "they belong to none or several".to_owned()),
-        Some(workload) => match workload.why_unscalable() {
-            Some(why) => (false, why),
-            None if diagnosis.targets().any(|pod| pod.row.operator().is_some()) => {
-                (false, format!("scaling {} would change its members", workload.key))
-            }
-            None => (true, workload.key.to_string()),
-        },
+        Some(workload) if diagnosis.targets().any(|pod| pod.row.operator().is_some()) => {
+            (false, format!("scaling {} would change its members", workload.key))
+        }
+        Some(workload) => (true, workload.key.to_string()),
     })
 }
 
-fn check_rollout_complete(workload: &Workload) -> Condition {
-    let rollout = &workload.rollout;
-    let desired = workload.replicas.unwrap_or(0);
-    let is_complete = workload.is_rolled_out();
-    let reason = if is_complete {
-        format!("{desired}/{desired} updated and available")
-    } else {
-        format!("{} updated, {} available, {desired} desired", rollout.updated, rollout.available)
-    };
-    Condition::check("its last rollout is complete", is_complete, reason)
+impl Offer {
+    fn with_requirements(mut self, workload: &Workload, way: Way) -> Self {
+        for requirement in workload.requirements(way) {
+            let met = match requirement.fit {
+                Fit::Met => Met::Yes,
+                Fit::Impossible => Met::No,
+                Fit::Unwanted => {
+                    self.objection = Some(requirement.evidence.clone());
+                    Met::Unknown
+                }
+            };
+            self.conditions.push(Condition::new(requirement.what, met, requirement.evidence));
+        }
+        self
+    }
 }
 
 fn check_readiness_probe(workload: &Workload) -> Condition {
@@ -152,23 +157,14 @@ pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         return None;
     }
 
-    let (strategy, reason) = check_rolling_strategy(workload);
-    let surge = match workload.strategy {
-        Strategy::Rolling { surge, .. } => {
-            usize::try_from(surge.resolve(workload.replicas.unwrap_or(0))).unwrap_or(0)
-        }
-        _ => 0,
-    };
-
+    let surge = usize::try_from(workload.max_surge()).unwrap_or(0);
     let steps = diagnosis.targets().next().map(|pod| RemedyStep::Roll { pod: &pod.row, surge });
     let replaced: Vec<&PodRow> =
         diagnosis.facts.pods.iter().map(|pod| &*pod.row).filter(|pod| workload.owns(pod)).collect();
     let namespace = &workload.key.namespace;
     let mut offer = diagnosis
         .eviction_offer(Remedy::Restart, "Rolling restart; no downtime if readiness probes work")
-        .require("the rollout adds a pod before removing one", strategy, reason)
-        .with_condition(check_rollout_complete(workload))
-        .unless(workload.rollout.is_paused, "its rollout is not paused", "its rollout is paused")
+        .with_requirements(workload, Way::Restart)
         .adding_pods(diagnosis, steps.as_slice(), &replaced)
         .with_condition(check_readiness_probe(workload))
         .with_command(crate::cmd!("kubectl -n {} rollout restart {}", namespace, workload.kubectl_name()))
@@ -187,20 +183,4 @@ pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         ));
     }
     Some(offer.with_undo("a rollout that does not complete is rolled back"))
-}
-
-/// Returns whether the effective `maxSurge` is at least 1 and `maxUnavailable` is 0, with an explanation. As
-/// in `deployment_util.go`, percentages round up for the former and down for the latter.
-fn check_rolling_strategy(workload: &Workload) -> (bool, String) {
-    let Strategy::Rolling { surge, unavailable } = workload.strategy else {
-        return (false, "its strategy is Recreate".to_owned());
-    };
-    let desired = workload.replicas.unwrap_or(0);
-    let max_unavailable = match unavailable {
-        Amount::Pods(count) => count,
-        Amount::Percent(percent) => percent.saturating_mul(desired).div_euclid(100),
-    };
-    let max_surge = surge.resolve(desired);
-    let reason = format!("maxSurge {surge} = {max_surge}, maxUnavailable {unavailable} = {max_unavailable}");
-    (max_surge >= 1 && max_unavailable == 0, reason)
 }

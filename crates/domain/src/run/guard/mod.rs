@@ -23,6 +23,7 @@ use crate::cluster::lock::LockChoice;
 use crate::cluster::node::NodeRow;
 use crate::cluster::node::unknown::unknown_node;
 use crate::cluster::state::ClusterState;
+use crate::cluster::temporary_change::TemporaryChange;
 use crate::remedy::{Remedy, Resolution};
 pub use batch::{grant_batch, required_batch_level};
 pub use control::{grant_control, required_control_level};
@@ -112,7 +113,7 @@ pub struct Permit {
     by: Confirmation,
     #[serde(skip)]
     accept: std::collections::BTreeMap<String, String>,
-    /// Whether its drains may raise replica counts.
+    /// Whether its drains may raise replica counts and restart rollouts.
     #[serde(skip)]
     surges: bool,
 }
@@ -136,11 +137,14 @@ impl Permit {
             (Change::Borrow(temporary) | Change::Return(temporary), None) if temporary.is_host_pod() => {
                 self.kind.rules().uses_hosts || self.kind.rules().drains
             }
-            (Change::Borrow(temporary), None) if temporary.is_surge() => {
+            (Change::Borrow(temporary), None) if temporary.starts_successors() => {
                 self.surges && self.kind.rules().drains
             }
             // Any drain restores the counts that a stopped run has raised for its nodes.
             (Change::Return(temporary), None) if temporary.is_surge() => self.kind.rules().drains,
+            (Change::Return(TemporaryChange::Restarting { .. }), None) => {
+                self.surges && self.kind.rules().drains
+            }
             (Change::ReturnField(temporary), _) => self.covers(&Change::Return(temporary.clone())),
             (Change::Tidy(_), _) => self.kind.rules().removes_stale_marks(),
             (_, Some(resolution)) => resolution.permits(change),

@@ -314,7 +314,8 @@ fn temporary_changes_entry(run: &RunView, changes: &[TemporaryChange]) -> LogEnt
     // A roll removes its node taints one at a time. The report and the run list show any that remain.
     let reported = changes.iter().filter(|change| !matches!(change, TemporaryChange::NodesMarked { .. }));
     // The steps log the host pods that they start, and a drain logs each of its surges.
-    let is_logged = |change: &TemporaryChange| change.is_host_pod() || run.drain.surge && change.is_surge();
+    let is_logged =
+        |change: &TemporaryChange| change.is_host_pod() || run.drain.surge && change.starts_successors();
     let reported = reported.filter(|change| !is_logged(change));
     let descriptions: Vec<String> = reported.map(TemporaryChange::describe_with_command).collect();
 

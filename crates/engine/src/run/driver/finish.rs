@@ -106,7 +106,7 @@ impl Driver {
     pub(super) async fn restore_counts(&self) {
         let shared = &self.shared;
         if !shared.plan.drain.surge
-            || !shared.checkpoint().pending_reverts.iter().any(TemporaryChange::is_surge)
+            || !shared.checkpoint().pending_reverts.iter().any(TemporaryChange::starts_successors)
             || shared.find_new_owner().await.is_some()
         {
             return;

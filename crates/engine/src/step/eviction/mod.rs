@@ -38,7 +38,7 @@ mod surge;
 mod tests;
 
 pub(crate) use selection::{Removal, Selection};
-pub(crate) use surge::{note_recorded_surges, restore_counts};
+pub(crate) use surge::{note_recorded_surges, record_unsurged, restore_counts};
 
 use crate::context::{StepContext, StepResult};
 use pitstop_domain::base::command::LazyText;

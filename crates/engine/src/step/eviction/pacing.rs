@@ -76,6 +76,11 @@ impl Replicas {
         self.starting > 0
     }
 
+    /// Returns whether no new pod has got as far as a node.
+    pub(super) fn has_none_started(&self) -> bool {
+        self.starting == 0 && self.failure.is_none()
+    }
+
     /// Says why there is not one more Ready pod.
     pub(super) fn describe_lack(&self) -> String {
         let state = if self.is_starting() { "it is not Ready yet" } else { "it has not been created" };

@@ -18,7 +18,7 @@ mod record;
 mod recovery;
 mod relax;
 pub mod remote;
-mod restart;
+pub(crate) mod restart;
 pub(crate) mod scale;
 mod skip_node;
 mod surge;

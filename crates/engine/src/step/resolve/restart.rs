@@ -2,13 +2,13 @@
 //! rolled back.
 
 use super::surge::target_workload;
-use super::temporary::RevertOutcome;
+use super::temporary::{RevertOutcome, overwritten};
 use super::wait::{self, Wait};
 use super::{WAIT_TIMEOUT, fetch_facts, ownership, planned_resolution};
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::Error;
 use pitstop_backend::clock::{now, rfc3339};
-use pitstop_domain::cluster::temporary_change::ObjectKey;
+use pitstop_domain::cluster::temporary_change::{EditTrace, ObjectKey};
 use pitstop_domain::remedy::facts::Workload;
 use pitstop_domain::{Change, Failure, Outcome, TemporaryChange};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 /// Shorter than the timeout of a revert.
 const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(45);
 
-async fn fetch(ctx: &StepContext, key: &ObjectKey) -> Result<Workload, Error> {
+pub(crate) async fn fetch(ctx: &StepContext, key: &ObjectKey) -> Result<Workload, Error> {
     ctx.cluster().fetch_workload(&key.namespace, &key.as_owner()).await
 }
 
@@ -34,21 +34,35 @@ pub(super) async fn restart_rollout(ctx: &StepContext) -> StepResult {
         return wait_for_rollout(ctx, &workload.key).await;
     }
 
-    let stamp = rfc3339(now());
+    let temporary = Box::pin(start(ctx, &workload)).await?;
+    finish(ctx, &temporary).await
+}
+
+/// Restarts the rollout of `workload`, as a temporary change.
+pub(crate) async fn start(ctx: &StepContext, workload: &Workload) -> Result<TemporaryChange, Failure> {
+    let (key, stamp) = (&workload.key, rfc3339(now()));
     let temporary = TemporaryChange::Restarting {
-        owner: workload.key.clone(),
-        before: workload.restarted_at,
+        owner: key.clone(),
+        before: workload.restarted_at.clone(),
         ours: stamp.clone(),
-        trace: Box::default(),
+        trace: Box::new(EditTrace { release: workload.release.clone(), ..EditTrace::default() }),
     };
     let temporary = ownership::trace(ctx, temporary).await?;
+
     let change = Change::Borrow(temporary.clone());
     ctx.retry("restarting the rollout", || async {
-        let request = ctx.cluster().restart_rollout(&workload.key, Some(&stamp), &change, ctx.permit());
+        let current = fetch(ctx, key).await?;
+        if current.restarted_at.as_ref() == Some(&stamp) {
+            return Ok(());
+        }
+        if current.restarted_at != workload.restarted_at || current.release != workload.release {
+            return Err(overwritten(&format!("changed the pod template of {key}")).into());
+        }
+        let request = ctx.cluster().restart_rollout(&current, Some(&stamp), &change, ctx.permit());
         ctx.apply_change(&change, request).await
     })
     .await?;
-    finish(ctx, &temporary).await
+    Ok(temporary)
 }
 
 /// Returns the restart of an earlier attempt if it is still in effect.
@@ -116,7 +130,7 @@ fn describe_progress(workload: &Workload) -> String {
 /// Restores the template unless the rollout is complete. Fails if the Deployment is still between two
 /// revisions afterward.
 pub(super) async fn roll_back(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
-    let TemporaryChange::Restarting { owner, before, ours, .. } = change else {
+    let TemporaryChange::Restarting { owner, before, ours, trace } = change else {
         return Ok(RevertOutcome::Reverted(String::new()));
     };
 
@@ -125,15 +139,17 @@ pub(super) async fn roll_back(ctx: &StepContext, change: &TemporaryChange) -> Re
     };
     let current = fetch(ctx, owner).await?;
     if current.restarted_at.as_ref() == Some(ours) {
-        if has_one_revision(&current) {
+        if current.has_replaced_pods() {
             return Ok(RevertOutcome::Reverted(format!("the rollout of {owner} is complete")));
         }
+        // The old pods would not match the template again, and the release would have to start over.
+        if !trace.release.is_empty() && trace.release != current.release {
+            return Ok(RevertOutcome::Claimed(format!("{owner} has had a release since; not rolled back")));
+        }
+
         let undo = Change::Return(change.clone());
-        ctx.revert_change(
-            &undo,
-            ctx.cluster().restart_rollout(owner, before.as_deref(), &undo, ctx.permit()),
-        )
-        .await?;
+        let request = ctx.cluster().restart_rollout(&current, before.as_deref(), &undo, ctx.permit());
+        ctx.revert_change(&undo, request).await?;
     } else if current.restarted_at != *before {
         return Ok(RevertOutcome::Superseded(format!("{owner} was restarted externally; not rolled back")));
     } else if has_one_revision(&current) {

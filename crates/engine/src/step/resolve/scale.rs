@@ -1,6 +1,6 @@
 //! Raises a workload's replica count, or its autoscaler's minimum, as a temporary change.
 
-use super::temporary::overwritten;
+use super::temporary::{find_overwrite, overwritten};
 use super::{ownership, record};
 use crate::context::StepContext;
 use pitstop_backend::Error;
@@ -23,8 +23,8 @@ pub(crate) async fn raise(
     }
 }
 
-/// Describes how someone else has lowered the count that `change` raised, if they have.
-pub(crate) async fn find_lowering(
+/// Describes how someone else has undone the start of successors, if they have. A higher count does no harm.
+pub(crate) async fn find_undoing(
     ctx: &StepContext,
     change: &TemporaryChange,
 ) -> Result<Option<String>, Error> {
@@ -36,7 +36,7 @@ pub(crate) async fn find_lowering(
         TemporaryChange::HpaRaised { autoscaler, ours, .. } => {
             (autoscaler, cluster.fetch_min_replicas(autoscaler).await?.min.unwrap_or(1), ours)
         }
-        _ => return Ok(None),
+        _ => return find_overwrite(ctx, change).await,
     };
     Ok((count < *ours).then(|| format!("set {object} to {count}")))
 }

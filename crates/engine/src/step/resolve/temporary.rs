@@ -20,7 +20,7 @@ pub(super) enum RevertOutcome {
     /// There is nothing to revert, because the object was replaced or someone else changed it. Holds the
     /// explanation.
     Superseded(String),
-    /// Someone has since chosen the value that the run set, so it stays. Holds the explanation.
+    /// Someone has since chosen or built on the value that the run set, so it stays. Holds the explanation.
     Claimed(String),
 }
 
@@ -86,7 +86,10 @@ pub(super) fn overwritten(what: &str) -> Failure {
     )
 }
 
-async fn find_overwrite(ctx: &StepContext, change: &TemporaryChange) -> Result<Option<String>, Error> {
+pub(super) async fn find_overwrite(
+    ctx: &StepContext,
+    change: &TemporaryChange,
+) -> Result<Option<String>, Error> {
     let cluster = ctx.cluster();
     Ok(match change {
         TemporaryChange::OwnerScaled { owner, ours, .. } => {

@@ -128,8 +128,13 @@ impl<'a> Surges<'a> {
         let names_node = owner.is_some_and(|owner| leaving.drain.naming_node.contains(&owner.uid));
         let need = next.and_then(|pod| {
             let need = Need::of(pod, names_node, &neighbors, &ledger.cluster, &self.ctx.shared.plan.drain)?;
+            // A restart would also replace a pod that the drain spares, as when the user has skipped it.
+            let is_target =
+                |row: &PodRow| drains.iter().any(|it| it.targets().any(|(key, _)| *key == row.key));
+            let mut replicas = neighbors.iter().filter(|it| it.is_replica_of(pod));
+            let is_whole = need.is_whole && replicas.all(|it| is_target(it.row));
             // A list that is older than the node's own watch may not show the pod as Ready yet.
-            Some((pod.clone(), Need { ready: need.ready.max(1), ..need }))
+            Some((pod.clone(), Need { ready: need.ready.max(1), is_whole, ..need }))
         });
 
         let replicas: Vec<_> = neighbors.iter().filter(|it| it.is_replica_of(&leaving.pods[0].row)).collect();
@@ -184,7 +189,9 @@ impl<'a> Surges<'a> {
                     Some(GateId::Successor),
                 ));
             }
-            Stage::Idle | Stage::Serving | Stage::Excluded(_) | Stage::Failed(_) => return None,
+            Stage::Idle | Stage::Serving | Stage::Restarted | Stage::Excluded(_) | Stage::Failed(_) => {
+                return None;
+            }
         };
         Some(Hold::waiting(reason))
     }

@@ -1,13 +1,16 @@
 //! `--surge`: keeps each pod that its workload cannot spare until a successor serves.
 //!
 //! `holds` is the part that runs in the drain's loop. For each such workload it starts a `task`, which raises
-//! the count, waits and restores it, beside the drain and the other tasks. `restore` lowers whatever a task
+//! the count, waits and restores it, or has a `rollout` replace the pods, while the drain and the other tasks run.
+//! `wait` limits their waits. `restore` lowers whatever a task
 //! could not, and `inherited` what a stopped run has left.
 
 mod holds;
 mod inherited;
 mod restore;
+mod rollout;
 mod task;
+mod wait;
 
 pub(super) use holds::Surges;
 pub(super) use inherited::InheritedSurges;
@@ -15,15 +18,42 @@ pub(crate) use inherited::note_recorded_surges;
 pub(crate) use restore::restore_counts;
 
 use super::nodes::Drain;
+use crate::check::forecast::DrainForecast;
 use crate::context::{StepContext, StepResult};
 use crate::step::resolve::renewing;
+use crate::store::checkpoint::Unsurged;
 use futures::{FutureExt, StreamExt};
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::join;
+use pitstop_domain::cluster::apps::Application;
 use pitstop_domain::cluster::temporary_change::describe_kept_fields;
 use pitstop_domain::forecast::drain::SurgeSummary;
-use pitstop_domain::{GateId, Outcome, Verdict};
+use pitstop_domain::forecast::surge::Surge;
+use pitstop_domain::{Failure, GateId, NodeName, Outcome, Verdict};
 use task::Stage;
+
+/// Saves the workloads on `node` whose successor could not start, so that the drain follows the forecast and does
+/// not try.
+pub(crate) fn record_unsurged(
+    ctx: &StepContext,
+    node: &NodeName,
+    forecast: &DrainForecast,
+) -> Result<(), Failure> {
+    let earlier = ctx.checkpoint().unsurged;
+    let mut unsurged = earlier.clone();
+    unsurged.retain(|entry| entry.node != *node);
+    for pod in forecast.pods() {
+        let app = forecast.cluster.pods().rows().get(&pod.pod).and_then(|row| Application::from_pod(row));
+        if let (Some(app), Some(Surge::Excluded { why, is_foreseen: true })) = (app, &pod.surge) {
+            unsurged.push(Unsurged { app, node: node.clone(), why: why.clone() });
+        }
+    }
+
+    if unsurged == earlier {
+        return Ok(());
+    }
+    ctx.save(|checkpoint| checkpoint.unsurged = unsurged)
+}
 
 /// Runs `drain` with surges. No count stays raised, unless the result says so.
 pub(super) async fn run(ctx: &StepContext, drain: Drain<'_>) -> StepResult {
@@ -44,6 +74,7 @@ pub(super) async fn run(ctx: &StepContext, drain: Drain<'_>) -> StepResult {
     for (app, stage) in stages {
         match stage {
             Stage::Serving => drop(summary.covered.insert(app.path())),
+            Stage::Restarted => drop(summary.restarted.insert(app.path())),
             Stage::Excluded(why) | Stage::Failed(why) => drop(summary.excluded.insert(app.path(), why)),
             Stage::Idle | Stage::Waiting(_) => {}
         }

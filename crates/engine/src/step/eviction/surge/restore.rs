@@ -1,4 +1,4 @@
-//! Lowers the replica counts that a drain has raised.
+//! Lowers the replica counts that a drain has raised, and rolls back the restarts that it has not completed.
 
 use crate::context::StepContext;
 use crate::step::resolve::revert;
@@ -16,7 +16,7 @@ const SETTLE_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) async fn restore_counts(ctx: &StepContext) -> Result<(), Failure> {
     let changes = ctx.checkpoint().pending_reverts;
     let mut restores = Vec::new();
-    for change in changes.iter().filter(|change| change.is_surge()) {
+    for change in changes.iter().filter(|change| change.starts_successors()) {
         restores.push(restore(ctx, change).boxed());
     }
     futures::future::join_all(restores).await.into_iter().try_for_each(|result| result.map(drop))

@@ -1,25 +1,26 @@
 //! The surge of one workload: raises its count, waits until a successor serves and the pods have left, and
 //! restores the count.
 
-use super::super::pacing::{FAILURE_TIMEOUT, Replicas, startup_timeout};
+use super::super::pacing::Replicas;
 use super::restore::restore;
+use super::rollout::Restart;
+use super::wait::{Patience, Setback, ensure_in_effect};
 use crate::check::scaling;
 use crate::context::StepContext;
 use crate::step::resolve::scale;
+use crate::store::checkpoint::Unsurged;
 use pitstop_domain::base::text::join;
-use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::apps::Application;
-use pitstop_domain::cluster::autoscaler::{Denial, NodeWaitState};
 use pitstop_domain::forecast::surge::{Decision, Need};
 use pitstop_domain::remedy::facts::Workload;
 use pitstop_domain::run::progress::note::NoteTopic;
-use pitstop_domain::{BudgetKey, Failure, FailureKind, GateId, PodRow, TemporaryChange, Text};
+use pitstop_domain::{BudgetKey, Failure, GateId, NodeName, PodRow, TemporaryChange, Text};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
-const TICK: Duration = Duration::from_secs(1);
+pub(super) const TICK: Duration = Duration::from_secs(1);
 /// How long a successor must have been in its Services, so that the nodes' proxies route to it.
 const PROPAGATION: Duration = Duration::from_secs(2);
 /// How long an exclusion is valid while the pod waits for its PDB.
@@ -59,6 +60,8 @@ pub(super) enum Stage {
     Waiting(String),
     /// A successor serves, so the pods may leave.
     Serving,
+    /// A rollout has replaced the pods.
+    Restarted,
     /// The surge was undone for this reason.
     Failed(String),
 }
@@ -78,9 +81,11 @@ pub(super) struct Task<'a> {
 }
 
 /// How one attempt to surge has ended, unless it has failed.
-enum Attempt {
+pub(super) enum Attempt {
     /// A successor has served while the pods left.
     Covered,
+    /// A rollout has replaced the pods.
+    Restarted,
     /// The workload cannot be surged, for this reason.
     Excluded(String),
     /// No pod needs a successor at the moment.
@@ -104,41 +109,11 @@ impl<'w> Goal<'w> {
     }
 }
 
-/// Measures the wait for a successor in ticks, so that an outage of the API server does not count.
-struct Patience {
-    timeout: Duration,
-    waited: Duration,
-    nothing_starting_for: Duration,
-}
-
-impl Patience {
-    fn new(timeout: Duration) -> Self {
-        Self { timeout, waited: Duration::ZERO, nothing_starting_for: Duration::ZERO }
-    }
-
-    fn tick(&mut self, replicas: &Replicas) {
-        // The wait for a node has its own limit.
-        if replicas.node_wait.as_ref().is_some_and(NodeWaitState::is_open) {
-            return;
-        }
-
-        self.waited += TICK;
-        if replicas.is_starting() {
-            self.nothing_starting_for = Duration::ZERO;
-        } else {
-            self.nothing_starting_for += TICK;
-        }
-    }
-
-    /// A slow start gets the whole timeout, but a pod that is failing or has no node gets less.
-    fn is_exhausted(&self) -> bool {
-        self.waited >= self.timeout || self.nothing_starting_for >= FAILURE_TIMEOUT
-    }
-}
-
 /// What to do for a workload, and what that is based on.
 struct Decided {
     decision: Decision,
+    is_best_effort: bool,
+    node: Option<NodeName>,
     workload: Option<Workload>,
     /// The Ready pods on other nodes at that time.
     ready_elsewhere: BTreeSet<Text>,
@@ -148,7 +123,7 @@ impl Task<'_> {
     /// Runs until the workload's pods have left, its surge has failed or the drain has ended.
     pub(super) async fn run(mut self) -> (Application, Stage) {
         if let Err(failure) = self.surge_when_needed().await {
-            let why = join(std::iter::once(&failure.message).chain(&failure.causes), ": ");
+            let why = describe(&failure);
             if !self.ctx.cancel.is_cancelled() {
                 self.ctx.warn(format!("the surge of {} failed: {why}", self.app)).await;
                 // If this is not saved, a retry only surges once more.
@@ -162,14 +137,14 @@ impl Task<'_> {
         (self.app, stage)
     }
 
-    fn set(&self, stage: Stage) {
+    pub(super) fn set(&self, stage: Stage) {
         if self.stage.send_replace(stage.clone()) != stage {
             self.changed.notify_one();
         }
     }
 
     /// Returns the latest sighting, which is empty once the drain has ended.
-    fn sighting(&mut self) -> Sighting {
+    pub(super) fn sighting(&mut self) -> Sighting {
         if self.seen.has_changed().is_err() {
             Sighting::default()
         } else {
@@ -183,7 +158,7 @@ impl Task<'_> {
     }
 
     /// Sleeps for `duration`, or until the drain ends.
-    async fn pause(&mut self, duration: Duration) {
+    pub(super) async fn pause(&mut self, duration: Duration) {
         let _ = tokio::time::timeout(duration, self.drain_ended()).await;
     }
 
@@ -201,12 +176,19 @@ impl Task<'_> {
             let attempt = match self.sighting().need {
                 None => Attempt::NotNeeded,
                 Some((_, Need { extra: Err(why), .. })) => Attempt::Excluded(why),
-                Some(_) => self.surge_in_turn().await?,
+                Some((pod, _)) => match self.find_unsurged(&pod) {
+                    Some(why) => Attempt::Excluded(why),
+                    None => self.surge_in_turn().await?,
+                },
             };
 
             match attempt {
                 Attempt::Covered => {
                     self.set(Stage::Serving);
+                    break;
+                }
+                Attempt::Restarted => {
+                    self.set(Stage::Restarted);
                     break;
                 }
                 Attempt::Excluded(why) => {
@@ -226,6 +208,13 @@ impl Task<'_> {
         Ok(())
     }
 
+    /// Returns why no successor can be started for `pod`, if the forecast or an attempt has shown that.
+    fn find_unsurged(&self, pod: &PodRow) -> Option<String> {
+        let mut all = self.ctx.checkpoint().unsurged.into_iter();
+        all.find(|entry| entry.app == self.app && Some(&entry.node) == pod.node.as_ref())
+            .map(|entry| entry.why)
+    }
+
     /// Waits until no other drain of this process surges the workload, and then decides.
     async fn surge_in_turn(&mut self) -> Result<Attempt, Failure> {
         let ctx = self.ctx;
@@ -236,17 +225,32 @@ impl Task<'_> {
             () = self.drain_ended() => return Ok(Attempt::NotNeeded),
         };
 
-        let Some(Decided { decision, workload, ready_elsewhere }) = self.read_and_decide().await? else {
-            return Ok(Attempt::NotNeeded);
-        };
-        match (decision, workload) {
-            (Decision::Exclude(why), _) => Ok(Attempt::Excluded(why)),
+        let Some(decided) = self.read_and_decide().await? else { return Ok(Attempt::NotNeeded) };
+        let Decided { decision, is_best_effort, node, workload, ready_elsewhere } = decided;
+        let result = match (decision, workload) {
+            (Decision::Exclude(why), _) => return Ok(Attempt::Excluded(why)),
+            (_, None) => bail!(Unexpected, "its workload could not be read"),
             (Decision::Await, Some(workload)) => {
-                self.await_successors(&Goal::any_ready_replica(&workload)).await?;
-                Ok(Attempt::NotNeeded)
+                self.await_successors(&Goal::any_ready_replica(&workload)).await.map(|()| Attempt::NotNeeded)
             }
-            (Decision::Add(extra), Some(workload)) => self.surge(&workload, extra, ready_elsewhere).await,
-            (Decision::Await | Decision::Add(_), None) => bail!(Unexpected, "its workload could not be read"),
+            (Decision::Add(extra), Some(workload)) => {
+                self.surge(&workload, extra, node.clone(), ready_elsewhere).await
+            }
+            (Decision::Restart(_), Some(workload)) => Box::pin(Restart { task: self, workload }.run()).await,
+        };
+
+        match (result, node) {
+            (Ok(attempt), _) => Ok(attempt),
+            (Err(Setback::NotStarted(failure)), Some(node))
+                if is_best_effort && !ctx.cancel.is_cancelled() =>
+            {
+                let why = describe(&failure);
+                ctx.warn(format!("{} is drained without a successor: {why}", self.app)).await;
+                let entry = Unsurged { app: self.app.clone(), node, why: why.clone() };
+                ctx.save(|checkpoint| checkpoint.unsurged.push(entry))?;
+                Ok(Attempt::Excluded(why))
+            }
+            (Err(Setback::NotStarted(failure) | Setback::Failed(failure)), _) => Err(failure),
         }
     }
 
@@ -271,7 +275,14 @@ impl Task<'_> {
 
             let is_rolling_out = workload.as_ref().is_some_and(Workload::is_rolling_out);
             if !is_rolling_out || rereads == ROLLOUT_REREADS {
-                return Ok(Some(Decided { decision, workload, ready_elsewhere }));
+                let is_best_effort = need.is_best_effort(&scaling);
+                return Ok(Some(Decided {
+                    decision,
+                    is_best_effort,
+                    node: pod.node,
+                    workload,
+                    ready_elsewhere,
+                }));
             }
             rereads += 1;
             self.pause(TICK).await;
@@ -283,12 +294,12 @@ impl Task<'_> {
         &mut self,
         workload: &Workload,
         extra: i32,
+        node: Option<NodeName>,
         earlier: BTreeSet<Text>,
-    ) -> Result<Attempt, Failure> {
+    ) -> Result<Attempt, Setback> {
         let ctx = self.ctx;
         self.set(Stage::Waiting(format!("starting a successor in {}", self.app)));
-        let node = self.sighting().need.and_then(|(pod, _)| pod.node);
-        let change = Box::pin(scale::raise(ctx, workload, extra, node)).await?;
+        let change = Box::pin(scale::raise(ctx, workload, extra, node)).await.map_err(Setback::NotStarted)?;
         ctx.shared.events.note_about(ctx.index, NoteTopic::Surge, change.describe_with_command()).await;
 
         let extra = usize::try_from(extra).unwrap_or(1);
@@ -316,7 +327,7 @@ impl Task<'_> {
     /// Lets the drain evict the pods whenever a successor serves, and returns once the count can be restored.
     ///
     /// The result is `NotNeeded` if the pods left without that, as when someone else deletes them.
-    async fn replace_pods(&mut self, goal: &Goal<'_>) -> Result<Attempt, Failure> {
+    async fn replace_pods(&mut self, goal: &Goal<'_>) -> Result<Attempt, Setback> {
         let replicas = usize::try_from(goal.workload.replicas.unwrap_or(0)).unwrap_or(0);
         // The number of pods with the surge, which the controller restores after each eviction. There can be
         // more than `replicas` beforehand, as while the controller is still scaling down.
@@ -339,7 +350,7 @@ impl Task<'_> {
                 self.await_successors(goal).await?;
                 continue;
             } else {
-                self.ensure_raised(goal).await?;
+                ensure_in_effect(self.ctx, goal.change).await?;
                 self.set(Stage::Serving);
                 attempt = Attempt::Covered;
             }
@@ -348,16 +359,15 @@ impl Task<'_> {
     }
 
     /// Waits until the successors are Ready and in their Services, or until there are none to wait for.
-    async fn await_successors(&mut self, goal: &Goal<'_>) -> Result<(), Failure> {
-        let before = self.ctx.checkpoint().apps.into_iter().find(|before| before.app == self.app);
-        let mut patience = Patience::new(startup_timeout(before.as_ref()));
+    async fn await_successors(&mut self, goal: &Goal<'_>) -> Result<(), Setback> {
+        let mut patience = Patience::new(self.ctx, &self.app, goal.workload);
         let mut serving_for = Duration::ZERO;
         loop {
             let sighting = self.sighting();
             if sighting.to_evict.is_empty() || self.was_scaled_down(&sighting, goal).await? {
                 return Ok(());
             }
-            self.ensure_raised(goal).await?;
+            ensure_in_effect(self.ctx, goal.change).await?;
 
             match self.why_not_serving(&sighting, goal).await? {
                 None if serving_for >= PROPAGATION => return Ok(()),
@@ -365,23 +375,9 @@ impl Task<'_> {
                     serving_for += TICK;
                     self.set(Stage::Waiting(format!("its successor in {} is Ready", self.app)));
                 }
-                Some(why)
-                    if let Some(NodeWaitState::InVain(Denial { advice, .. })) =
-                        &sighting.replicas.node_wait
-                        && !sighting.replicas.is_starting() =>
-                {
-                    bail!(Timeout, "{why}; {advice}");
-                }
-                Some(why) if patience.is_exhausted() => {
-                    let cause = self.read_creation_failure(goal.workload).await.unwrap_or(why);
-                    bail!(
-                        Timeout,
-                        "no successor served within {}: {cause}",
-                        format_duration(patience.waited)
-                    );
-                }
                 Some(why) => {
-                    patience.tick(&sighting.replicas);
+                    let is_lacking = sighting.ready_elsewhere.len() < goal.earlier.len() + goal.extra;
+                    patience.spend(&sighting.replicas, is_lacking, &why).await?;
                     serving_for = Duration::ZERO;
                     self.set(Stage::Waiting(format!("waiting for its successor: {why}")));
                 }
@@ -420,18 +416,8 @@ impl Task<'_> {
         }
         Ok(None)
     }
+}
 
-    /// Fails if someone has lowered the count again. A higher one does no harm.
-    async fn ensure_raised(&self, goal: &Goal<'_>) -> Result<(), Failure> {
-        let Some(change) = goal.change else { return Ok(()) };
-        match self.ctx.retry("checking the replica count", || scale::find_lowering(self.ctx, change)).await? {
-            Some(what) => Err(Failure::new(FailureKind::Refused, format!("another user or tool {what}"))),
-            None => Ok(()),
-        }
-    }
-
-    async fn read_creation_failure(&self, workload: &Workload) -> Option<String> {
-        let key = &workload.key;
-        self.ctx.cluster().fetch_workload(&key.namespace, &key.as_owner()).await.ok()?.rollout.failure
-    }
+fn describe(failure: &Failure) -> String {
+    join(std::iter::once(&failure.message).chain(&failure.causes), ": ")
 }

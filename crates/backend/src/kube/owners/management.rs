@@ -1,0 +1,80 @@
+//! Extracts who controls an object, and which tools have set the fields that pitstop may edit.
+
+use super::super::rows::sanitize_owned;
+use super::super::temporary::{LAST_APPLIED, field_state};
+use super::string_or_empty;
+use pitstop_domain::cluster::pod::Owner;
+use pitstop_domain::cluster::temporary_change::{FieldState, RESTARTED_AT};
+use pitstop_domain::remedy::managers::{DeployTool, Ownership};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// The fields that remedies may change, each with its display name.
+const MANAGED_FIELDS: &[(&str, &[&str])] = &[
+    ("spec.replicas", &["spec", "replicas"]),
+    ("spec.template", &["spec", "template", "metadata", "annotations", RESTARTED_AT]),
+    ("spec.minAvailable", &["spec", "minAvailable"]),
+    ("spec.maxUnavailable", &["spec", "maxUnavailable"]),
+    ("spec.unhealthyPodEvictionPolicy", &["spec", "unhealthyPodEvictionPolicy"]),
+    ("spec.minReplicas", &["spec", "minReplicas"]),
+];
+
+/// The labels and annotations by which deployment tools track their objects. The value names the application
+/// or release.
+const TRACKING_KEYS: &[(&str, &str, DeployTool)] = &[
+    ("annotations", "argocd.argoproj.io/tracking-id", DeployTool::ArgoCd),
+    ("labels", "argocd.argoproj.io/instance", DeployTool::ArgoCd),
+    ("labels", "kustomize.toolkit.fluxcd.io/name", DeployTool::Flux),
+    ("labels", "helm.toolkit.fluxcd.io/name", DeployTool::Flux),
+    ("annotations", "meta.helm.sh/release-name", DeployTool::Helm),
+];
+
+/// Extracts an object's controller, field managers and deployment tools.
+pub(in crate::kube) fn parse_management(object: &Value) -> Ownership {
+    let metadata = &object["metadata"];
+    let owners = metadata["ownerReferences"].as_array();
+    let controller = owners.into_iter().flatten().find(|owner| owner["controller"] == true);
+
+    // A client-side apply keeps its manifest in an annotation, whose manager is therefore the tool.
+    let client = field_state(object, &["metadata", "annotations", LAST_APPLIED]).owners.pop();
+    let mut managers: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut defaulted = BTreeMap::new();
+    for (name, path) in MANAGED_FIELDS {
+        let FieldState { value, mut owners, declared, .. } = field_state(object, path);
+        if let Some(client) = &client {
+            let is_owner = owners.contains(client);
+            if is_owner && declared.is_none() && !client.is_applier() {
+                owners.retain(|owner| owner != client);
+                defaulted.insert((*name).to_owned(), client.manager.clone());
+            } else if !is_owner && declared.is_some() && declared == value {
+                // Someone has changed the value and changed it back. The tool still declares it.
+                owners.push(client.clone());
+            }
+        }
+        if !owners.is_empty() {
+            managers.insert((*name).to_owned(), owners.into_iter().map(|owner| owner.manager).collect());
+        }
+    }
+
+    let trackers = TRACKING_KEYS.iter().filter_map(|(section, key, tool)| {
+        let value = metadata[*section][*key].as_str()?;
+        let source = value.split(':').next().unwrap_or(value);
+        Some((*tool, sanitize_owned(source.to_owned())))
+    });
+
+    Ownership {
+        controller: controller.map(|owner| Owner {
+            api_version: string_or_empty(&owner["apiVersion"]).into(),
+            kind: string_or_empty(&owner["kind"]).into(),
+            name: string_or_empty(&owner["name"]).into(),
+            uid: string_or_empty(&owner["uid"]).into(),
+        }),
+        managers,
+        defaulted,
+        trackers: trackers.collect(),
+        flux_namespace: ["helm.toolkit.fluxcd.io/namespace", "kustomize.toolkit.fluxcd.io/namespace"]
+            .iter()
+            .find_map(|label| metadata["labels"].get(label))
+            .map(string_or_empty),
+    }
+}

@@ -1,0 +1,97 @@
+//! Chooses how a workload moves without downtime.
+
+use crate::forecast::size::MAX_SURGE;
+use serde::{Deserialize, Serialize};
+
+/// A way to start a pod's successor before the pod leaves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Way {
+    /// Raises the replica count, or the minimum of the autoscaler, for a while.
+    Raise,
+    /// Restarts the rollout, which replaces every pod.
+    Restart,
+}
+
+/// Who else decides the count that a surge would raise.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CountOwner {
+    #[default]
+    None,
+    /// A reconciling tool is the field's manager only because the API server has defaulted it.
+    Defaulted,
+    /// A GitOps tool declares the replica count that an autoscaler sets. It may be configured to ignore that.
+    Contested,
+    /// Argo CD, Flux or the autoscaler's owner, such as KEDA, would revert it. Holds the evidence.
+    Tool(String),
+    /// An unknown controller would revert it, and perhaps any other edit. Holds the evidence.
+    Controller(String),
+}
+
+/// Whether and how a workload may run extra pods for a while.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Scaling {
+    /// `spec.replicas`.
+    pub desired: i32,
+    /// The `maxReplicas` of its autoscaler, if it has one.
+    pub max: Option<i32>,
+    /// Why no extra pod may be started in either way.
+    pub obstacle: Option<String>,
+    /// The RBAC permission that the user lacks to raise and restore its count.
+    pub denial: Option<String>,
+    pub count: CountOwner,
+    /// Why its rollout must not be restarted.
+    pub no_restart: Option<String>,
+    /// Whether it is in a rollout that a restart by pitstop may have begun.
+    pub is_restarting: bool,
+}
+
+impl Scaling {
+    /// Chooses how the workload gets `extra` pods, or returns why it gets none. `may_replace_all` is whether
+    /// all its pods have to leave, or the user has agreed to replace them.
+    pub fn choose(&self, extra: i32, may_replace_all: bool) -> Result<Way, String> {
+        if let Some(why) = &self.obstacle {
+            return Err(why.clone());
+        }
+
+        let mut no_restart = self.no_restart.as_deref();
+        if !may_replace_all {
+            no_restart = no_restart.or(Some("some of its pods stay where they are"));
+        }
+        if matches!(self.count, CountOwner::Controller(_)) {
+            no_restart = Some("that controller may revert it too");
+        }
+
+        match (self.why_not_raised(extra), no_restart) {
+            (Some(_), None) => Ok(Way::Restart),
+            (Some(why), Some(no_restart)) => {
+                Err(format!("{why}; the remedy restart is not used, because {no_restart}"))
+            }
+            (None, None) if self.count == CountOwner::Contested => Ok(Way::Restart),
+            (None, _) => Ok(Way::Raise),
+        }
+    }
+
+    /// Returns why a count that is higher by `extra` would not last.
+    pub fn why_not_raised(&self, extra: i32) -> Option<String> {
+        match (&self.count, self.max) {
+            (CountOwner::Tool(why) | CountOwner::Controller(why), _) => Some(why.clone()),
+            (_, Some(max)) if self.desired + extra > max => {
+                Some(format!("its autoscaler allows at most {max}"))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns whether [`Self::choose`] can choose a restart, so that the permission for one matters.
+    pub fn may_restart(&self) -> bool {
+        self.choose(MAX_SURGE, true) == Ok(Way::Restart)
+    }
+
+    /// Returns whether the workload is drained as without `--surge` if no successor can be started for it.
+    /// Runs have always drained such workloads, so trying to do better must not refuse them.
+    pub fn is_best_effort(&self, extra: i32) -> bool {
+        self.count == CountOwner::Defaulted || self.is_restarting || self.why_not_raised(extra).is_some()
+    }
+}
