@@ -123,6 +123,8 @@ pub struct Workload {
     pub rollout: Rollout,
     /// Whether every container has a readiness probe, so that Ready means more than started.
     pub has_probe: bool,
+    /// `spec.minReadySeconds`.
+    pub min_ready: Duration,
     /// The annotation that the last `kubectl rollout restart` set on the template.
     pub restarted_at: Option<String>,
     /// A digest of the pod template without that annotation, which only a release changes.

@@ -55,6 +55,7 @@ pub fn deployment(replicas: i32) -> Workload {
             ..Rollout::default()
         },
         has_probe: true,
+        min_ready: Duration::ZERO,
         restarted_at: None,
         release: String::new(),
         lasting_volume: None,

@@ -215,6 +215,7 @@ fn custom_workload(key: ObjectKey, uids: Vec<Text>) -> Workload {
         strategy: Strategy::None,
         rollout: Rollout::default(),
         has_probe: false,
+        min_ready: Duration::ZERO,
         restarted_at: None,
         release: String::new(),
         lasting_volume: None,
@@ -243,6 +244,7 @@ fn parse_workload(
         strategy: parse_strategy(&key.kind, spec),
         rollout: parse_rollout(object),
         has_probe: !containers.is_empty() && containers.iter().all(|item| item["readinessProbe"].is_object()),
+        min_ready: Duration::from_secs(spec["minReadySeconds"].as_u64().unwrap_or(0)),
         restarted_at: spec["template"]["metadata"]["annotations"]
             [pitstop_domain::cluster::temporary_change::RESTARTED_AT]
             .as_str()

@@ -7,6 +7,7 @@ use super::{WAIT_TIMEOUT, ahead, eviction, fetch_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
 use crate::step::eviction::Removal;
 use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::remedy::facts::{CoveredPod, Workload};
 use pitstop_domain::remedy::{BudgetFacts, analyze};
 use pitstop_domain::{Failure, FailureKind, Outcome, Remedy, Resolution, TemporaryChange};
@@ -54,6 +55,7 @@ async fn move_targets(ctx: &StepContext, facts: &BudgetFacts, temporary: &Tempor
     let is_due =
         |pod: &CoveredPod| pending.is_empty() || facts.node_of(&pod.row).is_some_and(|node| node.cordoned);
     for target in targets.iter().filter(|target| facts.pod(&target.pod).is_some_and(is_due)) {
+        Box::pin(until_available(ctx, facts, temporary)).await?;
         let message = eviction::remove(ctx, target, Removal::Evict, WAIT_TIMEOUT).await?;
         ctx.note(message).await;
         wait::until_gone(ctx, target).await?;
@@ -74,6 +76,37 @@ async fn move_targets(ctx: &StepContext, facts: &BudgetFacts, temporary: &Tempor
             return Ok(outcome);
         }
         wait.pause(format!("{} of {needed} pods are Ready; waiting before scaling down", row.healthy))
+            .await?;
+    }
+}
+
+/// Waits until all pods have been Ready for the workload's `minReadySeconds`, which a PDB ignores.
+async fn until_available(
+    ctx: &StepContext,
+    facts: &BudgetFacts,
+    temporary: &TemporaryChange,
+) -> Result<(), Failure> {
+    let (TemporaryChange::OwnerScaled { ours, .. } | TemporaryChange::HpaRaised { ours, .. }) = temporary
+    else {
+        return Ok(());
+    };
+    let workload = target_workload(facts)?;
+    if workload.min_ready.is_zero() {
+        return Ok(());
+    }
+    // A custom kind has no standard status, so the read starts at the pods' ReplicaSet.
+    let Some(owner) = facts.targets().find_map(|pod| pod.row.owner.as_ref()) else { return Ok(()) };
+
+    let mut wait = Wait::new(ctx, WAIT_TIMEOUT + workload.min_ready);
+    ctx.extend(workload.min_ready);
+    loop {
+        let read = || ctx.cluster().fetch_workload(&workload.key.namespace, owner);
+        let available = ctx.retry("reading the workload", read).await?.rollout.available;
+        if available >= *ours {
+            return Ok(());
+        }
+        let min_ready = format_duration(workload.min_ready);
+        wait.pause(format!("{available} of {ours} pods have been Ready for {min_ready} (minReadySeconds)"))
             .await?;
     }
 }

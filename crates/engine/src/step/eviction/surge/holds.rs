@@ -5,16 +5,19 @@ use super::super::new_nodes::NewNodes;
 use super::super::node_drain::NodeDrain;
 use super::super::pacing::Replicas;
 use super::super::pod_drain::{Hold, PodDrain};
+use super::maturity::Maturity;
 use super::task::{Sighting, Stage, Task, reservation_key};
 use crate::context::StepContext;
 use futures::channel::mpsc;
 use futures::future::BoxFuture;
 use pitstop_backend::clock::now;
 use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::forecast::surge::{Need, Neighbor};
 use pitstop_domain::{GateId, NodeName, PodClass, PodKey, PodRow, Text};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
 /// A task, which ends with its workload and its last stage.
@@ -24,9 +27,21 @@ type Running<'a> = BoxFuture<'a, (Application, Stage)>;
 struct Link {
     sighting: watch::Sender<Sighting>,
     stage: watch::Receiver<Stage>,
+    /// The workload's `minReadySeconds`, once the task has read it.
+    min_ready: Arc<OnceLock<Duration>>,
+    maturity: Maturity,
 }
 
 impl Link {
+    /// Passes `sighting` to the task. Returns whether a Ready pod is not available yet, or may not be.
+    fn update(&mut self, mut sighting: Sighting, ready_elsewhere: &[&PodRow]) -> bool {
+        self.maturity.observe(ready_elsewhere, now());
+        let is_maturing = self.maturity.has_young_pod(self.min_ready.get().copied().unwrap_or(Duration::MAX));
+        sighting.is_maturing = is_maturing;
+        self.sighting.send_if_modified(|known| std::mem::replace(known, sighting.clone()) != sighting);
+        is_maturing
+    }
+
     /// Returns whether the task has ended because all pods that it knew of have left.
     fn is_finished(&self) -> bool {
         let has_ended = self.stage.has_changed().is_err();
@@ -89,7 +104,9 @@ impl<'a> Surges<'a> {
                     if sighting.has_need_ahead && holdable.len() > 1 {
                         last = holdable.last();
                     }
-                    self.update_app(&app, sighting)
+                    let is_ready_elsewhere = |row: &&PodRow| sighting.ready_elsewhere.contains(&row.key.name);
+                    let ready: Vec<&PodRow> = rows.iter().copied().filter(is_ready_elsewhere).collect();
+                    self.update_app(&app, &leaving.pods[0].row, sighting, &ready)
                 }
                 None => Some(Hold::waiting(format!("counting the replicas of {app}"))),
             };
@@ -147,13 +164,20 @@ impl<'a> Surges<'a> {
             to_evict: to_evict.map(|pod| pod.row.key.name.clone()).collect(),
             is_terminating: leaving.pods.iter().any(|pod| pod.is_terminating()),
             ready_elsewhere: ready_elsewhere.map(|it| it.row.key.name.clone()).collect(),
+            is_maturing: false,
             active: replicas.len(),
             replicas: Replicas::count(replicas.iter().map(|it| it.row), &evicted, &drained, now()),
         }
     }
 
     /// Passes `sighting` to the workload's task, which it starts if necessary, and returns the hold of its pods.
-    fn update_app(&mut self, app: &Application, sighting: Sighting) -> Option<Hold> {
+    fn update_app(
+        &mut self,
+        app: &Application,
+        pod: &PodRow,
+        sighting: Sighting,
+        ready_elsewhere: &[&PodRow],
+    ) -> Option<Hold> {
         let has_need = sighting.need.is_some();
         let has_successor = !sighting.ready_elsewhere.is_empty();
 
@@ -162,17 +186,20 @@ impl<'a> Surges<'a> {
             self.links.remove(app);
         }
 
-        let stage = match self.links.get(app) {
+        // A task that has nothing to do yet still reads how long the first replacement must be Ready.
+        if (has_need || sighting.has_need_ahead)
+            && !self.links.contains_key(app)
+            && let Some(owner) = &pod.owner
+        {
+            self.start_task(app, Owner::clone(owner));
+        }
+
+        let (stage, is_maturing) = match self.links.get_mut(app) {
             Some(link) => {
-                link.sighting
-                    .send_if_modified(|known| std::mem::replace(known, sighting.clone()) != sighting);
-                link.stage.borrow().clone()
+                let is_maturing = link.update(sighting, ready_elsewhere);
+                (link.stage.borrow().clone(), is_maturing)
             }
-            None if has_need => {
-                self.start_task(app, sighting);
-                Stage::Idle
-            }
-            None => Stage::Idle,
+            None => (Stage::Idle, false),
         };
 
         // That surge's extra pod is about to be deleted, so it is no spare for this node.
@@ -181,6 +208,9 @@ impl<'a> Surges<'a> {
             Stage::Idle if has_need || is_surged_elsewhere => format!("preparing a successor in {app}"),
             Stage::Waiting(reason) => reason,
             Stage::Serving if !has_successor => format!("waiting for a successor in {app}"),
+            Stage::Idle | Stage::Serving if is_maturing => {
+                format!("waiting for the minReadySeconds of {app}")
+            }
             Stage::Failed(why)
                 if !self.ctx.shared.accepted.contains(&GateId::Successor, self.ctx.step.kind) =>
             {
@@ -196,13 +226,15 @@ impl<'a> Surges<'a> {
         Some(Hold::waiting(reason))
     }
 
-    fn start_task(&mut self, app: &Application, sighting: Sighting) {
-        let (sighting, seen) = watch::channel(sighting);
+    fn start_task(&mut self, app: &Application, owner: Owner) {
+        let (sighting, seen) = watch::channel(Sighting::default());
         let (reported, stage) = watch::channel(Stage::Idle);
-        self.links.insert(app.clone(), Link { sighting, stage });
+        let min_ready = Arc::<OnceLock<Duration>>::default();
+        let link = Link { sighting, stage, min_ready: min_ready.clone(), maturity: Maturity::default() };
+        self.links.insert(app.clone(), link);
 
-        let task =
-            Task { ctx: self.ctx, app: app.clone(), seen, stage: reported, changed: self.changed.clone() };
+        let changed = self.changed.clone();
+        let task = Task { ctx: self.ctx, app: app.clone(), owner, seen, stage: reported, min_ready, changed };
         // The receiver outlives the drain.
         let _ = self.tasks.unbounded_send(Box::pin(task.run()));
     }

@@ -7,6 +7,7 @@
 
 mod holds;
 mod inherited;
+mod maturity;
 mod restore;
 mod rollout;
 mod task;

@@ -2,7 +2,7 @@
 //! pods, so the drain only holds them.
 
 use super::restore::restore;
-use super::task::{Attempt, Stage, TICK, Task};
+use super::task::{Attempt, Stage, TICK, Task, describe_maturing};
 use super::wait::{Patience, Setback, ensure_in_effect};
 use crate::step::resolve::restart;
 use pitstop_domain::TemporaryChange;
@@ -58,6 +58,12 @@ impl Restart<'_, '_> {
             }
 
             let is_lacking = sighting.ready_elsewhere.len() + sighting.to_evict.len() <= desired;
+            if !is_lacking && sighting.is_maturing {
+                task.set(Stage::Waiting(describe_maturing(&self.workload)));
+                task.pause(TICK).await;
+                continue;
+            }
+
             let why = if is_lacking {
                 sighting.replicas.describe_lack()
             } else {

@@ -10,13 +10,15 @@ use crate::context::StepContext;
 use crate::step::resolve::scale;
 use crate::store::checkpoint::Unsurged;
 use pitstop_domain::base::text::join;
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::forecast::surge::{Decision, Need};
 use pitstop_domain::remedy::facts::Workload;
 use pitstop_domain::run::progress::note::NoteTopic;
 use pitstop_domain::{BudgetKey, Failure, GateId, NodeName, PodRow, TemporaryChange, Text};
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
@@ -42,6 +44,8 @@ pub(super) struct Sighting {
     pub is_terminating: bool,
     /// The names of the Ready pods on other nodes, including those from before the surge.
     pub ready_elsewhere: BTreeSet<Text>,
+    /// Whether one of those has not been Ready for `minReadySeconds` without a restart.
+    pub is_maturing: bool,
     /// The number of its pods that are neither finished nor terminating.
     pub active: usize,
     pub replicas: Replicas,
@@ -75,8 +79,11 @@ pub(super) fn reservation_key(app: &Application) -> BudgetKey {
 pub(super) struct Task<'a> {
     pub(super) ctx: &'a StepContext,
     pub(super) app: Application,
+    /// The owner of the pods that have to leave.
+    pub(super) owner: Owner,
     pub(super) seen: watch::Receiver<Sighting>,
     pub(super) stage: watch::Sender<Stage>,
+    pub(super) min_ready: Arc<OnceLock<Duration>>,
     pub(super) changed: Arc<Notify>,
 }
 
@@ -172,6 +179,7 @@ impl Task<'_> {
             return Ok(());
         }
 
+        self.read_min_ready().await;
         while !self.sighting().to_evict.is_empty() {
             let attempt = match self.sighting().need {
                 None => Attempt::NotNeeded,
@@ -206,6 +214,19 @@ impl Task<'_> {
             }
         }
         Ok(())
+    }
+
+    async fn read_min_ready(&mut self) {
+        let (ctx, namespace, owner) = (self.ctx, self.app.namespace.clone(), self.owner.clone());
+        let read = ctx.retry("reading the workload", || ctx.cluster().fetch_workload(&namespace, &owner));
+        let workload = tokio::select! {
+            biased;
+            workload = Box::pin(read) => workload,
+            () = self.drain_ended() => return,
+        };
+        // If the workload is gone or may not be read, no surge starts either.
+        self.min_ready.get_or_init(|| workload.map_or(Duration::ZERO, |workload| workload.min_ready));
+        self.changed.notify_one();
     }
 
     /// Returns why no successor can be started for `pod`, if the forecast or an attempt has shown that.
@@ -370,6 +391,10 @@ impl Task<'_> {
             ensure_in_effect(self.ctx, goal.change).await?;
 
             match self.why_not_serving(&sighting, goal).await? {
+                None if sighting.is_maturing => {
+                    serving_for = Duration::ZERO;
+                    self.set(Stage::Waiting(describe_maturing(goal.workload)));
+                }
                 None if serving_for >= PROPAGATION => return Ok(()),
                 None => {
                     serving_for += TICK;
@@ -416,6 +441,10 @@ impl Task<'_> {
         }
         Ok(None)
     }
+}
+
+pub(super) fn describe_maturing(workload: &Workload) -> String {
+    format!("its successor must stay Ready for {} (minReadySeconds)", format_duration(workload.min_ready))
 }
 
 fn describe(failure: &Failure) -> String {
