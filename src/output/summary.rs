@@ -52,8 +52,13 @@ impl Summary {
             }
         }
 
-        let helped = prepared.surge.would_help.as_ref();
-        summary.add("Hint", helped.map(|names| format!("--surge moves {names} without downtime or a block")));
+        if let Some(names) = &prepared.surge.would_help {
+            let hint = match &prepared.surge.unprobed {
+                Some(warning) => format!("--surge starts a successor first for {names}; {warning}"),
+                None => format!("--surge moves {names} without downtime or a block"),
+            };
+            summary.add("Hint", [hint]);
+        }
         summary.rows.extend(prepared.owners.rows(plan.roll.is_some(), MAX_NAMED_OWNERS));
         summary.add("Checks", count_checks(prepared));
         summary.add("Next boot", prepared.next_boots.notes());

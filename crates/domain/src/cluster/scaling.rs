@@ -45,6 +45,8 @@ pub struct Scaling {
     pub no_restart: Option<String>,
     /// Whether it is in a rollout that a restart by pitstop may have begun.
     pub is_restarting: bool,
+    /// Whether a container has no readiness probe.
+    pub lacks_probe: bool,
 }
 
 impl Scaling {

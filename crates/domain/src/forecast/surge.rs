@@ -42,6 +42,8 @@ pub enum Surge {
 pub enum SurgeDetail {
     /// A restart of the rollout replaces the pod, and no count is raised.
     Restart,
+    /// A container has no readiness probe, so the successor may be Ready before it serves.
+    NoProbe,
 }
 
 impl Surge {

@@ -66,6 +66,7 @@ impl Workload {
             no_restart: first_unmet(Way::Restart)
                 .or(template_keeper.map(|tool| format!("{} would revert that too", tool.name()))),
             is_restarting: self.is_rolling_out() && self.ownership.is_restarted_by_pitstop(),
+            lacks_probe: !self.has_probe,
         }
     }
 

@@ -20,6 +20,8 @@ pub struct SurgePreview {
     pub scaling: BTreeMap<Text, Scaling>,
     /// Names the workloads whose downtime or block the option would avoid, if it is off.
     pub would_help: Option<String>,
+    /// Warns of those among them that have no readiness probe.
+    pub unprobed: Option<String>,
 }
 
 /// The API group, resource and name of the object that a surge of `workload` edits.
@@ -133,15 +135,19 @@ pub(crate) async fn preview(
     // The hint offers only what this user can do.
     scaling.retain(|_, it| it.denial.is_none());
     if scaling.values().all(|it| it.obstacle.is_some()) {
-        return SurgePreview { scaling, would_help: None };
+        return SurgePreview { scaling, ..SurgePreview::default() };
     }
 
     input.inspection.scaling = scaling;
     let forecast = forecast_in_waves(&input, waves, &DrainOptions { surge: true, ..options.clone() });
     let pods = forecast.iter().flat_map(|node| &node.pods);
     let scaled_up = pods.filter(|pod| matches!(pod.surge, Some(Surge::Planned { extra: 1.., .. })));
-    let would_help = SurgeSummary::of(scaled_up, input.cluster).name_covered();
-    SurgePreview { scaling: input.inspection.scaling, would_help }
+    let summary = SurgeSummary::of(scaled_up, input.cluster);
+    SurgePreview {
+        scaling: input.inspection.scaling,
+        would_help: summary.name_covered(),
+        unprobed: summary.describe_unprobed(),
+    }
 }
 
 /// Fails if the user may not make a surge that the forecast has planned.

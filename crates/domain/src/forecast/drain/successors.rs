@@ -133,7 +133,7 @@ impl<'a> DrainSimulation<'a> {
     }
 
     fn judge(&mut self, owner: &Text, row: &'a PodRow, intent: Intent) -> Surge {
-        let surge = match intent.decision {
+        let mut surge = match intent.decision {
             Decision::Exclude(why) => return Surge::Excluded { why, is_foreseen: false },
             Decision::Await => self.judge_starting_replicas(row),
             Decision::Add(extra) => {
@@ -149,6 +149,10 @@ impl<'a> DrainSimulation<'a> {
                 surge
             }
         };
+
+        if self.input.inspection.scaling.get(owner).is_some_and(|scaling| scaling.lacks_probe) {
+            surge.add(SurgeDetail::NoProbe);
+        }
 
         let Surge::Fails { why } = surge else { return surge };
         let pinned_to = self.space.pinned_node(self.input.inspection.successor(row));

@@ -15,6 +15,8 @@ pub struct SurgeSummary {
     pub covered: BTreeSet<String>,
     /// Those of them whose successor a restart starts.
     pub restarted: BTreeSet<String>,
+    /// Those of them that have no readiness probe.
+    pub unprobed: BTreeSet<String>,
     /// Those that are drained as without the option, each with the reason.
     pub excluded: BTreeMap<String, String>,
     /// What a drain has left different from before, one clause each.
@@ -44,6 +46,9 @@ impl SurgeSummary {
         if surge.has(SurgeDetail::Restart) {
             self.restarted.insert(name.clone());
         }
+        if surge.has(SurgeDetail::NoProbe) {
+            self.unprobed.insert(name.clone());
+        }
         self.covered.insert(name);
     }
 
@@ -54,7 +59,13 @@ impl SurgeSummary {
         lines.extend(
             name(&self.restarted).map(|names| format!("restarts {names}, whose count it cannot raise")),
         );
+        lines.extend(self.describe_unprobed());
         lines
+    }
+
+    /// Warns of the covered workloads for which Ready does not mean that a pod serves.
+    pub fn describe_unprobed(&self) -> Option<String> {
+        name(&self.unprobed).map(|names| format!("requests can still fail for {names} (no readiness probe)"))
     }
 
     /// Names the covered workloads, if there are any.

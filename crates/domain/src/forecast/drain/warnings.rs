@@ -10,7 +10,7 @@ use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::PodClass;
-use crate::forecast::surge::Surge;
+use crate::forecast::surge::{Surge, SurgeDetail};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -108,6 +108,12 @@ pub(super) fn for_pod(
     let has_successor = pod.surge.as_ref().is_some_and(Surge::protects_pod);
     if !has_successor {
         warnings.extend(owner_warning(input, row, siblings));
+    }
+    if pod.surge.as_ref().is_some_and(|surge| surge.has(SurgeDetail::NoProbe)) {
+        warnings.push(
+            WarningKind::Replacement
+                .with("no readiness probe, so its successor may not serve yet when it leaves"),
+        );
     }
     if let Some(Surge::Unclear { why }) = &pod.surge {
         warnings.push(WarningKind::Doubt.with(format!("stays if its successor does not start: {why}")));

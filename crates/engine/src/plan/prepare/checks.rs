@@ -289,7 +289,7 @@ async fn preview_surge(
     inspection: &Inspection,
 ) -> SurgePreview {
     if plan.drain.surge {
-        return SurgePreview { scaling: inspection.scaling.clone(), would_help: None };
+        return SurgePreview { scaling: inspection.scaling.clone(), ..SurgePreview::default() };
     }
 
     let nodes = &plan.nodes[..plan.nodes.len().min(MAX_HINTED_NODES)];
