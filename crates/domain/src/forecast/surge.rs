@@ -44,6 +44,8 @@ pub enum SurgeDetail {
     Restart,
     /// A container has no readiness probe, so the successor may be Ready before it serves.
     NoProbe,
+    /// The pod that the controller creates between the eviction and the restore can preempt another.
+    ThirdPod,
 }
 
 impl Surge {

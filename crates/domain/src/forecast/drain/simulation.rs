@@ -245,6 +245,12 @@ impl<'a> DrainSimulation<'a> {
             let (id, row) = (target.id, target.row);
             if matches!(target.surge, Some(Surge::Planned { .. })) {
                 let is_last = targets.iter().all(|other| other.is_done || other.row.owner != row.owner);
+                if is_last
+                    && self.play_third_pod(id, row)
+                    && let Some(surge) = &mut targets[index].surge
+                {
+                    surge.add(SurgeDetail::ThirdPod);
+                }
                 self.remove_surged_pod(id, row, is_last);
             } else {
                 self.remove_pod(id, row);

@@ -253,6 +253,18 @@ impl<'a> DrainSimulation<'a> {
         if needs_node { Replacement::NewNode } else { Replacement::Elsewhere }
     }
 
+    /// Plays the pod that the controller creates in place of the pod `id`, just before the count is restored. It
+    /// needs no lasting place, but its preemptions are not taken back. Returns whether it preempts.
+    pub(super) fn play_third_pod(&mut self, id: usize, row: &'a PodRow) -> bool {
+        let new = self.input.inspection.successor(row);
+        let has_extra_pod = owner_of(row).is_some_and(|owner| !self.successors.origins(owner).is_empty());
+        if !has_extra_pod || self.quotas.admit(new).is_err() {
+            return false;
+        }
+        self.quotas.release(new);
+        self.space.feasible_nodes(new).0.is_empty() && self.preempt(new, id).is_some()
+    }
+
     /// Removes a pod that has a successor. After the last one of its workload, the count is restored.
     pub(super) fn remove_surged_pod(&mut self, id: usize, row: &'a PodRow, is_last_to_leave: bool) {
         let origins = if is_last_to_leave { self.successors.take(row) } else { Vec::new() };
@@ -317,5 +329,9 @@ pub(super) fn merge<'s>(scenarios: impl Iterator<Item = Option<&'s Surge>>) -> O
 
     // An exclusion in any scenario wins, because the pod is then unprotected.
     let exclusion = surges().find(|surge| !surge.protects_pod());
-    exclusion.or_else(|| surges().next()).cloned()
+    let mut merged = exclusion.or_else(|| surges().next()).cloned()?;
+    if surges().any(|surge| surge.has(SurgeDetail::ThirdPod)) {
+        merged.add(SurgeDetail::ThirdPod);
+    }
+    Some(merged)
 }

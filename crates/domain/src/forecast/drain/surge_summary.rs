@@ -17,6 +17,8 @@ pub struct SurgeSummary {
     pub restarted: BTreeSet<String>,
     /// Those of them that have no readiness probe.
     pub unprobed: BTreeSet<String>,
+    /// Those of them whose third pod can preempt another.
+    pub preempting: BTreeSet<String>,
     /// Those that are drained as without the option, each with the reason.
     pub excluded: BTreeMap<String, String>,
     /// What a drain has left different from before, one clause each.
@@ -49,6 +51,9 @@ impl SurgeSummary {
         if surge.has(SurgeDetail::NoProbe) {
             self.unprobed.insert(name.clone());
         }
+        if surge.has(SurgeDetail::ThirdPod) {
+            self.preempting.insert(name.clone());
+        }
         self.covered.insert(name);
     }
 
@@ -60,6 +65,8 @@ impl SurgeSummary {
             name(&self.restarted).map(|names| format!("restarts {names}, whose count it cannot raise")),
         );
         lines.extend(self.describe_unprobed());
+        let third_pod = |names| format!("briefly creates a third pod of {names}, which can preempt one more");
+        lines.extend(name(&self.preempting).map(third_pod));
         lines
     }
 
