@@ -15,7 +15,7 @@ use crate::base::ids::Text;
 use crate::cluster::pod::PodRow;
 use crate::forecast::pod_class::PodClass;
 use crate::forecast::surge::{Decision, Need, Neighbor, Surge, SurgeDetail};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The extra pods of the workloads that are scaled up.
 #[derive(Default)]
@@ -122,7 +122,15 @@ impl<'a> DrainSimulation<'a> {
         self.settle_fully();
 
         let mut has_changed = false;
+        let admitted = intents.iter().filter(|(owner, _)| self.is_admitted(owner));
+        let surging: BTreeSet<&Text> = admitted.map(|(_, (row, _))| &row.key.namespace).collect();
         for (owner, (row, intent)) in intents {
+            // Another surge returns its share of the quota when it ends, so the next round decides.
+            if self.lacks_quota(owner) && surging.contains(&row.key.namespace) {
+                self.undo_surge(row);
+                continue;
+            }
+
             let surge = self.judge(owner, row, intent);
             for target in targets.iter_mut().filter(|it| !it.is_done && owner_of(it.row) == Some(owner)) {
                 has_changed |= target.surge.as_ref() != Some(&surge);
@@ -190,6 +198,11 @@ impl<'a> DrainSimulation<'a> {
         let failure = origins.iter().find_map(|origin| self.why_not_serving(*origin, row));
         let Some(why) = failure else { return Surge::planned(extra) };
 
+        self.undo_surge(row);
+        Surge::Fails { why }
+    }
+
+    fn undo_surge(&mut self, row: &'a PodRow) {
         for origin in self.successors.take(row) {
             // A pod counts toward its PDBs as soon as it is Ready, so that must be undone too.
             if self.is_successor_ready(origin) {
@@ -197,7 +210,17 @@ impl<'a> DrainSimulation<'a> {
             }
             self.remove_successor(origin, row);
         }
-        Surge::Fails { why }
+    }
+
+    /// Returns whether a quota rejects an extra pod of `owner`.
+    fn lacks_quota(&self, owner: &Text) -> bool {
+        let origins = self.successors.origins(owner);
+        self.pending.iter().any(|pending| !pending.is_admitted && origins.contains(&pending.origin))
+    }
+
+    /// Returns whether `owner` has extra pods, and its quotas count all of them.
+    fn is_admitted(&self, owner: &Text) -> bool {
+        !self.successors.origins(owner).is_empty() && !self.lacks_quota(owner)
     }
 
     fn why_not_serving(&mut self, origin: usize, row: &'a PodRow) -> Option<String> {
