@@ -6,6 +6,7 @@ mod surge;
 mod surge_choice;
 mod surge_ownership;
 mod surge_records;
+mod surge_successors;
 mod webhook_cycles;
 mod webhooks;
 

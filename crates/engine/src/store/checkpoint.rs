@@ -232,6 +232,9 @@ pub struct Checkpoint {
     /// The nodes that recorded the surge of another run when this one cordoned them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub surged_nodes: BTreeSet<NodeName>,
+    /// Describes each workload whose autoscaler has kept the extra pod of a surge.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub extra_pods: BTreeSet<String>,
     /// The fields that pitstop has edited and could not return to their field managers.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub kept_fields: BTreeSet<String>,

@@ -32,6 +32,8 @@ pub struct ScaleObject {
 pub struct AutoscalerMinimum {
     /// The value of `spec.minReplicas`, or `None` if it is unset, which the server treats as 1.
     pub min: Option<i32>,
+    /// Why it never scales down, if it shows that.
+    pub why_never_lower: Option<&'static str>,
     /// The autoscaler's UID.
     pub uid: String,
     resource_version: String,
@@ -154,7 +156,17 @@ fn parse_scale(object: &Value) -> Option<ScaleObject> {
 
 fn parse_min_replicas(object: &Value) -> AutoscalerMinimum {
     let metadata = &object["metadata"];
+    let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+    let why_never_lower = if object["spec"]["behavior"]["scaleDown"]["selectPolicy"] == "Disabled" {
+        Some("has scaling down disabled")
+    } else if conditions.any(|it| it["type"] == "ScalingActive" && it["status"] == "False") {
+        Some("has no metrics")
+    } else {
+        None
+    };
+
     AutoscalerMinimum {
+        why_never_lower,
         min: as_i32(&object["spec"]["minReplicas"]),
         uid: string_or_empty(&metadata["uid"]),
         resource_version: string_or_empty(&metadata["resourceVersion"]),

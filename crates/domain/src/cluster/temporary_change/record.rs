@@ -40,7 +40,10 @@ impl SurgeRecord {
         let site = record.change.site()?;
 
         let is_in_place = site.node.as_str() == node && record.change.record_key()? == key;
-        let has_plain_names = is_name(site.run.as_str()) && is_scalable(record.change.raised_object()?);
+        let target = record.change.trace()?.target.as_ref();
+        let has_plain_names = target.is_none_or(|(workload, _)| is_scalable(workload))
+            && is_name(site.run.as_str())
+            && is_scalable(record.change.raised_object()?);
         if !is_in_place || !has_plain_names {
             return None;
         }

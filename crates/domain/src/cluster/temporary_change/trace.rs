@@ -1,7 +1,7 @@
 //! Who has set the field that a temporary change edits. Its value alone shows neither whom the field must be
 //! returned to, nor whether someone has since chosen the same value.
 
-use super::{RESTARTED_AT, RecordSite, TemporaryChange};
+use super::{ObjectKey, RESTARTED_AT, RecordSite, TemporaryChange};
 use crate::cluster::budget::BudgetConstraint;
 use serde::{Deserialize, Serialize};
 
@@ -67,6 +67,9 @@ pub struct EditTrace {
     /// For a restart, the digest of the rest of the pod template.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub release: String,
+    /// For an autoscaler, its workload and the replica count that it had.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target: Option<(ObjectKey, i32)>,
     /// Where the cluster records a raised count.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<RecordSite>,

@@ -78,7 +78,7 @@ async fn raise_min_replicas(
     workload: &Workload,
     autoscaler: &Autoscaler,
     delta: i32,
-    trace: Box<EditTrace>,
+    mut trace: Box<EditTrace>,
 ) -> Result<TemporaryChange, Failure> {
     let cluster = ctx.cluster();
     let key = &autoscaler.key;
@@ -86,6 +86,7 @@ async fn raise_min_replicas(
         ctx.retry("reading the replica count", || cluster.fetch_scale(&workload.key)).await?.replicas;
     let original = ctx.retry("reading the autoscaler", || cluster.fetch_min_replicas(key)).await?;
     let surged = replicas + delta;
+    trace.target = Some((workload.key.clone(), replicas));
     let change =
         TemporaryChange::HpaRaised { autoscaler: key.clone(), before: original.min, ours: surged, trace };
     let change = ownership::trace(ctx, change).await?;
@@ -105,4 +106,30 @@ async fn raise_min_replicas(
     .await?;
     ctx.set_status(format!("{key} minReplicas set to {surged}"));
     Ok(change)
+}
+
+/// Describes the extra pods that remain after an autoscaler's minimum was restored, if there are any.
+pub(super) async fn describe_extra_pods(ctx: &StepContext, change: &TemporaryChange) -> Option<String> {
+    let TemporaryChange::HpaRaised { autoscaler, trace, .. } = change else { return None };
+    let (workload, before) = trace.target.clone()?;
+    let cluster = ctx.cluster();
+    let (scale, minimum) =
+        futures::join!(cluster.fetch_scale(&workload), cluster.fetch_min_replicas(autoscaler));
+    let (Ok(scale), Ok(minimum)) = (scale, minimum) else {
+        return Some(format!("{workload} may keep its extra pod until its autoscaler scales down"));
+    };
+
+    let count = scale.replicas;
+    if count <= before {
+        return None;
+    }
+    let Some(why) = minimum.why_never_lower else {
+        return Some(format!("{workload} has {count} replicas until its autoscaler scales down"));
+    };
+    let scaled =
+        TemporaryChange::OwnerScaled { owner: workload.clone(), before, ours: count, trace: Box::default() };
+    Some(format!(
+        "{workload} stays at {count} replicas, because its autoscaler {why}: {}",
+        scaled.revert_command()
+    ))
 }

@@ -1,6 +1,6 @@
 //! Makes temporary changes to PDBs, and reverts temporary changes to PDBs, replica counts and autoscalers.
 
-use super::{ownership, record};
+use super::{ownership, record, scale};
 use crate::context::{StepContext, StepResult};
 use crate::store::change_status::{find_later_decision, find_later_surge};
 use pitstop_backend::Error;
@@ -161,6 +161,9 @@ pub async fn revert(ctx: &StepContext, change: &TemporaryChange) -> Result<Strin
     };
 
     let (mut message, may_own_field) = match outcome {
+        Ok(RevertOutcome::Reverted(message)) if matches!(change, TemporaryChange::HpaRaised { .. }) => {
+            (Box::pin(add_extra_pods(ctx, change, message)).await, true)
+        }
         Ok(RevertOutcome::Reverted(message) | RevertOutcome::Unchanged(message)) => (message, true),
         Ok(RevertOutcome::Claimed(message)) => {
             ctx.warn(message.clone()).await;
@@ -184,6 +187,14 @@ pub async fn revert(ctx: &StepContext, change: &TemporaryChange) -> Result<Strin
     Box::pin(record::remove(ctx, change)).await;
     ctx.mark_reverted(change).await?;
     Ok(message)
+}
+
+/// Restoring an autoscaler's minimum removes no pod, so this adds what remains to the `message`.
+async fn add_extra_pods(ctx: &StepContext, change: &TemporaryChange, message: String) -> String {
+    let Some(remark) = scale::describe_extra_pods(ctx, change).await else { return message };
+    // If this is not saved, only the summary of a drain lacks it.
+    let _ = ctx.save(|checkpoint| checkpoint.extra_pods.extend([remark.clone()]));
+    format!("{message}; {remark}")
 }
 
 async fn try_revert(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {

@@ -22,7 +22,7 @@ use super::nodes::Drain;
 use crate::check::forecast::DrainForecast;
 use crate::context::{StepContext, StepResult};
 use crate::step::resolve::renewing;
-use crate::store::checkpoint::Unsurged;
+use crate::store::checkpoint::{Checkpoint, Unsurged};
 use futures::{FutureExt, StreamExt};
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::join;
@@ -81,7 +81,8 @@ pub(super) async fn run(ctx: &StepContext, drain: Drain<'_>) -> StepResult {
         }
     }
 
-    let kept_fields = ctx.checkpoint().kept_fields;
+    let Checkpoint { kept_fields, extra_pods, .. } = ctx.checkpoint();
+    summary.remarks.extend(extra_pods);
     if !kept_fields.is_empty() {
         summary.remarks.push(describe_kept_fields(&join(kept_fields, ", ")));
     }
