@@ -14,7 +14,7 @@ use crate::widgets::labels;
 use crate::widgets::sheet::content_width;
 use crate::widgets::style::FrameStyle;
 use pitstop_domain::run::undo::summarize_changes;
-use pitstop_domain::{Level, Stamp};
+use pitstop_domain::{Level, Stamp, TemporaryChange};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use serde::{Deserialize, Serialize};
@@ -86,6 +86,8 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, qui
 
     let text = if model.setup.demo.is_some() {
         "The simulated cluster is deleted"
+    } else if model.live_runs().flat_map(|run| &run.temporary_changes).any(TemporaryChange::is_surge) {
+        "Raised counts are restored; other changes remain. Resume later, or abort first"
     } else {
         "Changes remain. Resume later, or abort first to undo them"
     };

@@ -3,6 +3,7 @@
 use crate::context::StepContext;
 use crate::step::resolve::revert;
 use futures::FutureExt;
+use pitstop_domain::run::progress::note::NoteTopic;
 use pitstop_domain::{Failure, TemporaryChange};
 use std::time::Duration;
 
@@ -30,9 +31,15 @@ pub(super) async fn restore(ctx: &StepContext, change: &TemporaryChange) -> Resu
     let message = reverted.map_err(|cause| {
         Failure::new(cause.kind, format!("{}: not reverted yet", change.describe()))
             .with_cause(cause.message)
+            .with_causes(cause.causes)
             .with_hint(change.revert_command())
     })?;
-    ctx.note(message.clone()).await;
+    if ctx.cancel.is_cancelled() {
+        // No summary follows, so the last line about the workload would still say that it is scaled up.
+        ctx.shared.events.note_about(ctx.index, NoteTopic::Surge, message.clone()).await;
+    } else {
+        ctx.note(message.clone()).await;
+    }
 
     // Until the controller has acted, the next drain would count on a pod that is about to be deleted.
     let TemporaryChange::OwnerScaled { owner, .. } = change else { return Ok(message) };
