@@ -21,6 +21,8 @@ pub(super) struct Replacements {
     initial_pods: Option<Table<PodRow>>,
     /// The removed pods that need no replacement, according to the run's record of impact.
     pub(super) surplus: BTreeSet<PodKey>,
+    /// The names of the pods that an earlier attempt has started as successors, by workload.
+    successors: Vec<(Application, BTreeSet<Text>)>,
 }
 
 /// Describes one removed pod and its replacement.
@@ -35,6 +37,18 @@ pub(super) struct ReplacementLine {
 impl Replacements {
     pub(super) fn new(drained: Vec<NodeName>) -> Self {
         Self { drained, ..Self::default() }
+    }
+
+    pub(super) fn with_successors(self, successors: Vec<(Application, BTreeSet<Text>)>) -> Self {
+        Self { successors, ..self }
+    }
+
+    fn is_new(&self, row: &PodRow) -> bool {
+        let is_successor = |(app, pods): &(Application, BTreeSet<Text>)| {
+            app.namespace == row.key.namespace && pods.contains(&row.key.name)
+        };
+        self.initial_pods.as_ref().is_some_and(|before| !before.contains_key(&row.key))
+            || self.successors.iter().any(is_successor)
     }
 
     /// Applies an event from the cluster-wide pod watch.
@@ -74,10 +88,8 @@ impl Replacements {
     /// Pods of the same workload are paired in order of removal and creation.
     pub(super) fn lines(&self, cluster: &ClusterState, removed: &[&RemovedPod]) -> Vec<ReplacementLine> {
         let namespaces: BTreeSet<&Text> = removed.iter().map(|removed| &removed.row.key.namespace).collect();
-        let is_new =
-            |row: &&PodRow| self.initial_pods.as_ref().is_some_and(|before| !before.contains_key(&row.key));
         let candidates = namespaces.into_iter().flat_map(|namespace| self.pods_elsewhere(cluster, namespace));
-        let mut new_pods: Vec<&PodRow> = candidates.filter(is_new).collect();
+        let mut new_pods: Vec<&PodRow> = candidates.filter(|row| self.is_new(row)).collect();
         new_pods.sort_by_key(|row| (row.created, &row.key));
         removed.iter().map(|removed| self.line(removed, &mut new_pods)).collect()
     }

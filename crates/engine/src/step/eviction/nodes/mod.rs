@@ -108,7 +108,7 @@ impl<'a> Drain<'a> {
             cordoned_uids: vec![None; nodes.len()],
             options,
             selection: None,
-            replacements: Replacements::new(nodes.clone()),
+            replacements: Replacements::new(nodes.clone()).with_successors(checkpoint.successors.clone()),
             block_times: BlockTimes::default(),
             nodes,
             ledger: Ledger::new(ctx.backends().reserved.clone()),

@@ -61,6 +61,7 @@ pub(super) async fn run(ctx: &StepContext, drain: Drain<'_>) -> StepResult {
     // Each change records the original value, so a second one on top could not be reverted.
     restore_counts(ctx).await?;
 
+    let earlier = ctx.checkpoint().successors;
     let (surges, tasks) = Surges::new(ctx);
     let tasks = tasks.buffer_unordered(usize::MAX).collect::<Vec<_>>().boxed();
     let work = futures::future::join(Box::pin(drain.run(Some(surges))), tasks);
@@ -72,6 +73,9 @@ pub(super) async fn run(ctx: &StepContext, drain: Drain<'_>) -> StepResult {
     };
 
     let mut summary = SurgeSummary::default();
+    // The pods of these workloads may have left in an earlier attempt. Any that have not, have a stage now.
+    let has_stage = |app: &Application| stages.iter().any(|(other, _)| other == app);
+    summary.covered.extend(earlier.iter().filter(|(app, _)| !has_stage(app)).map(|(app, _)| app.path()));
     for (app, stage) in stages {
         match stage {
             Stage::Serving => drop(summary.covered.insert(app.path())),
@@ -86,6 +90,13 @@ pub(super) async fn run(ctx: &StepContext, drain: Drain<'_>) -> StepResult {
     if !kept_fields.is_empty() {
         summary.remarks.push(describe_kept_fields(&join(kept_fields, ", ")));
     }
+
+    // A later drain of the run has its own summary.
+    ctx.save(|checkpoint| {
+        checkpoint.successors.clear();
+        checkpoint.kept_fields.clear();
+        checkpoint.extra_pods.clear();
+    })?;
 
     let Some(text) = summary.describe_result() else { return Ok(outcome) };
     ctx.emit_gate(GateId::Successor.gate(Verdict::Passed, &text, now())).await;

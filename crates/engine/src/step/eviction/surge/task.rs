@@ -372,6 +372,11 @@ impl Task<'_> {
                 continue;
             } else {
                 ensure_in_effect(self.ctx, goal.change).await?;
+                if !matches!(attempt, Attempt::Covered) {
+                    // A resumed drain could not tell them from older pods.
+                    let successors = (self.app.clone(), &sighting.ready_elsewhere - &goal.earlier);
+                    self.ctx.save(|checkpoint| checkpoint.successors.push(successors))?;
+                }
                 self.set(Stage::Serving);
                 attempt = Attempt::Covered;
             }
