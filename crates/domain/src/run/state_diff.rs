@@ -66,6 +66,8 @@ pub struct IntendedChanges {
     pub replaces: bool,
     pub cordons: bool,
     pub upgrades: bool,
+    /// Whether it continues the work of another process, and so lifts that one's cordon and takes its lock.
+    pub inherits: bool,
 }
 
 impl StateDiff {
@@ -126,7 +128,7 @@ pub fn compare(
         let scheduling =
             |node: &NodeSnapshot| if node.cordoned { "cordoned" } else { "schedulable" }.to_owned();
         let is_cordoned = after.flatten().is_some_and(|node| node.cordoned);
-        add("scheduling", intended.cordons && is_cordoned, scheduling);
+        add("scheduling", if is_cordoned { intended.cordons } else { intended.inherits }, scheduling);
 
         let is_recovered =
             (intended.boots || intended.replaces) && after.flatten().is_some_and(|node| node.is_ready);
@@ -155,10 +157,11 @@ pub fn compare(
     };
     if [found, left].into_iter().flatten().any(|found| found.lock.is_some()) {
         // A run that takes over the lock of a stopped one is meant to release it.
-        let is_expected = matches!(
-            (found.and_then(|found| found.lock.as_ref()), left.and_then(|left| left.lock.as_ref())),
-            (Some(LockSnapshot::Held(_)), Some(LockSnapshot::Free))
-        );
+        let is_expected = match [found, left].map(|state| state.and_then(|state| state.lock.as_ref())) {
+            [Some(LockSnapshot::Held(_)), Some(LockSnapshot::Free)] => true,
+            [Some(LockSnapshot::Held(_)), Some(LockSnapshot::Held(_))] => intended.inherits,
+            _ => false,
+        };
         diffs.push(StateDiff { is_expected, ..StateDiff::new("maintenance lock", lock(found), lock(left)) });
     }
     diffs
@@ -215,6 +218,20 @@ mod tests {
     }
 
     #[test]
+    fn only_a_run_that_inherits_is_meant_to_lift_a_cordon_or_change_the_holder() {
+        let found = snapshot(true, "b1", Some("ann@desk"));
+        let left = snapshot(false, "b1", Some("bob@desk"));
+        for (inherits, expected) in [(true, 0), (false, 2)] {
+            let intended = IntendedChanges { inherits, ..IntendedChanges::default() };
+            let diffs = compare(&["cp-1".into()], Some(&found), Some(&left), intended);
+            assert_eq!(
+                diffs.iter().filter(|diff| !diff.is_unchanged() && !diff.is_expected).count(),
+                expected
+            );
+        }
+    }
+
+    #[test]
     fn snapshot_round_trips_through_json() {
         for lock in [None, Some("ann@desk")] {
             let found = snapshot(false, "b1", lock);
@@ -226,7 +243,8 @@ mod tests {
     #[test]
     fn unread_state_is_never_unchanged() {
         let left = snapshot(true, "b1", Some("ann@desk"));
-        let all = IntendedChanges { boots: true, replaces: true, cordons: true, upgrades: true };
+        let all =
+            IntendedChanges { boots: true, replaces: true, cordons: true, upgrades: true, inherits: true };
         for (before, after) in [(None, Some(&left)), (Some(&left), None)] {
             let diffs = compare(&["cp-1".into()], before, after, all);
             assert!(diffs.iter().all(|diff| !diff.is_unchanged() && !diff.is_expected), "{diffs:?}");

@@ -301,7 +301,9 @@ async fn compare_with_initial_state(shared: &RunContext, end: RunState, goal: &G
     let final_state = read_state(shared).await.ok().and_then(Result::ok);
     let initial_state = shared.checkpoint().found;
     // An aborted run made none or only some of its intended changes.
-    let intended = if end == RunState::Done { intended_changes(plan) } else { IntendedChanges::default() };
+    let mut intended =
+        if end == RunState::Done { intended_changes(plan) } else { IntendedChanges::default() };
+    intended.inherits = inherits(shared);
     let nodes: Vec<_> = plan.nodes.iter().filter(|node| !goal.scaled_down.contains(*node)).cloned().collect();
     let mut differences = compare(&nodes, initial_state.as_ref(), final_state.as_ref(), intended);
     for change in &temporary_changes {
@@ -310,6 +312,16 @@ async fn compare_with_initial_state(shared: &RunContext, end: RunState, goal: &G
         differences.push(compare_reverted(change, current.as_ref()));
     }
     shared.events.emit(RunChange::Compared { differences }).await;
+}
+
+/// Returns whether the run continues the work of another process.
+fn inherits(shared: &RunContext) -> bool {
+    let checkpoint = shared.checkpoint();
+    let has_roll_taken_over = shared.roll.as_ref().is_some_and(|roll| roll.took_over.lock().is_some());
+    shared.is_resumed
+        || !checkpoint.replaced.is_empty()
+        || checkpoint.took_over.is_some()
+        || has_roll_taken_over
 }
 
 /// Retries the last write of the copy, from which later pods learn that the run has ended.
