@@ -52,7 +52,7 @@ impl Answer {
     fn of_row(row: &DrainObstacles) -> Self {
         Self {
             budgets: row.budgets.clone(),
-            lacks_capacity: row.has(ObstacleKind::Capacity),
+            lacks_capacity: row.has(ObstacleKind::Capacity) || row.has(ObstacleKind::OnePerNode),
             has_downtime: row.has(ObstacleKind::Downtime),
         }
     }
@@ -103,7 +103,9 @@ fn apply(change: Change, env: &TestEnv) {
 }
 
 async fn plan(env: &TestEnv, node: &NodeName) -> Answer {
-    let request = Request::new(Kind::Drain, vec![node.clone()]);
+    let mut request = Request::new(Kind::Drain, vec![node.clone()]);
+    // The row looks past a missing flag.
+    request.drain.delete_emptydir_data = true;
     let prepared =
         Box::pin(prepare(&env.backends, &policy(), &request, &Caller::Plan)).await.expect("a plan");
     Answer::of_plan(&prepared.forecast.expect("a forecast").nodes[0].pods)

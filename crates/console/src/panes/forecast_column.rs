@@ -35,9 +35,15 @@ pub(super) fn count_missing(model: &Model) -> usize {
     model.known.cluster.nodes.keys().filter(|node| obstacles::of_drain(model, node).is_none()).count()
 }
 
-/// Only what would stop the work gets a color, because a forecast is not a problem.
+/// Only what would stop the work gets a color, because a forecast is not a problem. A flag is routine.
 pub(crate) fn obstacle_tone(kind: ObstacleKind) -> Tone {
-    if kind <= ObstacleKind::Loss { Tone::Warn } else { Tone::Text }
+    match kind {
+        ObstacleKind::Budget | ObstacleKind::Stuck | ObstacleKind::Capacity | ObstacleKind::Loss => {
+            Tone::Warn
+        }
+        ObstacleKind::OnePerNode => Tone::Muted,
+        _ => Tone::Text,
+    }
 }
 
 fn cell(model: &Model, row: &NodeRow) -> Cell {
@@ -51,11 +57,10 @@ fn cell(model: &Model, row: &NodeRow) -> Cell {
     match obstacles::of_drain(model, &row.name) {
         None if phrases.is_empty() => return text_cell(Tone::Unknown, model.glyphs().unknown),
         None => phrases.push((Tone::Unknown, "pods unknown".to_owned())),
-        Some(drain) if drain.found.is_empty() && phrases.is_empty() => {
-            phrases.push((Tone::Muted, drain.describe_moves()));
-        }
+        Some(drain) if drain.found.is_empty() && !phrases.is_empty() => {}
         Some(drain) => {
-            phrases.extend(drain.phrases().into_iter().map(|(kind, text)| (obstacle_tone(kind), text)));
+            let parts = drain.summary().into_iter();
+            phrases.extend(parts.map(|(kind, text)| (kind.map_or(Tone::Muted, obstacle_tone), text)));
         }
     }
     if etcd == EtcdEffect::Unknown {
@@ -90,7 +95,7 @@ fn terms(model: &Model, row: &NodeRow) -> Vec<String> {
     let mut terms = Vec::from_iter(etcd.obstacle().map(|_| QUORUM));
     if let Some(drain) = obstacles::of_drain(model, &row.name) {
         terms.extend(drain.found.iter().map(|obstacle| obstacle.kind.name()));
-        if drain.found.iter().any(|obstacle| obstacle.kind.blocks()) {
+        if drain.is_blocked() {
             terms.push(BLOCKED);
         }
         if drain.found.is_empty() && etcd == EtcdEffect::Harmless {

@@ -10,6 +10,7 @@ mod digest;
 mod hazards;
 mod health;
 mod obstacles;
+mod one_per_node;
 mod play;
 mod preemption;
 mod quota;

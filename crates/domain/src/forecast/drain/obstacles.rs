@@ -1,16 +1,20 @@
 //! Lists what stands in the way of one node's drain, in a form that is small enough to keep for every node.
 
-use super::{Expectation, Forecast, ForecastInput, Replacement, WarningKind, forecast};
+use super::one_per_node::runs_once_per_node;
+use super::{Expectation, Forecast, ForecastInput, Replacement, WarningKind, forecast, has_daemonset};
 use crate::base::ids::{BudgetKey, NodeName, PodKey};
 use crate::base::text::pluralize;
-use crate::cluster::state::ClusterState;
+use crate::cluster::inspection::Scaling;
+use crate::cluster::pod::PodRow;
 use crate::forecast::options::DrainOptions;
-use crate::forecast::pod_class::PodClass;
+use crate::forecast::pod_class::{PodClass, classify};
+use crate::forecast::surge::{self, Surge};
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 enum_table! {
-    /// A kind of obstacle. Variants are ordered from most to least serious.
+    /// A kind of obstacle. Those that would stop the drain come first.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
     #[serde(rename_all = "snake_case")]
     pub enum ObstacleKind {
@@ -18,10 +22,13 @@ enum_table! {
         Budget => "pdb",
         /// A pod does not leave for another reason, such as a finalizer.
         Stuck => "stuck",
+        /// The drain options refuse a pod.
+        Refused => "refused",
         /// No other node can run a replacement.
         Capacity => "capacity",
         /// A replacement would not start, or a Job would fail.
         Loss => "loss",
+        Unclear => "unclear",
         /// A replacement needs a node that an autoscaler is assumed to add.
         NewNode => "new-node",
         Downtime => "downtime",
@@ -29,9 +36,10 @@ enum_table! {
         Pinned => "pinned",
         /// Other pods are at stake, through preemption or a quorum.
         Risk => "risk",
-        /// The drain options refuse a pod.
-        Refused => "refused",
-        Unclear => "unclear",
+        /// An application can spare its pod only after a surge.
+        Surge => "surge",
+        /// Every other node that could run the replacement has a replica already, and takes only one.
+        OnePerNode => "one-per-node",
     }
 
     /// Returns the word that filters match.
@@ -50,14 +58,17 @@ impl ObstacleKind {
         match self {
             Self::Budget => format!("blocked by {}", pluralize(count, "PDB")),
             Self::Stuck => format!("blocked by {pods}"),
+            Self::Refused => format!("flag needed for {pods}"),
             Self::Capacity => format!("no node for {pods}"),
             Self::Loss => format!("{pods} may not restart"),
+            Self::Unclear => format!("unclear for {pods}"),
             Self::NewNode => "needs a new node".to_owned(),
             Self::Downtime => format!("downtime for {}", pluralize(count, "app")),
             Self::Pinned => format!("{pods} pinned"),
             Self::Risk => "other pods at risk".to_owned(),
-            Self::Refused => format!("flag needed for {pods}"),
-            Self::Unclear => format!("unclear for {pods}"),
+            Self::Surge => "needs a surge".to_owned(),
+            Self::OnePerNode if count == 1 => format!("{pods} awaits uncordon"),
+            Self::OnePerNode => format!("{pods} await uncordon"),
         }
     }
 }
@@ -77,7 +88,7 @@ pub struct DrainObstacles {
     pub found: Vec<DrainObstacle>,
     /// The PDBs that block.
     pub budgets: BTreeSet<BudgetKey>,
-    /// The pods that would be evicted.
+    /// The pods that would be evicted, except those that run once per node.
     pub moving: Vec<PodKey>,
     /// The number of pods that a drain skips.
     pub skipped: usize,
@@ -86,13 +97,24 @@ pub struct DrainObstacles {
 impl DrainObstacles {
     /// Forecasts the drain of `node` alone.
     pub fn of(input: &ForecastInput<'_>, node: &NodeName, options: &DrainOptions) -> Self {
+        // A refused pod is never evicted, so a missing flag would hide the PDB that blocks it next.
+        let with_flags = DrainOptions { force: true, delete_emptydir_data: true, ..options.clone() };
+        let input = assume_scalable(input, node, &with_flags);
+
         let mut obstacles = Self::default();
-        for pod in forecast(input, std::slice::from_ref(node), options).iter().flat_map(|node| &node.pods) {
-            obstacles.add_eviction(pod);
-            obstacles.add_effects(pod, input.cluster);
+        for node in forecast(&input, std::slice::from_ref(node), &with_flags) {
+            for pod in &node.pods {
+                let Some(row) = input.cluster.pods().rows().get(&pod.pod) else { continue };
+                obstacles.add_pod(&input, options, row, pod);
+            }
         }
         obstacles.found.sort_by(|a, b| (a.kind, &a.subject).cmp(&(b.kind, &b.subject)));
         obstacles
+    }
+
+    /// Returns whether the drain does not finish, whatever its flags allow.
+    pub fn is_blocked(&self) -> bool {
+        self.found.iter().any(|obstacle| obstacle.kind.blocks())
     }
 
     pub fn has(&self, kind: ObstacleKind) -> bool {
@@ -105,7 +127,18 @@ impl DrainObstacles {
         groups.map(|group| (group[0].kind, group[0].kind.describe(group.len()))).collect()
     }
 
-    /// Describes how many pods would be evicted.
+    /// Returns the text of a table's cell, in parts. If nothing is in the way, it starts with the number of
+    /// pods that move, which has no kind.
+    pub fn summary(&self) -> Vec<(Option<ObstacleKind>, String)> {
+        let mut parts = Vec::new();
+        if self.found.iter().all(|obstacle| obstacle.kind == ObstacleKind::OnePerNode) {
+            parts.push((None, self.describe_moves()));
+        }
+        parts.extend(self.phrases().into_iter().map(|(kind, phrase)| (Some(kind), phrase)));
+        parts
+    }
+
+    /// Describes how many pods would move.
     pub fn describe_moves(&self) -> String {
         match self.moving.len() {
             0 => "no pods to move".to_owned(),
@@ -118,6 +151,28 @@ impl DrainObstacles {
         let subject = subject.to_string();
         if !self.found.iter().any(|known| known.kind == kind && known.subject == subject) {
             self.found.push(DrainObstacle { kind, subject, why: why.to_owned() });
+        }
+    }
+
+    fn add_pod(&mut self, input: &ForecastInput<'_>, options: &DrainOptions, row: &PodRow, pod: &Forecast) {
+        self.add_eviction(pod);
+        self.add_effects(row, pod);
+
+        if let PodClass::Refuse(reasons) = classify(row, options, has_daemonset(input, row), input.now) {
+            self.add(ObstacleKind::Refused, &pod.pod, &reasons.join("; "));
+            // The refusal states whether a pod without a controller returns.
+            if row.owner.is_none() {
+                return;
+            }
+        }
+
+        let is_unplaced =
+            matches!(pod.replacement, Replacement::Nowhere { tied_to: None, returns: true, .. });
+        if is_unplaced && runs_once_per_node(row, input.cluster) {
+            self.moving.retain(|key| *key != pod.pod);
+            self.add(ObstacleKind::OnePerNode, &pod.pod, "runs once per node, and the others have theirs");
+        } else {
+            self.add_replacement(pod);
         }
     }
 
@@ -137,13 +192,24 @@ impl DrainObstacles {
         }
     }
 
-    fn add_effects(&mut self, pod: &Forecast, cluster: &ClusterState) {
+    fn add_effects(&mut self, row: &PodRow, pod: &Forecast) {
+        let application = || format!("{}/{}", row.key.namespace, row.application());
         if pod.causes_downtime()
-            && let Some(row) = cluster.pods().rows().get(&pod.pod)
             && let Some(outage) = pod.warning(WarningKind::Outage)
         {
-            let application = format!("{}/{}", row.key.namespace, row.application());
-            self.add(ObstacleKind::Downtime, &application, &outage.text);
+            self.add(ObstacleKind::Downtime, &application(), &outage.text);
+        }
+
+        match &pod.surge {
+            Some(Surge::Planned { .. }) => {
+                let why = "has no spare pod; a plan checks whether it may be scaled up";
+                self.add(ObstacleKind::Surge, &application(), why);
+            }
+            Some(Surge::Unclear { why }) => {
+                self.add(ObstacleKind::Unclear, &pod.pod, &format!("its successor may not start: {why}"));
+            }
+            // These show as a block or as downtime.
+            Some(Surge::Fails { .. } | Surge::Excluded { .. }) | None => {}
         }
 
         for kind in [WarningKind::Dependents, WarningKind::Preemption] {
@@ -151,7 +217,9 @@ impl DrainObstacles {
                 self.add(ObstacleKind::Risk, &pod.pod, &risk.text);
             }
         }
+    }
 
+    fn add_replacement(&mut self, pod: &Forecast) {
         let kind = match &pod.replacement {
             Replacement::Nowhere { tied_to: None, .. } => ObstacleKind::Capacity,
             Replacement::Nowhere { tied_to: Some(_), .. } | Replacement::Returns { names_node: true, .. } => {
@@ -173,4 +241,27 @@ impl DrainObstacles {
         let why = pod.replacement.warning().unwrap_or_else(|| "nothing recreates it".to_owned());
         self.add(kind, &pod.pod, &why);
     }
+}
+
+/// A table does not read workloads. If surges are configured, this assumes that each workload on `node` may be
+/// scaled up from the pods that it has.
+fn assume_scalable<'i, 'a>(
+    input: &'i ForecastInput<'a>,
+    node: &NodeName,
+    options: &DrainOptions,
+) -> Cow<'i, ForecastInput<'a>> {
+    let mut input = Cow::Borrowed(input);
+    if !options.surge {
+        return input;
+    }
+
+    let cluster = input.cluster;
+    for pod in surge::candidates(cluster, std::slice::from_ref(node), options) {
+        let Some(owner) = &pod.owner else { continue };
+        let neighbors = cluster.pods().in_namespace(&pod.key.namespace);
+        let replicas = neighbors.filter(|other| other.owner == pod.owner && other.is_active()).count();
+        let assumed = Scaling { desired: i32::try_from(replicas).unwrap_or(i32::MAX), ..Scaling::default() };
+        input.to_mut().inspection.scaling.entry(owner.uid.clone()).or_insert(assumed);
+    }
+    input
 }

@@ -143,6 +143,13 @@ pub(super) fn untolerated_taint<'n>(pod: &PodRow, node: &'n NodeRow) -> Option<&
     Some(found.split([':', '=']).next().unwrap_or(found))
 }
 
+/// Returns whether `node` satisfies the affinity and tolerations of `pod`, whatever state it is in now.
+pub(crate) fn is_meant_for(pod: &PodRow, node: &NodeRow) -> bool {
+    // Taints that Kubernetes sets automatically disappear with their cause.
+    let is_tolerated = untolerated_taint(pod, node).is_none_or(|key| key.starts_with("node.kubernetes.io/"));
+    is_tolerated && matches_node_affinity(pod, node)
+}
+
 /// Runs all filters and returns the first that rejects the node for `pod`.
 pub(super) fn find_obstacle(
     pod: &PodRow,

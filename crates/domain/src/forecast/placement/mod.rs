@@ -8,4 +8,5 @@ mod filters;
 mod model;
 
 pub use filters::Obstacle;
+pub(crate) use filters::is_meant_for;
 pub use model::{PlacedPod, Preference, SchedulingModel};

@@ -357,12 +357,7 @@ impl<'a> SchedulingModel<'a> {
     pub fn can_return_to_node(&self, pod: &PodRow) -> bool {
         let Some(own) = pod.node.as_ref().and_then(|node| self.node_index(node)) else { return false };
         let node = self.nodes[own].row;
-        // Taints that Kubernetes sets automatically disappear with their cause.
-        let is_tolerated =
-            untolerated_taint(pod, node).is_none_or(|key| key.starts_with("node.kubernetes.io/"));
-
-        is_tolerated
-            && matches_node_affinity(pod, node)
+        super::filters::is_meant_for(pod, node)
             && self.is_large_enough(pod, own)
             && self.bound_volumes(pod).iter().all(|volume| volume.is_accessible_from(node))
     }
