@@ -3,6 +3,7 @@
 
 use super::text::{check_label, width, wrap_labeled};
 use crate::domain::base::text::pluralize;
+use crate::domain::forecast::drain::{DigestTopic, digest};
 use crate::domain::health::upgrade::summarize_changes;
 use crate::domain::run::guard::causes_outage;
 use crate::domain::run::progress::TypicalDurations;
@@ -42,11 +43,12 @@ impl Summary {
         summary.add("Nodes", prepared.selection.clone());
 
         if let Some(forecast) = &prepared.forecast {
-            summary.rows.extend(crate::domain::forecast::drain::digest(
-                &forecast.nodes,
-                &forecast.cluster,
-                &forecast.balanced,
-            ));
+            for (topic, text) in digest(&forecast.nodes, &forecast.cluster, &forecast.balanced) {
+                // The plan's refusal lists these pods.
+                if topic != DigestTopic::Refused {
+                    summary.add(topic.label(), [text]);
+                }
+            }
             if plan.kind == Kind::Drain || plan.roll_action() == Some(&RollAction::DrainOnly) {
                 summary.add("Autoscaler", forecast.cluster.describe_removals(&plan.nodes));
             }

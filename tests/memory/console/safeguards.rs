@@ -109,7 +109,7 @@ fn roll_has_the_options_and_the_forecast_of_a_single_node() {
         assert!(screen.contains("[ ] --delete-emptydir-data"), "{screen}");
         driver.type_text(" ").await;
         driver.wait_for_dialog("[x] --delete-emptydir-data").await;
-        driver.wait_for("goes down").await;
+        driver.wait_for("shop/web, until a replacement is Ready").await;
         driver.type_line("2").await;
         driver.wait_for_dialog("A run all").await;
         driver.hang_up();

@@ -342,7 +342,7 @@ fn drain_facts(model: &Model, request: &Request, tally: &DrainSummary, facts: &m
         facts.push(Fact::with_tone(FactTone::Bad, "", "Pods are deleted, not evicted, which bypasses PDBs"));
     }
     facts.extend(request.nodes.iter().flat_map(|node| etcd_facts(model, node)));
-    facts.extend(tally.obstacle_facts());
+    facts.extend_from_slice(&tally.digest);
 }
 
 fn reboot_facts(model: &Model, request: &Request, tally: &DrainSummary, facts: &mut Vec<Fact>) {
@@ -360,7 +360,7 @@ fn reboot_facts(model: &Model, request: &Request, tally: &DrainSummary, facts: &
         facts.push(Fact::with_tone(FactTone::Bad, "no lock", text));
     }
     facts.extend(request.nodes.iter().filter_map(|node| control_plane_down_fact(model, node)));
-    facts.extend(tally.obstacle_facts());
+    facts.extend_from_slice(&tally.digest);
 }
 
 /// Returns a warning if the request causes a control-plane outage.

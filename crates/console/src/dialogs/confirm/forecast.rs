@@ -5,21 +5,16 @@
 
 use super::Toggle;
 use crate::model::Model;
-use crate::widgets::fact::{Fact, FactTone, IMPACT, VERDICT};
-use pitstop_domain::base::text::{abbreviate, pluralize};
-use pitstop_domain::forecast::drain::{
-    ForecastInput, NodeForecast, SurgeSummary, Victim, WarningKind, forecast,
-};
+use crate::widgets::fact::{Fact, FactTone, IMPACT, VERDICT, labeled_list};
+use pitstop_domain::base::text::pluralize;
+use pitstop_domain::forecast::drain::{DigestTopic, ForecastInput, NodeForecast, digest, forecast};
 use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::forecast::pod_wait::PodWait;
 use pitstop_domain::health::drain_findings::blocking_findings;
 use pitstop_domain::{
-    BudgetKey, DrainOptions, DrainVerdict, Expectation, Forecast, NodeName, PodClass, PodKey, PodRow,
-    Replacement, TableKind,
+    DrainOptions, DrainVerdict, Expectation, Forecast, NodeName, PodClass, PodRow, TableKind,
 };
-use std::collections::{BTreeMap, BTreeSet};
 
-const MAX_LISTED_ITEMS: usize = 4;
 /// The forecast of a node reads all pods of the cluster. This limit on their total lets a roll's dialog open
 /// at once.
 const ROLL_FORECAST_PODS: usize = 150_000;
@@ -32,31 +27,18 @@ pub struct DrainSummary {
     pub verdict: DrainVerdict,
     /// Whether a known obstacle would stop the drain.
     pub has_blockers: bool,
-    /// The number of pods that can be evicted immediately.
-    pub evictable: usize,
+    /// The number of pods that would be evicted, at once or after a wait.
+    pub evicted: usize,
     /// The number of pods that stay: `DaemonSet` pods, static pods and unselected pods.
     pub skipped: usize,
-    /// The number of pods that must wait for each PDB, with the reason.
-    pub waiting: BTreeMap<BudgetKey, (usize, String)>,
-    /// Pods that an operator moves instead, with its webhook's response.
-    pub handed_over: Vec<(PodKey, String)>,
-    /// The number of pods that each PDB blocks, with the reason and whether waiting helps.
-    pub blocked: BTreeMap<BudgetKey, (usize, String)>,
+    /// The number of pods that are blocked or refused.
+    pub blocked: usize,
     /// Whether some blocked pod stays blocked however long the drain waits.
     pub needs_intervention: bool,
-    /// Pods that a drain option refuses or that something other than a PDB blocks, with the reason.
-    pub refused: Vec<(PodKey, String)>,
-    /// Pods whose eviction cannot be predicted, with the reason.
-    pub unclear: Vec<(PodKey, String)>,
-    /// The number of pods whose replacement would be unschedulable, by reason.
-    pub unschedulable: BTreeMap<String, usize>,
-    pub warnings: Vec<String>,
-    /// The applications that have no Ready pod elsewhere.
-    pub outages: BTreeSet<String>,
-    pub surges: SurgeSummary,
+    /// The rows that a plan's summary has about the drain.
+    pub digest: Vec<Fact>,
     /// Whether `--surge` is off, and would avoid downtime or a block.
     pub surge_would_help: bool,
-    pub victims: BTreeSet<Victim>,
     /// The number of pods with `emptyDir` data.
     pub local_data: usize,
     /// The number of pods without a controller.
@@ -87,12 +69,9 @@ impl DrainSummary {
             );
         }
 
-        let waits: usize = self.waiting.values().map(|(pods, _)| pods).sum();
-        let moves = self.evictable + waits + self.handed_over.len() + self.unclear.len();
-        let mut text = format!("evicts {}, skips {}", pluralize(moves, "pod"), self.skipped);
-        let blocked: usize = self.blocked.values().map(|(pods, _)| pods).sum::<usize>() + self.refused.len();
-        if blocked > 0 {
-            text.push_str(&format!(", {blocked} blocked"));
+        let mut text = format!("evicts {}, skips {}", pluralize(self.evicted, "pod"), self.skipped);
+        if self.blocked > 0 {
+            text.push_str(&format!(", {} blocked", self.blocked));
         }
         if self.later_nodes > 0 {
             text.push_str(&format!(", without the last {}", pluralize(self.later_nodes, "node")));
@@ -112,12 +91,11 @@ impl DrainSummary {
             (DrainVerdict::Blocked { .. }, _) => FactTone::Bad,
         };
 
-        let blocked: usize = self.blocked.values().map(|(pods, _)| pods).sum::<usize>() + self.refused.len();
-        let is = if blocked == 1 { "is" } else { "are" };
+        let is = if self.blocked == 1 { "is" } else { "are" };
         let text = match &self.verdict {
             DrainVerdict::Blocked { .. } => {
                 let suffix = if self.needs_intervention { ". Waiting will not help" } else { "" };
-                format!("This drain will not finish: {} {is} blocked{suffix}", pluralize(blocked, "pod"))
+                format!("This drain will not finish: {} {is} blocked{suffix}", pluralize(self.blocked, "pod"))
             }
             DrainVerdict::Unclear { .. } => "This drain may not finish".to_owned(),
             DrainVerdict::Waits { .. } | DrainVerdict::Finishes if self.has_blockers => {
@@ -128,56 +106,6 @@ impl DrainSummary {
             DrainVerdict::Finishes => "This drain will finish: no pods are blocked".to_owned(),
         };
         Some(Fact::with_tone(tone, VERDICT, text))
-    }
-
-    /// Returns a dialog line for each obstacle, most serious first.
-    pub fn obstacle_facts(&self) -> Vec<Fact> {
-        let mut facts = Vec::new();
-        if !self.outages.is_empty() {
-            facts.push(Fact::with_tone(
-                FactTone::Attention,
-                "goes down",
-                abbreviate(&self.outages, MAX_LISTED_ITEMS),
-            ));
-        }
-
-        let covered = self.surges.name_covered().map(|names| format!("starts a successor first for {names}"));
-        facts.extend(covered.map(|text| Fact::plain("surge", text)));
-        facts.extend(truncated_facts(FactTone::Attention, "no surge", &self.surges.exclusions()));
-
-        for (index, (budget, (pods, reason))) in self.blocked.iter().enumerate() {
-            let pods = if *pods == 1 { String::new() } else { format!(" ({pods} pods)") };
-            let label = if index == 0 { "PDB blocks" } else { "" };
-            facts.push(Fact::with_tone(FactTone::Attention, label, format!("{budget}{pods}: {reason}")));
-        }
-
-        let format_pods = |list: &[(PodKey, String)]| -> Vec<String> {
-            list.iter().map(|(pod, reason)| format!("{pod}: {reason}")).collect()
-        };
-        facts.extend(truncated_facts(FactTone::Bad, "blocked", &format_pods(&self.refused)));
-
-        for (tone, is_protected) in [(FactTone::Bad, true), (FactTone::Attention, false)] {
-            let victims = self.victims.iter().filter(|victim| victim.violates.is_some() == is_protected);
-            facts.extend(truncated_facts(
-                tone,
-                "preempts",
-                &victims.map(|victim| format!("possibly {victim}")).collect::<Vec<_>>(),
-            ));
-        }
-
-        for (reason, pods) in &self.unschedulable {
-            let text = format!("{} Pending until the node is back: {reason}", pluralize(*pods, "pod"));
-            facts.push(Fact::with_tone(FactTone::Attention, "delayed", text));
-        }
-        facts.extend(truncated_facts(FactTone::Attention, "uncertain", &format_pods(&self.unclear)));
-
-        facts.extend(truncated_facts(FactTone::Attention, "delayed", &format_pods(&self.handed_over)));
-        for (budget, (pods, reason)) in &self.waiting {
-            let text = format!("{} will wait for PDB {budget}: {reason}", pluralize(*pods, "pod"));
-            facts.push(Fact::with_tone(FactTone::Attention, "delayed", text));
-        }
-        facts.extend(truncated_facts(FactTone::Attention, "warnings", &self.warnings));
-        facts
     }
 
     /// Describes the effect of `toggle` on this drain.
@@ -226,75 +154,33 @@ impl DrainSummary {
         self.daemonset_pods += usize::from(pod.is_daemon());
     }
 
-    fn add_pod(&mut self, pod: &PodRow, expected: Forecast, options: &DrainOptions) {
-        let key = &expected.pod;
-        let is_held_by_surge = expected.is_held_by_surge();
+    fn add_pod(&mut self, pod: &PodRow, expected: &Forecast, options: &DrainOptions) {
         self.count_for_options(pod, &expected.class, options);
-        if expected.causes_downtime() {
-            self.outages.insert(format!("{}/{}", key.namespace, pod.application()));
-        }
-
-        match expected.expectation {
-            Expectation::Moves => self.evictable += usize::from(expected.class != PodClass::Awaited),
+        match &expected.expectation {
+            Expectation::Moves if expected.class == PodClass::Awaited => {}
+            Expectation::Moves | Expectation::Waits { .. } | Expectation::Unclear { .. } => self.evicted += 1,
             Expectation::Stays => self.skipped += 1,
-            Expectation::Waits { budget: None, why } => self.handed_over.push((expected.pod.clone(), why)),
-            Expectation::Waits { budget: Some(budget), why: reason } => {
-                let (pods, last_reason) = self.waiting.entry(budget).or_default();
-                *pods += 1;
-                *last_reason = reason;
-            }
-            Expectation::Blocked { budget, why: reason, helps } => {
+            Expectation::Blocked { helps, .. } => {
+                self.blocked += 1;
                 self.needs_intervention |= helps.is_none();
-                let reason = match helps {
-                    _ if matches!(expected.class, PodClass::Refuse(_)) => reason,
-                    None => reason,
-                    Some(when) => format!("{reason}. Waiting helps only if {when}"),
-                };
-
-                match budget {
-                    Some(budget) => {
-                        let (pods, last_reason) = self.blocked.entry(budget).or_default();
-                        *pods += 1;
-                        *last_reason = reason;
-                    }
-                    None => self.refused.push((key.clone(), reason)),
-                }
             }
-            Expectation::Unclear { why: reason, .. } => self.unclear.push((key.clone(), reason)),
-        }
-
-        if is_held_by_surge {
-            return;
-        }
-
-        let is_unschedulable = matches!(expected.replacement, Replacement::Nowhere { .. });
-        let duplicate_warning = expected.replacement.warning().filter(|_| is_unschedulable);
-        if let Replacement::Nowhere { why: reason, tied_to, .. } = expected.replacement {
-            let reason = tied_to.map_or(reason, |node| format!("pinned to {node}"));
-            *self.unschedulable.entry(reason).or_default() += 1;
-        }
-
-        let warnings = expected.warnings.into_iter().filter(|warning| {
-            duplicate_warning.as_ref() != Some(&warning.text)
-                && !matches!(warning.kind, WarningKind::Preemption | WarningKind::Outage)
-        });
-
-        self.victims.extend(expected.preempts);
-        for warning in warnings {
-            // The list is cut after a few lines.
-            let position = if warning.kind == WarningKind::Dependents { 0 } else { self.warnings.len() };
-            self.warnings.insert(position, format!("{key}: {warning}"));
         }
     }
 }
 
-fn truncated_facts(tone: FactTone, label: &str, lines: &[String]) -> Vec<Fact> {
-    let shown = lines.iter().take(MAX_LISTED_ITEMS).enumerate();
-    let mut facts: Vec<Fact> = shown
-        .map(|(index, text)| Fact::with_tone(tone, if index == 0 { label } else { "" }, text.clone()))
-        .collect();
-    if let Some(more) = lines.len().checked_sub(MAX_LISTED_ITEMS + 1) {
-        facts.push(Fact::with_tone(tone, "", format!("and {} more", more + 1)));
+fn digest_facts(rows: &[(DigestTopic, String)]) -> Vec<Fact> {
+    let mut facts = Vec::new();
+    for group in rows.chunk_by(|first, second| first.0 == second.0) {
+        let topic = group[0].0;
+        let tone = match topic {
+            DigestTopic::Refused => FactTone::Bad,
+            DigestTopic::Surge => FactTone::Plain,
+            // These are commands. The console has a key for them.
+            DigestTopic::Remedies => FactTone::Dim,
+            _ => FactTone::Attention,
+        };
+        let texts = group.iter().map(|(_, text)| text.clone());
+        facts.extend(labeled_list(tone, &topic.label().to_lowercase(), texts));
     }
     facts
 }
@@ -355,12 +241,13 @@ fn summarize(
     let mut summary = DrainSummary {
         verdict: DrainVerdict::combine(forecasts.iter().map(|node| &node.verdict)),
         has_blockers: blocking_findings(&forecasts).next().is_some(),
-        surges: SurgeSummary::of(forecasts.iter().flat_map(|node| &node.pods), &observed.cluster),
+        // The console does not watch Services, so it cannot rank outages by their load balancers.
+        digest: digest_facts(&digest(&forecasts, &observed.cluster, &[])),
         surge_would_help: report.is_some_and(|report| report.surge_would_help.is_some()),
         ..DrainSummary::default()
     };
 
-    for pod_forecast in forecasts.into_iter().flat_map(|node| node.pods) {
+    for pod_forecast in forecasts.iter().flat_map(|node| &node.pods) {
         if let Some(pod) = observed.cluster.pods().rows().get(&pod_forecast.pod) {
             summary.add_pod(pod, pod_forecast, options);
         }
@@ -378,27 +265,32 @@ mod tests {
         summarize_drain(model, &[node.into()], &DrainOptions::default())
     }
 
+    fn has_row(summary: &DrainSummary, label: &str, text: &str) -> bool {
+        summary.digest.iter().any(|fact| fact.label == label && fact.text.contains(text))
+    }
+
     #[test]
     fn reports_pdb_with_no_allowed_disruptions_as_blocking() {
         let summary = summarize_node(&samples::model(), "worker-1");
         assert!(summary.is_blocked());
-        assert_eq!(summary.evictable, 1);
-        let facts = summary.obstacle_facts();
         assert_eq!(summary.impact_fact().text, "evicts 1 pod, skips 0, 1 blocked");
-        assert!(facts.iter().any(|fact| fact.text.starts_with("team-a/api:")), "{facts:?}");
+        assert!(has_row(&summary, "blocked", "PDB team-a/api:"), "{summary:?}");
     }
 
     #[test]
-    fn warns_about_empty_dir_regardless_of_its_name() {
+    fn pod_that_fits_no_node_is_not_promised_back_with_its_own() {
         let mut model = samples::model();
-        let mut pod = samples::pod("team-b", "web", 1, "worker-1");
+        let mut pod = samples::pod("team-b", "cache", 1, "worker-1");
         pod.node_selector = pitstop_domain::Labels::from([("disk", "ssd")]).into();
         pod.empty_dirs = vec!["nowhere".to_owned()];
         model.known.cluster.observe(Observation::Pods(vec![Delta::Upsert(pod.into())]));
+        assert!(has_row(&summarize_node(&model, "worker-1"), "refused", "team-b/cache"));
+
         let options = DrainOptions { delete_emptydir_data: true, ..DrainOptions::default() };
         let summary = summarize_drain(&model, &["worker-1".into()], &options);
-        assert_eq!(summary.unschedulable.len(), 1, "{summary:?}");
-        assert!(summary.warnings.iter().any(|text| text.contains("emptyDir nowhere")), "{summary:?}");
+        assert!(has_row(&summary, "downtime", "including its own"), "{summary:?}");
+        assert!(has_row(&summary, "data lost", "team-b/cache"), "{summary:?}");
+        assert!(summary.digest.iter().all(|fact| !fact.text.contains("is back")), "{summary:?}");
     }
 
     #[test]
@@ -408,7 +300,7 @@ mod tests {
         model.known.cluster.observe(Observation::Pods(vec![Delta::Upsert(pod.into())]));
         let summary = summarize_node(&model, "worker-1");
         assert_eq!(summary.describe_option(Toggle::WaitForPods), "wait up to 60m for 1 pod");
-        assert!(summary.warnings.iter().any(|text| text.contains("loses its work")), "{summary:?}");
+        assert!(has_row(&summary, "work lost", "team-b/export"), "{summary:?}");
     }
 
     #[test]

@@ -12,34 +12,63 @@ use std::collections::BTreeSet;
 /// The most pods that are described individually under one label.
 const MAX_DESCRIBED: usize = 3;
 
-/// The warnings that take one row for all their pods: the kind, the label, and the text before the count.
-const COUNTED: [(WarningKind, &str, &str); 5] = [
-    (WarningKind::NotRecreated, "Deleted", "nothing recreates"),
-    (WarningKind::EmptyDir, "Data lost", "emptyDir of"),
-    (WarningKind::HostPath, "Data lost", "hostPath data stays behind for"),
-    (WarningKind::Work, "Work lost", "--wait-for-pods auto waits for"),
-    (WarningKind::Bypass, "Bypasses", "the PDBs of"),
+enum_table! {
+    /// What a row is about.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub enum DigestTopic {
+        /// The drain options refuse a pod.
+        Refused => "Refused",
+        Blocked => "Blocked",
+        Remedies => "Remedies",
+        Unknown => "Unknown",
+        Preempts => "Preempts",
+        NewNode => "New node",
+        Downtime => "Downtime",
+        Surge => "Surge",
+        NoSurge => "No surge",
+        AtRisk => "At risk",
+        Degraded => "Degraded",
+        Returns => "Returns",
+        Deleted => "Deleted",
+        DataLost => "Data lost",
+        WorkLost => "Work lost",
+        Bypasses => "Bypasses",
+        WaitsFor => "Waits for",
+        Warning => "Warning",
+    }
+
+    pub fn label(self) -> &'static str;
+}
+
+/// The warnings that take one row for all their pods: the kind, the topic, and the text before the count.
+const COUNTED: [(WarningKind, DigestTopic, &str); 5] = [
+    (WarningKind::NotRecreated, DigestTopic::Deleted, "nothing recreates"),
+    (WarningKind::EmptyDir, DigestTopic::DataLost, "emptyDir of"),
+    (WarningKind::HostPath, DigestTopic::DataLost, "hostPath data stays behind for"),
+    (WarningKind::Work, DigestTopic::WorkLost, "--wait-for-pods auto waits for"),
+    (WarningKind::Bypass, DigestTopic::Bypasses, "the PDBs of"),
 ];
 /// The warnings that share one row.
 const MINOR: [WarningKind; 4] =
     [WarningKind::Doubt, WarningKind::Replacement, WarningKind::Revision, WarningKind::Slow];
 
-/// Returns labeled rows, most important first. The pods that the drain options refuse are not included.
+/// Returns the rows of a plan or a dialog, most important first.
 pub fn digest(
     nodes: &[NodeForecast],
     cluster: &ClusterState,
     balanced: &[BalancedService],
-) -> Vec<(&'static str, String)> {
+) -> Vec<(DigestTopic, String)> {
     let pods: Vec<&Forecast> = nodes.iter().flat_map(|node| &node.pods).collect();
     let mut rows = Vec::new();
     let mut add =
-        |label: &'static str, texts: Vec<String>| rows.extend(texts.into_iter().map(|text| (label, text)));
+        |topic: DigestTopic, texts: Vec<String>| rows.extend(texts.into_iter().map(|text| (topic, text)));
     let verdict = DrainVerdict::combine(nodes.iter().map(|node| &node.verdict));
 
     match &verdict {
         DrainVerdict::Blocked { by } => {
-            let blocks: Vec<DrainBlock> = by.iter().filter(|block| !block.refused).cloned().collect();
-            add("Blocked", blocked_lines(&blocks));
+            let (refused, blocks): (Vec<_>, Vec<_>) = by.iter().cloned().partition(|block| block.refused);
+            add(DigestTopic::Refused, shorten(DrainBlock::lines(&refused), MAX_DESCRIBED));
+            add(DigestTopic::Blocked, blocked_lines(&blocks));
             let budgets: BTreeSet<_> = blocks.iter().filter_map(|block| block.budget.as_ref()).collect();
             let command = |budget: &&crate::base::ids::BudgetKey| {
                 let node = nodes.iter().find(|node| is_blocked_by(node, budget))?;
@@ -55,9 +84,9 @@ pub fn digest(
             if nodes.len() > 1 && !commands.is_empty() && pods.iter().any(lacks_room) {
                 commands.push("or add a node, or drain fewer nodes together".to_owned());
             }
-            add("Remedies", commands);
+            add(DigestTopic::Remedies, commands);
         }
-        DrainVerdict::Unclear { why } => add("Unknown", shorten(why.clone(), MAX_DESCRIBED)),
+        DrainVerdict::Unclear { why } => add(DigestTopic::Unknown, shorten(why.clone(), MAX_DESCRIBED)),
         DrainVerdict::Finishes | DrainVerdict::Waits { .. } => {}
     }
 
@@ -65,22 +94,25 @@ pub fn digest(
         pods.iter().flat_map(|pod| &pod.preempts).map(|victim| (victim.violates.is_none(), victim)).collect();
     if !victims.is_empty() {
         add(
-            "Preempts",
+            DigestTopic::Preempts,
             vec![format!("possibly {}", abbreviate(victims.iter().map(|(_, victim)| victim), MAX_DESCRIBED))],
         );
     }
 
-    add("New node", Vec::from_iter(describe_growth(&pods, cluster)));
-    add("Downtime", downtime(&pods, cluster, balanced));
+    add(DigestTopic::NewNode, Vec::from_iter(describe_growth(&pods, cluster)));
+    add(DigestTopic::Downtime, downtime(&pods, cluster, balanced));
     let surges = SurgeSummary::of(pods.iter().copied(), cluster);
-    add("Surge", surges.describe_plan());
-    add("No surge", surges.exclusions());
+    add(DigestTopic::Surge, surges.describe_plan());
+    add(DigestTopic::NoSurge, surges.exclusions());
     let at_risk =
         pods.iter().filter_map(|pod| Some(format!("{}: {}", pod.pod, pod.warning(WarningKind::Dependents)?)));
-    add("At risk", shorten(at_risk.collect(), MAX_DESCRIBED));
+    add(DigestTopic::AtRisk, shorten(at_risk.collect(), MAX_DESCRIBED));
     let is_down = |pod: &Forecast| pod.warning(WarningKind::Outage).is_some();
     let degraded = pods.iter().filter(|pod| !is_down(pod) && !pod.is_held_by_surge() && stays_down(pod));
-    add("Degraded", first_and_count(degraded.map(|pod| format!("{}{}", pod.pod, duration(pod))).collect()));
+    add(
+        DigestTopic::Degraded,
+        first_and_count(degraded.map(|pod| format!("{}{}", pod.pod, duration(pod))).collect()),
+    );
 
     let names_node =
         |pod: &Forecast| matches!(pod.replacement, Replacement::Returns { names_node: true, .. });
@@ -90,16 +122,16 @@ pub fn digest(
             "{} (nodeName in its template); a drain then fails unless you add --accept pods-left=\"REASON\"",
             abbreviate(returning, MAX_DESCRIBED)
         );
-        add("Returns", vec![text]);
+        add(DigestTopic::Returns, vec![text]);
     }
 
-    for (kind, label, text) in COUNTED {
+    for (kind, topic, text) in COUNTED {
         let affected: Vec<_> =
             pods.iter().filter(|pod| pod.warning(kind).is_some()).map(|pod| &pod.pod).collect();
         match affected[..] {
             [] => {}
-            [only] => add(label, vec![format!("{text} {only}")]),
-            _ => add(label, vec![format!("{text} {}", pluralize(affected.len(), "pod"))]),
+            [only] => add(topic, vec![format!("{text} {only}")]),
+            _ => add(topic, vec![format!("{text} {}", pluralize(affected.len(), "pod"))]),
         }
     }
 
@@ -110,7 +142,7 @@ pub fn digest(
                 awaited.push(format!("{}: {why}", pod.pod));
             }
         }
-        add("Waits for", awaited);
+        add(DigestTopic::WaitsFor, awaited);
     }
 
     let mut minor = Vec::new();
@@ -120,7 +152,7 @@ pub fn digest(
             .filter(|pod| kind != WarningKind::Replacement || !(stays_down(pod) || names_node(pod)));
         minor.extend(others.filter_map(|pod| Some(format!("{}: {}", pod.pod, pod.warning(kind)?))));
     }
-    add("Warning", first_and_count(minor));
+    add(DigestTopic::Warning, first_and_count(minor));
     rows
 }
 

@@ -35,7 +35,7 @@ use crate::cluster::feed::TableKind;
 use crate::cluster::inspection::Inspection;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
-pub use digest::digest;
+pub use digest::{DigestTopic, digest};
 pub use hazards::{ClaimRow, needs_inspection, needs_replacement, persistent_claims};
 pub use health::{Health, is_stranded, predict_health, running_job};
 pub use obstacles::{DrainObstacle, DrainObstacles, ObstacleKind};

@@ -24,7 +24,7 @@ fn digest_of_sixty_pods_is_short_and_leads_with_the_exposed_one() {
     };
     let rows =
         digest(&forecast(&forecast_input(&cluster), &["worker-1".into()], &options), &cluster, &[ingress]);
-    let rows: Vec<String> = rows.iter().map(|(label, text)| format!("{label}: {text}")).collect();
+    let rows: Vec<String> = rows.iter().map(|(topic, text)| format!("{}: {text}", topic.label())).collect();
     assert_eq!(
         rows,
         [
