@@ -61,12 +61,7 @@ impl ClusterConnection {
                 let updates = observe_etcd(etcd.clone(), ETCD_POLL_INTERVAL, cancel.child_token());
                 tokio::spawn(forward_etcd_updates(updates, backends.clone(), generation, tx.clone()));
             }
-            None => report_absent(
-                tx,
-                generation,
-                Source::Etcd,
-                Absence::Other("disabled in the configuration".to_owned()),
-            ),
+            None => report_absent(tx, generation, Source::Etcd, Absence::Disabled),
         }
 
         let token = cancel.child_token();
@@ -101,11 +96,7 @@ impl ClusterConnection {
             });
             Some(probe_tx)
         } else {
-            let reason = if backends.hosts.is_some() {
-                Absence::HostPods
-            } else {
-                Absence::Other("disabled in the configuration".to_owned())
-            };
+            let reason = if backends.hosts.is_some() { Absence::HostPods } else { Absence::Disabled };
             report_absent(tx, generation, Source::Ssh, reason);
             None
         };

@@ -101,7 +101,7 @@ impl TestEnv {
     }
 }
 
-fn sim_dialer(sim: Arc<sim::Cluster>) -> Dialer {
+pub fn sim_dialer(sim: Arc<sim::Cluster>) -> Dialer {
     Dialer::new(move |address| {
         let sim = sim.clone();
         Box::pin(async move { Ok(Box::new(sim.dial(&address).await?) as Stream) })

@@ -2,6 +2,7 @@
 //! engine and backends with scripted keys, an in-memory screen and a paused clock.
 
 mod browse;
+mod cloud;
 mod demo;
 mod forecasts;
 mod handover;

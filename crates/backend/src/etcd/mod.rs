@@ -37,7 +37,8 @@ use crate::{Cluster, Dialer, Error, Hosts, Result};
 use connect::{MemberConnection, PendingConnection};
 use options::{EtcdRoute, Transports};
 use parking_lot::{Mutex, MutexGuard};
-use pitstop_domain::cluster::etcd::discovery::{Discovery, Distribution, EtcdLocation};
+use pitstop_domain::cluster::etcd::discovery::{Discovery, Distribution, EtcdLocation, Store};
+use pitstop_domain::cluster::feed::Absence;
 use pitstop_domain::{NodeName, NodeRow, PodKey};
 use slots::MemberEndpoint;
 use std::collections::{BTreeMap, BTreeSet};
@@ -209,8 +210,21 @@ impl Etcd {
     /// `None` if it uses etcd or that is unknown.
     pub fn other_datastore(&self) -> Option<(String, String)> {
         match self.discovery().filter(|_| self.is_absent())? {
-            Discovery::NotAvailable { reason, hint, is_other_store: true } => Some((reason, hint)),
+            Discovery::NotAvailable { reason, hint, store: Store::Other } => Some((reason, hint)),
             _ => None,
+        }
+    }
+
+    /// Returns why there is no member to look for, if the cluster's nodes run none and none is configured.
+    pub(super) fn expected_absence(&self) -> Option<Absence> {
+        if !self.is_absent() {
+            return None;
+        }
+        let Discovery::NotAvailable { reason, store, .. } = self.discovery()? else { return None };
+        match store {
+            Store::Outside => Some(Absence::EtcdOutside(reason)),
+            Store::Other => Some(Absence::OtherDatastore(reason)),
+            Store::Inaccessible => None,
         }
     }
 

@@ -242,7 +242,11 @@ pub fn observe_etcd(etcd: Etcd, period: Duration, cancel: CancellationToken) -> 
                 let current_hosts = etcd.hosts();
                 let has_new_hosts = std::mem::replace(&mut hosts, current_hosts) != hosts;
                 let new_hosts = has_new_hosts.then(|| EtcdUpdate::Hosts(hosts.clone()));
-                let liveness = EtcdUpdate::Liveness(liveness_of(&result, &mut last_seen));
+                let liveness = EtcdUpdate::Liveness(match etcd.expected_absence() {
+                    // An etcd that has responded before is missed, whatever the nodes look like now.
+                    Some(absence) if last_seen.is_none() => Liveness::Absent(absence),
+                    _ => liveness_of(&result, &mut last_seen),
+                });
                 for update in
                     [new_hosts, result.ok().map(EtcdUpdate::View), Some(liveness)].into_iter().flatten()
                 {

@@ -2,6 +2,7 @@
 
 use super::{Column, ColumnWidth, PaneSummary};
 use crate::model::Model;
+use crate::status::no_etcd::NoEtcd;
 use crate::status::phase::{planned_outage, quorum_summary, quorum_tone};
 use crate::widgets::cell::{Cell, StatusBadge, Tone, text_cell};
 use pitstop_domain::base::text::{format_bytes, pluralize};
@@ -94,7 +95,10 @@ pub const COLUMNS: &[MemberColumn] = &[
 /// Summarizes the quorum and any cluster-wide problem.
 pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
     let view = model.known.cluster.etcd.as_ref();
-    let margin = quorum_summary(model, false).map(|text| (quorum_tone(model), text));
+    let margin = match NoEtcd::of(model) {
+        Some(absence) => Some((Tone::Muted, absence.describe().to_owned())),
+        None => quorum_summary(model, false).map(|text| (quorum_tone(model), text)),
+    };
     let history = &model.known.etcd_history;
     let count = history.election_count();
     // A single election is routine.
@@ -110,11 +114,14 @@ pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
     }
 }
 
-/// Returns the number of rows that the pane needs for all members and any cluster-wide problem.
-pub fn row_count(model: &Model) -> usize {
-    model.known.cluster.etcd.as_ref().map_or(0, |view| {
-        view.all_members().count() + usize::from(view.clusters().find_map(cluster_problem).is_some())
-    })
+/// Returns the number of rows that the pane needs for all members and any cluster-wide problem, or `None` if
+/// there is no etcd to show.
+pub fn row_count(model: &Model) -> Option<usize> {
+    if NoEtcd::of(model).is_some() {
+        return None;
+    }
+    let Some(view) = &model.known.cluster.etcd else { return Some(0) };
+    Some(view.all_members().count() + usize::from(view.clusters().find_map(cluster_problem).is_some()))
 }
 
 /// Describes the work that explains why a member is not healthy, unless its outage has cost the quorum.

@@ -93,6 +93,10 @@ pub fn draw_title(
 }
 
 fn draw_border(style: &FrameStyle, buf: &mut Buffer, area: PaneArea, tone: Tone) {
+    if area.border == Border::Line {
+        return;
+    }
+
     let glyphs = style.glyphs;
     let rect = area.rect;
     let rule = glyphs.rule.repeat(usize::from(rect.width.saturating_sub(2)));

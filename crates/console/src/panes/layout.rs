@@ -8,6 +8,7 @@
 //! lose their column headers while a run is open. Below that, one pane is shown with tabs, and below 60x15
 //! only a message. The rolling update pane is shown while it has the focus, in place of the run from 120x40,
 //! and alone below that. From 140x30, the detail pane is beside the tables while neither of those two is shown.
+//! Without an etcd to show, its pane is one line.
 //!
 //! Layout is part of the core because key handling depends on it: nothing can be confirmed unless it is
 //! drawn, and paging moves by the visible rows.
@@ -59,8 +60,9 @@ pub fn is_large_enough((width, height): (u16, u16)) -> bool {
 #[derive(Debug, Clone, Copy)]
 pub struct LayoutInput {
     pub nodes: usize,
-    /// The number of rows that show every etcd member and any cluster-wide warning.
-    pub members: usize,
+    /// The number of rows that show every etcd member and any cluster-wide warning, or `None` if there is no
+    /// etcd to show.
+    pub members: Option<usize>,
     pub budgets: usize,
     pub has_open_run: bool,
     /// The rows that the open run has a use for.
@@ -156,13 +158,16 @@ pub enum Border {
     Rule,
     /// A rule, above a table without column headers.
     Compact,
+    /// Only the title, for a pane without content.
+    Line,
 }
 
 impl Border {
     /// Returns the number of rows of `pane` that hold no content: the title, column headers and the bottom of
     /// the frame.
     fn overhead(self, pane: Pane) -> u16 {
-        let has_headers = self != Self::Compact && matches!(pane, Pane::Nodes | Pane::Etcd | Pane::Budgets);
+        let has_headers = matches!(self, Self::Frame | Self::Rule)
+            && matches!(pane, Pane::Nodes | Pane::Etcd | Pane::Budgets);
         1 + u16::from(has_headers) + u16::from(self == Self::Frame)
     }
 }
@@ -251,6 +256,7 @@ impl Grid<'_> {
 
     fn border(&self, pane: Pane) -> Border {
         match pane {
+            Pane::Etcd if self.input.members.is_none() => Border::Line,
             _ if self.is_large || pane == Pane::Run || pane == self.input.focus => Border::Frame,
             _ if self.is_compact() => Border::Compact,
             _ => Border::Rule,
@@ -267,7 +273,9 @@ impl Grid<'_> {
     /// Returns the panes, and the place of the detail pane.
     fn arrange(&self, body: Rect) -> (Vec<PaneArea>, Option<Rect>) {
         let LayoutInput { nodes, members, budgets, focus, has_open_run, .. } = *self.input;
-        let members = members.clamp(2, usize::from(body.height / 2).saturating_sub(2).max(2));
+        let has_etcd = members.is_some();
+        let max_members = usize::from(body.height / 2).saturating_sub(2).max(2);
+        let members = members.map_or(0, |members| members.clamp(2, max_members));
         let nodes = self.heights(Pane::Nodes, 3, nodes);
         let etcd = self.heights(Pane::Etcd, members, members);
         let is_pdb_focused = focus == Pane::Budgets;
@@ -294,8 +302,10 @@ impl Grid<'_> {
                 Pane::Log => &[3, 3, 3, 0, 0, 0, 1, 2],
                 _ => &[0, 0, 0, 3, 0, 0, 1, 1, 2],
             };
-            let [run, pair, pdbs, log] = stack(body, [run, beside(nodes, etcd), pdbs, log], turns);
-            let (nodes, etcd) = split_left(pair, body.width / 2);
+            let pair = if has_etcd { beside(nodes, etcd) } else { (nodes.0, nodes.1.saturating_add(1)) };
+            let [run, pair, pdbs, log] = stack(body, [run, pair, pdbs, log], turns);
+            let (nodes, etcd) =
+                if has_etcd { split_left(pair, body.width / 2) } else { split_bottom(pair, 1) };
             [run, nodes, etcd, pdbs, log]
         } else if has_open_run {
             let tables = beside(nodes, (etcd.0 + pdbs.0, etcd.1.saturating_add(pdbs.1)));
@@ -311,6 +321,10 @@ impl Grid<'_> {
             [Rect::ZERO, nodes, etcd, pdbs, log]
         } else if self.is_large && self.is_tall {
             let [nodes, etcd, pdbs, log] = stack(body, [nodes, etcd, pdbs, log], &[0, 0, 0, 0, 2, 3]);
+            [Rect::ZERO, nodes, etcd, pdbs, log]
+        } else if !has_etcd {
+            let turns: &[usize] = if focus == Pane::Log { &[3, 3, 0] } else { &[0, 0, 0, 0, 2, 0, 3] };
+            let [nodes, etcd, pdbs, log] = stack(body, [nodes, etcd, pdbs, log], turns);
             [Rect::ZERO, nodes, etcd, pdbs, log]
         } else {
             let turns: &[usize] = if focus == Pane::Log { &[2, 2, 0] } else { &[0, 0, 0, 0, 1, 2] };
@@ -419,7 +433,7 @@ mod tests {
             has_chart: false,
             has_prompt: false,
             nodes: 6,
-            members: 5,
+            members: Some(5),
             budgets: 8,
             has_open_run,
             run_height: 16,
@@ -459,7 +473,7 @@ mod tests {
         #[test]
         fn regions_stay_on_the_screen_and_do_not_overlap(
             width in 0u16..260, height in 0u16..90, run: bool, banners in 0..=MAX_BANNERS, has_status: bool, lists_steps: bool, focus in 0usize..6, alone: bool,
-            nodes in 0usize..600, members in 0usize..9, budgets in 0usize..90,
+            nodes in 0usize..600, members in proptest::option::of(0usize..9), budgets in 0usize..90,
         ) {
             let area = Rect::new(0, 0, width, height);
             let wants = LayoutInput { nodes, members, budgets, has_status, run_height: 16, lists_steps, has_chart: lists_steps, has_prompt: run && has_status, has_open_run: run, banners, focus: Pane::ALL[focus], is_zoomed: alone };
@@ -475,7 +489,8 @@ mod tests {
                 }
             }
             if breakpoint_for(area) != Breakpoint::TooSmall {
-                prop_assert!(regions.panes.iter().all(|area| area.rect.height >= 2 && area.rect.width >= 20));
+                prop_assert!(regions.panes.iter().all(|area| area.rect.height >= 2 || area.border == Border::Line));
+                prop_assert!(regions.panes.iter().all(|area| area.rect.width >= 20));
             }
         }
     }

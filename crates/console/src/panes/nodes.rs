@@ -3,6 +3,7 @@
 use super::{Column, ColumnWidth, PaneSummary, SortKey};
 use crate::model::Model;
 use crate::model::usage::{self, Share};
+use crate::status::no_etcd::has_no_members;
 use crate::status::phase::{NodePhase, boot_time, node_phase, overdue_heartbeat_age};
 use crate::widgets::cell::{Cell, StatusBadge, Tone, age_cell, text_cell, text_or_placeholder};
 use pitstop_domain::base::time::{format_age, format_duration, format_timer};
@@ -238,7 +239,7 @@ fn pods_cell(model: &Model, row: &NodeRow) -> Cell {
 /// member.
 fn etcd_cell(model: &Model, row: &NodeRow) -> Cell {
     let Some(view) = &model.known.cluster.etcd else {
-        return if row.is_control_plane() {
+        return if row.is_control_plane() && !has_no_members(model) {
             text_cell(Tone::Unknown, model.glyphs().unknown)
         } else {
             Cell::new()

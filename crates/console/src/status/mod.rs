@@ -7,6 +7,7 @@ pub mod blocks;
 pub mod cause;
 pub mod handover;
 pub mod needs;
+pub mod no_etcd;
 pub mod obstacles;
 pub mod outcome;
 pub mod phase;

@@ -1,5 +1,6 @@
 //! What stands in the way of a node's maintenance: the forecast of its drain, and etcd's quorum.
 
+use super::no_etcd::has_no_members;
 use super::phase::source_state;
 use crate::model::Model;
 use pitstop_domain::cluster::feed::SourceState;
@@ -43,7 +44,7 @@ impl EtcdEffect {
         }
 
         // With an external etcd, a control-plane node has no member.
-        let may_have_member = !is_current && row.hosts_control_plane_or_etcd();
+        let may_have_member = !is_current && row.hosts_control_plane_or_etcd() && !has_no_members(model);
         effect.unwrap_or(if may_have_member { Self::Unknown } else { Self::Harmless })
     }
 

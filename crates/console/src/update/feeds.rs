@@ -6,6 +6,7 @@ use crate::model::forecasts::NodeForecasts;
 use crate::model::watch::UpdateWatch;
 use crate::model::{ClusterData, Lists, Model, Pane};
 use crate::status::phase::{planned_outage, source_state};
+use pitstop_domain::cluster::feed::Absence;
 use pitstop_domain::run::access::AccessReview;
 use pitstop_domain::{
     Delta, EtcdView, Failure, Generation, LeftoverChange, Level, Liveness, LogLine, NodeName, NodeRow,
@@ -317,6 +318,8 @@ pub(super) fn update_liveness(model: &mut Model, source: Source, liveness: Liven
             }
         }
         (Some(Liveness::Absent(old)), Liveness::Absent(reason)) if old == reason => None,
+        // That is how the cluster is built, and the etcd pane shows it.
+        (_, Liveness::Absent(Absence::EtcdOutside(_) | Absence::OtherDatastore(_))) => None,
         (_, Liveness::Absent(reason)) => Some((Level::Info, reason.as_str().to_owned())),
         _ => None,
     };

@@ -3,6 +3,7 @@
 
 use super::banner;
 use crate::model::{Model, Pane};
+use crate::status::no_etcd::has_no_members;
 use crate::status::phase::{describe_quorum, quorum_tone};
 use crate::widgets::cell::Tone;
 use crate::widgets::style::FrameStyle;
@@ -85,7 +86,9 @@ fn identity_line<'a>(style: &FrameStyle, model: &'a Model, max_width: usize) -> 
 /// Returns the items of the status row, most urgent first. Later items are dropped if they do not fit.
 fn status_items<'a>(style: &FrameStyle, model: &Model, has_etcd: bool) -> Vec<Line<'a>> {
     let mut facts: Vec<Line<'a>> = ssh_prompt_item(style, model).into_iter().collect();
-    facts.extend((!has_etcd).then(|| quorum_item(style, model)));
+    if !has_etcd && !has_no_members(model) {
+        facts.push(quorum_item(style, model));
+    }
     facts.extend(rolling_update_item(style, model));
 
     // Omit unfinished runs while the banner shows them.

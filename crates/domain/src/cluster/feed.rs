@@ -68,31 +68,56 @@ pub enum Liveness {
 pub enum Absence {
     /// Hosts are reached through pods instead of SSH.
     HostPods,
+    /// The configuration turns the source off.
+    Disabled,
+    /// The control plane does not run on the cluster's nodes, for this reason.
+    EtcdOutside(String),
+    /// The cluster has no etcd, for this reason.
+    OtherDatastore(String),
     /// A reason that is only displayed.
     Other(String),
 }
 
 impl Absence {
-    /// Part of the format of recordings. It must never change.
+    // These are part of the format of recordings. They must never change.
     const STORED_HOST_PODS: &str = "not used; runs create host pods";
+    const STORED_DISABLED: &str = "disabled in the configuration";
+    const STORED_OUTSIDE_PREFIX: &str = "outside: ";
+    const STORED_DATASTORE_PREFIX: &str = "datastore: ";
 
     pub fn as_str(&self) -> &str {
         match self {
             Self::HostPods => Self::STORED_HOST_PODS,
-            Self::Other(reason) => reason,
+            Self::Disabled => Self::STORED_DISABLED,
+            Self::EtcdOutside(reason) | Self::OtherDatastore(reason) | Self::Other(reason) => reason,
         }
     }
 }
 
 impl From<String> for Absence {
     fn from(stored: String) -> Self {
-        if stored == Self::STORED_HOST_PODS { Self::HostPods } else { Self::Other(stored) }
+        if let Some(reason) = stored.strip_prefix(Self::STORED_OUTSIDE_PREFIX) {
+            return Self::EtcdOutside(reason.to_owned());
+        }
+        if let Some(reason) = stored.strip_prefix(Self::STORED_DATASTORE_PREFIX) {
+            return Self::OtherDatastore(reason.to_owned());
+        }
+        match stored.as_str() {
+            Self::STORED_HOST_PODS => Self::HostPods,
+            Self::STORED_DISABLED => Self::Disabled,
+            _ => Self::Other(stored),
+        }
     }
 }
 
 impl From<Absence> for String {
     fn from(absence: Absence) -> Self {
-        absence.as_str().to_owned()
+        let prefix = match absence {
+            Absence::EtcdOutside(_) => Absence::STORED_OUTSIDE_PREFIX,
+            Absence::OtherDatastore(_) => Absence::STORED_DATASTORE_PREFIX,
+            Absence::HostPods | Absence::Disabled | Absence::Other(_) => "",
+        };
+        format!("{prefix}{}", absence.as_str())
     }
 }
 

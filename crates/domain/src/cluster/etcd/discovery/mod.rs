@@ -149,10 +149,20 @@ pub enum Discovery {
     NotAvailable {
         reason: String,
         hint: String,
-        /// Whether the cluster uses another datastore, rather than an inaccessible etcd.
-        is_other_store: bool,
+        store: Store,
     },
     Unknown,
+}
+
+/// Where a cluster without a reachable etcd keeps its data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Store {
+    /// In an etcd that may be on its nodes, but needs to be configured.
+    Inaccessible,
+    /// Wherever its control plane runs, which is not on its nodes.
+    Outside,
+    /// In another datastore than etcd.
+    Other,
 }
 
 /// Determines where etcd runs. Pods take precedence over node labels, and labels over version strings.
@@ -185,11 +195,12 @@ fn discover_from_nodes(nodes: &[NodeRow]) -> Option<Discovery> {
     let any = |predicate: &dyn Fn(&NodeRow) -> bool| nodes.iter().any(predicate);
     let has_version = |marker: &str| any(&|row| row.version.contains(marker));
     let has_label = |key: &str| any(&|row| row.labels.contains_key(key));
-    let not_available = |reason: &str, hint: &str, is_other_store| {
-        Some(Discovery::NotAvailable { reason: reason.into(), hint: hint.into(), is_other_store })
+    let not_available = |reason: &str, hint: &str, store| {
+        Some(Discovery::NotAvailable { reason: reason.into(), hint: hint.into(), store })
     };
-    let inaccessible = |reason: &str, hint: &str| not_available(reason, hint, false);
-    let other_store = |reason: &str, hint: &str| not_available(reason, hint, true);
+    let inaccessible = |reason: &str, hint: &str| not_available(reason, hint, Store::Inaccessible);
+    let outside = |reason: &str, hint: &str| not_available(reason, hint, Store::Outside);
+    let other_store = |reason: &str, hint: &str| not_available(reason, hint, Store::Other);
 
     let found = |distribution, nodes| {
         Some(Discovery::Found(EtcdLocation { nodes, ..default_location(distribution) }))
@@ -225,7 +236,7 @@ fn discover_from_nodes(nodes: &[NodeRow]) -> Option<Discovery> {
     if has_version("+k0s") {
         let controllers = hosts(&NodeRow::is_control_plane);
         if controllers.is_empty() {
-            return inaccessible(
+            return outside(
                 "k0s runs its controllers and etcd on hosts that are not nodes",
                 "list the members in etcd.endpoints and set etcd.ca, cert and key, or use k0s etcd member-list and \
                  k0s backup",
@@ -239,11 +250,11 @@ fn discover_from_nodes(nodes: &[NodeRow]) -> Option<Discovery> {
         managed.map(|(_, name)| name).or(has_label("kubernetes.azure.com/cluster").then_some("AKS"));
     if let Some(name) = managed.filter(|_| !any(&NodeRow::is_control_plane)) {
         let reason = format!("{name} manages the control plane, including etcd");
-        return inaccessible(&reason, "the provider is responsible for etcd");
+        return outside(&reason, "the provider is responsible for etcd");
     }
 
-    let reason = "no control-plane nodes found; the control plane is managed or runs outside the cluster";
-    inaccessible(reason, "if the members are reachable, list them in etcd.endpoints")
+    let reason = "no control-plane nodes found; etcd is managed or outside the cluster";
+    outside(reason, "if the members are reachable, list them in etcd.endpoints")
         .filter(|_| !nodes.is_empty() && !any(&NodeRow::hosts_control_plane_or_etcd))
 }
 
