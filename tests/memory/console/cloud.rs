@@ -5,14 +5,15 @@ use pitstop::backend::etcd::{Etcd, EtcdOptions};
 use pitstop::console::Model;
 use pitstop::console::status::no_etcd::NoEtcd;
 use pitstop::domain::Level;
+use pitstop::sim::store::resources::{NODES, PODS};
 use pitstop_testkit::console::{ConsoleDriver, block_on_paused, run_console_sized};
-use pitstop_testkit::env::TestEnv;
+use pitstop_testkit::env::{TestEnv, sim_dialer};
 use std::sync::Arc;
 
 /// Describes 60 nodes as EKS has them. A PDB blocks the last, which is not on the first screen.
 fn eks() -> String {
     let name = |number: usize| format!("ip-172-31-{number}-100.eu-west-1.compute.internal");
-    let mut scenario = "size = { control_planes = 0, workers = 0 }\n".to_owned();
+    let mut scenario = "size = { control_planes = 1, workers = 0 }\n".to_owned();
     for number in 1..=60 {
         let pool = if number == 60 { "data" } else { "general" };
         let zone = ["a", "b", "c"][number % 3];
@@ -27,6 +28,17 @@ fn eks() -> String {
            node_selector = { 'eks.amazonaws.com/nodegroup' = 'data' }\nbudget = { min_available = 1 }\n"
 }
 
+/// Removes the Node of the control plane and its pods, which a provider does not show.
+fn hide_control_plane(env: &mut TestEnv) {
+    env.auditor = None;
+    let store = env.sim.store();
+    store.remove(&NODES, "", "cp-1").expect("the node");
+    for pod in store.list(&PODS, None).iter().filter(|pod| pod["spec"]["nodeName"] == "cp-1") {
+        let field = |name: &str| pod["metadata"][name].as_str().expect("text");
+        store.remove(&PODS, field("namespace"), field("name")).expect("the pod");
+    }
+}
+
 /// Opens a console whose configuration does not mention etcd.
 fn with_discovery(
     size: (u16, u16),
@@ -34,9 +46,12 @@ fn with_discovery(
     script: impl AsyncFnOnce(&mut ConsoleDriver, &TestEnv),
 ) -> Model {
     block_on_paused(async {
-        let env = TestEnv::new(scenario);
+        let mut env = TestEnv::new(scenario);
+        if scenario.contains("-eks-") {
+            hide_control_plane(&mut env);
+        }
         let mut backends = env.backends.clone();
-        let etcd = Etcd::new(EtcdOptions::default(), env.dialer(), None);
+        let etcd = Etcd::new(EtcdOptions::default(), sim_dialer(env.sim.clone()), None);
         backends.etcd = Some(etcd.with_port_forward(backends.cluster.clone()));
         let connect = Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed());
         run_console_sized(size, connect, env.dir.path(), async |console| {
@@ -81,4 +96,18 @@ fn server_of_another_datastore_has_no_unknown_member() {
         let screen = console.wait_for("pod moves").await;
         assert!(!screen.contains("etcd unknown") && !screen.contains("ETCD"), "{screen}");
     });
+}
+
+#[test]
+fn table_shows_pool_zone_and_version_instead_of_the_domain() {
+    for size in [(80, 24), (160, 45)] {
+        with_discovery(size, &eks(), async |console, _| {
+            console.wait_for("2 etcd EKS manages").await;
+            let screen = console.wait_for("to move").await;
+            let row = screen.lines().find(|line| line.contains("ip-172-31-3-100")).expect("a row");
+            let cells: Vec<&str> = row.split_whitespace().skip(1).take(6).collect();
+            assert_eq!(cells, ["ip-172-31-3-100", "●", "Ready", "general", "1a", "v1.34.2"], "{screen}");
+            assert!(!screen.contains("ROLES") && !screen.contains("BOOTED"), "{screen}");
+        });
+    }
 }

@@ -15,7 +15,9 @@ pub struct ColumnWidth {
     pub holds_names: bool,
     /// Whether names are shortened to keep this column. A minor column is dropped instead.
     pub is_major: bool,
-    /// Whether it grows to its content before the minor columns are placed.
+    /// Whether this minor column is placed before any other grows.
+    pub is_featured: bool,
+    /// Whether it grows to its content before the other minor columns are placed.
     pub grows_first: bool,
     /// The width that it keeps during a run whatever its cells hold, so that the columns stay in place.
     pub steady: Option<u16>,
@@ -31,6 +33,7 @@ impl ColumnWidth {
             align_right: false,
             holds_names: false,
             is_major: drop_order <= 1,
+            is_featured: false,
             grows_first: false,
             steady: None,
         }
@@ -39,6 +42,17 @@ impl ColumnWidth {
     #[must_use]
     pub const fn major(self) -> Self {
         Self { is_major: true, ..self }
+    }
+
+    /// Makes the column minor, with this priority.
+    #[must_use]
+    pub const fn minor(self, drop_order: u8) -> Self {
+        Self { drop_order, is_major: false, ..self }
+    }
+
+    #[must_use]
+    pub const fn featured(self, drop_order: u8) -> Self {
+        Self { is_featured: true, ..self.minor(drop_order) }
     }
 
     #[must_use]
@@ -73,6 +87,9 @@ pub type SortKey = (i64, String);
 /// Looks up the Kubernetes labels of a row.
 type LabelsFn<R> = for<'m> fn(&'m Model, &'m R) -> Option<&'m Labels>;
 
+/// Shortens the values of the visible rows, as far as they stay distinct.
+type ShortenFn = fn(&mut [&mut String]);
+
 /// A column of a table whose rows have type `R`.
 pub struct Column<R: 'static> {
     pub title: &'static str,
@@ -83,11 +100,30 @@ pub struct Column<R: 'static> {
     pub(super) values: fn(&Model, &R) -> Vec<String>,
     pub(super) sort_key: Option<fn(&Model, &R) -> SortKey>,
     pub(super) labels: Option<LabelsFn<R>>,
+    pub(super) shorten: Option<ShortenFn>,
 }
+
+// A derived implementation would require rows that can be copied.
+impl<R> Clone for Column<R> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<R> Copy for Column<R> {}
 
 impl<R> Column<R> {
     pub const fn new(title: &'static str, width: ColumnWidth, cell: fn(&Model, &R) -> Cell) -> Self {
-        Self { title, width, cell, names: &[], values: |_, _| Vec::new(), sort_key: None, labels: None }
+        Self {
+            title,
+            width,
+            cell,
+            names: &[],
+            values: |_, _| Vec::new(),
+            sort_key: None,
+            labels: None,
+            shorten: None,
+        }
     }
 
     /// Sets the column's names and the values that filters match.
@@ -110,6 +146,21 @@ impl<R> Column<R> {
     #[must_use]
     pub const fn with_labels(self, labels: LabelsFn<R>) -> Self {
         Self { labels: Some(labels), ..self }
+    }
+
+    #[must_use]
+    pub const fn shorten_by(self, shorten: ShortenFn) -> Self {
+        Self { shorten: Some(shorten), ..self }
+    }
+
+    /// Returns the cells of the visible `rows`.
+    pub(super) fn cells(&self, model: &Model, rows: &[&R]) -> Vec<Cell> {
+        let mut cells: Vec<Cell> = rows.iter().map(|row| (self.cell)(model, row)).collect();
+        if let Some(shorten) = self.shorten {
+            let texts = cells.iter_mut().flatten().map(|(_, text)| text);
+            shorten(&mut texts.filter(|text| !text.is_empty()).collect::<Vec<_>>());
+        }
+        cells
     }
 
     /// Returns the column's canonical name, or an empty string if it has none.

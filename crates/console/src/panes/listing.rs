@@ -11,7 +11,7 @@ use crate::widgets::cell::Tone;
 use crate::widgets::source;
 use crate::widgets::style::FrameStyle;
 use crate::widgets::table::{self, ColumnHeader, TableRow};
-use crate::widgets::text::{line_width, saturating_u16};
+use crate::widgets::text::saturating_u16;
 use pitstop_domain::{NodeRow, RollAction, RollView};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -33,7 +33,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
         Pane::Nodes => {
             let rows = panes::visible_nodes(model);
             let is_marked = |row: &NodeRow| marked.contains(&row.name);
-            let mut list = TablePane::new(model, pane, panes::node_columns(model), &rows);
+            let mut list = TablePane::new(model, pane, &[], &rows);
             list.is_marked = &is_marked;
             // Without the focus, keep the node that the open run works on in view.
             if let Some(run) =
@@ -43,6 +43,10 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
                 let index = node.and_then(|node| rows.iter().position(|row| row.name == *node));
                 list.anchor = index.filter(|index| *index >= area.list_height());
             }
+
+            let visible = list.visible_range(area.body(), area.border != Border::Compact);
+            let columns = super::node_layout::columns(model, &rows[visible]);
+            list.columns = &columns;
             list.draw(style, model, buf, area, info);
         }
         Pane::Etcd => {
@@ -62,7 +66,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
 /// The rows of a list pane and the state that decides how they are drawn.
 pub struct TablePane<'l, R: 'static> {
     pane: Pane,
-    columns: &'static [Column<R>],
+    columns: &'l [Column<R>],
     rows: &'l [&'l R],
     is_marked: &'l dyn Fn(&R) -> bool,
     /// The index of the row to keep in view. It has the cursor if the pane has the focus.
@@ -71,7 +75,7 @@ pub struct TablePane<'l, R: 'static> {
 
 impl<'l, R> TablePane<'l, R> {
     /// Creates a table that scrolls to its selected row.
-    pub fn new(model: &Model, pane: Pane, columns: &'static [Column<R>], rows: &'l [&'l R]) -> Self {
+    pub fn new(model: &Model, pane: Pane, columns: &'l [Column<R>], rows: &'l [&'l R]) -> Self {
         Self { pane, columns, rows, is_marked: &|_| false, anchor: panes::selected_index(model, pane) }
     }
 
@@ -165,21 +169,25 @@ impl<'l, R> TablePane<'l, R> {
         if has_run && let Some((_, width)) = headers.first_mut() {
             // A prompt changes how many rows are visible, which must not move the columns after the names.
             let rows = self.rows.iter().take(MEASURED_ROWS).chain(&self.rows[range.clone()]);
-            let names = rows.map(|row| line_width(&style.cell_line((columns[0].cell)(model, row))));
+            let names =
+                rows.map(|row| table::name_width(style, &style.cell_line((columns[0].cell)(model, row))));
             width.steady = names.max().map(saturating_u16);
         }
 
         let cursor = self.anchor.filter(|_| frame::is_focused(model, self.pane));
-        let table_rows = range.clone().map(|index| TableRow {
-            cells: columns
-                .iter()
-                .map(|column| style.cell_line((column.cell)(model, self.rows[index])))
-                .collect(),
+        let empty_row = |index: usize| TableRow {
+            cells: Vec::with_capacity(columns.len()),
             selected: cursor == Some(index),
             marked: (self.is_marked)(self.rows[index]),
-        });
+        };
+        let mut table_rows: Vec<TableRow<'_>> = range.clone().map(empty_row).collect();
+        for column in &columns {
+            let cells = column.cells(model, &self.rows[range.clone()]);
+            for (row, cell) in table_rows.iter_mut().zip(cells) {
+                row.cells.push(style.cell_line(cell));
+            }
+        }
 
-        let table_rows: Vec<TableRow<'_>> = table_rows.collect();
         let query = model.lists.query(self.pane);
         let sort_column =
             columns.iter().find(|column| column.name() == query.sort).filter(|_| !query.is_default());

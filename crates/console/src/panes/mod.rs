@@ -12,9 +12,11 @@ pub mod layout;
 pub(crate) mod listing;
 pub(crate) mod log;
 pub(crate) mod navigation;
+mod node_layout;
 mod nodes;
 mod order;
 pub(crate) mod run;
+mod short_values;
 #[cfg(test)]
 mod tests;
 pub(crate) mod watched_update;

@@ -1,6 +1,6 @@
 //! The nodes pane.
 
-use super::{Column, ColumnWidth, PaneSummary, SortKey};
+use super::{Column, ColumnWidth, PaneSummary, SortKey, short_values};
 use crate::model::Model;
 use crate::model::usage::{self, Share};
 use crate::status::no_etcd::has_no_members;
@@ -8,16 +8,15 @@ use crate::status::phase::{NodePhase, boot_time, node_phase, overdue_heartbeat_a
 use crate::widgets::cell::{Cell, StatusBadge, Tone, age_cell, text_cell, text_or_placeholder};
 use pitstop_domain::base::time::{format_age, format_duration, format_timer};
 use pitstop_domain::cluster::host::RebootRequirement;
-use pitstop_domain::cluster::node::pool::POOL_LABELS;
 use pitstop_domain::{MemberRow, NodeName, NodeRow, Source, Stamp, TableKind};
 use std::time::Duration;
 
 const REBOOT_CHECK_STALE_AFTER: Duration = Duration::from_mins(10);
 
-type NodeColumn = Column<NodeRow>;
+/// The names of pools often differ only at their end, as those of nodes do.
+const POOL_WIDTH: ColumnWidth = ColumnWidth::name(10, 32).minor(6);
 
-/// The labels that hold a node's zone, in order of preference.
-const ZONE_LABELS: &[&str] = &["topology.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/zone"];
+pub(super) type NodeColumn = Column<NodeRow>;
 
 /// Returns the columns of the node table. The CPU and memory titles show whether the figures are usage or
 /// requests.
@@ -45,6 +44,21 @@ const fn columns(cpu_title: &'static str, memory_title: &'static str) -> [NodeCo
         })
         .filter_by(&["roles", "role"], |_, row| row.roles.clone())
         .sort_by(|_, row| ((!row.is_control_plane()).into(), String::new())),
+        NodeColumn::new("POOL", POOL_WIDTH, |_, row| label_cell(row.pool()))
+            .filter_by(&["pool"], |_, row| Vec::from_iter(row.pool().map(str::to_owned)))
+            .sort_by(|_, row| label_key(row.pool())),
+        NodeColumn::new("ZONE", ColumnWidth::fit_content(6), |_, row| label_cell(row.zone()))
+            .shorten_by(short_values::zones)
+            .filter_by(&["zone"], |_, row| Vec::from_iter(row.zone().map(str::to_owned)))
+            .sort_by(|_, row| label_key(row.zone())),
+        NodeColumn::new("VERSION", ColumnWidth::fit_content(7), |model, row| {
+            text_or_placeholder(model.glyphs(), Tone::Text, &*row.version)
+        })
+        .shorten_by(short_values::versions)
+        .filter_by(&["version"], |_, row| {
+            vec![row.version.clone(), row.version.trim_start_matches('v').to_owned()]
+        })
+        .sort_by(|_, row| (0, row.version.clone())),
         NodeColumn::new("ETCD", ColumnWidth::fit_content(1).steady(10), etcd_cell)
             .filter_by(&["etcd"], etcd_terms),
         NodeColumn::new("PODS", ColumnWidth::right_aligned(1).steady(6), pods_cell)
@@ -61,24 +75,11 @@ const fn columns(cpu_title: &'static str, memory_title: &'static str) -> [NodeCo
         .filter_by(&["memory", "mem"], |_, _| Vec::new())
         .sort_by(|model, row| largest_first_key(memory(model, row).map(Share::percent))),
         super::forecast_column::COLUMN,
-        NodeColumn::new("ZONE", ColumnWidth::fit_content(6), |_, row| label_cell(row, ZONE_LABELS))
-            .filter_by(&["zone"], |_, row| label(row, ZONE_LABELS).into_iter().collect())
-            .sort_by(|_, row| label_key(row, ZONE_LABELS)),
-        NodeColumn::new("POOL", ColumnWidth::flexible(6, 16, 32), |_, row| label_cell(row, POOL_LABELS))
-            .filter_by(&["pool"], |_, row| label(row, POOL_LABELS).into_iter().collect())
-            .sort_by(|_, row| label_key(row, POOL_LABELS)),
         NodeColumn::new("BOOTED", ColumnWidth::right_aligned(8), |model, row| {
             age_cell(model.glyphs(), boot_time(model, row), model.now)
         })
         .filter_by(&["boot"], |_, _| Vec::new())
         .sort_by(|model, row| newest_first_key(boot_time(model, row))),
-        NodeColumn::new("VERSION", ColumnWidth::fit_content(7), |model, row| {
-            text_or_placeholder(model.glyphs(), Tone::Text, &*row.version)
-        })
-        .filter_by(&["version"], |_, row| {
-            vec![row.version.clone(), row.version.trim_start_matches('v').to_owned()]
-        })
-        .sort_by(|_, row| (0, row.version.clone())),
         NodeColumn::new("REBOOT", ColumnWidth::fit_content(3), reboot_needed_cell),
         NodeColumn::new("NOTES", ColumnWidth::flexible(3, 16, 90).major().steady(90), notes_cell)
             .filter_by(&["pressure"], |_, row| row.pressure.clone()),
@@ -133,19 +134,14 @@ pub fn load_tone(percent: u64) -> Tone {
     }
 }
 
-/// Returns the value of the first of `keys` that the node has as a label.
-fn label(row: &NodeRow, keys: &[&str]) -> Option<String> {
-    keys.iter().find_map(|key| row.labels.get(key)).map(str::to_owned)
-}
-
 /// Returns an empty cell if the label is missing, so that the column is hidden in clusters without it.
-fn label_cell(row: &NodeRow, keys: &[&str]) -> Cell {
-    text_cell(Tone::Text, label(row, keys).unwrap_or_default())
+fn label_cell(value: Option<&str>) -> Cell {
+    text_cell(Tone::Text, value.unwrap_or_default())
 }
 
 /// Returns a key that sorts by a label's value, with unlabeled nodes last.
-fn label_key(row: &NodeRow, keys: &[&str]) -> SortKey {
-    label(row, keys).map_or((1, String::new()), |value| (0, value))
+fn label_key(value: Option<&str>) -> SortKey {
+    value.map_or((1, String::new()), |value| (0, value.to_owned()))
 }
 
 /// Returns a key that sorts the largest numbers first and unknown ones last.

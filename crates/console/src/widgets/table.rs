@@ -28,16 +28,19 @@ pub struct TableRow<'a> {
 /// dropped.
 pub fn fit_columns(headers: &[ColumnHeader], natural: &[u16], max_width: u16) -> Vec<Option<u16>> {
     let mut order: Vec<usize> = (0..headers.len()).collect();
-    order.sort_by_key(|&index| (!headers[index].1.is_major, headers[index].1.drop_order));
+    order.sort_by_key(|&index| {
+        let fit = headers[index].1;
+        (!fit.is_major, !fit.is_featured, fit.drop_order)
+    });
 
     let mut layout =
         ColumnLayout { headers, natural, widths: vec![None; headers.len()], remaining: max_width };
-    let (major, minor): (Vec<usize>, Vec<usize>) =
-        order.iter().partition(|&&index| headers[index].1.is_major);
-    for &index in &major {
+    let (leading, minor): (Vec<usize>, Vec<usize>) =
+        order.iter().partition(|&&index| headers[index].1.is_major || headers[index].1.is_featured);
+    for &index in &leading {
         layout.place(index);
     }
-    for &index in major.iter().filter(|&&index| headers[index].1.grows_first) {
+    for &index in leading.iter().filter(|&&index| headers[index].1.grows_first) {
         layout.grow(index);
     }
 
@@ -113,7 +116,7 @@ pub fn draw(
         .iter()
         .enumerate()
         .map(|(index, column)| {
-            let cells = body.iter().filter_map(|row| row.cells.get(index)).map(line_width).max().unwrap_or(0);
+            let cells = content_width(style, body, index, column.1);
             let title = saturating_u16(width(&title(column)));
             match column.1.steady {
                 // A column that cannot be truncated still grows for an unusually long cell.
@@ -144,6 +147,24 @@ pub fn draw(
     }
 }
 
+/// Returns the width of the widest cell of a column, or 0 if an optional column has only placeholders.
+fn content_width(style: &FrameStyle, body: &[TableRow<'_>], column: usize, fit: ColumnWidth) -> usize {
+    let cells = || body.iter().filter_map(|row| row.cells.get(column));
+    let is_placeholder = |cell: &Line<'_>| cell.spans.iter().all(|span| span.content == style.glyphs.none);
+    if fit.drop_order > 0 && cells().all(is_placeholder) {
+        return 0;
+    }
+
+    let widths = cells().map(|cell| if fit.holds_names { name_width(style, cell) } else { line_width(cell) });
+    widths.max().unwrap_or(0)
+}
+
+/// Returns the width of a cell that starts with a name, which a table shows without the nodes' shared domain.
+pub fn name_width(style: &FrameStyle, cell: &Line<'_>) -> usize {
+    let name = cell.spans.first().map_or("", |span| &*span.content);
+    line_width(cell).saturating_sub(name.len() - style.names.without_domain(name).len())
+}
+
 fn names_in<'a>(body: &'a [TableRow<'_>], column: usize) -> Vec<&'a str> {
     let spans = body.iter().map(|row| row.cells.get(column).and_then(|cell| cell.spans.first()));
     spans.map(|span| span.map_or("", |span| &*span.content)).collect()
@@ -169,7 +190,7 @@ fn widen_name_columns(
         sized.iter_mut().enumerate().filter(|(_, (_, fit))| fit.holds_names && fit.is_major)
     {
         if natural[index] > (fit.min + spare).min(fit.max) {
-            let short = names_in(body, index).into_iter().map(|name| width(&style.names.short(name)));
+            let short = names_in(body, index).into_iter().map(|name| width(&style.names.shortest(name)));
             fit.max = saturating_u16(short.max().unwrap_or(0)).clamp(fit.min, fit.max);
         }
         let more = natural[index].min(fit.max).saturating_sub(fit.min).min(spare);

@@ -33,6 +33,18 @@ impl Names {
         }
     }
 
+    /// Returns the name of a node without the domain that all nodes share. Other names are left as they are.
+    pub fn without_domain<'n>(&self, name: &'n str) -> &'n str {
+        self.0.without_domain(name)
+    }
+
+    /// Returns the shortest form that a table can show.
+    pub fn shortest(&self, name: &str) -> String {
+        let short = self.short(name);
+        let host = self.without_domain(name);
+        if width(host) < width(&short) { host.to_owned() } else { short }
+    }
+
     /// Shortens the names in a sentence, except in commands.
     pub fn shorten_in(&self, sentence: &str) -> String {
         let is_in_name = |character: char| character.is_ascii_alphanumeric() || "-./".contains(character);
@@ -76,9 +88,10 @@ impl Names {
 
     /// Fits the names of a table's column. Different names stay different.
     pub fn fit_column(&self, names: &[&str], columns: usize) -> Vec<String> {
-        let all_fit = names.iter().all(|name| width(name) <= columns);
-        let short: Vec<String> =
-            names.iter().map(|name| if all_fit { (*name).to_owned() } else { self.short(name) }).collect();
+        let all_fit = names.iter().all(|name| width(self.without_domain(name)) <= columns);
+        let form =
+            |name: &&str| if all_fit { self.without_domain(name).to_owned() } else { self.shortest(name) };
+        let short: Vec<String> = names.iter().map(form).collect();
         let fitted: Vec<String> = short.iter().map(|name| cut(name, columns)).collect();
 
         let distinguish = |(name, own): (&&str, &String)| {
@@ -167,6 +180,23 @@ mod tests {
         ];
         let names = names(&cases.map(|(name, _)| name));
         assert_eq!(cases.map(|(name, _)| names.short(name)), cases.map(|(_, short)| short));
+    }
+
+    #[test]
+    fn table_drops_only_the_domain_that_all_nodes_share() {
+        let cases: [&[(&str, &str)]; 6] = [
+            &[("master-0.ocp.example.org", "master-0"), ("worker-0.ocp.example.org", "worker-0")],
+            &[("a.fra1.example.com", "a.fra1"), ("a.ams1.example.com", "a.ams1"), ("i-0f2d", "i-0f2d")],
+            &[("a.prod-eu.net", "a.prod-eu"), ("b.test-eu.net", "b.test-eu")],
+            &[("a.example.com", "a.example.com"), ("b.example.org", "b.example.org")],
+            &[("cp-1.lab", "cp-1.lab"), ("cp-1", "cp-1")],
+            &[("10.0.1.5", "10.0.1.5"), ("10.0.2.5", "10.0.2.5")],
+        ];
+        for case in cases {
+            let (full, shown): (Vec<&str>, Vec<&str>) = case.iter().copied().unzip();
+            assert_eq!(names(&full).fit_column(&full, 60), shown);
+        }
+        assert_eq!(names(&["a.example.org"]).without_domain("pod.example.org"), "pod.example.org");
     }
 
     #[test]

@@ -7,38 +7,69 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// A name of this length is left as it is.
 const SHORT_ENOUGH: usize = 20;
 
-/// The short forms, by full name.
 #[derive(Debug, Default)]
-pub struct ShortNodeNames(HashMap<String, String>);
+pub struct ShortNodeNames {
+    /// The short forms, by full name.
+    forms: HashMap<String, String>,
+    /// The length of each name without the domain that all share.
+    host_lengths: HashMap<String, usize>,
+}
 
 impl ShortNodeNames {
     pub fn new<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
-        let (long, short): (Vec<&str>, Vec<&str>) =
-            names.into_iter().partition(|name| name.len() > SHORT_ENOUGH);
-        if long.is_empty() {
-            return Self::default();
-        }
-        let long: BTreeSet<&str> = long.into_iter().collect();
-        let prefixes = shared_prefixes(&long);
-        let forms: Vec<Vec<String>> = long.iter().map(|name| forms(name, &prefixes)).collect();
-
-        let mut uses: HashMap<&str, usize> = HashMap::new();
-        for form in forms.iter().flatten().map(String::as_str).chain(short) {
-            *uses.entry(form).or_default() += 1;
-        }
-
-        let mut chosen = HashMap::new();
-        for (name, forms) in long.iter().zip(&forms) {
-            if let Some(form) = forms.iter().find(|form| uses[form.as_str()] == 1) {
-                chosen.insert((*name).to_owned(), form.clone());
-            }
-        }
-        Self(chosen)
+        let names: Vec<&str> = names.into_iter().collect();
+        Self { forms: unique_forms(&names), host_lengths: host_lengths(&names) }
     }
 
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
+        self.forms.get(name).map(String::as_str)
     }
+
+    pub fn without_domain<'n>(&self, name: &'n str) -> &'n str {
+        self.host_lengths.get(name).map_or(name, |length| &name[..*length])
+    }
+}
+
+fn unique_forms(names: &[&str]) -> HashMap<String, String> {
+    let (long, short): (Vec<&str>, Vec<&str>) = names.iter().partition(|name| name.len() > SHORT_ENOUGH);
+    if long.is_empty() {
+        return HashMap::new();
+    }
+    let long: BTreeSet<&str> = long.into_iter().collect();
+    let prefixes = shared_prefixes(&long);
+    let forms: Vec<Vec<String>> = long.iter().map(|name| forms(name, &prefixes)).collect();
+
+    let mut uses: HashMap<&str, usize> = HashMap::new();
+    for form in forms.iter().flatten().map(String::as_str).chain(short) {
+        *uses.entry(form).or_default() += 1;
+    }
+
+    let mut chosen = HashMap::new();
+    for (name, forms) in long.iter().zip(&forms) {
+        if let Some(form) = forms.iter().find(|form| uses[form.as_str()] == 1) {
+            chosen.insert((*name).to_owned(), form.clone());
+        }
+    }
+    chosen
+}
+
+/// Finds the longest domain that all names with a domain share, and returns their lengths without it.
+fn host_lengths(names: &[&str]) -> HashMap<String, usize> {
+    // Some providers name a node by its IP address.
+    let has_domain = |name: &str| {
+        name.rsplit_once('.').is_some_and(|(_, last)| !last.bytes().all(|byte| byte.is_ascii_digit()))
+    };
+    let (qualified, plain): (Vec<&str>, Vec<&str>) = names.iter().partition(|name| has_domain(name));
+    let Some(first) = qualified.first() else { return HashMap::new() };
+
+    let plain: BTreeSet<&str> = plain.into_iter().collect();
+    let can_lose =
+        |name: &str, domain: &str| name.strip_suffix(domain).is_some_and(|host| !plain.contains(host));
+    let mut domains = first.match_indices('.').map(|(start, _)| &first[start..]);
+    let Some(domain) = domains.find(|domain| qualified.iter().all(|name| can_lose(name, domain))) else {
+        return HashMap::new();
+    };
+    qualified.iter().map(|name| ((*name).to_owned(), name.len() - domain.len())).collect()
 }
 
 fn host_parts(name: &str) -> Vec<&str> {

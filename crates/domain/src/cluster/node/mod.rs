@@ -184,6 +184,11 @@ impl NodeRow {
             .find_map(|(label, group_kind)| Some(format!("{group_kind} {}", self.labels.get(label)?)))
     }
 
+    /// Returns the node's zone, if a label states it.
+    pub fn zone(&self) -> Option<&str> {
+        self.labels.get(ZONE_LABEL).or_else(|| self.labels.get(LEGACY_ZONE_LABEL))
+    }
+
     /// Returns `true` if the node runs Windows.
     pub fn is_windows(&self) -> bool {
         self.platform() == Some(platform::Platform::Windows)
@@ -282,6 +287,8 @@ pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 /// The well-known label that holds a node's zone.
 pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+/// The zone label used before Kubernetes 1.17.
+const LEGACY_ZONE_LABEL: &str = "failure-domain.beta.kubernetes.io/zone";
 
 #[cfg(test)]
 mod tests {

@@ -3,7 +3,7 @@
 use super::NodeRow;
 
 /// The labels in which providers and tools store the name of a node's pool, in order of preference.
-pub const POOL_LABELS: &[&str] = &[
+const POOL_LABELS: &[&str] = &[
     "karpenter.sh/nodepool",
     "karpenter.sh/provisioner-name",
     "eks.amazonaws.com/nodegroup",
@@ -15,6 +15,7 @@ pub const POOL_LABELS: &[&str] = &[
     "lke.linode.com/pool-id",
     "k8s.scaleway.com/pool-name",
     "worker.gardener.cloud/pool",
+    "hypershift.openshift.io/nodePool",
     "kops.k8s.io/instancegroup",
     "cluster.x-k8s.io/deployment-name",
     "cluster.x-k8s.io/pool-name",

@@ -27,7 +27,7 @@ use crate::base::ids::NodeName;
 use crate::base::text::natural_cmp;
 use crate::base::text::{join, pluralize};
 use crate::cluster::etcd::EtcdView;
-use crate::cluster::node::{NodeRow, ZONE_LABEL};
+use crate::cluster::node::NodeRow;
 use crate::cluster::state::ClusterState;
 use crate::health::upgrade::Upgrade;
 use serde::{Deserialize, Serialize};
@@ -35,9 +35,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
-
-/// The zone label used before Kubernetes 1.17.
-const LEGACY_ZONE_LABEL: &str = "failure-domain.beta.kubernetes.io/zone";
 
 /// The action that a roll applies to each node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -303,7 +300,7 @@ impl Roll {
 
 /// Returns the node's zone, or `None` if it has no zone label.
 pub fn zone(row: &NodeRow) -> Option<String> {
-    row.labels.get(ZONE_LABEL).or_else(|| row.labels.get(LEGACY_ZONE_LABEL)).map(str::to_owned)
+    row.zone().map(str::to_owned)
 }
 
 /// Orders the nodes for a roll: control-plane and etcd nodes with the etcd leader last, then the workers
