@@ -6,7 +6,7 @@ use pitstop::console::Model;
 use pitstop::console::status::no_etcd::NoEtcd;
 use pitstop::domain::Level;
 use pitstop::sim::store::resources::{NODES, PODS};
-use pitstop_testkit::console::{ConsoleDriver, block_on_paused, run_console_sized};
+use pitstop_testkit::console::{ConsoleDriver, block_on_paused, run_console_sized, with_console_sized};
 use pitstop_testkit::env::{TestEnv, sim_dialer};
 use std::sync::Arc;
 
@@ -110,4 +110,34 @@ fn table_shows_pool_zone_and_version_instead_of_the_domain() {
             assert!(!screen.contains("ROLES") && !screen.contains("BOOTED"), "{screen}");
         });
     }
+}
+
+#[test]
+fn title_counts_a_blocked_node_that_is_off_the_screen_and_leads_to_its_pdb() {
+    with_discovery((80, 24), &eks(), async |console, _| {
+        let screen = console.wait_for("60 · 1 blocked").await;
+        assert!(screen.contains("/blocked") && !screen.contains("ip-172-31-60-100"), "{screen}");
+
+        console.type_line("/blocked").await;
+        console.wait_for("1 of 60").await;
+        console.type_text("B").await;
+        console.wait_for("PDB shop/ledger would block").await;
+    });
+}
+
+#[test]
+fn title_of_a_large_cluster_claims_only_what_was_forecast() {
+    let pinned = |node: &str| {
+        format!(
+            "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'on-{node}'\n\
+             node_selector = {{ 'kubernetes.io/hostname' = '{node}' }}\nbudget = {{ min_available = 1 }}\n"
+        )
+    };
+    let scenario = format!("size = {{ workers = 101 }}\n{}{}", pinned("worker-1"), pinned("worker-99"));
+    with_console_sized((80, 24), &scenario, async |console, _| {
+        console.wait_for("104 · at least 1 blocked").await;
+        console.type_line("/blocked").await;
+        console.wait_for("2 of 104 · 2 blocked").await;
+        console.hang_up();
+    });
 }

@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+/// Up to this size, a cluster has a forecast for the nodes that are not on the screen too.
+pub const SMALL_CLUSTER: usize = 100;
 /// How long a forecast may lag behind a change. Without this, every change would make its row flicker.
 const MAX_LAG: Duration = Duration::from_secs(3);
 /// A forecast also depends on the time, as for a pod that is overdue.
@@ -39,6 +41,15 @@ struct Entry {
     outdated_since: Option<Stamp>,
     /// The first change after the last request.
     changed_again: Option<Stamp>,
+}
+
+impl Entry {
+    fn current(&self, now: Stamp) -> Option<&DrainObstacles> {
+        if self.outdated_since.is_some_and(|since| now.since(since) > MAX_LAG) {
+            return None;
+        }
+        self.obstacles.as_deref()
+    }
 }
 
 /// What has changed since the entries were last marked.
@@ -85,11 +96,12 @@ impl Changes {
 impl NodeForecasts {
     /// Returns the forecast of `node`, unless it is stale or unfinished.
     pub fn current(&self, node: &NodeName, now: Stamp) -> Option<&DrainObstacles> {
-        let entry = self.entries.get(node)?;
-        if entry.outdated_since.is_some_and(|since| now.since(since) > MAX_LAG) {
-            return None;
-        }
-        entry.obstacles.as_deref()
+        self.entries.get(node)?.current(now)
+    }
+
+    /// Returns each forecast that is neither stale nor unfinished.
+    pub fn all_current(&self, now: Stamp) -> impl Iterator<Item = (&NodeName, &DrainObstacles)> {
+        self.entries.iter().filter_map(move |(node, entry)| Some((node, entry.current(now)?)))
     }
 
     /// Notes what `observation` changes. `cluster` is the state before it.

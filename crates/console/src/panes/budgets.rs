@@ -70,6 +70,7 @@ pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
         counts: count.into_iter().collect(),
         empty_message: "no PodDisruptionBudgets found",
         footnote: None,
+        hint: None,
     }
 }
 

@@ -111,6 +111,7 @@ pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
         counts: margin.into_iter().chain(elections).collect(),
         empty_message: if access.is_empty() { "no members found" } else { access },
         footnote: view.and_then(|view| view.clusters().find_map(cluster_problem)),
+        hint: None,
     }
 }
 

@@ -2,7 +2,8 @@
 
 use super::{Column, ColumnWidth, SortKey};
 use crate::model::Model;
-use crate::status::obstacles::{self, EtcdEffect};
+use crate::model::forecasts::SMALL_CLUSTER;
+use crate::status::obstacles::{self, BlockedNodes, EtcdEffect};
 use crate::widgets::cell::{Cell, Tone, text_cell};
 use pitstop_domain::NodeRow;
 use pitstop_domain::forecast::drain::ObstacleKind;
@@ -27,12 +28,33 @@ pub fn nodes_query_uses_forecasts(model: &Model) -> bool {
     query.sort == NAME || words.any(|word| filter.contains(word))
 }
 
-/// Returns how many nodes the filter or the order cannot take into account yet.
-pub(super) fn count_missing(model: &Model) -> usize {
-    if !nodes_query_uses_forecasts(model) {
-        return 0;
+/// Returns the counts for the pane's title.
+pub(super) fn counts(model: &Model, blocked: BlockedNodes) -> Vec<(Tone, String)> {
+    let mut counts = Vec::new();
+    if blocked.count > 0 {
+        let bound = if blocked.unknown > 0 { "at least " } else { "" };
+        counts.push((Tone::Warn, format!("{bound}{} blocked", blocked.count)));
     }
-    model.known.cluster.nodes.keys().filter(|node| obstacles::of_drain(model, node).is_none()).count()
+
+    // The filter or the order cannot take these into account yet.
+    if blocked.unknown > 0 && nodes_query_uses_forecasts(model) {
+        counts.push((Tone::Unknown, format!("{} without a forecast", blocked.unknown)));
+    }
+    counts
+}
+
+/// Returns how to find the blocked nodes, if there may be some.
+pub(super) fn hint(model: &Model, blocked: BlockedNodes) -> Option<&'static str> {
+    let is_partial = model.known.cluster.nodes.len() > SMALL_CLUSTER && obstacles::can_forecast(model);
+    if !model.lists.nodes.query.filter.is_empty() {
+        None
+    } else if is_partial {
+        Some("/blocked forecasts every node")
+    } else if blocked.count > 0 {
+        Some("/blocked lists the blocked nodes")
+    } else {
+        None
+    }
 }
 
 /// Only what would stop the work gets a color, because a forecast is not a problem. A flag is routine.

@@ -22,6 +22,23 @@ pub struct Title<'a> {
     pub right: Vec<Span<'a>>,
 }
 
+impl Title<'_> {
+    /// Drops the last counts if they do not fit in a pane of this width, because half a count says nothing.
+    pub(super) fn drop_overflow(&mut self, pane: Pane, columns: u16) {
+        // The corners, the pane's number and their spaces, less the separator that the first item lacks.
+        const FIXED_WIDTH: usize = 4;
+        const SEPARATOR_WIDTH: usize = 3;
+
+        let needed = |items: &[Span<'_>]| {
+            let counts: usize = items.iter().map(|item| width(&item.content) + SEPARATOR_WIDTH).sum();
+            FIXED_WIDTH + name(pane).len() + counts
+        };
+        while self.after.len() > 2 && needed(&self.after) > usize::from(columns) {
+            self.after.pop();
+        }
+    }
+}
+
 fn name(pane: Pane) -> &'static str {
     match pane {
         Pane::Nodes => "Nodes",

@@ -99,7 +99,7 @@ impl<'l, R> TablePane<'l, R> {
 
         // A cluster-wide warning takes the last row.
         let (body, bottom) = split_bottom(area.body(), u16::from(info.footnote.is_some() && len > 0));
-        let title = title(
+        let mut title = title(
             style,
             model,
             pane,
@@ -108,12 +108,19 @@ impl<'l, R> TablePane<'l, R> {
             (self.visible_range(body, has_headers), len),
         );
 
+        title.drop_overflow(pane, area.rect.width);
         frame::draw_title(style, model, buf, area, title);
         if len == 0 {
             let (tone, text) = empty_message(model, pane, &info);
             return frame::draw_empty(style, buf, body, tone, &text);
         }
 
+        if let Some(hint) = info.hint
+            && frame::is_focused(model, pane)
+            && self.visible_range(body, has_headers).len() < len
+        {
+            frame::draw_hint(style, buf, area, hint);
+        }
         if let Some(text) = info.footnote {
             style.draw_line(buf, bottom, style.line(Tone::Bad, format!("  {} {text}", style.glyphs.warn)));
         }

@@ -46,6 +46,8 @@ pub struct PaneSummary<'m> {
     pub counts: Vec<(Tone, String)>,
     pub empty_message: &'m str,
     pub footnote: Option<String>,
+    /// How to find the rows that matter, if not all rows are visible.
+    pub hint: Option<&'static str>,
 }
 
 /// Returns the summary of `pane`, or `None` if that pane has none.

@@ -4,6 +4,7 @@ use super::{Column, ColumnWidth, PaneSummary, SortKey, short_values};
 use crate::model::Model;
 use crate::model::usage::{self, Share};
 use crate::status::no_etcd::has_no_members;
+use crate::status::obstacles::BlockedNodes;
 use crate::status::phase::{NodePhase, boot_time, node_phase, overdue_heartbeat_age};
 use crate::widgets::cell::{Cell, StatusBadge, Tone, age_cell, text_cell, text_or_placeholder};
 use pitstop_domain::base::time::{format_age, format_duration, format_timer};
@@ -149,7 +150,7 @@ fn largest_first_key(number: Option<impl TryInto<i64>>) -> SortKey {
     (number.and_then(|number| number.try_into().ok()).map_or(i64::MAX, |number| -number), String::new())
 }
 
-/// Counts the nodes that are down, cordoned or marked.
+/// Counts the nodes that are down, cordoned, marked or blocked.
 pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
     let observed = &model.known;
     let nodes = &observed.cluster.nodes;
@@ -161,12 +162,13 @@ pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
         (down, "down", Tone::Bad),
         (super::count_cordoned(model), "cordoned", Tone::Warn),
         (model.lists.nodes.marked.len(), "marked", Tone::Accent),
-        (super::forecast_column::count_missing(model), "without a forecast", Tone::Unknown),
     ] {
         if number > 0 {
             counts.push((tone, format!("{number} {label}")));
         }
     }
+    let blocked = BlockedNodes::of(model);
+    counts.extend(super::forecast_column::counts(model, blocked));
 
     PaneSummary {
         source: Source::Api,
@@ -174,6 +176,7 @@ pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
         counts,
         empty_message: "no nodes found",
         footnote: None,
+        hint: super::forecast_column::hint(model, blocked),
     }
 }
 

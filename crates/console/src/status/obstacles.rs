@@ -71,3 +71,29 @@ pub fn can_forecast(model: &Model) -> bool {
 pub fn of_drain<'m>(model: &'m Model, node: &NodeName) -> Option<&'m DrainObstacles> {
     if can_forecast(model) { model.known.forecasts.current(node, model.now) } else { None }
 }
+
+/// How many nodes are known to be blocked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BlockedNodes {
+    pub count: usize,
+    /// The number of nodes without a current forecast. In a large cluster, that is those off the screen.
+    pub unknown: usize,
+}
+
+impl BlockedNodes {
+    pub fn of(model: &Model) -> Self {
+        let nodes = &model.known.cluster.nodes;
+        let mut found = Self { count: 0, unknown: nodes.len() };
+        if !can_forecast(model) {
+            return found;
+        }
+
+        for (node, drain) in model.known.forecasts.all_current(model.now) {
+            if nodes.contains_key(node) {
+                found.count += usize::from(drain.is_blocked());
+                found.unknown -= 1;
+            }
+        }
+        found
+    }
+}

@@ -3,13 +3,12 @@
 use super::msg::Effect;
 use super::probes::nodes_on_screen;
 use crate::model::Model;
+use crate::model::forecasts::SMALL_CLUSTER;
 use crate::panes::nodes_query_uses_forecasts;
 use crate::status::obstacles::can_forecast;
 use pitstop_domain::NodeName;
 use pitstop_domain::forecast::drain::DrainObstacles;
 
-/// Up to this size, a cluster has a forecast for the nodes that are not on the screen too.
-const SMALL_CLUSTER: usize = 100;
 /// The results of one request arrive together.
 const NODES_PER_REQUEST: usize = 16;
 
