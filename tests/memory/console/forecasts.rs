@@ -124,3 +124,26 @@ fn dialog_knows_that_a_replacement_would_not_be_admitted() {
         console.hang_up();
     });
 }
+
+#[test]
+fn forecast_stays_during_a_run() {
+    let slow = "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'slow'\nstop = '25s'\n\
+        affinity = { 'kubernetes.io/hostname' = ['worker-1'] }\nbudget = { max_unavailable = 1 }\n";
+    for size in [(80, 24), (120, 40), (160, 45)] {
+        with_console_sized(size, &(scenario() + slow), async |console, _| {
+            console.wait_for("blocked by 2 PDBs").await;
+            console.type_line(":drain worker-1").await;
+            console.wait_for_dialog("y drain").await;
+            console.type_text("y").await;
+
+            let screen = console.wait_for("◑ Terminating").await;
+            let has_line = |first: &str, second: &str| {
+                screen
+                    .lines()
+                    .any(|line| line.split_once(first).is_some_and(|(_, rest)| rest.contains(second)))
+            };
+            assert!(has_line("worker-2", "blocked by 2 PDBs"), "{screen}");
+            console.hang_up();
+        });
+    }
+}

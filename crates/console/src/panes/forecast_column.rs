@@ -8,7 +8,7 @@ use crate::widgets::cell::{Cell, Tone, text_cell};
 use pitstop_domain::NodeRow;
 use pitstop_domain::forecast::drain::ObstacleKind;
 
-const NAME: &str = "drain";
+pub(super) const NAME: &str = "drain";
 const MAX_WIDTH: u16 = 40;
 /// The filter values that are not a kind of obstacle.
 const QUORUM: &str = "quorum";

@@ -45,7 +45,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
             }
 
             let visible = list.visible_range(area.body(), area.border != Border::Compact);
-            let columns = super::node_layout::columns(model, &rows[visible]);
+            let columns = super::node_layout::columns(model, &rows[visible], area);
             list.columns = &columns;
             list.draw(style, model, buf, area, info);
         }
@@ -165,9 +165,6 @@ impl<'l, R> TablePane<'l, R> {
 
             if !has_run {
                 width.steady = None;
-            } else if width.grows_first {
-                // The run pane has the forecast that matters now.
-                width.is_major = false;
             }
             (column.title, width)
         };

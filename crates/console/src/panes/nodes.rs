@@ -192,7 +192,7 @@ pub fn pod_count(model: &Model, node: &NodeName) -> Option<usize> {
     observed.cluster.was_listed(TableKind::Pods).then(|| observed.cluster.pods().on_node(node).len())
 }
 
-fn state_badge(model: &Model, row: &NodeRow) -> StatusBadge {
+pub(super) fn state_badge(model: &Model, row: &NodeRow) -> StatusBadge {
     let glyphs = model.glyphs();
     if model.known.nodes_saved_at.is_some() {
         return StatusBadge::new(glyphs.unknown, "unknown", Tone::Unknown);
