@@ -126,7 +126,7 @@ fn dialog_knows_that_a_replacement_would_not_be_admitted() {
 }
 
 #[test]
-fn forecast_stays_during_a_run() {
+fn forecast_stays_during_a_run_whose_pods_show_their_pdb() {
     let slow = "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'slow'\nstop = '25s'\n\
         affinity = { 'kubernetes.io/hostname' = ['worker-1'] }\nbudget = { max_unavailable = 1 }\n";
     for size in [(80, 24), (120, 40), (160, 45)] {
@@ -143,6 +143,7 @@ fn forecast_stays_during_a_run() {
                     .any(|line| line.split_once(first).is_some_and(|(_, rest)| rest.contains(second)))
             };
             assert!(has_line("worker-2", "blocked by 2 PDBs"), "{screen}");
+            assert!(size.0 < 100 || has_line("Terminating", "shop/slow"), "{screen}");
             console.hang_up();
         });
     }

@@ -55,7 +55,7 @@ impl Action<'_> {
         let hidden = lines.len().saturating_sub(height);
         let mut rest = draw_section(style, buf, area, lines);
         if !pods.is_empty() && rest.height > 1 {
-            rest = drain::draw(style, buf, rest, pods, self.is_stalled());
+            rest = drain::draw(style, &model.known.cluster, buf, rest, pods, self.is_stalled());
         }
         if !model.lists_steps() {
             return hidden;

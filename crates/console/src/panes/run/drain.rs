@@ -6,6 +6,7 @@ use crate::widgets::cell::{StatusBadge, Tone};
 use crate::widgets::style::FrameStyle;
 use crate::widgets::table::{self, ColumnHeader, TableRow};
 use crate::widgets::text::saturating_u16;
+use pitstop_domain::ClusterState;
 use pitstop_domain::run::progress::{EvictionStatus, PodProgress};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
@@ -26,6 +27,7 @@ const MIN_WIDTH_FOR_NAMESPACE: u16 = 100;
 /// the pods that wait for a PDB count as blocked, as they do in the banner.
 pub fn draw(
     style: &FrameStyle,
+    cluster: &ClusterState,
     buf: &mut Buffer,
     area: Rect,
     pods: &[PodProgress],
@@ -40,15 +42,11 @@ pub fn draw(
     let shown = if pods.len() <= capacity { pods.len() } else { capacity.saturating_sub(1).max(1) };
     let (visible, hidden) = pods.split_at(shown.min(pods.len()));
     let row = |pod: &PodProgress| {
-        let budget = pod.budget.as_ref().map(|budget| match area.width {
-            MIN_WIDTH_FOR_NAMESPACE.. => budget.to_string(),
-            _ => budget.name.to_string(),
-        });
         let is_done = pod.status == EvictionStatus::Done;
         let cells = vec![
             style.line(if is_done { Tone::Muted } else { Tone::Strong }, pod.pod.to_string()),
             style.cell_line(badge(style, status_of(pod)).cell()),
-            style.line(Tone::Text, budget.unwrap_or_else(|| style.glyphs.none.to_owned())),
+            style.line(Tone::Text, describe_budget(style, cluster, pod, area.width)),
             style.line(if is_done { Tone::Muted } else { Tone::Text }, pod.reason.clone()),
         ];
         TableRow { cells, selected: false, marked: false }
@@ -73,6 +71,18 @@ pub fn draw(
     let (last, rest) = split_top(rest, 1);
     style.draw_line(buf, inset(last, 2), counts.collect::<Line<'_>>());
     rest
+}
+
+/// Returns the PDB that delays the pod, or else the one that covers it. Of a pod that is gone, that is unknown.
+fn describe_budget(style: &FrameStyle, cluster: &ClusterState, pod: &PodProgress, width: u16) -> String {
+    let row = cluster.pods().rows().get(&pod.pod);
+    let covering = || Some(&cluster.budgets_covering(row?).next()?.key);
+    match pod.budget.as_ref().or_else(covering) {
+        Some(budget) if width >= MIN_WIDTH_FOR_NAMESPACE => budget.to_string(),
+        Some(budget) => budget.name.to_string(),
+        None if row.is_some() && cluster.has_pods_and_budgets() => style.glyphs.none.to_owned(),
+        None => String::new(),
+    }
 }
 
 fn badge(style: &FrameStyle, status: EvictionStatus) -> StatusBadge {
