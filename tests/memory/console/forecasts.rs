@@ -100,6 +100,7 @@ fn detail_pane_follows_the_selection() {
         console.type_text("jjjj").await;
         let screen = console.wait_for("Node worker-2").await;
         assert!(screen.contains("Blocked by 2 PDBs") && screen.contains("B remedies"), "{screen}");
+        assert!(console.wait_for("of 8000m used").await.contains("of 8000m requested"));
 
         console.type_text("2").await;
         assert!(console.wait_for("etcd member").await.contains("database"));
@@ -147,4 +148,14 @@ fn forecast_stays_during_a_run_whose_pods_show_their_pdb() {
             console.hang_up();
         });
     }
+}
+
+#[test]
+fn enter_on_a_node_shows_its_forecast() {
+    with_console_sized((80, 24), &scenario(), async |console, _| {
+        console.wait_for("blocked by 2 PDBs").await;
+        console.type_line("jjjj").await;
+        console.wait_for("if drained  blocked by 2 PDBs (shop/first").await;
+        console.hang_up();
+    });
 }

@@ -5,12 +5,34 @@ use crate::model::Model;
 use crate::panes::forecast_column::obstacle_tone;
 use crate::status::obstacles::{self, EtcdEffect};
 use crate::widgets::cell::Tone;
+use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::NodeRow;
-use pitstop_domain::base::text::capitalize;
+use pitstop_domain::base::text::{abbreviate, capitalize};
 use pitstop_domain::forecast::drain::{DrainObstacle, DrainObstacles, ObstacleKind};
 
 /// The most obstacles of one kind that are described.
 const MAX_PER_KIND: usize = 4;
+
+/// Summarizes the forecast in one fact, with the subject of its first obstacle.
+pub(super) fn summary_fact(model: &Model, row: &NodeRow) -> Fact {
+    const LABEL: &str = "if drained";
+
+    let mut parts = Vec::from_iter(EtcdEffect::of(model, row).obstacle().map(str::to_owned));
+    let Some(drain) = obstacles::of_drain(model, &row.name) else {
+        parts.push("no current forecast".to_owned());
+        return Fact::plain(LABEL, parts.join("; "));
+    };
+
+    for (index, (kind, mut phrase)) in drain.summary().into_iter().enumerate() {
+        if index == 0 && kind.is_some() {
+            let subjects = drain.found.iter().filter(|it| Some(it.kind) == kind).map(|it| &it.subject);
+            phrase.push_str(&format!(" ({})", abbreviate(subjects, 1)));
+        }
+        parts.push(phrase);
+    }
+    let tone = if drain.is_blocked() { FactTone::Attention } else { FactTone::Plain };
+    Fact::with_tone(tone, LABEL, parts.join("; "))
+}
 
 /// Writes the obstacles by kind, each with its reason.
 pub(super) fn write_obstacles(out: &mut Rows, model: &Model, row: &NodeRow) {
@@ -50,7 +72,7 @@ fn write_group(out: &mut Rows, group: &[DrainObstacle]) {
     }
 
     if !others.is_empty() {
-        let names = pitstop_domain::base::text::abbreviate(others.iter().map(|it| &it.subject), MAX_PER_KIND);
+        let names = abbreviate(others.iter().map(|it| &it.subject), MAX_PER_KIND);
         out.hanging(indent(2), Tone::Text, &format!("also {names}"));
     }
 }

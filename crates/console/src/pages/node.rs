@@ -114,7 +114,7 @@ fn eviction_facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     )
 }
 
-/// Returns the summary shown above a node's pods: its state, problems, usage and requests.
+/// Returns the summary shown above a node's pods: its state, problems, forecast, usage and requests.
 pub fn summary_facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     let mut facts = vec![state_fact(model, row)];
     facts.extend(unreachable_fact(model, &row.name).filter(|_| is_unreachable(model, &row.name)));
@@ -122,6 +122,7 @@ pub fn summary_facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     if !row.pressure.is_empty() {
         facts.push(Fact::with_tone(FactTone::Attention, "pressure", row.pressure.join(", ")));
     }
+    facts.push(super::forecast::summary_fact(model, row));
     facts.extend(usage::measured(model, row).map(|load| load_fact("usage", load)));
     facts.extend(usage::requested(model, row).map(|load| load_fact("requests", load)));
     facts
@@ -138,6 +139,8 @@ pub(super) fn host_facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
         facts.push(reboot_needed_fact(model, row));
     }
 
+    facts.extend(row.pool().map(|pool| Fact::plain("pool", pool)));
+    facts.extend(row.zone().map(|zone| Fact::plain("zone", zone)));
     facts.push(Fact::plain("kubelet", &*row.version));
     facts.push(kernel_fact(row));
     if model.known.hosts.contains_key(&row.name) || model.known.unreachable.contains_key(&row.name) {

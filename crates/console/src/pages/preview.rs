@@ -11,7 +11,7 @@ use crate::widgets::cell::{Cell, Tone};
 use pitstop_domain::NodeRow;
 use pitstop_domain::base::text::format_bytes;
 
-const METER_WIDTH: usize = 20;
+const METER_WIDTH: usize = 12;
 
 /// Returns the page of the selected row. A pane without such rows leaves the selected node in view.
 pub fn subject(model: &Model) -> Option<Subject> {
@@ -52,17 +52,27 @@ fn write_node(out: &mut Rows, model: &Model, row: &NodeRow) {
     forecast::write_obstacles(out, model, row);
     out.gap();
 
-    if let Some(load) = usage::displayed(model, row) {
-        let verb = if usage::has_metrics(model) { "used" } else { "requested" };
-        let cpu = format!("of {}m {verb}", load.cpu.allocatable);
-        let memory = format!("of {} {verb}", format_bytes(load.memory.allocatable));
-        out.rows.extend([meter(model, "CPU", load.cpu, cpu), meter(model, "memory", load.memory, memory)]);
-    }
+    write_load(out, model, row);
     out.facts(&node::host_facts(model, row));
     out.gap();
 
     if let Some(drain) = obstacles::of_drain(model, &row.name) {
         forecast::write_moving_pods(out, drain);
+    }
+}
+
+/// Draws requests below use. The scheduler goes by the requests, so an idle node can be full.
+fn write_load(out: &mut Rows, model: &Model, row: &NodeRow) {
+    let loads = [("used", usage::measured(model, row)), ("requested", usage::requested(model, row))];
+    let known = || loads.iter().filter_map(|(verb, load)| Some((verb, (*load)?))).enumerate();
+
+    for (index, (verb, load)) in known() {
+        let total = format!("of {}m {verb}", load.cpu.allocatable);
+        out.rows.push(meter(model, if index == 0 { "CPU" } else { "" }, load.cpu, total));
+    }
+    for (index, (verb, load)) in known() {
+        let total = format!("of {} {verb}", format_bytes(load.memory.allocatable));
+        out.rows.push(meter(model, if index == 0 { "memory" } else { "" }, load.memory, total));
     }
 }
 
