@@ -12,7 +12,7 @@ const TEXT: &str = include_str!("help.txt");
 /// The headings and commands of the main help, most important first.
 pub const COMMAND_GROUPS: [(&str, &[&str]); 7] = [
     ("Core tasks", &["reboot", "watch", "resolve"]),
-    ("Everyday", &["check", "plan", "cordon", "uncordon", "drain", "roll", "runs", "demo"]),
+    ("Everyday", &["check", "nodes", "plan", "cordon", "uncordon", "drain", "roll", "runs", "demo"]),
     ("Preparation", &["rehearse", "explain", "capture", "sim"]),
     ("Machines", &["upgrade", "replace", "power-cycle", "power-off"]),
     ("etcd", &["snapshot", "defrag"]),

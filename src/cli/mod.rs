@@ -144,6 +144,15 @@ pub enum CliCommand {
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,
     },
+    /// List the nodes, each with what would block its drain
+    Nodes {
+        /// List only the nodes with these labels, such as one node pool
+        #[arg(short = 'l', long, value_name = "SELECTOR")]
+        selector: Option<String>,
+        /// Output format
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Output,
+    },
     /// Explain a check or a remedy
     Explain {
         /// Checks or remedies to explain [default: list all]
@@ -356,6 +365,7 @@ impl CliCommand {
     pub fn is_json(&self) -> bool {
         let output = match self {
             Self::Check { output, .. }
+            | Self::Nodes { output, .. }
             | Self::Explain { output, .. }
             | Self::Compare { output, .. }
             | Self::Plan(PlanArgs { output, .. })

@@ -12,6 +12,7 @@ pub mod explain;
 pub mod info;
 pub mod man;
 pub mod r#move;
+pub mod nodes;
 pub mod options;
 pub mod plan;
 pub mod power_cycle;
@@ -114,6 +115,7 @@ async fn run_command(global: &GlobalFlags, command: CliCommand) -> Result<Exit, 
         CliCommand::Sim { dir, rehearsal: demo_options, .. } => sim::serve(&dir, &demo_options).await,
         CliCommand::Replay { file, speed, step } => replay::execute(&file, speed, step).await,
         CliCommand::Check { hosts, output } => Box::pin(check::execute(global, hosts, output)).await,
+        CliCommand::Nodes { selector, output } => Box::pin(nodes::execute(global, selector, output)).await,
         CliCommand::Info { output, .. } => info::execute(global, output).await,
         CliCommand::Capture { to, anonymous } => {
             capture::execute(global, &capture::CaptureArgs { to, anonymous }).await

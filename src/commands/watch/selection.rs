@@ -1,4 +1,4 @@
-//! The `--selector` of `pitstop watch`.
+//! The `--selector` of `pitstop watch` and `pitstop nodes`.
 
 use crate::domain::base::selector::{self, Selector};
 use crate::domain::{Failure, FailureKind, NodeRow, Table};
@@ -6,7 +6,7 @@ use crate::domain::{Failure, FailureKind, NodeRow, Table};
 /// The nodes that the user chose to watch.
 pub struct NodeSelection {
     text: String,
-    pub(super) selector: Selector,
+    pub(in crate::commands) selector: Selector,
 }
 
 impl NodeSelection {

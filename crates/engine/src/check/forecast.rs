@@ -369,7 +369,7 @@ async fn wait_for_budget_status(
 }
 
 /// Awaits `rows` if `is_needed` is set. If listing them is forbidden, adds a note and returns `None`.
-async fn fetch_optional<R>(
+pub(super) async fn fetch_optional<R>(
     is_needed: bool,
     rows: impl Future<Output = Result<Vec<R>, Error>>,
     note: &str,

@@ -1,0 +1,71 @@
+//! Reads the cluster once, and forecasts the drain of each node alone, as the console's node table does.
+
+use super::forecast::fetch_optional;
+use futures::FutureExt;
+use pitstop_backend::clock::now;
+use pitstop_backend::{Cluster, Error};
+use pitstop_domain::base::selector::Selector;
+use pitstop_domain::forecast::drain::{DrainObstacles, ForecastInput};
+use pitstop_domain::{ClusterState, Delta, DrainOptions, NodeRow, Observation};
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct NodeSurvey {
+    /// The selected nodes by name, each with the obstacles to its drain.
+    pub nodes: Vec<(NodeRow, DrainObstacles)>,
+    /// One sentence for each piece of data that could not be read.
+    pub gaps: Vec<String>,
+}
+
+/// Forecasts the nodes that match `selector`, or all. Their pods may move to any node of the cluster.
+pub async fn survey(
+    cluster: &Cluster,
+    selector: Option<&Selector>,
+    options: &DrainOptions,
+) -> Result<NodeSurvey, Error> {
+    let mut gaps = Vec::new();
+    let state = read(cluster, &mut gaps).boxed().await?;
+    let input = ForecastInput::from_state(&state, now());
+
+    let mut nodes = Vec::new();
+    for row in state.sorted_nodes() {
+        if selector.is_none_or(|selector| selector.matches(&row.labels)) {
+            nodes.push((row.clone(), DrainObstacles::of(&input, &row.name, options)));
+        }
+    }
+    Ok(NodeSurvey { nodes, gaps })
+}
+
+/// Lists the tables that the console watches.
+async fn read(cluster: &Cluster, gaps: &mut Vec<String>) -> Result<ClusterState, Error> {
+    let (nodes, pods, budgets, autoscaling) = futures::join!(
+        cluster.list_node_objects_cached(),
+        cluster.list_pods().boxed(),
+        cluster.list_budgets(),
+        cluster.read_autoscaling(false).boxed()
+    );
+    let mut state = ClusterState::from_nodes(nodes?);
+    state.set_pods(pods?);
+    state.set_budgets(budgets?);
+    state.autoscaling = Some(autoscaling?.into());
+
+    let has_claims = state.pods().all().any(|pod| !pod.claims.is_empty());
+    let note = "could not check volume node affinity";
+    if let Some(rows) = fetch_optional(has_claims, cluster.list_volumes(), note, gaps).await? {
+        state.observe(Observation::Volumes(Delta::Reset(rows)));
+    }
+
+    let are_attached = state.volumes.values().any(|volume| volume.driver.is_some());
+    let note = "could not check node volume limits";
+    if let Some(rows) = fetch_optional(are_attached, cluster.list_csi_nodes(), note, gaps).await? {
+        state.observe(Observation::Slots(Delta::Reset(rows)));
+    }
+
+    let has_jobs = state.pods().all().any(|pod| pod.owner_kind() == "Job");
+    let note = "could not check Job retry limits";
+    if let Some(rows) = fetch_optional(has_jobs, cluster.list_jobs(), note, gaps).await? {
+        state.observe(Observation::Jobs(Delta::Reset(rows)));
+    }
+
+    super::autoscaling::add_decisions(cluster, &mut state).boxed().await?;
+    Ok(state)
+}
