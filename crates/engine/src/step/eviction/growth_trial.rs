@@ -109,10 +109,7 @@ impl GrowthTrial {
             (Replacement::NewNode, None) => Some(Hold::blocked_with_hint(
                 format!("{stake}, and no other pod has shown that the autoscaler adds one"),
                 Some(GateId::LastReplica),
-                format!(
-                    "add a node, start a successor first with --surge, or add --accept {}=\"REASON\" to evict anyway",
-                    GateId::LastReplica
-                ),
+                "add a node, start a successor first with --surge".to_owned(),
             )),
             (Replacement::Nowhere { tied_to: None, why, .. }, None) => Some(Hold::blocked(
                 format!("{stake}, and none is expected: {why}"),

@@ -183,9 +183,6 @@ fn group_by_drained_app<'p>(
 /// Creates the hold that ends a drain because no node is coming. `stake` says why that keeps the pod.
 pub(super) fn no_node_hold(stake: &str, denial: &Denial, finding: Option<GateId>) -> Hold {
     let Denial { reason, advice, command } = denial;
-    let mut hint = format!("{advice} ({command}), then retry");
-    if let Some(finding) = &finding {
-        hint += &format!(", or add --accept {finding}=\"REASON\" to evict anyway");
-    }
+    let hint = format!("{advice} ({command}), then retry");
     Hold::blocked_with_hint(format!("{stake}, and no node is coming ({reason})"), finding, hint)
 }

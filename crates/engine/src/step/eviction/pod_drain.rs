@@ -76,15 +76,15 @@ impl Hold {
 
     /// Creates a hold that ends the drain, unless it clears while other pods leave or `finding` is accepted.
     pub(super) fn blocked(reason: String, finding: Option<GateId>) -> Self {
-        let hint = match &finding {
-            Some(finding) => {
-                format!("fix the cause and retry, or add --accept {finding}=\"REASON\" to evict anyway")
-            }
-            None => "save or discard the data, then retry".to_owned(),
+        let hint = if finding.is_some() {
+            "fix the cause and retry"
+        } else {
+            "save or discard the data, then retry"
         };
-        Self::blocked_with_hint(reason, finding, hint)
+        Self::blocked_with_hint(reason, finding, hint.to_owned())
     }
 
+    /// Like [`Self::blocked`], with other advice. The drain's failure adds how to accept `finding`.
     pub(super) fn blocked_with_hint(reason: String, finding: Option<GateId>, hint: String) -> Self {
         let failure = Failure::new(FailureKind::Denied, reason.clone()).with_hint(hint);
         Self {

@@ -53,9 +53,49 @@ impl Drain<'_> {
         }
         causes.truncate(MAX_LISTED_PODS);
 
-        let hints: BTreeSet<&String> =
-            remaining.iter().filter_map(|(_, one)| one.failure.hint.as_ref()).collect();
+        let hint = combine_hints(remaining.iter().map(|(_, obstacle)| obstacle));
         let failure = Failure::new(first.failure.kind, format!("could not evict {pods}"));
-        Err(failure.with_causes(causes).with_hint(join(hints, "; ")))
+        Err(failure.with_causes(causes).with_hint(hint))
+    }
+}
+
+/// States each piece of advice once, with the findings that can be accepted instead.
+fn combine_hints<'a>(obstacles: impl Iterator<Item = &'a Obstacle>) -> String {
+    let mut by_advice: BTreeMap<&String, BTreeSet<&GateId>> = BTreeMap::new();
+    for Obstacle { failure, finding } in obstacles {
+        if let Some(advice) = &failure.hint {
+            by_advice.entry(advice).or_default().extend(finding);
+        }
+    }
+
+    let hints = by_advice.into_iter().map(|(advice, findings)| {
+        if findings.is_empty() {
+            return advice.clone();
+        }
+        let flags = findings.iter().map(|finding| format!("--accept {finding}=\"REASON\""));
+        format!("{advice}, or add {} to evict anyway", join(flags, " "))
+    });
+    join(hints, "; ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shared_advice_is_given_once() {
+        let obstacle = |advice: &str, finding| Obstacle {
+            failure: Failure::new(FailureKind::Denied, "no").with_hint(advice),
+            finding,
+        };
+        let obstacles = [
+            obstacle("raise the maximum", None),
+            obstacle("raise the maximum", Some(GateId::LastReplica)),
+            obstacle("save the data", None),
+        ];
+        assert_eq!(
+            combine_hints(obstacles.iter()),
+            "raise the maximum, or add --accept last-replica=\"REASON\" to evict anyway; save the data"
+        );
     }
 }
