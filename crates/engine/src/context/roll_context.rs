@@ -46,6 +46,8 @@ pub struct RollState {
     accepted_apps: Mutex<BTreeSet<Application>>,
     /// Whether one of the four fields above has changed since the roll saved them.
     pub(crate) has_unsaved_checks: AtomicBool,
+    /// Whether a node's drain may have begun, in this process or in an earlier one.
+    pub(crate) may_have_drained: AtomicBool,
     /// Whether every node has been started.
     pub(crate) is_queue_empty: AtomicBool,
     /// The first pass of the roll's final check, made while the last node was verified.

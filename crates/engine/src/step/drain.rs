@@ -55,6 +55,10 @@ pub(crate) async fn drain(ctx: &StepContext) -> StepResult {
         return Ok(outcome);
     }
 
+    if let Some(roll) = &ctx.shared.roll {
+        roll.may_have_drained.store(true, std::sync::atomic::Ordering::Relaxed);
+    }
+
     super::load_balancer::before_drain(ctx).await?;
     // Evictions are not copied one by one, so a user on another machine must at least see that they have
     // started.

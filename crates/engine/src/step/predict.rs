@@ -16,6 +16,7 @@ use pitstop_domain::{
     Progress, Replacement, Roll, RunChange, Step, StepKind, Text, cmd,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -105,7 +106,7 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
         // They may also have just evicted the pod of a webhook.
         let is_transient =
             prediction.inspection.hazards.values().any(|hazard| matches!(hazard, Hazard::Transient(_)));
-        if plan.parent.is_none() || !(waiting_helps || is_transient) || Instant::now() >= deadline {
+        if !follows_other_drains(ctx) || !(waiting_helps || is_transient) || Instant::now() >= deadline {
             break prediction;
         }
 
@@ -146,6 +147,15 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     record_awaited_pods(ctx, &prediction)?;
     record_reliance_on_growth(ctx, &prediction)?;
     evaluate_forecast(ctx, &prediction).await
+}
+
+/// Returns whether this is a node run whose roll may have evicted pods already.
+fn follows_other_drains(ctx: &StepContext) -> bool {
+    match &ctx.shared.roll {
+        Some(roll) => roll.may_have_drained.load(Ordering::Relaxed),
+        // A node run can be resumed without its roll.
+        None => ctx.shared.plan.parent.is_some(),
+    }
 }
 
 pub(crate) async fn log_notes(ctx: &StepContext, prediction: &DrainForecast) {

@@ -137,6 +137,10 @@ impl<'a> Roll<'a> {
         self.runs.state.restore(self.shared.checkpoint());
         self.runs.state.add_serviced(view.iter().flat_map(|view| view.serviced_nodes()));
 
+        if self.driver.is_resumed() {
+            self.runs.state.may_have_drained.store(true, std::sync::atomic::Ordering::Relaxed);
+        }
+
         if self.driver.is_resumed() && roll.options.action == RollAction::Reboot {
             let nodes = self.shared.checkpoint().found.into_iter().flat_map(|found| found.nodes);
             self.runs.state.set_initial_boots(nodes.map(|(name, node)| (name, node.boot_id)).collect());
