@@ -98,3 +98,26 @@ async fn surge_waits_for_its_node() {
         assert_eq!((seen.exit, seen.fewest_ready["solo"]), (Exit::Done, 1), "{kind}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn autopilot_grows_without_publishing_its_headroom() {
+    use pitstop::sim::store::resources::NODES;
+
+    for (label, grows) in
+        [("cloud.google.com/autopilot-managed-node", true), ("cloud.google.com/gke-spot", false)]
+    {
+        let env = cluster(Some("status = 'none'"), &app("web", GUARDED)).await;
+        for node in ["worker-1", "worker-2"] {
+            env.sim
+                .store()
+                .modify(&NODES, "", node, |it| it["metadata"]["labels"][label] = "true".into())
+                .unwrap();
+        }
+
+        assert_eq!(needs_new_node(&verdict(&env).await), grows, "{label}");
+        if grows {
+            let seen = observe(&env, drain()).await;
+            assert_eq!((seen.exit, seen.fewest_ready["web"]), (Exit::Done, 2));
+        }
+    }
+}

@@ -4,6 +4,7 @@ mod diagnosis;
 mod growth;
 mod prospects;
 mod removal;
+mod reports;
 
 use crate::repeated::with_yes;
 use pitstop::domain::{Exit, Kind, Policy, Request};
