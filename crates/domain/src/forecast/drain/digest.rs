@@ -168,13 +168,18 @@ fn describe_growth(pods: &[&Forecast], cluster: &ClusterState) -> Option<String>
 
 /// Describes a few blocks in full. Many are grouped by whether waiting can help.
 fn blocked_lines(blocks: &[DrainBlock]) -> Vec<String> {
-    let lines = DrainBlock::lines(blocks);
-    if lines.len() <= MAX_DESCRIBED {
+    let others: Vec<DrainBlock> = blocks.iter().filter(|block| block.budget.is_none()).cloned().collect();
+    let mut lines = shorten(DrainBlock::lines(&others), MAX_DESCRIBED);
+
+    // A PDB is usually named like its pods, and a dialog has no space for both.
+    let describe =
+        |block: &DrainBlock| Some(format!("by PDB {}: {}", block.budget.as_ref()?, block.describe_reason()));
+    let by_budget: BTreeSet<String> = blocks.iter().filter_map(describe).collect();
+    if lines.len() + by_budget.len() <= MAX_DESCRIBED {
+        lines.extend(by_budget);
         return lines;
     }
 
-    let others: Vec<DrainBlock> = blocks.iter().filter(|block| block.budget.is_none()).cloned().collect();
-    let mut lines = shorten(DrainBlock::lines(&others), MAX_DESCRIBED);
     for (may_pass, outlook) in [(false, "waiting will not help"), (true, "waiting may not help")] {
         let group = blocks.iter().filter(|block| block.helps.is_some() == may_pass);
         let budgets: BTreeSet<_> = group.filter_map(|block| block.budget.as_ref()).collect();

@@ -39,12 +39,17 @@ impl DrainBlock {
     /// Describes the blocking PDB, the reason and whether waiting helps.
     fn describe(&self) -> String {
         let prefix = self.budget.as_ref().map(|key| format!("blocked by PDB {key}: ")).unwrap_or_default();
+        format!("{prefix}{}", self.describe_reason())
+    }
+
+    /// Describes the reason and whether waiting helps.
+    pub(super) fn describe_reason(&self) -> String {
         let wait = match &self.helps {
             _ if self.refused => String::new(),
             None => "; waiting will not help".to_owned(),
             Some(when) => format!("; waiting helps only if {when}"),
         };
-        format!("{prefix}{}{wait}", self.why)
+        format!("{}{wait}", self.why)
     }
 
     /// Formats one line for each group of pods that are blocked for the same reason.
