@@ -32,7 +32,9 @@ impl Cluster {
         let status = statuses.max_by_key(|status| status.updated);
         // The conversion webhook of a custom resource can be down for long, which must not hide the rest.
         let pools = pools.ok();
-        let mut reading = Autoscaling { at: clock::now(), status, pools, ..Autoscaling::default() };
+        let omits_decisions = !with_decisions;
+        let mut reading =
+            Autoscaling { at: clock::now(), status, pools, omits_decisions, ..Autoscaling::default() };
 
         if with_decisions {
             let [scaler, karpenter] = NodeAutoscaler::ALL.map(|it| self.list_scaling_events(it));

@@ -72,6 +72,8 @@ pub struct Autoscaling {
     /// The NodeClaims that are not initialized yet. Like Events, they are read only for unschedulable pods.
     pub claims: Option<Vec<NodeClaim>>,
     pub events: BTreeMap<NodeAutoscaler, ScalingEvents>,
+    /// Whether NodeClaims and Events were left out, because no pod was known to be unschedulable.
+    pub omits_decisions: bool,
 }
 
 /// The status ConfigMap of Cluster Autoscaler.

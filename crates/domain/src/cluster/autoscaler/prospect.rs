@@ -253,7 +253,9 @@ impl Prospects {
             return self.coming(activity, since.max(created));
         }
 
-        if self.reading.at.since(failure.map_or(created, |it| it.at)) < DECISION_TIME {
+        // A reading that did not look for a request is no evidence that there is none.
+        let is_early = self.reading.at.since(failure.map_or(created, |it| it.at)) < DECISION_TIME;
+        if is_early || self.reading.omits_decisions {
             return NodeProspect::Undecided(activity.autoscaler);
         }
         let denial = self.denial(activity, failure, None);

@@ -68,6 +68,8 @@ fn live_autoscaler_gets_a_minute_to_decide() {
     assert_eq!(unpublished().judge(5), Absent);
     assert_eq!(status(5, ScaleUp::Idle).judge(59), Undecided(ClusterAutoscaler));
     assert!(matches!(status(5, ScaleUp::Idle).judge(60), Refused(_)));
+    let unread = Autoscaling { omits_decisions: true, ..status(5, ScaleUp::Idle) };
+    assert_eq!(unread.judge(600), Undecided(ClusterAutoscaler));
 
     let labeled = NodeRow { labels: [(KARPENTER_LABEL, "default")].into(), ..node::sample() };
     assert_eq!(unpublished().judge_with(labeled.clone(), &pending(5)), Undecided(Karpenter));
