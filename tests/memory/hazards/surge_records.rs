@@ -16,10 +16,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 async fn cluster(ready: &str) -> TestEnv {
-    let mut env = cluster_as(None, &app("web", &format!("port = 80\nready = '{ready}'"))).await;
-    // The history would attribute the changes of one machine to the other.
-    env.auditor = None;
-    env
+    cluster_as(None, &app("web", &format!("port = 80\nready = '{ready}'"))).await
 }
 
 async fn start_surge(env: &TestEnv) -> RunDriver {
@@ -164,6 +161,8 @@ async fn surge_of_a_live_run_is_left_alone() {
 #[tokio::test(start_paused = true)]
 async fn abort_of_a_stopped_run_spares_the_same_surge_of_a_live_one() {
     let env = cluster("8m").await;
+    // Otherwise the abort would end the live drain by lifting its own cordon.
+    merge(&env, "/api/v1/nodes/worker-1", "kubectl", json!({"spec": {"unschedulable": true}})).await;
     assert!(apply(&env, WEB, "helm", json!({"replicas": 1})).await);
     kill_surge(&env).await;
     scale_manually(&env, 1).await;
