@@ -132,7 +132,7 @@ pub fn play(case: &Case) -> Played {
         let mut surges = crate::surges::Surges::new(&world);
         let mut spreading = crate::spreading::Spreading::new(&world);
         let mut patience = crate::autoscaler::Patience::new(&world);
-        let mut stage = Stage { case, world, commands: Vec::new(), processes: Vec::new() };
+        let mut stage = Stage { case, world, commands: Vec::new(), processes: Vec::new(), after_retry: None };
         tokio::select! {
             biased;
             () = availability.follow() => panic!("the store has stopped"),
@@ -158,7 +158,8 @@ pub fn play(case: &Case) -> Played {
         let mut played =
             Played { violations: verdict.violations, history, reached, trace: stage.processes[0].trace() };
         played.violations.extend(of_results);
-        played.violations.extend(surges.violations);
+        played.violations.extend(surges.finish());
+        played.violations.extend(stage.after_retry);
         played.violations.extend(patience.violation);
         played.violations.extend(crate::admission::check(case, &played));
         played
@@ -172,12 +173,15 @@ struct Stage<'a> {
     /// The command that started each run.
     commands: Vec<String>,
     processes: Vec<Arc<Process>>,
+    /// What a retry has left for the recovery, although it should not have.
+    after_retry: Option<Violation>,
 }
 
 impl Stage<'_> {
     async fn play_and_recover(&mut self) {
         self.run_processes().await;
         self.heal().await;
+        self.after_retry = crate::surges::check_retry(&self.world, self.case);
         self.check_after_remedy().await;
         self.recover().await;
     }

@@ -1,11 +1,12 @@
 //! Cases with `--surge`. From the simulator's store, checks that no drain takes the last Ready pod of a workload
-//! that it covers, or raises the count of one that it excludes.
+//! that it covers, or raises the count of one that it must not. A retry must restore the counts, and an undo
+//! the field's manager.
 
-use crate::case::{Case, Effect, Fault, Mess, ScheduledFault, Target, Trigger, Written};
+use crate::case::{Case, Effect, Fault, Invocation, Mess, ScheduledFault, Target, Trigger, User, Written};
 use crate::dice::Dice;
 use crate::world::World;
 use pitstop::sim::store::feed::{ChangeKind, Subscription};
-use pitstop::sim::store::resources::PODS;
+use pitstop::sim::store::resources::{DEPLOYMENTS, HORIZONTAL_POD_AUTOSCALERS, PODS};
 use pitstop_testkit::history::Fact;
 use pitstop_testkit::invariants::Violation;
 use serde_json::Value;
@@ -14,12 +15,13 @@ use std::sync::Arc;
 
 /// The name of each workload, and what sets it apart.
 const COVERED: [(&str, &str); 3] = [
-    ("solo", "start = '12s'\nport = 80"),
+    ("solo", "start = '12s'\nport = 80\nmanaged_by = 'helm'"),
     ("guarded", "budget = { min_available = 1 }"),
     ("scaled", "autoscale = { min = 1, max = 3 }"),
 ];
-const EXCLUDED: [(&str, &str); 2] =
-    [("strict", "max_surge = 0\nmax_unavailable = 1"), ("synced", "managed_by = 'argocd-controller'")];
+/// A GitOps tool declares its count.
+const RESTARTED: (&str, &str) = ("synced", "managed_by = 'argocd-controller'");
+const EXCLUDED: (&str, &str) = ("strict", "max_surge = 0\nmax_unavailable = 1");
 
 /// Turns the setting on in some cases. Dice of its own leave the case's other choices as they are.
 pub fn widen(case: &mut Case) {
@@ -44,14 +46,48 @@ pub fn widen(case: &mut Case) {
         let fault = dice.pick(&[failure, failure, Fault::Kill, Fault::Kill, Fault::Interrupt]);
         let at = Trigger::WriteTo(Written::Workload, dice.pick(&[1, 2, 3]));
         first.faults.push(ScheduledFault { at, after_ms: dice.pick(&[0, 2, 5000]), fault });
+
+        if fault == Fault::Kill && first.command.starts_with("drain") && dice.chance(70) {
+            let retry = Invocation::new(&first.command, User::Second);
+            case.processes.truncate(1);
+            case.processes.push(Invocation { wait_seconds: dice.pick(&[0, 3, 60]), ..retry });
+        }
     }
+}
+
+/// Checks that the retry of a killed drain, on a machine without its journal, has restored every count.
+pub fn check_retry(world: &World, case: &Case) -> Option<Violation> {
+    let [first, retry] = &case.processes[..] else { return None };
+    let is_retry = retry.command == first.command && retry.user != first.user && !retry.overlaps;
+    let exit_of = |number| {
+        world.history.entries().into_iter().find_map(|entry| match entry.fact {
+            Fact::Exited { process, code } if process == number => Some(code),
+            _ => None,
+        })
+    };
+    if !world.spec.surges || !is_retry || exit_of(0).is_some() || exit_of(1) != Some(0) {
+        return None;
+    }
+
+    world.reached.lock().insert("compared surge/retry".to_owned());
+    let store = world.sim.store();
+    let counts = [
+        (&DEPLOYMENTS, "solo", "replicas"),
+        (&DEPLOYMENTS, "guarded", "replicas"),
+        (&HORIZONTAL_POD_AUTOSCALERS, "scaled", "minReplicas"),
+    ];
+    let (_, name, _) = counts
+        .into_iter()
+        .find(|(kind, name, field)| store.get(kind, "shop", name).expect("it exists")["spec"][field] != 1)?;
+    let detail = format!("the retry exits 0, but {name} stays raised");
+    Some(Violation { at: world.history.elapsed(), class: "surge/retry".to_owned(), detail })
 }
 
 pub fn workloads() -> String {
     let workload = |(name, more): &(&str, &str)| {
         format!("[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = '{name}'\n{more}\n")
     };
-    COVERED.iter().chain(&EXCLUDED).map(workload).collect()
+    COVERED.iter().chain(&[RESTARTED, EXCLUDED]).map(workload).collect()
 }
 
 pub struct Surges {
@@ -59,7 +95,7 @@ pub struct Surges {
     changes: Subscription,
     /// The UIDs of the Ready pods of each covered workload.
     ready: BTreeMap<String, BTreeSet<String>>,
-    pub violations: Vec<Violation>,
+    violations: Vec<Violation>,
 }
 
 impl Surges {
@@ -91,12 +127,34 @@ impl Surges {
         }
     }
 
+    /// Returns the violations, once every run has been recovered.
+    pub fn finish(mut self) -> Vec<Violation> {
+        if let Some(solo) = self.world.sim.store().get(&DEPLOYMENTS, "shop", "solo")
+            && solo["spec"]["replicas"] == 1
+        {
+            let mut entries = solo["metadata"]["managedFields"].as_array().into_iter().flatten();
+            let owner = entries.find(|entry| entry["fieldsV1"]["f:spec"]["f:replicas"].is_object());
+            if owner.is_none_or(|entry| entry["manager"] != "helm") && !self.has_said("--force-conflicts") {
+                self.violate("surge/owner", format!("the count of solo belongs to {owner:?}"));
+            }
+        }
+        self.violations
+    }
+
+    fn has_said(&self, text: &str) -> bool {
+        self.world
+            .history
+            .entries()
+            .iter()
+            .any(|entry| matches!(&entry.fact, Fact::Note(line) if line.contains(text)))
+    }
+
     fn observe_deployment(&mut self, deployment: &Value) {
         let name = &deployment["metadata"]["name"];
         if deployment["spec"]["replicas"] == 1 {
             return;
         }
-        if EXCLUDED.iter().any(|(excluded, _)| name == excluded) {
+        if name == EXCLUDED.0 || name == RESTARTED.0 {
             self.violate("surge/excluded", format!("{name} was scaled up"));
         } else if COVERED.iter().any(|(covered, _)| name == covered) {
             self.world.reached.lock().insert("compared surge".to_owned());
@@ -105,7 +163,9 @@ impl Surges {
 
     fn observe_pod(&mut self, pod: &Value, exists: bool) {
         let metadata = &pod["metadata"];
-        let Some((app, _)) = COVERED.iter().find(|(name, _)| metadata["labels"]["app"] == *name) else {
+        let Some((app, _)) =
+            COVERED.iter().chain(&[RESTARTED]).find(|(name, _)| metadata["labels"]["app"] == *name)
+        else {
             return;
         };
         let conditions = || pod["status"]["conditions"].as_array().into_iter().flatten();
@@ -117,6 +177,10 @@ impl Surges {
         if is_ready && !is_removed {
             ready.insert(uid);
         } else if ready.remove(&uid) && ready.is_empty() && is_removed {
+            // If the cluster rejects its restart, this one is drained as without the option.
+            if *app == RESTARTED.0 && self.has_said("shop/synced is drained without a successor") {
+                return;
+            }
             // A pod on a node that fails stops being Ready long before it is deleted.
             self.violate("surge/downtime", format!("{}, the last Ready pod, was removed", metadata["name"]));
         }
