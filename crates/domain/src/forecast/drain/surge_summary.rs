@@ -59,11 +59,11 @@ impl SurgeSummary {
 
     /// Describes what a drain will do for the covered workloads, one line for each aspect.
     pub fn describe_plan(&self) -> Vec<String> {
+        let raised = &self.covered - &self.restarted;
         let mut lines =
-            Vec::from_iter(self.name_covered().map(|names| format!("starts a successor first for {names}")));
-        lines.extend(
-            name(&self.restarted).map(|names| format!("restarts {names}, whose count it cannot raise")),
-        );
+            Vec::from_iter(name(&raised).map(|names| format!("starts a successor first for {names}")));
+        let restart = |names| format!("restarts the rollout of {names}, whose count it cannot raise");
+        lines.extend(name(&self.restarted).map(restart));
         lines.extend(self.describe_unprobed());
         let third_pod = |names| format!("briefly creates a third pod of {names}, which can preempt one more");
         lines.extend(name(&self.preempting).map(third_pod));
