@@ -84,6 +84,7 @@ async fn any_later_drain_of_the_node_restores_the_count_without_downtime() {
         assert_eq!((view.state, view.left.len(), seen["web"].fewest_ready), (RunState::Done, 0, 1));
         assert_eq!((replicas(&env, "web"), owners(&env, &DEPLOYMENTS)), (json!(1), before));
         assert_eq!(records(&env), []);
+        assert!(view.steps.iter().all(|step| step.caveat.is_none()), "the successor is the replacement");
     }
 }
 

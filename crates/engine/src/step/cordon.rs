@@ -127,7 +127,7 @@ async fn ensure_cordoned(ctx: &StepContext) -> Result<Cordoned, Failure> {
         super::workload_recovery::record_app_baseline(ctx, node, pods.all()).await?;
     }
 
-    super::eviction::note_recorded_surges(ctx, &row)?;
+    Box::pin(super::eviction::note_recorded_surges(ctx, &row)).await?;
     if row.cordoned {
         record_replaced_run(ctx, &row)?;
     }

@@ -226,7 +226,8 @@ pub struct Checkpoint {
     /// The workloads whose surge has failed, with the cause.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_surges: Vec<(pitstop_domain::cluster::apps::Application, String)>,
-    /// The pods that were Ready on other nodes when a surge let their workload's pods leave.
+    /// The pods that were Ready on other nodes when a surge let their workload's pods leave. The set is empty for
+    /// the surge of another run, whose pods are not known.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub successors: Vec<(pitstop_domain::cluster::apps::Application, BTreeSet<pitstop_domain::Text>)>,
     /// The workloads for which no successor can be started, so that they are drained as without `--surge`.

@@ -6,6 +6,7 @@ use super::{ObjectKey, TemporaryChange};
 use crate::base::ids::{NodeName, RunId};
 use crate::base::text::sanitize;
 use crate::base::time::Stamp;
+use crate::cluster::apps::Application;
 use crate::forecast::size::MAX_SURGE;
 use serde::{Deserialize, Serialize};
 
@@ -52,6 +53,16 @@ impl SurgeRecord {
 
     pub fn is_of(&self, run: &RunId) -> bool {
         self.change.site().is_some_and(|site| site.run == *run)
+    }
+
+    /// Returns the workload that has the extra pods.
+    pub fn application(&self) -> Option<Application> {
+        let workload = match &self.change {
+            TemporaryChange::HpaRaised { trace, .. } => &trace.target.as_ref()?.0,
+            other => other.raised_object()?,
+        };
+        let ObjectKey { namespace, kind, name, .. } = workload.clone();
+        Some(Application { namespace: namespace.into(), kind: kind.into(), name: name.into() })
     }
 
     /// Returns whether its undo lowers a count by at most the size of a surge, and leaves a pod.

@@ -45,7 +45,8 @@ impl Replacements {
 
     fn is_new(&self, row: &PodRow) -> bool {
         let is_successor = |(app, pods): &(Application, BTreeSet<Text>)| {
-            app.namespace == row.key.namespace && pods.contains(&row.key.name)
+            Application::from_pod(row).as_ref() == Some(app)
+                && (pods.is_empty() || pods.contains(&row.key.name))
         };
         self.initial_pods.as_ref().is_some_and(|before| !before.contains_key(&row.key))
             || self.successors.iter().any(is_successor)

@@ -8,13 +8,22 @@ use crate::store::surge_records::{keep_stopped, own_journal, read_state};
 use pitstop_domain::cluster::temporary_change::SurgeRecord;
 use pitstop_domain::run::progress::note::NoteTopic;
 use pitstop_domain::{Failure, LeftoverState, NodeName, NodeRow};
+use std::collections::BTreeSet;
 
 /// Notes that the node records a surge, so that the drains of other nodes need not look for one.
-pub(crate) fn note_recorded_surges(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure> {
-    if row.surges.iter().all(|record| record.is_of(&ctx.shared.run)) {
-        return Ok(());
+pub(crate) async fn note_recorded_surges(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure> {
+    for record in row.surges.iter().filter(|record| !record.is_of(&ctx.shared.run)) {
+        // The extra pod is older than this drain, but it is the successor of the pod that leaves.
+        let mut successors = None;
+        if read_state(ctx.backends(), record).await == LeftoverState::Still {
+            successors = record.application().map(|app| (app, BTreeSet::new()));
+        }
+        ctx.save(|checkpoint| {
+            checkpoint.surged_nodes.insert(row.name.clone());
+            checkpoint.successors.extend(successors);
+        })?;
     }
-    ctx.save(|checkpoint| checkpoint.surged_nodes.extend([row.name.clone()]))
+    Ok(())
 }
 
 /// The records of other runs on the nodes of a drain.
