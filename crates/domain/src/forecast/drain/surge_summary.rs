@@ -64,7 +64,6 @@ impl SurgeSummary {
             Vec::from_iter(name(&raised).map(|names| format!("starts a successor first for {names}")));
         let restart = |names| format!("restarts the rollout of {names}, whose count it cannot raise");
         lines.extend(name(&self.restarted).map(restart));
-        lines.extend(self.describe_unprobed());
         let third_pod = |names| format!("briefly creates a third pod of {names}, which can preempt one more");
         lines.extend(name(&self.preempting).map(third_pod));
         lines
