@@ -1,7 +1,9 @@
 //! The forecast counts on an autoscaler's headroom, and the drain tests that assumption.
 
 use super::*;
-use pitstop::domain::DrainVerdict;
+use pitstop::domain::{DrainVerdict, Replacement};
+use pitstop::sim::store::resources::{CONFIG_MAPS, NODES};
+use serde_json::json;
 
 async fn verdict(env: &TestEnv) -> DrainVerdict {
     plan(env, &drain()).await.forecast.expect("a forecast").verdict()
@@ -101,8 +103,6 @@ async fn surge_waits_for_its_node() {
 
 #[tokio::test(start_paused = true)]
 async fn autopilot_grows_without_publishing_its_headroom() {
-    use pitstop::sim::store::resources::NODES;
-
     for (label, grows) in
         [("cloud.google.com/autopilot-managed-node", true), ("cloud.google.com/gke-spot", false)]
     {
@@ -119,5 +119,41 @@ async fn autopilot_grows_without_publishing_its_headroom() {
             let seen = observe(&env, drain()).await;
             assert_eq!((seen.exit, seen.fewest_ready["web"]), (Exit::Done, 2));
         }
+    }
+}
+
+async fn replacement(env: &TestEnv) -> Replacement {
+    let forecast = plan(env, &drain()).await.forecast.expect("a forecast");
+    forecast.pods().find(|pod| pod.pod.namespace == "shop").expect("a pod").replacement.clone()
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_node_is_in_doubt_if_the_pod_needs_its_own_kind_and_a_group_is_full() {
+    let zonal = "node_selector = { 'kubernetes.io/os' = 'linux' }";
+    for (is_only_one, first_maximum, is_assumed) in [(true, 1, false), (true, 4, true), (false, 1, true)] {
+        let env = cluster(None, &app("solo", zonal)).await;
+        let store = env.sim.store();
+        if is_only_one {
+            let relabel = |node: &mut Value| node["metadata"]["labels"]["kubernetes.io/os"] = "other".into();
+            store.modify(&NODES, "", "worker-2", relabel).unwrap();
+        }
+
+        let group = |name: &str, maximum: u32| {
+            format!(
+                "- name: {name}\n  health: {{status: Healthy, cloudProviderTarget: 1, minSize: 1, maxSize: {maximum}}}\n"
+            )
+        };
+        let status =
+            format!("autoscalerStatus: Running\nnodeGroups:\n{}{}", group("a", first_maximum), group("b", 4));
+        let updated = store.now().replace('T', " ").replace('Z', " +0000 UTC");
+        let metadata = json!({
+            "name": "cluster-autoscaler-status", "namespace": "kube-system",
+            "annotations": {"cluster-autoscaler.kubernetes.io/last-updated": updated},
+        });
+        store.create(&CONFIG_MAPS, json!({"metadata": metadata, "data": {"status": status}})).unwrap();
+
+        let found = replacement(&env).await;
+        let is_unclear = matches!(found, Replacement::Unclear { .. });
+        assert_eq!((found == Replacement::NewNode, is_unclear), (is_assumed, !is_assumed), "{found:?}");
     }
 }

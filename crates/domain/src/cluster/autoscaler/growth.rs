@@ -10,6 +10,8 @@ pub struct Growth {
     autoscalers: Vec<NodeAutoscaler>,
     /// Whether only Karpenter can grow, and some nodes show what it creates.
     is_like_karpenter_nodes: bool,
+    /// Whether another node group or NodePool is at its maximum.
+    pub(crate) is_partly_full: bool,
 }
 
 impl Growth {
@@ -32,9 +34,15 @@ impl Growth {
             return Some(Self {
                 autoscalers: vec![NodeAutoscaler::ClusterAutoscaler],
                 is_like_karpenter_nodes,
+                is_partly_full: false,
             });
         }
-        (!autoscalers.is_empty()).then_some(Self { autoscalers, is_like_karpenter_nodes })
+        if autoscalers.is_empty() {
+            return None;
+        }
+
+        let is_partly_full = NodeAutoscaler::ALL.into_iter().any(|it| !reading.full_pools(it).is_empty());
+        Some(Self { autoscalers, is_like_karpenter_nodes, is_partly_full })
     }
 
     /// Returns whether a new node is assumed to be able to have the labels and taints of `node`.

@@ -161,9 +161,14 @@ fn is_blocked_by(node: &NodeForecast, budget: &crate::base::ids::BudgetKey) -> b
 }
 
 fn describe_growth(pods: &[&Forecast], cluster: &ClusterState) -> Option<String> {
-    let count = pods.iter().filter(|pod| pod.replacement == Replacement::NewNode).count();
-    let growth = Growth::of(cluster).filter(|_| count > 0)?;
-    Some(format!("no room for {}; that {growth} adds a node is an assumption", pluralize(count, "pod")))
+    let unplaced = pods.iter().filter(|pod| pod.replacement == Replacement::NewNode);
+    let unplaced: Vec<_> = unplaced.map(|pod| &pod.pod).collect();
+    let subject = match unplaced[..] {
+        [] => return None,
+        [only] => only.to_string(),
+        _ => pluralize(unplaced.len(), "pod"),
+    };
+    Some(format!("no node fits {subject}; that {} adds one is an assumption", Growth::of(cluster)?))
 }
 
 /// Describes a few blocks in full. Many are grouped by whether waiting can help.

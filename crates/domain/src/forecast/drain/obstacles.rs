@@ -234,7 +234,7 @@ impl DrainObstacles {
                 ObstacleKind::Unclear
             }
             Replacement::NewNode => {
-                return self.add(ObstacleKind::NewNode, &pod.pod, "no existing node has room");
+                return self.add(ObstacleKind::NewNode, &pod.pod, "no other node fits it");
             }
             Replacement::None | Replacement::Elsewhere => return,
         };

@@ -9,7 +9,7 @@ use crate::cluster::node::NodeRow;
 use crate::cluster::node::platform::Platform;
 use crate::cluster::pod::PodRow;
 use crate::forecast::placement::Obstacle;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// A replacement pod that has not been scheduled yet.
 pub(super) struct PendingPod<'a> {
@@ -232,7 +232,15 @@ impl<'a> DrainSimulation<'a> {
             return None;
         }
 
-        let template = self.space.find_template(row, growth)?;
+        let template = self.space.find_template(row, growth, &BTreeSet::new())?;
+        // Only a node like the drained one will do, as for a volume in its zone. That node's group may be the
+        // one that is full.
+        if growth.is_partly_full && self.space.find_template(row, growth, &self.targets).is_none() {
+            self.is_uncertain = true;
+            if !self.assumptions.recovers {
+                return None;
+            }
+        }
         Some(self.space.add_node_like(template))
     }
 

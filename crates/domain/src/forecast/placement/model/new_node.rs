@@ -5,11 +5,17 @@ use super::SchedulingModel;
 use crate::cluster::autoscaler::Growth;
 use crate::cluster::pod::PodRow;
 use crate::cluster::scheduling::{Load, is_host_key, needs_existing_node};
+use std::collections::BTreeSet;
 
 impl SchedulingModel<'_> {
-    /// Returns a node of which an empty copy would accept `pod`. The pod's own node shows that a large enough
+    /// Returns a node, other than the `excluded` ones, of which an empty copy would accept `pod`. The pod's own node shows that a large enough
     /// one can exist.
-    pub(crate) fn find_template(&self, pod: &PodRow, growth: &Growth) -> Option<usize> {
+    pub(crate) fn find_template(
+        &self,
+        pod: &PodRow,
+        growth: &Growth,
+        excluded: &BTreeSet<usize>,
+    ) -> Option<usize> {
         if needs_existing_node(pod, self.bound_volumes(pod).into_iter()) || !self.can_return_to_node(pod) {
             return None;
         }
@@ -27,7 +33,9 @@ impl SchedulingModel<'_> {
         own.into_iter().chain(0..self.nodes.len()).find(|index| {
             let row = self.nodes[*index].row;
             let empty = NodeCapacity { is_cordoned: false, ..NodeCapacity::new(row, Load::default()) };
-            growth.may_copy(row) && find_rule_obstacle(pod, &empty, &state).is_none()
+            !excluded.contains(index)
+                && growth.may_copy(row)
+                && find_rule_obstacle(pod, &empty, &state).is_none()
         })
     }
 
