@@ -157,3 +157,19 @@ async fn new_node_is_in_doubt_if_the_pod_needs_its_own_kind_and_a_group_is_full(
         assert_eq!((found == Replacement::NewNode, is_unclear), (is_assumed, !is_assumed), "{found:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn limit_that_leaves_less_than_the_pod_requests_is_no_headroom() {
+    for (free, is_assumed) in [(6, false), (7, true)] {
+        let env = cluster(Some(KINDS[1]), &app("solo", "")).await;
+        let store = env.sim.store();
+        let kind = store.kinds().find_kind("karpenter.sh/v1", "NodePool").unwrap();
+        let name = store.list(kind, None)[0]["metadata"]["name"].as_str().unwrap().to_owned();
+        let limit = |pool: &mut Value| {
+            pool["status"]["resources"]["memory"] = json!("20Gi");
+            pool["spec"]["limits"] = json!({"memory": format!("{}Gi", 20 + free)});
+        };
+        store.modify(kind, "", &name, limit).unwrap();
+        assert_eq!(replacement(&env).await == Replacement::NewNode, is_assumed, "{free}");
+    }
+}

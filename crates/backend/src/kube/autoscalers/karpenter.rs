@@ -37,6 +37,10 @@ fn parse_pool(pool: &Value) -> NodePool {
         let applies = used > 0 || matches!(resource.as_str(), "cpu" | "memory" | "nodes");
         applies && parse_exact_milli(limit).is_some_and(|limit| used >= limit)
     };
+    let free_milli = |resource: &str| {
+        let used = parse_exact_milli(&pool["status"]["resources"][resource]).unwrap_or(0);
+        Some(parse_exact_milli(&pool["spec"]["limits"][resource])?.saturating_sub(used))
+    };
     let is_ready = condition(pool, "Ready").is_none_or(|ready| ready["status"] == "True");
 
     NodePool {
@@ -45,6 +49,8 @@ fn parse_pool(pool: &Value) -> NodePool {
             && pool["spec"]["replicas"].is_null()
             && pool["metadata"]["deletionTimestamp"].is_null(),
         is_at_limit: pool["spec"]["limits"].as_object().into_iter().flatten().any(is_reached),
+        free_cpu_milli: free_milli("cpu").map(|milli| u64::try_from(milli).unwrap_or(0)),
+        free_memory: free_milli("memory").map(|milli| u64::try_from(milli / 1000).unwrap_or(0)),
     }
 }
 

@@ -1,7 +1,8 @@
 //! Whether a cluster can add a node. Which pods such a node would accept is not published.
 
-use super::{Autoscaling, NodeAutoscaler, NodeGroup, ScaleUp};
+use super::{Autoscaling, NodeAutoscaler, NodeGroup, NodePool, ScaleUp};
 use crate::cluster::node::NodeRow;
+use crate::cluster::scheduling::ResourceAmounts;
 use crate::cluster::state::ClusterState;
 
 /// The autoscalers of a cluster that have headroom. There is at least one.
@@ -12,6 +13,8 @@ pub struct Growth {
     is_like_karpenter_nodes: bool,
     /// Whether another node group or NodePool is at its maximum.
     pub(crate) is_partly_full: bool,
+    /// The NodePools, if they are known and only they can grow.
+    pools: Option<Vec<NodePool>>,
 }
 
 impl Growth {
@@ -35,6 +38,7 @@ impl Growth {
                 autoscalers: vec![NodeAutoscaler::ClusterAutoscaler],
                 is_like_karpenter_nodes,
                 is_partly_full: false,
+                pools: None,
             });
         }
         if autoscalers.is_empty() {
@@ -42,7 +46,21 @@ impl Growth {
         }
 
         let is_partly_full = NodeAutoscaler::ALL.into_iter().any(|it| !reading.full_pools(it).is_empty());
-        Some(Self { autoscalers, is_like_karpenter_nodes, is_partly_full })
+        let mut pools = None;
+        if autoscalers == [NodeAutoscaler::Karpenter] {
+            pools.clone_from(&reading.pools);
+        }
+        Some(Self { autoscalers, is_like_karpenter_nodes, is_partly_full, pools })
+    }
+
+    /// Returns whether the published limits leave enough for a node that is as large as `requests`.
+    pub(crate) fn admits(&self, requests: &ResourceAmounts) -> bool {
+        let is_enough = |pool: &NodePool| {
+            pool.can_grow()
+                && pool.free_cpu_milli.is_none_or(|free| free >= requests.cpu_milli)
+                && pool.free_memory.is_none_or(|free| free >= requests.memory)
+        };
+        self.pools.as_ref().is_none_or(|pools| pools.iter().any(is_enough))
     }
 
     /// Returns whether a new node is assumed to be able to have the labels and taints of `node`.
@@ -63,6 +81,12 @@ impl ClusterState {
     }
 }
 
+impl NodePool {
+    fn can_grow(&self) -> bool {
+        self.grows_on_demand && !self.is_at_limit
+    }
+}
+
 impl Autoscaling {
     /// Returns `None` if the autoscaler's limits are not published, or may not be read.
     fn has_headroom(&self, autoscaler: NodeAutoscaler) -> Option<bool> {
@@ -76,9 +100,7 @@ impl Autoscaling {
                 let status = self.fresh_status()?;
                 !status.is_halted && status.groups.iter().any(can_grow)
             }
-            NodeAutoscaler::Karpenter => {
-                self.pools.as_ref()?.iter().any(|pool| pool.grows_on_demand && !pool.is_at_limit)
-            }
+            NodeAutoscaler::Karpenter => self.pools.as_ref()?.iter().any(NodePool::can_grow),
         })
     }
 }

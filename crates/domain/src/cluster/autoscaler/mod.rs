@@ -115,6 +115,9 @@ pub struct NodePool {
     /// Whether it is Ready, and has no fixed number of nodes.
     pub grows_on_demand: bool,
     pub is_at_limit: bool,
+    /// What its limits leave, if it has them. Memory is in bytes.
+    pub free_cpu_milli: Option<u64>,
+    pub free_memory: Option<u64>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

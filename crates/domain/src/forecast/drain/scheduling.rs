@@ -224,7 +224,7 @@ impl<'a> DrainSimulation<'a> {
 
     /// Adds a node for a pod that fits none, if an autoscaler is expected to do so.
     fn add_node_for(&mut self, row: &PodRow) -> Option<usize> {
-        let growth = self.growth.as_ref()?;
+        let growth = self.growth.as_ref().filter(|growth| growth.admits(&row.requests))?;
         // What the autoscaler has answered for a pod of the same owner is better evidence than its headroom.
         let cluster = self.input.cluster;
         let mut siblings = cluster.pods().unbound().iter().filter(|other| other.owner == row.owner);
