@@ -1,7 +1,7 @@
 //! The forecast counts on an autoscaler's headroom, and the drain tests that assumption.
 
 use super::*;
-use pitstop::domain::{DrainVerdict, Replacement};
+use pitstop::domain::{DrainVerdict, GateId, Replacement};
 use pitstop::sim::store::resources::{CONFIG_MAPS, NODES};
 use serde_json::json;
 
@@ -172,4 +172,21 @@ async fn limit_that_leaves_less_than_the_pod_requests_is_no_headroom() {
         store.modify(kind, "", &name, limit).unwrap();
         assert_eq!(replacement(&env).await == Replacement::NewNode, is_assumed, "{free}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn plan_after_a_failed_scale_up_says_that_the_last_replica_stays() {
+    let env = cluster(Some(&format!("{}\n{FAILURE}", KINDS[0])), &app("web", "replicas = 2")).await;
+    assert!(!verdict(&env).await.is_blocked());
+    assert_eq!(observe(&env, drain()).await.exit, Exit::Findings);
+
+    let prepared = plan(&env, &drain()).await;
+    let failing = prepared.checks.iter().filter(|gate| !gate.verdict.allows_progress());
+    let failing: Vec<_> =
+        failing.filter(|gate| gate.name != GateId::WaitsForNode).map(|gate| &gate.name).collect();
+    assert_eq!(failing, [&GateId::LastReplica]);
+    assert!(verdict(&env).await.is_blocked());
+
+    let accept = [(GateId::LastReplica.as_str().to_owned(), "test".to_owned())].into();
+    assert_eq!(observe(&env, Request { accept, ..drain() }).await.fewest_ready["web"], 0);
 }

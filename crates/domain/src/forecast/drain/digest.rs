@@ -108,7 +108,7 @@ pub fn digest(
         pods.iter().filter_map(|pod| Some(format!("{}: {}", pod.pod, pod.warning(WarningKind::Dependents)?)));
     add(DigestTopic::AtRisk, shorten(at_risk.collect(), MAX_DESCRIBED));
     let is_down = |pod: &Forecast| pod.warning(WarningKind::Outage).is_some();
-    let degraded = pods.iter().filter(|pod| !is_down(pod) && !pod.is_held_by_surge() && stays_down(pod));
+    let degraded = pods.iter().filter(|pod| !is_down(pod) && !pod.is_kept() && stays_down(pod));
     add(
         DigestTopic::Degraded,
         first_and_count(degraded.map(|pod| format!("{}{}", pod.pod, duration(pod))).collect()),

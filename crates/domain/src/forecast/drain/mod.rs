@@ -191,9 +191,10 @@ pub struct Forecast {
 }
 
 impl Forecast {
-    /// Returns whether the pod stays only because its successor would not start.
-    pub fn is_held_by_surge(&self) -> bool {
-        matches!(self.surge, Some(Surge::Fails { .. }))
+    /// Returns whether the pod stays only because pitstop keeps it serving: its successor would not start, or its
+    /// sibling's node has not come.
+    pub fn is_kept(&self) -> bool {
+        (matches!(self.surge, Some(Surge::Fails { .. })) || self.warning(WarningKind::Kept).is_some())
             && matches!(self.expectation, Expectation::Blocked { budget: None, .. })
     }
 
@@ -312,7 +313,8 @@ pub fn forecast_in_waves(
     let forecast_node = |(index, node): (usize, &NodeName)| {
         let scenarios: Vec<&SimulatedDrain> = simulations.iter().filter_map(|all| all.get(index)).collect();
         let merged = verdict::merge(input, options, &scenarios, &final_replacements);
-        let pods: Vec<Forecast> = merged.into_iter().map(to_forecast).collect();
+        let mut pods: Vec<Forecast> = merged.into_iter().map(to_forecast).collect();
+        replicas::keep_last_replicas(input, waves.first().map_or(&[], Vec::as_slice), options, &mut pods);
         let verdict = verdict::node_verdict(input.cluster, node, &pods, &scenarios);
         NodeForecast { node: node.clone(), verdict, pods }
     };

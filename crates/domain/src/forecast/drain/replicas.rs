@@ -1,9 +1,10 @@
 //! Finds the applications that have all their Ready replicas on the nodes being drained.
 
-use super::{ForecastInput, NodeForecast, PodWarning, Replacement, WarningKind};
+use super::{Expectation, Forecast, ForecastInput, NodeForecast, PodWarning, Replacement, WarningKind};
 use crate::base::ids::{NodeName, PodKey, Text};
 use crate::base::text::abbreviate;
 use crate::cluster::apps::{AppPods, Application, group_by_app};
+use crate::cluster::autoscaler::NodeProspect;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::forecast::options::DrainOptions;
@@ -36,6 +37,48 @@ fn majority_warning(app: &Application, pods: &AppPods<'_>, leaving: usize) -> Op
         "{} {} would have {left} of {total} members Ready, because {} is down already; if it needs a quorum, repair that first",
         app.kind, app.name, down.key.name
     )))
+}
+
+/// Blocks the pods that a drain would keep at once: the last Ready replicas of an application that has waited for
+/// a new node in vain. `leaving` are the nodes that are drained first.
+pub(super) fn keep_last_replicas(
+    input: &ForecastInput<'_>,
+    leaving: &[NodeName],
+    options: &DrainOptions,
+    pods: &mut [Forecast],
+) {
+    let cluster = input.cluster;
+    if !input.is_paced || options.disable_eviction || cluster.pods().unbound().is_empty() {
+        return;
+    }
+
+    let is_leaving = |row: &PodRow| row.node.as_ref().is_some_and(|node| leaving.contains(node));
+    for pod in
+        pods.iter_mut().filter(|pod| pod.class == PodClass::Evict && pod.expectation == Expectation::Moves)
+    {
+        let Some(row) = cluster.pods().rows().get(&pod.pod) else { continue };
+        let Some(app) = replicated_app(row) else { continue };
+        if !row.ready || !is_leaving(row) || is_protected(cluster, row) {
+            continue;
+        }
+
+        let neighbors = cluster.pods().in_namespace(&row.key.namespace).filter(|other| other.is_active());
+        let replicas: Vec<_> =
+            neighbors.filter(|other| Application::from_pod(other).as_ref() == Some(&app)).collect();
+        // Any replica on another node either serves or may be about to.
+        if replicas.iter().any(|other| other.node.is_some() && !is_leaving(other)) {
+            continue;
+        }
+
+        if let Some(NodeProspect::Failed(denial)) = replicas.iter().map(|it| cluster.node_prospect(it)).min()
+        {
+            let why = format!("no node is coming for another replica of {app} ({})", denial.reason);
+            pod.warnings.retain(|warning| warning.kind != WarningKind::Outage);
+            pod.warnings.push(WarningKind::Kept.with(format!("stays, because {why}")));
+            let helps = Some(format!("you {}", denial.advice));
+            pod.expectation = Expectation::Blocked { budget: None, why, helps };
+        }
+    }
 }
 
 /// Adds a warning to the first pod of each application whose Ready replicas are all evicted in the same wave.
@@ -103,7 +146,7 @@ pub(super) fn warn_about_last_replicas(
     }
 
     for pod in forecasts.iter_mut().flat_map(|node| &mut node.pods) {
-        if !pod.surge.as_ref().is_some_and(Surge::protects_pod) {
+        if !pod.surge.as_ref().is_some_and(Surge::protects_pod) && !pod.is_kept() {
             pod.warnings.extend(warnings.remove(&pod.pod));
         }
     }

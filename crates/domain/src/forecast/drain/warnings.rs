@@ -34,6 +34,8 @@ pub enum WarningKind {
     Work,
     Revision,
     Bypass,
+    /// The drain keeps the pod, because the node that its sibling waits for has not come.
+    Kept,
     /// The eviction may take long.
     Slow,
 }

@@ -5,7 +5,7 @@ use super::gate::GateId;
 use crate::base::ids::PodKey;
 use crate::base::text::{abbreviate, pluralize};
 use crate::forecast::drain::Replacement::{self, Behind, CannotStart, FailsJob, Nowhere};
-use crate::forecast::drain::{DrainVerdict, NodeForecast};
+use crate::forecast::drain::{DrainVerdict, NodeForecast, WarningKind};
 use crate::forecast::pod_class::PodClass;
 use crate::forecast::surge::Surge;
 
@@ -41,13 +41,13 @@ pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
     let verdict = DrainVerdict::combine(nodes.iter().map(|node| &node.verdict));
     let refused: Vec<&PodKey> =
         pods().filter(|pod| matches!(pod.class, PodClass::Refuse(_))).map(|pod| &pod.pod).collect();
-    let is_held_by_surge = |key: &PodKey| pods().any(|pod| pod.pod == *key && pod.is_held_by_surge());
+    let is_kept = |key: &PodKey| pods().any(|pod| pod.pod == *key && pod.is_kept());
     match &verdict {
         _ if !refused.is_empty() => {
             found
                 .push((GateId::PodsRefused, describe_pods(&refused, "cannot be evicted with these options")));
         }
-        DrainVerdict::Blocked { by } if by.iter().all(|block| is_held_by_surge(&block.pod)) => {}
+        DrainVerdict::Blocked { by } if by.iter().all(|block| is_kept(&block.pod)) => {}
         DrainVerdict::Blocked { .. } => found.push((GateId::DrainBlocked, verdict.describe())),
         DrainVerdict::Unclear { .. } => found.push((GateId::DrainUnclear, verdict.describe())),
         DrainVerdict::Finishes | DrainVerdict::Waits { .. } => {}
@@ -62,6 +62,12 @@ pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
     if !without_successor.is_empty() {
         let pods = abbreviate(&without_successor, MAX_LISTED_PODS);
         found.push((GateId::Successor, format!("no successor would start for {pods}")));
+    }
+
+    let kept: Vec<String> =
+        pods().filter_map(|pod| Some(format!("{} {}", pod.pod, pod.warning(WarningKind::Kept)?))).collect();
+    if !kept.is_empty() {
+        found.push((GateId::LastReplica, abbreviate(&kept, 1)));
     }
 
     let unstartable: Vec<String> = pods()
