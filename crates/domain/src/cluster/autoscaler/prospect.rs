@@ -326,7 +326,7 @@ impl Prospects {
         } else if is_at_limit {
             self.reading.advise_on_maximum(autoscaler)
         } else {
-            format!("let {autoscaler} add a node that fits the pod, or add one manually")
+            format!("uncordon or add a node that fits the pod, since {autoscaler} adds none")
         };
         Denial { reason, advice, command: self.reading.status_command(autoscaler) }
     }

@@ -4,6 +4,7 @@
 use super::{DrainBlock, DrainVerdict, Forecast, NodeForecast, Replacement, SurgeSummary, WarningKind};
 use crate::base::text::{abbreviate, pluralize};
 use crate::cluster::autoscaler::Growth;
+use crate::cluster::budget::BudgetRow;
 use crate::cluster::node::load_balancer::BalancedService;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
@@ -74,15 +75,21 @@ pub fn digest(
                 let node = nodes.iter().find(|node| is_blocked_by(node, budget))?;
                 Some(crate::cmd!("pitstop plan resolve {} --node {}", budget, node.node))
             };
-            let mut commands: Vec<String> = budgets.iter().filter_map(command).collect();
+            // A diagnosis is for one node. It cannot see that the others have taken its capacity, so it would find
+            // no fault with a PDB that allows an eviction now.
+            let lacks_room =
+                |pod: &&Forecast| matches!(pod.replacement, Replacement::Nowhere { tied_to: None, .. });
+            let is_joint = nodes.len() > 1 && !budgets.is_empty() && pods.iter().any(lacks_room);
+            let allows_eviction = |key| cluster.budgets().get(key).is_some_and(BudgetRow::allows_disruption);
+            let diagnosable = budgets.iter().filter(|key| !(is_joint && allows_eviction(**key)));
+
+            let mut commands: Vec<String> = diagnosable.filter_map(command).collect();
             if commands.len() > 2 {
                 commands.splice(1.., ["and the same for each other PDB".to_owned()]);
             }
-            // A diagnosis is for one node, and cannot see that the others have taken its room.
-            let lacks_room =
-                |pod: &&Forecast| matches!(pod.replacement, Replacement::Nowhere { tied_to: None, .. });
-            if nodes.len() > 1 && !commands.is_empty() && pods.iter().any(lacks_room) {
-                commands.push("or add a node, or drain fewer nodes together".to_owned());
+            if is_joint {
+                let conjunction = if commands.is_empty() { "" } else { "or " };
+                commands.push(format!("{conjunction}add a node, or drain fewer nodes together"));
             }
             add(DigestTopic::Remedies, commands);
         }
