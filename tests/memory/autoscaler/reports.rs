@@ -4,10 +4,11 @@ use super::*;
 use crate::printed::printed;
 use pitstop::commands::check::{HostDetail, check};
 use pitstop::commands::watch::watch;
+use pitstop::domain::DrainVerdict;
 use pitstop::domain::observe::watched_update::WatchArgs;
 use pitstop::output::Format;
 use pitstop::sim::store::DeleteOptions;
-use pitstop::sim::store::resources::NODES;
+use pitstop::sim::store::resources::{NODES, PRIORITY_CLASSES};
 
 const COMING: &str = "a node is coming";
 const REFUSED: &str = "no node is coming";
@@ -58,5 +59,23 @@ async fn watch_states_the_prospect_of_an_evicted_replica() {
         let watching = watch(&env.backends, WatchArgs::default(), None, None, Format::Text);
         let (ended, lines) = printed(timeout(Duration::from_secs(210), watching)).await;
         assert_eq!((ended.is_ok(), prospect(&lines)), (false, expected), "{autoscaler:?}: {lines:#?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn placeholder_pods_raise_no_alarm_and_delay_nothing() {
+    for (name, is_placeholder) in [("overprovisioning", true), ("batch", false)] {
+        let env = cluster(Some(KINDS[0]), &app(name, "replicas = 2\npriority_class = 'low'")).await;
+        let store = env.sim.store();
+        store.modify(&PRIORITY_CLASSES, "", "low", |class| class["value"] = (-1).into()).unwrap();
+        for pod in store.list(&PODS, Some("shop")) {
+            let name = pod["metadata"]["name"].as_str().unwrap();
+            store.modify(&PODS, "shop", name, |pod| pod["spec"]["priority"] = (-1).into()).unwrap();
+        }
+
+        let verdict = plan(&env, &drain()).await.forecast.expect("a forecast").verdict();
+        assert_eq!(verdict == DrainVerdict::Finishes, is_placeholder, "{verdict:?}");
+        let seen = observe(&env, drain()).await;
+        assert_eq!((seen.exit, seen.took < Duration::from_mins(3)), (Exit::Done, is_placeholder), "{seen:?}");
     }
 }

@@ -91,6 +91,10 @@ impl<'a> DrainSimulation<'a> {
         let likely = candidates.iter().filter(|candidate| must_violate || candidate.violations() == 0);
         for resident in likely.take(ENOUGH_NODES).flat_map(|candidate| &candidate.possible) {
             let row = resident.placed.row;
+            // It exists to be preempted.
+            if row.is_placeholder() && resident.violates.is_none() {
+                continue;
+            }
             // What happens to a replacement is part of the forecast for the pod that it replaces.
             if let Some(node) = row.node.clone().filter(|_| !self.replacements.contains_key(&resident.id)) {
                 let violates = resident.violates.filter(|_| must_violate).cloned();

@@ -12,10 +12,11 @@ use crate::forecast::pod_class::PodClass;
 use crate::forecast::surge::Surge;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns the pod's application if a built-in controller keeps a fixed number of its pods running.
+/// Returns the pod's application if a built-in controller keeps a fixed number of its pods running. A placeholder
+/// serves nothing.
 pub fn replicated_app(pod: &PodRow) -> Option<Application> {
     let is_replicated = matches!(pod.owner_kind(), "ReplicaSet" | "StatefulSet" | "ReplicationController");
-    Application::from_pod(pod).filter(|_| is_replicated)
+    if is_replicated && !pod.is_placeholder() { Application::from_pod(pod) } else { None }
 }
 
 /// Returns whether a PDB already ensures that the pod's application keeps a Ready pod.

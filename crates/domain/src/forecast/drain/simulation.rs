@@ -339,6 +339,8 @@ impl<'a> DrainSimulation<'a> {
             _ if row.is_finished() => Replacement::None,
             // Its controller already replaced it when it was deleted.
             _ if is_replaced => Replacement::None,
+            // Nothing needs it to run, and it gives up its place to any other pod.
+            _ if row.is_placeholder() && !self.budgets.covers(row) => Replacement::None,
             _ if self.options.expects_completion(row) => Replacement::None,
             _ if row.is_guard() || row.operator().is_some_and(|operator| operator.is_node_bound) => {
                 Replacement::Nowhere {

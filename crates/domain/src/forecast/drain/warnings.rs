@@ -108,7 +108,7 @@ pub(super) fn for_pod(
     warnings.extend(data_warnings(row));
     warnings.extend(grace_period_warning(options, row).map(|text| WarningKind::Slow.with(text)));
     let has_successor = pod.surge.as_ref().is_some_and(Surge::protects_pod);
-    if !has_successor {
+    if !has_successor && !row.is_placeholder() {
         warnings.extend(owner_warning(input, row, siblings));
     }
     if pod.surge.as_ref().is_some_and(|surge| surge.has(SurgeDetail::NoProbe)) {

@@ -9,14 +9,15 @@ use pitstop_domain::health::record::WorkloadHealth;
 use pitstop_domain::{Offender, PodRow, Stamp};
 use std::collections::BTreeMap;
 
-/// Checks that every application has its desired number of Ready pods. System pods have their own check.
+/// Checks that every application has its desired number of Ready pods. System pods have their own check, and
+/// placeholders are meant to wait for a node.
 pub(super) fn check_applications(input: &GateInput) -> RuleResult {
     let pods = input.pods()?;
     let mut apps: BTreeMap<Application, AppPods<'_>> = group_by_app(pods.all());
     for size in &input.sizes {
         apps.entry(size.app.clone()).or_default();
     }
-    for pod in pods.all().filter(|pod| is_critical(pod)) {
+    for pod in pods.all().filter(|pod| is_critical(pod) || pod.is_placeholder()) {
         if let Some(app) = Application::from_pod(pod) {
             apps.remove(&app);
         }

@@ -68,7 +68,10 @@ impl GrowthTrial {
 
         let mut last = Vec::new();
         for pod in candidates.iter().filter(|pod| pod.ready && !self.released.contains(&pod.key)) {
-            let app = Application::from_pod(pod).filter(|_| !is_protected(cluster, pod));
+            if pod.is_placeholder() || is_protected(cluster, pod) {
+                continue;
+            }
+            let app = Application::from_pod(pod);
             last.extend(app.filter(|app| !has_ready_sibling(pod, app)).map(|app| (pod.key.clone(), app)));
         }
 

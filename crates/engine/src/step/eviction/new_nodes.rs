@@ -171,7 +171,11 @@ fn group_by_drained_app<'p>(
 
     let remaining = drains.iter().flat_map(NodeDrain::targets).map(|(_, entry)| &entry.row);
     let removed = drains.iter().flat_map(|drain| &drain.removed).map(|pod| &pod.row);
-    let drained: BTreeSet<Application> = remaining.chain(removed).filter_map(Application::from_pod).collect();
+    let drained: BTreeSet<Application> = remaining
+        .chain(removed)
+        .filter(|pod| !pod.is_placeholder())
+        .filter_map(Application::from_pod)
+        .collect();
     for pod in pods {
         if let Some(app) = Application::from_pod(pod).filter(|app| drained.contains(app)) {
             by_app.entry(app).or_default().push(pod);

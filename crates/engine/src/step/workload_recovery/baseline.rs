@@ -98,7 +98,7 @@ fn group_healthy<'a>(
     pods: impl Iterator<Item = &'a PodRow>,
     now: Stamp,
 ) -> BTreeMap<Application, AppPods<'a>> {
-    let groups = group_by_app(pods).into_iter();
+    let groups = group_by_app(pods.filter(|pod| !pod.is_placeholder())).into_iter();
     groups.map(|(app, pods)| (app, pods.demote(|pod| pod.is_in_crash_loop(now)))).collect()
 }
 
