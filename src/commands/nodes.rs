@@ -32,6 +32,8 @@ struct NodeJson<'a> {
     /// `Ready`, `NotReady` or `Unknown`.
     status: &'static str,
     cordoned: bool,
+    /// Whether an autoscaler has begun to remove it.
+    removing: bool,
     roles: &'a [String],
     pool: Option<&'a str>,
     zone: Option<&'a str>,
@@ -64,6 +66,7 @@ impl<'a> NodeJson<'a> {
                 Readiness::Unknown => "Unknown",
             },
             cordoned: row.cordoned,
+            removing: row.is_being_removed(),
             roles: &row.roles,
             pool: row.pool(),
             zone: row.zone(),
@@ -79,9 +82,11 @@ impl<'a> NodeJson<'a> {
 
     /// Returns the text under each of [`TITLES`].
     fn cells(&self) -> [String; 7] {
+        let cordoned = if self.cordoned { ",Cordoned" } else { "" };
+        let removing = if self.removing { ",Removing" } else { "" };
         [
             self.name.to_owned(),
-            format!("{}{}", self.status, if self.cordoned { ",Cordoned" } else { "" }),
+            format!("{}{cordoned}{removing}", self.status),
             self.roles.join(","),
             self.pool.unwrap_or_default().to_owned(),
             self.zone.unwrap_or_default().to_owned(),

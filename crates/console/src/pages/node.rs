@@ -180,7 +180,9 @@ fn state_fact(model: &Model, row: &NodeRow) -> Fact {
     let tone = match phase {
         NodePhase::Ready => FactTone::Good,
         NodePhase::NotReady(_) | NodePhase::Unknown(_) => FactTone::Bad,
-        NodePhase::Cordoned | NodePhase::Draining { .. } | NodePhase::Rebooting(_) => FactTone::Attention,
+        NodePhase::Starting | NodePhase::Cordoned | NodePhase::Draining { .. } | NodePhase::Rebooting(_) => {
+            FactTone::Attention
+        }
     };
     if let SourceState::Lost(Some(age)) = source_state(model, Source::Api) {
         let text = format!("{} {} ago; API server unreachable", phase.label(), format_rounded(age));

@@ -205,6 +205,7 @@ pub(super) fn state_badge(model: &Model, row: &NodeRow) -> StatusBadge {
     match node_phase(model, row) {
         NodePhase::Ready => StatusBadge::new(glyphs.good, "Ready", Tone::Good),
         NodePhase::Cordoned => StatusBadge::new(glyphs.cordoned, "Cordoned", Tone::Warn),
+        NodePhase::Starting => StatusBadge::new(glyphs.rebooting, "Starting", Tone::Busy),
         NodePhase::Draining { total: 0, .. } => StatusBadge::new(glyphs.draining, "Draining", Tone::Busy),
         NodePhase::Draining { done, total } => {
             let is_stalled =

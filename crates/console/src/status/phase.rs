@@ -32,6 +32,8 @@ pub enum NodePhase {
         done: u64,
         total: u64,
     },
+    /// The node has just registered, and has not been Ready yet.
+    Starting,
     /// The node is Ready but unschedulable.
     Cordoned,
     Ready,
@@ -45,6 +47,7 @@ impl NodePhase {
             Self::Unknown(_) => "Unknown",
             Self::Rebooting(_) => "Rebooting",
             Self::Draining { .. } => "Draining",
+            Self::Starting => "Starting",
             Self::Cordoned => "Cordoned",
             Self::Ready => "Ready",
         }
@@ -62,7 +65,7 @@ impl NodePhase {
             Self::Unknown(_) => 1,
             Self::Rebooting(_) => 2,
             Self::Draining { .. } => 3,
-            Self::Cordoned => 4,
+            Self::Starting | Self::Cordoned => 4,
             Self::Ready => 5,
         }
     }
@@ -83,6 +86,7 @@ pub fn node_phase(model: &Model, row: &NodeRow) -> NodePhase {
     }
 
     match row.readiness {
+        Readiness::NotReady if row.is_starting(model.now) => NodePhase::Starting,
         Readiness::NotReady => NodePhase::NotReady(row.ready_since),
         Readiness::Unknown => NodePhase::Unknown(row.heartbeat.or(row.ready_since)),
         Readiness::Ready if row.cordoned => NodePhase::Cordoned,

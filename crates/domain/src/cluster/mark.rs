@@ -298,7 +298,10 @@ impl KnownMark {
             Taint(key) => format!("kubectl taint node NODE {key}-"),
         };
         // An active tool would restore its mark, so offer a command only for marks that can be left over.
-        let clear = if matches!(self.3, Value(..)) || self.2 == Surplus { String::new() } else { clear };
+        // Without the taint of an autoscaler, pods would start on a machine that is about to be terminated.
+        let is_removal =
+            self.2 == Surplus || matches!(self.3, Taint(key) if super::autoscaler::is_removal_taint(key));
+        let clear = if matches!(self.3, Value(..)) || is_removal { String::new() } else { clear };
         NodeMark { tool: self.0.to_owned(), what: self.1.to_owned(), meaning: self.2, clear }
     }
 }
@@ -375,6 +378,16 @@ mod tests {
         assert!(detect_marks(&map(&[]), &done, []).is_empty());
         let off = map(&[("flatcar-linux-update.v1.flatcar-linux.net/reboot-in-progress", "false")]);
         assert!(detect_marks(&map(&[]), &off, []).is_empty());
+    }
+
+    #[test]
+    fn taint_of_a_node_that_is_being_removed_is_never_offered_for_removal() {
+        for (key, is_offered) in
+            [("karpenter.sh/disrupted", false), ("kops.k8s.io/scheduled-for-update", true)]
+        {
+            let marks = detect_marks(&map(&[]), &map(&[]), [key]);
+            assert_eq!(marks[0].clear_command("w").is_some(), is_offered, "{key}");
+        }
     }
 
     #[test]

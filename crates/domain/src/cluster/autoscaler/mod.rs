@@ -1,9 +1,11 @@
 //! What Cluster Autoscaler and Karpenter publish, and what follows from it.
 //!
 //! `prospect` decides whether a node is coming for an unschedulable pod, and `wait` how long a run waits for
-//! it. `growth` tells a forecast whether to count on one, and `removal` which nodes may vanish.
+//! it. `growth` tells a forecast whether to count on one, `removal` which nodes may vanish, and `churn` which are
+//! coming or going.
 //! Nothing here models node groups or instance types.
 
+mod churn;
 mod growth;
 mod prospect;
 mod removal;
@@ -11,6 +13,8 @@ mod removal;
 mod tests;
 mod wait;
 
+pub use churn::NODE_START_TIME;
+pub(crate) use churn::is_removal_taint;
 pub use growth::Growth;
 pub use prospect::{Denial, NodeProspect, Prospects};
 pub use wait::{NodeWait, NodeWaitState};

@@ -42,12 +42,22 @@ impl ClusterState {
         } else {
             Some(NodeAutoscaler::ClusterAutoscaler).filter(|it| self.is_scaled_by(*it))?
         };
-        (!node.is_control_plane() && !node.kept_from.contains(&remover)).then_some(remover)
+        if node.is_control_plane() || node.kept_from.contains(&remover) || node.is_being_removed() {
+            return None;
+        }
+        Some(remover)
     }
 
     /// Says which of the `drained` nodes an autoscaler may remove, and how to keep them.
     pub fn describe_removals(&self, drained: &[NodeName]) -> Vec<String> {
         let mut lines = Vec::new();
+        // The annotation only keeps a node from being chosen.
+        let rows = drained.iter().filter_map(|name| self.nodes.get(name));
+        let chosen: Vec<&NodeName> = rows.filter(|row| row.is_being_removed()).map(|row| &row.name).collect();
+        if !chosen.is_empty() {
+            lines.push(format!("an autoscaler has begun to remove {}", abbreviate(chosen, MAX_NAMED_NODES)));
+        }
+
         for autoscaler in NodeAutoscaler::ALL {
             let rows = drained.iter().filter_map(|name| self.nodes.get(name));
             let names: Vec<&NodeName> =

@@ -6,6 +6,7 @@ use super::{GateInput, RuleResult, nospace, not_applicable, pass_if_empty};
 use pitstop_backend::kube::NotReadyCount;
 use pitstop_domain::base::text::{pluralize, prefixed, short_boot_id};
 use pitstop_domain::base::time::format_duration;
+use pitstop_domain::cluster::autoscaler::NODE_START_TIME;
 use pitstop_domain::cluster::node::annotation::REBOOT_REQUESTED;
 use pitstop_domain::{
     Baseline, Failure, FailureKind, NodeName, NodeRow, Offender, OffenderKind, Readiness, cmd,
@@ -20,6 +21,12 @@ const STABLE_AFTER: Duration = Duration::from_mins(2);
 
 /// Returns the node's problem, or `None` if it is Ready, has a network and has a recent heartbeat.
 pub(super) fn health_offender(row: &NodeRow, input: &GateInput) -> Option<Offender> {
+    if row.is_starting(input.clock) {
+        let hint = format!("wait; a new node may need {}", format_duration(NODE_START_TIME));
+        let offender = Offender::new(OffenderKind::Node, row.name.as_str(), "is new, and not Ready yet");
+        return Some(offender.hint(hint).since(row.created));
+    }
+
     let problem = match row.readiness {
         Readiness::NotReady => &format!("is not Ready{}", prefixed(": ", row.ready_message.as_ref())),
         Readiness::Unknown => "is not reporting status (Ready is Unknown)",
