@@ -7,7 +7,8 @@ use pitstop_domain::base::text::{abbreviate, and_more};
 use pitstop_domain::run::goal::{Deviation, GoalReport};
 use pitstop_domain::run::resume::OnResume;
 use pitstop_domain::{
-    ClusterState, Failure, FailureKind, Kind, NodeName, RollGroup, RunState, StepKind, StepView, cmd,
+    ClusterState, Failure, FailureKind, Kind, NodeName, RollAction, RollGroup, RunState, StepKind, StepView,
+    cmd,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -113,6 +114,23 @@ impl Driver {
         if !report.scaled_down.is_empty() {
             let names = abbreviate(&report.scaled_down, MAX_LISTED);
             report.notes.push(format!("removed meanwhile, presumably by {autoscaler}: {names}"));
+        }
+
+        // They have their pool's image, which may lack what the roll has brought to the others.
+        let services_in_place =
+            matches!(plan.roll_action(), Some(RollAction::Reboot | RollAction::Upgrade(_)));
+        if services_in_place && let Some(start) = self.shared.checkpoint().found {
+            let joined = state
+                .nodes
+                .values()
+                .filter(|row| row.created > Some(start.at) && !plan.nodes.contains(&row.name));
+            let joined: Vec<&NodeName> = joined.map(|row| &row.name).collect();
+            if !joined.is_empty() {
+                report.notes.push(format!(
+                    "joined meanwhile, and not part of this roll: {}",
+                    abbreviate(joined, MAX_LISTED)
+                ));
+            }
         }
 
         let is_cordoned = |node: &&NodeName| state.nodes.get(*node).is_some_and(|row| row.cordoned);
