@@ -1,6 +1,7 @@
 //! Tests for parsing owners, autoscalers and field managers.
 
 use super::*;
+use pitstop_domain::remedy::managers::DeployTool;
 use pitstop_domain::BudgetConstraint;
 use serde_json::json;
 
