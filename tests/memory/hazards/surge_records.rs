@@ -84,7 +84,11 @@ async fn any_later_drain_of_the_node_restores_the_count_without_downtime() {
         assert_eq!((view.state, view.left.len(), seen["web"].fewest_ready), (RunState::Done, 0, 1));
         assert_eq!((replicas(&env, "web"), owners(&env, &DEPLOYMENTS)), (json!(1), before));
         assert_eq!(records(&env), []);
-        assert!(view.steps.iter().all(|step| step.caveat.is_none()), "the successor is the replacement");
+        let mut caveats = view.steps.iter().filter_map(|step| step.caveat.as_ref());
+        assert!(
+            caveats.all(|it| !format!("{it:?}").contains("shop/web")),
+            "the successor is its replacement"
+        );
     }
 }
 

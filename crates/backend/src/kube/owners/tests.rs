@@ -1,8 +1,8 @@
 //! Tests for parsing owners, autoscalers and field managers.
 
 use super::*;
-use pitstop_domain::remedy::managers::DeployTool;
 use pitstop_domain::BudgetConstraint;
+use pitstop_domain::remedy::managers::DeployTool;
 use serde_json::json;
 
 #[test]
