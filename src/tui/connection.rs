@@ -162,6 +162,22 @@ impl ClusterConnection {
         }));
     }
 
+    /// Reads the survey before or after a watched update.
+    pub(super) fn survey(
+        &self,
+        request: crate::domain::health::closing::SurveyRequest,
+        state: crate::domain::ClusterState,
+        tx: &mpsc::Sender<Msg>,
+    ) {
+        let cluster = self.backends.cluster.clone();
+        let generation = self.generation;
+        let tx = tx.clone();
+        tokio::spawn(self.cancel.child_token().run_until_cancelled_owned(async move {
+            let survey = crate::engine::survey::read(&cluster, &state, request).await;
+            let _ = tx.send(Msg::Surveyed(generation, Box::new(survey))).await;
+        }));
+    }
+
     /// Reads the applications that have lost pods.
     pub(super) fn read_apps(
         &self,

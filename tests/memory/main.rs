@@ -59,4 +59,5 @@ mod service;
 mod stable_peers;
 mod stop_reason;
 mod timing;
+mod watch;
 mod window;

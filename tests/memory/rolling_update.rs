@@ -2,10 +2,10 @@
 //! console shows them.
 
 use crate::screens;
+use crate::watch::Watched;
 use futures::FutureExt;
 use pitstop::backend::clock::now;
 use pitstop::backend::kube::observe;
-use pitstop::commands::watch::watch;
 use pitstop::domain::Exit;
 use pitstop::domain::base::ids::Generation;
 use pitstop::domain::base::time::Stamp;
@@ -16,7 +16,6 @@ use pitstop::domain::observe::watched_update::{
     WatchedUpdate,
 };
 use pitstop::output::Format;
-use pitstop::output::embedding::{Embedder, embed};
 use pitstop::tui::ConnectBackends;
 use pitstop_testkit::console;
 use pitstop_testkit::env::TestEnv;
@@ -307,37 +306,11 @@ fn block_that_is_resolved_ahead_never_stalls_the_update() {
     assert_eq!(web.expected, 3, "the surge is reverted");
 }
 
-/// Keeps what `pitstop watch` prints.
-#[derive(Default)]
-struct Terminal {
-    lines: parking_lot::Mutex<Vec<String>>,
-    interrupts: tokio::sync::Notify,
-}
-
-impl Embedder for Terminal {
-    fn print(&self, line: &str) {
-        self.lines.lock().push(line.to_owned());
-    }
-
-    fn observe(&self, _: &pitstop::domain::RunEvent) {}
-
-    fn interrupts(&self) -> &tokio::sync::Notify {
-        &self.interrupts
-    }
-}
-
 /// Runs `pitstop watch` for at most `timeout`. Returns its exit, if it has ended, and its output.
 fn run_watch(scenario: &str, to_version: &str, timeout: Duration) -> (Option<Exit>, String) {
-    console::block_on_paused(async {
-        let env = TestEnv::new(scenario);
-        let terminal = Arc::new(Terminal::default());
-        let args = WatchArgs { to_version: Some(to_version.to_owned()), since: None };
-        let command = Box::pin(watch(&env.backends, args, None, None, Format::Text));
-
-        let exit = tokio::time::timeout(timeout, embed(terminal.clone(), command)).await;
-        let output = terminal.lines.lock().join("\n");
-        (exit.ok().map(|exit| exit.expect("a result")), output)
-    })
+    let args = WatchArgs { to_version: Some(to_version.to_owned()), since: None };
+    let watched = Watched::run(scenario, args, Format::Text, timeout, async |_| {});
+    (watched.exit, watched.lines.join("\n"))
 }
 
 #[test]

@@ -32,6 +32,7 @@ mod testing;
 pub use check::checklist;
 pub use check::forecast::{self, DrainForecast};
 pub use check::gate::{self, CheckPurpose, DetailCache, GateInput};
+pub use check::survey;
 pub use context::{StepContext, StepResult, host_access};
 pub use plan::id::run_id;
 pub use plan::kinds::plan;

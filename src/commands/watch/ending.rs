@@ -2,16 +2,15 @@
 
 use super::WatchLine;
 use crate::domain::base::time::format_duration;
-use crate::domain::observe::impact::{AppRecord, UnstableApp};
-use crate::domain::observe::watched_update::{NodePhase, WatchReport};
-use crate::domain::{Failure, Stamp};
+use crate::domain::observe::watched_update::{LEADING_FINDINGS, NodePhase, WatchReport};
+use crate::domain::{Failure, Stamp, WatchedUpdate};
 use crate::output::text::format_time;
 use crate::output::{Format, print_json, print_line};
 
 pub(super) fn print_report(
     at: Stamp,
     report: &WatchReport,
-    remarks: &[String],
+    update: &WatchedUpdate,
     format: Format,
 ) -> Result<(), Failure> {
     if format == Format::Json {
@@ -19,12 +18,10 @@ pub(super) fn print_report(
     }
 
     print_line(&format!("{} rolling update ended: {}", format_time(at), report.text))?;
-    for line in report.applications.iter().flat_map(describe_applications) {
+    for line in describe_findings(update).into_iter().chain(update.remarks()) {
         print_line(&format!("  {line}"))?;
     }
-    for line in remarks {
-        print_line(&format!("  {line}"))?;
-    }
+    print_line(&format!("  {}", update.describe_not_compared()))?;
     for quote in &report.evidence {
         print_line(&format!("  {}", quote.text))?;
     }
@@ -53,24 +50,13 @@ pub(super) fn print_report(
     }
 }
 
-fn describe_applications(record: &AppRecord) -> Vec<String> {
-    let mut lines = record.statements();
-    if let Some(worst) = record.current().into_iter().chain(record.current_unexplained()).next() {
-        let (kind, name) = match &worst.pod {
-            Some(pod) => ("pod".to_owned(), &pod.name),
-            None => (worst.app.kind.as_str().to_lowercase(), &worst.app.name),
-        };
-        lines.push(format!(
-            "next: {}",
-            crate::cmd!("kubectl -n {} describe {} {}", worst.app.namespace, kind, name)
-        ));
-    } else if let Some(UnstableApp { pod, .. }) = record.unstable.first() {
-        lines.push(format!(
-            "next: {}",
-            crate::cmd!("kubectl -n {} logs {} --previous", pod.namespace, pod.name)
-        ));
-    }
-
+/// Describes the findings that the first line omits, the outages, and how to investigate the worst finding.
+fn describe_findings(update: &WatchedUpdate) -> Vec<String> {
+    let findings = update.findings();
+    let record = update.applications();
+    let mut lines: Vec<String> = findings.iter().skip(LEADING_FINDINGS).map(ToString::to_string).collect();
+    lines.extend(record.statements());
+    lines.extend(findings.iter().find_map(|fault| fault.next.as_ref()).map(|next| format!("next: {next}")));
     lines.extend(
         record.unrelated_statements().into_iter().map(|text| format!("not attributed to the update: {text}")),
     );

@@ -30,17 +30,18 @@ use crate::cli::{GlobalFlags, Output, StartTime};
 use crate::domain::base::text::join;
 use crate::domain::base::time::format_duration;
 use crate::domain::cluster::workload_rollout::WorkloadRollouts;
+use crate::domain::health::closing::FaultKind;
 use crate::domain::health::probe::suggest_longer_interval;
 use crate::domain::observe::timing::{NODE_PHASE, WATCH_LAG};
 use crate::domain::observe::watched_update::{
-    ExpectedBlock, FaultKind, TimelineEntry, TimelineEvent, WatchArgs, WatchStatus,
-    describe_down_applications, format_hour_minute,
+    ExpectedBlock, TimelineEntry, TimelineEvent, WatchArgs, WatchStatus, describe_down_applications,
+    format_hour_minute,
 };
 use crate::domain::{
     Actor, ClusterState, Exit, Failure, Generation, Liveness, Observation, Stamp, TableKind, UpdateEnd,
     UpdatePace, WatchedUpdate,
 };
-use crate::engine::{Backends, watched_updates};
+use crate::engine::{Backends, survey, watched_updates};
 use crate::output::text::format_time;
 use crate::output::{Format, is_stdout_closed, print_json, print_line, print_notice};
 use crate::setup::Environment;
@@ -95,6 +96,7 @@ pub async fn watch(
     let mut inspections = tokio::task::JoinSet::new();
     let mut readings = tokio::task::JoinSet::new();
     let mut descriptions = tokio::task::JoinSet::new();
+    let mut surveys = tokio::task::JoinSet::new();
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
@@ -126,6 +128,10 @@ pub async fn watch(
                 watcher.rolling_update.apply_node_details(&details, &watcher.cluster);
                 true
             }
+            Some(Ok(survey)) = surveys.join_next() => {
+                watcher.rolling_update.apply_survey(survey, &watcher.cluster);
+                true
+            }
             _ = tick.tick() => true,
         };
 
@@ -146,6 +152,11 @@ pub async fn watch(
         if changed && let Some(nodes) = watcher.rolling_update.take_due_nodes(now(), &watcher.cluster) {
             let cluster = backends.cluster.clone();
             descriptions.spawn(async move { cluster.describe_nodes(nodes).await });
+        }
+        if let Some(request) = watcher.rolling_update.take_due_survey(now(), &watcher.cluster) {
+            let cluster = backends.cluster.clone();
+            let state = watcher.cluster.clone();
+            surveys.spawn(async move { survey::read(&cluster, &state, request).await });
         }
         if is_stdout_closed() {
             watcher.save(true);
@@ -382,7 +393,7 @@ impl Watcher {
             self.emit_at(at, "components", &format!("missing pods: {}", join(components, ", ")))?;
         }
 
-        ending::print_report(at, &report, &self.rolling_update.remarks(), self.format)?;
+        ending::print_report(at, &report, &self.rolling_update, self.format)?;
         match self.rolling_update.id() {
             Some(id) if self.writer.is_some() && self.format == Format::Text => {
                 print_line(&format!("  report: {}", crate::cmd!("pitstop runs report {}", id)))

@@ -255,6 +255,10 @@ impl Executor {
                 self.connection.as_ref()?.describe_nodes(nodes, &self.tx);
                 None
             }
+            Effect::Survey(request) => {
+                self.connection.as_ref()?.survey(request, model.known.cluster.clone(), &self.tx);
+                None
+            }
             Effect::ReadApps(queries) => {
                 self.connection.as_ref()?.read_apps(queries, &self.tx);
                 None

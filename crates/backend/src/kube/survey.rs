@@ -8,6 +8,8 @@ use super::transport::decode;
 use super::{Cluster, kured, lease};
 use crate::{Result, clock};
 use pitstop_domain::cluster::actor::{DaemonRow, Leader};
+use pitstop_domain::health::closing::ServiceEndpoints;
+use pitstop_domain::health::record::ServiceKey;
 use pitstop_domain::{Actor, NodeName, Stamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -107,6 +109,29 @@ impl Cluster {
             ready.entry(sanitize_owned(service)).or_default().extend(rows);
         }
         Ok(ready)
+    }
+
+    /// Lists the Services of all namespaces that have an EndpointSlice, with whether they have a ready endpoint.
+    pub async fn list_service_endpoints(&self) -> Result<Vec<ServiceEndpoints>> {
+        let reduce = |slice: Slice| {
+            let name = slice.metadata.labels.get("kubernetes.io/service-name")?;
+            let ready = slice.endpoints.iter().find(|endpoint| endpoint.conditions.ready != Some(false));
+            Some(ServiceEndpoints {
+                service: ServiceKey {
+                    namespace: sanitize_owned(slice.metadata.namespace.clone()),
+                    name: sanitize_owned(name),
+                },
+                is_empty: ready.is_none(),
+                pod: ready.and_then(|endpoint| Some(endpoint.target_ref.as_ref()?.name.clone())),
+            })
+        };
+        let request = ApiRequest::list("list endpoints", "/apis/discovery.k8s.io/v1/endpointslices".into());
+        let mut slices = self.fetch_reduced(&request, reduce).await?;
+
+        // A Service can have several slices, and one with an endpoint stands for it.
+        slices.sort_by(|a, b| (&a.service, a.is_empty).cmp(&(&b.service, b.is_empty)));
+        slices.dedup_by(|later, first| later.service == first.service);
+        Ok(slices)
     }
 
     /// Lists all DaemonSets, and the holders of any kured locks on them.

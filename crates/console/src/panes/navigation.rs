@@ -41,6 +41,7 @@ impl RowChanges {
             | Msg::Findings(..)
             | Msg::Unchecked(..)
             | Msg::NodesDescribed(..)
+            | Msg::Surveyed(..)
             | Msg::AppRead(..) => Self::None,
             _ => Self::All,
         }

@@ -111,6 +111,9 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
         Msg::NodesDescribed(generation, details) => {
             when_current(model, generation, |model| watch::handle_node_details(model, &details))
         }
+        Msg::Surveyed(generation, survey) => {
+            when_current(model, generation, |model| watch::handle_survey(model, *survey))
+        }
         Msg::AppRead(generation, reading) => {
             when_current(model, generation, |model| watch::handle_app_reading(model, &reading))
         }
@@ -227,6 +230,7 @@ fn tick(model: &mut Model, at: Stamp) -> Vec<Effect> {
     effects.extend(
         model.watch.update.take_due_nodes(model.now, &model.known.cluster).map(Effect::DescribeNodes),
     );
+    effects.extend(model.watch.update.take_due_survey(model.now, &model.known.cluster).map(Effect::Survey));
     effects.extend(probes::probe_visible(model));
     effects.extend(forecasts::refresh(model));
     effects.extend(pods::refresh(model));

@@ -167,6 +167,7 @@ pub enum Msg {
     ForeignRun(Generation, Box<RunView>),
     Diagnosed(Generation, BudgetKey, Box<Result<Analysis, Failure>>),
     NodesDescribed(Generation, pitstop_domain::cluster::detail::NodeDetails),
+    Surveyed(Generation, Box<pitstop_domain::health::closing::Survey>),
     AppRead(Generation, Box<pitstop_domain::observe::impact::AppReading>),
     /// What the forecast needs to know about the pods that a rolling update evicts next. Recordings omit it.
     InspectedAhead(
@@ -255,6 +256,7 @@ pub enum Effect {
     Forecast(Vec<NodeName>),
     InspectAhead(Vec<pitstop_domain::PodRow>),
     DescribeNodes(Vec<NodeName>),
+    Survey(pitstop_domain::health::closing::SurveyRequest),
     ReadApps(Vec<pitstop_domain::observe::impact::AppQuery>),
     /// Run the read-only preflight for the request in the confirmation dialog.
     Prepare(Box<Request>),

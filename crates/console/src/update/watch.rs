@@ -7,6 +7,7 @@ use crate::model::{Model, Pane};
 use pitstop_domain::base::secret::clean;
 use pitstop_domain::cluster::detail::NodeDetails;
 use pitstop_domain::health::checklist::ComponentSpec;
+use pitstop_domain::health::closing::Survey;
 use pitstop_domain::observe::impact::AppReading;
 use pitstop_domain::observe::watched_update::TimelineEvent;
 use pitstop_domain::run::notice::Cause;
@@ -199,6 +200,11 @@ pub(super) fn handle_app_reading(model: &mut Model, reading: &AppReading) -> Vec
 
 pub(super) fn handle_node_details(model: &mut Model, details: &NodeDetails) -> Vec<Effect> {
     model.watch.update.apply_node_details(details, &model.known.cluster);
+    Vec::new()
+}
+
+pub(super) fn handle_survey(model: &mut Model, survey: Survey) -> Vec<Effect> {
+    model.watch.update.apply_survey(survey, &model.known.cluster);
     Vec::new()
 }
 

@@ -1,7 +1,10 @@
 //! Decides on which nodes a DaemonSet should run a pod, as its controller does.
 
 use super::node::NodeRow;
-use super::scheduling::SchedulingRules;
+use super::pod::PodRow;
+use super::scheduling::{SchedulingRules, pinned_host};
+use super::state::ClusterState;
+use crate::base::ids::NodeName;
 use crate::base::labels::Labels;
 use serde::{Deserialize, Serialize};
 
@@ -28,5 +31,19 @@ impl DaemonPlacement {
         node.labels.contains_all(&self.node_selector)
             && self.rules.node_terms.as_ref().is_none_or(|terms| terms.iter().any(matches))
             && !node.taints.iter().any(repels)
+    }
+}
+
+impl ClusterState {
+    /// Returns the node that runs the pod or, for an unscheduled pod of a DaemonSet, that it was created for.
+    pub fn node_of(&self, pod: &PodRow) -> Option<&NodeRow> {
+        match &pod.node {
+            Some(node) => self.nodes.get(node),
+            None if pod.is_daemon() => {
+                let host = pinned_host(pod.rules.as_ref()?.node_terms.as_ref()?)?;
+                self.nodes.get(&NodeName::from(host))
+            }
+            None => None,
+        }
     }
 }

@@ -5,6 +5,7 @@ pub mod api_dependents;
 pub mod assessment;
 pub mod baseline;
 pub mod checklist;
+pub mod closing;
 pub mod drain_findings;
 pub mod drift;
 pub mod endpoints;

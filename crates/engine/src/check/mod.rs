@@ -11,3 +11,4 @@ pub mod node_survey;
 pub mod owners;
 pub mod scaling;
 pub(crate) mod step_checks;
+pub mod survey;

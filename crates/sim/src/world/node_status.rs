@@ -46,7 +46,12 @@ fn report_healthy(context: &mut Context, node: &Object) {
     let was_ready = is_ready(node);
     context.modify(&NODES, &Key::of(node), |node| {
         for state in nodes::healthy_conditions(&now) {
-            set_condition(node, state, &now);
+            // Machines have no disk or memory to fill, so a client reports that. It lasts until the node goes down.
+            let kind = text(&state, "/type");
+            let is_reported = condition(node, kind).is_some_and(|known| known["status"] == "True");
+            if !(was_ready && kind.ends_with("Pressure") && is_reported) {
+                set_condition(node, state, &now);
+            }
         }
     });
     if !was_ready {

@@ -106,6 +106,7 @@ fn assert_effect_allowed(effect: &Effect, key: Key, before: &BeforeKey) {
         | Effect::Forecast(_)
         | Effect::InspectAhead(_)
         | Effect::ReadApps(_)
+        | Effect::Survey(_)
         | Effect::DescribeNodes(_)
         | Effect::Prepare(_)
         | Effect::CopyReport(_)

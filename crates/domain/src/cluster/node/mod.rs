@@ -5,6 +5,7 @@ pub mod condition;
 pub mod load_balancer;
 pub mod platform;
 pub mod pool;
+pub mod problem;
 pub mod stated_config;
 pub mod unknown;
 

@@ -111,6 +111,15 @@ impl AppOutage {
         text + &prefixed(": ", self.why.as_ref())
     }
 
+    /// Returns the command that shows the reason.
+    pub fn command(&self) -> String {
+        let (kind, name) = match &self.pod {
+            Some(pod) => ("pod".into(), &pod.name),
+            None => (self.app.kind.to_lowercase(), &self.app.name),
+        };
+        crate::cmd!("kubectl -n {} describe {} {}", self.app.namespace, kind, name)
+    }
+
     /// Sorts the worst first.
     fn rank(&self) -> impl Ord + use<> {
         (self.is_over, !self.is_down(), Reverse(self.prospect), Reverse(self.duration()))

@@ -281,14 +281,12 @@ impl ImpactTracker {
         self.has_news = true;
     }
 
-    /// Records that `count` pods of `app` have not been created since the maintenance of `node`.
-    pub fn add_uncreated(&mut self, app: &Application, count: usize, node: &NodeName, since: Stamp) {
-        let shortfall = self.apps.entry(app.clone()).or_insert_with(|| Shortfall::new(app.clone(), None));
-        let known = shortfall.lost.iter().filter(|replica| replica.pod().is_none()).count();
-        for _ in known..count {
-            shortfall.add(LostReplica::inherited(since, Blame::Node(node.clone())), since);
-            self.has_news = true;
-        }
+    /// Returns the applications that have lost a pod, or have only just recovered, each with its pods.
+    pub fn followed<'p>(
+        &self,
+        pods: &'p Table<PodRow>,
+    ) -> impl Iterator<Item = (Application, Vec<&'p PodRow>)> {
+        self.apps.iter().map(|(app, shortfall)| (app.clone(), shortfall.pods(pods)))
     }
 
     /// Records that `app` lacks no more pods than it did before the maintenance.

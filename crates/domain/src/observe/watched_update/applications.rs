@@ -7,17 +7,17 @@ use super::announcements::Announcements;
 use super::baseline::Baseline;
 use super::blame::UpdateWork;
 use super::components::Components;
-use super::fault::{Fault, FaultKind, Link};
 use super::restarts::{self, RestartCounter};
-use super::workloads::{self, WorkloadComparison};
+use super::workloads::{Comparison, Placements};
 use super::{TimelineEntry, TimelineEvent};
 use crate::base::shared::Unstored;
 use crate::base::table::Table;
 use crate::base::time::Stamp;
-use crate::cluster::apps::{Application, unready_since};
+use crate::cluster::apps::{Application, group_by_app, unready_since};
 use crate::cluster::feed::TableKind;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::health::closing::Fault;
 use crate::health::record::HealthRecord;
 use crate::observe::impact::{AppQuery, AppReading, AppRecord, ImpactTracker};
 use crate::observe::timing::{BLIP, NODE_PHASE, POD_MOVE};
@@ -30,15 +30,15 @@ const LOOKBACK: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Default)]
 struct Working {
     tracker: ImpactTracker,
-    workloads: WorkloadComparison,
+    placements: Placements,
     restarts: RestartCounter,
     /// The pods at two recent times while no update is in progress, oldest first.
     recent: Vec<(Stamp, Table<PodRow>)>,
     /// When a node was last in progress.
     last_busy: Stamp,
     compared_at: Stamp,
-    /// When the last node had been completed at that comparison.
-    compared_completion: Option<Stamp>,
+    /// Whether that comparison has found pods that may only be starting.
+    has_starting_pods: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,14 +101,11 @@ impl Applications {
     }
 
     pub fn take_queries(&mut self, now: Stamp) -> Vec<AppQuery> {
-        let mut queries = self.working.tracker.take_queries(now);
-        queries.extend(self.working.workloads.take_queries(now));
-        queries
+        self.working.tracker.take_queries(now)
     }
 
     pub fn apply_reading(&mut self, reading: &AppReading) {
         self.working.tracker.apply_reading(reading);
-        self.working.workloads.apply_reading(reading);
     }
 
     /// Returns whether it is too early to judge the applications.
@@ -121,12 +118,9 @@ impl Applications {
             return self.has_baseline() && waited < NODE_PHASE;
         }
 
-        let awaits_component =
-            self.faults.iter().any(|it| it.kind == FaultKind::Component && it.link == Link::Update);
         let awaits_cron_job = self.record.lasting_job_failures().any(|job| job.cron_run.is_some());
-        (awaits_component && waited < POD_MOVE)
-            || (awaits_cron_job && waited < POD_MOVE + BLIP)
-            || (working.workloads.is_settling && waited < NODE_PHASE)
+        (awaits_cron_job && waited < POD_MOVE + BLIP)
+            || (working.has_starting_pods && waited < NODE_PHASE)
             || working.restarts.is_settling(ended, now)
             || working.tracker.is_settling(ended, now)
     }
@@ -195,8 +189,11 @@ impl Applications {
 
     fn start(&mut self, work: &UpdateWork<'_>, pods: &Table<PodRow>, now: Stamp) {
         let recent = std::mem::take(&mut self.working.recent);
+        let before = recent.first().map_or(pods, |(_, pods)| pods);
+        for (app, pods) in group_by_app(before.values()) {
+            self.working.placements.insert(app, pods.all().filter_map(|pod| pod.node.clone()).collect());
+        }
         if work.update.is_rolling() && self.baseline.is_none() {
-            let before = recent.first().map_or(pods, |(_, pods)| pods);
             self.baseline = Some(Baseline::record(before, work, now));
             self.components_before = Some(components(work).record());
         }
@@ -207,16 +204,14 @@ impl Applications {
 
     fn is_comparison_due(&self, work: &UpdateWork<'_>, now: Stamp) -> bool {
         let update = work.update;
-        // After the end, only a component's recovery can still change the result.
-        if !update.is_rolling() && self.faults.iter().all(|fault| fault.link != Link::Update) {
-            return false;
+        let is_closed = update.surveys.is_closed(now);
+        let is_outdated =
+            now.since(self.working.compared_at) >= update.batching(work.cluster).scan_interval();
+        if update.is_rolling() {
+            return is_closed || is_outdated;
         }
-
-        let working = &self.working;
-        let has_node_ended = working.compared_completion != update.fleet.last_completion();
-        let may_end = update.fleet.totals().pending() == 0 && update.fleet.active().is_empty();
-        let interval = update.batching(work.cluster).scan_interval();
-        (has_node_ended && may_end) || now.since(working.compared_at) >= interval
+        // After the end, only a recovery can still change the result.
+        is_closed && is_outdated && count_decisive(&self.faults) > 0
     }
 
     fn compare(&mut self, work: &UpdateWork<'_>, pods: &Table<PodRow>, now: Stamp) {
@@ -224,29 +219,35 @@ impl Applications {
             return;
         };
         let update = work.update;
-        let working = &mut *self.working;
-        working.compared_at = now;
-        working.compared_completion = update.fleet.last_completion();
+        let Working { tracker, placements, compared_at, has_starting_pods, .. } = &mut *self.working;
+        *compared_at = now;
 
-        if update.is_rolling() {
-            let tracker = &mut working.tracker;
-            let mut round = workloads::Round { work, baseline, pods, record: &self.record, tracker, now };
-            self.faults = working.workloads.run(&mut round);
-        } else {
-            self.faults.retain(|fault| fault.kind != FaultKind::Component);
-        }
+        let record = &self.record;
+        let mut comparison =
+            Comparison { work, baseline, placements, pods, record, tracker, now, is_settling: false };
+        let mut faults = comparison.run();
+        *has_starting_pods = comparison.is_settling;
 
         // The components of a node in progress are expected to be down, and counting them reads every pod.
         if update.fleet.active().is_empty() && update.fleet.totals().pending() == 0 {
-            let is_responsible = |pod: &PodRow| is_responsible_for(pod, work, &working.tracker);
-            self.faults.extend(components(work).find_faults(components_before, is_responsible));
+            let is_responsible = |pod: &PodRow| is_responsible_for(pod, work, tracker);
+            faults.extend(components(work).find_faults(components_before, is_responsible));
+        }
+
+        if update.is_rolling() || count_decisive(&faults) < count_decisive(&self.faults) {
+            self.faults = faults;
         }
     }
 
-    /// Stops reading for an update that has ended.
-    pub fn close(&mut self) {
-        self.working.workloads.reset();
+    /// Returns whether other workloads depend on `app`, so that its failure may explain theirs.
+    pub fn is_system(&self, app: &Application) -> bool {
+        app.namespace == "kube-system"
+            || self.baseline.as_ref().is_some_and(|baseline| baseline.is_critical(app))
     }
+}
+
+fn count_decisive(faults: &[Fault]) -> usize {
+    faults.iter().filter(|fault| fault.link.is_decisive()).count()
 }
 
 fn components<'a>(work: &UpdateWork<'a>) -> Components<'a> {

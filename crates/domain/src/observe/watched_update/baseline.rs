@@ -18,6 +18,9 @@ pub(super) struct Baseline {
     health: HealthRecord,
     /// The hashes of the pod templates. A pod with another one belongs to a later release.
     revisions: BTreeSet<Text>,
+    /// The workloads with a system priority class.
+    #[serde(default)]
+    critical: BTreeSet<Application>,
 }
 
 impl Baseline {
@@ -28,24 +31,34 @@ impl Baseline {
             .filter(|pod| !pod.is_daemon() || pod.ready || is_earlier_failure(pod, work, founded, now));
 
         let mut revisions = BTreeSet::new();
+        let mut critical = BTreeSet::new();
         let mut workloads = Vec::new();
         for (app, pods) in group_by_app(counted) {
-            let all = || pods.ready.iter().chain(&pods.unready);
-            revisions.extend(all().filter_map(|pod| pod.template_hash()).map(Text::from));
+            let pods = pods.demote(|pod| pod.is_in_crash_loop(now));
+            revisions.extend(pods.all().filter_map(|pod| pod.template_hash()).map(Text::from));
+            if pods.all().any(|pod| pod.priority_class.starts_with("system-")) {
+                critical.insert(app.clone());
+            }
 
             // Restarts of long ago do not show that a pod keeps crashing.
-            let recent = all().filter(|pod| pod.ready_changed.is_none_or(|at| now.since(at) < TOOL_PERIOD));
+            let recent =
+                pods.all().filter(|pod| pod.ready_changed.is_none_or(|at| now.since(at) < TOOL_PERIOD));
             let restarts = Some(recent.map(|pod| pod.restarts).max().unwrap_or(0));
             workloads.push((app.clone(), WorkloadHealth { restarts, ..health_of(&app, &pods) }));
         }
         Self {
             health: HealthRecord { workloads: Readings::complete(workloads), ..HealthRecord::default() },
             revisions,
+            critical,
         }
     }
 
     pub fn get(&self, app: &Application) -> Option<&WorkloadHealth> {
         self.health.workloads.get(app).known()
+    }
+
+    pub fn is_critical(&self, app: &Application) -> bool {
+        self.critical.contains(app)
     }
 
     pub fn daemon_sets(&self) -> impl Iterator<Item = &Application> {
@@ -81,7 +94,7 @@ pub(super) fn health_of(app: &Application, pods: &AppPods<'_>) -> WorkloadHealth
 /// Returns whether the unready pod of a DaemonSet shows a fault that predates the update, rather than a node
 /// that the update has already reached.
 fn is_earlier_failure(pod: &PodRow, work: &UpdateWork<'_>, founded: Option<Stamp>, now: Stamp) -> bool {
-    let Some(row) = work.node_of(pod) else { return false };
+    let Some(row) = work.cluster.node_of(pod) else { return false };
     let is_updating = work.update.track(&row.name).is_some_and(|track| track.phase.is_unfinished());
     if is_updating && !row.is_ready() {
         return false;

@@ -5,10 +5,11 @@ use super::{NodePhase, NodeTracker, WatchedUpdate};
 use crate::base::ids::NodeName;
 use crate::base::time::Stamp;
 use crate::cluster::apps::Application;
-use crate::cluster::node::{NodeRow, Readiness};
+use crate::cluster::node::Readiness;
 use crate::cluster::pod::PodRow;
 use crate::cluster::scheduling::pinned_host;
 use crate::cluster::state::ClusterState;
+use crate::health::closing::{UpdatedNode, UpdatedNodes};
 use crate::observe::impact::{Loss, Maintenance};
 use crate::observe::timing::{QUIET, WATCH_LAG};
 use std::time::Duration;
@@ -56,27 +57,21 @@ impl<'a> UpdateWork<'a> {
         }
     }
 
-    /// Returns the node that the update has most recently returned or added, and when.
-    pub fn last_return(&self) -> Option<(&'a NodeName, Stamp)> {
-        let nodes = self.update.fleet.tracks.keys();
-        nodes.filter_map(|node| Some((node, self.returned_at(node)?))).max_by_key(|(_, at)| *at)
-    }
-
-    /// Returns the node that runs the pod or, for an unscheduled pod of a DaemonSet, that it was created for.
-    pub fn node_of(&self, pod: &PodRow) -> Option<&'a NodeRow> {
-        match &pod.node {
-            Some(node) => self.cluster.nodes.get(node),
-            None if pod.is_daemon() => {
-                let host = pinned_host(pod.rules.as_ref()?.node_terms.as_ref()?)?;
-                self.cluster.nodes.get(&NodeName::from(host))
+    /// Returns the nodes that the update has serviced or added.
+    pub fn updated_nodes(&self) -> UpdatedNodes<'a> {
+        let mut updated = UpdatedNodes::new();
+        for track in self.update.fleet.tracks.values().filter(|track| !track.is_retired) {
+            if (track.updates > 0 && self.is_serviced(track)) || self.returned_at(&track.name).is_some() {
+                let node = UpdatedNode { name: &track.name, is_made_to_fit: track.is_karpenter_update };
+                updated.extend(track.replaces.iter().chain([&track.name]).map(|name| (name, node)));
             }
-            None => None,
         }
+        updated
     }
 
     /// Returns whether the pod's node has been up for long enough that no reboot explains a restart.
     pub fn is_node_steady(&self, pod: &PodRow, now: Stamp) -> bool {
-        let Some(row) = self.node_of(pod).filter(|row| row.is_ready()) else { return false };
+        let Some(row) = self.cluster.node_of(pod).filter(|row| row.is_ready()) else { return false };
         // A quick reboot passes without the node ever being reported as down.
         let (is_updating, returned) = match self.update.track(&row.name) {
             Some(track) => (track.phase.is_unfinished(), track.done_at),

@@ -1,11 +1,11 @@
 //! Compares the system components with their state before the update.
 
 use super::WatchedUpdate;
-use super::fault::{Fault, FaultKind, Link};
 use crate::cluster::apps::Application;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::health::checklist::{ComponentSpec, ExpectedComponent, count_components};
+use crate::health::closing::{Fault, FaultKind, Link};
 use crate::health::record::{HealthRecord, Reading, Readings, Subject, WorkloadHealth, compare};
 
 pub(super) struct Components<'a> {
@@ -44,7 +44,7 @@ impl Components<'_> {
                 "{} has {}/{} pods Ready",
                 component.name, component.now.ready, component.now.expected
             );
-            Fault { kind: FaultKind::Component, link, text }
+            Fault::new(FaultKind::Component, link, text)
         };
         incomplete.iter().map(to_fault).collect()
     }

@@ -73,6 +73,16 @@ impl WatchedUpdate {
         super::outcome::describe(self)
     }
 
+    /// Returns what is unhealthy or lost, worst first.
+    pub fn findings(&self) -> Vec<crate::health::closing::Fault> {
+        super::outcome::findings(self)
+    }
+
+    /// States in one line what the result proves nothing about.
+    pub fn describe_not_compared(&self) -> String {
+        format!("not compared: {}", self.surveys.not_compared().join(", "))
+    }
+
     /// Describes the unplanned outages of nodes, the lesser faults and the periods that were not observed.
     pub fn remarks(&self) -> Vec<String> {
         super::outcome::remarks(self)

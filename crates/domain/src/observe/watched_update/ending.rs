@@ -2,12 +2,16 @@
 
 use super::change::count_changes;
 use super::configs::ConfigState;
-use super::fault::Link;
 use super::fleet::Fleet;
 use super::{NodeChange, NodeTracker, UpdateEnd, WatchedUpdate};
 use crate::base::time::Stamp;
+use crate::health::closing::Link;
 use crate::observe::timing::{NODE_PHASE, NODE_UPDATE, POD_MOVE, TOOL_PERIOD};
 use std::time::Duration;
+
+/// How long the cluster is observed after the last node is done. The API server reports a node or a container
+/// that has just failed only with a delay.
+pub const OBSERVATION: Duration = Duration::from_mins(1);
 
 pub(super) struct Ending<'a> {
     update: &'a WatchedUpdate,
@@ -46,30 +50,24 @@ impl<'a> Ending<'a> {
         self.is_finished(now).then(|| self.result())
     }
 
-    /// Judges an update that has no pending nodes. Only what is linked to it counts.
+    /// Judges an update that has no pending nodes. Its worst finding decides.
     pub fn result(&self) -> UpdateEnd {
-        let update = self.update;
-        let record = update.applications();
-        let has_fault = |link: Link| update.faults().any(|fault| fault.link == link);
-
-        let has_harmed_applications = update.has_harmed_applications()
-            || record.unstable.iter().any(|app| app.node.is_some())
-            || record.lasting_job_failures().next().is_some();
-        if self.has_failed_node()
-            || self.has_missed_reboot()
-            || has_harmed_applications
-            || has_fault(Link::Update)
-        {
-            return UpdateEnd::Failed;
+        let worst = self.update.findings().first().map(|fault| fault.link);
+        if self.has_failed_node() || self.has_missed_reboot() || worst == Some(Link::Update) {
+            UpdateEnd::Failed
+        } else if self.update.are_applications_unknown() || worst.is_some_and(Link::is_decisive) {
+            UpdateEnd::Unknown
+        } else {
+            UpdateEnd::Complete
         }
+    }
 
-        let may_have_harmed_applications = update.are_applications_unknown()
-            || record.unstable.iter().any(|app| app.node.is_none())
-            || record.current_unexplained().iter().any(|outage| outage.is_suspected);
-        if may_have_harmed_applications || has_fault(Link::Suspected) {
-            return UpdateEnd::Unknown;
-        }
-        UpdateEnd::Complete
+    /// Returns how much of the [`OBSERVATION`] remains. If no node was seen to finish, it began with the watch.
+    pub fn observation_left(&self, now: Stamp) -> Duration {
+        let coverage = &self.update.coverage;
+        let from =
+            self.fleet.last_completion().max(coverage.missed.map(|it| it.until)).max(self.update.began());
+        OBSERVATION.saturating_sub(coverage.gaps.observed_time(from.unwrap_or(now), now))
     }
 
     /// Returns whether the tool has left the nodes in progress. A cordon outlasts the tool that set it.
@@ -86,7 +84,8 @@ impl<'a> Ending<'a> {
 
         // If the user has named the target, it does not matter whether a node was seen to reach it.
         let is_evident = self.has_updated_node() || self.update.args.is_explicit();
-        is_evident && !self.update.node_health.is_settling(now) && !self.may_continue(now)
+        let is_observed = self.observation_left(now).is_zero();
+        is_evident && is_observed && !self.update.node_health.is_settling(now) && !self.may_continue(now)
     }
 
     /// Returns whether another pool or the removal of a surge node may still follow.

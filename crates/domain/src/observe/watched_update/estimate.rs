@@ -5,6 +5,7 @@
 //! blocked by a PDB is excluded, and the estimate lists the PDBs that must be resolved for it to hold. A role
 //! without samples uses those of the other roles, and the estimate notes this.
 
+use super::ending::{Ending, OBSERVATION};
 use super::fleet::Fleet;
 use super::phase::{NodePhase, Role};
 use super::timings::{MIN_SAMPLES, Timings, median_and_p90};
@@ -62,18 +63,8 @@ impl<'a> Estimator<'a> {
 
         let measured = self.timings.samples.len();
         let busy: Vec<&NodeTracker> = self.fleet.active();
-        if busy.is_empty() && self.fleet.totals().pending() == 0 && self.update.node_health.is_settling(now) {
-            let awaited = self.update.node_health.faults.iter().filter(|fault| fault.is_prominent());
-            return Err(format!("waiting because {}", abbreviate(awaited.map(|fault| &fault.text), 2)));
-        }
-        if busy.is_empty()
-            && self.fleet.totals().pending() == 0
-            && !self.fleet.unfinished().any(|track| track.phase == NodePhase::Failed)
-            && let Some(reason) = self.update.scope().describe_final_wait().or_else(|| {
-                self.update.awaits_applications(now).then(|| "waiting for moved applications".to_owned())
-            })
-        {
-            return Err(reason);
+        if self.fleet.unfinished().next().is_none() && busy.is_empty() && self.fleet.totals().pending() == 0 {
+            return Err(self.describe_closing(now));
         }
 
         if let (Some(idle), Some((_, usual))) = (self.update.idle_for(now), self.timings.interval(None))
@@ -142,6 +133,24 @@ impl<'a> Estimator<'a> {
         let note = if uses_fallback { "; no data yet for one role" } else { "" };
         let basis = format!("based on {}{}{note}", pluralize(measured, "node"), self.timings.describe_pace());
         Ok(self.qualify(now.plus(likely), now.plus(late), measured, basis))
+    }
+
+    /// Describes what an update waits for after its last node.
+    fn describe_closing(&self, now: Stamp) -> String {
+        let update = self.update;
+        if update.node_health.is_settling(now) {
+            let awaited = update.node_health.faults.iter().filter(|fault| fault.is_prominent());
+            return format!("waiting because {}", abbreviate(awaited.map(|fault| &fault.text), 2));
+        }
+
+        let left = Ending::new(update).observation_left(now);
+        match update.scope().describe_final_wait() {
+            Some(reason) => reason,
+            None if left.is_zero() && update.awaits_applications(now) => {
+                "waiting for applications".to_owned()
+            }
+            None => format!("observing for {}s after the last node", OBSERVATION.as_secs()),
+        }
     }
 
     /// Builds an estimate that names the blocks which it does not allow for.

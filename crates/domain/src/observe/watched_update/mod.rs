@@ -11,8 +11,8 @@
 //! mixed, an update tool's markers or objects are present, or the user specified a target. Nodes that were
 //! already cordoned or not Ready are handled separately.
 //!
-//! The update ends when no node is in progress or pending. If the pending nodes are unknown, as when only
-//! some nodes are rebooted, it ends after a period of inactivity.
+//! A minute after no node is in progress or pending, the update ends with a comparison with its start. If the
+//! pending nodes are unknown, as when only some nodes are rebooted, it ends after a period of inactivity.
 //!
 //! | Part | Job |
 //! | --- | --- |
@@ -22,6 +22,7 @@
 //! | `Timings` | How long its nodes took |
 //! | `Applications`, `PodCensus` | What it did to the pods |
 //! | `NodeHealthLog` | Which nodes failed meanwhile |
+//! | `Surveys` | What was read before and after it |
 //! | `Outlook` | What will go wrong at the pending nodes |
 //! | `Quotes` | What the nodes report while it stands still |
 //!
@@ -48,7 +49,6 @@ mod ending;
 mod estimate;
 mod evidence;
 mod facts;
-mod fault;
 mod fleet;
 mod future_cluster;
 mod gaps;
@@ -91,10 +91,10 @@ pub use coverage::{UnobservedPeriod, Unseen};
 pub use describe::format_hour_minute;
 pub use drain::{BlockingBudget, DrainProgress};
 pub use estimate::Estimate;
-pub use fault::{Fault, FaultKind, Link};
 pub use homeless::ExpectedLoss;
 pub use identity::{IdentityChange, NodeIdentity};
 pub use markers::UpdateMarkers;
+pub use outcome::LEADING_FINDINGS;
 pub use pace::UpdatePace;
 pub use phase::{NodePhase, Role};
 pub use pod_counts::{PodCensus, PodCounts};
@@ -117,6 +117,7 @@ use crate::base::time::Stamp;
 use crate::cluster::node::NodeRow;
 use crate::cluster::state::ClusterState;
 use crate::health::checklist::ComponentSpec;
+use crate::health::closing::{Fault, Surveys};
 use crate::observe::impact::{AppOutage, AppRecord, NodeOutage};
 use crate::remedy::PendingNodes;
 use ahead::Outlook;
@@ -148,7 +149,7 @@ pub enum UpdateEnd {
     Failed,
     /// There was no activity for a long time, although nodes are or may be pending.
     Stopped,
-    /// No node is pending, but the update may have broken something that was not observed.
+    /// No node is pending, but something is broken for an unknown reason, or could not be observed.
     Unknown,
 }
 
@@ -232,6 +233,8 @@ pub struct WatchedUpdate {
     apps: Applications,
     #[serde(default, skip_serializing_if = "NodeHealthLog::is_empty")]
     node_health: NodeHealthLog,
+    #[serde(default)]
+    surveys: Surveys,
     #[serde(skip)]
     deleted: Unstored<DeletedNodes>,
 }
@@ -467,7 +470,8 @@ impl WatchedUpdate {
 
     /// Returns what is unhealthy now, besides the outages in [`Self::applications`].
     pub fn faults(&self) -> impl Iterator<Item = &Fault> {
-        self.node_health.faults.iter().chain(&self.apps.faults)
+        let of_nodes = self.node_health.faults.iter().chain(&self.node_health.problems);
+        of_nodes.chain(&self.apps.faults).chain(&self.surveys.faults)
     }
 
     /// Returns the periods in which nodes were not Ready, except for their own updates.

@@ -1,6 +1,7 @@
 //! Compares the nodes with their state before the update, and keeps the outages that it did not plan.
 
-use super::fault::{Fault, FaultKind, Link};
+use super::blame::UpdateWork;
+use super::ending::OBSERVATION;
 use super::fleet::Fleet;
 use super::{NodePhase, NodeTracker, UpdateStage, WatchedUpdate};
 use crate::base::ids::NodeName;
@@ -8,7 +9,8 @@ use crate::base::shared::Unstored;
 use crate::base::time::Stamp;
 use crate::cluster::node::NodeRow;
 use crate::cluster::state::ClusterState;
-use crate::health::record::{HealthRecord, NodeHealth, Reading, Readings, Subject, Trend, compare};
+use crate::health::closing::{Fault, Link, NodeStanding, ProblemsBefore};
+use crate::health::record::{HealthRecord, NodeHealth, Reading, Readings, Trend, trend};
 use crate::observe::impact::{NodeOutage, NodeOutageTracker, NodeReadiness};
 use crate::observe::timing::{NODE_PHASE, NODE_UPDATE};
 use serde::{Deserialize, Serialize};
@@ -18,11 +20,14 @@ use std::collections::BTreeSet;
 #[serde(default)]
 pub(super) struct NodeHealthLog {
     before: Option<HealthRecord>,
+    problems_before: Option<ProblemsBefore>,
     outages: Vec<NodeOutage>,
     /// The nodes whose current outage is their update. Their trackers report it.
     planned: BTreeSet<NodeName>,
     /// The nodes that are not Ready now, except those in progress.
     pub faults: Vec<Fault>,
+    /// What the Ready nodes report, such as DiskPressure.
+    pub problems: Vec<Fault>,
     #[serde(skip)]
     awaited_until: Unstored<Stamp>,
     #[serde(skip)]
@@ -37,7 +42,9 @@ impl NodeHealthLog {
     /// Discards the record of the previous update. A node that is down at the moment stays in it.
     pub fn reset(&mut self) {
         self.before = None;
+        self.problems_before = None;
         self.faults.clear();
+        self.problems.clear();
         self.outages.retain(|outage| !outage.is_over);
     }
 
@@ -50,10 +57,19 @@ impl NodeHealthLog {
         now < *self.awaited_until
     }
 
-    pub fn observe(&mut self, update: &WatchedUpdate, now: Stamp, cluster: &ClusterState) {
+    pub fn observe(&mut self, work: &UpdateWork<'_>, now: Stamp) {
+        let UpdateWork { update, cluster, .. } = *work;
         self.follow_outages(update, now, cluster);
-        if update.stage != UpdateStage::Idle {
-            self.find_faults(update, now, cluster);
+        if update.stage == UpdateStage::Idle {
+            return;
+        }
+
+        // After the end, the result can only improve.
+        let found = [self.find_faults(update, now, cluster), self.find_problems(work, now)];
+        for (known, found) in [&mut self.faults, &mut self.problems].into_iter().zip(found) {
+            if update.is_rolling() || found.len() < known.len() {
+                *known = found;
+            }
         }
     }
 
@@ -81,19 +97,18 @@ impl NodeHealthLog {
         }
     }
 
-    fn find_faults(&mut self, update: &WatchedUpdate, now: Stamp, cluster: &ClusterState) {
-        let before = self.before.get_or_insert_with(|| record_before(update, cluster));
-        let mut after = HealthRecord::default();
-        for row in cluster.nodes.values().filter(|row| !row.is_ready()) {
-            after.nodes.insert(row.name.clone(), Reading::Known(NodeHealth::of(row)));
-        }
+    fn find_faults(&mut self, update: &WatchedUpdate, now: Stamp, cluster: &ClusterState) -> Vec<Fault> {
+        let before = self.before.get_or_insert_with(|| {
+            let nodes = old_nodes(update, cluster).map(|row| (row.name.clone(), NodeHealth::of(row)));
+            HealthRecord { nodes: Readings::complete(nodes), ..HealthRecord::default() }
+        });
 
-        let earlier = std::mem::take(&mut self.faults);
+        let mut faults = Vec::new();
         *self.awaited_until = Stamp::default();
-        for change in compare(&before.limited_to(&after), &after) {
-            let Subject::Node(name) = &change.subject else { continue };
-            let Some(row) = cluster.nodes.get(name) else { continue };
-            let (state, unlinked) = match change.trend {
+        for row in cluster.nodes.values().filter(|row| !row.is_ready()) {
+            let name = &row.name;
+            let (state, unlinked) = match trend(before.nodes.get(name), &Reading::Known(NodeHealth::of(row)))
+            {
                 Trend::Worse(state) => (state, Link::Unrelated),
                 Trend::NoWorse { earlier_fault: Some(state) } => (state, Link::Earlier),
                 _ => continue,
@@ -114,14 +129,35 @@ impl NodeHealthLog {
             *self.awaited_until = (*self.awaited_until).max(since.min(latest).plus(timeout));
 
             let cordon = if row.cordoned { ", which is cordoned," } else { "" };
-            self.faults.push(Fault { kind: FaultKind::Node, link, text: format!("{name}{cordon} {state}") });
+            faults.push(Fault::of_node(name, link, format!("{name}{cordon} {state}")));
         }
-
-        // After the end, the result can only improve.
-        if !update.is_rolling() && earlier.len() < self.faults.len() {
-            self.faults = earlier;
-        }
+        faults
     }
+
+    fn find_problems(&mut self, work: &UpdateWork<'_>, now: Stamp) -> Vec<Fault> {
+        let UpdateWork { update, cluster, .. } = *work;
+        let before =
+            self.problems_before.get_or_insert_with(|| ProblemsBefore::record(old_nodes(update, cluster)));
+        before.compare(cluster.nodes.values().filter(|row| row.is_ready()).filter_map(|row| {
+            let track = update.track(&row.name)?;
+            let standing = match work.returned_at(&row.name) {
+                // A node sets up its network and its agents after it becomes Ready.
+                Some(at) if now.since(at) < OBSERVATION => return None,
+                Some(_) if track.is_extra => NodeStanding::Updated(None),
+                Some(_) => NodeStanding::Updated(track.replaces.as_ref().or(Some(&row.name))),
+                None if track.phase.is_unfinished() => return None,
+                None if track.phase == NodePhase::Done && has_changed_unobserved(row, update) => {
+                    NodeStanding::Unobserved
+                }
+                None => NodeStanding::Untouched,
+            };
+            Some((row, standing))
+        }))
+    }
+}
+
+fn has_changed_unobserved(row: &NodeRow, update: &WatchedUpdate) -> bool {
+    update.coverage.missed.is_some_and(|missed| missed.contains(row.ready_since.max(row.created)))
 }
 
 /// Why the result depends on a node that is not Ready.
@@ -154,7 +190,7 @@ fn stake_of(track: &NodeTracker, row: &NodeRow, update: &WatchedUpdate) -> Stake
         Stake::None
     } else if track.is_out_of_service() || lacks_version {
         Stake::NotDone
-    } else if update.coverage.missed.is_some_and(|missed| missed.contains(row.ready_since.max(row.created))) {
+    } else if has_changed_unobserved(row, update) {
         Stake::Unobserved
     } else {
         Stake::None
@@ -171,8 +207,6 @@ fn is_planned_down(track: &NodeTracker, fleet: &Fleet) -> bool {
 }
 
 /// A surge adds its first nodes before anything shows that an update has begun, so they count as new.
-fn record_before(update: &WatchedUpdate, cluster: &ClusterState) -> HealthRecord {
-    let is_old = |row: &&NodeRow| update.track(&row.name).is_none_or(|track| !track.is_extra);
-    let nodes = cluster.nodes.values().filter(is_old).map(|row| (row.name.clone(), NodeHealth::of(row)));
-    HealthRecord { nodes: Readings::complete(nodes), ..HealthRecord::default() }
+fn old_nodes<'a>(update: &WatchedUpdate, cluster: &'a ClusterState) -> impl Iterator<Item = &'a NodeRow> {
+    cluster.nodes.values().filter(|row| update.track(&row.name).is_none_or(|track| !track.is_extra))
 }

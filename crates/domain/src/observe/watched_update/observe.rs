@@ -85,7 +85,7 @@ impl WatchedUpdate {
             self.report_stalls(now, cluster);
             let entries = self.with_quotes(|quotes, update| quotes.report(update, now));
             self.timeline.extend(entries);
-            self.end_if_finished(now);
+            self.end_if_finished(now, cluster);
             self.forget_if_idle(now, cluster);
         }
 
@@ -144,7 +144,7 @@ impl WatchedUpdate {
     fn observe_node_health(&mut self, now: Stamp, cluster: &ClusterState) {
         if cluster.is_live() {
             let mut log = std::mem::take(&mut self.node_health);
-            log.observe(self, now, cluster);
+            log.observe(&UpdateWork { update: self, cluster, deleted: &self.deleted }, now);
             self.node_health = log;
         }
     }
@@ -208,15 +208,18 @@ impl WatchedUpdate {
         );
     }
 
-    fn end_if_finished(&mut self, now: Stamp) {
+    fn end_if_finished(&mut self, now: Stamp, cluster: &ClusterState) {
         match self.stage {
             UpdateStage::Rolling { began } => {
-                let Some(how) = Ending::new(self).due_end(began, now) else { return };
+                let Some(how) = Ending::new(self).due_end(began, now) else { return self.surveys.reopen() };
+                if !self.surveys.close(now, cluster) {
+                    return;
+                }
+
                 let last_node = self.fleet.counted().filter_map(|track| track.done_at).max();
                 self.stage =
                     UpdateStage::Ended { began, at: last_node.filter(|at| *at >= began).unwrap_or(now), how };
                 self.coverage.judged_at = Some(now);
-                self.apps.close();
                 self.timeline.push(TimelineEntry::new(now, TimelineEvent::Ended, self.describe_outcome()));
             }
             // A failed node or application can still recover.
@@ -294,6 +297,7 @@ impl WatchedUpdate {
 
     /// Starts tracking an update. Returns `false` if a stopped update resumes instead.
     fn begin(&mut self, began: Stamp, is_first: bool, before: &BTreeSet<NodeName>) -> bool {
+        self.surveys.reopen();
         if let UpdateStage::Ended { began, how: UpdateEnd::Stopped, .. } = self.stage {
             self.stage = UpdateStage::Rolling { began };
             return false;

@@ -1,16 +1,28 @@
 //! Describes how a rolling update ended.
 
 use super::change::count_changes;
-use super::fault::{Fault, Link};
 use super::{NodeChange, NodePhase, UpdateEnd, UpdateStage, WatchedUpdate};
+use crate::base::ids::NodeName;
 use crate::base::text::{abbreviate, and_more, join, pluralize, prefixed};
 use crate::base::time::format_duration;
-use crate::observe::impact::describe_node_outages;
+use crate::health::closing::{Fault, FaultKind, Link};
+use crate::observe::impact::{UnstableApp, describe_node_outages};
+
+/// How many findings the first line of the result has.
+pub const LEADING_FINDINGS: usize = 3;
 
 /// Describes the end in one line: the result, what is unhealthy, and then the nodes.
 pub(super) fn describe(update: &WatchedUpdate) -> String {
     let UpdateStage::Ended { began, at, how } = update.stage else { return "not finished".to_owned() };
-    let mut parts = describe_damage(update);
+    let findings = findings(update);
+    let mut parts: Vec<String> = findings.iter().take(LEADING_FINDINGS).map(ToString::to_string).collect();
+    if let Some(last) = parts.last_mut() {
+        *last += &and_more(findings.len().saturating_sub(LEADING_FINDINGS));
+    }
+    if update.are_applications_unknown() {
+        parts.push("applications unknown: cannot read pods".to_owned());
+    }
+
     let changes = count_changes(update.fleet.counted());
     let label = match how {
         UpdateEnd::Complete if parts.is_empty() && !changes.contains_key(&NodeChange::Drained) => "complete",
@@ -37,37 +49,45 @@ pub(super) fn describe(update: &WatchedUpdate) -> String {
     format!("{label}: {}", parts.join("; "))
 }
 
-/// Describes what is unhealthy, lost or unknown at the end, first what the update has caused.
-fn describe_damage(update: &WatchedUpdate) -> Vec<String> {
+/// Returns what is unhealthy or lost, worst first. Nodes and system pods can explain the rest, so they lead.
+pub(super) fn findings(update: &WatchedUpdate) -> Vec<Fault> {
     let record = update.applications();
-    let mut parts = Vec::from_iter(update.describe_harm());
-    if update.are_applications_unknown() {
-        parts.push("applications unknown: cannot read pods".to_owned());
+    let mut faults: Vec<Fault> = update.faults().filter(|fault| fault.is_prominent()).cloned().collect();
+    let link_of = |node: Option<&NodeName>| if node.is_some() { Link::Update } else { Link::Suspected };
+
+    let mut found = Vec::new();
+    for outage in record.current().into_iter().chain(record.current_unexplained()) {
+        let is_unrelated = outage.node.is_none() && !outage.is_suspected;
+        if is_unrelated && faults.iter().any(|fault| fault.app.as_ref() == Some(&outage.app)) {
+            continue;
+        }
+        let link = if is_unrelated { Link::Unrelated } else { link_of(outage.node.as_ref()) };
+        let text = format!("{} {}", outage.app.path(), outage.state());
+        found.push(Fault::of_app(&outage.app, link, text, Some(outage.command())));
+    }
+    for unstable @ UnstableApp { app, node, pod, .. } in &record.unstable {
+        let next = crate::cmd!("kubectl -n {} logs {} --previous", pod.namespace, pod.name);
+        found.push(Fault::of_app(app, link_of(node.as_ref()), unstable.summary(), Some(next)));
+    }
+    for job in record.lasting_job_failures() {
+        found.push(Fault::of_app(&job.app, Link::Update, format!("{} failed", job.app), None));
     }
 
-    let mut faults: Vec<&Fault> = update.faults().filter(|fault| fault.is_prominent()).collect();
-    faults.sort_by_key(|fault| fault.link != Link::Update);
-    if !faults.is_empty() {
-        parts.push(abbreviate(faults, 3));
-    }
+    let mut losses = Vec::new();
     if let [first, others @ ..] = &record.forced_deletions[..] {
-        parts.push(format!("{first}{}", and_more(others.len())));
+        losses.push(format!("{first}{}", and_more(others.len())));
     }
     if !record.unmanaged.is_empty() {
-        parts.push(format!("{} deleted (no controller)", abbreviate(&record.unmanaged, 3)));
+        losses.push(format!("{} deleted (no controller)", abbreviate(&record.unmanaged, 3)));
     }
+    found.append(&mut faults);
+    found.extend(losses.into_iter().map(|text| Fault::new(FaultKind::Workload, Link::Quoted, text)));
 
-    let suspected = record.unstable.iter().filter(|app| app.node.is_none());
-    parts.extend(suspected.take(3).map(|app| format!("{} (the start was missed)", app.summary())));
-
-    let unexplained = record.current_unexplained();
-    if !unexplained.is_empty() {
-        let apps = abbreviate(unexplained.iter().map(|it| format!("{} {}", it.app.path(), it.state())), 3);
-        let is_suspected = unexplained.iter().any(|outage| outage.is_suspected);
-        let remark = if is_suspected { "the start was missed" } else { "not attributed to the update" };
-        parts.push(format!("{apps} ({remark})"));
-    }
-    parts
+    found.sort_by_key(|fault| {
+        let is_system = fault.app.as_ref().is_some_and(|app| update.apps.is_system(app));
+        (fault.link, fault.kind != FaultKind::Node, !is_system, fault.kind != FaultKind::Component)
+    });
+    found
 }
 
 /// Describes what the result's first line omits: the outages of nodes, lesser faults and unobserved periods.

@@ -126,8 +126,9 @@ pub struct WatchReport {
     /// The periods in which nodes were not Ready, except for their own updates, which `nodes` has.
     pub node_outages: Vec<NodeOutage>,
     /// What is unhealthy at the end, besides `applications`.
-    pub faults: Vec<super::Fault>,
+    pub faults: Vec<crate::health::closing::Fault>,
     pub unobserved: Vec<super::UnobservedPeriod>,
+    pub not_compared: Vec<&'static str>,
     pub pods_before: Option<PodCounts>,
     pub pods: Option<PodCounts>,
 }
@@ -221,6 +222,7 @@ impl WatchedUpdate {
             node_outages: self.node_outages().cloned().collect(),
             faults: self.faults().cloned().collect(),
             unobserved: self.unobserved_periods(),
+            not_compared: self.surveys.not_compared(),
             skipped: self.skipped_nodes().map(|track| track.name.clone()).collect(),
             pods_before: self.census.before.clone(),
             pods: self.census.current.clone(),

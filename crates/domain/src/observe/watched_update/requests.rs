@@ -8,6 +8,7 @@ use crate::cluster::detail::NodeDetails;
 use crate::cluster::feed::TableKind;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::health::closing::{Survey, SurveyRequest};
 use crate::observe::impact::{AppQuery, AppReading};
 
 impl WatchedUpdate {
@@ -31,6 +32,19 @@ impl WatchedUpdate {
 
     pub fn apply_reading(&mut self, reading: &AppReading) {
         self.apps.apply_reading(reading);
+    }
+
+    /// Returns the survey to read, if one is due. Pass the answer to [`Self::apply_survey`].
+    pub fn take_due_survey(&mut self, now: Stamp, cluster: &ClusterState) -> Option<SurveyRequest> {
+        // Without pods, no survey shows anything, but the closing one must not be awaited in vain.
+        if !cluster.is_live() || !(cluster.is_available(TableKind::Pods) || self.is_rolling()) {
+            return None;
+        }
+        self.surveys.take_due(self.began(), now)
+    }
+
+    pub fn apply_survey(&mut self, survey: Survey, cluster: &ClusterState) {
+        self.surveys.apply(survey, cluster);
     }
 
     /// Returns the protected pods of the next nodes if it is time to inspect them. The result belongs in

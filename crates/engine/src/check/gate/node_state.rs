@@ -4,9 +4,8 @@ use super::pods::{is_critical, restart_offender, stale, unhealthy_pod_offender};
 use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
 use pitstop_domain::base::text::{join, pluralize};
 use pitstop_domain::cluster::node::baseline::{NodeBaseline, daemon_set_of};
-use pitstop_domain::cluster::node::condition::NodeCondition;
+use pitstop_domain::cluster::node::problem::ProblemFinder;
 use pitstop_domain::{Failure, NodeName, NodeRow, Offender, OffenderKind, PodRow, cmd};
-use std::collections::BTreeMap;
 
 /// Checks that the target node has the resources, conditions, taints and DaemonSet pods that it had before
 /// the run.
@@ -77,17 +76,10 @@ fn daemon_pod_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
 pub(super) fn check_conditions(input: &GateInput) -> RuleResult {
     let ready: Vec<&NodeRow> = input.nodes()?.values().filter(|row| row.is_ready()).collect();
 
-    // The console evaluates this every second, and thousands of nodes share a few types.
-    let mut verdicts = BTreeMap::new();
+    let mut finder = ProblemFinder::default();
     let mut offenders = Vec::new();
     for row in &ready {
-        let mut problems: Vec<&NodeCondition> = Vec::new();
-        for condition in &row.conditions {
-            if *verdicts.entry((&condition.kind, condition.status)).or_insert_with(|| condition.is_problem())
-            {
-                problems.push(condition);
-            }
-        }
+        let problems = finder.conditions(row);
         if let Some(first) = problems.first() {
             offenders
                 .push(node_offender(row, format!("reports {}", join(&problems, ", "))).since(first.since));

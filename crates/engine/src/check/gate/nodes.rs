@@ -8,6 +8,7 @@ use pitstop_domain::base::text::{pluralize, prefixed, short_boot_id};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::autoscaler::NODE_START_TIME;
 use pitstop_domain::cluster::node::annotation::REBOOT_REQUESTED;
+use pitstop_domain::cluster::node::problem::NodeProblem;
 use pitstop_domain::{
     Baseline, Failure, FailureKind, NodeName, NodeRow, Offender, OffenderKind, Readiness, cmd,
 };
@@ -31,7 +32,7 @@ pub(super) fn health_offender(row: &NodeRow, input: &GateInput) -> Option<Offend
         Readiness::NotReady => &format!("is not Ready{}", prefixed(": ", row.ready_message.as_ref())),
         Readiness::Unknown => "is not reporting status (Ready is Unknown)",
         Readiness::Ready if row.pressure.iter().any(|kind| kind == "Network") => {
-            return Some(unhealthy_node(row, input, "has no network (NetworkUnavailable)"));
+            return Some(unhealthy_node(row, input, &NodeProblem::NoNetwork.to_string()));
         }
         Readiness::Ready => return heartbeat_offender(row, input),
     };
@@ -282,7 +283,7 @@ pub(super) fn check_stability(input: &GateInput) -> RuleResult {
                     )
                 }
             };
-            let problem = format!("has {kind}Pressure");
+            let problem = NodeProblem::Pressure(kind).to_string();
             offenders.push(Offender::new(OffenderKind::Node, name.as_str(), problem).hint(hint));
         }
     }

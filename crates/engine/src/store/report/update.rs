@@ -9,11 +9,12 @@ use crate::store::journal::Record;
 use pitstop_domain::base::document::{Block, Document};
 use pitstop_domain::base::text::{pluralize, prefixed};
 use pitstop_domain::base::time::format_duration;
+use pitstop_domain::health::closing::Fault;
 use pitstop_domain::observe::block_log::BlockLog;
 use pitstop_domain::observe::chart::ChartRow;
 use pitstop_domain::observe::impact::NodeOutage;
 use pitstop_domain::observe::watched_update::{
-    Fault, NodePhase, NodeReport, TimelineEntry, TimelineEvent, UnobservedPeriod,
+    NodePhase, NodeReport, TimelineEntry, TimelineEvent, UnobservedPeriod,
 };
 use pitstop_domain::{NodeName, RunId, Stamp, UpdateEnd, UpdateStage, WatchedUpdate};
 use serde::Serialize;
@@ -147,6 +148,9 @@ fn summarize(update: &WatchedUpdate, remedies: &[RemedyReport]) -> Summary {
         impact.push(format!("predicted at {}: {}", entry.at.time_of_day(), entry.text));
     }
     impact.extend(update.remarks());
+    if matches!(update.stage, UpdateStage::Ended { .. }) {
+        impact.push(update.describe_not_compared());
+    }
 
     let unfinished = update.active_nodes().into_iter().chain(update.in_phase(NodePhase::Failed));
     let unfinished = unfinished.map(|track| format!("{} is {}", track.name, track.phase));

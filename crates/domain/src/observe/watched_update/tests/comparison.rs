@@ -3,11 +3,13 @@
 use super::*;
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::selector::{Requirement, SelectorOperator};
+use crate::cluster::actor::DaemonRow;
+use crate::cluster::daemon_set::DaemonPlacement;
 use crate::cluster::feed::TableKind;
 use crate::cluster::job::{CronRun, JobRow};
 use crate::cluster::pod::{PodPhase, sample_of};
 use crate::cluster::scheduling::{NodeTerm, SchedulingRules};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 pub(super) fn pod_of(kind: &str, app: &str, name: &str, node: &str) -> PodRow {
     let mut pod = PodRow { node: Some(node.into()), ..sample_of("data", app, name) };
@@ -158,88 +160,32 @@ fn daemon_set_fails_the_update_if_a_new_node_has_no_capacity_for_it() {
 }
 
 #[test]
-fn daemon_set_whose_pods_went_with_their_nodes_fails_the_update() {
-    // Without a matching label on the new nodes, it wants no pods.
-    for desired in [2, 0] {
-        let mut sim = Simulation::with_agents(2);
-        sim.sizes.insert("agent", desired);
-        sim.surge("worker-1", "new-1", None);
-        sim.surge("worker-2", "new-2", None);
-        sim.advance(600);
-        assert_eq!(sim.outcome(), Some(UpdateEnd::Failed), "{desired} desired");
-        assert!(sim.rolling_update.describe_outcome().contains("data/agent"));
-    }
-}
-
-/// Replaces all workers in one batch, after which `agent` wants no pods, and returns the outcome.
-fn replace_all_at_once(workers: usize, agent_runs_on_new_nodes: bool) -> Option<UpdateEnd> {
-    let mut sim = Simulation::with_agents(workers);
-    sim.sizes.insert("agent", 0);
-    let pairs: Vec<(String, String)> =
-        (1..=workers).map(|number| (format!("worker-{number}"), format!("new-{number}"))).collect();
-    for (old, _) in &pairs {
-        sim.cordon(old, "provider");
-    }
-    sim.advance(20);
-
-    for (_, new) in &pairs {
-        sim.add(new);
-        sim.set_ready(new);
-        if agent_runs_on_new_nodes {
-            sim.put(agent(new));
+fn daemon_set_that_has_lost_the_pods_of_updated_nodes_passes_only_if_someone_has_changed_it() {
+    let selecting = |labels: &[(&str, &str)]| {
+        let placement =
+            DaemonPlacement { node_selector: labels.iter().copied().collect(), ..Default::default() };
+        let row = json!({"namespace": "data", "name": "agent", "host_network": false, "priority_class": "", "app": ""});
+        Some(vec![DaemonRow { placement, ..serde_json::from_value(row).unwrap() }])
+    };
+    let edge = selecting(&[("edge", "true")]);
+    for (before, after, end) in [
+        (selecting(&[]), selecting(&[]), UpdateEnd::Failed),
+        (edge.clone(), edge.clone(), UpdateEnd::Unknown),
+        (edge.clone(), None, UpdateEnd::Unknown),
+        (edge.clone(), selecting(&[("switched", "off")]), UpdateEnd::Complete),
+        (edge, Some(Vec::new()), UpdateEnd::Complete),
+    ] {
+        for kept in [None, Some(agent("new-1"))] {
+            let mut sim = Simulation::with_agents(2);
+            sim.survey.daemon_sets.clone_from(&before);
+            sim.surge("worker-1", "new-1", kept);
+            sim.survey.daemon_sets.clone_from(&after);
+            sim.surge("worker-2", "new-2", None);
+            sim.advance(70);
+            assert_eq!(sim.outcome(), Some(end), "{after:?}");
+            assert_eq!(sim.report_json()["faults"][0]["app"]["name"], "agent");
         }
     }
-    sim.advance(60);
-
-    for (old, new) in &pairs {
-        sim.delete(agent(new));
-        sim.drain_keeping_agents(old);
-        sim.delete(agent(old));
-        sim.remove(old);
-    }
-    sim.advance(600);
-    sim.outcome()
-}
-
-#[test]
-fn daemon_set_of_any_size_fails_an_update_that_is_never_idle_if_it_selects_no_new_node() {
-    for workers in [3, 60] {
-        assert_eq!(replace_all_at_once(workers, false), Some(UpdateEnd::Failed), "{workers}");
-    }
-}
-
-#[test]
-fn daemon_set_that_ran_on_the_new_nodes_was_switched_off_although_the_update_was_never_idle() {
-    assert_eq!(replace_all_at_once(3, true), Some(UpdateEnd::Complete));
-}
-
-#[test]
-fn failed_read_does_not_erase_the_size_of_a_daemon_set() {
-    let mut sim = Simulation::with_agents(2);
-    sim.sizes.insert("agent", 2);
-    sim.surge("worker-1", "new-1", Some(agent("new-1")));
-    sim.surge("worker-2", "new-2", None);
-    sim.advance(8);
-
-    sim.are_sizes_unreadable = true;
-    sim.advance(600);
-    assert_eq!(sim.outcome(), Some(UpdateEnd::Failed));
-}
-
-#[test]
-fn daemon_set_that_is_switched_off_fails_nothing() {
-    let mut sim = Simulation::with_agents(2);
-    sim.sizes.insert("agent", 0);
-    sim.surge("worker-1", "new-1", Some(agent("new-1")));
-    sim.advance(30);
-    sim.delete(agent("new-1"));
-    sim.delete(agent("worker-2"));
-    sim.advance(30);
-
-    sim.surge("worker-2", "new-2", None);
-    sim.advance(600);
-    assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
-    assert!(sim.rolling_update.describe_outcome().contains("data/agent"));
 }
 
 #[test]
@@ -347,9 +293,8 @@ fn result_lists_a_node_that_failed_beside_the_update() {
     sim.advance(80);
     sim.set_ready("cp-1");
     sim.reboot("worker-2", "kubectl");
-    sim.advance(60);
 
-    assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
+    assert_eq!(sim.closed(), Some(UpdateEnd::Complete));
     let report_json = sim.report_json();
     let [outage] = &report_json["node_outages"].as_array().expect("a list")[..] else {
         panic!("{report_json}")
@@ -367,9 +312,8 @@ fn result_lists_a_daemon_set_that_failed_beside_the_update() {
     sim.advance(30);
     sim.put(agent("cp-1"));
     sim.reboot("worker-2", "kubectl");
-    sim.advance(60);
 
-    assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
+    assert_eq!(sim.closed(), Some(UpdateEnd::Complete));
     assert_eq!(sim.report_json()["applications"]["unrelated"][0]["app"]["name"], "agent");
 }
 
@@ -421,7 +365,7 @@ fn unreadable_pods_make_the_result_unknown() {
         }
 
         // Without a baseline there is nothing to wait for. With one, the result waits for the pods to be readable.
-        assert_eq!(sim.outcome().is_some(), is_from_start);
+        assert_eq!(sim.closed().is_some(), is_from_start);
 
         sim.advance(400);
         assert_eq!(sim.outcome(), Some(UpdateEnd::Unknown));
@@ -438,9 +382,8 @@ fn result_states_the_periods_that_were_not_observed() {
         sim.cluster.observe(Observation::TableFailure(table, None));
         sim.advance(20);
         sim.reboot("worker-2", "kubectl");
-        sim.advance(60);
 
-        assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
+        assert_eq!(sim.closed(), Some(UpdateEnd::Complete));
         assert_eq!(sim.report_json()["unobserved"].as_array().map(Vec::len), Some(1), "{table:?}");
     }
 }

@@ -23,7 +23,7 @@ fn tracks_sequential_kured_reboots() {
     sim.reboot("worker-2", "kured");
     sim.advance(20);
     sim.reboot("worker-3", "kured");
-    assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
+    assert_eq!(sim.closed(), Some(UpdateEnd::Complete));
     assert_eq!(sim.rolling_update.driver(), Some("kured"));
 
     let report = sim.rolling_update.final_report().unwrap();
@@ -161,7 +161,7 @@ fn ignores_preexisting_cordons_and_failures() {
 
     sim.change_boot_id("worker-2");
     assert_eq!(sim.phase("worker-2"), NodePhase::Done, "the old cordon stays, the reboot was its update");
-    assert_eq!(sim.outcome(), Some(UpdateEnd::Complete), "the broken one is not waited for");
+    assert_eq!(sim.closed(), Some(UpdateEnd::Complete), "the broken one is not waited for");
 }
 
 #[test]
@@ -289,7 +289,7 @@ fn pitstop_roll_counts_only_tainted_nodes() {
         sim.update_node(name, |row| row.taints.clear());
     }
     assert_eq!(sim.rolling_update.progress(), (2, 2));
-    assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
+    assert_eq!(sim.closed(), Some(UpdateEnd::Complete));
 }
 
 #[test]
@@ -366,7 +366,7 @@ fn does_not_wait_for_skipped_role() {
     }
 
     assert_eq!(sim.rolling_update.describe_counts(), "workers 3/3");
-    assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
+    assert_eq!(sim.closed(), Some(UpdateEnd::Complete));
 }
 
 #[test]

@@ -102,7 +102,7 @@ fn cordon_of_a_finished_run_is_earlier_even_if_the_tool_was_there_first() {
     sim.update_node("worker-1", |row| row.foreign_locks.clear());
     sim.kured("worker-2", true);
 
-    assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
+    assert_eq!(sim.closed(), Some(UpdateEnd::Complete));
     assert!(sim.rolling_update.began() >= Some(began));
 }
 
@@ -175,8 +175,7 @@ fn node_that_is_cordoned_and_not_ready_is_not_done_even_at_the_start() {
         let nodes = vec![node("worker-1"), node("worker-2"), dead];
 
         let mut sim = Simulation::with_nodes(nodes.clone(), to_old_version());
-        sim.advance(5);
-        assert_eq!((sim.rolling_update.progress(), sim.outcome().is_none()), ((2, 3), minutes == 3));
+        assert_eq!((sim.rolling_update.progress(), sim.closed().is_none()), ((2, 3), minutes == 3));
         sim.advance(900);
         assert_eq!(sim.outcome(), Some(UpdateEnd::Failed));
 
@@ -192,8 +191,7 @@ fn node_that_is_cordoned_and_not_ready_is_not_done_even_at_the_start() {
 fn dead_node_without_the_target_version_is_not_done() {
     let dead = NodeRow { version: "v1.33.0".into(), readiness: Readiness::Unknown, ..node("worker-2") };
     let mut sim = Simulation::with_nodes(vec![node("worker-1"), dead], to_old_version());
-    sim.advance(5);
-    assert_eq!(sim.outcome(), Some(UpdateEnd::Failed));
+    assert_eq!(sim.closed(), Some(UpdateEnd::Failed));
 }
 
 #[test]

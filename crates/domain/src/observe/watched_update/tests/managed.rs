@@ -57,10 +57,12 @@ impl Simulation {
         self.rolling_update.track(&name.into())?.replaces.as_ref().map(NodeName::as_str)
     }
 
-    fn assert_complete(&self, nodes: usize) {
-        let update = &self.rolling_update;
-        assert_eq!((self.outcome(), update.progress()), (Some(UpdateEnd::Complete), (nodes, nodes)));
-        assert!(update.is_recognized() && update.has_succeeded());
+    fn assert_complete(&mut self, nodes: usize) {
+        assert_eq!(
+            (self.closed(), self.rolling_update.progress()),
+            (Some(UpdateEnd::Complete), (nodes, nodes))
+        );
+        assert!(self.rolling_update.is_recognized());
     }
 }
 

@@ -19,6 +19,7 @@ use crate::cluster::feed::{Delta, Liveness, Observation};
 use crate::cluster::node::{CordonNote, Readiness, sample};
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::health::closing::Survey;
 use crate::observe::impact::AppReading;
 use std::collections::BTreeMap;
 
@@ -36,7 +37,7 @@ pub(super) struct Simulation {
     pub(super) desired: Option<usize>,
     /// The replicas of other applications, by name.
     pub(super) sizes: BTreeMap<&'static str, usize>,
-    pub(super) are_sizes_unreadable: bool,
+    pub(super) survey: Survey,
 }
 
 pub(super) fn node(name: &str) -> NodeRow {
@@ -86,7 +87,7 @@ impl Simulation {
             boots: 0,
             desired: None,
             sizes: BTreeMap::new(),
-            are_sizes_unreadable: false,
+            survey: Survey::default(),
         };
 
         for row in &nodes {
@@ -123,11 +124,14 @@ impl Simulation {
                 })
                 .count();
             let desired = self.sizes.get(query.app.name.as_str()).copied().or(self.desired).or(Some(active));
-            let desired = if self.are_sizes_unreadable { None } else { desired };
             self.rolling_update.apply_reading(&AppReading { query, desired, failure: None, event: None });
         }
 
         self.rolling_update.observe(self.now, &self.cluster);
+        if let Some(request) = self.rolling_update.take_due_survey(self.now, &self.cluster) {
+            self.rolling_update.apply_survey(Survey { request, ..self.survey.clone() }, &self.cluster);
+            self.rolling_update.observe(self.now, &self.cluster);
+        }
         for (uid, next) in phases(&self.rolling_update) {
             let Some(phase) = before.get(&uid) else { continue };
             assert!(may_become(*phase, next), "{uid}: {phase} -> {next}");
@@ -253,6 +257,12 @@ impl Simulation {
             UpdateStage::Ended { how, .. } => Some(how),
             _ => None,
         }
+    }
+
+    /// Returns the outcome once the observation after the last node is over.
+    pub(super) fn closed(&mut self) -> Option<UpdateEnd> {
+        self.advance(ending::OBSERVATION.as_secs());
+        self.outcome()
     }
 
     pub(super) fn set_budget(&mut self, healthy: i32, desired: i32, allowed: i32) {

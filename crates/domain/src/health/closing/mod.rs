@@ -1,0 +1,16 @@
+//! The closing check of a watched update: what is worse at its end than at its start.
+//!
+//! It infers no cause. The watch supplies the nodes that were updated, and a [`Link`] states only whether a fault
+//! concerns one of them.
+
+mod fault;
+mod nodes;
+mod survey;
+mod surveys;
+mod workloads;
+
+pub use fault::{Fault, FaultKind, Link};
+pub use nodes::{NodeStanding, ProblemsBefore};
+pub use survey::{ServiceEndpoints, Survey, SurveyRequest};
+pub use surveys::Surveys;
+pub use workloads::{UpdatedNode, UpdatedNodes, Workload, WorkloadCheck, Worse};

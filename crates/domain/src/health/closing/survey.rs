@@ -1,0 +1,77 @@
+//! Single readings of what a watched update does not follow: DaemonSets, Services and the status of owners.
+//!
+//! One is taken before the update and one at its end. Nothing is known about the time between them.
+
+use crate::base::ids::Text;
+use crate::base::time::Stamp;
+use crate::cluster::actor::DaemonRow;
+use crate::cluster::apps::Application;
+use crate::cluster::daemon_set::DaemonPlacement;
+use crate::cluster::owner_status::OwnerStatus;
+use crate::cluster::state::ClusterState;
+use crate::health::record::ServiceKey;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SurveyRequest {
+    pub at: Stamp,
+    /// Only the closing survey reads the owners.
+    pub is_closing: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceEndpoints {
+    pub service: ServiceKey,
+    pub is_empty: bool,
+    /// The name of a pod behind a ready endpoint.
+    pub pod: Option<Text>,
+}
+
+/// The answer to a [`SurveyRequest`]. A part that could not be read is `None`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Survey {
+    pub request: SurveyRequest,
+    pub daemon_sets: Option<Vec<DaemonRow>>,
+    pub services: Option<Vec<ServiceEndpoints>>,
+    pub faulty_owners: Vec<OwnerStatus>,
+    pub has_all_owners: bool,
+}
+
+impl Survey {
+    /// Returns where the DaemonSet `app` is meant to run, if it exists and was read.
+    pub fn placement_of(&self, app: &Application) -> Option<&DaemonPlacement> {
+        let is_app = |row: &&DaemonRow| app.namespace == row.namespace && app.name == row.name;
+        Some(&self.daemon_sets.iter().flatten().find(is_app)?.placement)
+    }
+
+    /// Returns the Services that have a ready endpoint, each with a workload behind it.
+    pub fn serving(&self, cluster: &ClusterState) -> BTreeMap<ServiceKey, Application> {
+        let pods: BTreeMap<_, _> =
+            cluster.pods().all().map(|pod| ((&pod.key.namespace, &pod.key.name), pod)).collect();
+        let with_app = |endpoints: &ServiceEndpoints| {
+            let pod = pods.get(&(&endpoints.service.namespace, endpoints.pod.as_ref()?))?;
+            Some((endpoints.service.clone(), Application::from_pod(pod)?))
+        };
+        self.services.iter().flatten().filter_map(with_app).collect()
+    }
+
+    /// Returns those of the Services in `serving` that are empty now. One whose workload was scaled to zero or
+    /// deleted has lost nothing.
+    pub fn emptied(
+        &self,
+        serving: &BTreeMap<ServiceKey, Application>,
+        cluster: &ClusterState,
+    ) -> Vec<&ServiceKey> {
+        let empty = self.services.iter().flatten().filter(|it| it.is_empty);
+        let mut emptied: Vec<_> =
+            empty.filter_map(|it| Some((&it.service, serving.get(&it.service)?))).collect();
+
+        let namespaces: BTreeSet<&Text> = emptied.iter().map(|(service, _)| &service.namespace).collect();
+        let pods = namespaces.into_iter().flat_map(|namespace| cluster.pods().in_namespace(namespace));
+        let running: BTreeSet<Application> =
+            pods.filter(|pod| pod.is_active()).filter_map(|pod| Application::from_pod(pod)).collect();
+        emptied.retain(|(_, app)| running.contains(app));
+        emptied.into_iter().map(|(service, _)| service).collect()
+    }
+}
