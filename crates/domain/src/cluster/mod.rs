@@ -31,6 +31,7 @@ pub mod scheduling;
 pub mod sighting;
 pub mod state;
 pub mod temporary_change;
+pub mod update_tool;
 pub mod usage;
 pub mod webhook_cycle;
 pub mod workload_rollout;

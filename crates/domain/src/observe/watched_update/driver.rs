@@ -6,16 +6,13 @@ use super::trackers::Trackers;
 use crate::base::ids::NodeName;
 use crate::base::shared::Unstored;
 use crate::cluster::actor::Actor;
+use crate::cluster::update_tool::UpdateTool;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// Returns whether the tool goes through the nodes, as opposed to servicing one on request.
 pub(super) fn is_rolling_tool(actor: &Actor) -> bool {
-    is_rolling_tool_name(&actor.tool)
-}
-
-pub(super) fn is_rolling_tool_name(tool: &str) -> bool {
-    matches!(tool, "kured" | "system-upgrade-controller" | "Cluster API")
+    UpdateTool::from_id(&actor.tool).is_some_and(UpdateTool::is_rolling)
 }
 
 /// Returns who has cordoned a node. The Python client, which Ansible uses, identifies only its generator.
@@ -26,9 +23,12 @@ pub(super) fn describe_holder(holder: &str) -> &str {
 /// Who drives the update.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Driver {
-    /// The tools or users, if known.
+    /// The tools or users, for display.
     #[serde(rename = "driver")]
     pub name: Option<String>,
+    /// The known tools among them. Older releases stored only `name`.
+    #[serde(default)]
+    pub tools: Option<BTreeSet<UpdateTool>>,
     /// Whether a pitstop roll holds the maintenance lock.
     #[serde(rename = "is_led")]
     pub is_own_roll: bool,
@@ -43,8 +43,16 @@ pub(super) struct Driver {
 }
 
 impl Driver {
-    pub fn includes(&self, tool: &str) -> bool {
-        self.name.as_deref().is_some_and(|name| name.contains(tool))
+    pub fn has_tool(&self, is_wanted: impl Fn(UpdateTool) -> bool) -> bool {
+        match (&self.tools, &self.name) {
+            (_, None) => false,
+            (Some(tools), _) => tools.iter().copied().any(is_wanted),
+            (None, Some(name)) => name.split(", ").filter_map(UpdateTool::from_id).any(is_wanted),
+        }
+    }
+
+    pub fn is_kured(&self) -> bool {
+        self.has_tool(|tool| tool == UpdateTool::Kured)
     }
 
     /// Updates the driver from the holder of pitstop's lock and from the markers and objects of other tools.
@@ -87,29 +95,34 @@ impl Driver {
         let tools = tracks.values().filter_map(|track| track.marks.tool());
         names.extend(tools.filter(|tool| *tool != "pitstop" || run.is_none()).map(str::to_owned));
 
+        let mut tools: BTreeSet<_> = names.iter().filter_map(|id| UpdateTool::from_id(id)).collect();
+
         // A tool's lock or mark can appear later than its cordon, which names only a client library.
         self.is_tool = !names.is_empty() || (self.is_tool && ctx.is_rolling);
         if !self.is_tool {
-            let updating = tracks.values().filter(|track| track.phase.is_unfinished());
-            names.extend(updating.filter_map(|track| track.holder.clone()));
+            for track in tracks.unfinished() {
+                names.extend(track.holder.clone());
+                tools.extend(
+                    cluster
+                        .nodes
+                        .get(&track.name)
+                        .and_then(|row| UpdateTool::of_cordon(row.cordon.as_ref()?)),
+                );
+            }
         }
         if names.is_empty() {
             return;
         }
 
         let name = names.into_iter().collect::<Vec<_>>().join(", ");
-        let should_replace =
-            self.name.as_ref().is_none_or(|current| *current != name) && !self.has_part(&name);
-        if should_replace {
+        let is_known = |current: &String| *current == name || current.split(", ").any(|part| part == name);
+        if !self.name.as_ref().is_some_and(is_known) {
             // The user behind a tool may become known slightly later.
             let is_reported = self.name.as_ref().is_some_and(|current| name.starts_with(current.as_str()));
             let entry = TimelineEntry::new(now, TimelineEvent::Driver, format!("run by {name}"));
             entries.extend((!is_reported).then_some(entry));
             self.name = Some(name);
+            self.tools = Some(tools);
         }
-    }
-
-    fn has_part(&self, name: &str) -> bool {
-        self.name.as_ref().is_some_and(|current| current.split(", ").any(|part| part == name))
     }
 }

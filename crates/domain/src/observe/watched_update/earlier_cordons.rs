@@ -3,13 +3,14 @@
 //! kured leaves a node cordoned if it was so before. Such a node is done once the tool has let go of it, and its
 //! earlier drain is no part of the update.
 
-use super::driver::{is_rolling_tool, is_rolling_tool_name};
+use super::driver::is_rolling_tool;
 use super::fleet::Fleet;
 use super::{NodePhase, NodeTracker, UpdateMarkers};
 use crate::base::time::Stamp;
 use crate::cluster::actor::Actor;
 use crate::cluster::node::NodeRow;
 use crate::cluster::state::ClusterState;
+use crate::cluster::update_tool::UpdateTool;
 use crate::observe::timing::WATCH_LAG;
 
 /// Marks the cordons that are older than a tool's work. `has_tool` is whether one was already known to drive
@@ -36,10 +37,8 @@ pub(super) fn separate(fleet: &mut Fleet, has_tool: bool, now: Stamp, cluster: &
 
         let is_claim = |actor: &&Actor| is_rolling_tool(actor) && actor.node.as_ref() == Some(&track.name);
         let claims: Vec<&Actor> = cluster.actors.iter().filter(is_claim).collect();
-        let is_tools_own = row
-            .cordon
-            .as_ref()
-            .is_some_and(|note| claims.iter().any(|claim| note.holder.contains(&claim.tool)));
+        let cordoned_by = row.cordon.as_ref().and_then(UpdateTool::of_cordon);
+        let is_tools_own = claims.iter().any(|claim| UpdateTool::from_id(&claim.tool) == cordoned_by);
         let is_left_by_run = track.is_single_node_run && is_finished_run(row, cluster);
 
         let is_earlier = if claims.is_empty() {
@@ -99,7 +98,8 @@ fn tool_arrival(fleet: &Fleet, now: Stamp, cluster: &ClusterState) -> Option<Sta
             .tracks
             .get(&row.name)
             .is_some_and(|track| track.marks.to_come.is_none() && UpdateMarkers::of(row).to_come.is_some());
-        let is_by_tool = row.cordon.as_ref().is_some_and(|note| is_rolling_tool_name(&note.holder));
+        let is_by_tool =
+            row.cordon.as_ref().and_then(UpdateTool::of_cordon).is_some_and(UpdateTool::is_rolling);
         is_newly_marked || (is_by_tool && is_newly_cordoned(row, fleet))
     };
     cluster.nodes.values().any(shows_tool).then_some(now)

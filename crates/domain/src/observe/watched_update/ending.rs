@@ -113,7 +113,7 @@ impl<'a> Ending<'a> {
     fn patience(&self) -> Duration {
         let driver = &self.update.driver;
         // kured leaves no mark between two nodes.
-        let shows_work = self.fleet.totals().has_marked || driver.has_actor || driver.includes("kured");
+        let shows_work = self.fleet.totals().has_marked || driver.has_actor || driver.is_kured();
         if self.has_failed_node() {
             NODE_PHASE
         } else if shows_work {
@@ -143,7 +143,7 @@ impl<'a> Ending<'a> {
 
     /// A reboot is all that kured drains a node for.
     fn has_missed_reboot(&self) -> bool {
-        self.update.driver.includes("kured")
+        self.update.driver.is_kured()
             && count_changes(self.fleet.counted()).contains_key(&NodeChange::Drained)
     }
 }

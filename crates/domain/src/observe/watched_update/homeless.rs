@@ -8,13 +8,11 @@ use crate::cluster::apps::Application;
 use crate::cluster::pod::PodRow;
 use crate::cluster::scheduling::pinned_host;
 use crate::cluster::state::ClusterState;
+use crate::cluster::update_tool::UpdateTool;
 use crate::forecast::drain::{Forecast, Replacement, WarningKind};
 use crate::forecast::placement::SchedulingModel;
 use crate::observe::impact::workload_of;
 use serde::{Deserialize, Serialize};
-
-/// The tools that never reuse a machine.
-const REPLACING_TOOLS: [&str; 3] = ["kops", "Cluster API", "Karpenter"];
 
 /// An application that the drain of a pending node will harm.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,7 +52,7 @@ impl NodeFate {
         } else if fleet.has_surge_evidence {
             Self::Surged
         } else if any(|track| track.is_gone || track.replaces.is_some())
-            || REPLACING_TOOLS.iter().any(|tool| driver.includes(tool))
+            || driver.has_tool(UpdateTool::replaces_machines)
         {
             Self::Replaced
         } else {

@@ -3,6 +3,7 @@
 use crate::cluster::mark::{Meaning, NodeMark};
 use crate::cluster::node::NodeRow;
 use crate::cluster::temporary_change::SCHEDULED_TAINT;
+use crate::cluster::update_tool::UpdateTool;
 use serde::{Deserialize, Serialize};
 
 /// The taint with which EKS keeps new pods off the outdated nodes of a node group.
@@ -61,8 +62,9 @@ impl UpdateMarkers {
         let at_work = first(&[Meaning::AtWork]);
         let failed = first(&[Meaning::Failed]);
         let tool = |mark: &NodeMark| if mark.tool.is_empty() { &mark.what } else { &mark.tool }.clone();
-        let has_karpenter_taint =
-            marks.iter().any(|mark| mark.tool == "Karpenter" && mark.meaning == Meaning::AtWork);
+        let has_karpenter_taint = marks.iter().any(|mark| {
+            UpdateTool::from_id(&mark.tool) == Some(UpdateTool::Karpenter) && mark.meaning == Meaning::AtWork
+        });
 
         let is_outdated = taints.iter().any(|taint| taint.starts_with(EKS_OUTDATED_TAINT));
         let if_outdated = |text: &str| is_outdated.then(|| text.to_owned());

@@ -37,7 +37,7 @@ impl NodeTracker {
 pub(super) fn update_scope(fleet: &mut Fleet, facts: Facts<'_>, cluster: &ClusterState) {
     let has_ended = matches!(facts.stage, UpdateStage::Ended { .. });
     // kured reboots any node that needs it, in any order.
-    let includes_all = facts.args.is_explicit() || facts.selector.is_some() || facts.driver.includes("kured");
+    let includes_all = facts.args.is_explicit() || facts.selector.is_some() || facts.driver.is_kured();
     let scope = Scope { facts, fleet };
     let first_role = scope.first_role();
 
@@ -50,7 +50,7 @@ pub(super) fn update_scope(fleet: &mut Fleet, facts: Facts<'_>, cluster: &Cluste
             .any(|pod| pod.is_daemon() && pod.application().contains("kured"))
     };
     let needs_agent =
-        facts.driver.includes("kured") && !facts.args.is_explicit() && fleet.tracks.values().any(has_agent);
+        facts.driver.is_kured() && !facts.args.is_explicit() && fleet.tracks.values().any(has_agent);
 
     let pools = scope.pools();
     let is_open_ended = scope.is_open_ended();
@@ -123,7 +123,7 @@ impl<'a> Scope<'a> {
     pub fn skipped_nodes(self) -> impl Iterator<Item = &'a NodeTracker> {
         let skipped = self.fleet.tracks.values().filter(|track| track.is_skipped && !track.is_extra);
         // Other tools update the control plane separately, or cannot reach it.
-        let covers_all_roles = self.facts.driver.includes("kured");
+        let covers_all_roles = self.facts.driver.is_kured();
         skipped.filter(move |track| {
             (covers_all_roles || track.role == Role::Worker) && track.phase != NodePhase::Done
         })
@@ -146,7 +146,7 @@ impl<'a> Scope<'a> {
 
     /// Describes what may still follow although every included node is done, if anything.
     pub(super) fn describe_final_wait(self) -> Option<String> {
-        if let Some(skipped) = self.describe_skipped().filter(|_| !self.facts.driver.includes("kured")) {
+        if let Some(skipped) = self.describe_skipped().filter(|_| !self.facts.driver.is_kured()) {
             return Some(format!("waiting briefly in case the update continues with {skipped}"));
         }
         let is_presumed = |track: &NodeTracker| track.arrival.is_some_and(|arrival| !arrival.is_observed);

@@ -10,6 +10,7 @@ use super::{IdentityChange, NodeTracker, Role, UpdateStage, UpdateTarget};
 use crate::base::ids::{NodeName, Text};
 use crate::base::time::Stamp;
 use crate::cluster::state::ClusterState;
+use crate::cluster::update_tool::UpdateTool;
 use crate::observe::timing::NODE_UPDATE;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -52,7 +53,11 @@ impl SurgeVersions {
 /// just joined.
 pub(super) fn presume_surge_nodes(fleet: &mut Fleet, now: Stamp, cluster: &ClusterState) {
     // kops usually removes a node first, so a new node has already replaced one.
-    if fleet.tracks.values().any(|track| track.marks.tool() == Some("kops")) {
+    if fleet
+        .tracks
+        .values()
+        .any(|track| track.marks.tool().and_then(UpdateTool::from_id) == Some(UpdateTool::Kops))
+    {
         return;
     }
     let Some(oldest) = fleet.tracks.values().filter_map(|track| track.created).min() else { return };

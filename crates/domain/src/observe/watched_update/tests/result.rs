@@ -8,7 +8,7 @@ use crate::cluster::pod::sample_of;
 
 #[test]
 fn drain_without_a_change_is_no_reboot() {
-    for (tool, has_succeeded) in [("kubectl", true), ("kured", false)] {
+    for (tool, has_succeeded) in [("kubectl", true), ("kured", false), ("kured@desk", true)] {
         let mut sim = Simulation::new(0, 2);
         for node in ["worker-1", "worker-2"] {
             sim.cordon(node, tool);
