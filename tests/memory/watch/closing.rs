@@ -2,7 +2,7 @@
 
 use super::{Watched, after, in_place};
 use pitstop::domain::Exit;
-use pitstop::sim::store::resources::{DEPLOYMENTS, NODES, SERVICES, STATEFUL_SETS};
+use pitstop::sim::store::resources::{DEPLOYMENTS, NODES, PODS, SERVICES, STATEFUL_SETS};
 use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 
@@ -106,6 +106,41 @@ fn daemon_set_that_loses_its_nodes_with_their_label_has_an_unknown_cause() {
             }
         });
         assert_eq!(watched.exit, Some(exit), "{unlabeled:?}: {}", watched.account());
+    }
+}
+
+#[test]
+fn deleted_node_is_no_shortage_of_a_daemon_set() {
+    // A node of another pool has failed, or the agent of the node that is replaced next.
+    for fault in ["do = 'machine-off', node = 'worker-3'", "do = 'crash', namespace = 'ops', name = 'AGENT'"]
+    {
+        let scenario = "size = { control_planes = 1, workers = 3 }\n\
+            workload = [{ kind = 'DaemonSet', namespace = 'ops', name = 'agent' }]\n\
+            actor = [{ kind = 'cluster-api', at = '10s', interval = '90s', version = 'v1.34.3', nodes = ['worker-1', 'worker-2'] }]\n\
+            node = [{ name = 'worker-3', labels = { 'cloud.google.com/gke-nodepool' = 'side' } }]";
+        let watched = Watched::json(scenario, async |env| {
+            let store = env.sim.store();
+            while store.get(&NODES, "", "worker-2").is_some_and(|node| node["spec"]["unschedulable"] != true)
+            {
+                let is_first_gone = store.get(&NODES, "", "worker-1").is_none();
+                if is_first_gone && fault.contains("AGENT") {
+                    break;
+                }
+                after(1).await;
+            }
+
+            let pods = store.list(&PODS, Some("ops"));
+            let agent = pods.iter().find(|pod| pod["spec"]["nodeName"] == "worker-2");
+            let name = agent.and_then(|pod| pod["metadata"]["name"].as_str()).unwrap_or_default();
+            env.sim.act(toml::from_str(&fault.replace("AGENT", name).replace(", ", "\n")).unwrap()).await;
+        });
+
+        let account = watched.account();
+        assert_eq!(watched.exit, Some(Exit::Done), "{account}");
+        let caused = account["applications"]["degraded"].as_array().unwrap();
+        assert!(caused.iter().all(|period| period["app"]["kind"] != "DaemonSet"), "{account}");
+        let periods = account["applications"]["unrelated"].as_array().unwrap();
+        assert!(periods.iter().all(|period| period["is_over"] == true), "{account}");
     }
 }
 

@@ -50,8 +50,15 @@ impl Controller for DaemonSets {
 
         // Moving each eligible node's pods out leaves only the misscheduled ones.
         let names = nodes.iter().filter(|node| is_eligible(&spec, node)).map(|node| name(node));
-        let eligible =
+        let mut eligible: PodsByNode =
             names.map(|node| (node.to_owned(), misscheduled.remove(node).unwrap_or_default())).collect();
+
+        // The real controller leaves the pods of a deleted Node to the garbage collector, and its status counts
+        // that Node until they are gone.
+        let is_orphaned = |node: &String, pods: &mut Vec<Object>| {
+            pods.iter().all(|pod| !node_of(pod).is_empty()) && nodes.iter().all(|it| name(it) != node)
+        };
+        let orphaned: PodsByNode = misscheduled.extract_if(.., is_orphaned).collect();
         if !is_deleting(&set) {
             create_missing_pods(context, &set, &eligible);
             for pod in misscheduled.values().flatten().filter(|pod| !is_deleting(pod)) {
@@ -59,6 +66,7 @@ impl Controller for DaemonSets {
             }
             roll_out(context, &set, &eligible);
         }
+        eligible.extend(orphaned);
         write_status(context, &set, &eligible, misscheduled.len());
     }
 }

@@ -132,6 +132,7 @@ impl Shortfall {
     pub fn update(&mut self, sample: &Sample<'_>, record: &mut AppRecord) {
         let pods = self.pods(sample.pods);
         self.drop_handed_over(&pods, sample.now);
+        self.drop_deleted_nodes(sample);
         self.find_successors(&pods, sample);
         self.find_causes(sample);
 
@@ -188,6 +189,16 @@ impl Shortfall {
                 || pods.iter().any(|pod| pod.key.name == original.key.name && !pod.is_finished());
             may_return || !pods.iter().any(has_taken_over)
         });
+    }
+
+    /// A DaemonSet needs no pod on a deleted Node, although its status counts that for another minute.
+    fn drop_deleted_nodes(&mut self, sample: &Sample<'_>) {
+        let Some(cluster) = sample.maintenance.cluster() else { return };
+        let is_orphaned = |pod: &PodRow| pod.is_daemon() && cluster.node_of(pod).is_none();
+        if self.lost.extract_if(.., |replica| replica.original.as_ref().is_some_and(is_orphaned)).count() > 0
+        {
+            self.changed_at = sample.now;
+        }
     }
 
     /// Moves each replica between the states with and without a pod.
