@@ -87,12 +87,21 @@ impl Witness {
         self.result[name].as_array().into_iter().flatten()
     }
 
-    fn reported(&self) -> Vec<Outage> {
+    /// Returns each outage with its JSON.
+    fn reported(&self) -> Vec<(Outage, &Value)> {
         let text = |value: &Value| value.as_str().expect("a name").to_owned();
-        let nodes = self.list("nodes").map(|it| Outage::parse(text(&it["node"]), it));
+        let nodes = self.list("nodes").map(|it| (Outage::parse(text(&it["node"]), it), it));
         let apps =
             self.list("applications").filter(|it| it["app"]["namespace"] == "shop" && it["ready"] == 0);
-        nodes.chain(apps.map(|it| Outage::parse(format!("shop/{}", text(&it["app"]["name"])), it))).collect()
+        nodes
+            .chain(apps.map(|it| (Outage::parse(format!("shop/{}", text(&it["app"]["name"])), it), it)))
+            .collect()
+    }
+
+    /// Returns whether `outage` began in a period that the result lists as unobserved.
+    fn has_missed_start_of(&self, outage: &Outage, tolerance: i64) -> bool {
+        let mut gaps = self.list("unobserved").map(|it| Outage::parse(String::new(), it));
+        gaps.any(|gap| (gap.from - tolerance..gap.until + tolerance).contains(&outage.from))
     }
 
     /// Returns whether the run has seen `outage` begin, and then for long enough.
@@ -113,18 +122,27 @@ impl Witness {
 }
 
 /// What has really been down. Times are milliseconds since the Unix epoch.
-pub struct Truth(Vec<Outage>);
+pub struct Truth {
+    outages: Vec<Outage>,
+    /// The moments at which an application had no Ready pod, even if it wanted none.
+    without_pods: Vec<Outage>,
+}
 
 impl Truth {
     /// `origin` is the time at which the history starts.
     pub fn new(history: &[Entry], origin: i64, apps: &[Period]) -> Self {
         let mut outages: Vec<Outage> = Vec::new();
+        let mut without_pods = Vec::new();
         let mut readiness: BTreeMap<&String, bool> = BTreeMap::new();
         for entry in history {
             let at = origin + i64::try_from(entry.at.as_millis()).expect("a short history");
             let (name, is_ready) = match &entry.fact {
                 Fact::Node { name, state } => (name, state.is_ready),
                 Fact::Removed { node, is_member: false } => (node, false),
+                Fact::Application { name, ready: 0, .. } => {
+                    without_pods.push(Outage { subject: format!("shop/{name}"), from: at, until: at });
+                    continue;
+                }
                 _ => continue,
             };
             let was_ready = readiness.insert(name, is_ready) == Some(true);
@@ -144,26 +162,34 @@ impl Truth {
             from: it.from,
             until: it.until,
         }));
-        Self(outages)
+        Self { outages, without_pods }
     }
 
     /// A later process did not see the whole run, so only the first must be complete.
     pub fn check(&self, witness: &Witness, is_whole: bool, reached: &mut BTreeSet<String>) -> Vec<Violation> {
         let reported = witness.reported();
         let mut found = Vec::new();
-        for outage in self.0.iter().filter(|outage| is_whole && witness.must_report(outage)) {
+        for outage in self.outages.iter().filter(|outage| is_whole && witness.must_report(outage)) {
             let kind = if outage.subject.starts_with("shop/") { "application" } else { "node" };
             reached.insert(format!("compared result/{kind}"));
-            if !reported.iter().any(|it| it.matches(outage)) {
+            if !reported.iter().any(|(it, _)| it.matches(outage)) {
                 found.push(("result/omitted", outage));
             }
         }
 
         let may_be_unseen =
             |outage: &Outage| witness.has_undrained_reboot && outage.subject.starts_with("shop/");
-        for outage in reported.iter().filter(|outage| !may_be_unseen(outage)) {
-            if !self.0.iter().any(|it| it.matches(outage)) {
+        for (outage, json) in reported.iter().filter(|(outage, _)| !may_be_unseen(outage)) {
+            // Such an entry claims only that the application had no pod at some time while nothing was observed.
+            let is_qualified = json["is_suspected"] == true && witness.has_missed_start_of(outage, TOLERANCE);
+            let truth = if is_qualified { &self.without_pods } else { &self.outages };
+            if !truth.iter().any(|it| it.matches(outage)) {
                 found.push(("result/invented", outage));
+            }
+
+            let is_blamed = json["app"].is_object() && json["node"].is_string() && json["is_over"] == true;
+            if is_blamed && witness.has_missed_start_of(outage, -TOLERANCE) {
+                found.push(("result/blamed-unobserved", outage));
             }
         }
 

@@ -41,6 +41,7 @@ use crate::cluster::apps::Application;
 use crate::cluster::node::Readiness;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::observe::timing::WATCH_LAG;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -167,7 +168,15 @@ impl Impact {
         *self == Self::default()
     }
 
-    /// Returns all periods of all applications. Use [`merge_records`] to join those that were seen twice.
+    /// Returns `record` without blame for the periods whose start this run has not observed.
+    pub fn without_unobserved_blame(&self, mut record: AppRecord) -> AppRecord {
+        for period in self.unobserved.iter().filter(|period| period.duration() >= WATCH_LAG) {
+            record.withdraw_blame(period.from, period.until);
+        }
+        record
+    }
+
+    /// Returns all periods of all applications, and joins those that were seen twice.
     pub fn all_apps(&self) -> AppRecord {
         let mut record = self.apps.clone();
         record.unrelated.extend(self.bystanders.iter().cloned());
@@ -175,7 +184,8 @@ impl Impact {
             let list = if outage.is_down() { &mut record.outages } else { &mut record.degraded };
             list.push(outage.clone());
         }
-        record
+        // A copy that is still open would otherwise bring the blame back.
+        self.without_unobserved_blame(merge_records(vec![record]))
     }
 
     /// Records the time between two processes of a run.

@@ -48,7 +48,7 @@ pub struct AppOutage {
     /// Whether the pods were not Ready when the observation began.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_earlier: bool,
-    /// Whether the maintenance may have caused it before the observation began.
+    /// Whether the maintenance may have caused it while the pods were not observed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_suspected: bool,
     /// Whether it has lasted longer than moving a pod normally takes.
@@ -94,11 +94,12 @@ impl AppOutage {
     /// Describes the period for a report, such as `Deployment shop/web was down for 12s`.
     pub fn statement(&self) -> String {
         let state = self.state();
-        let mut text = format!("{} was {state} for {}", self.app, whole_seconds(self.duration()));
+        let bound = if self.is_suspected && self.is_over { "up to " } else { "" };
+        let mut text = format!("{} was {state} for {bound}{}", self.app, whole_seconds(self.duration()));
         if let Some(node) = &self.node {
             text += &format!(" (maintenance of {node})");
         } else if self.is_suspected {
-            text += " (cause unknown: the start of the update was missed)";
+            text += " (cause unknown: its start was not observed)";
         }
         if self.is_over {
             return text;
@@ -223,6 +224,21 @@ impl AppRecord {
 
     pub fn lists_mut(&mut self) -> [&mut Vec<AppOutage>; 3] {
         [&mut self.outages, &mut self.degraded, &mut self.unrelated]
+    }
+
+    /// Withdraws the blame for the finished periods that began between `from` and `until`, when nothing was
+    /// observed. A scale-down would have left the same traces.
+    pub fn withdraw_blame(&mut self, from: Stamp, until: Stamp) {
+        // The timestamps of pods are rounded down.
+        let is_unseen =
+            |it: &mut AppOutage| it.is_over && from < it.from.plus(Duration::from_secs(1)) && it.from < until;
+        let unseen = self.outages.extract_if(.., is_unseen).chain(self.degraded.extract_if(.., is_unseen));
+        self.unrelated.extend(unseen.map(|it| AppOutage {
+            node: None,
+            displaced: 0,
+            is_suspected: true,
+            ..it
+        }));
     }
 
     /// Records that the current periods have lasted until `now`.

@@ -2,8 +2,7 @@
 
 use super::bystanders::keep_longest;
 use super::{
-    AppOutage, AppRecord, Impact, NodeOutage, Prospect, QuorumOutage, describe_node_outages, merge_records,
-    whole_seconds,
+    AppOutage, AppRecord, Impact, NodeOutage, Prospect, QuorumOutage, describe_node_outages, whole_seconds,
 };
 use crate::base::ids::NodeName;
 use crate::base::text::{abbreviate, prefixed};
@@ -110,7 +109,7 @@ pub struct OutageReport {
 impl OutageReport {
     /// Returns `None` if there is nothing to report.
     pub fn of(impact: &Impact) -> Option<Self> {
-        let AppRecord { outages, degraded, unrelated, .. } = merge_records(vec![impact.all_apps()]);
+        let AppRecord { outages, degraded, unrelated, .. } = impact.all_apps();
         let is_worse = |it: &AppOutage| !it.is_earlier && (it.is_down() || !it.is_over && it.is_notable());
         let mut applications = [outages, degraded, unrelated].concat();
         applications.retain(is_worse);
@@ -182,8 +181,8 @@ impl OutageReport {
             nodes.insert("the API endpoint".to_owned());
         }
 
-        let apps =
-            self.applications.iter().filter(|it| it.node.is_none() && it.is_down() && it.duration() >= BLIP);
+        let unrelated = self.applications.iter().filter(|it| it.node.is_none() && !it.is_suspected);
+        let apps = unrelated.filter(|it| it.is_down() && it.duration() >= BLIP);
         let apps: BTreeSet<String> = apps.map(|outage| outage.app.path()).collect();
 
         if nodes.is_empty() && apps.is_empty() {

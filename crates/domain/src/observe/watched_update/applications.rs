@@ -9,7 +9,7 @@ use super::blame::UpdateWork;
 use super::components::Components;
 use super::restarts::{self, RestartCounter};
 use super::workloads::{Comparison, Placements};
-use super::{TimelineEntry, TimelineEvent};
+use super::{TimelineEntry, TimelineEvent, Unseen};
 use crate::base::shared::Unstored;
 use crate::base::table::Table;
 use crate::base::time::Stamp;
@@ -143,6 +143,9 @@ impl Applications {
         let known_jobs = self.record.failed_jobs.len();
         let known_unstable: Vec<_> = self.record.unstable.iter().map(|it| it.app.clone()).collect();
         self.follow_pods(work, now);
+        for period in update.unobserved_periods().iter().filter(|period| period.what != Unseen::Start) {
+            self.record.withdraw_blame(period.from, period.until);
+        }
 
         let mut entries = self.announced.update(&self.record, now);
         for pod in &self.record.unmanaged[known_unmanaged..] {

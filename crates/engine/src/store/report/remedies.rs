@@ -39,7 +39,7 @@ impl RemedyReport {
             state: record.state(),
             pods: resolution.targets.iter().map(|target| target.pod.clone()).collect(),
             left: record.describe_leftovers(),
-            apps: record.checkpoint.impact.apps.clone(),
+            apps: record.checkpoint.impact.without_unobserved_blame(record.checkpoint.impact.apps.clone()),
         })
     }
 
