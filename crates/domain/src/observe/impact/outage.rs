@@ -27,7 +27,7 @@ pub enum Prospect {
 }
 
 /// A period in which an application had no Ready pod, or fewer than it should.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppOutage {
     pub app: Application,
     pub from: Stamp,
@@ -65,6 +65,10 @@ pub struct AppOutage {
 }
 
 impl AppOutage {
+    pub(super) fn new(app: Application, from: Stamp) -> Self {
+        Self { app, from, until: from, ..Self::default() }
+    }
+
     pub fn duration(&self) -> Duration {
         self.until.since(self.from)
     }

@@ -75,22 +75,8 @@ impl Moment<'_> {
     }
 
     fn since(&self, from: Stamp) -> AppOutage {
-        AppOutage {
-            app: self.shortfall.app.clone(),
-            from,
-            until: self.sample.now,
-            is_over: false,
-            ready: self.ready,
-            desired: self.ready,
-            displaced: 0,
-            node: None,
-            is_earlier: false,
-            is_suspected: false,
-            is_overdue: false,
-            prospect: Prospect::Starting,
-            why: None,
-            pod: None,
-        }
+        let period = AppOutage::new(self.shortfall.app.clone(), from);
+        AppOutage { until: self.sample.now, ready: self.ready, ..period }
     }
 
     fn terminating(&self, replica: &LostReplica) -> Option<&PodRow> {

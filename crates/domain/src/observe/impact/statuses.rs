@@ -1,7 +1,7 @@
 //! Finds outages in the status of workloads, which is far cheaper to watch than all their pods.
 
+use super::AppOutage;
 use super::replica::PROBATION;
-use super::{AppOutage, Prospect};
 use crate::base::time::Stamp;
 use crate::cluster::apps::Application;
 use crate::cluster::feed::Delta;
@@ -69,7 +69,7 @@ impl StatusOutages {
         let seen = match before {
             None | Some(Seen::Broken | Seen::Recovering(_)) if is_down => Seen::Broken,
             Some(Seen::Serving) if is_down => {
-                self.outages.push(outage(app.clone(), desired, now));
+                self.outages.push(AppOutage { desired, ..AppOutage::new(app.clone(), now) });
                 Seen::WithoutPods
             }
             _ if health.ready == 0 => Seen::WithoutPods,
@@ -84,25 +84,6 @@ impl StatusOutages {
         for outage in self.outages.iter_mut().filter(|it| !it.is_over && is_included(&it.app)) {
             (outage.until, outage.is_over) = (now, true);
         }
-    }
-}
-
-fn outage(app: Application, desired: usize, from: Stamp) -> AppOutage {
-    AppOutage {
-        app,
-        from,
-        until: from,
-        is_over: false,
-        ready: 0,
-        desired,
-        displaced: 0,
-        node: None,
-        is_earlier: false,
-        is_suspected: false,
-        is_overdue: false,
-        prospect: Prospect::Starting,
-        why: None,
-        pod: None,
     }
 }
 

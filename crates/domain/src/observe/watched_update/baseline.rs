@@ -8,7 +8,7 @@ use crate::cluster::apps::{AppPods, Application, group_by_app, under_replicated,
 use crate::cluster::outlook::{PodOutlook, Surroundings};
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
-use crate::health::record::{HealthRecord, Reading, Readings, Trend, WorkloadHealth, compare};
+use crate::health::record::{HealthRecord, Reading, Readings, Trend, WorkloadHealth, trend};
 use crate::observe::timing::{NODE_UPDATE, POD_MOVE, TOOL_PERIOD, WATCH_LAG};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -79,9 +79,7 @@ impl Baseline {
     }
 
     pub fn trend_of(&self, app: &Application, health: WorkloadHealth) -> Trend {
-        let mut after = HealthRecord::default();
-        after.workloads.insert(app.clone(), Reading::Known(health));
-        compare(&self.health.limited_to(&after), &after).pop().map_or(Trend::HEALTHY, |change| change.trend)
+        trend(self.health.workloads.get(app), &Reading::Known(health))
     }
 }
 

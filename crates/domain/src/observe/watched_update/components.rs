@@ -6,7 +6,8 @@ use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::health::checklist::{ComponentSpec, ExpectedComponent, count_components};
 use crate::health::closing::{Fault, FaultKind, Link};
-use crate::health::record::{HealthRecord, Reading, Readings, Subject, WorkloadHealth, compare};
+use crate::health::record::{HealthRecord, Reading, Readings, WorkloadHealth, trend};
+use std::collections::BTreeMap;
 
 pub(super) struct Components<'a> {
     pub specs: &'a [ComponentSpec],
@@ -30,15 +31,11 @@ impl Components<'_> {
             return Vec::new();
         }
 
-        let mut after = HealthRecord::default();
-        for (app, health) in self.count(|pod| !is_responsible(pod)).iter().map(as_workload) {
-            after.workloads.insert(app, Reading::Known(health));
-        }
-        let changes = compare(&before.limited_to(&after), &after);
-
+        let after: BTreeMap<_, _> = self.count(|pod| !is_responsible(pod)).iter().map(as_workload).collect();
         let to_fault = |component: &ExpectedComponent| {
-            let subject = Subject::Workload(as_workload(component).0);
-            let is_caused = changes.iter().any(|it| it.subject == subject && it.trend.is_worse_or_unknown());
+            let (app, _) = as_workload(component);
+            let now = after.get(&app).map_or(Reading::Absent, |health| Reading::Known(*health));
+            let is_caused = trend(before.workloads.get(&app), &now).is_worse_or_unknown();
             let link = if is_caused { Link::Update } else { Link::Unrelated };
             let text = format!(
                 "{} has {}/{} pods Ready",
@@ -85,14 +82,6 @@ impl Components<'_> {
 fn as_workload(component: &ExpectedComponent) -> (Application, WorkloadHealth) {
     let app =
         Application { namespace: "".into(), kind: "component".into(), name: component.name.as_str().into() };
-    let count = component.now;
-    (
-        app,
-        WorkloadHealth {
-            ready: count.ready,
-            desired: Some(count.expected),
-            restarts: None,
-            is_per_node: true,
-        },
-    )
+    let health = WorkloadHealth::with_ready(component.now.ready);
+    (app, WorkloadHealth { desired: Some(component.now.expected), is_per_node: true, ..health })
 }

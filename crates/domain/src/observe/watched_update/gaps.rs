@@ -47,11 +47,6 @@ impl ObservationGaps {
         clipped.filter(|(begin, end)| begin < end)
     }
 
-    /// Returns whether what is seen now may have happened during a gap.
-    pub(super) fn has_just_ended(&self, now: Stamp) -> bool {
-        self.blind.last().is_some_and(|(_, end)| now.since(*end) <= BLIP)
-    }
-
     /// Returns the time between `from` and `to`, excluding gaps.
     pub(super) fn observed_time(&self, from: Stamp, to: Stamp) -> Duration {
         let missed: Duration =

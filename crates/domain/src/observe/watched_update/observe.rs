@@ -4,7 +4,6 @@ use super::blame::UpdateWork;
 use super::configs::ConfigState;
 use super::ending::Ending;
 use super::facts::Facts;
-use super::fleet::Fleet;
 use super::missed::MissedPeriod;
 use super::phase::NodePhase;
 use super::replacement::NodeSync;
@@ -66,7 +65,8 @@ impl WatchedUpdate {
         surge::note_surge_evidence(&mut self.fleet);
         self.record_samples(now, &before);
         self.evaluate_nodes(now, &mut entries);
-        let (facts, fleet) = self.facts_and_fleet();
+        let Self { args, selector, stage, target, driver, fleet, .. } = self;
+        let facts = Facts { args, selector: selector.as_ref(), stage: *stage, target, driver };
         scope::update_scope(fleet, facts, cluster);
         if is_new_update {
             self.report_start(is_first, &entries);
@@ -100,34 +100,21 @@ impl WatchedUpdate {
     fn observe_nodes(&mut self, last: Stamp, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
         let down_timeout = self.timings.down_timeout();
         let has_more_pending_pods = self.census.has_more_pending();
-        let Self { args, selector, stage, target, driver, fleet, timings, deleted, .. } = self;
+        let Self { args, selector, stage, target, driver, fleet, timings, deleted, coverage, .. } = self;
         let facts = Facts { args, selector: selector.as_ref(), stage: *stage, target, driver };
         NodeSync { fleet, timings, deleted, facts, has_more_pending_pods }.run(now, cluster, entries);
-        self.fleet.outdated_configs.read(&mut self.fleet.tracks, self.stage, cluster);
+        fleet.outdated_configs.read(&mut fleet.tracks, *stage, cluster);
 
-        let is_rolling = self.is_rolling();
-        let is_live = self.coverage.is_live;
-        let gaps = &self.coverage.gaps;
-        let ctx = ObserveContext { cluster, last, now, is_rolling, down_timeout, is_live, gaps };
-        for track in self.fleet.tracks.values_mut() {
+        let (is_rolling, is_live) = (stage.is_rolling(), coverage.is_live);
+        let ctx =
+            ObserveContext { cluster, last, now, is_rolling, down_timeout, is_live, gaps: &coverage.gaps };
+        for track in fleet.tracks.values_mut() {
             track.observe(&ctx, entries);
         }
 
-        let facts = Facts {
-            args: &self.args,
-            selector: self.selector.as_ref(),
-            stage: self.stage,
-            target: &self.target,
-            driver: &self.driver,
-        };
-        surge::promote_surge_nodes(&mut self.fleet, facts, now);
+        surge::promote_surge_nodes(fleet, facts, now);
         self.driver.observe(&ctx, &self.fleet.tracks, self.selector.is_some(), entries);
         self.fleet.is_listed = self.fleet.tracks.values().any(|track| track.was_listed);
-    }
-
-    fn facts_and_fleet(&mut self) -> (Facts<'_>, &mut Fleet) {
-        let Self { args, selector, stage, target, driver, fleet, .. } = self;
-        (Facts { args, selector: selector.as_ref(), stage: *stage, target, driver }, fleet)
     }
 
     /// Starts over if all that has been tracked turns out to precede the tool that has now arrived.

@@ -34,25 +34,7 @@ pub struct Stall {
     pub permanent_reason: Option<String>,
 }
 
-/// The order in which stalls are listed.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Priority {
-    PermanentBlock,
-    Block,
-    Other,
-}
-
 impl Stall {
-    fn priority(&self) -> Priority {
-        if self.permanent_reason.is_some() {
-            Priority::PermanentBlock
-        } else if self.budget.is_some() {
-            Priority::Block
-        } else {
-            Priority::Other
-        }
-    }
-
     pub(super) fn of_node(track: &NodeTracker, since: Stamp, why: String) -> Self {
         Self { since, node: Some(track.name.clone()), budget: None, why, permanent_reason: None }
     }
@@ -78,7 +60,7 @@ impl<'a> StallFinder<'a> {
         Self { update, fleet: &update.fleet, timings: &update.timings }
     }
 
-    /// Returns all stalls by priority, and the oldest first within each.
+    /// Returns all stalls: permanent blocks, other blocks and then the rest, each with the oldest first.
     pub fn find_all(&self, now: Stamp) -> Vec<Stall> {
         if !self.update.is_rolling() || !self.update.coverage.is_live {
             return Vec::new();
@@ -98,7 +80,7 @@ impl<'a> StallFinder<'a> {
         all.extend(self.surge_stall(now));
         all.extend(self.claim_stall(now));
 
-        all.sort_by_key(|stall| (stall.priority(), stall.since));
+        all.sort_by_key(|stall| (stall.permanent_reason.is_none(), stall.budget.is_none(), stall.since));
         all
     }
 

@@ -104,9 +104,6 @@ pub struct NodeTracker {
     #[serde(default, rename = "is_single")]
     pub is_single_node_run: bool,
     pub(super) had_cordon: bool,
-    /// Whether its last change was found after a gap in the observations, which may have hidden a cordon.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_unwitnessed: bool,
     pub(super) has_drained: bool,
     #[serde(rename = "is_block_told")]
     pub(super) is_block_reported: bool,
@@ -281,9 +278,6 @@ impl NodeTracker {
         if next != self.phase {
             self.transition(next, stamp, row, entries);
         } else if !next.is_unfinished() {
-            if self.baseline.differs_from(&self.now) {
-                self.is_unwitnessed = ctx.gaps.has_just_ended(now);
-            }
             self.observe_idle(row, now, ctx.is_rolling);
         }
 
