@@ -6,6 +6,7 @@ use crate::watch::Watched;
 use futures::FutureExt;
 use pitstop::backend::clock::now;
 use pitstop::backend::kube::observe;
+use pitstop::commands::watch::Detail;
 use pitstop::domain::Exit;
 use pitstop::domain::base::ids::Generation;
 use pitstop::domain::base::time::Stamp;
@@ -15,7 +16,6 @@ use pitstop::domain::observe::watched_update::{
     NodePhase, TimelineEvent, UpdateEnd, UpdatePace, UpdateStage as State, UpdateTarget, WatchArgs,
     WatchedUpdate,
 };
-use pitstop::output::Format;
 use pitstop::tui::ConnectBackends;
 use pitstop_testkit::console;
 use pitstop_testkit::env::TestEnv;
@@ -221,8 +221,8 @@ fn timeline_survives_console_restart() {
         console::run_console(connect.clone(), env.dir.path(), async |console| {
             console.wait_for("rolling update by kubectl-cordon").await;
             console.type_text("6").await;
-            console.wait_for("6 Rolling update  1 of 9").await;
-            console.wait_for("6 Rolling update  2 of 9").await;
+            console.wait_for("6 Rolling update  ok · 1 of 9").await;
+            console.wait_for("6 Rolling update  ok · 2 of 9").await;
             console.type_text("q").await;
         })
         .await;
@@ -230,7 +230,7 @@ fn timeline_survives_console_restart() {
         let model = console::run_console(connect, env.dir.path(), async |console| {
             console.wait_for(": 2/9").await;
             console.type_text("6").await;
-            console.wait_for("6 Rolling update  3 of 9").await;
+            console.wait_for("6 Rolling update  ok · 3 of 9").await;
             console.type_text("q").await;
         })
         .await;
@@ -309,7 +309,7 @@ fn block_that_is_resolved_ahead_never_stalls_the_update() {
 /// Runs `pitstop watch` for at most `timeout`. Returns its exit, if it has ended, and its output.
 fn run_watch(scenario: &str, to_version: &str, timeout: Duration) -> (Option<Exit>, String) {
     let args = WatchArgs { to_version: Some(to_version.to_owned()), since: None };
-    let watched = Watched::run(scenario, args, Format::Text, timeout, async |_| {});
+    let watched = Watched::run(scenario, args, Detail::Status, timeout, async |_| {});
     (watched.exit, watched.lines.join("\n"))
 }
 

@@ -7,10 +7,9 @@ use crate::play::in_virtual_time;
 use crate::update_course::{Course, Damage, boots};
 use crate::update_nodes::NodeHistory;
 use pitstop::backend::clock::now;
-use pitstop::commands::watch::watch;
+use pitstop::commands::watch::{Detail, watch};
 use pitstop::domain::observe::watched_update::WatchArgs;
 use pitstop::domain::{Exit, RunEvent};
-use pitstop::output::Format;
 use pitstop::output::embedding::{Embedder, embed};
 use pitstop_testkit::env::TestEnv;
 use serde_json::Value;
@@ -243,7 +242,7 @@ pub fn play(seed: u64, prints_history: bool) -> Vec<String> {
         let command = Box::pin(async {
             course.before_watch(&env, prefix).await;
             watched_from.set(now().0);
-            watch(&env.backends, WatchArgs::default(), None, None, Format::Json).await
+            watch(&env.backends, WatchArgs::default(), None, None, Detail::Json).await
         });
 
         let exit = tokio::select! {

@@ -1,31 +1,46 @@
 //! Prints the final report of a watched update.
 
-use super::WatchLine;
 use crate::domain::base::time::format_duration;
 use crate::domain::observe::watched_update::{LEADING_FINDINGS, NodePhase, WatchReport};
 use crate::domain::{Failure, Stamp, WatchedUpdate};
+use crate::output::print_line;
 use crate::output::text::format_time;
-use crate::output::{Format, print_json, print_line};
 
-pub(super) fn print_report(
+/// Without `--verbose`, each list of the result is cut off after this many lines.
+const MAX_LINES: usize = 4;
+
+pub(super) fn print_result(
     at: Stamp,
     report: &WatchReport,
     update: &WatchedUpdate,
-    format: Format,
+    is_verbose: bool,
 ) -> Result<(), Failure> {
-    if format == Format::Json {
-        return print_json(&WatchLine { event: "account", at, rest: report });
-    }
+    let findings = update.findings();
+    let record = update.applications();
+    let unrelated =
+        record.unrelated_statements().into_iter().map(|text| format!("not attributed to the update: {text}"));
+    let lists: [Vec<String>; 7] = [
+        findings.iter().skip(LEADING_FINDINGS).map(ToString::to_string).collect(),
+        record.statements(),
+        findings.iter().filter_map(|fault| Some(format!("next: {}", fault.next.as_ref()?))).take(1).collect(),
+        unrelated.collect(),
+        update.remarks(),
+        report.evidence.iter().map(|quote| quote.text.clone()).collect(),
+        vec![update.describe_not_compared()],
+    ];
 
-    print_line(&format!("{} rolling update ended: {}", format_time(at), report.text))?;
-    for line in describe_findings(update).into_iter().chain(update.remarks()) {
-        print_line(&format!("  {line}"))?;
+    print_line(&format!("{} {}", format_time(at), report.text))?;
+    for mut lines in lists {
+        if !is_verbose && lines.len() > MAX_LINES {
+            let omitted = lines.split_off(MAX_LINES - 1).len();
+            lines.push(format!("and {omitted} more"));
+        }
+        lines.iter().try_for_each(|line| print_line(&format!("  {line}")))?;
     }
-    print_line(&format!("  {}", update.describe_not_compared()))?;
-    for quote in &report.evidence {
-        print_line(&format!("  {}", quote.text))?;
-    }
+    if is_verbose { print_timings(report) } else { Ok(()) }
+}
 
+fn print_timings(report: &WatchReport) -> Result<(), Failure> {
     for node in &report.nodes {
         let took = node.took.map_or_else(|| "-".to_owned(), |span| format_duration(span.0));
         let phases = node.phases.iter().map(|(phase, span)| format!("{phase} {}", format_duration(span.0)));
@@ -48,17 +63,4 @@ pub(super) fn print_report(
         (Some(before), Some(pods)) => print_line(&format!("  pods: {}", before.describe_changes(pods))),
         _ => Ok(()),
     }
-}
-
-/// Describes the findings that the first line omits, the outages, and how to investigate the worst finding.
-fn describe_findings(update: &WatchedUpdate) -> Vec<String> {
-    let findings = update.findings();
-    let record = update.applications();
-    let mut lines: Vec<String> = findings.iter().skip(LEADING_FINDINGS).map(ToString::to_string).collect();
-    lines.extend(record.statements());
-    lines.extend(findings.iter().find_map(|fault| fault.next.as_ref()).map(|next| format!("next: {next}")));
-    lines.extend(
-        record.unrelated_statements().into_iter().map(|text| format!("not attributed to the update: {text}")),
-    );
-    lines
 }

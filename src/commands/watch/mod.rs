@@ -1,10 +1,12 @@
 //! `pitstop watch`: follows a rolling update driven by any tool until it ends, without changing anything.
 //!
+//! The text is a status line and the result, and with `--verbose` the timeline too.
+//!
 //! With `-o json`, each line is an object with `event` and `at` (milliseconds since the Unix epoch). The
 //! events are:
 //!
 //! - A timeline event, named as in `Event`, with `text` and, if it concerns one, `node`.
-//! - `status`: the fields of `WatchStatus`, whenever they change.
+//! - `status`: `verdict` and the fields of `WatchStatus`, whenever they change.
 //! - `probes`: `probes` and a `moment` of `baseline`, `now` (every ten seconds and on a changed verdict) or
 //!   `end`.
 //! - `waiting`, with `text`: no roll has started yet. The text lists the nodes that are cordoned or being
@@ -14,11 +16,12 @@
 //! - `workload`, with `text`: the progress of a rollout in `kube-system`.
 //! - `suggestion`, with `text`: a longer pause between nodes or a remedy may help.
 //! - `components`, with `text`: some components are incomplete at the end.
-//! - `account`: the last line, with the fields of `WatchReport`. Node durations are in seconds.
+//! - `account`: the last line, with `verdict` and the fields of `WatchReport`. Node durations are in seconds.
 
 mod ending;
 mod probes;
 mod selection;
+mod status_line;
 
 pub use selection::NodeSelection;
 
@@ -28,14 +31,13 @@ use crate::backend::clock::{self, now};
 use crate::backend::kube::observe;
 use crate::cli::{GlobalFlags, Output, StartTime};
 use crate::domain::base::text::join;
-use crate::domain::base::time::format_duration;
 use crate::domain::cluster::workload_rollout::WorkloadRollouts;
 use crate::domain::health::closing::FaultKind;
 use crate::domain::health::probe::suggest_longer_interval;
-use crate::domain::observe::timing::{NODE_PHASE, WATCH_LAG};
+use crate::domain::observe::timing::WATCH_LAG;
+use crate::domain::observe::verdict::{Judgment, UpdateVerdict};
 use crate::domain::observe::watched_update::{
     ExpectedBlock, TimelineEntry, TimelineEvent, WatchArgs, WatchStatus, describe_down_applications,
-    format_hour_minute,
 };
 use crate::domain::{
     Actor, ClusterState, Exit, Failure, Generation, Liveness, Observation, Stamp, TableKind, UpdateEnd,
@@ -48,6 +50,7 @@ use crate::setup::Environment;
 use crate::signals::Signals;
 use probes::Probes;
 use serde::Serialize;
+use status_line::StatusLines;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -76,7 +79,26 @@ pub(super) async fn execute(
         StartTime::Ago(duration) => clock::ago(duration),
     });
     let watch_args = crate::domain::observe::watched_update::WatchArgs { to_version, since };
-    watch(&connect(&environment).await?, watch_args, selection, baseline, output.into()).await
+    let detail = match Format::from(output) {
+        Format::Json => Detail::Json,
+        Format::Text if global.verbose => Detail::Timeline,
+        Format::Text => Detail::Status,
+    };
+    watch(&connect(&environment).await?, watch_args, selection, baseline, detail).await
+}
+
+/// What a watch prints.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Detail {
+    Status,
+    Timeline,
+    Json,
+}
+
+impl Detail {
+    fn format(self) -> Format {
+        if self == Self::Json { Format::Json } else { Format::Text }
+    }
 }
 
 /// Prints the progress of a rolling update until it ends, a signal arrives or stdout is closed.
@@ -85,7 +107,7 @@ pub async fn watch(
     args: WatchArgs,
     selection: Option<NodeSelection>,
     baseline: Option<PathBuf>,
-    format: Format,
+    detail: Detail,
 ) -> Result<Exit, Failure> {
     let mut signals = Signals::new()?;
     let cancel = CancellationToken::new();
@@ -101,7 +123,7 @@ pub async fn watch(
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
     let probes = Probes::start(&backends.probes, baseline)?;
-    let mut watcher = Watcher::new(backends, args, selection, probes, format);
+    let mut watcher = Watcher::new(backends, args, selection, probes, detail);
     loop {
         let changed = tokio::select! {
             () = signals.next() => {
@@ -191,7 +213,7 @@ struct Watcher {
     rolling_update: WatchedUpdate,
     selection: Option<NodeSelection>,
     rollouts: WorkloadRollouts,
-    format: Format,
+    detail: Detail,
     /// Saves the timeline. This is `None` if the watch has non-default arguments.
     writer: Option<watched_updates::UpdateWriter>,
     /// The state saved by an earlier process, until it is adopted or discarded.
@@ -200,7 +222,12 @@ struct Watcher {
     cursor: (Option<Stamp>, u64),
     /// The entries about applications before this index were printed before the roll was recognized.
     impact_cursor: u64,
+    status_lines: StatusLines,
+    /// What the last `status` event has reported.
     last_status: String,
+    /// Whether the current activity has been recognized as a rolling update. A tool's marks disappear between two
+    /// nodes.
+    was_recognized: bool,
     /// The last message printed while no roll was in progress.
     last_idle_message: String,
     is_unreachable: bool,
@@ -221,6 +248,13 @@ struct WatchLine<'a, T> {
 }
 
 #[derive(Serialize)]
+struct Judged<'a, T> {
+    verdict: UpdateVerdict,
+    #[serde(flatten)]
+    rest: &'a T,
+}
+
+#[derive(Serialize)]
 struct TextJson<'a> {
     text: &'a str,
 }
@@ -231,7 +265,7 @@ impl Watcher {
         args: WatchArgs,
         selection: Option<NodeSelection>,
         probes: Option<Probes>,
-        format: Format,
+        detail: Detail,
     ) -> Self {
         let state_dir = backends.settings.state_dir.clone();
         let context = backends.settings.context.clone();
@@ -246,12 +280,14 @@ impl Watcher {
             rolling_update,
             selection,
             rollouts: WorkloadRollouts::default(),
-            format,
+            detail,
+            status_lines: StatusLines::default(),
             writer: has_default_args.then(|| watched_updates::UpdateWriter::new(state_dir, context)),
             saved_update: saved.filter(WatchedUpdate::is_rolling),
             cursor: (None, 0),
             impact_cursor: 0,
             last_status: String::new(),
+            was_recognized: false,
             last_idle_message: String::new(),
             is_unreachable: false,
             probes,
@@ -309,10 +345,12 @@ impl Watcher {
 
         let at = now();
         if let Some(probes) = &mut self.probes {
-            probes.poll(at, self.format)?;
+            probes.poll(at, self.detail.format())?;
         }
         for message in self.rollouts.poll(at, self.cluster.pods()) {
-            self.emit_at(at, "workload", &message)?;
+            if self.detail != Detail::Status {
+                self.emit_at(at, "workload", &message)?;
+            }
         }
         self.rolling_update.observe(at, &self.cluster);
 
@@ -324,7 +362,9 @@ impl Watcher {
         if began != self.cursor.0 {
             self.cursor = (began, 0);
             self.impact_cursor = 0;
+            self.was_recognized = false;
         }
+        self.was_recognized |= self.rolling_update.is_recognized();
 
         self.report_idle(at)?;
         if self.cluster.was_listed(TableKind::Pods) && !std::mem::replace(&mut self.has_listed_outages, true)
@@ -333,8 +373,8 @@ impl Watcher {
         }
 
         self.emit_timeline(at)?;
+        self.emit_status(at)?;
         if self.rolling_update.is_recognized() {
-            self.emit_status(at)?;
             self.suggest_longer_pause(at)?;
         }
         self.save(false);
@@ -363,7 +403,9 @@ impl Watcher {
         let is_recognized = self.rolling_update.is_recognized();
         let mut will_block = false;
         for (entry, index) in timeline.since(self.cursor.1).zip(self.cursor.1.max(timeline.dropped())..) {
-            let is_due = if entry.event.is_impact() { index >= self.impact_cursor } else { is_recognized };
+            // Text that waited for the recognition would be printed out of order.
+            let is_early = entry.event.is_impact() || (self.detail != Detail::Json && entry.node.is_some());
+            let is_due = if is_early { index >= self.impact_cursor } else { is_recognized };
             if is_due {
                 self.emit_entry(entry)?;
                 will_block |= entry.event == TimelineEvent::WillBlock;
@@ -374,7 +416,8 @@ impl Watcher {
         if is_recognized {
             self.cursor.1 = timeline.next_index();
         }
-        if will_block && is_recognized {
+        // A status line has the same advice.
+        if will_block && is_recognized && self.detail == Detail::Json {
             self.suggest_remedies(at)?;
         }
         Ok(())
@@ -384,18 +427,23 @@ impl Watcher {
     fn print_result(&self, at: Stamp) -> Result<(), Failure> {
         let Some(report) = self.rolling_update.final_report() else { return Ok(()) };
         if let Some(probes) = &self.probes {
-            probes.print_summary(at, self.format)?;
+            probes.print_summary(at, self.detail.format())?;
         }
 
         // The text of the report has them too.
         let components: Vec<_> = report.faults.iter().filter(|it| it.kind == FaultKind::Component).collect();
-        if !components.is_empty() && self.format == Format::Json {
+        if !components.is_empty() && self.detail == Detail::Json {
             self.emit_at(at, "components", &format!("missing pods: {}", join(components, ", ")))?;
         }
 
-        ending::print_report(at, &report, &self.rolling_update, self.format)?;
+        if self.detail == Detail::Json {
+            let verdict = Judgment::of(&self.rolling_update, &self.cluster, at).verdict;
+            return print_json(&WatchLine { event: "account", at, rest: &Judged { verdict, rest: &report } });
+        }
+
+        ending::print_result(at, &report, &self.rolling_update, self.detail == Detail::Timeline)?;
         match self.rolling_update.id() {
-            Some(id) if self.writer.is_some() && self.format == Format::Text => {
+            Some(id) if self.writer.is_some() => {
                 print_line(&format!("  report: {}", crate::cmd!("pitstop runs report {}", id)))
             }
             _ => Ok(()),
@@ -405,10 +453,10 @@ impl Watcher {
     /// Prints the state of the nodes whenever it changes, while there is no rolling update.
     fn report_idle(&mut self, at: Stamp) -> Result<(), Failure> {
         let update = &self.rolling_update;
-        // A tool's marks disappear between two nodes.
         let (done, total) = update.progress();
-        let is_between_nodes = update.is_rolling() && !self.last_status.is_empty() && done < total;
-        if update.is_recognized() || is_between_nodes {
+        let is_between_nodes = update.is_rolling() && self.was_recognized && done < total;
+        let has_status_line = self.detail != Detail::Json && self.has_status();
+        if update.is_recognized() || is_between_nodes || has_status_line {
             return Ok(());
         }
 
@@ -428,84 +476,56 @@ impl Watcher {
     }
 
     fn emit_at(&self, at: Stamp, event: &str, message: &str) -> Result<(), Failure> {
-        match self.format {
+        match self.detail.format() {
             Format::Text => print_line(&format!("{} {message}", format_time(at))),
             Format::Json => print_json(&WatchLine { event, at, rest: &TextJson { text: message } }),
         }
     }
 
     fn emit_entry(&self, entry: &TimelineEntry) -> Result<(), Failure> {
-        match self.format {
-            Format::Json => print_json(entry),
-            // The final report covers this.
-            Format::Text if entry.event == TimelineEvent::Ended => Ok(()),
-            Format::Text => print_line(&format!("{} {}", format_time(entry.at), entry.text)),
-        }
+        let is_printed = match self.detail {
+            Detail::Json => return print_json(entry),
+            // The result covers the end.
+            Detail::Timeline => entry.event != TimelineEvent::Ended,
+            // Nodes are quoted only if nothing else explains a standstill.
+            Detail::Status => entry.event == TimelineEvent::Evidence,
+        };
+        if is_printed { print_line(&format!("{} {}", format_time(entry.at), entry.text)) } else { Ok(()) }
+    }
+
+    /// Returns whether more is in progress than cordons and pitstop's runs on single nodes.
+    fn has_status(&self) -> bool {
+        self.rolling_update.is_rolling() && (self.was_recognized || !self.rolling_update.is_incidental())
     }
 
     fn emit_status(&mut self, at: Stamp) -> Result<(), Failure> {
-        if !self.rolling_update.is_rolling() {
+        let update = &self.rolling_update;
+        if !self.has_status()
+            || matches!(update.pace(at), UpdatePace::Blind(since) if at.since(since) < WATCH_LAG)
+        {
             return Ok(());
         }
 
-        let status = self.rolling_update.status(at);
-        if matches!(status.pace, UpdatePace::Blind(since) if at.since(since) < WATCH_LAG) {
+        let judgment = Judgment::of(update, &self.cluster, at);
+        let line = self.status_lines.next(update, &judgment, self.was_recognized, at);
+        if self.detail != Detail::Json {
+            return line.map_or(Ok(()), |line| print_line(&format!("{} {line}", format_time(at))));
+        }
+        if !update.is_recognized() {
             return Ok(());
         }
 
-        // A silence is reported when it begins, and then at intervals.
-        let silence = self.rolling_update.idle_for(at).map(|idle| idle.as_secs() / NODE_PHASE.as_secs());
-        let standstill = match status.pace {
-            UpdatePace::Quiet(_) => {
-                self.rolling_update.standstill_duration(at).map(|span| span.as_secs() / 60)
-            }
-            _ => None,
-        };
-        let key = format!("{} {silence:?} {standstill:?}", status_key(&status, self.format, at));
-        if key == self.last_status {
+        let status = update.status(at);
+        let key = status_key(&status, at);
+        if line.is_none() && key == self.last_status {
             return Ok(());
         }
-
         self.last_status = key;
-        match self.format {
-            Format::Json => print_json(&WatchLine { event: "status", at, rest: &status }),
-            Format::Text => print_line(&format!("{}   {}", format_time(at), self.format_status(at))),
-        }
-    }
-
-    /// Formats a one-line status, such as `4/12 (control plane 3/3, workers 1/9); ends about 14:32`.
-    fn format_status(&self, at: Stamp) -> String {
-        let (done, total) = self.rolling_update.progress();
-        let harm = self.rolling_update.describe_harm().map(|harm| format!("{harm}; ")).unwrap_or_default();
-        let pace = match self.rolling_update.pace(at) {
-            // Omit the estimated end, which would only move with the clock.
-            UpdatePace::Stuck(stall) => {
-                return format!(
-                    "{done}/{total} ({}); {harm}{}",
-                    self.rolling_update.describe_counts(),
-                    stall.describe(at)
-                );
-            }
-            UpdatePace::Blind(since) => format!("status unknown for {}; ", format_duration(at.since(since))),
-            UpdatePace::Quiet(message) => format!("{message}; "),
-            _ => String::new(),
-        };
-
-        let end = match self.rolling_update.estimate(at) {
-            Ok(_) if self.rolling_update.is_tentative() => "no further nodes detected".to_owned(),
-            Ok(estimate) => {
-                let ends = format_hour_minute(estimate.ends);
-                let late = format_hour_minute(estimate.late);
-                let slow = if ends == late { String::new() } else { format!(", {late}Z if slow") };
-                format!("ETA {ends}Z{}{slow}", estimate.condition())
-            }
-            Err(reason) => reason,
-        };
-
-        let block =
-            self.rolling_update.expected_blocks().first().map(|block| format!("{}; ", block.describe(at)));
-        let block = block.unwrap_or_default();
-        format!("{done}/{total} ({}); {harm}{pace}{block}{end}", self.rolling_update.describe_counts())
+        print_json(&WatchLine {
+            event: "status",
+            at,
+            rest: &Judged { verdict: judgment.verdict, rest: &status },
+        })
     }
 
     fn suggest_remedies(&self, at: Stamp) -> Result<(), Failure> {
@@ -554,7 +574,7 @@ impl Watcher {
 }
 
 /// Returns a key that changes only when the status changes meaningfully, and once a minute during a stall.
-fn status_key(status: &WatchStatus, format: Format, at: Stamp) -> String {
+fn status_key(status: &WatchStatus, at: Stamp) -> String {
     let stuck = match &status.pace {
         // The description can contain a duration, so it is not part of the key.
         UpdatePace::Stuck(stall) => {
@@ -569,15 +589,13 @@ fn status_key(status: &WatchStatus, format: Format, at: Stamp) -> String {
     let mut key = format!("{}/{} {stuck} {ends:?} {:?}", status.done, status.total, status.no_estimate);
     key.extend(status.will_block.iter().map(ExpectedBlock::place));
 
-    if format == Format::Json {
-        key.extend(status.affected.iter().map(|it| format!(" {} {} {:?}", it.app, it.ready, it.prospect)));
-        key.extend(status.will_strand.iter().map(|it| format!(" {} {}", it.app, it.node)));
-        for node in status.now.iter().chain(&status.failed) {
-            let block = node.block.as_ref().map(|block| &block.budget);
-            key.push_str(&format!(" {} {} {:?} {block:?}", node.node, node.phase, node.pods));
-        }
-        key.push_str(&format!(" {:?} {:?} {:?}", status.target, status.driver, status.surge));
-        key.push_str(&format!(" {:?}", status.pods.as_ref().map(|pods| (pods.pending, pods.failed))));
+    key.extend(status.affected.iter().map(|it| format!(" {} {} {:?}", it.app, it.ready, it.prospect)));
+    key.extend(status.will_strand.iter().map(|it| format!(" {} {}", it.app, it.node)));
+    for node in status.now.iter().chain(&status.failed) {
+        let block = node.block.as_ref().map(|block| &block.budget);
+        key.push_str(&format!(" {} {} {:?} {block:?}", node.node, node.phase, node.pods));
     }
+    key.push_str(&format!(" {:?} {:?} {:?}", status.target, status.driver, status.surge));
+    key.push_str(&format!(" {:?}", status.pods.as_ref().map(|pods| (pods.pending, pods.failed))));
     key
 }

@@ -1,11 +1,11 @@
 //! Tests for `pitstop watch` on the simulated cluster.
 
 mod closing;
+mod status;
 
-use pitstop::commands::watch::watch;
+use pitstop::commands::watch::{Detail, watch};
 use pitstop::domain::Exit;
 use pitstop::domain::observe::watched_update::WatchArgs;
-use pitstop::output::Format;
 use pitstop::output::embedding::{Embedder, embed};
 use pitstop_testkit::console;
 use pitstop_testkit::env::TestEnv;
@@ -45,14 +45,14 @@ impl Watched {
     pub fn run(
         scenario: &str,
         args: WatchArgs,
-        format: Format,
+        detail: Detail,
         timeout: Duration,
         meanwhile: impl AsyncFnOnce(&TestEnv),
     ) -> Self {
         console::block_on_paused(async {
             let env = TestEnv::new(scenario);
             let terminal = Arc::new(Terminal::default());
-            let command = Box::pin(watch(&env.backends, args, None, None, format));
+            let command = Box::pin(watch(&env.backends, args, None, None, detail));
             let watching = tokio::time::timeout(timeout, embed(terminal.clone(), command));
 
             let (exit, ()) = tokio::join!(watching, meanwhile(&env));
@@ -62,7 +62,7 @@ impl Watched {
     }
 
     fn json(scenario: &str, meanwhile: impl AsyncFnOnce(&TestEnv)) -> Self {
-        Self::run(scenario, WatchArgs::default(), Format::Json, HOUR, meanwhile)
+        Self::run(scenario, WatchArgs::default(), Detail::Json, HOUR, meanwhile)
     }
 
     fn events(&self, name: &str) -> Vec<Value> {

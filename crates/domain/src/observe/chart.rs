@@ -160,8 +160,8 @@ impl AppRecord {
 }
 
 impl WatchedUpdate {
-    /// Returns the chart's rows: the nodes that the update has reached, in that order, and then the pending
-    /// ones.
+    /// Returns the chart's rows: the nodes that the update has reached, in that order, the pending ones,
+    /// and those that have joined.
     pub fn chart(&self, now: Stamp) -> Vec<ChartRow> {
         let new_row = |track: &NodeTracker, state| {
             ChartRow::new(&track.name, track.pool.as_deref().unwrap_or(track.role.label()), state)
@@ -201,6 +201,12 @@ impl WatchedUpdate {
             }
             row.note = prefixed("PDB ", blocker);
             rows.push(row);
+        }
+
+        // Some tools never delete the Node that a new one replaces.
+        for track in self.surge_nodes().filter(|track| self.is_rolling() && track.phase == NodePhase::Done) {
+            let note = if track.was_unready { "new, not Ready" } else { "new" };
+            rows.push(ChartRow { note: note.to_owned(), ..new_row(track, RowState::Skipped) });
         }
         rows
     }

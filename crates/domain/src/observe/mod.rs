@@ -5,4 +5,5 @@ pub mod chart;
 pub mod comparison;
 pub mod impact;
 pub mod timing;
+pub mod verdict;
 pub mod watched_update;

@@ -89,9 +89,6 @@ pub(super) fn lines<'a>(style: &FrameStyle, model: &Model, limit: usize, max_wid
     {
         lines.push(line(Tone::Muted, &format!("also   {remark}{}", and_more(others.len()))));
     }
-    if !update.is_rolling() {
-        lines.push(line(Tone::Muted, &update.describe_not_compared()));
-    }
     lines
 }
 

@@ -11,8 +11,10 @@ use crate::widgets::cell::Tone;
 use crate::widgets::style::FrameStyle;
 use crate::widgets::text::{saturating_u16, wrap};
 use crate::widgets::{labels, source};
+use pitstop_domain::base::text::and_more;
 use pitstop_domain::base::time::format_age;
 use pitstop_domain::cluster::feed::SourceState;
+use pitstop_domain::observe::verdict::{Judgment, Topic, UpdateVerdict};
 use pitstop_domain::observe::watched_update::{NodePhase, TimelineEntry, TimelineEvent};
 use pitstop_domain::{NodeTracker, Source, Stamp, TableKind, UpdateEnd, UpdatePace, UpdateStage};
 use ratatui::buffer::Buffer;
@@ -27,8 +29,9 @@ const MIN_CHART_PANE_HEIGHT: u16 = 12;
 
 /// Draws the rolling update pane.
 pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea) {
-    let body = frame::draw_title(style, model, buf, area, title(style, model));
     let rolling_update = &model.watch.update;
+    let judgment = Judgment::of(rolling_update, &model.known.cluster, model.now);
+    let body = frame::draw_title(style, model, buf, area, title(style, model, &judgment));
     if !model.known.cluster.was_listed(TableKind::Nodes) {
         let (tone, reason) = source::unavailable_message(model, Source::Api)
             .unwrap_or_else(|| (Tone::Unknown, "nodes not loaded yet".to_owned()));
@@ -49,7 +52,8 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
     let has_chart =
         rolling_update.is_recognized() && !model.lists_tracks() && body.height >= MIN_CHART_PANE_HEIGHT;
     let max_width = usize::from(inset(body, 1).width);
-    let affected = applications::lines(style, model, usize::from(body.height / 4).max(1), max_width);
+    let mut affected = Vec::from_iter(cause_line(style, &judgment, max_width));
+    affected.extend(applications::lines(style, model, usize::from(body.height / 4).max(1), max_width));
     // The applications say more than the counts of pods.
     let mut facts = summary(style, model, has_chart, body.height >= 14 && affected.is_empty(), max_width);
     facts.splice(1..1, affected);
@@ -98,7 +102,28 @@ fn draw_table(style: &FrameStyle, model: &Model, buf: &mut Buffer, below: Rect) 
     draw_timeline(style, model, buf, timeline);
 }
 
-fn title<'a>(style: &FrameStyle, model: &Model) -> Title<'a> {
+fn tone_of(verdict: UpdateVerdict) -> Tone {
+    match verdict {
+        UpdateVerdict::Ok => Tone::Good,
+        UpdateVerdict::Slow => Tone::Warn,
+        UpdateVerdict::Unknown => Tone::Unknown,
+        UpdateVerdict::Stuck | UpdateVerdict::Failing => Tone::Bad,
+    }
+}
+
+/// Renders the worst cause of the verdict that has no line of its own in the pane.
+fn cause_line<'a>(style: &FrameStyle, judgment: &Judgment, max_width: usize) -> Option<Line<'a>> {
+    let mut causes = judgment.causes.iter().filter(|cause| {
+        cause.verdict != UpdateVerdict::Ok
+            && matches!(cause.topic, Topic::Node(_) | Topic::Fault(_) | Topic::Workload(_))
+    });
+    let cause = causes.next()?;
+    let glyph = if cause.verdict == UpdateVerdict::Failing { style.glyphs.bad } else { style.glyphs.unknown };
+    let text = format!("{glyph} {}{}", cause.text, and_more(causes.count()));
+    Some(style.line(tone_of(cause.verdict), style.names.fit_sentence(&text, max_width)))
+}
+
+fn title<'a>(style: &FrameStyle, model: &Model, judgment: &Judgment) -> Title<'a> {
     let rolling_update = &model.watch.update;
     let mut after = Vec::new();
     if let Some(stale_label) = source::stale_label(model, Source::Api) {
@@ -111,7 +136,10 @@ fn title<'a>(style: &FrameStyle, model: &Model) -> Title<'a> {
         UpdateStage::Rolling { .. } if !rolling_update.is_recognized() => {
             after.push(style.span(Tone::Text, "individual nodes only"));
         }
-        UpdateStage::Rolling { .. } => after.push(style.span(Tone::Busy, format!("{done} of {total}"))),
+        UpdateStage::Rolling { .. } => {
+            after.push(style.span(tone_of(judgment.verdict), judgment.verdict.label()));
+            after.push(style.span(Tone::Busy, format!("{done} of {total}")));
+        }
         UpdateStage::Ended { how: UpdateEnd::Complete, .. } => after.push(style.span(Tone::Good, "complete")),
         UpdateStage::Ended { how: UpdateEnd::Failed, .. } => {
             after.push(style.span(Tone::Bad, "ended with failures"));
@@ -184,9 +212,9 @@ fn summary<'a>(
 
     match rolling_update.pace(now) {
         UpdatePace::Stuck(stall) => push_line("stuck", Tone::Bad, stall_summary(model, &stall)),
-        UpdatePace::Quiet(text) => push_line("pace", Tone::Unknown, text),
+        UpdatePace::Quiet(text) => push_line("slow", Tone::Warn, text),
         UpdatePace::Blind(since) => {
-            push_line("stuck", Tone::Unknown, format!("unknown: {}", unobserved_reason(model, since)));
+            push_line("pace", Tone::Unknown, format!("unknown: {}", unobserved_reason(model, since)));
         }
         UpdatePace::Moving | UpdatePace::Idle => {}
     }
@@ -208,6 +236,9 @@ fn summary<'a>(
         if rolling_update.is_rolling() { Tone::Text } else { Tone::Strong },
         rolling_update.describe_eta(now),
     );
+    if !rolling_update.is_rolling() {
+        push_line("", Tone::Muted, rolling_update.describe_not_compared());
+    }
 
     if let (Some(before), Some(pods), true) =
         (&rolling_update.census.before, &rolling_update.census.current, with_pods)

@@ -6,7 +6,6 @@ use crate::base::ids::NodeName;
 use crate::base::text::{abbreviate, join, pluralize, prefixed};
 use crate::base::time::{Stamp, format_duration};
 use crate::cluster::node::Readiness;
-use crate::observe::impact::UnstableApp;
 use crate::observe::timing::QUIET;
 use std::collections::BTreeMap;
 
@@ -54,18 +53,6 @@ impl WatchedUpdate {
             _ => "updated",
         };
         format!("{} {were} recently {verb}", pluralize(number, "node"))
-    }
-
-    /// Lists the applications that have not recovered, such as `data/ledger down, shop/web degraded`.
-    pub fn describe_harm(&self) -> Option<String> {
-        let record = &self.apps.record;
-        let current = if self.worst_outage().is_some() { record.current() } else { Vec::new() };
-        let mut harms: Vec<String> =
-            current.iter().map(|it| format!("{} {}", it.app.path(), it.state())).collect();
-        let unstable = record.unstable.iter().filter(|it| it.node.is_some());
-        harms.extend(unstable.map(UnstableApp::summary));
-        harms.extend(record.lasting_job_failures().map(|job| format!("{} failed", job.app)));
-        (!harms.is_empty()).then(|| abbreviate(harms, 3))
     }
 
     /// Describes how the update ended, such as `complete: 12 of 12 nodes in 42m (12 rebooted)`.

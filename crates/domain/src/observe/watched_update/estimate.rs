@@ -9,7 +9,7 @@ use super::ending::{Ending, OBSERVATION};
 use super::fleet::Fleet;
 use super::phase::{NodePhase, Role};
 use super::timings::{MIN_SAMPLES, Timings, median_and_p90};
-use super::{NodeTracker, WatchedUpdate};
+use super::{NodeTracker, UpdatePace, WatchedUpdate};
 use crate::base::ids::BudgetKey;
 use crate::base::text::{abbreviate, pluralize};
 use crate::base::time::{Stamp, format_duration};
@@ -67,10 +67,9 @@ impl<'a> Estimator<'a> {
             return Err(self.describe_closing(now));
         }
 
-        if let (Some(idle), Some((_, usual))) = (self.update.idle_for(now), self.timings.interval(None))
-            && idle > usual * 2
-        {
-            return Err("no estimate until the next node starts".to_owned());
+        // It would only move with the clock.
+        if let UpdatePace::Quiet(_) = self.update.pace(now) {
+            return Err("no estimate until the update progresses".to_owned());
         }
 
         // If all nodes were cordoned at once, the samples include the time spent waiting for earlier nodes.

@@ -501,10 +501,9 @@ impl WatchedUpdate {
         }
     }
 
-    /// Returns for how long no drain has moved, if one has pods left and nothing else explains that.
-    pub fn standstill_duration(&self, now: Stamp) -> Option<Duration> {
-        let track = self.fleet.active().into_iter().find(|track| track.standstill.is_some())?;
-        Some(now.since(track.moved))
+    /// Returns the faults of the nodes that are not Ready, while one of them still has time to become so.
+    pub fn awaited_faults(&self, now: Stamp) -> &[Fault] {
+        if self.node_health.is_settling(now) { &self.node_health.faults } else { &[] }
     }
 
     /// Returns how long nothing has happened to the nodes of the update.

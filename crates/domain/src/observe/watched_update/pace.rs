@@ -1,9 +1,9 @@
 //! Determines whether a rolling update is progressing, quiet or stuck.
 
-use super::{NodePhase, Stall, WatchedUpdate};
+use super::{NodePhase, NodeTracker, Stall, WatchedUpdate};
 use crate::base::text::pluralize;
 use crate::base::time::{Stamp, format_duration};
-use crate::observe::timing::{POD_MOVE, QUIET};
+use crate::observe::timing::{NODE_PHASE, POD_MOVE, QUIET};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use std::time::Duration;
 pub enum UpdatePace {
     Idle,
     Moving,
-    /// Nothing has changed recently, but no timeout has expired. Contains a description.
+    /// Nothing has changed for longer than usual, but no timeout has expired. Contains a description.
     Quiet(String),
     Stuck(Stall),
     /// The API server has been unreachable since the given time.
@@ -32,46 +32,39 @@ pub(super) fn pace(update: &WatchedUpdate, now: Stamp) -> UpdatePace {
         return UpdatePace::Stuck(stall);
     }
 
-    if let Some(idle) = update.idle_for(now) {
+    // A pause is ordinary if the earlier ones were as long.
+    let usual_pause = update.timings.interval(None).map_or(Duration::ZERO, |(_, p90)| p90);
+    if let Some(idle) = update.idle_for(now).filter(|idle| *idle > usual_pause * 2) {
         let pending = pluralize(update.fleet.totals().pending(), "node");
         let state = if update.knows_pending_nodes() { "pending" } else { "not updated" };
-        return UpdatePace::Quiet(format!(
-            "idle for {}: {pending} {state}{}",
-            format_duration(idle),
-            delay_suffix(update)
-        ));
+        let idle = format_duration(idle);
+        return UpdatePace::Quiet(format!("idle for {idle}: {pending} {state}{}", delay_suffix(update)));
     }
 
-    let busy = update.fleet.active();
     let joined = update.fleet.surge_nodes().filter_map(|track| Some(track.arrival?.at)).max();
-    let moved = update.fleet.totals().moved.max(joined).unwrap_or_default();
-    let quiet = now.since(moved);
-    if quiet < QUIET
-        || busy.is_empty() && update.fleet.totals().pending() == 0 && update.awaits_applications(now)
-    {
-        return UpdatePace::Moving;
+    let quiet =
+        update.coverage.gaps.observed_time(update.fleet.totals().changed.max(joined).unwrap_or(now), now);
+    // Some tools cordon all nodes at once, and then work on one.
+    let mut busy = update.fleet.active();
+    if !busy.iter().all(|track| track.is_only_cordoned()) {
+        busy.retain(|track| !track.is_only_cordoned());
     }
 
-    let typically = |stats: Option<(Duration, Duration)>| {
-        stats.map(|(median, _)| format!(" (typically {})", format_duration(median))).unwrap_or_default()
+    let Some(track) = busy.into_iter().find(|track| quiet >= usual_silence(update, track)) else {
+        return UpdatePace::Moving;
     };
-    let activity = match busy.iter().find(|track| track.standstill.is_some()).or(busy.first()) {
-        None => format!("between nodes{}{}", typically(update.timings.interval(None)), delay_suffix(update)),
-        Some(track) if track.load.leaving > 0 || track.standstill.is_some() => {
-            format!("{} has {}", track.name, update.status_detail(track, now))
-        }
-        Some(track) if track.phase == NodePhase::Back => {
-            format!("{} is {}", track.name, update.status_detail(track, now))
-        }
-        Some(track) => {
-            let span = format_duration(track.time_in_phase(now));
-            let typical = typically(update.timings.phase_duration(track.phase));
-            format!("{} has been {} for {span}{typical}", track.name, track.phase)
-        }
-    };
-    let observed =
-        if busy.is_empty() && !update.census.unready_critical.is_empty() { "" } else { " observed" };
-    UpdatePace::Quiet(format!("no progress{observed} for {}: {activity}", format_duration(quiet)))
+    let detail = update.status_detail(track, now);
+    UpdatePace::Quiet(format!("no progress on {} for {}: {detail}", track.name, format_duration(quiet)))
+}
+
+/// Returns for how long a node may show no progress in its phase.
+fn usual_silence(update: &WatchedUpdate, track: &NodeTracker) -> Duration {
+    match (&*track.standstill, update.timings.phase_duration(track.phase), track.phase) {
+        (Some(standstill), ..) if standstill.is_blocked || track.phase == NodePhase::Draining => QUIET,
+        (_, Some((_, p90)), _) => (p90 * 2).max(POD_MOVE),
+        (_, None, NodePhase::Down | NodePhase::Back) => NODE_PHASE,
+        (_, None, _) => POD_MOVE * 2,
+    }
 }
 
 /// Formats a suffix that lists the unready critical pods, or returns an empty string if there are none.

@@ -314,7 +314,7 @@ fn reports_unready_critical_pod_as_delay() {
     pod.node = Some("worker-2".into());
     pod.waiting = Some("CrashLoopBackOff".into());
     sim.cluster.observe(Observation::Pods(vec![Delta::Upsert(pod.into())]));
-    sim.advance(45);
+    sim.advance(125);
 
     let UpdatePace::Quiet(message) = sim.rolling_update.pace(sim.now) else {
         panic!("{:?}", sim.rolling_update.pace(sim.now))
@@ -324,7 +324,6 @@ fn reports_unready_critical_pod_as_delay() {
         message.contains("may be waiting for kube-system/dns-controller-1 (CrashLoopBackOff)"),
         "{message}"
     );
-    assert!(message.starts_with("no progress for"), "{message}");
 
     sim.advance(120);
     let pace = sim.rolling_update.pace(sim.now);

@@ -98,13 +98,12 @@ fn distinguishes_quiet_from_stuck_using_samples() {
     sim.drain("worker-3", 5);
     sim.set_unreachable("worker-3");
     sim.advance(45);
+    assert_eq!(sim.rolling_update.pace(sim.now), UpdatePace::Moving);
 
-    let UpdatePace::Quiet(message) = sim.rolling_update.pace(sim.now) else {
-        panic!("{:?}", sim.rolling_update.pace(sim.now))
-    };
-    assert_eq!(message, "no progress observed for 45s: worker-3 has been down for 45s (typically 30s)");
+    sim.advance(20);
+    assert!(matches!(sim.rolling_update.pace(sim.now), UpdatePace::Quiet(_)), "twice the usual 30s is slow");
 
-    sim.advance(60);
+    sim.advance(40);
     assert!(current_stall(&sim).is_some(), "three times the slow tenth is late");
     assert_eq!(sim.phase("worker-3"), NodePhase::Down);
 
