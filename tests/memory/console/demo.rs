@@ -59,9 +59,17 @@ fn blocked_drain_and_update_need_no_restart() {
         console.type_line("").await;
         see(console, "surge?", 5).await;
         console.type_text("y").await;
-        see(console, "resolve done", 60).await;
-        console.type_text("6").await;
-        see(console, "complete", 120).await;
+        let screen = see(console, "resolve done", 60).await;
+        assert!(!screen.contains("U uncordon"), "the cordon is kured's:\n{screen}");
+        press(console, KeyCode::Esc).await;
+        see(console, "workers 2/3", 2).await;
+
+        console.type_text(":").await;
+        let node = screen.split_whitespace().find(|word| word.starts_with("worker-")).expect("a node");
+        console.type_line(&format!("uncordon {}", node.trim_end_matches(':'))).await;
+        see(console, "kured is working on", 5).await;
+        press(console, KeyCode::Esc).await;
+        see(console, "complete", 180).await;
         console.hang_up();
     });
 

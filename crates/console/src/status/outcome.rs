@@ -1,7 +1,7 @@
 //! Summarizes a finished run from the current cluster state: whether its nodes are healthy and which problems
 //! remain.
 
-use crate::model::Model;
+use crate::model::{Model, Pane};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::health::checklist::regressions;
 use pitstop_domain::run::kinds::Kind;
@@ -140,8 +140,22 @@ fn success_message(model: &Model, run: &RunView, result: &RunResult) -> String {
     if runs_elsewhere { format!("{text}; pods rescheduled") } else { text }
 }
 
-/// Returns the node of the open run, if that has ended and the node is still cordoned.
+/// Returns the node of the open run, if that has ended and its own cordon remains. Another user or tool may still
+/// need any other cordon.
 pub fn left_cordoned(model: &Model) -> Option<&NodeName> {
-    let node = model.open_run().filter(|run| run.state.is_terminal())?.single_node()?;
-    model.known.cluster.nodes.get(node)?.cordoned.then_some(node)
+    let run = model.open_run().filter(|run| run.state.is_terminal())?;
+    let node = run.single_node()?;
+    model.known.cluster.nodes.get(node)?.is_cordoned_by(&run.id).then_some(node)
+}
+
+/// Returns whether the open run is a finished remedy for another tool's update, which the user returns to.
+pub fn returns_to_update(model: &Model) -> bool {
+    let update = &model.watch.update;
+    let is_finished_remedy =
+        model.open_run().is_some_and(|run| run.kind == Kind::Resolve && run.state.is_terminal());
+    is_finished_remedy
+        && model.focus == Pane::Run
+        && update.is_rolling()
+        && !update.is_incidental()
+        && model.live_runs().next().is_none()
 }

@@ -316,11 +316,13 @@ fn go_back(model: &mut Model) {
     } else if pane == Pane::WatchedUpdate && model.lists_tracks() {
         model.lists.rolling_update = crate::model::list::ListState::default();
     } else if model.shows_unfinished_banner || model.watch.shows_banner || is_run_over {
+        let next =
+            if crate::status::outcome::returns_to_update(model) { Pane::WatchedUpdate } else { Pane::Nodes };
         model.shows_unfinished_banner = false;
         model.watch.shows_banner = false;
         model.open.take_if(|_| is_run_over);
         if pane == Pane::Run && is_run_over {
-            model.focus = Pane::Nodes;
+            model.focus = next;
         }
     } else if model.is_zoomed {
         model.is_zoomed = false;

@@ -386,7 +386,8 @@ fn finished_banner(style: &FrameStyle, model: &Model, run: &RunView, is_shown: b
             }
         }
     };
-    Some(Banner::new(tone, text, key_hints(model, &[(Command::Back, "close")])))
+    let back = if crate::status::outcome::returns_to_update(model) { "update" } else { "close" };
+    Some(Banner::new(tone, text, key_hints(model, &[(Command::Back, back)])))
 }
 
 /// The columns available for listing the nodes that a roll is working on. The rest are only counted.

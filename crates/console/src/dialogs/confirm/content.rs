@@ -294,6 +294,12 @@ fn cordon_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mut 
 
 fn uncordon_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mut Vec<Fact>) {
     for row in request.nodes.iter().filter_map(|node| model.known.cluster.nodes.get(node)) {
+        if let Some(tool) = model.watch.update.tool_working_on(row, &model.known.cluster) {
+            let text =
+                format!("{tool} is working on {}; pods that start there may go down with it", row.name);
+            facts.push(Fact::with_tone(FactTone::Bad, "warning", text));
+        }
+
         if let Some(note) = &row.cordon {
             let since = note
                 .since

@@ -28,7 +28,7 @@ pub struct Hint {
 /// Returns the footer hints, with the open run's keys before the pane's keys. Unavailable run keys are
 /// omitted, while unavailable pane keys are dimmed.
 pub fn footer_hints(model: &Model) -> Vec<Hint> {
-    bindings(model.setup.preset)
+    let mut hints: Vec<Hint> = bindings(model.setup.preset)
         .filter(|binding| !binding.label.is_empty() && is_offered(model, binding))
         .filter(|binding| {
             let is_optional = binding.scope == KeyScope::OpenRun
@@ -42,7 +42,14 @@ pub fn footer_hints(model: &Model) -> Vec<Hint> {
             label: binding.label.to_owned(),
             disabled_reason: rejection_reason(model, binding.command),
         })
-        .collect()
+        .collect();
+
+    if crate::status::outcome::returns_to_update(model) {
+        let key = Key::new(super::Code::Esc);
+        let label = "back to the update".to_owned();
+        hints.insert(0, Hint { key: Some(key), keys: key.to_string(), label, disabled_reason: None });
+    }
+    hints
 }
 
 /// Returns the footer hints while the run pane holds a confirmation. Each leaves it unanswered.

@@ -258,6 +258,12 @@ impl NodeRow {
         note.is_some_and(|note| !note.is_for(CordonNote::PLAIN_CORDON))
     }
 
+    /// Returns whether `run` has cordoned the node, rather than found it cordoned.
+    pub fn is_cordoned_by(&self, run: &RunId) -> bool {
+        let is_own = |note: &CordonNote| note.run.as_ref() == Some(run) && note.prior_cordoned != Some(true);
+        self.cordoned && self.cordon.as_ref().is_some_and(is_own)
+    }
+
     /// Creates a row for a node of which only the name is known.
     pub fn placeholder(name: NodeName) -> Self {
         Self { name, ..Self::default() }

@@ -316,6 +316,17 @@ impl WatchedUpdate {
         self.driver.name.as_deref()
     }
 
+    /// Returns the tool that has claimed or marked the node, or else the driver of its update in progress.
+    pub fn tool_working_on<'a>(&'a self, row: &NodeRow, cluster: &'a ClusterState) -> Option<&'a str> {
+        let claim = cluster.actors.iter().find(|actor| actor.node.as_ref() == Some(&row.name));
+        if let Some(claim) = claim {
+            return Some(&claim.tool);
+        }
+        let track =
+            self.track(&row.name).filter(|track| track.phase.is_active() && !track.is_single_node_run)?;
+        if self.is_recognized() { self.driver() } else { track.marks.tool() }
+    }
+
     /// Returns whether the activity amounts to a rolling update rather than cordons, scaling or the
     /// maintenance of a single node.
     pub fn is_recognized(&self) -> bool {

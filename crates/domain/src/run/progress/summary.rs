@@ -91,10 +91,20 @@ fn is_drain(run: &RunView) -> bool {
 
 /// Returns the uncordon command to run later if the run intentionally leaves its nodes cordoned.
 pub fn uncordon_reminder(run: &RunView) -> Option<String> {
-    let nodes = without_lost(run, &serviced_nodes(run));
+    let mut nodes = without_lost(run, &serviced_nodes(run));
+    nodes.retain(|node| !found_cordoned(run, node));
     let leaves_cordoned = (run.kind.rules().leaves_cordoned || is_drain(run)) && !nodes.is_empty();
     leaves_cordoned
         .then(|| format!("when you are done, run {}", crate::cmd!("pitstop uncordon {}", ..&nodes)))
+}
+
+/// Returns whether someone else had cordoned `node`, and may still need that.
+fn found_cordoned(run: &RunView, node: &NodeName) -> bool {
+    let node_runs = run.roll.iter().flat_map(|roll| &roll.node_runs).filter_map(|it| it.child.as_deref());
+    std::iter::once(run).chain(node_runs).flat_map(|run| &run.steps).any(|view| {
+        let is_its_cordon = view.step.kind == StepKind::Cordon && view.step.node.as_ref() == Some(node);
+        is_its_cordon && matches!(view.state, StepState::Ended(Outcome::Skipped(_), _))
+    })
 }
 
 /// Returns whether `node` was cordoned after the run's uncordon step, if that step shows it.
