@@ -123,6 +123,37 @@ fn shows_and_opens_the_failed_run_of_a_colleague() {
 }
 
 #[test]
+fn healthy_reboot_by_a_colleague_raises_no_alarm() {
+    // The node returns at different times between two renewals of the lock.
+    for boot in [5, 12, 20] {
+        block_on_paused(async {
+            let env = TestEnv::new(&format!("[timings]\nboot = '{boot}s'"));
+            let mut theirs = env.backends.clone();
+            theirs.settings.holder = "bob@laptop".into();
+            theirs.settings.state_dir = env.dir.path().join("bob");
+
+            open(&env, async |console| {
+                console.wait_for("can lose 1").await;
+                let run = User::new(&theirs).begin(&Request::new(Kind::Reboot, vec!["cp-2".into()])).await;
+                let observe = async {
+                    loop {
+                        let screen = console.wait_for("").await;
+                        assert!(!screen.contains("! details"), "{screen}");
+                        sleep(Duration::from_millis(300)).await;
+                    }
+                };
+                tokio::select! {
+                    (view, _) = run.finish() => assert_eq!(view.state, pitstop::domain::RunState::Done),
+                    () = observe => {}
+                }
+                console.hang_up();
+            })
+            .await;
+        });
+    }
+}
+
+#[test]
 fn a_lost_zone_is_one_problem() {
     let lost =
         [3, 6, 9, 12].map(|number| format!("[[node]]\nname = 'worker-{number}'\nlost = '2m'\n")).concat();

@@ -17,6 +17,9 @@ pub fn of(model: &Model, node: &NodeName) -> Option<Service> {
     if let Some(service) = runs.find_map(|run| of_run(model, run, node)) {
         return Some(service);
     }
+    if let Some(service) = of_unreported_reboot(model, node) {
+        return Some(service);
+    }
     // Only its run can explain the outage of a node that pitstop has cordoned for maintenance.
     let is_own = model.known.cluster.nodes.get(node).is_some_and(|row| row.is_cordoned_for_maintenance());
     if is_own || model.run_on(node).is_some() { None } else { of_other_tool(model, node) }
@@ -32,6 +35,31 @@ pub fn colleagues_run(model: &Model) -> Option<&RunView> {
         .filter(|lock| lock.failure_note.is_none() && !lock.is_stale(model.now))?;
     let run = model.known.foreign_run.as_deref().filter(|run| lock.run.as_ref() == Some(&run.id))?;
     model.live_runs().all(|own| own.id != run.id).then_some(run)
+}
+
+/// The copy of a colleague's run is read only when its lock is renewed, so it can be several steps behind. The
+/// node itself shows that the run has requested a reboot.
+fn of_unreported_reboot(model: &Model, node: &NodeName) -> Option<Service> {
+    let run =
+        colleagues_run(model).filter(|run| run.nodes.contains(node) && run.state != RunState::Failed)?;
+    let mut steps = with_node_runs(run).flat_map(|run| &run.steps);
+    let is_reported = steps.any(|view| {
+        view.step.kind == StepKind::Reboot
+            && view.step.node.as_ref() == Some(node)
+            && (view.request_sent || view.state.is_done())
+    });
+    let row = model.known.cluster.nodes.get(node).filter(|row| row.is_cordoned_for_maintenance())?;
+    let is_overdue =
+        !row.is_ready() && row.ready_since.is_some_and(|at| model.now.since(at) >= OTHER_TOOL_TIME);
+    if is_reported || is_overdue {
+        return None;
+    }
+
+    if row.is_reboot_pending {
+        return Some(Service::OnTime("rebooting"));
+    }
+    let has_just_booted = row.booted.is_some_and(|at| at >= run.started && model.now.since(at) < REJOIN_TIME);
+    has_just_booted.then_some(Service::OnTime("rejoining"))
 }
 
 /// Returns `run` and its node runs that are in progress.
