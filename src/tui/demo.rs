@@ -71,7 +71,7 @@ impl Demo {
         self.deploy_blocking_app()?;
         let mut addition = Scenario::parse(&format!(
             "workload = [{{ kind = 'DaemonSet', namespace = 'kube-system', name = 'kured', start = '0s', ready = '0s' }}]
-             actor = [{{ kind = 'kured', at = '1s', interval = '0s', kernel = '6.8.0-{}-generic' }}]",
+             actor = [{{ kind = 'kured', at = '1s', interval = '0s', graceful_shutdown = true, kernel = '6.8.0-{}-generic' }}]",
             self.next_kernel.fetch_add(1, Ordering::Relaxed)
         ))?;
 

@@ -50,6 +50,8 @@ fn blocked_drain_and_update_need_no_restart() {
         console.type_text("7").await;
         let screen = see(console, "will block", 15).await;
         assert!(screen.contains("kured") && screen.contains("0 of 3"), "{screen}");
+        assert!(!screen.contains("payments at the drain"), "a pod that blocks keeps serving:\n{screen}");
+        see(console, "█ down", 60).await;
         let screen = see(console, "1 of 3", 90).await;
         assert!(!screen.contains("no estimate"), "{screen}");
 

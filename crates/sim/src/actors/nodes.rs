@@ -51,6 +51,11 @@ impl Actor {
         let boot_id = self.infra.boot_id(name);
         self.install_software(name, false).await;
         self.infra.reboot(name);
+        if self.spec.graceful_shutdown {
+            let state = json!({"type": "Ready", "status": "False", "reason": "KubeletNotReady", "message": "node is shutting down"});
+            let now = crate::store::clock::format_seconds(self.infra.now());
+            drop(self.infra.store.modify(&NODES, "", name, |node| read::set_condition(node, state, &now)));
+        }
         self.wait_for_boot(name, &boot_id).await?;
         self.infra.set_host_state(name, false, self.spec.kernel.as_deref());
         Ok(())

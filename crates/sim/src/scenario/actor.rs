@@ -40,6 +40,9 @@ pub struct ActorSpec {
     /// The operation that a manual update performs on each node.
     #[serde(default)]
     pub work: Work,
+    /// Whether a kubelet reports NotReady before its reboot, as with graceful node shutdown.
+    #[serde(default)]
+    pub graceful_shutdown: bool,
     /// The intervention to make when evictions stay blocked.
     pub relief: Option<Relief>,
 }

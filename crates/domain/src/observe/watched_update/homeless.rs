@@ -121,6 +121,7 @@ pub(super) fn expected_loss(
         (lost, _) if lost.is_lasting_loss() => {
             lasting(app, format!("at the drain of {node}: {}", lost.warning()?))
         }
+        _ if !forecast.causes_downtime() => return None,
         _ => {
             let why = format!("at the drain of {node}: {}", forecast.warning(WarningKind::Outage)?);
             ExpectedLoss { is_brief: true, ..temporary(app, why) }
