@@ -40,6 +40,15 @@ fn pod_that_is_only_starting_at_the_end_is_awaited() {
 }
 
 #[test]
+fn daemon_pod_that_is_being_replaced_at_the_end_is_awaited() {
+    let agent =
+        "[timings]\npod_stop = '25s'\n[[workload]]\nkind = 'DaemonSet'\nnamespace = 'ops'\nname = 'agent'";
+    let deletion = "{ at = '130s', action = { do = 'delete-pod', namespace = 'ops', name = 'agent*' } }";
+    let watched = Watched::json(&in_place(agent, deletion), async |_| {});
+    assert_eq!((watched.exit, watched.faults()), (Some(Exit::Done), vec![]), "{}", watched.account());
+}
+
+#[test]
 fn failed_release_is_listed_and_fails_nothing() {
     let web = "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'web'\nnode_selector = { agentpool = 'main' }";
     let watched = Watched::json(&in_place(web, ""), async |env| {

@@ -161,7 +161,7 @@ fn only_reads(effect: &Effect) -> bool {
 }
 
 fn is_roll_effect(effect: &Effect) -> bool {
-    matches!(effect, Effect::SaveUpdate | Effect::Notify(_))
+    matches!(effect, Effect::SaveUpdate | Effect::Survey(_) | Effect::Notify(_))
 }
 
 fn perform(model: &mut Model, act: &Action) {

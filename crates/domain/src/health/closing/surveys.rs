@@ -58,7 +58,9 @@ impl Surveys {
             if survey.services.is_some() {
                 taken.serving.get_or_insert_default().extend(survey.serving(cluster));
             }
-            taken.before = survey;
+            if survey.daemon_sets.is_some() {
+                taken.before = survey;
+            }
         } else if taken.closing_since.is_some_and(|since| since <= survey.request.at) {
             taken.after = Some(survey);
         }

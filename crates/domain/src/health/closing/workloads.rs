@@ -128,6 +128,7 @@ impl WorkloadCheck<'_> {
         let mut rows = vacated.iter().filter_map(|node| self.cluster.nodes.get(node.name));
         let is_touched = nodes.is_none() || vacated.iter().any(|node| existing == 0 || !node.is_made_to_fit);
         let link = match (opening.placement_of(app), placement) {
+            _ if workload.is_released => Link::Released,
             (_, Some(now)) if rows.any(|row| now.includes(row)) => Link::Update,
             (Some(before), Some(now)) if before != now => Link::Released,
             _ if is_touched => Link::Unexplained,

@@ -316,11 +316,6 @@ impl ImpactTracker {
         self.apps.get(&workload_of(pod)?)?.replica_of(&pod.key)
     }
 
-    /// Returns whether a replica was added or blamed since the last observation.
-    pub fn has_news(&self) -> bool {
-        self.has_news
-    }
-
     /// Sets whether the maintenance is over. From then on, its record can only improve.
     pub fn set_closed(&mut self, is_closed: bool) {
         self.is_closed = is_closed;

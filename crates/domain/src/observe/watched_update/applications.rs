@@ -120,7 +120,7 @@ impl Applications {
 
         let awaits_cron_job = self.record.lasting_job_failures().any(|job| job.cron_run.is_some());
         (awaits_cron_job && waited < POD_MOVE + BLIP)
-            || (working.has_starting_pods && waited < NODE_PHASE)
+            || working.has_starting_pods
             || working.restarts.is_settling(ended, now)
             || working.tracker.is_settling(ended, now)
     }
@@ -182,9 +182,7 @@ impl Applications {
 
         if self.is_comparison_due(work, now) {
             self.compare(work, &pods, now);
-        }
-        // The result may be read at once, so the record must have what the comparison has found.
-        if self.working.tracker.has_news() {
+            // The result may be read at once, so the record must have what the comparison has found.
             self.working.tracker.observe(&pods, now, work, &mut self.record);
         }
         self.record.surplus.clear();
@@ -222,14 +220,26 @@ impl Applications {
             return;
         };
         let update = work.update;
-        let Working { tracker, placements, compared_at, has_starting_pods, .. } = &mut *self.working;
+        let Working { tracker, placements, compared_at, has_starting_pods, last_busy, .. } =
+            &mut *self.working;
         *compared_at = now;
 
+        let ended = update.fleet.last_completion().unwrap_or_default().max(*last_busy);
+        let may_wait = update.is_rolling() && now.since(ended) < NODE_PHASE;
         let record = &self.record;
-        let mut comparison =
-            Comparison { work, baseline, placements, pods, record, tracker, now, is_settling: false };
+        let mut comparison = Comparison {
+            work,
+            baseline,
+            placements,
+            pods,
+            record,
+            tracker,
+            now,
+            may_wait,
+            is_settling: false,
+        };
         let mut faults = comparison.run();
-        *has_starting_pods = comparison.is_settling;
+        *has_starting_pods = comparison.is_settling && may_wait;
 
         // The components of a node in progress are expected to be down, and counting them reads every pod.
         if update.fleet.active().is_empty() && update.fleet.totals().pending() == 0 {

@@ -9,6 +9,7 @@ use crate::base::ids::NodeName;
 use crate::base::table::Table;
 use crate::base::time::Stamp;
 use crate::cluster::apps::{AppPods, Application, group_by_app, unready_since};
+use crate::cluster::node::NodeRow;
 use crate::cluster::pod::{PodPhase, PodRow};
 use crate::health::closing::{Fault, Workload, WorkloadCheck};
 use crate::health::record::Trend;
@@ -30,6 +31,8 @@ pub(super) struct Comparison<'a> {
     pub record: &'a AppRecord,
     pub tracker: &'a mut ImpactTracker,
     pub now: Stamp,
+    /// Whether there is still time for a pod to start.
+    pub may_wait: bool,
     /// Whether a workload is worse, and its pods may only be starting. The update must not end yet.
     pub is_settling: bool,
 }
@@ -43,7 +46,6 @@ impl<'a> Comparison<'a> {
             surveys: &update.surveys,
             now: self.now,
         };
-        let is_closed = update.surveys.is_closed(self.now);
 
         let mut faults = Vec::new();
         for (app, pods) in self.suspects() {
@@ -51,7 +53,7 @@ impl<'a> Comparison<'a> {
             match self.baseline.trend_of(&app, health) {
                 // After the end, the record can only improve.
                 Trend::Worse(_) if update.is_rolling() => {
-                    if self.follow_unstarted(&pods) && !is_closed {
+                    if self.follow_unstarted(&pods) && self.may_wait {
                         continue;
                     }
                 }
@@ -63,8 +65,12 @@ impl<'a> Comparison<'a> {
             faults.extend(self.workload(&app, pods).and_then(|workload| self.judge(&check, workload)));
         }
 
-        // While a node is replaced, its DaemonSets rightly lack a pod.
-        if is_closed {
+        // A DaemonSet rightly lacks a pod while a node is replaced, or until a terminating one is gone.
+        let is_leaving = |pod: &PodRow| {
+            pod.deleting.is_some() && pod.is_daemon() && cluster.node_of(pod).is_some_and(NodeRow::is_ready)
+        };
+        self.is_settling |= update.fleet.active().is_empty() && self.pods.values().any(is_leaving);
+        if update.surveys.is_closed(self.now) {
             let daemons = group_by_app(self.pods.values().filter(|pod| pod.is_daemon()));
             for app in self.baseline.daemon_sets() {
                 let workload = self.workload(app, daemons.get(app).cloned().unwrap_or_default());
@@ -146,10 +152,10 @@ impl<'a> Comparison<'a> {
         let worse = check.check_readiness(workload, outage.map_or(0, |outage| outage.desired))?;
         let has_lasted = worse.failing_since.is_some_and(|at| self.now.since(at) >= POD_MOVE)
             || outage.is_some_and(|outage| outage.pod.is_none() && outage.is_overdue);
-        if has_lasted || check.surveys.is_closed(self.now) {
-            return Some(worse.fault);
+        if !has_lasted && self.may_wait && worse.fault.link.is_decisive() {
+            self.is_settling = true;
+            return None;
         }
-        self.is_settling |= worse.fault.link.is_decisive();
-        None
+        if has_lasted || check.surveys.is_closed(self.now) { Some(worse.fault) } else { None }
     }
 }
