@@ -290,13 +290,7 @@ impl AppRecord {
             None => &mut self.unrelated,
         };
         list.push(new);
-
-        if list.len() > CAPACITY {
-            let finished = list.iter().enumerate().filter(|(_, outage)| outage.is_over);
-            if let Some((shortest, _)) = finished.min_by_key(|(_, outage)| outage.duration()) {
-                list.remove(shortest);
-            }
-        }
+        super::bystanders::keep_longest(list, CAPACITY);
     }
 }
 

@@ -19,7 +19,7 @@ use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::health::closing::Fault;
 use crate::health::record::HealthRecord;
-use crate::observe::impact::{AppQuery, AppReading, AppRecord, ImpactTracker};
+use crate::observe::impact::{AppRecord, ImpactTracker};
 use crate::observe::timing::{BLIP, NODE_PHASE, POD_MOVE};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -100,12 +100,8 @@ impl Applications {
         }
     }
 
-    pub fn take_queries(&mut self, now: Stamp) -> Vec<AppQuery> {
-        self.working.tracker.take_queries(now)
-    }
-
-    pub fn apply_reading(&mut self, reading: &AppReading) {
-        self.working.tracker.apply_reading(reading);
+    pub fn tracker(&mut self) -> &mut ImpactTracker {
+        &mut self.working.tracker
     }
 
     /// Returns whether it is too early to judge the applications.

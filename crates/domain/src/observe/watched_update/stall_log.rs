@@ -19,12 +19,6 @@ struct StallKey {
     budget: Option<BudgetKey>,
 }
 
-impl StallKey {
-    fn of(stall: &Stall) -> Self {
-        Self { node: stall.node.clone(), budget: stall.budget.clone() }
-    }
-}
-
 /// The stall that was last reported in the timeline.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -33,7 +27,8 @@ pub(super) struct ReportedStall(Option<StallKey>);
 impl ReportedStall {
     /// Adds an entry if the worst stall has changed or cleared.
     pub fn update(&mut self, stall: Option<Stall>, is_rolling: bool, now: Stamp, timeline: &mut Timeline) {
-        let key = stall.as_ref().map(StallKey::of);
+        let key =
+            stall.as_ref().map(|stall| StallKey { node: stall.node.clone(), budget: stall.budget.clone() });
         if key == self.0 {
             return;
         }
