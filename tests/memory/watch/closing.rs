@@ -25,7 +25,7 @@ fn crash_after_the_last_node_is_judged_by_its_time_and_its_node() {
             format!("{{ at = '{at}s', action = {{ do = 'crash', namespace = 'data', name = 'db-0' }} }}");
         let watched = Watched::json(&in_place(&db_on(node), &crash), async |_| {});
 
-        let account = watched.account();
+        let account = watched.result_event();
         assert_eq!(watched.exit, Some(exit), "{node} {at}: {account}");
         assert_eq!(watched.faults(), faults, "{node} {at}: {account}");
         assert!(account["at"].as_i64() >= account["ended"].as_i64().map(|ended| ended + 60_000));
@@ -36,7 +36,7 @@ fn crash_after_the_last_node_is_judged_by_its_time_and_its_node() {
 fn pod_that_is_only_starting_at_the_end_is_awaited() {
     let deletion = "{ at = '135s', action = { do = 'delete-pod', namespace = 'data', name = 'db-0' } }";
     let watched = Watched::json(&in_place(&(db_on("worker-2") + "ready = '90s'"), deletion), async |_| {});
-    assert_eq!((watched.exit, watched.faults()), (Some(Exit::Done), vec![]), "{}", watched.account());
+    assert_eq!((watched.exit, watched.faults()), (Some(Exit::Done), vec![]), "{}", watched.result_event());
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn daemon_pod_that_is_being_replaced_at_the_end_is_awaited() {
         "[timings]\npod_stop = '25s'\n[[workload]]\nkind = 'DaemonSet'\nnamespace = 'ops'\nname = 'agent'";
     let deletion = "{ at = '130s', action = { do = 'delete-pod', namespace = 'ops', name = 'agent*' } }";
     let watched = Watched::json(&in_place(agent, deletion), async |_| {});
-    assert_eq!((watched.exit, watched.faults()), (Some(Exit::Done), vec![]), "{}", watched.account());
+    assert_eq!((watched.exit, watched.faults()), (Some(Exit::Done), vec![]), "{}", watched.result_event());
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn problem_of_a_ready_node_fails_the_update_only_if_it_is_new_on_an_updated_node
             after(at).await;
             report_condition(env, node, kind);
         });
-        assert_eq!(watched.exit, Some(exit), "{node} {kind}: {}", watched.account());
+        assert_eq!(watched.exit, Some(exit), "{node} {kind}: {}", watched.result_event());
         assert_eq!(watched.faults(), faults, "{node} {kind}");
     }
 }
@@ -114,7 +114,7 @@ fn daemon_set_that_loses_its_nodes_with_their_label_has_an_unknown_cause() {
                 label(env, node, "false");
             }
         });
-        assert_eq!(watched.exit, Some(exit), "{unlabeled:?}: {}", watched.account());
+        assert_eq!(watched.exit, Some(exit), "{unlabeled:?}: {}", watched.result_event());
     }
 }
 
@@ -144,7 +144,7 @@ fn deleted_node_is_no_shortage_of_a_daemon_set() {
             env.sim.act(toml::from_str(&fault.replace("AGENT", name).replace(", ", "\n")).unwrap()).await;
         });
 
-        let account = watched.account();
+        let account = watched.result_event();
         assert_eq!(watched.exit, Some(Exit::Done), "{account}");
         let caused = account["applications"]["degraded"].as_array().unwrap();
         assert!(caused.iter().all(|period| period["app"]["kind"] != "DaemonSet"), "{account}");
@@ -182,7 +182,7 @@ fn failing_owner_is_quoted() {
             let own = |it: &mut Value| it["metadata"]["ownerReferences"] = json!([owner]);
             env.sim.store().modify(&STATEFUL_SETS, "data", "db", own).unwrap();
         });
-        assert_eq!(watched.faults(), faults, "{}", watched.account());
+        assert_eq!(watched.faults(), faults, "{}", watched.result_event());
     }
 }
 
@@ -191,7 +191,7 @@ fn result_states_that_unreadable_services_were_not_compared() {
     let count = |events: &str| {
         let watched = Watched::json(&in_place("", events), async |_| {});
         assert_eq!(watched.exit, Some(Exit::Done));
-        watched.account()["not_compared"].as_array().unwrap().len()
+        watched.result_event()["not_compared"].as_array().unwrap().len()
     };
     let fault = |effect: &str| {
         format!(

@@ -70,14 +70,14 @@ impl Watched {
         events.filter(|event| event["event"] == name).collect()
     }
 
-    fn account(&self) -> Value {
+    fn result_event(&self) -> Value {
         self.events("account").pop().expect("a result")
     }
 
     /// Returns the kind and the link of each fault in the result.
     fn faults(&self) -> Vec<String> {
         let describe = |fault: &Value| format!("{} {}", fault["kind"], fault["link"]).replace('"', "");
-        self.account()["faults"].as_array().expect("a list").iter().map(describe).collect()
+        self.result_event()["faults"].as_array().expect("a list").iter().map(describe).collect()
     }
 }
 
