@@ -125,7 +125,7 @@ fn shows_and_opens_the_failed_run_of_a_colleague() {
 #[test]
 fn healthy_reboot_by_a_colleague_raises_no_alarm() {
     // The node returns at different times between two renewals of the lock.
-    for boot in [5, 12, 20] {
+    for boot in [5, 20, 30] {
         block_on_paused(async {
             let env = TestEnv::new(&format!("[timings]\nboot = '{boot}s'"));
             let mut theirs = env.backends.clone();

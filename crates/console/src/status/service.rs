@@ -38,28 +38,27 @@ pub fn colleagues_run(model: &Model) -> Option<&RunView> {
 }
 
 /// The copy of a colleague's run is read only when its lock is renewed, so it can be several steps behind. The
-/// node itself shows that the run has requested a reboot.
+/// node itself shows that the run has requested a reboot, or that it has just booted.
 fn of_unreported_reboot(model: &Model, node: &NodeName) -> Option<Service> {
     let run =
         colleagues_run(model).filter(|run| run.nodes.contains(node) && run.state != RunState::Failed)?;
+    let row = model.known.cluster.nodes.get(node).filter(|row| row.is_cordoned_for_maintenance())?;
+    if row.booted.is_some_and(|at| at >= run.started && model.now.since(at) < REJOIN_TIME) {
+        return Some(Service::OnTime("rejoining"));
+    }
+
     let mut steps = with_node_runs(run).flat_map(|run| &run.steps);
     let is_reported = steps.any(|view| {
         view.step.kind == StepKind::Reboot
             && view.step.node.as_ref() == Some(node)
             && (view.request_sent || view.state.is_done())
     });
-    let row = model.known.cluster.nodes.get(node).filter(|row| row.is_cordoned_for_maintenance())?;
     let is_overdue =
         !row.is_ready() && row.ready_since.is_some_and(|at| model.now.since(at) >= OTHER_TOOL_TIME);
-    if is_reported || is_overdue {
+    if is_reported || is_overdue || !row.is_reboot_pending {
         return None;
     }
-
-    if row.is_reboot_pending {
-        return Some(Service::OnTime("rebooting"));
-    }
-    let has_just_booted = row.booted.is_some_and(|at| at >= run.started && model.now.since(at) < REJOIN_TIME);
-    has_just_booted.then_some(Service::OnTime("rejoining"))
+    Some(Service::OnTime("rebooting"))
 }
 
 /// Returns `run` and its node runs that are in progress.
