@@ -1,7 +1,14 @@
 //! Chooses how a workload moves without downtime.
 
-use crate::forecast::size::MAX_SURGE;
 use serde::{Deserialize, Serialize};
+
+/// The largest surge that is offered. Adding more pods than this is impractical during maintenance.
+pub const MAX_SURGE: i32 = 2;
+
+/// Returns whether a surge can have raised a count from `before` to `after`. None starts from zero.
+pub fn is_surge(before: i32, after: i32) -> bool {
+    before >= 1 && (1..=MAX_SURGE).contains(&after.saturating_sub(before))
+}
 
 /// A way to start a pod's successor before the pod leaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,9 +1,7 @@
 //! Computes the smallest surge, or the smallest PDB change, that allows one eviction.
 
 use crate::cluster::budget::{Amount, BudgetConstraint};
-
-/// The largest surge that is offered. Adding more pods than this is impractical during maintenance.
-pub const MAX_SURGE: i32 = 2;
+use crate::cluster::scaling::MAX_SURGE;
 
 /// Computes `desiredHealthy` for `pods` replicas as `disruption.go` does. Percentages round up for both
 /// fields.

@@ -11,7 +11,7 @@ use crate::store::spec::{RunSpec, StoredProbe, details, escape, invalid_copy, wi
 use pitstop_backend::host::Via;
 use pitstop_backend::kube::HostPodOptions;
 use pitstop_domain::base::text::join;
-use pitstop_domain::forecast::size::MAX_SURGE;
+use pitstop_domain::cluster::scaling::is_surge;
 use pitstop_domain::health::probe::ProbePace;
 use pitstop_domain::run::resume::OnResume;
 use pitstop_domain::run::review::TakeoverReview;
@@ -122,9 +122,7 @@ pub(crate) fn needs_approval(change: &TemporaryChange, record: &Record, settings
         TemporaryChange::BudgetChanged { .. } => false,
         // Its undo only sets the time of a restart, which is a rollout by the workload's own strategy.
         TemporaryChange::Restarting { .. } => true,
-        TemporaryChange::OwnerScaled { before, ours, .. } => {
-            *before >= 1 && (1..=MAX_SURGE).contains(&ours.saturating_sub(*before))
-        }
+        TemporaryChange::OwnerScaled { before, ours, .. } => is_surge(*before, *ours),
         // The minimum is raised from the current count, which can be far above the earlier minimum.
         TemporaryChange::HpaRaised { before, ours, .. } => before.unwrap_or(1) < *ours,
     };

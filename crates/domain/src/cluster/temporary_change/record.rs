@@ -7,7 +7,7 @@ use crate::base::ids::{NodeName, RunId};
 use crate::base::text::sanitize;
 use crate::base::time::Stamp;
 use crate::cluster::apps::Application;
-use crate::forecast::size::MAX_SURGE;
+use crate::cluster::scaling::is_surge;
 use serde::{Deserialize, Serialize};
 
 /// The start of the annotation's key. Each edit has its own annotation, so that concurrent ones do not conflict.
@@ -72,7 +72,7 @@ impl SurgeRecord {
             TemporaryChange::HpaRaised { before, ours, .. } => (before.unwrap_or(1), ours),
             _ => return false,
         };
-        before >= 1 && (1..=MAX_SURGE).contains(&ours.saturating_sub(before))
+        is_surge(before, ours)
     }
 }
 
