@@ -163,7 +163,7 @@ fn any_controller_that_manages_the_replicas_may_revert_a_surge() {
 fn gitops_is_suspended_if_nothing_else_avoids_downtime() {
     let mut facts = facts(MinAvailable(Pods(1)), 1);
     let workload = &mut facts.workloads.as_mut().unwrap()[0];
-    workload.strategy = Strategy::Rolling { surge: Pods(0), unavailable: Pods(1) };
+    workload.strategy = Strategy::Rolling { surge: Pods(1), unavailable: Pods(1) };
     workload.ownership.managers.insert("spec.replicas".into(), vec!["argocd-controller".into()]);
     workload.ownership.trackers.insert(DeployTool::ArgoCd, "a; b".into());
     assert_recommends(&facts, Remedy::Surge, "argocd app set 'a; b'");
