@@ -4,7 +4,9 @@
 
 use super::impact::{AppOutage, Prospect};
 use super::timing::{POD_MOVE, QUIET};
-use super::watched_update::{NodePhase, NodeTracker, UpdateEnd, UpdatePace, UpdateStage, WatchedUpdate};
+use super::watched_update::{
+    ExpectedBlock, NodePhase, NodeTracker, UpdateEnd, UpdatePace, UpdateStage, WatchedUpdate,
+};
 use crate::base::ids::{BudgetKey, NodeName};
 use crate::base::text::prefixed;
 use crate::base::time::{Stamp, format_duration};
@@ -216,13 +218,7 @@ impl Judge<'_> {
         let is_pending = |node: &NodeName| self.update.track(node).is_some_and(NodeTracker::is_pending);
         let expected = self.update.expected_blocks().iter();
         let ahead = expected.filter(move |block| block.nodes.iter().any(is_pending));
-        let blocks = ahead.map(|block| {
-            let command = crate::cmd!("pitstop plan resolve {} --ahead", block.budget);
-            (
-                block.budget.to_string(),
-                format!("{}; to prevent that, run {command}", block.headline(self.now)),
-            )
-        });
+        let blocks = ahead.map(|block| (block.budget.to_string(), self.describe_block(block)));
         let losses = self.update.expected_losses().iter().filter(|loss| loss.is_lasting);
         let forecasts = losses.map(|loss| (loss.app.to_string(), loss.to_string())).chain(blocks);
         forecasts.map(|(subject, text)| Cause {
@@ -230,5 +226,24 @@ impl Judge<'_> {
             topic: Topic::Forecast(subject),
             text,
         })
+    }
+
+    fn describe_block(&self, block: &ExpectedBlock) -> String {
+        // The update reaches no later node while the same PDB holds the current one.
+        for track in self.update.active_nodes() {
+            if let Some(current) = track.load.blocking().filter(|current| current.budget == block.budget)
+                && self
+                    .update
+                    .stalls(self.now)
+                    .iter()
+                    .all(|stall| stall.budget.as_ref() != Some(&block.budget))
+            {
+                let command = crate::cmd!("pitstop resolve {}", block.budget);
+                return format!("{} is {}; run {command}", track.name, current.describe());
+            }
+        }
+
+        let command = crate::cmd!("pitstop plan resolve {} --ahead", block.budget);
+        format!("{}; to prevent that, run {command}", block.headline(self.now))
     }
 }
