@@ -216,8 +216,7 @@ impl PodJson {
     }
 }
 
-/// Formats a forecast: the verdict and, with `is_verbose`, every pod.
-pub(crate) fn format_forecast(label: &str, forecast: &DrainForecast, is_verbose: bool) -> Vec<String> {
+pub(crate) fn format_verdict(label: &str, forecast: &DrainForecast, is_verbose: bool) -> Vec<String> {
     let has_unstartable =
         forecast.pods().any(|pod| matches!(pod.replacement, Replacement::CannotStart { .. }));
     let verdict = match forecast.verdict() {
@@ -231,8 +230,12 @@ pub(crate) fn format_forecast(label: &str, forecast: &DrainForecast, is_verbose:
         DrainVerdict::Unclear { .. } if !is_verbose => "unknown".to_owned(),
         verdict => verdict.describe(),
     };
+    wrap_labeled(label, &verdict, width())
+}
 
-    let mut lines = wrap_labeled(label, &verdict, width());
+/// Formats the notes of a forecast and, with `is_verbose`, every pod.
+pub(crate) fn format_details(forecast: &DrainForecast, is_verbose: bool) -> Vec<String> {
+    let mut lines = Vec::new();
     for note in &forecast.notes() {
         lines.extend(wrap_labeled("note: ", note, width()));
     }

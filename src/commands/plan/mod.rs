@@ -11,8 +11,8 @@ use crate::domain::cluster::owner_status::OwnerStatus;
 use crate::domain::health::checklist::summary;
 use crate::domain::health::gate::explain_hint;
 use crate::domain::{
-    ConfirmLevel, Exit, ExpectedComponent, Failure, Gate, GateId, Kind, LockChoice, NodeName, NodeScope,
-    Plan, Policy, Request, Verdict,
+    ConfirmLevel, DrainVerdict, Exit, ExpectedComponent, Failure, Gate, GateId, Kind, LockChoice, NodeName,
+    NodeScope, Plan, Policy, Request, Verdict,
 };
 use crate::engine::plan::estimate::RollEstimate;
 use crate::engine::plan::select::prepare_selected;
@@ -278,7 +278,15 @@ fn details(backends: &Backends, prepared: &Prepared, is_verbose: bool) -> Vec<St
             // "verdict: will finish" must not be read as the result of the whole run
             let is_verdict = request.kind == Kind::Drain && (prepared.refusals.is_empty() || request.blocked);
             let label = if is_verdict { "verdict: " } else { "drain forecast: " };
-            lines.extend(forecast::format_forecast(label, drains, is_verbose));
+            let is_in_result = drains.verdict() == DrainVerdict::Finishes
+                || prepared
+                    .checks
+                    .iter()
+                    .any(|gate| gate.name == GateId::DrainBlocked && gate.verdict == Verdict::Failed);
+            if is_verbose || !is_in_result {
+                lines.extend(forecast::format_verdict(label, drains, is_verbose));
+            }
+            lines.extend(forecast::format_details(drains, is_verbose));
         }
         None => {}
     }
@@ -353,20 +361,24 @@ fn print_plan_text(
         .zip(1..)
         .flat_map(|(step, number)| format_step(number, step, is_verbose));
 
-    let can_start = prepared.refusals.is_empty() && prepared.limits.is_empty();
-    let next = match prepared.confirmation.as_ref().filter(|_| can_start) {
-        None => "this run cannot start now; see the result above".to_owned(),
-        Some(ConfirmLevel::Key) => "to start, confirm with y or use --yes".to_owned(),
-        Some(ConfirmLevel::TypeName(name)) => format!("to start, type {name} or use --yes"),
-        Some(ConfirmLevel::TypeContext(name)) => {
-            format!("to start, type {name} or use --yes with --context {name}")
-        }
-    };
-
-    let more = if is_verbose { "" } else { "; for more detail, add --verbose" };
-    let next = wrap_labeled("", &format!("{next}{more}"), width());
+    let next =
+        if is_verbose { describe_start(prepared) } else { "for more detail, add --verbose".to_owned() };
+    let next = wrap_labeled("", &next, width());
     let sections = [result, summary.lines(width()), details, steps.collect(), next];
     let sections: Vec<String> =
         sections.iter().filter(|lines| !lines.is_empty()).map(|lines| lines.join("\n")).collect();
     print_line(&sections.join("\n\n"))
+}
+
+/// States how the run would be confirmed.
+fn describe_start(prepared: &Prepared) -> String {
+    let can_start = prepared.refusals.is_empty() && prepared.limits.is_empty();
+    match &prepared.confirmation {
+        Some(ConfirmLevel::Key) if can_start => "to start, confirm with y or use --yes".to_owned(),
+        Some(ConfirmLevel::TypeName(name)) if can_start => format!("to start, type {name} or use --yes"),
+        Some(ConfirmLevel::TypeContext(name)) if can_start => {
+            format!("to start, type {name} or use --yes with --context {name}")
+        }
+        _ => "this run cannot start now; see the result above".to_owned(),
+    }
 }
