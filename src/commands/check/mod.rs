@@ -190,7 +190,7 @@ pub async fn check(backends: &Backends, hosts: HostDetail, format: Format) -> Re
             })?;
         }
         Format::Text if exit == Exit::Done => {
-            print_line(&format!("{}{omitted}", format_healthy(context, &gates)))?;
+            print_line(&format!("{}{omitted}", format_healthy(context, &gates, &input)))?;
         }
         Format::Text => {
             for line in causes::describe(&problems) {
@@ -267,24 +267,16 @@ fn explain_forbidden(evidence: &str) -> Option<String> {
     Some(format!("no RBAC permission to {verb} {resource}; {fix}"))
 }
 
-/// Formats the summary for a healthy cluster, such as
-/// `ok: lab: 13 of 15 checks pass; not applicable: workers (there is no worker)`.
-fn format_healthy(context: &str, gates: &[Gate]) -> String {
-    let not_applicable: Vec<String> = gates
-        .iter()
-        .filter(|gate| gate.verdict == Verdict::NotApplicable)
-        .map(|gate| format!("{} ({})", gate.name, gate.evidence))
-        .collect();
-    let passed = gates.len() - not_applicable.len();
-    if not_applicable.is_empty() {
-        return format!("ok: {context}: {} passed", pluralize(passed, "check"));
-    }
+/// Formats the summary for a healthy cluster, such as `ok: lab: 13 checks passed`.
+fn format_healthy(context: &str, gates: &[Gate], input: &GateInput) -> String {
+    let passed = gates.iter().filter(|gate| gate.verdict != Verdict::NotApplicable).count();
+    let mut summary = format!("ok: {context}: {} passed", pluralize(passed, "check"));
 
-    format!(
-        "ok: {context}: {passed} of {} checks passed; not applicable: {}",
-        gates.len(),
-        not_applicable.join(", ")
-    )
+    // An older role may not list claims. That fails no check, but must not pass unnoticed.
+    if let Some(Err(failure)) = &input.claims {
+        summary += &format!("; not checked: claims ({})", failure.to_line());
+    }
+    summary
 }
 
 fn exit_status(gates: &[Gate]) -> Exit {
