@@ -289,7 +289,7 @@ async fn explain(
             let reasons = Vec::from_iter(refusals.unwrap_or_default());
             let limits = limits.unwrap_or_default();
             let head = result.map(|result| result_lines(result_label(result, limits), &reasons, limits));
-            let body = format_analysis(policy, &analysis, &offers, options.is_verbose);
+            let body = format_analysis(policy, &analysis, &offers, args.remedy, options.is_verbose);
             head.into_iter().flatten().chain(body).try_for_each(|line| print_line(&line))?;
         }
     }
@@ -332,6 +332,7 @@ fn format_analysis(
     policy: &Policy,
     analysis: &Analysis,
     offers: &[OfferJson<'_>],
+    chosen: Option<Remedy>,
     is_verbose: bool,
 ) -> Vec<String> {
     let mut lines = Vec::new();
@@ -365,23 +366,31 @@ fn format_analysis(
     }
 
     analysis.notes.iter().for_each(|note| add("note: ", note));
-    if !offers.is_empty() {
-        lines.extend([String::new(), "remedies (safest first):".to_owned()]);
-    }
-
-    let (listed, folded): (Vec<_>, Vec<_>) =
-        offers.iter().partition(|it| is_verbose || it.offer.first_unmet().is_none() || it.offer.is_forbidden);
-    lines.extend(listed.into_iter().flat_map(|offer| format_offer(offer, is_verbose)));
-
-    if !folded.is_empty() {
-        let names = crate::domain::base::text::join(folded.iter().map(|it| it.offer.remedy), ", ");
-        lines.extend(wrap_labeled(
-            "  unavailable: ",
-            &format!("{names} (for the reasons, add --verbose)"),
-            width(),
-        ));
-    }
+    lines.extend(format_offers(offers, chosen, is_verbose));
     lines
+}
+
+/// Describes every remedy with `is_verbose`. Otherwise, describes only the `chosen` one, or names those that
+/// are available.
+fn format_offers(offers: &[OfferJson<'_>], chosen: Option<Remedy>, is_verbose: bool) -> Vec<String> {
+    if offers.is_empty() {
+        return Vec::new();
+    }
+    if is_verbose {
+        let heading = [String::new(), "remedies (safest first):".to_owned()];
+        return heading
+            .into_iter()
+            .chain(offers.iter().flat_map(|offer| format_offer(offer, true)))
+            .collect();
+    }
+    if let Some(offer) = offers.iter().find(|it| Some(it.offer.remedy) == chosen) {
+        return std::iter::once(String::new()).chain(format_offer(offer, false)).collect();
+    }
+
+    let available = offers.iter().map(|it| it.offer).filter(|offer| offer.first_unmet().is_none());
+    let names = crate::domain::base::text::join(available.map(|offer| offer.remedy), ", ");
+    let names = if names.is_empty() { "none is available" } else { &names };
+    wrap_labeled("remedies (safest first): ", &format!("{names}; for details, add --verbose"), width())
 }
 
 /// Formats a remedy. Without `is_verbose`, omits the conditions that are met, the commands of a remedy that
