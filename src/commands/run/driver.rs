@@ -120,9 +120,11 @@ impl RunFollower {
         });
         let Some(reason) = warning.or_else(|| Some(hold?.why.clone())) else { return };
 
-        // On a terminal, the reason is already on the screen.
-        if !self.output.is_live() {
-            print_notice(&reason);
+        // On a terminal, the reason is already on the screen. Elsewhere, standard output has its details.
+        match &self.output {
+            RunOutput::Json(_) => print_notice(&reason),
+            output if output.is_live() => {}
+            _ => print_notice(reason.split("; ").next().unwrap_or(&reason)),
         }
 
         let is_held = view.unanswered.hold.is_some() && view.state != RunState::Failed;

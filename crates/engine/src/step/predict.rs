@@ -5,7 +5,7 @@ use crate::check::forecast::{
 };
 use crate::check::{owners, scaling};
 use crate::context::{StepContext, StepResult};
-use pitstop_domain::base::text::{abbreviate, pluralize};
+use pitstop_domain::base::text::{abbreviate, join, pluralize};
 use pitstop_domain::cluster::autoscaler::{NodeProspect, Prospects};
 use pitstop_domain::cluster::inspection::Hazard;
 use pitstop_domain::health::drain_findings::findings;
@@ -13,7 +13,7 @@ use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::run::progress::PodForecast;
 use pitstop_domain::{
     DrainOptions, DrainVerdict, Expectation, Failure, Forecast, GateId, Kind, NodeName, Outcome, PodClass,
-    Progress, Replacement, Roll, RunChange, Step, StepKind, Text, cmd,
+    PodKey, Progress, Replacement, Roll, RunChange, Step, StepKind, Text, cmd,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -124,11 +124,7 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
             ctx.warn(system.status().to_string()).await;
         }
     }
-    for pod in &pods {
-        for warning in &pod.warnings {
-            ctx.warn(format!("{}: {warning}", pod.pod)).await;
-        }
-    }
+    log_pod_warnings(ctx, &pods).await;
 
     let text = format!("{} on {node}", pluralize(pods.len(), "pod"));
     let items = pods.iter().map(|pod| format_pod_line(pod)).collect();
@@ -147,6 +143,19 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     record_awaited_pods(ctx, &prediction)?;
     record_reliance_on_growth(ctx, &prediction)?;
     evaluate_forecast(ctx, &prediction).await
+}
+
+/// Logs each warning once, with the pods that have it.
+async fn log_pod_warnings(ctx: &StepContext, pods: &[&Forecast]) {
+    let mut warned: BTreeMap<String, Vec<&PodKey>> = BTreeMap::new();
+    for pod in pods {
+        for warning in &pod.warnings {
+            warned.entry(warning.to_string()).or_default().push(&pod.pod);
+        }
+    }
+    for (warning, pods) in warned {
+        ctx.warn(format!("{}: {warning}", join(pods, ", "))).await;
+    }
 }
 
 /// Returns whether this is a node run whose roll may have evicted pods already.
