@@ -55,7 +55,7 @@ impl<'a> NetworkCheck<'a> {
         ctx.shared.accepted.apply(self.latest.insert(retest).gate(), ctx.step.kind)
     }
 
-    /// Describes the result. If no pod on the node could be tested, a roll does that before its next reboot.
+    /// Describes a result other than success. If no pod on the node could be tested, a roll does that before its next reboot.
     pub(super) async fn finish(&mut self) -> Option<String> {
         self.prober.release().await;
         let ctx = self.prober.ctx;
@@ -74,6 +74,10 @@ impl<'a> NetworkCheck<'a> {
             && (baseline.was_empty || !inbound.is_empty())
         {
             roll.defer_network_test(node, inbound);
+        }
+        if gate.verdict == Verdict::Passed {
+            ctx.note(describe(&gate)).await;
+            return None;
         }
         Some(describe(&gate))
     }
