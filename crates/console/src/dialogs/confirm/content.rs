@@ -354,7 +354,6 @@ fn drain_facts(model: &Model, request: &Request, tally: &DrainSummary, facts: &m
 fn reboot_facts(model: &Model, request: &Request, tally: &DrainSummary, facts: &mut Vec<Fact>) {
     facts.push(tally.impact_fact());
     facts.extend(tally.verdict_fact());
-    facts.push(Fact::plain("", request.kind.rules().consequence));
     facts.extend(request.nodes.iter().filter_map(|node| host::unreachable_fact(model, node)));
     facts.extend(outage_fact(request));
 

@@ -152,7 +152,6 @@ impl<'a> Answers<'a> {
             return self.unanswered("Next boot", &GateId::NextBoot);
         };
 
-        // Good news claims no more than the scope of the check, which is the first note.
         let mut notes = report.boot_notes.iter();
         let (tone, headline) = if gate.verdict == Verdict::Failed {
             (FactTone::Bad, format!("{node} would not come back"))
@@ -161,7 +160,9 @@ impl<'a> Answers<'a> {
         } else if report.is_boot_partial {
             (FactTone::Plain, "Next boot: checked only in part".to_owned())
         } else {
-            (FactTone::Good, format!("Next boot: {}", notes.next().unwrap_or(&gate.evidence)))
+            // The first note is the scope of the check, which the list of checks shows.
+            notes.next();
+            (FactTone::Good, "Next boot: no fault found".to_owned())
         };
 
         let mut lines = vec![headline];

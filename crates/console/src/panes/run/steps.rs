@@ -8,7 +8,6 @@ use crate::widgets::cell::Tone;
 use crate::widgets::labels;
 use crate::widgets::style::FrameStyle;
 use crate::widgets::text::{saturating_u16, shorten_uuids, truncate_middle, width};
-use pitstop_domain::health::checklist::{regressions, summary};
 use pitstop_domain::run::progress::text::step_name;
 use pitstop_domain::{Outcome, PodRow, RunView, StepKind, StepState, StepView};
 use ratatui::buffer::Buffer;
@@ -138,10 +137,10 @@ pub fn result_lines<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_wi
         lines.extend(labeled_lines(style, Tone::Text, "  ", &text, max_width));
     }
     lines.extend(pending_replacements(style, model, run, max_width));
-    for item in run.compared.iter().filter(|item| !item.is_unchanged()) {
+    for item in run.compared.iter().filter(|item| !item.is_unchanged() && !item.is_expected) {
         lines.extend(labeled_lines(style, Tone::Text, "changed: ", &item.describe(), max_width));
     }
-    lines.extend(monitoring_lines(style, run, max_width));
+    lines.extend(probe_lines(style, run, max_width));
     lines.extend(labeled_lines(style, Tone::Muted, "run ", run.id.as_str(), max_width));
     lines
 }
@@ -170,7 +169,7 @@ fn pending_replacements<'a>(
     waiting.filter_map(|key| pods.get(key)).flat_map(pod_lines).collect()
 }
 
-fn monitoring_lines<'a>(style: &FrameStyle, run: &RunView, max_width: usize) -> Vec<Line<'a>> {
+fn probe_lines<'a>(style: &FrameStyle, run: &RunView, max_width: usize) -> Vec<Line<'a>> {
     let mut lines = Vec::new();
     for reading in &run.watched.ended {
         let (glyph, tone) = super::probes::verdict_glyph(style, reading.verdict);
@@ -181,13 +180,6 @@ fn monitoring_lines<'a>(style: &FrameStyle, run: &RunView, max_width: usize) -> 
             &reading.message,
             max_width,
         ));
-    }
-
-    if regressions(&run.watched.components).is_empty()
-        && run.watched.components.iter().any(|item| item.before.is_some())
-    {
-        let text = summary(&run.watched.components);
-        lines.extend(labeled_lines(style, Tone::Text, "checked: ", &text, max_width));
     }
     lines
 }

@@ -19,7 +19,6 @@ pub(super) static RULES: KindRules = KindRules {
     about: "Reboot a node: check, lock, back up, drain, reboot, verify, uncordon",
     prompt: "Reboot",
     done: "rebooted",
-    consequence: "Stops the host and everything running on it. You confirm each action",
     command: "pitstop reboot",
     result: NodesOutcome::ready_message,
     nodes: NodeScope::One(
