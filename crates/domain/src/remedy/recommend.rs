@@ -68,7 +68,7 @@ impl Analysis {
             return Some(held);
         }
 
-        let (offer, reason) = chosen.or_else(|| self.fallback())?;
+        let Some((offer, reason)) = chosen.or_else(|| self.fallback()) else { return self.await_update() };
         if let Some(node) = self.node()
             && offer.remedy == Remedy::Wait
             && offer.advice.is_some()
@@ -90,6 +90,20 @@ impl Analysis {
 
         let action = if offer.remedy.is_automated() { offer.remedy.to_string() } else { offer.title.clone() };
         Some(Recommendation { remedy: offer.remedy, action, reason, commands: self.commands_for(offer) })
+    }
+
+    /// Says what is left for a block ahead of a rolling update, if no surge can prevent it.
+    fn await_update(&self) -> Option<Recommendation> {
+        if self.pending.is_empty() || !self.is_blocked || !self.is_node_schedulable {
+            return None;
+        }
+
+        Some(Recommendation {
+            remedy: Remedy::Wait,
+            action: format!("change the PDB, or resolve it once the update has cordoned {}", self.node()?),
+            reason: "a pod that moves now may start on another pending node".to_owned(),
+            commands: vec![cmd!("pitstop resolve {}", self.budget)],
+        })
     }
 
     /// Returns whether an operator has yet to see the cordon or the eviction that it acts on.

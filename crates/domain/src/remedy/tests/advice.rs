@@ -9,6 +9,7 @@ use crate::cluster::node::{CordonNote, NodeRow, Readiness};
 use crate::cluster::owner_status::{OwnerHealth, OwnerStatus};
 use crate::cluster::pod::{PodPhase, PodRow, sample_of};
 use crate::cluster::state::ClusterState;
+use crate::remedy::ahead::PendingNodes;
 use crate::remedy::facts::{BudgetFacts, Strategy};
 use crate::remedy::fixtures::{NOW, analyze, crash_pod, facts, key, make_unschedulable, node};
 use crate::remedy::managers::DeployTool;
@@ -340,5 +341,20 @@ fn only_member_is_not_expected_to_replicate() {
         let mut facts = facts(MinAvailable(Pods(members)), members);
         facts.pods[0].row.labels.insert("elasticsearch.k8s.elastic.co/cluster-name".into(), "logs".into());
         assert_eq!(analyze(&facts).recommendation().unwrap().remedy, remedy);
+    }
+}
+
+#[test]
+fn block_ahead_of_an_update_has_advice_even_if_no_surge_helps() {
+    for (demand, expected) in
+        [(MaxUnavailable(Pods(0)), Remedy::Wait), (MinAvailable(Pods(3)), Remedy::Surge)]
+    {
+        let mut facts = facts(demand, 3);
+        facts.nodes.as_mut().unwrap().insert(node("worker-1", false));
+        let mut analysis = analyze(&facts);
+        let pending = PendingNodes::new([(&"worker-1".into(), "v1.34.2", "boot")].into_iter());
+        analysis.adapt_to_pending_nodes(pending, false);
+
+        assert_eq!(analysis.recommendation().map(|advice| advice.remedy), Some(expected), "{demand}");
     }
 }
