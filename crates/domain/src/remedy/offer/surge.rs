@@ -173,6 +173,11 @@ pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         .with_warning("new pods pick up changed ConfigMaps and mutable image tags")
         .with_manager_check(&workload.ownership, "spec.template", namespace);
 
+    let autoscaler = workload.autoscaler.as_ref().ok().and_then(Option::as_ref);
+    if let CountOwner::Controller(why) = workload.count_owner(autoscaler) {
+        offer = offer.with_warning(format!("{why}, and may revert the restart too"));
+    }
+
     if let Some(operator) = workload.ownership.operator() {
         let owner = format!("{} {}", operator.kind, operator.name);
         offer.reverted_by = Some(owner.clone());
