@@ -124,7 +124,8 @@ pub(super) async fn describe_extra_pods(ctx: &StepContext, change: &TemporaryCha
         return None;
     }
     let Some(why) = minimum.why_never_lower else {
-        return Some(format!("{workload} has {count} replicas until its autoscaler scales down"));
+        // The result of a run repeats this, by when the autoscaler may have acted.
+        return Some(format!("{workload} was left at {count} replicas for its autoscaler to scale down"));
     };
     let scaled =
         TemporaryChange::OwnerScaled { owner: workload.clone(), before, ours: count, trace: Box::default() };
