@@ -37,7 +37,7 @@ use crate::domain::health::probe::suggest_longer_interval;
 use crate::domain::observe::timing::WATCH_LAG;
 use crate::domain::observe::verdict::{Judgment, UpdateVerdict};
 use crate::domain::observe::watched_update::{
-    ExpectedBlock, TimelineEntry, TimelineEvent, WatchArgs, WatchStatus, describe_down_applications,
+    TimelineEntry, TimelineEvent, WatchArgs, WatchStatus, describe_down_applications,
 };
 use crate::domain::{
     Actor, ClusterState, Exit, Failure, Generation, Liveness, Observation, Stamp, TableKind, UpdateEnd,
@@ -587,7 +587,7 @@ fn status_key(status: &WatchStatus, at: Stamp) -> String {
 
     let ends = status.estimate.as_ref().map(|estimate| estimate.ends.0 / 60_000);
     let mut key = format!("{}/{} {stuck} {ends:?} {:?}", status.done, status.total, status.no_estimate);
-    key.extend(status.will_block.iter().map(ExpectedBlock::place));
+    key.extend(status.will_block.iter().map(|it| format!(" {} {:?}", it.budget, it.nodes)));
 
     key.extend(status.affected.iter().map(|it| format!(" {} {} {:?}", it.app, it.ready, it.prospect)));
     key.extend(status.will_strand.iter().map(|it| format!(" {} {}", it.app, it.node)));

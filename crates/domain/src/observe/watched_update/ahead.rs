@@ -32,14 +32,10 @@ pub struct ExpectedBlock {
 }
 
 impl ExpectedBlock {
-    /// Describes the block without its time, such as `worker-4, worker-6: PDB shop/web`.
-    pub fn place(&self) -> String {
-        format!("{}: PDB {}", abbreviate(&self.nodes, MAX_LISTED_NODES), self.budget)
-    }
-
     /// Describes the block, such as `will block in about 6m at worker-4, worker-6: PDB shop/web`.
     pub fn describe(&self, now: Stamp) -> String {
-        format!("will block{} at {}", self.describe_wait(now), self.place())
+        let nodes = abbreviate(&self.nodes, MAX_LISTED_NODES);
+        format!("will block{} at {nodes}: PDB {}", self.describe_wait(now), self.budget)
     }
 
     /// Describes the block with its PDB first, for a line that may be cut off.
@@ -151,54 +147,43 @@ impl Outlook {
             return;
         }
 
-        let before = std::mem::take(self);
+        let expected = std::mem::take(&mut self.blocks);
+        let suspects = std::mem::take(&mut self.suspects);
         // A pod that has waited for its node is still Pending just after the uncordon.
         let is_at_rest = update.fleet.active().is_empty() && !update.has_harmed_applications();
-        let is_settled = (before.computed.is_none() && update.is_recognized()) || is_at_rest;
-        let was_expected = |budget: &BudgetKey| before.blocks.iter().any(|block| block.budget == *budget);
-
-        let mut outlook = Self {
-            computed: Some(now),
-            inspected: before.inspected,
-            forecasts: before.forecasts,
-            losses: before.losses,
-            reported_losses: before.reported_losses,
-            losses_since: before.losses_since,
-            ..Self::default()
-        };
+        let is_settled = (self.computed.is_none() && update.is_recognized()) || is_at_rest;
+        let was_expected = |budget: &BudgetKey| expected.iter().any(|block| block.budget == *budget);
+        self.computed = Some(now);
 
         let condition = if update.is_recognized() { "" } else { "if the other nodes follow: " };
-        let (blocks, losses) = look_ahead(update, now, cluster, &mut outlook.forecasts);
-        for loss in outlook.update_losses(losses, is_at_rest, now) {
+        let (blocks, losses) = look_ahead(update, now, cluster, &mut self.forecasts);
+        for loss in self.update_losses(losses, is_at_rest, now) {
             let event = if loss.is_brief { TimelineEvent::WillInterrupt } else { TimelineEvent::WillStrand };
             let entry = TimelineEntry::new(now, event, format!("{condition}{loss}"));
             entries.push(TimelineEntry { node: Some(loss.node), ..entry });
         }
 
         for block in blocks {
-            let suspect = before.suspects.iter().find(|(budget, _)| *budget == block.budget);
+            let suspect = suspects.iter().find(|(budget, _)| *budget == block.budget);
             let since = suspect.map_or(now, |(_, since)| *since);
             if was_expected(&block.budget) {
-                outlook.blocks.push(block);
+                self.blocks.push(block);
             } else if is_settled || now.since(since) >= BLIP {
                 let text = format!("{condition}{} ({})", block.describe(now), block.why);
                 entries.push(TimelineEntry::new(now, TimelineEvent::WillBlock, text));
-                outlook.blocks.push(block);
+                self.blocks.push(block);
             } else {
-                outlook.suspects.push((block.budget, since));
+                self.suspects.push((block.budget, since));
             }
         }
 
-        for gone in
-            before.blocks.iter().filter(|old| outlook.blocks.iter().all(|new| new.budget != old.budget))
-        {
+        for gone in expected.iter().filter(|old| self.blocks.iter().all(|new| new.budget != old.budget)) {
             // A block that the update has run into has its own entry.
             if gone.nodes.iter().all(|node| update.track(node).is_some_and(NodeTracker::is_pending)) {
                 let text = format!("PDB {} no longer blocks any pending node", gone.budget);
                 entries.push(TimelineEntry::new(now, TimelineEvent::WillNotBlock, text));
             }
         }
-        *self = outlook;
     }
 
     /// Returns the protected pods of the next nodes if it is time to inspect them. The result belongs in

@@ -1,7 +1,7 @@
 //! Tests for the forecast of the blocks ahead of an update.
 
 use super::*;
-use crate::observe::verdict::{Judgment, Topic};
+use crate::observe::verdict::Judgment;
 
 /// Returns an update of five workers, of which two are done.
 fn roll_in_progress() -> Simulation {
@@ -53,6 +53,13 @@ fn exhausted_pdb_is_forecast_only_while_a_pod_is_failing() {
     sim.cluster.observe(Observation::Pods(vec![Delta::Upsert(crashing.into())]));
     sim.advance(1);
     assert_eq!(blocked_nodes(&sim), ["worker-3", "worker-4", "worker-5"]);
+
+    // Once the PDB holds the current node, it is too late to prevent the block.
+    let advice = |sim: &Simulation| Judgment::of(&sim.rolling_update, &sim.cluster, sim.now).causes.pop();
+    assert!(advice(&sim).unwrap().text.contains("--ahead"));
+    sim.cordon("worker-3", "kops");
+    sim.advance(15);
+    assert!(advice(&sim).unwrap().text.starts_with("worker-3 is blocked"));
 }
 
 #[test]
@@ -143,30 +150,4 @@ fn brief_block_while_a_moved_pod_returns_is_not_forecast() {
     assert!(blocked_nodes(&sim).is_empty());
     sim.advance(10);
     assert_eq!(blocked_nodes(&sim), ["worker-4", "worker-5"]);
-}
-
-#[test]
-fn verdict_names_the_node_that_a_forecast_pdb_already_blocks() {
-    let mut sim = roll_in_progress();
-    let pods = sim.cluster.pods().rows().values();
-    let ready =
-        i32::try_from(pods.filter(|pod| pod.ready && pod.key.name.starts_with("web")).count()).unwrap();
-    let exhausted = BudgetRow { expected: ready + 1, ..budget(ready, ready, 0) };
-    sim.cluster.observe(Observation::Budgets(Delta::Upsert(exhausted)));
-    let failing =
-        PodRow { ready: false, waiting: Some("ImagePullBackOff".to_owned()), ..web_pod("worker-1", 0) };
-    sim.cluster.observe(Observation::Pods(vec![Delta::Upsert(failing.into())]));
-    let forecast = |sim: &Simulation| {
-        let causes = Judgment::of(&sim.rolling_update, &sim.cluster, sim.now).causes;
-        causes.into_iter().find(|cause| matches!(cause.topic, Topic::Forecast(_))).unwrap().text
-    };
-
-    sim.advance(1);
-    assert!(forecast(&sim).contains("--ahead"), "{}", forecast(&sim));
-
-    sim.cordon("worker-3", "kops");
-    sim.advance(15);
-    assert!(sim.rolling_update.stalls(sim.now).is_empty());
-    let text = forecast(&sim);
-    assert!(text.contains("worker-3") && !text.contains("--ahead"), "{text}");
 }
