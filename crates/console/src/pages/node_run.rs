@@ -48,7 +48,7 @@ pub(super) fn facts(model: &Model, name: &NodeName) -> Option<Vec<Fact>> {
         "phases",
         spent.map(|(phase, duration)| format!("{phase} {}{}", format_duration(*duration), typical(*phase))),
     ));
-    facts.extend(track.replaces.iter().map(|old| Fact::plain("replaces", old.as_str())));
+    facts.extend(track.replaces.iter().map(|old| Fact::plain("replaces", format!("probably {old}"))));
 
     if track.flaps > 0 {
         let text = format!("unexpectedly NotReady {} times", track.flaps);

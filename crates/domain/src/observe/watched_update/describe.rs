@@ -230,7 +230,7 @@ impl WatchedUpdate {
                     text = format!("flapped {}; {text}", format_times(track.flaps));
                 }
                 if let Some(old) = &track.replaces {
-                    text = format!("replaced {old}: {text}");
+                    text = format!("probably replaced {old}: {text}");
                 }
                 text
             }

@@ -277,7 +277,11 @@ impl NodeSync<'_> {
         track.is_gone = false;
         track.was_cordoned = false;
         track.has_earlier_cordon = false;
-        entries.push(track.timeline_entry(now, TimelineEvent::Added, format!("{new} replaced {old}")));
+        entries.push(track.timeline_entry(
+            now,
+            TimelineEvent::Added,
+            format!("{new} probably replaced {old}"),
+        ));
         self.fleet.tracks.insert(new.clone(), track);
     }
 

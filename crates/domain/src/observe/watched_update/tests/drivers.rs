@@ -100,7 +100,7 @@ fn tracks_kops_replacement_with_new_name() {
     let track = sim.rolling_update.track(&"worker-9".into()).unwrap();
     assert_eq!(track.replaces, Some("worker-1".into()));
     assert_eq!(track.took.map(|span| span.as_secs()), Some(60));
-    assert!(sim.status_detail("worker-9").starts_with("replaced worker-1: v1.34.2 → v1.35.1"));
+    assert!(sim.status_detail("worker-9").starts_with("probably replaced worker-1: v1.34.2 → v1.35.1"));
 }
 
 #[test]
