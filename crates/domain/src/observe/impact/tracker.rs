@@ -222,10 +222,9 @@ impl ImpactTracker {
         let crashes_again = pod.has_crashed_repeatedly() && later.is_some_and(PodRow::has_crashed_repeatedly);
         let is_flapping = was_briefly_ready || crashes_again;
 
-        // An earlier fault is over once a pod without a history of crashes has served.
-        let is_repaired = |it: &Recovery| {
-            it.blame == Blame::Earlier && !it.has_restarted && sample.now.since(it.at) >= BLIP
-        };
+        // An earlier fault is over once a pod without a history of crashes has served, even if that was seen late.
+        let has_served = |it: &Recovery| sample.now.since(pod.ready_changed.unwrap_or(it.at)) >= BLIP;
+        let is_repaired = |it: &Recovery| it.blame == Blame::Earlier && !it.has_restarted && has_served(it);
 
         // A successor has no restarts of its own that would show the loop.
         let continues_loop = fails_by_itself
