@@ -189,6 +189,10 @@ async fn try_cordon(ctx: &StepContext, original: &NodeRow, fresh: Option<NodeRow
 }
 
 fn ensure_same_node(ctx: &StepContext, row: &NodeRow) -> Result<(), Failure> {
+    // A roll records only the UID of its first node. A replacement lacks the annotation of its cordon.
+    if ctx.shared.plan.kind == Kind::Roll {
+        return Ok(());
+    }
     match ctx.checkpoint().node_uid {
         Some(uid) if uid != row.uid => Err(node_replaced_failure(row)),
         _ => Ok(()),
