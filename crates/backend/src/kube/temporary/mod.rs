@@ -156,11 +156,15 @@ fn parse_scale(object: &Value) -> Option<ScaleObject> {
 
 fn parse_min_replicas(object: &Value) -> AutoscalerMinimum {
     let metadata = &object["metadata"];
-    let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+    let conditions = object["status"]["conditions"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let active = conditions.iter().find(|it| it["type"] == "ScalingActive");
     let why_never_lower = if object["spec"]["behavior"]["scaleDown"]["selectPolicy"] == "Disabled" {
         Some("has scaling down disabled")
-    } else if conditions.any(|it| it["type"] == "ScalingActive" && it["status"] == "False") {
+    } else if active.is_some_and(|it| it["status"] == "False") {
         Some("has no metrics")
+    } else if active.is_none() && !conditions.is_empty() {
+        // The controller obeys a raised minimum without reading a metric.
+        Some("has read no metric yet")
     } else {
         None
     };
