@@ -180,3 +180,149 @@ pub fn judge_pods(
         abbreviate(keys, MAX_NAMED_PODS)
     )))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::node::{self, CordonNote, Readiness};
+    use crate::cluster::pod::{PodPhase, sample};
+    use crate::run::state_diff::NodeSnapshot;
+    use std::time::Duration;
+
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    enum Found {
+        Met,
+        Unmet,
+        Superseded,
+        Remark,
+        Lost,
+    }
+
+    fn schedulable() -> NodeRow {
+        NodeRow { boot_id: "old".into(), ..node::sample() }
+    }
+
+    fn cordoned_by(run: &str, prior_cordoned: bool) -> NodeRow {
+        let prior_cordoned = Some(prior_cordoned);
+        let note = CordonNote {
+            run: Some(run.into()),
+            holder: "ann".into(),
+            since: None,
+            reason: None,
+            prior_cordoned,
+        };
+        NodeRow { cordoned: true, cordon: Some(note), ..schedulable() }
+    }
+
+    /// Calls `check` with the goal of the run `own`, which has found the node as `before`.
+    fn with_goal<T>(before: &NodeRow, is_finished_by_roll: bool, check: impl FnOnce(NodeGoal<'_>) -> T) -> T {
+        let NodeRow { name, uid, cordoned, boot_id, version, .. } = before.clone();
+        let initial = NodeSnapshot { uid, cordoned, is_ready: true, boot_id, version, pods: None };
+        let runs = ["own".into()].into();
+        check(NodeGoal {
+            name: &name,
+            uid: Some(&before.uid),
+            initial: Some(&initial),
+            runs: &runs,
+            is_finished_by_roll,
+        })
+    }
+
+    fn judge(before: &NodeRow, is_finished_by_roll: bool, claim: &NodeClaim, row: Option<&NodeRow>) -> Found {
+        match with_goal(before, is_finished_by_roll, |goal| goal.judge(claim, row)) {
+            None => Found::Met,
+            Some(Deviation::Unmet(_)) => Found::Unmet,
+            Some(Deviation::Superseded(_)) => Found::Superseded,
+            Some(Deviation::Remark(_)) => Found::Remark,
+            Some(Deviation::Lost(..)) => Found::Lost,
+        }
+    }
+
+    #[test]
+    fn each_claim_is_compared_with_the_node() {
+        use Found::{Lost, Met, Remark, Superseded, Unmet};
+        let running = |version: &str| NodeRow { version: version.into(), ..schedulable() };
+        let rebooted = || NodeRow { boot_id: "new".into(), ..schedulable() };
+        let upgraded = || NodeClaim::Runs(Version::parse_lenient("v1.35.1").unwrap());
+
+        // The results for a run of its own, and for a node that a roll has finished.
+        let cases = [
+            (NodeClaim::SameMachine, rebooted(), [Met, Met]),
+            (NodeClaim::SameMachine, NodeRow { uid: "other".into(), ..schedulable() }, [Unmet, Superseded]),
+            (NodeClaim::Cordoned, cordoned_by("other", false), [Met, Met]),
+            (NodeClaim::Cordoned, schedulable(), [Unmet, Unmet]),
+            (NodeClaim::Cordoned, rebooted(), [Unmet, Superseded]),
+            (NodeClaim::Cordoned, running("v1.35.1"), [Unmet, Superseded]),
+            (NodeClaim::Schedulable, schedulable(), [Met, Met]),
+            (NodeClaim::Schedulable, cordoned_by("other", false), [Unmet, Unmet]),
+            (NodeClaim::Released, NodeRow { cordoned: false, ..cordoned_by("own", false) }, [Met, Met]),
+            (NodeClaim::Released, cordoned_by("own", false), [Unmet, Met]),
+            (NodeClaim::Released, cordoned_by("other", false), [Remark, Remark]),
+            (NodeClaim::Ready, schedulable(), [Met, Met]),
+            (NodeClaim::Ready, NodeRow { readiness: Readiness::NotReady, ..schedulable() }, [Unmet, Lost]),
+            (NodeClaim::Ready, NodeRow { readiness: Readiness::Unknown, ..schedulable() }, [Unmet, Lost]),
+            (NodeClaim::BootedSince("old".into()), rebooted(), [Met, Met]),
+            (NodeClaim::BootedSince("old".into()), schedulable(), [Unmet, Unmet]),
+            (upgraded(), running("v1.35.0"), [Unmet, Unmet]),
+            (upgraded(), running(""), [Unmet, Unmet]),
+            (upgraded(), running("v1.35.1"), [Met, Met]),
+            (upgraded(), running("v1.35.2"), [Met, Met]),
+        ];
+        for (index, (claim, row, expected)) in cases.into_iter().enumerate() {
+            let found = [false, true].map(|by_roll| judge(&schedulable(), by_roll, &claim, Some(&row)));
+            assert_eq!(found, expected, "{index}: {claim:?}");
+            assert_eq!(judge(&schedulable(), false, &claim, None), Lost);
+        }
+
+        let earlier = cordoned_by("other", false);
+        assert_eq!(judge(&earlier, false, &NodeClaim::Released, Some(&cordoned_by("own", true))), Met);
+    }
+
+    #[test]
+    fn only_an_unbroken_cordon_proves_that_no_pod_has_arrived() {
+        let foreign = || cordoned_by("other", false);
+        let cases = [
+            (schedulable(), cordoned_by("own", false), [true, false, false]),
+            (schedulable(), foreign(), [true, true, false]),
+            (foreign(), foreign(), [true, false, false]),
+            (schedulable(), schedulable(), [false, false, false]),
+        ];
+        for (index, (before, row, expected)) in cases.into_iter().enumerate() {
+            let claims = [NodeClaim::Empty, NodeClaim::NoNewPods, NodeClaim::Cordoned];
+            let found = with_goal(&before, false, |goal| claims.map(|claim| goal.needs_pods(&claim, &row)));
+            assert_eq!(found, expected, "{index}");
+        }
+    }
+
+    #[test]
+    fn pod_that_may_stay_excuses_no_other() {
+        let web = |name: &str| sample("shop", name);
+        let skipped = [web("skipped").key].into();
+        let is_empty = |pods: &[PodRow], options: &DrainOptions| {
+            judge_pods(&"worker-1".into(), pods, options, &skipped, Stamp(0)).is_none()
+        };
+        let usual = DrainOptions::default();
+
+        let mut daemon = web("agent");
+        daemon.owner.as_mut().unwrap().kind = "DaemonSet".into();
+        let staying = [
+            daemon,
+            web("skipped"),
+            web("tolerant").with_spec(|spec| spec.tolerates_cordon = true),
+            PodRow { phase: PodPhase::Succeeded, ..web("done") },
+            PodRow { mirror: true, ..web("static") },
+        ];
+        assert!(is_empty(&staying, &usual));
+
+        let terminating = PodRow { deleting: Some(Stamp(0)), ..web("a") };
+        let mut namesake = web("skipped");
+        namesake.key.uid = "new".into();
+        for left in [web("a"), PodRow { ready: false, ..web("a") }, terminating.clone(), namesake] {
+            assert!(!is_empty(&[&staying[..], std::slice::from_ref(&left)].concat(), &usual), "{left:?}");
+        }
+
+        let impatient = DrainOptions { skip_wait_for_delete: Duration::from_mins(1), ..usual.clone() };
+        assert!(is_empty(&[terminating], &impatient) && !is_empty(&[web("a")], &impatient));
+        assert!(is_empty(&[web("a")], &DrainOptions { pod_selector: "app=other".into(), ..usual }));
+    }
+}
