@@ -83,3 +83,29 @@ async fn application_that_a_user_has_passed_holds_no_later_node() {
     let second = view.steps.iter().find(|step| step.step.node == Some("worker-2".into())).unwrap();
     assert_eq!((reboots(&env), second.state.is_done(), second.warning()), ([1, 1], true, None));
 }
+
+#[tokio::test(start_paused = true)]
+async fn application_that_a_user_has_passed_excuses_no_other_that_is_slow() {
+    let on = |node: &str| {
+        format!(
+            "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'on-{node}'\nstart = '3h'\n\
+             affinity = {{ 'kubernetes.io/hostname' = ['{node}', 'worker-4'] }}\n"
+        )
+    };
+    let env = TestEnv::new(&format!(
+        "[size]\ncontrol_planes = 1\nworkers = 4\n[[node]]\nname = 'worker-4'\ncordoned = true\n\
+         [[event]]\nat = '1ms'\naction = {{ do = 'uncordon', node = 'worker-4' }}\n{}{}",
+        on("worker-1"),
+        on("worker-2")
+    ));
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    let mut driver = attend(&env).await;
+
+    next_stop(&mut driver).await;
+    assert_eq!(reboots(&env), [1, 0]);
+    driver.send(RunCommand::Automatic).await;
+    driver.wait_for_state(RunState::Running).await;
+
+    let (view, _) = driver.finish().await;
+    assert_eq!((view.state, reboots(&env), env.reboots("worker-3")), (RunState::Interrupted, [1, 1], 0));
+}

@@ -333,4 +333,18 @@ mod tests {
         let offender = under_replicated(app, &AppPods::default(), 2, Some("exceeded quota: pods"));
         assert_eq!(offender.describe(), "shop/web has 0/2 pods Ready: exceeded quota: pods");
     }
+
+    #[test]
+    fn terminating_and_finished_pods_are_no_replicas() {
+        let pods = [
+            sample("shop", "ready"),
+            PodRow { ready: false, ..sample("shop", "starting") },
+            PodRow { deleting: Some(Stamp(0)), ..sample("shop", "terminating") },
+            PodRow { ready: false, phase: PodPhase::Failed, ..sample("shop", "evicted") },
+            sample("other", "namesake"),
+        ];
+        let counts: Vec<_> =
+            group_by_app(&pods).values().map(|it| (it.ready.len(), it.unready.len())).collect();
+        assert_eq!(counts, [(1, 0), (1, 1)]);
+    }
 }

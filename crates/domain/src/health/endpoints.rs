@@ -135,4 +135,33 @@ mod tests {
             assert_eq!(reductions.map(|reduction| workload.expected(reduction)), expected);
         }
     }
+
+    #[test]
+    fn only_a_new_workload_makes_up_for_the_endpoints_of_another() {
+        use crate::cluster::apps::group_by_app;
+        use crate::cluster::pod::{PodRow, sample_of};
+
+        // A pod's letter is its workload. All pods are endpoints, and the run has touched `a` and `b`.
+        let pods = |names: &str| -> Vec<PodRow> {
+            names.split(' ').map(|name| sample_of("shop", &name[..1], name)).collect()
+        };
+        let earlier = pods("a1 a2 b1 c1");
+        let ready = earlier.iter().map(|pod| &pod.key.name).collect();
+        let service = ServiceKey::parse("shop/web").unwrap();
+        let before = ServiceBefore::record(service, &ready, &group_by_app(&earlier), |app| app.name != "c");
+
+        let cases = [
+            ("a1 a3 b1", false),
+            ("a1 b1 c1", true),
+            ("a1 b1 b2", true),
+            ("a1 b1 c1 c2", true),
+            ("a1 b1 d1", false),
+        ];
+        for (names, is_worse) in cases {
+            let now = pods(names);
+            let ready = now.iter().map(|pod| &pod.key.name).collect();
+            let trend = before.trend(&ready, &group_by_app(&now), &BTreeMap::new());
+            assert_eq!(matches!(trend, Trend::Worse(_)), is_worse, "{names}");
+        }
+    }
 }
