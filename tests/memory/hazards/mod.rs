@@ -366,3 +366,12 @@ async fn refuses_completed_pod_whose_claim_is_being_deleted() {
     let prepared = prepare(&env.backends, &Policy::default(), &request, &Caller::Plan).await.unwrap();
     assert_eq!((prepared.readiness(), pods_on(&env, "data", "worker-2")), (Readiness::Refused, 1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn accepted_failure_to_start_does_not_cover_a_later_loss_of_data() {
+    let env = ledger_as(None).await;
+    let cordon = RequestFilter { verbs: vec!["patch".into()], ..RequestFilter::default() };
+    env.sim.faults().add(Rule::always(cordon, Effect::DelayMs(100)));
+    assert!(run_with(&env, &accepting("cannot-start"), || delete_claim(&env)).await.is_err());
+    assert_eq!(pods_on(&env, "data", "worker-1"), 1);
+}

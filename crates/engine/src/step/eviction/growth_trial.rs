@@ -164,3 +164,61 @@ impl Outlook {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pitstop_domain::cluster::inspection::Inspection;
+    use pitstop_domain::cluster::node::{self, NodeRow, Readiness};
+    use pitstop_domain::cluster::pod::{sample, sample_of};
+
+    #[tokio::test(start_paused = true)]
+    async fn replica_is_the_last_unless_another_of_its_workload_serves() {
+        let pod = sample("shop", "a");
+        let cases = [
+            (sample("shop", "b"), false),
+            (PodRow { ready: false, ..sample("shop", "b") }, true),
+            (PodRow { deleting: Some(Stamp(0)), ..sample("shop", "b") }, true),
+            (sample_of("shop", "other", "b"), true),
+        ];
+        for (other, is_held) in cases {
+            let pods_in = |_: &Text| Some(vec![&pod, &other]);
+            let mut trial = GrowthTrial::new(Stamp(0));
+            let holds = trial.holds(&[&pod], &[], &ClusterState::default(), &NewNodes::new(true), pods_in);
+            assert_eq!(!holds.is_empty(), is_held, "{other:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn last_replica_that_needs_a_node_leaves_only_after_the_cluster_has_grown() {
+        let pod = sample("shop", "a");
+        let app = Application::from_pod(&pod).unwrap();
+        for has_grown in [false, true] {
+            let outlook =
+                Outlook { replacements: [(pod.key.clone(), Replacement::NewNode)].into(), has_grown };
+            let rest = Some(Rest { since: Instant::now(), removed: 0, outlook: Some(outlook) });
+            let trial = GrowthTrial { rest, ..GrowthTrial::new(Stamp(0)) };
+            assert_eq!(trial.judge(&pod.key, &app, &NewNodes::new(true)).is_none(), has_grown);
+        }
+    }
+
+    #[test]
+    fn only_a_newer_node_that_is_ready_proves_growth() {
+        for (created, readiness, expected) in
+            [(6, Readiness::Ready, true), (5, Readiness::Ready, false), (6, Readiness::NotReady, false)]
+        {
+            let row = NodeRow { created: Some(Stamp(created)), readiness, ..node::sample() };
+            let forecast = DrainForecast {
+                nodes: Vec::new(),
+                gaps: Vec::new(),
+                warnings: Vec::new(),
+                stuck_attachments: BTreeSet::new(),
+                relies_on_growth: true,
+                cluster: Box::new(ClusterState::from_nodes([row])),
+                inspection: Inspection::default(),
+                balanced: Vec::new(),
+            };
+            assert_eq!(Outlook::of(&forecast, Stamp(5)).has_grown, expected, "{created} {readiness:?}");
+        }
+    }
+}

@@ -190,3 +190,40 @@ pub(super) fn no_node_hold(stake: &str, denial: &Denial, finding: Option<GateId>
     let hint = format!("{advice} ({command}), then retry");
     Hold::blocked_with_hint(format!("{stake}, and no node is coming ({reason})"), finding, hint)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pitstop_domain::Stamp;
+    use pitstop_domain::cluster::budget::{self, Amount, BudgetConstraint};
+    use pitstop_domain::cluster::pod::sample_of;
+
+    #[test]
+    fn pdb_ends_the_drain_only_if_it_waits_for_nothing_but_a_missing_node() {
+        let web = |name: &str| sample_of("shop", "web", name);
+        let starting = || PodRow { ready: false, ..web("c") };
+        let homeless = PodRow { node: None, ready: false, waiting: Some("Unschedulable".into()), ..web("b") };
+        let budget = budget::sample(BudgetConstraint::MinAvailable(Amount::Pods(1)), 1, 1, 2);
+        let in_vain = || NodeWaitState::in_vain(String::new());
+
+        let cases = [
+            (in_vain(), None, true),
+            (in_vain(), Some(PodRow { deleting: Some(Stamp(0)), ..web("c") }), true),
+            (in_vain(), Some(sample_of("shop", "other", "c")), true),
+            (in_vain(), Some(web("c")), false),
+            (in_vain(), Some(starting()), false),
+            (NodeWaitState::Waiting(String::new()), None, false),
+            (NodeWaitState::Unaided(None), None, false),
+        ];
+        let serving = web("a");
+        for (index, (state, third, is_held)) in cases.into_iter().enumerate() {
+            let wait = AppWait { wait: NodeWait::default(), state };
+            let nodes = NewNodes {
+                apps: [(Application::from_pod(&serving).unwrap(), wait)].into(),
+                ..NewNodes::default()
+            };
+            let pods: Vec<&PodRow> = [&serving, &homeless].into_iter().chain(&third).collect();
+            assert_eq!(nodes.budget_hold(&budget, &pods, &BTreeSet::new()).is_some(), is_held, "{index}");
+        }
+    }
+}

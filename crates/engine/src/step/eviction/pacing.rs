@@ -211,4 +211,80 @@ mod tests {
             assert_eq!(pace.allowance(&replicas(size, 1, 0), now), Allowance::Limited(batch));
         }
     }
+
+    #[test]
+    fn only_a_ready_pod_that_stays_on_another_node_is_safe() {
+        use pitstop_domain::PodPhase;
+        use pitstop_domain::cluster::pod::sample;
+
+        let now = Stamp(1000);
+        let elsewhere = || PodRow { node: Some("worker-2".into()), ..sample("shop", "web") };
+        let waiting = |reason: &str| PodRow { ready: false, waiting: Some(reason.to_owned()), ..elsewhere() };
+        let count = |pod: &PodRow, is_evicted: bool| {
+            let evicted = is_evicted.then_some(&pod.key).into_iter().collect();
+            Replicas::count([pod].into_iter(), &evicted, &["worker-1".into()].into(), now)
+        };
+
+        let stopping = Replicas { is_stopping: true, ..Replicas::default() };
+        assert_eq!(count(&elsewhere(), false), replicas(1, 1, 0));
+        assert_eq!(count(&sample("shop", "web"), false), replicas(1, 0, 0));
+        assert_eq!(count(&waiting("ContainerCreating"), false), replicas(0, 0, 1));
+        assert_eq!(count(&elsewhere(), true), stopping);
+        assert_eq!(count(&PodRow { deleting: Some(Stamp(1001)), ..elsewhere() }, false), stopping);
+        assert_eq!(count(&PodRow { deleting: Some(now), ..elsewhere() }, false), Replicas::default());
+        assert_eq!(count(&PodRow { phase: PodPhase::Failed, ..elsewhere() }, false), Replicas::default());
+
+        let crashing = count(&waiting("CrashLoopBackOff"), false);
+        assert!(crashing.failure.is_some() && !crashing.is_starting() && !crashing.has_none_started());
+        let homeless = count(&PodRow { node: None, ..waiting("Unschedulable") }, false);
+        assert!(homeless.unschedulable == 1 && homeless.has_none_started() && !homeless.is_settled());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn wait_for_a_replacement_ends_as_its_state_demands() {
+        #[derive(Debug, PartialEq)]
+        enum End {
+            Evicts,
+            Keeps,
+            NoNode,
+        }
+
+        let lacking = |starting, unschedulable, node_wait| Replicas {
+            unschedulable,
+            node_wait,
+            ..replicas(2, 0, starting)
+        };
+        let in_vain = || Some(NodeWaitState::in_vain(String::new()));
+        // The seconds after which the wait ends, and how.
+        let cases = [
+            (lacking(0, 0, None), Some((120, End::Keeps))),
+            (lacking(1, 0, None), Some((600, End::Keeps))),
+            (lacking(0, 1, None), Some((15, End::Evicts))),
+            (lacking(1, 1, None), Some((600, End::Keeps))),
+            (replicas(2, 1, 1), Some((600, End::Evicts))),
+            (lacking(0, 1, Some(NodeWaitState::Unaided(None))), Some((15, End::Evicts))),
+            (lacking(0, 1, Some(NodeWaitState::Unread)), None),
+            (lacking(0, 1, Some(NodeWaitState::Waiting(String::new()))), None),
+            (lacking(0, 1, in_vain()), Some((0, End::NoNode))),
+            (lacking(1, 1, in_vain()), Some((600, End::Keeps))),
+            (Replicas { is_stopping: true, ..lacking(0, 0, None) }, None),
+            (Replicas { is_stopping: true, ..lacking(0, 1, None) }, Some((15, End::Evicts))),
+            (Replicas { is_stopping: true, is_stateful: true, ..lacking(0, 1, None) }, None),
+        ];
+
+        let start = Instant::now();
+        for (later, expected) in cases {
+            let mut pace = Pace::new(None, start);
+            assert_eq!(pace.allowance(&replicas(3, 0, 0), start), Allowance::Limited(1));
+            let end = (0..1000).find_map(|seconds| {
+                match pace.allowance(&later, start + Duration::from_secs(seconds)) {
+                    Allowance::Limited(0) => None,
+                    Allowance::All | Allowance::Limited(_) => Some((seconds, End::Evicts)),
+                    Allowance::Exhausted(_) => Some((seconds, End::Keeps)),
+                    Allowance::NoNode(_) => Some((seconds, End::NoNode)),
+                }
+            });
+            assert_eq!(end, expected, "{later:?}");
+        }
+    }
 }

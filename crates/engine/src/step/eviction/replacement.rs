@@ -219,4 +219,24 @@ mod tests {
             Replacements::default().lines(&ClusterState::default(), &[&removed_pod(&pod_on("w1", "a"))]);
         assert_eq!(lines[0].text, "shop/a: removed");
     }
+
+    #[test]
+    fn sibling_must_serve_on_another_node() {
+        use pitstop_domain::Stamp;
+        use pitstop_domain::cluster::pod::sample_of;
+
+        let cases = [
+            (pod_on("w2", "b"), true),
+            (pod_on("w1", "b"), false),
+            (PodRow { ready: false, ..pod_on("w2", "b") }, false),
+            (PodRow { deleting: Some(Stamp(0)), ..pod_on("w2", "b") }, false),
+            (sample_of("shop", "other", "b"), false),
+        ];
+        for (other, expected) in cases {
+            let mut replacements = Replacements::new(vec!["w1".into()]);
+            let mut cluster = ClusterState::default();
+            replacements.apply(&mut cluster, Delta::Reset(vec![other.clone()]));
+            assert_eq!(replacements.has_ready_sibling(&cluster, &pod_on("w1", "a")), expected, "{other:?}");
+        }
+    }
 }
