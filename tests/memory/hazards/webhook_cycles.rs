@@ -6,6 +6,7 @@ use pitstop::domain::run::roll::{MaxUnavailable, RollOptions};
 use pitstop::domain::{Kind, Policy, Request, RunState, StepKind};
 use pitstop::engine::prepare::Readiness;
 use pitstop::engine::{Caller, journal, prepare};
+use pitstop::sim::api::faults::RequestFilter;
 use pitstop::sim::store::resources::{NODES, PODS, VALIDATING_WEBHOOKS};
 use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
@@ -177,4 +178,13 @@ async fn concurrent_nodes_of_a_roll_take_turns() {
     let request = Request { roll: Some(Box::new(options)), ..Request::new(Kind::Roll, nodes) };
     assert_eq!(most_down(&env, PAIR, run(&env, &request)).await, (Ok(()), 1));
     assert_eq!([env.reboots("worker-1"), env.reboots("worker-2")], [1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn terminating_backend_does_not_count_if_the_endpoints_are_unreadable() {
+    let env = webhooks(PAIR, "stop = '25s'").await;
+    env.sim
+        .faults()
+        .forbid(RequestFilter { resource: Some("endpointslices".into()), ..RequestFilter::default() });
+    assert_eq!(most_down(&env, PAIR, run(&env, &drain())).await, (Ok(()), 1));
 }

@@ -7,7 +7,8 @@ use pitstop::domain::{BudgetKey, Remedy};
 use pitstop::engine::Caller;
 use pitstop::engine::prepare::Readiness;
 use pitstop::engine::resolve::diagnose_budget;
-use pitstop::sim::store::resources::{NAMESPACES, VALIDATING_WEBHOOKS};
+use pitstop::sim::store::DeleteOptions;
+use pitstop::sim::store::resources::{MUTATING_WEBHOOKS, NAMESPACES, VALIDATING_WEBHOOKS};
 use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 
@@ -78,4 +79,14 @@ async fn surge_is_still_recommended_for_the_last_backend() {
     let targets = Targets::OnNode("worker-1".into());
     let analysis = diagnose_budget(&env.backends.cluster, &budget, &targets).await.unwrap();
     assert_eq!(analysis.recommendation().map(|it| it.remedy), Some(Remedy::Surge));
+}
+
+#[tokio::test(start_paused = true)]
+async fn last_backend_of_a_mutating_webhook_stays_too() {
+    let env = policy("").await;
+    let store = env.sim.store();
+    let webhooks = store.get(&VALIDATING_WEBHOOKS, "", "policy").unwrap()["webhooks"].clone();
+    store.delete(&VALIDATING_WEBHOOKS, "", "policy", &DeleteOptions::default()).unwrap();
+    store.create(&MUTATING_WEBHOOKS, json!({"metadata": {"name": "policy"}, "webhooks": webhooks})).unwrap();
+    assert_eq!(plan(&env, &Caller::Plan).await.readiness(), Readiness::Stops);
 }

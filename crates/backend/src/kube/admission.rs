@@ -113,3 +113,38 @@ fn matches_evictions(rule: &WebhookRule) -> bool {
 struct ServiceSpec {
     selector: Option<BTreeMap<String, String>>,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    #[test]
+    fn webhook_is_required_if_one_rule_covers_new_pods_and_failures_count() {
+        let rule = |field: &str, value: Value| {
+            let mut rule = json!({"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"]});
+            rule[field] = value;
+            rule
+        };
+        let pods = || rule("scope", json!("Namespaced"));
+        let cases = [
+            (json!("Fail"), json!([pods()]), true),
+            (Value::Null, json!([pods()]), true),
+            (json!("Ignore"), json!([pods()]), false),
+            (json!("Fail"), json!([rule("resources", json!(["services"])), pods()]), true),
+            (json!("Fail"), json!([rule("resources", json!(["services", "pods/*"]))]), true),
+            (json!("Fail"), json!([rule("operations", json!(["UPDATE", "CREATE"]))]), true),
+            (json!("Fail"), json!([rule("apiGroups", json!(["metrics.k8s.io"]))]), false),
+            (json!("Fail"), json!([rule("scope", json!("Cluster"))]), false),
+            (json!("Fail"), json!([]), false),
+        ];
+
+        let selectors = [(("policy".to_owned(), "policy".to_owned()), BTreeMap::new())].into();
+        for (policy, rules, is_required) in cases {
+            let client = json!({"service": {"namespace": "policy", "name": "policy"}});
+            let webhook = json!({"failurePolicy": policy, "rules": rules, "clientConfig": client});
+            let wire = serde_json::from_value(webhook.clone()).unwrap();
+            assert_eq!(to_pod_webhook(wire, &selectors).is_some(), is_required, "{webhook}");
+        }
+    }
+}

@@ -107,3 +107,108 @@ enum NamespaceScope {
     Exempt,
     Unknown,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::selector::parse;
+    use crate::cluster::pod::{PodPhase, sample_of};
+    use crate::forecast::webhook_needs::{ObservedWebhook, find_cycles};
+
+    const NOW: Stamp = Stamp(1000);
+
+    /// Builds a webhook that covers all pods, in a namespace of its own name.
+    fn webhook(name: &str) -> PodWebhook {
+        PodWebhook {
+            name: name.to_owned(),
+            namespace: name.to_owned(),
+            service: name.to_owned(),
+            backends: [("app", name)].into(),
+            namespace_selector: Selector::default(),
+            object_selector: Selector::default(),
+            has_conditions: false,
+        }
+    }
+
+    fn backend(name: &str) -> PodRow {
+        sample_of("policy", "policy", name)
+    }
+
+    fn waiting(reason: &str) -> PodRow {
+        PodRow { ready: false, waiting: Some(reason.to_owned()), ..backend("b") }
+    }
+
+    fn terminating(deadline: Stamp) -> PodRow {
+        PodRow { deleting: Some(deadline), ..backend("b") }
+    }
+
+    #[test]
+    fn only_another_serving_backend_frees_the_last_one() {
+        let hazard =
+            |other: PodRow| webhook("policy").hazard_of(&backend("a"), &[backend("a"), other], None, NOW);
+        assert_eq!(hazard(backend("b")), None);
+        assert!(matches!(hazard(waiting("ContainerCreating")), Some(Hazard::Transient(_))));
+
+        let useless = [
+            terminating(Stamp(2000)),
+            waiting("CrashLoopBackOff"),
+            PodRow { node: None, ..waiting("Unschedulable") },
+            PodRow { ready: false, phase: PodPhase::Failed, ..backend("b") },
+            sample_of("policy", "other", "b"),
+            sample_of("other", "policy", "b"),
+        ];
+        for other in useless {
+            assert!(matches!(hazard(other.clone()), Some(Hazard::LastBackend(_))), "{other:?}");
+        }
+    }
+
+    #[test]
+    fn namespace_is_exempt_only_if_its_labels_are_known() {
+        let scoped = PodWebhook { namespace_selector: parse("tier=apps").unwrap(), ..webhook("policy") };
+        let hazard = |labels: Option<&Labels>| scoped.hazard_of(&backend("a"), &[], labels, NOW);
+        let (covered, exempt): (Labels, Labels) = ([("tier", "apps")].into(), [("tier", "system")].into());
+
+        assert!(matches!(hazard(Some(&covered)), Some(Hazard::LastBackend(_))));
+        assert!(matches!(hazard(Some(&exempt)), Some(Hazard::BlocksOthers(_))));
+        assert!(matches!(hazard(None), Some(Hazard::Inconclusive(_))));
+        let may_cover =
+            [Some(&covered), Some(&exempt), None].map(|labels| scoped.may_cover_namespace("shop", labels));
+        assert_eq!(may_cover, [true, false, true]);
+    }
+
+    #[test]
+    fn webhook_is_returning_while_one_backend_starts_or_stops_in_time() {
+        let cases = [
+            (vec![], false),
+            (vec![waiting("CrashLoopBackOff")], false),
+            (vec![waiting("CrashLoopBackOff"), waiting("ContainerCreating")], true),
+            (vec![terminating(Stamp(1001))], true),
+            (vec![terminating(NOW)], false),
+            (vec![sample_of("policy", "other", "b")], false),
+        ];
+        for (neighbors, expected) in cases {
+            let observed = ObservedWebhook { webhook: &webhook("policy"), neighbors, namespace_labels: None };
+            assert_eq!(observed.is_returning(NOW), expected, "{:?}", observed.neighbors);
+        }
+    }
+
+    #[test]
+    fn cycle_exists_if_any_backend_may_need_the_other_webhook() {
+        let policy = webhook("policy");
+        let mesh = PodWebhook { object_selector: parse("mesh=on").unwrap(), ..webhook("mesh") };
+        let mut meshed = backend("b");
+        meshed.labels.insert("mesh".into(), "on".into());
+
+        for (neighbors, cycles) in [(vec![backend("a")], 0), (vec![backend("a"), meshed], 1), (vec![], 1)] {
+            let observed = [
+                ObservedWebhook { webhook: &policy, neighbors, namespace_labels: None },
+                ObservedWebhook {
+                    webhook: &mesh,
+                    neighbors: vec![sample_of("mesh", "mesh", "a")],
+                    namespace_labels: None,
+                },
+            ];
+            assert_eq!(find_cycles(&observed).len(), cycles, "{:?}", observed[0].neighbors);
+        }
+    }
+}
