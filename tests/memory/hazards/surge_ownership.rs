@@ -167,3 +167,28 @@ async fn count_that_a_release_has_declared_meanwhile_stays() {
         assert!(apply(&env, WEB, "helm", json!({"replicas": 4})).await);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn shared_field_returns_to_all_its_managers() {
+    let env = cluster_as(None, &app("web", "")).await;
+    for manager in ["helm", "kapp"] {
+        assert!(apply(&env, WEB, manager, json!({"replicas": 1})).await);
+    }
+    let before = owners(&env, &DEPLOYMENTS);
+    assert_eq!(finish(&env, &surging(drain())).await.state, RunState::Done);
+    assert_eq!(owners(&env, &DEPLOYMENTS), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn field_that_another_tool_has_taken_does_not_return_to_the_earlier_one() {
+    let env = cluster_as(None, &app("web", "ready = '40s'")).await;
+    assert!(apply(&env, WEB, "helm", json!({"replicas": 1})).await);
+    let release = async {
+        until_scaled_up(&env, "web").await;
+        assert!(apply(&env, WEB, "kapp", json!({"replicas": 2})).await);
+    };
+
+    let request = surging(drain());
+    tokio::join!(finish(&env, &request), release);
+    assert!(apply(&env, WEB, "kapp", json!({"replicas": 4})).await);
+}

@@ -4,11 +4,13 @@ use super::surge::{app, observe, replicas, surging};
 use super::surge_ownership::{WEB, apply, merge, owners, scale_manually};
 use super::{cluster_as, drain};
 use pitstop::commands::check::{HostDetail, check};
+use pitstop::domain::cluster::temporary_change::SurgeRecord;
 use pitstop::domain::{Exit, Request, RunState, RunView, StepKind};
 use pitstop::engine::{Backends, journal};
 use pitstop::output::Format;
 use pitstop::sim::api::faults::{Connection, RequestFilter};
-use pitstop::sim::store::resources::{DEPLOYMENTS, NODES};
+use pitstop::sim::store::DeleteOptions;
+use pitstop::sim::store::resources::{DEPLOYMENTS, HORIZONTAL_POD_AUTOSCALERS, NODES};
 use pitstop_testkit::env::TestEnv;
 use pitstop_testkit::{RunDriver, User};
 use serde_json::{Value, json};
@@ -22,7 +24,7 @@ async fn cluster(ready: &str) -> TestEnv {
 async fn start_surge(env: &TestEnv) -> RunDriver {
     let mut running = User::new(&env.backends).automatic(true).begin(&surging(drain())).await;
     running.wait_for_step(StepKind::Drain).await;
-    running.follow_for(Duration::from_secs(5)).await;
+    running.follow_for(Duration::from_secs(20)).await;
     assert_eq!(replicas(env, "web"), 2);
     running
 }
@@ -201,4 +203,49 @@ async fn edited_record_cannot_lower_a_count_by_more_than_a_surge() {
         assert_eq!(run_on(&other_machine(&env), &drain()).await.state, RunState::Done);
         assert_eq!(replicas(&env, "web"), expected, "{before} of {ours}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn abort_lowers_neither_a_higher_count_nor_that_of_a_new_object() {
+    let autoscaled = "autoscale = { min = 1, max = 5 }";
+    for (extra, resource, field) in
+        [("", &DEPLOYMENTS, "replicas"), (autoscaled, &HORIZONTAL_POD_AUTOSCALERS, "minReplicas")]
+    {
+        for (is_recreated, count) in [(false, 3), (true, 2)] {
+            let env = cluster_as(None, &app("web", &format!("ready = '40s'\n{extra}"))).await;
+            kill_surge(&env).await;
+
+            let store = env.sim.store();
+            if is_recreated {
+                let spec = store.get(resource, "shop", "web").unwrap()["spec"].clone();
+                store.delete(resource, "shop", "web", &DeleteOptions::default()).unwrap();
+                store
+                    .create(resource, json!({"metadata": {"namespace": "shop", "name": "web"}, "spec": spec}))
+                    .unwrap();
+            } else {
+                store.modify(resource, "shop", "web", |it| it["spec"][field] = json!(count)).unwrap();
+            }
+
+            abort(&env).await;
+            assert_eq!(store.get(resource, "shop", "web").unwrap()["spec"][field], count, "{field}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn surge_whose_run_is_resumed_during_a_later_drain_is_left_alone() {
+    let env = cluster_as(None, &app("web", "ready = '40s'\nstop = '28s'")).await;
+    kill_surge(&env).await;
+    let mut later = User::new(&other_machine(&env)).automatic(true).begin(&drain()).await;
+    later.wait_for_step(StepKind::Drain).await;
+    // By now, the record counts as that of a stopped run.
+    later.follow_for(Duration::from_secs(20)).await;
+
+    let (key, text) = records(&env).remove(0);
+    let mut record: SurgeRecord = serde_json::from_str(text.as_str().unwrap()).unwrap();
+    record.renewed = record.renewed.plus(Duration::from_mins(3));
+    let annotations = json!({key: json!(record).to_string()});
+    merge(&env, "/api/v1/nodes/worker-1", "pitstop", json!({"metadata": {"annotations": annotations}})).await;
+
+    assert_eq!((later.finish().await.0.state, replicas(&env, "web")), (RunState::Done, json!(2)));
 }

@@ -212,4 +212,21 @@ mod tests {
             assert_eq!(move_field(&json!(before), REPLICAS, &[&helm]), after);
         }
     }
+
+    #[test]
+    fn entry_is_identified_as_the_api_server_does() {
+        let cases = [
+            ("Apply", "apiVersion", true),
+            ("Update", "apiVersion", false),
+            ("Apply", "subresource", false),
+            ("Update", "subresource", false),
+            ("Apply", "manager", false),
+        ];
+        for (operation, changed, is_same) in cases {
+            let mut other = entry("helm", operation, &json!({}));
+            let owner = owner_of(&other);
+            other[changed] = json!("other");
+            assert_eq!(is_entry_of(&other, &owner), is_same, "{operation} {changed}");
+        }
+    }
 }

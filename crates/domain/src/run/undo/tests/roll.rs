@@ -9,7 +9,7 @@ use crate::run::change::PatchState;
 use crate::run::kinds::Kind;
 use crate::run::plan::StepKind as S;
 use crate::run::progress::fixtures::{self, done, failed, run};
-use crate::run::progress::{RunState, RunView};
+use crate::run::progress::{Outcome, RunState, RunView};
 use crate::run::roll::{RollAction, RollGroup, RollOptions};
 use crate::run::undo::patch::patch_outcomes;
 use crate::run::undo::{UndoPlan, plan_undo, summarize_changes};
@@ -73,6 +73,8 @@ fn drained_nodes_are_uncordoned_until_their_undo_succeeds() {
     let undo = |kind, outcome| undoing(drained(), &[kind]).ran(7, outcome);
     assert_eq!(uncordoned(&undo(S::Uncordon, done())), "w2");
     assert_eq!(uncordoned(&undo(S::Uncordon, failed(FailureKind::Timeout))), "w1 w2");
+    assert_eq!(uncordoned(&undo(S::Uncordon, Outcome::skipped_by_user())), "w1 w2");
+    assert_eq!(uncordoned(&undo(S::Uncordon, Outcome::not_needed("schedulable"))), "w2");
     assert_eq!(uncordoned(&undo(S::Restore, done())), "w1 w2");
     assert_eq!(leftovers(&drained(), RunState::Done), [""; 0]);
 }
@@ -96,6 +98,10 @@ fn an_upgrade_names_the_nodes_that_it_has_changed() {
         (with_child(upgrade(), started(child(), 0)), "w1 may be partially upgraded"),
         (with_child(upgrade(), child().ran(0, done())), "w1 is partially upgraded"),
         (with_child(upgrade(), child().ran(0, done()).ran(1, done())), "w1 runs v1.35.0"),
+        (
+            with_child(upgrade(), child().ran(0, done()).ran(1, Outcome::skipped_by_user())),
+            "w1 is partially upgraded",
+        ),
         (upgrade().ran(0, done()).ran(1, done()), "w1, w2 run v1.35.0"),
     ] {
         let remaining = plan_undo(&view).remaining;
