@@ -141,7 +141,7 @@ async fn pods_on_other_nodes_are_never_restarted() {
     sleep(Duration::from_secs(1)).await;
     let node = env.sim.store().list(&PODS, Some("shop"))[0]["spec"]["nodeName"].as_str().unwrap().into();
     let planned = surges(&plan(&env, &surging(Request::new(Kind::Drain, vec![node]))).await);
-    assert!(matches!(planned[..], [Surge::Excluded { .. }]), "{planned:?}");
+    assert!(matches!(planned[..], [Surge::Excluded { is_foreseen: false, .. }]), "{planned:?}");
 }
 
 #[tokio::test(start_paused = true)]

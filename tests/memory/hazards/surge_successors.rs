@@ -7,8 +7,9 @@ use pitstop::domain::remedy::Targets;
 use pitstop::domain::{BudgetKey, Kind, Remedy, Request, RunState};
 use pitstop::engine::prepare::Readiness;
 use pitstop::engine::resolve::diagnose_budget;
+use pitstop::sim::store::DeleteOptions;
 use pitstop::sim::store::resources::{
-    DEPLOYMENTS, HORIZONTAL_POD_AUTOSCALERS, NODES, PODS, PRIORITY_CLASSES, RESOURCE_QUOTAS,
+    DEPLOYMENTS, HORIZONTAL_POD_AUTOSCALERS, NODES, PODS, PRIORITY_CLASSES, RESOURCE_QUOTAS, SERVICES,
 };
 use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
@@ -153,4 +154,37 @@ async fn result_says_if_an_autoscaler_keeps_the_extra_pod() {
         let result = surge_result(&finish(&env, &surging(drain())).await);
         assert_eq!(result.contains("--replicas=1"), stays, "{result}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn terminating_pod_on_another_node_is_no_successor() {
+    let env = cluster_as(None, &app("web", "port = 80\nready = '10s'\nstop = '25s'")).await;
+    edit(&env, "web", |spec| spec["replicas"] = json!(2));
+    sleep(Duration::from_secs(30)).await;
+
+    let pods = env.sim.store().list(&PODS, Some("shop"));
+    let other = pods.iter().find(|pod| pod["spec"]["nodeName"] == "worker-2").unwrap();
+    let name = other["metadata"]["name"].as_str().unwrap();
+    env.sim.store().delete(&PODS, "shop", name, &DeleteOptions::default()).unwrap();
+    edit(&env, "web", |spec| spec["replicas"] = json!(1));
+    sleep(Duration::from_secs(2)).await;
+
+    let (view, seen) = observe(&env, finish(&env, &surging(drain()))).await;
+    assert_eq!((view.state, seen["web"].fewest_ready), (RunState::Done, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn successor_must_be_in_each_service_of_the_old_pod() {
+    let env = cluster_as(None, &app("web", "port = 80")).await;
+    let store = env.sim.store();
+    let old = store.list(&PODS, Some("shop"))[0]["metadata"]["name"].as_str().unwrap().to_owned();
+    store.modify(&PODS, "shop", &old, |pod| pod["metadata"]["labels"]["role"] = json!("leader")).unwrap();
+    let spec = json!({"selector": {"role": "leader"}, "ports": [{"port": 80}]});
+    store
+        .create(&SERVICES, json!({"metadata": {"namespace": "shop", "name": "writer"}, "spec": spec}))
+        .unwrap();
+    sleep(Duration::from_secs(5)).await;
+
+    let view = finish(&env, &surging(drain())).await;
+    assert_eq!((view.state, pods_on(&env, "shop", "worker-1")), (RunState::Failed, 1));
 }

@@ -104,3 +104,43 @@ impl Scaling {
         self.count == CountOwner::Defaulted || self.is_restarting || self.why_not_raised(extra).is_some()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn surge_adds_one_or_two_pods_to_at_least_one() {
+        for (before, after) in [(1, 2), (1, 3), (9, 11)] {
+            assert!(is_surge(before, after), "{before} to {after}");
+        }
+        for (before, after) in [(0, 1), (-1, 1), (1, 1), (1, 4), (2, 1), (1, i32::MIN)] {
+            assert!(!is_surge(before, after), "{before} to {after}");
+        }
+    }
+
+    #[test]
+    fn rollout_is_restarted_only_if_a_count_would_not_last_and_all_pods_may_go() {
+        use Way::{Raise, Restart};
+        // The choice if a restart is possible, and if it is not.
+        let cases = [
+            (CountOwner::None, None, 2, Some(Raise), Some(Raise)),
+            (CountOwner::Defaulted, None, 1, Some(Raise), Some(Raise)),
+            (CountOwner::None, Some(3), 1, Some(Raise), Some(Raise)),
+            (CountOwner::None, Some(3), 2, Some(Restart), None),
+            (CountOwner::None, Some(2), 1, Some(Restart), None),
+            (CountOwner::Contested, Some(3), 1, Some(Restart), Some(Raise)),
+            (CountOwner::Tool(String::new()), None, 1, Some(Restart), None),
+            (CountOwner::Controller(String::new()), None, 1, None, None),
+        ];
+        for (count, max, extra, with_restart, without) in cases {
+            let scaling = Scaling { desired: 2, max, count, ..Scaling::default() };
+            assert_eq!(scaling.choose(extra, true).ok(), with_restart, "{scaling:?}");
+            assert_eq!(scaling.choose(extra, false).ok(), without, "{scaling:?}");
+
+            let paused = Scaling { no_restart: Some(String::new()), ..scaling.clone() };
+            assert_eq!(paused.choose(extra, true).ok(), without, "{scaling:?}");
+            assert!(Scaling { obstacle: Some(String::new()), ..scaling }.choose(extra, true).is_err());
+        }
+    }
+}

@@ -282,3 +282,65 @@ const MAX_CANDIDATES: usize = 256;
 fn count(pods: usize) -> i32 {
     i32::try_from(pods).unwrap_or(i32::MAX)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::budget::{self, Amount, BudgetConstraint};
+    use crate::cluster::node;
+    use crate::cluster::pod::sample_of;
+
+    fn web(name: &str) -> PodRow {
+        sample_of("shop", "web", name)
+    }
+
+    /// Returns a pod of another workload, with the name and the labels of `web`.
+    fn namesake() -> PodRow {
+        let mut pod = web("b");
+        pod.owner.as_mut().unwrap().kind = "StatefulSet".into();
+        pod
+    }
+
+    /// Returns the need of a pod of `web`, beside `other` on a node that stays.
+    fn need_with(other: &PodRow, min_available: Option<i32>) -> Option<Need> {
+        let pod = web("a");
+        let neighbors = [
+            Neighbor { row: &pod, is_ready: true, is_leaving: true },
+            Neighbor { row: other, is_ready: other.ready, is_leaving: false },
+        ];
+        let budget = min_available
+            .map(|min| budget::sample(BudgetConstraint::MinAvailable(Amount::Pods(min)), 2, min, 2));
+        let cluster = ClusterState::from_rows([node::sample()], [pod.clone(), other.clone()], budget);
+        Need::of(&pod, false, &neighbors, &cluster, &DrainOptions::default())
+    }
+
+    #[test]
+    fn only_a_ready_pod_of_the_same_workload_spares_a_successor() {
+        let last = |is_whole| Some(Need { ready: 1, is_last: true, is_whole, extra: Ok(1) });
+        assert_eq!(need_with(&web("b"), None), None);
+        assert_eq!(need_with(&PodRow { ready: false, ..web("b") }, None), last(false));
+        assert_eq!(need_with(&sample_of("shop", "other", "b"), None), last(true));
+        assert_eq!(need_with(&namesake(), None), last(true));
+    }
+
+    #[test]
+    fn surge_does_not_make_up_for_another_workload_of_the_pdb() {
+        assert_eq!(need_with(&web("b"), Some(1)), None);
+        assert_eq!(need_with(&namesake(), Some(2)).unwrap().extra, Ok(1));
+        assert!(need_with(&PodRow { ready: false, ..namesake() }, Some(2)).unwrap().extra.is_err());
+    }
+
+    #[test]
+    fn workload_that_lacks_a_pod_gets_no_extra_one() {
+        let decide = |ready, is_last, scaling: Scaling| {
+            Need { ready, is_last, is_whole: true, extra: Ok(1) }.decide(&Scaling { desired: 2, ..scaling })
+        };
+        let full = || Scaling { max: Some(2), ..Scaling::default() };
+        assert_eq!(decide(2, false, Scaling::default()), Decision::Add(1));
+        assert_eq!(decide(2, false, full()), Decision::Restart(2));
+        assert_eq!(decide(1, true, full()), Decision::Await);
+        assert_eq!(decide(2, true, Scaling { is_restarting: true, ..Scaling::default() }), Decision::Await);
+        assert!(matches!(decide(1, false, Scaling::default()), Decision::Exclude(_)));
+        assert!(matches!(decide(1, false, full()), Decision::Exclude(_)));
+    }
+}

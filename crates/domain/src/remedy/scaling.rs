@@ -208,3 +208,85 @@ impl Workload {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::budget::Amount::{Percent, Pods};
+    use crate::remedy::fixtures::{autoscaler, deployment, key};
+    use crate::remedy::managers::Ownership;
+
+    type Edit = fn(&mut Workload);
+
+    fn managed(field: &str, manager: &str) -> Ownership {
+        Ownership { managers: [(field.to_owned(), vec![manager.to_owned()])].into(), ..Ownership::default() }
+    }
+
+    #[test]
+    fn each_obstacle_prevents_a_surge_or_a_restart() {
+        // Whether the count may be raised, and whether the rollout may be restarted.
+        let cases: [(Edit, _); 16] = [
+            (|_| (), (true, true)),
+            (|it| it.strategy = Strategy::Rolling { surge: Pods(1), unavailable: Pods(1) }, (true, false)),
+            (
+                |it| it.strategy = Strategy::Rolling { surge: Percent(1), unavailable: Percent(33) },
+                (true, true),
+            ),
+            (
+                |it| it.strategy = Strategy::Rolling { surge: Pods(1), unavailable: Percent(34) },
+                (true, false),
+            ),
+            (|it| it.strategy = Strategy::Rolling { surge: Pods(0), unavailable: Pods(1) }, (false, false)),
+            (|it| it.strategy = Strategy::Recreate, (false, false)),
+            (|it| it.rollout.is_paused = true, (true, false)),
+            (|it| it.rollout.available = 2, (true, false)),
+            (|it| it.rollout.updated = 2, (false, false)),
+            (|it| it.rollout.replicas = 4, (false, false)),
+            (|it| it.rollout.generation += 1, (false, false)),
+            (|it| it.is_opted_out = true, (false, false)),
+            (|it| it.lasting_volume = Some(String::new()), (false, false)),
+            (|it| it.key = key("apps/v1", "StatefulSet", "web"), (false, false)),
+            (|it| it.key = key("argoproj.io/v1alpha1", "Rollout", "web"), (false, false)),
+            (|it| it.ownership = managed("spec.template", "argocd-controller"), (true, false)),
+        ];
+        for (index, (edit, expected)) in cases.into_iter().enumerate() {
+            let mut workload = deployment(3);
+            edit(&mut workload);
+            let scaling = workload.scaling(None);
+            assert_eq!((scaling.obstacle.is_none(), scaling.no_restart.is_none()), expected, "{index}");
+        }
+    }
+
+    #[test]
+    fn owner_of_the_count_is_that_of_the_field_which_a_surge_edits() {
+        let owner = |of_replicas: &str, of_minimum: Option<&str>| {
+            let workload = Workload { ownership: managed("spec.replicas", of_replicas), ..deployment(1) };
+            let with_owner =
+                |name| Autoscaler { ownership: managed("spec.minReplicas", name), ..autoscaler(None, 3) };
+            workload.count_owner(of_minimum.map(with_owner).as_ref())
+        };
+        assert_eq!(owner("helm", None), CountOwner::None);
+        assert_eq!(owner("helm", Some("helm")), CountOwner::None);
+        assert_eq!(owner("db-operator", Some("helm")), CountOwner::None);
+        assert_eq!(owner("argocd-controller", Some("helm")), CountOwner::Contested);
+        assert!(matches!(owner("argocd-controller", None), CountOwner::Tool(_)));
+        assert!(matches!(owner("helm", Some("kustomize-controller")), CountOwner::Tool(_)));
+        assert!(matches!(owner("db-operator", None), CountOwner::Controller(_)));
+    }
+
+    #[test]
+    fn restart_is_complete_only_by_a_current_status() {
+        let cases: [(Edit, _); 5] = [
+            (|_| (), true),
+            (|it| it.rollout.generation += 1, false),
+            (|it| it.rollout.updated = 2, false),
+            (|it| (it.rollout.replicas, it.rollout.available) = (4, 3), false),
+            (|it| (it.rollout.replicas, it.rollout.available) = (4, 4), true),
+        ];
+        for (edit, expected) in cases {
+            let mut workload = deployment(3);
+            edit(&mut workload);
+            assert_eq!(workload.has_replaced_pods(), expected, "{:?}", workload.rollout);
+        }
+    }
+}

@@ -78,3 +78,38 @@ pub(in crate::kube) fn parse_management(object: &Value) -> Ownership {
             .map(string_or_empty),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn count_is_declared_by_a_manifest_or_a_server_side_apply() {
+        // The tool's operation, whether it owns the count of 2, its manifest's count, and whether it would revert an edit.
+        let cases = [
+            ("Update", true, Some(2), true),
+            ("Update", true, None, false),
+            ("Apply", true, None, true),
+            ("Update", false, Some(2), true),
+            ("Update", false, Some(1), false),
+            ("Update", false, None, false),
+        ];
+        for (operation, is_owner, declared, reverts) in cases {
+            let mut fields = json!({"f:metadata": {"f:annotations": {format!("f:{LAST_APPLIED}"): {}}}});
+            if is_owner {
+                fields["f:spec"] = json!({"f:replicas": {}});
+            }
+            let entry = json!({"manager": "argocd-controller", "operation": operation, "fieldsV1": fields});
+            let manifest = json!({"spec": {"replicas": declared}}).to_string();
+            let metadata = json!({"annotations": {LAST_APPLIED: manifest}, "managedFields": [entry]});
+
+            let ownership = parse_management(&json!({"metadata": metadata, "spec": {"replicas": 2}}));
+            assert_eq!(
+                ownership.reverter_of("spec.replicas").is_some(),
+                reverts,
+                "{operation} {is_owner} {declared:?}"
+            );
+        }
+    }
+}

@@ -55,3 +55,38 @@ pub(in crate::kube) fn without_restart(workload: &Value) -> Value {
     };
     json!([without("labels", HASH_LABEL), without("annotations", RESTARTED_AT), template["spec"]])
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_volume_can_outlast_the_pod() {
+        let cases = [
+            ("persistentVolumeClaim", true),
+            ("nfs", true),
+            ("iscsi", true),
+            ("ephemeral", false),
+            ("emptyDir", false),
+        ];
+        for (source, is_lasting) in cases {
+            let pod = json!({"volumes": [{"configMap": {}}, {source: {}}, {"secret": {}}]});
+            assert_eq!(lasting_volume(&pod).is_some(), is_lasting, "{source}");
+        }
+    }
+
+    #[test]
+    fn any_edit_of_the_template_but_a_restart_is_a_release() {
+        let of = |template: Value| digest(&json!({"spec": {"template": template}}));
+        let cases = [
+            (json!({"metadata": {"annotations": {RESTARTED_AT: "now"}}}), false),
+            (json!({"metadata": {"labels": {HASH_LABEL: "abc"}}}), false),
+            (json!({"metadata": {"annotations": {RESTARTED_AT: "now", "checksum/config": "2"}}}), true),
+            (json!({"metadata": {"labels": {"version": "2"}}}), true),
+            (json!({"spec": {"serviceAccountName": "web"}}), true),
+        ];
+        for (template, is_release) in cases {
+            assert_eq!(of(template.clone()) != of(json!({})), is_release, "{template}");
+        }
+    }
+}

@@ -47,3 +47,50 @@ impl Maturity {
             .any(|streak| streak.age + streak.seen.elapsed() < required)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pitstop_domain::cluster::pod::sample;
+
+    const REQUIRED: Duration = Duration::from_secs(30);
+    const NOW: Stamp = Stamp(100_000);
+
+    fn ready_for(name: &str, seconds: i64) -> PodRow {
+        PodRow { ready_changed: Some(Stamp(NOW.0 - seconds * 1000)), ..sample("shop", name) }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_pod_of_the_first_observation_is_dated_by_its_status() {
+        for (other, is_young) in
+            [(ready_for("b", 30), false), (ready_for("b", 29), true), (sample("shop", "b"), true)]
+        {
+            let mut maturity = Maturity::default();
+            maturity.observe(&[&ready_for("a", 60), &other], NOW);
+            assert_eq!(maturity.has_young_pod(REQUIRED), is_young, "{:?}", other.ready_changed);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn any_interruption_starts_the_wait_again() {
+        let old = ready_for("a", 60);
+        let cases = [
+            ("restart", vec![&old], PodRow { restarts: 1, ..old.clone() }),
+            ("unobserved loss of readiness", vec![&old], ready_for("a", 50)),
+            ("observed loss of readiness", vec![], old.clone()),
+            ("new pod whose node's clock is behind", vec![&old], ready_for("b", 60)),
+        ];
+        for (name, between, last) in cases {
+            let mut maturity = Maturity::default();
+            maturity.observe(&[&old], NOW);
+            maturity.observe(&between, NOW);
+            assert!(!maturity.has_young_pod(REQUIRED));
+
+            for (seconds, is_young) in [(29, true), (1, false)] {
+                maturity.observe(&[&last], NOW);
+                tokio::time::sleep(Duration::from_secs(seconds)).await;
+                assert_eq!(maturity.has_young_pod(REQUIRED), is_young, "{name}");
+            }
+        }
+    }
+}
