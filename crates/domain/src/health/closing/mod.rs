@@ -7,6 +7,8 @@ mod fault;
 mod nodes;
 mod survey;
 mod surveys;
+#[cfg(test)]
+mod tests;
 mod workloads;
 
 pub use fault::{Fault, FaultKind, Link};
