@@ -90,4 +90,22 @@ mod tests {
         assert_eq!(parse(json!({ "replicas": 3 }), "True"), (false, false));
         assert_eq!(parse(json!({}), "False"), (false, false));
     }
+
+    #[test]
+    fn claim_counts_until_it_is_initialized_or_deleted() {
+        let time = "2027-01-04T10:00:00Z";
+        let has_failed = |deleted: Option<&str>, kind: &str, status: &str, reason: &str| {
+            let metadata = json!({ "creationTimestamp": time, "deletionTimestamp": deleted });
+            let conditions = json!([{ "type": kind, "status": status, "reason": reason }]);
+            let claim = parse_claim(&json!({ "metadata": metadata, "status": { "conditions": conditions } }));
+            claim.map(|claim| claim.failure.is_some())
+        };
+        assert_eq!(has_failed(None, "Launched", "True", ""), Some(false));
+        assert_eq!(has_failed(None, "Launched", "Unknown", "AwaitingReconciliation"), Some(false));
+        assert_eq!(has_failed(None, "Initialized", "Unknown", ""), Some(false));
+        assert_eq!(has_failed(None, "Launched", "Unknown", "LaunchFailed"), Some(true));
+        assert_eq!(has_failed(None, "Launched", "False", ""), Some(true));
+        assert_eq!(has_failed(None, "Initialized", "True", ""), None);
+        assert_eq!(has_failed(Some(time), "Launched", "True", ""), None);
+    }
 }

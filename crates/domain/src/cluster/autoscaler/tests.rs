@@ -1,10 +1,11 @@
-//! Tests the prospects of an unschedulable pod, and the end of a wait for its node.
+//! Tests the prospects of an unschedulable pod, the end of a wait for its node, and the headroom of a cluster.
 
 use super::NodeAutoscaler::{ClusterAutoscaler, Karpenter};
 use super::NodeProspect::{Absent, Coming, Failed, Refused, Undecided};
 use super::*;
 use crate::cluster::node;
 use crate::cluster::pod::{PodRow, sample};
+use crate::cluster::scheduling::ResourceAmounts;
 use crate::cluster::state::ClusterState;
 
 const NOW: Stamp = Stamp(100_000_000);
@@ -139,4 +140,141 @@ fn refusal_ends_a_wait_in_vain_only_after_the_time_for_a_decision() {
     let mut wait = NodeWait::default();
     wait.update(Some(&coming(1)), "web", ago(901));
     assert!(matches!(wait.update(Some(&coming(1)), "web", NOW), NodeWaitState::InVain(_)));
+}
+
+fn pool(grows_on_demand: bool, is_at_limit: bool) -> NodePool {
+    NodePool { grows_on_demand, is_at_limit, ..NodePool::default() }
+}
+
+fn with_pools(pools: &[NodePool]) -> Autoscaling {
+    Autoscaling { pools: Some(pools.to_vec()), ..unpublished() }
+}
+
+/// Returns a reading whose first node group is at its maximum, and whose second can add a node.
+fn with_second_group(edit: fn(&mut NodeGroup)) -> Autoscaling {
+    let mut group = NodeGroup { headroom: Some(1), ..NodeGroup::default() };
+    edit(&mut group);
+    let mut reading = status(5, ScaleUp::Idle);
+    reading.status.as_mut().unwrap().groups.push(group);
+    reading
+}
+
+fn growth(reading: &Autoscaling) -> Option<Growth> {
+    Growth::according_to(reading, &ClusterState::from_nodes([node::sample()]))
+}
+
+#[test]
+fn claim_is_a_coming_node_unless_it_is_stale_or_has_failed() {
+    let claim = |age, failed: Option<i64>| NodeClaim {
+        created: ago(age),
+        failure: failed.map(|age| Statement { at: ago(age), text: "no capacity".into() }),
+    };
+    let judge = |claims| Autoscaling { claims: Some(claims), ..with_pools(&[pool(true, false)]) }.judge(100);
+
+    assert_eq!(judge(vec![claim(900, None)]), coming(100));
+    assert_eq!(judge(vec![claim(90, Some(80)), claim(70, None)]), coming(70));
+    assert_eq!(judge(vec![claim(90, Some(59))]), Undecided(Karpenter));
+    assert!(matches!(judge(vec![claim(90, Some(60))]), Failed(_)));
+    assert!(matches!(judge(vec![claim(901, None)]), Refused(_)));
+    assert!(matches!(judge(vec![claim(200, Some(101))]), Refused(_)), "it failed before the pod existed");
+}
+
+#[test]
+fn new_node_is_not_coming_for_a_pod_that_it_will_not_take() {
+    let judge = |node, age| status(5, ScaleUp::Idle).judge_with(node, &pending(age));
+    let joined = NodeRow { created: Some(ago(100)), ready_since: Some(ago(30)), ..node::sample() };
+    let booting =
+        |age| NodeRow { created: Some(ago(age)), readiness: node::Readiness::NotReady, ..node::sample() };
+
+    assert_eq!(judge(joined.clone(), 30), coming(30));
+    assert_eq!(judge(joined.clone(), 29), Undecided(ClusterAutoscaler));
+    assert!(matches!(judge(NodeRow { cordoned: true, ..joined }, 200), Refused(_)));
+    assert_eq!(judge(booting(900), 200), coming(200));
+    assert!(matches!(judge(booting(901), 200), Refused(_)));
+}
+
+#[test]
+fn request_for_another_pod_counts_only_while_it_is_open() {
+    let requested = |age| unpublished().requested(ClusterAutoscaler, "other", age);
+    assert_eq!(requested(900).judge(100), coming(100));
+    assert_eq!(requested(200).failed(300).judge(100), coming(100));
+    assert!(matches!(requested(200).failed(90).judge(100), Failed(_)));
+    assert!(matches!(requested(901).judge(100), Refused(_)));
+    assert!(matches!(requested(3600).judge(100), Refused(_)));
+    assert_eq!(requested(3601).judge(100), Absent);
+
+    let joined = NodeRow { created: Some(ago(150)), ready_since: Some(ago(120)), ..node::sample() };
+    let mut cluster = ClusterState::from_nodes([joined, NodeRow { name: "old".into(), ..node::sample() }]);
+    cluster.autoscaling = Some(requested(200).into());
+    assert!(matches!(cluster.node_prospect(&pending(100)), Refused(_)));
+}
+
+#[test]
+fn terminating_or_scheduled_pod_never_waits() {
+    for pod in [PodRow { deleting: Some(NOW), ..pending(5) }, PodRow { node: Some("w".into()), ..pending(5) }]
+    {
+        assert_eq!(status(5, ScaleUp::InProgress(None)).judge_with(node::sample(), &pod), Absent);
+    }
+}
+
+#[test]
+fn cluster_grows_if_one_working_group_or_pool_has_headroom() {
+    let edited = |edit: fn(&mut ScalerStatus)| {
+        let mut reading = with_second_group(|_| ());
+        edit(reading.status.as_mut().unwrap());
+        reading
+    };
+
+    // Whether the cluster can grow, and whether all groups or pools are at their maximum.
+    let cases = [
+        (with_second_group(|_| ()), (true, false)),
+        (with_second_group(|it| it.headroom = Some(0)), (false, true)),
+        (with_second_group(|it| it.headroom = None), (false, false)),
+        (with_second_group(|it| it.is_unhealthy = true), (false, false)),
+        (with_second_group(|it| it.scale_up = ScaleUp::Backoff(String::new())), (false, false)),
+        (status(5, ScaleUp::InProgress(None)), (true, true)),
+        (edited(|it| it.is_halted = true), (false, false)),
+        (edited(|it| it.updated = Some(ago(120))), (true, false)),
+        (edited(|it| it.updated = Some(ago(121))), (false, false)),
+        (edited(|it| it.updated = None), (false, false)),
+        (with_pools(&[]), (false, false)),
+        (with_pools(&[pool(true, true), pool(true, false)]), (true, false)),
+        (with_pools(&[pool(true, true), pool(false, false)]), (false, true)),
+    ];
+    for (reading, expected) in cases {
+        let is_full = NodeAutoscaler::ALL.into_iter().any(|it| reading.is_full(it));
+        assert_eq!((growth(&reading).is_some(), is_full), expected, "{reading:?}");
+    }
+}
+
+#[test]
+fn one_pool_must_leave_enough_of_each_resource() {
+    let free = |cpu, memory| NodePool { free_cpu_milli: cpu, free_memory: memory, ..pool(true, false) };
+    let cases = [
+        (vec![free(None, None)], true),
+        (vec![free(Some(2), Some(4))], true),
+        (vec![free(Some(1), Some(4))], false),
+        (vec![free(Some(2), Some(3))], false),
+        (vec![free(Some(1), None), free(None, Some(3))], false),
+        (vec![free(Some(1), None), free(None, Some(4))], true),
+        (vec![free(Some(1), None), pool(false, false), pool(true, true)], false),
+    ];
+    let requests = ResourceAmounts { cpu_milli: 2, memory: 4, others: None };
+    for (pools, expected) in cases {
+        assert_eq!(growth(&with_pools(&pools)).unwrap().admits(&requests), expected, "{pools:?}");
+    }
+}
+
+#[test]
+fn wait_is_in_vain_if_the_autoscaler_vanishes_or_stays_unreadable() {
+    let after = |first: Option<NodeProspect>, age, last: Option<NodeProspect>| {
+        let mut wait = NodeWait::default();
+        wait.update(first.as_ref(), "web", ago(age));
+        wait.update(last.as_ref(), "web", NOW)
+    };
+    assert_eq!(after(Some(Undecided(Karpenter)), 5, Some(Absent)), NodeWaitState::Unaided(None));
+    assert_eq!(after(None, 900, None), NodeWaitState::Unread);
+    assert!(matches!(after(Some(coming(1)), 5, Some(Absent)), NodeWaitState::InVain(_)));
+    assert!(matches!(after(None, 901, None), NodeWaitState::InVain(_)));
+    assert!(matches!(after(None, 901, Some(Undecided(Karpenter))), NodeWaitState::InVain(_)));
 }
