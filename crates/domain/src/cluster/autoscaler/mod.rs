@@ -221,11 +221,16 @@ impl Autoscaling {
 
     /// Returns whether the autoscaler has node groups or NodePools, and all of them are at their maximum.
     fn is_full(&self, autoscaler: NodeAutoscaler) -> bool {
-        let count = match autoscaler {
-            NodeAutoscaler::ClusterAutoscaler => self.groups().len(),
-            NodeAutoscaler::Karpenter => self.pools.iter().flatten().filter(|it| it.grows_on_demand).count(),
+        let at_maximum: Vec<bool> = match autoscaler {
+            NodeAutoscaler::ClusterAutoscaler => {
+                self.groups().iter().map(|group| group.headroom == Some(0)).collect()
+            }
+            NodeAutoscaler::Karpenter => {
+                let growing = self.pools.iter().flatten().filter(|pool| pool.grows_on_demand);
+                growing.map(|pool| pool.is_at_limit).collect()
+            }
         };
-        count > 0 && self.full_pools(autoscaler).len() >= count
+        !at_maximum.is_empty() && !at_maximum.contains(&false)
     }
 
     /// Returns the command that shows the autoscaler's limits and activity.

@@ -278,3 +278,8 @@ fn wait_is_in_vain_if_the_autoscaler_vanishes_or_stays_unreadable() {
     assert!(matches!(after(None, 901, None), NodeWaitState::InVain(_)));
     assert!(matches!(after(None, 901, Some(Undecided(Karpenter))), NodeWaitState::InVain(_)));
 }
+
+#[test]
+fn pool_of_a_fixed_size_does_not_make_the_cluster_full() {
+    assert!(!with_pools(&[pool(false, true), pool(true, false)]).is_full(Karpenter));
+}
