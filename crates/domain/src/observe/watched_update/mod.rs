@@ -540,4 +540,4 @@ impl WatchedUpdate {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

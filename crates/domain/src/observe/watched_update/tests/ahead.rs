@@ -1,10 +1,10 @@
 //! Tests for the forecast of the blocks ahead of an update.
 
 use super::*;
-use crate::observe::verdict::{Judgment, UpdateVerdict};
+use crate::observe::verdict::Judgment;
 
 /// Returns an update of five workers, of which two are done.
-fn roll_in_progress() -> Simulation {
+pub(crate) fn roll_in_progress() -> Simulation {
     let mut sim = Simulation::new(0, 5);
     for name in ["worker-1", "worker-2"] {
         sim.reboot(name, "kops");
@@ -150,16 +150,4 @@ fn brief_block_while_a_moved_pod_returns_is_not_forecast() {
     assert!(blocked_nodes(&sim).is_empty());
     sim.advance(10);
     assert_eq!(blocked_nodes(&sim), ["worker-4", "worker-5"]);
-}
-
-#[test]
-fn block_ahead_does_not_hide_a_node_that_is_down() {
-    let mut sim = roll_in_progress();
-    sim.set_budget(3, 3, 0);
-    sim.set_unreachable("worker-1");
-    sim.advance(crate::observe::timing::POD_MOVE.as_secs() + 1);
-
-    let Judgment { verdict, causes } = Judgment::of(&sim.rolling_update, &sim.cluster, sim.now);
-    assert_eq!((verdict, causes[0].verdict), (UpdateVerdict::Failing, UpdateVerdict::Failing));
-    assert_eq!(causes.last().unwrap().verdict, UpdateVerdict::Ok);
 }

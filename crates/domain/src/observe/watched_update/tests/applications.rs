@@ -1,13 +1,10 @@
 //! Tests of what an update does to applications.
 
 use super::*;
-use crate::cluster::crash::Crash;
 use crate::cluster::pod::{PodPhase, sample_of};
-use crate::observe::timing::POD_MOVE;
-use crate::observe::verdict::{Judgment, UpdateVerdict};
 
 impl Simulation {
-    pub(super) fn put(&mut self, pod: PodRow) {
+    pub(crate) fn put(&mut self, pod: PodRow) {
         self.cluster.observe(Observation::Pods(vec![Delta::Upsert(pod.into())]));
         self.observe();
     }
@@ -26,7 +23,7 @@ impl Simulation {
     }
 
     /// Returns a crashing pod of the DaemonSet `agent`.
-    fn crashing_agent(&self, node: &str) -> PodRow {
+    pub(crate) fn crashing_agent(&self, node: &str) -> PodRow {
         let pod = super::comparison::agent(node);
         let waiting = Some("CrashLoopBackOff".to_owned());
         PodRow { ready: false, ready_changed: Some(self.now), waiting, ..pod }
@@ -192,17 +189,4 @@ fn placeholder_that_has_no_node_is_no_harm() {
         sim.advance(30);
         assert_eq!(sim.rolling_update.has_harmed_applications(), is_harmed);
     }
-}
-
-#[test]
-fn crash_loop_is_failing_also_while_its_container_runs() {
-    let mut sim = Simulation::with_agents(3);
-    sim.reboot("worker-1", "kubectl");
-    let crash = Crash { ran: Duration::from_mins(3), restarted: Some(sim.now), restarts: 5 };
-    let running =
-        PodRow { waiting: None, restarts: 5, started: Some(sim.now), ..sim.crashing_agent("worker-1") };
-    sim.put(PodRow { crash: Some(Box::new(crash)), ..running });
-    sim.advance(POD_MOVE.as_secs() + 1);
-
-    assert_eq!(Judgment::of(&sim.rolling_update, &sim.cluster, sim.now).verdict, UpdateVerdict::Failing);
 }

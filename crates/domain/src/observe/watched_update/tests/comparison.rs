@@ -23,7 +23,7 @@ pub(super) fn agent(node: &str) -> PodRow {
 
 impl Simulation {
     /// Creates workers that each run a pod of the DaemonSet `agent`.
-    pub(super) fn with_agents(workers: usize) -> Self {
+    pub(crate) fn with_agents(workers: usize) -> Self {
         let mut sim = Self::new(0, workers);
         for number in 1..=workers {
             sim.put(agent(&format!("worker-{number}")));

@@ -1,6 +1,6 @@
 //! A simulated cluster for testing how rolling updates are observed.
 
-mod ahead;
+pub(crate) mod ahead;
 mod applications;
 mod comparison;
 mod drivers;
@@ -28,10 +28,10 @@ pub(super) const OLD_VERSION: &str = "v1.34.2";
 pub(super) const NEW_VERSION: &str = "v1.35.1";
 
 /// A cluster that tests modify step by step, and the rolling update inferred from it.
-pub(super) struct Simulation {
-    pub(super) cluster: ClusterState,
-    pub(super) rolling_update: WatchedUpdate,
-    pub(super) now: Stamp,
+pub(crate) struct Simulation {
+    pub(crate) cluster: ClusterState,
+    pub(crate) rolling_update: WatchedUpdate,
+    pub(crate) now: Stamp,
     boots: u32,
     /// The replicas of `shop/web`.
     pub(super) desired: Option<usize>,
@@ -138,7 +138,7 @@ impl Simulation {
         }
     }
 
-    pub(super) fn advance(&mut self, secs: u64) {
+    pub(crate) fn advance(&mut self, secs: u64) {
         for _ in 0..secs {
             self.now = self.now.plus(Duration::from_secs(1));
             self.observe();
@@ -186,7 +186,7 @@ impl Simulation {
         self.cluster.pods().rows().values().filter(is_on_node).map(|pod| pod.key.clone()).collect()
     }
 
-    pub(super) fn set_unreachable(&mut self, name: &str) {
+    pub(crate) fn set_unreachable(&mut self, name: &str) {
         let now = self.now;
         self.update_node(name, |row| (row.readiness, row.ready_since) = (Readiness::Unknown, Some(now)));
     }
@@ -224,7 +224,7 @@ impl Simulation {
         self.observe();
     }
 
-    pub(super) fn reboot(&mut self, name: &str, holder: &str) {
+    pub(crate) fn reboot(&mut self, name: &str, holder: &str) {
         self.cordon(name, holder);
         self.advance(2);
         self.drain(name, 10);
@@ -265,7 +265,7 @@ impl Simulation {
         self.outcome()
     }
 
-    pub(super) fn set_budget(&mut self, healthy: i32, desired: i32, allowed: i32) {
+    pub(crate) fn set_budget(&mut self, healthy: i32, desired: i32, allowed: i32) {
         self.cluster.observe(Observation::Budgets(Delta::Upsert(budget(healthy, desired, allowed))));
         self.observe();
     }

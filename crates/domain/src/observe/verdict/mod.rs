@@ -247,3 +247,6 @@ impl Judge<'_> {
         format!("{}; to prevent that, run {command}", block.headline(self.now))
     }
 }
+
+#[cfg(test)]
+mod tests;
