@@ -98,10 +98,10 @@ impl Witness {
             .collect()
     }
 
-    /// Returns whether `outage` began in a period that the result lists as unobserved.
-    fn has_missed_start_of(&self, outage: &Outage, tolerance: i64) -> bool {
-        let mut gaps = self.list("unobserved").map(|it| Outage::parse(String::new(), it));
-        gaps.any(|gap| (gap.from - tolerance..gap.until + tolerance).contains(&outage.from))
+    /// Returns the period in which `outage` began, if the result lists it as unobserved.
+    fn gap_at_start_of(&self, outage: &Outage, tolerance: i64) -> Option<Outage> {
+        let mut gaps = self.list("unobserved").map(|it| Outage::parse(outage.subject.clone(), it));
+        gaps.find(|gap| (gap.from - tolerance..gap.until + tolerance).contains(&outage.from))
     }
 
     /// Returns whether the run has seen `outage` begin, and then for long enough.
@@ -124,23 +124,26 @@ impl Witness {
 /// What has really been down. Times are milliseconds since the Unix epoch.
 pub struct Truth {
     outages: Vec<Outage>,
-    /// The moments at which an application had no Ready pod, even if it wanted none.
-    without_pods: Vec<Outage>,
+    /// The moments at which an application lost a Ready pod, even if it no longer wanted it.
+    losses: Vec<Outage>,
 }
 
 impl Truth {
     /// `origin` is the time at which the history starts.
     pub fn new(history: &[Entry], origin: i64, apps: &[Period]) -> Self {
         let mut outages: Vec<Outage> = Vec::new();
-        let mut without_pods = Vec::new();
+        let mut losses = Vec::new();
+        let mut counts = BTreeMap::new();
         let mut readiness: BTreeMap<&String, bool> = BTreeMap::new();
         for entry in history {
             let at = origin + i64::try_from(entry.at.as_millis()).expect("a short history");
             let (name, is_ready) = match &entry.fact {
                 Fact::Node { name, state } => (name, state.is_ready),
                 Fact::Removed { node, is_member: false } => (node, false),
-                Fact::Application { name, ready: 0, .. } => {
-                    without_pods.push(Outage { subject: format!("shop/{name}"), from: at, until: at });
+                Fact::Application { name, ready, .. } => {
+                    if counts.insert(name, *ready).is_some_and(|before| *ready < before) || *ready == 0 {
+                        losses.push(Outage { subject: format!("shop/{name}"), from: at, until: at });
+                    }
                     continue;
                 }
                 _ => continue,
@@ -162,7 +165,7 @@ impl Truth {
             from: it.from,
             until: it.until,
         }));
-        Self { outages, without_pods }
+        Self { outages, losses }
     }
 
     /// A later process did not see the whole run, so only the first must be complete.
@@ -180,15 +183,18 @@ impl Truth {
         let may_be_unseen =
             |outage: &Outage| witness.has_undrained_reboot && outage.subject.starts_with("shop/");
         for (outage, json) in reported.iter().filter(|(outage, _)| !may_be_unseen(outage)) {
-            // Such an entry claims only that the application had no pod at some time while nothing was observed.
-            let is_qualified = json["is_suspected"] == true && witness.has_missed_start_of(outage, TOLERANCE);
-            let truth = if is_qualified { &self.without_pods } else { &self.outages };
-            if !truth.iter().any(|it| it.matches(outage)) {
+            // Such an entry claims only that the application has lost a pod while nothing was observed.
+            let gap = witness.gap_at_start_of(outage, TOLERANCE).filter(|_| json["is_suspected"] == true);
+            let is_true = match gap {
+                Some(gap) => self.losses.iter().any(|it| it.matches(&gap) || it.matches(outage)),
+                None => self.outages.iter().any(|it| it.matches(outage)),
+            };
+            if !is_true {
                 found.push(("result/invented", outage));
             }
 
             let is_blamed = json["app"].is_object() && json["node"].is_string() && json["is_over"] == true;
-            if is_blamed && witness.has_missed_start_of(outage, -TOLERANCE) {
+            if is_blamed && witness.gap_at_start_of(outage, -TOLERANCE).is_some() {
                 found.push(("result/blamed-unobserved", outage));
             }
         }

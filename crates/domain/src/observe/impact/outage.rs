@@ -95,11 +95,12 @@ impl AppOutage {
         format!("{counts} for {}{}", whole_seconds(self.duration()), prefixed(": ", self.why.as_ref()))
     }
 
-    /// Describes the period for a report, such as `Deployment shop/web was down for 12s`.
+    /// Describes the period, such as `Deployment shop/web was down for 12s`. A gap can hide that it was a surge.
     pub fn statement(&self) -> String {
         let state = self.state();
-        let bound = if self.is_suspected && self.is_over { "up to " } else { "" };
-        let mut text = format!("{} was {state} for {bound}{}", self.app, whole_seconds(self.duration()));
+        let (was, bound) =
+            if self.is_suspected && self.is_over { ("may have been", "up to ") } else { ("was", "") };
+        let mut text = format!("{} {was} {state} for {bound}{}", self.app, whole_seconds(self.duration()));
         if let Some(node) = &self.node {
             text += &format!(" (maintenance of {node})");
         } else if self.is_suspected {
