@@ -70,5 +70,12 @@ fn reconcile_scale(context: &mut Context, key: &Key, hpa: &Object) {
         let message = format!("recommended size of {target_name} matches current size");
         let condition = json!({ "type": "AbleToScale", "status": "True", "reason": "ReadyForNewScale", "message": message });
         set_condition(hpa, condition, &now);
+
+        // A scenario can have set it to False, for an autoscaler without metrics.
+        let mut conditions = hpa["status"]["conditions"].as_array().into_iter().flatten();
+        if !conditions.any(|it| it["type"] == "ScalingActive") {
+            let active = json!({ "type": "ScalingActive", "status": "True", "reason": "ValidMetricFound" });
+            set_condition(hpa, active, &now);
+        }
     });
 }

@@ -128,3 +128,14 @@ async fn pod_deletion_sends_resource_version_precondition() {
     assert_eq!(error.kind, FailureKind::Conflict);
     assert_eq!(log.all()[0].body["preconditions"], json!({"uid": "p1", "resourceVersion": "41"}));
 }
+
+#[test]
+fn autoscaler_that_has_acted_without_a_metric_may_keep_a_pod() {
+    let able = json!({"type": "AbleToScale", "status": "True"});
+    let active = json!({"type": "ScalingActive", "status": "True"});
+    for (conditions, may_keep) in [(json!([able]), true), (json!([able, active]), false), (json!([]), false)]
+    {
+        let minimum = super::parse_min_replicas(&json!({"status": {"conditions": conditions}}));
+        assert_eq!(minimum.why_never_lower.is_some(), may_keep, "{conditions}");
+    }
+}

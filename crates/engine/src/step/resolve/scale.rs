@@ -130,7 +130,7 @@ pub(super) async fn describe_extra_pods(ctx: &StepContext, change: &TemporaryCha
     let scaled =
         TemporaryChange::OwnerScaled { owner: workload.clone(), before, ours: count, trace: Box::default() };
     Some(format!(
-        "{workload} stays at {count} replicas, because its autoscaler {why}: {}",
+        "{workload} may stay at {count} replicas, because its autoscaler {why}: {}",
         scaled.revert_command()
     ))
 }
