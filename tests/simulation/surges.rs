@@ -134,14 +134,15 @@ impl Surges {
         {
             let mut entries = solo["metadata"]["managedFields"].as_array().into_iter().flatten();
             let owner = entries.find(|entry| entry["fieldsV1"]["f:spec"]["f:replicas"].is_object());
-            if owner.is_none_or(|entry| entry["manager"] != "helm") && !self.has_said("--force-conflicts") {
+            if owner.is_none_or(|entry| entry["manager"] != "helm") && !self.has_printed("--force-conflicts")
+            {
                 self.violate("surge/owner", format!("the count of solo belongs to {owner:?}"));
             }
         }
         self.violations
     }
 
-    fn has_said(&self, text: &str) -> bool {
+    fn has_printed(&self, text: &str) -> bool {
         self.world
             .history
             .entries()
@@ -178,7 +179,7 @@ impl Surges {
             ready.insert(uid);
         } else if ready.remove(&uid) && ready.is_empty() && is_removed {
             // If the cluster rejects its restart, this one is drained as without the option.
-            if *app == RESTARTED.0 && self.has_said("shop/synced is drained without a successor") {
+            if *app == RESTARTED.0 && self.has_printed("shop/synced is drained without a successor") {
                 return;
             }
             // A pod on a node that fails stops being Ready long before it is deleted.

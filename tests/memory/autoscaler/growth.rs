@@ -175,7 +175,7 @@ async fn limit_that_leaves_less_than_the_pod_requests_is_no_headroom() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn plan_after_a_failed_scale_up_says_that_the_last_replica_stays() {
+async fn plan_after_a_failed_scale_up_states_that_the_last_replica_stays() {
     let env = cluster(Some(&format!("{}\n{FAILURE}", KINDS[0])), &app("web", "replicas = 2")).await;
     assert!(!verdict(&env).await.is_blocked());
     assert_eq!(observe(&env, drain()).await.exit, Exit::Findings);

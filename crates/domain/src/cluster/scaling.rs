@@ -12,7 +12,7 @@ pub fn is_surge(before: i32, after: i32) -> bool {
 
 /// A way to start a pod's successor before the pod leaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum SurgeMethod {
     /// Raises the replica count, or the minimum of the autoscaler, for a while.
     Raise,
     /// Restarts the rollout, which replaces every pod.
@@ -59,7 +59,7 @@ pub struct Scaling {
 impl Scaling {
     /// Chooses how the workload gets `extra` pods, or returns why it gets none. `may_replace_all` is whether
     /// all its pods have to leave, or the user has agreed to replace them.
-    pub fn choose(&self, extra: i32, may_replace_all: bool) -> Result<Way, String> {
+    pub fn choose(&self, extra: i32, may_replace_all: bool) -> Result<SurgeMethod, String> {
         if let Some(why) = &self.obstacle {
             return Err(why.clone());
         }
@@ -73,12 +73,12 @@ impl Scaling {
         }
 
         match (self.why_not_raised(extra), no_restart) {
-            (Some(_), None) => Ok(Way::Restart),
+            (Some(_), None) => Ok(SurgeMethod::Restart),
             (Some(why), Some(no_restart)) => {
                 Err(format!("{why}; the remedy restart is not used, because {no_restart}"))
             }
-            (None, None) if self.count == CountOwner::Contested => Ok(Way::Restart),
-            (None, _) => Ok(Way::Raise),
+            (None, None) if self.count == CountOwner::Contested => Ok(SurgeMethod::Restart),
+            (None, _) => Ok(SurgeMethod::Raise),
         }
     }
 
@@ -95,7 +95,7 @@ impl Scaling {
 
     /// Returns whether [`Self::choose`] can choose a restart, so that the permission for one matters.
     pub fn may_restart(&self) -> bool {
-        self.choose(MAX_SURGE, true) == Ok(Way::Restart)
+        self.choose(MAX_SURGE, true) == Ok(SurgeMethod::Restart)
     }
 
     /// Returns whether the workload is drained as without `--surge` if no successor can be started for it.
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn rollout_is_restarted_only_if_a_count_would_not_last_and_all_pods_may_go() {
-        use Way::{Raise, Restart};
+        use SurgeMethod::{Raise, Restart};
         // The choice if a restart is possible, and if it is not.
         let cases = [
             (CountOwner::None, None, 2, Some(Raise), Some(Raise)),

@@ -8,7 +8,7 @@ use super::size::extra_pods;
 use crate::base::ids::NodeName;
 use crate::cluster::apps::Application;
 use crate::cluster::pod::PodRow;
-use crate::cluster::scaling::{Scaling, Way};
+use crate::cluster::scaling::{Scaling, SurgeMethod};
 use crate::cluster::state::ClusterState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -186,11 +186,11 @@ impl Need {
             _ if self.ready < desired => {
                 Decision::Exclude(format!("only {} of its {desired} replicas are Ready", self.ready))
             }
-            (Ok(Way::Restart), _) => Decision::Restart(desired),
-            (Ok(Way::Raise), Some(denial)) if self.is_best_effort(scaling) => {
+            (Ok(SurgeMethod::Restart), _) => Decision::Restart(desired),
+            (Ok(SurgeMethod::Raise), Some(denial)) if self.is_best_effort(scaling) => {
                 Decision::Exclude(denial.clone())
             }
-            (Ok(Way::Raise), _) => Decision::Add(extra),
+            (Ok(SurgeMethod::Raise), _) => Decision::Add(extra),
         }
     }
 

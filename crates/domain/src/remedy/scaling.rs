@@ -3,7 +3,7 @@
 
 use super::facts::{Autoscaler, Strategy, Workload};
 use crate::cluster::budget::Amount;
-use crate::cluster::scaling::{CountOwner, Scaling, Way};
+use crate::cluster::scaling::{CountOwner, Scaling, SurgeMethod};
 
 /// The annotation by which a workload asks never to run a second copy.
 pub const NO_SURGE: &str = "pitstop.dev/no-surge";
@@ -50,7 +50,7 @@ impl Workload {
             unmet.map(|requirement| requirement.evidence)
         };
 
-        let mut obstacle = first_unmet(Way::Raise);
+        let mut obstacle = first_unmet(SurgeMethod::Raise);
         // The strategy of a custom kind is unknown.
         if obstacle.is_none() && !self.key.as_owner().is_builtin() {
             obstacle = Some(format!("an operator manages {}", self.key));
@@ -63,7 +63,7 @@ impl Workload {
             obstacle,
             denial: None,
             count: self.count_owner(autoscaler),
-            no_restart: first_unmet(Way::Restart)
+            no_restart: first_unmet(SurgeMethod::Restart)
                 .or(template_keeper.map(|tool| format!("{} would revert that too", tool.name()))),
             is_restarting: self.is_rolling_out() && self.ownership.is_restarted_by_pitstop(),
             lacks_probe: !self.has_probe,
@@ -71,10 +71,10 @@ impl Workload {
     }
 
     /// Returns what the workload must be like to move in this way, apart from who may revert the edit.
-    pub(super) fn requirements(&self, way: Way) -> Vec<Requirement> {
+    pub(super) fn requirements(&self, way: SurgeMethod) -> Vec<Requirement> {
         let overlap = Requirement::unless("it may run a second copy", self.why_single(), Fit::Unwanted);
         match way {
-            Way::Raise => {
+            SurgeMethod::Raise => {
                 let mut recreates = None;
                 if self.strategy == Strategy::Recreate {
                     recreates = Some("its strategy is Recreate".to_owned());
@@ -86,7 +86,7 @@ impl Workload {
                     self.check_rollout(!self.is_rolling_out()),
                 ]
             }
-            Way::Restart => {
+            SurgeMethod::Restart => {
                 let mut paused = None;
                 if self.rollout.is_paused {
                     paused = Some("its rollout is paused".to_owned());

@@ -146,7 +146,8 @@ impl<'a> Scope<'a> {
 
     /// Describes what may still follow although every included node is done, if anything.
     pub(super) fn describe_final_wait(self) -> Option<String> {
-        if let Some(skipped) = self.describe_skipped().filter(|_| !self.facts.driver.is_kured()) {
+        let skipped = if self.facts.driver.is_kured() { None } else { self.describe_skipped() };
+        if let Some(skipped) = skipped {
             return Some(format!("waiting briefly in case the update continues with {skipped}"));
         }
         let is_presumed = |track: &NodeTracker| track.arrival.is_some_and(|arrival| !arrival.is_observed);

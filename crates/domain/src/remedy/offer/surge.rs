@@ -3,7 +3,7 @@
 use super::{Condition, Diagnosis, Met, Offer, surge_size};
 use crate::base::text::pluralize;
 use crate::cluster::pod::PodRow;
-use crate::cluster::scaling::{CountOwner, Way};
+use crate::cluster::scaling::{CountOwner, SurgeMethod};
 use crate::forecast::drain::RemedyStep;
 use crate::remedy::class::BlockClass;
 use crate::remedy::facts::{Autoscaler, Workload};
@@ -24,7 +24,7 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
     offer.surge = Some(delta);
     let Ok(Some(workload)) = diagnosis.workload() else { return Some(offer) };
 
-    offer = offer.with_requirements(workload, Way::Raise);
+    offer = offer.with_requirements(workload, SurgeMethod::Raise);
     // Never write a replica count that was not read or that an operator manages.
     let can_scale = workload.is_scalable && workload.ownership.operator().is_none();
     if !can_scale {
@@ -121,7 +121,7 @@ fn check_single_workload(diagnosis: &Diagnosis<'_>) -> Condition {
 }
 
 impl Offer {
-    fn with_requirements(mut self, workload: &Workload, way: Way) -> Self {
+    fn with_requirements(mut self, workload: &Workload, way: SurgeMethod) -> Self {
         for requirement in workload.requirements(way) {
             let met = match requirement.fit {
                 Fit::Met => Met::Yes,
@@ -164,7 +164,7 @@ pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let namespace = &workload.key.namespace;
     let mut offer = diagnosis
         .eviction_offer(Remedy::Restart, "Rolling restart; no downtime if readiness probes work")
-        .with_requirements(workload, Way::Restart)
+        .with_requirements(workload, SurgeMethod::Restart)
         .adding_pods(diagnosis, steps.as_slice(), &replaced)
         .with_condition(check_readiness_probe(workload))
         .with_command(crate::cmd!("kubectl -n {} rollout restart {}", namespace, workload.kubectl_name()))
