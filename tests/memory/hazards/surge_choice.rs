@@ -104,7 +104,8 @@ async fn declared_count_is_recognized_after_an_edit_has_taken_the_field() {
 
 #[tokio::test(start_paused = true)]
 async fn workload_that_cannot_be_restarted_either_is_drained_as_without_the_option() {
-    let cases: [(&str, &str, fn(&TestEnv)); 5] = [
+    type Setup = fn(&TestEnv);
+    let cases: [(&str, &str, Setup); 5] = [
         ("paused", "", |env| edit(env, "web", |spec| spec["paused"] = json!(true))),
         ("unavailable", "max_unavailable = 1", |_| ()),
         ("forbidden", "", |env| {

@@ -142,7 +142,8 @@ async fn workloads_surge_in_turn_if_their_quota_admits_one_extra_pod() {
 
 #[tokio::test(start_paused = true)]
 async fn result_reports_that_an_autoscaler_keeps_the_extra_pod() {
-    let changes: [(fn(&mut Value), bool); 3] = [
+    type Edit = fn(&mut Value);
+    let changes: [(Edit, bool); 3] = [
         (|hpa| hpa["status"]["conditions"] = json!([{"type": "ScalingActive", "status": "False"}]), true),
         (|hpa| hpa["spec"]["behavior"] = json!({"scaleDown": {"selectPolicy": "Disabled"}}), true),
         (|hpa| hpa["status"]["conditions"] = json!([{"type": "ScalingActive", "status": "True"}]), false),

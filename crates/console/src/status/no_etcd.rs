@@ -24,10 +24,9 @@ impl<'m> NoEtcd<'m> {
 
         match absence {
             Absence::Disabled => Some(Self::Disabled),
-            Absence::OtherDatastore(reason) => Some(Self::NotOnNodes(reason)),
             // An unlabeled control plane can become evident after the discovery.
             Absence::EtcdOutside(_) if cluster.control_planes().next().is_some() => None,
-            Absence::EtcdOutside(reason) => Some(Self::NotOnNodes(reason)),
+            Absence::OtherDatastore(reason) | Absence::EtcdOutside(reason) => Some(Self::NotOnNodes(reason)),
             Absence::HostPods | Absence::Other(_) => None,
         }
     }

@@ -100,6 +100,7 @@ impl UnfinishedRun {
 /// An event delivered to the console core.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[expect(clippy::large_enum_variant, reason = "observations are the most frequent messages")]
 pub enum Msg {
     Key(Key, Stamp),
     Paste(String),

@@ -53,7 +53,9 @@ async fn list_on_node(
         Ok(stopped) => counts.retain(|count| stopped.contains(&count.record)),
         Err(error) => {
             let why = format!("its run may still be in progress ({error})");
-            counts.iter_mut().for_each(|count| count.state = LeftoverState::Unknown(why.clone()));
+            for count in &mut counts {
+                count.state = LeftoverState::Unknown(why.clone());
+            }
         }
     }
     counts

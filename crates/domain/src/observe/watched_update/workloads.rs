@@ -52,10 +52,8 @@ impl<'a> Comparison<'a> {
             let health = health_of(&app, &pods);
             match self.baseline.trend_of(&app, health) {
                 // After the end, the record can only improve.
-                Trend::Worse(_) if update.is_rolling() => {
-                    if self.follow_unstarted(&pods) && self.may_wait {
-                        continue;
-                    }
+                Trend::Worse(_) if update.is_rolling() && self.follow_unstarted(&pods) && self.may_wait => {
+                    continue;
                 }
                 // This DaemonSet was already broken. Its pods on an old node and on the new one add up for a
                 // while, for which the tracker must not blame the update.

@@ -44,7 +44,7 @@ pub(crate) fn record_unsurged(
     let mut unsurged = earlier.clone();
     unsurged.retain(|entry| entry.node != *node);
     for pod in forecast.pods() {
-        let app = forecast.cluster.pods().rows().get(&pod.pod).and_then(|row| Application::from_pod(row));
+        let app = forecast.cluster.pods().rows().get(&pod.pod).and_then(Application::from_pod);
         if let (Some(app), Some(Surge::Excluded { why, is_foreseen: true })) = (app, &pod.surge) {
             unsurged.push(Unsurged { app, node: node.clone(), why: why.clone() });
         }
