@@ -138,7 +138,7 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
         .await?;
     record_unstartable(ctx, &prediction)?;
     record_pinned(ctx, &prediction)?;
-    super::eviction::record_unsurged(ctx, node, &prediction)?;
+    super::eviction::record_unsurged(ctx, node, &prediction).await?;
     record_naming_node(ctx, &prediction)?;
     record_awaited_pods(ctx, &prediction)?;
     record_reliance_on_growth(ctx, &prediction)?;

@@ -354,6 +354,12 @@ pub struct Unsurged {
     pub why: String,
 }
 
+impl Unsurged {
+    pub(crate) fn describe(&self) -> String {
+        format!("{} is drained without a successor: {}", self.app, self.why)
+    }
+}
+
 /// A part of the control plane whose health depends on etcd.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -35,7 +35,7 @@ use task::Stage;
 
 /// Saves the workloads on `node` whose successor could not start, so that the drain follows the forecast and does
 /// not try.
-pub(crate) fn record_unsurged(
+pub(crate) async fn record_unsurged(
     ctx: &StepContext,
     node: &NodeName,
     forecast: &DrainForecast,
@@ -46,7 +46,11 @@ pub(crate) fn record_unsurged(
     for pod in forecast.pods() {
         let app = forecast.cluster.pods().rows().get(&pod.pod).and_then(Application::from_pod);
         if let (Some(app), Some(Surge::Excluded { why, is_foreseen: true })) = (app, &pod.surge) {
-            unsurged.push(Unsurged { app, node: node.clone(), why: why.clone() });
+            let entry = Unsurged { app, node: node.clone(), why: why.clone() };
+            if !unsurged.contains(&entry) {
+                ctx.warn(entry.describe()).await;
+                unsurged.push(entry);
+            }
         }
     }
 

@@ -266,8 +266,8 @@ impl Task<'_> {
                 if is_best_effort && !ctx.cancel.is_cancelled() =>
             {
                 let why = describe(&failure);
-                ctx.warn(format!("{} is drained without a successor: {why}", self.app)).await;
                 let entry = Unsurged { app: self.app.clone(), node, why: why.clone() };
+                ctx.warn(entry.describe()).await;
                 ctx.save(|checkpoint| checkpoint.unsurged.push(entry))?;
                 Ok(Attempt::Excluded(why))
             }
