@@ -81,12 +81,6 @@ impl Cluster {
         vec![plans, jobs, machines, maintenances, leases]
     }
 
-    /// Lists the names of the API groups that the server offers.
-    pub async fn list_api_groups(&self) -> Result<Vec<String>> {
-        let list = self.get::<APIGroupList>("list API groups", "", "/apis".into()).await?;
-        Ok(list.groups.into_iter().map(|group| group.name).collect())
-    }
-
     /// Returns all tools that are working on nodes, including holders of kured's lock, and the first error
     /// encountered.
     ///
