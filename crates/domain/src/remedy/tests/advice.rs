@@ -194,6 +194,30 @@ fn stateless_pod_of_a_dead_node_is_replaced_without_fencing() {
 }
 
 #[test]
+fn only_a_hanging_copy_without_data_may_be_deleted() {
+    let deletes = |change: fn(&mut PodRow)| {
+        let mut facts = facts(MinAvailable(Pods(1)), 2);
+        crash_pod(&mut facts, 1);
+        let pod = &mut facts.pods[1].row;
+        (pod.restarts, pod.waiting) = (0, None);
+        pod.created = Some(Stamp(NOW.0 - 86_400_000));
+        change(pod);
+
+        let analysis = analyze(&facts);
+        let mut commands = analysis.offer(Remedy::Capacity).into_iter().flat_map(|offer| &offer.commands);
+        commands.any(|command| command.contains("delete pod web-2"))
+    };
+
+    assert!(deletes(|_| {}));
+    assert!(!deletes(|pod| pod.created = Some(NOW)), "it is starting");
+    assert!(!deletes(|pod| pod.restarts = 4), "a restart has not helped");
+    assert!(!deletes(|pod| pod.waiting = Some("waiting for a readiness gate".into())));
+    assert!(!deletes(|pod| pod.claims.push("data".into())));
+    assert!(!deletes(|pod| pod.empty_dirs.push("queue".into())));
+    assert!(!deletes(|pod| pod.owner = Some(key("apps/v1", "StatefulSet", "web").as_owner().into())));
+}
+
+#[test]
 fn pod_that_runs_to_completion_is_awaited_whatever_its_owner() {
     let mut facts = facts(MinAvailable(Pods(1)), 1);
     facts.pods[0].row.owner = Some(key("argoproj.io/v1alpha1", "Workflow", "etl").as_owner().into());

@@ -7,7 +7,8 @@ pub(super) use search::fitting_drained_node;
 
 use super::{Diagnosis, Offer};
 use crate::cluster::autoscaler::{Denial, NodeProspect};
-use crate::cluster::pod::PodRow;
+use crate::cluster::outlook::PodOutlook;
+use crate::cluster::pod::{PodPhase, PodRow};
 use crate::cluster::scheduling::pinned_host;
 use crate::cmd;
 use crate::forecast::drain::{Replacement, is_stranded};
@@ -122,13 +123,24 @@ fn end_termination(facts: &BudgetFacts) -> Option<Offer> {
     )
 }
 
-/// A mere copy without a volume may run twice, so its node need not be powered off first.
+/// Returns whether any new pod of the same owner can take the pod's place.
+fn is_mere_copy(pod: &PodRow) -> bool {
+    is_interchangeable(pod) && pod.claims.is_empty() && !pod.runs_to_completion()
+}
+
+/// Returns whether the pod runs without becoming Ready, shows no fault, and would lose nothing by a deletion.
+fn is_hanging_copy(diagnosis: &Diagnosis<'_>, pod: &PodRow) -> bool {
+    let is_silent = pod.phase == PodPhase::Running && pod.restarts == 0 && pod.waiting.is_none();
+    let is_disposable = is_mere_copy(pod) && pod.empty_dirs.is_empty();
+    is_silent && is_disposable && diagnosis.outlook(pod) == PodOutlook::Unexplained
+}
+
+/// A mere copy may run twice, so its node need not be powered off first.
 fn replace_stranded(facts: &BudgetFacts) -> Option<Repair> {
     let mut commands = Vec::new();
     for covered in facts.pods.iter().filter(|pod| !pod.is_target) {
         let pod = &covered.row;
-        let is_copy = is_interchangeable(pod) && pod.claims.is_empty() && !pod.runs_to_completion();
-        if is_copy && facts.node_of(pod).is_some_and(|node| is_stranded(pod, node)) {
+        if is_mere_copy(pod) && facts.node_of(pod).is_some_and(|node| is_stranded(pod, node)) {
             commands.push(cmd!("kubectl -n {} delete pod {} --wait=false", pod.key.namespace, pod.key.name));
         }
     }
@@ -227,6 +239,10 @@ fn investigate(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Offer {
             format!("provide a node that fits {}", pod.key.name)
         }
         Some(pod) if let Some(node) = facts.dead_node_of(pod) => format!("bring {} back", node.name),
+        Some(pod) if is_hanging_copy(diagnosis, pod) => {
+            offer.commands.push(cmd!("kubectl -n {} delete pod {}", namespace, pod.key.name));
+            format!("repair {}, or delete it if it only hangs", pod.key.name)
+        }
         Some(pod) if diagnosis.is_degraded() => format!("repair {}", pod.key.name),
         Some(pod) => format!("let {} become Ready", pod.key.name),
         None if lacks_capacity => ADD_CAPACITY.to_owned(),
