@@ -20,7 +20,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -31,14 +31,14 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 data:
   config.toml: |
     [cluster]
       [cluster."*"]
         [cluster."*".hosts]
           access = "pod"
-          image = "pitstop:0.8.0"
+          image = "pitstop:0.9.0"
           namespace = "pitstop"
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -49,7 +49,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 rules:
   - apiGroups: [""]
     resources: ["nodes", "pods", "events", "services", "persistentvolumes", "persistentvolumeclaims"]
@@ -164,7 +164,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -184,7 +184,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 rules:
   # the Job's template, the Job, and the reason if its pod does not start
   - apiGroups: ["batch"]
@@ -209,7 +209,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 rules:
   - apiGroups: ["coordination.k8s.io"]
     resources: ["leases"]
@@ -241,7 +241,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 rules:
   # the copy of the configuration that all pods of one Job use, and the record of an alarm about a Job
   - apiGroups: [""]
@@ -257,7 +257,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 rules:
   # connections to etcd
   - apiGroups: [""]
@@ -273,7 +273,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 rules:
   - apiGroups: [""]
     resources: ["pods"]
@@ -296,7 +296,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 rules:
   # marks the pod of a lost runner as failed
   - apiGroups: [""]
@@ -312,7 +312,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -331,7 +331,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -350,7 +350,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -369,7 +369,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -388,7 +388,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -408,7 +408,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 spec:
   suspend: true
   schedule: "0 2 * * *"
@@ -423,7 +423,7 @@ spec:
         app.kubernetes.io/component: runner
         app.kubernetes.io/instance: pitstop
         app.kubernetes.io/name: pitstop
-        app.kubernetes.io/version: 0.8.0
+        app.kubernetes.io/version: 0.9.0
     spec:
       backoffLimit: 4
       ttlSecondsAfterFinished: 259200
@@ -447,7 +447,7 @@ spec:
             app.kubernetes.io/component: runner
             app.kubernetes.io/instance: pitstop
             app.kubernetes.io/name: pitstop
-            app.kubernetes.io/version: 0.8.0
+            app.kubernetes.io/version: 0.9.0
           annotations:
             cluster-autoscaler.kubernetes.io/safe-to-evict: "false"
             karpenter.sh/do-not-disrupt: "true"
@@ -476,7 +476,7 @@ spec:
               operator: Exists
           containers:
             - name: runner
-              image: "pitstop:0.8.0"
+              image: "pitstop:0.9.0"
               imagePullPolicy: IfNotPresent
               args: ["runner","roll","--all","--if-needed"]
               terminationMessagePolicy: FallbackToLogsOnError
@@ -531,7 +531,7 @@ metadata:
     app.kubernetes.io/component: watchdog
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop-watchdog
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 spec:
   schedule: "*/5 * * * *"
   # Its own pod can be lost with a node, too.
@@ -545,7 +545,7 @@ spec:
         app.kubernetes.io/component: watchdog
         app.kubernetes.io/instance: pitstop
         app.kubernetes.io/name: pitstop-watchdog
-        app.kubernetes.io/version: 0.8.0
+        app.kubernetes.io/version: 0.9.0
     spec:
       backoffLimit: 0
       # One failure, such as during an API outage, must not raise an alert for failed Jobs.
@@ -556,7 +556,7 @@ spec:
             app.kubernetes.io/component: runner
             app.kubernetes.io/instance: pitstop
             app.kubernetes.io/name: pitstop
-            app.kubernetes.io/version: 0.8.0
+            app.kubernetes.io/version: 0.9.0
             pitstop.dev/watchdog: "true"
           annotations:
             cluster-autoscaler.kubernetes.io/safe-to-evict: "false"
@@ -600,7 +600,7 @@ spec:
               operator: Exists
           containers:
             - name: watchdog
-              image: "pitstop:0.8.0"
+              image: "pitstop:0.9.0"
               imagePullPolicy: IfNotPresent
               args: ["runner","watchdog"]
               terminationMessagePolicy: FallbackToLogsOnError
