@@ -65,11 +65,11 @@ rules:
   - apiGroups: ["autoscaling"]
     resources: ["horizontalpodautoscalers"]
     verbs: ["get", "list", "watch"]
-  # whether the cluster can grow, and whether a node is coming; without these two rules, only Events and node labels show that
+  # whether the cluster can grow, and whether a node is coming; without these two rules, no forecast counts on a new node
   - apiGroups: [""]
     resources: ["configmaps"]
     resourceNames: ["cluster-autoscaler-status"]
-    verbs: ["get"]
+    verbs: ["get", "list"]
   - apiGroups: ["karpenter.sh"]
     resources: ["nodepools", "nodeclaims"]
     verbs: ["list"]

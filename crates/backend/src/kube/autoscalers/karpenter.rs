@@ -61,9 +61,12 @@ fn parse_claim(claim: &Value) -> Option<NodeClaim> {
     }
 
     let created = stamp(&claim["metadata"]["creationTimestamp"])?;
-    // While Karpenter retries a launch, the status stays Unknown.
-    let has_failed =
-        |launched: &&Value| launched["status"] == "False" || launched["reason"] == "LaunchFailed";
+    // While Karpenter retries a launch, the status stays Unknown, and the reason is the provider's.
+    let has_failed = |launched: &&Value| match launched["status"].as_str() {
+        Some("False") => true,
+        Some("Unknown") => !matches!(launched["reason"].as_str(), None | Some("" | "AwaitingReconciliation")),
+        _ => false,
+    };
     let failure = condition(claim, "Launched").filter(has_failed).map(|launched| Statement {
         at: stamp(&launched["lastTransitionTime"]).unwrap_or(created),
         text: quote(launched["message"].as_str().unwrap_or("the launch has failed")),
@@ -104,6 +107,8 @@ mod tests {
         assert_eq!(has_failed(None, "Launched", "Unknown", "AwaitingReconciliation"), Some(false));
         assert_eq!(has_failed(None, "Initialized", "Unknown", ""), Some(false));
         assert_eq!(has_failed(None, "Launched", "Unknown", "LaunchFailed"), Some(true));
+        assert_eq!(has_failed(None, "Launched", "Unknown", "Unauthorized"), Some(true));
+        assert_eq!(has_failed(None, "Launched", "True", "Launched"), Some(false));
         assert_eq!(has_failed(None, "Launched", "False", ""), Some(true));
         assert_eq!(has_failed(None, "Initialized", "True", ""), None);
         assert_eq!(has_failed(Some(time), "Launched", "True", ""), None);

@@ -9,13 +9,13 @@ const UPDATED_ANNOTATION: &str = "cluster-autoscaler.kubernetes.io/last-updated"
 const TEXT_HEADER: &str = "Cluster-autoscaler status at ";
 
 /// A status that cannot be parsed has no node groups, and so promises no node.
-pub(super) fn parse(namespace: &str, config_map: &Value) -> ScalerStatus {
+pub(super) fn parse(config_map: &Value) -> ScalerStatus {
     let text = config_map["data"]["status"].as_str().unwrap_or_default();
     let mut status = if text.contains("Cluster-wide:") { parse_text(text) } else { parse_yaml(text) };
 
     let annotated = config_map["metadata"]["annotations"][UPDATED_ANNOTATION].as_str().and_then(parse_time);
     status.updated = annotated.or(status.updated);
-    namespace.clone_into(&mut status.namespace);
+    status.namespace = quote(config_map["metadata"]["namespace"].as_str().unwrap_or_default());
     status
 }
 
@@ -126,7 +126,7 @@ nodeGroups:
 ";
 
     fn parse_status(text: &str) -> ScalerStatus {
-        parse("kube-system", &json!({ "data": { "status": text } }))
+        parse(&json!({ "data": { "status": text } }))
     }
 
     #[test]

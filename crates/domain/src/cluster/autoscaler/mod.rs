@@ -53,6 +53,13 @@ impl NodeAutoscaler {
         }
     }
 
+    fn pool_noun(self) -> &'static str {
+        match self {
+            Self::ClusterAutoscaler => "node group",
+            Self::Karpenter => "NodePool",
+        }
+    }
+
     /// Returns whether the node itself shows that this autoscaler has created it.
     fn has_created(self, node: &NodeRow) -> bool {
         match self {
@@ -78,6 +85,9 @@ pub struct Autoscaling {
     pub events: BTreeMap<NodeAutoscaler, ScalingEvents>,
     /// Whether NodeClaims and Events were left out, because no pod was known to be unschedulable.
     pub omits_decisions: bool,
+    /// One sentence for each source of limits that may exist, and could not be read.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unread: Vec<String>,
 }
 
 /// The status ConfigMap of Cluster Autoscaler.
@@ -193,11 +203,16 @@ impl ScalingEvents {
     }
 }
 
+impl ScalerStatus {
+    pub fn is_fresh_at(&self, now: Stamp) -> bool {
+        self.updated.is_some_and(|updated| now.since(updated) <= MAX_STATUS_AGE)
+    }
+}
+
 impl Autoscaling {
     /// Returns the status, unless it is stale. A Cluster Autoscaler that has crashed leaves its last one.
     fn fresh_status(&self) -> Option<&ScalerStatus> {
-        let status = self.status.as_ref()?;
-        (self.at.since(status.updated?) <= MAX_STATUS_AGE).then_some(status)
+        self.status.as_ref().filter(|status| status.is_fresh_at(self.at))
     }
 
     fn groups(&self) -> &[NodeGroup] {

@@ -129,17 +129,11 @@ impl Activity {
             }
             NodeAutoscaler::ClusterAutoscaler if reading.fresh_status().is_some() => {
                 for group in reading.groups() {
-                    match &group.scale_up {
-                        ScaleUp::InProgress(since) => {
-                            scale_up = scale_up.max(Some(since.unwrap_or_default()));
-                        }
-                        ScaleUp::Backoff(message) => {
-                            let text = format!("node group {} is in backoff. {message}", group.name);
-                            backoff = Some(text.trim_end_matches([' ', '.']).to_owned());
-                        }
-                        ScaleUp::Idle => {}
+                    if let ScaleUp::InProgress(since) = group.scale_up {
+                        scale_up = scale_up.max(Some(since.unwrap_or_default()));
                     }
                 }
+                backoff = reading.describe_backoff();
                 (true, true)
             }
             NodeAutoscaler::ClusterAutoscaler => {
@@ -281,8 +275,16 @@ impl Prospects {
 
         // After a failure, it tries another node group. The pod's Event is then often suppressed as a repeat.
         let is_growing = growing_since.is_some_and(|since| refusal.is_none_or(|refusal| since > refusal.at));
+        // Karpenter keeps a NodeClaim for each node that is coming.
+        let is_withdrawn = activity.autoscaler == NodeAutoscaler::Karpenter
+            && activity.is_published
+            && self.reading.at.since(last) > DECISION_TIME;
         match (failure, refusal) {
             _ if is_growing => self.coming(activity, first),
+            (None, None) if is_withdrawn => NodeProspect::Failed(Denial {
+                reason: "Karpenter has no NodeClaim in progress".to_owned(),
+                ..self.denial(activity, None, None)
+            }),
             (None, None) => self.coming(activity, first),
             (Some(failure), None) if self.reading.at.since(failure.at) < DECISION_TIME => {
                 NodeProspect::Undecided(activity.autoscaler)
@@ -334,9 +336,10 @@ impl Prospects {
 
 impl Autoscaling {
     pub(super) fn advise_on_maximum(&self, autoscaler: NodeAutoscaler) -> String {
-        let (limit, noun) = match autoscaler {
-            NodeAutoscaler::ClusterAutoscaler => ("maximum size", "node group"),
-            NodeAutoscaler::Karpenter => ("limits", "NodePool"),
+        let noun = autoscaler.pool_noun();
+        let limit = match autoscaler {
+            NodeAutoscaler::ClusterAutoscaler => "maximum size",
+            NodeAutoscaler::Karpenter => "limits",
         };
         match &self.full_pools(autoscaler)[..] {
             [] => format!("raise the {limit} of the pod's {noun}"),

@@ -13,6 +13,8 @@ use crate::world::read::{Key, condition, is_ready, name, set_condition};
 pub const GUARD: &str = "karpenter.sh/do-not-disrupt";
 pub const TAINT: &str = "karpenter.sh/disrupted";
 const COMPONENT: &str = "karpenter";
+/// The reason of a failed launch comes from the provider.
+const LAUNCH_ERROR: &str = "CreateInstanceFailed";
 const API_VERSION: &str = "karpenter.sh/v1";
 /// The limit of the NodePool counts every node as this many CPUs.
 const NODE_CPUS: usize = 8;
@@ -43,7 +45,7 @@ pub(super) fn report(pod: &Value, decision: &Decision, context: &mut Context) {
 pub fn report_failure(context: &Context, node: &str, message: &str) {
     let Some(claims) = resource("NodeClaim", context) else { return };
     let failed =
-        json!({ "type": "Launched", "status": "False", "reason": "LaunchFailed", "message": message });
+        json!({ "type": "Launched", "status": "Unknown", "reason": LAUNCH_ERROR, "message": message });
     let now = context.stamp("");
     context.modify(claims, &Key::cluster(node), |claim| set_condition(claim, failed, &now));
 }
@@ -69,7 +71,8 @@ pub(super) fn publish(pool: &Pool, context: &Context) {
     for claim in context.store.list(claims, None) {
         let key = Key::cluster(name(&claim));
         let node = context.get(&NODES, &key);
-        let has_failed = condition(&claim, "Launched").is_some_and(|launched| launched["status"] == "False");
+        let has_failed =
+            condition(&claim, "Launched").is_some_and(|launched| launched["reason"] == LAUNCH_ERROR);
         if has_failed && pool.backoff.is_some() {
             continue;
         }
