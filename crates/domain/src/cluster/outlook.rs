@@ -92,6 +92,7 @@ impl<'a> Fault<'a> {
         match pod.waiting.as_deref().and_then(|reason| reason.split([':', ' ']).next()) {
             None | Some("ContainerCreating" | "PodInitializing") => {}
             Some(_) if pod.awaits_readiness_gate() => {}
+            Some("Unschedulable") if pod.is_nominated => {}
             Some("Unschedulable") => return Some(Self::Unschedulable),
             Some(code) => return Some(Self::Waiting(code)),
         }

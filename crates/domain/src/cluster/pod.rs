@@ -95,6 +95,9 @@ pub struct PodRow {
     /// Whether the scheduler is removing the pod in favor of one with a higher priority.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_preempted: bool,
+    /// Whether the pod has no node yet, and the scheduler is making room for it on one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_nominated: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub do_not_disrupt: Option<DisruptionMarker>,
     /// The number of earlier failures of the pod's index, if its Job has a `backoffLimitPerIndex`.
@@ -255,12 +258,12 @@ impl PodRow {
     }
 
     /// Returns the scheduler's message if the pod is unschedulable, without the trailing part about
-    /// preemption.
+    /// preemption. A pod that only waits for the victims of its preemption is not.
     pub fn unschedulable_reason(&self) -> Option<&str> {
-        let reason = self
-            .waiting
-            .as_deref()
-            .filter(|reason| self.node.is_none() && reason.starts_with("Unschedulable"));
+        if self.node.is_some() || self.is_nominated {
+            return None;
+        }
+        let reason = self.waiting.as_deref().filter(|reason| reason.starts_with("Unschedulable"));
         reason?.split(" preemption: ").next()
     }
 

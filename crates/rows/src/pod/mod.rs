@@ -149,6 +149,8 @@ struct PodWireStatus {
     #[serde(deserialize_with = "nullable")]
     phase: Text,
     #[serde(deserialize_with = "nullable")]
+    nominated_node_name: Text,
+    #[serde(deserialize_with = "nullable")]
     conditions: Vec<WireCondition>,
     #[serde(deserialize_with = "nullable")]
     init_container_statuses: Vec<ContainerStatusWire>,
@@ -257,6 +259,7 @@ impl Wire for PodWire {
                 .conditions
                 .iter()
                 .any(|condition| condition.reason == "PreemptionByScheduler"),
+            is_nominated: !is_bound && !status.nominated_node_name.is_empty(),
             do_not_disrupt: metadata.annotations.disruption_marker(),
             index_failures: metadata.annotations.index_failures.and_then(|count| count.parse().ok()),
             mirror: metadata.annotations.mirror.is_some(),
