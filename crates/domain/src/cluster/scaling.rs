@@ -24,9 +24,8 @@ pub enum SurgeMethod {
 #[serde(rename_all = "snake_case")]
 pub enum CountOwner {
     #[default]
+    #[serde(alias = "defaulted")]
     None,
-    /// A reconciling tool is the field's manager only because the API server has defaulted it.
-    Defaulted,
     /// A GitOps tool declares the replica count that an autoscaler sets. It may be configured to ignore that.
     Contested,
     /// Argo CD, Flux or the autoscaler's owner, such as KEDA, would revert it. Holds the evidence.
@@ -97,12 +96,6 @@ impl Scaling {
     pub fn may_restart(&self) -> bool {
         self.choose(MAX_SURGE, true) == Ok(SurgeMethod::Restart)
     }
-
-    /// Returns whether the workload is drained as without `--surge` if no successor can be started for it.
-    /// Runs have always drained such workloads, so trying to do better must not refuse them.
-    pub fn is_best_effort(&self, extra: i32) -> bool {
-        self.count == CountOwner::Defaulted || self.is_restarting || self.why_not_raised(extra).is_some()
-    }
 }
 
 #[cfg(test)]
@@ -125,7 +118,6 @@ mod tests {
         // The choice if a restart is possible, and if it is not.
         let cases = [
             (CountOwner::None, None, 2, Some(Raise), Some(Raise)),
-            (CountOwner::Defaulted, None, 1, Some(Raise), Some(Raise)),
             (CountOwner::None, Some(3), 1, Some(Raise), Some(Raise)),
             (CountOwner::None, Some(3), 2, Some(Restart), None),
             (CountOwner::None, Some(2), 1, Some(Restart), None),

@@ -30,7 +30,7 @@ pub enum Surge {
     /// The pod is evicted as without the option.
     Excluded {
         why: String,
-        /// Whether the reason is that no successor could start, which only a forecast shows in advance.
+        /// Whether the reason is that the pod is pinned to its node, which only a forecast shows.
         #[serde(skip)]
         is_foreseen: bool,
     },
@@ -181,25 +181,13 @@ impl Need {
             return Decision::Await;
         }
 
-        match (way, &scaling.denial) {
-            (Err(why), _) => Decision::Exclude(why),
+        match way {
+            Err(why) => Decision::Exclude(why),
             _ if self.ready < desired => {
                 Decision::Exclude(format!("only {} of its {desired} replicas are Ready", self.ready))
             }
-            (Ok(SurgeMethod::Restart), _) => Decision::Restart(desired),
-            (Ok(SurgeMethod::Raise), Some(denial)) if self.is_best_effort(scaling) => {
-                Decision::Exclude(denial.clone())
-            }
-            (Ok(SurgeMethod::Raise), _) => Decision::Add(extra),
-        }
-    }
-
-    /// Returns whether the pod is evicted as without the option if no successor can be started.
-    pub fn is_best_effort(&self, scaling: &Scaling) -> bool {
-        let is_awaiting = self.ready < scaling.desired;
-        match self.extra {
-            Ok(extra) if !is_awaiting => scaling.is_best_effort(extra),
-            _ => scaling.is_best_effort(0),
+            Ok(SurgeMethod::Restart) => Decision::Restart(desired),
+            Ok(SurgeMethod::Raise) => Decision::Add(extra),
         }
     }
 }

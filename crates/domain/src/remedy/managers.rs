@@ -53,8 +53,6 @@ pub struct Ownership {
     pub controller: Option<Owner>,
     /// The managers that have set or declared each field (such as `spec.replicas`), in `managedFields` order.
     pub managers: BTreeMap<String, Vec<String>>,
-    /// The manager that owns a field although its manifest omits it, because the API server has defaulted it.
-    pub defaulted: BTreeMap<String, String>,
     /// The tools that track the object, each with its name for the object's source.
     pub trackers: BTreeMap<DeployTool, String>,
     /// The namespace of the Kustomization or HelmRelease that tracks the object.
@@ -100,12 +98,6 @@ impl Ownership {
     /// Returns the tool that would revert an edit of `field`.
     pub fn reverter_of(&self, field: &str) -> Option<FieldManager> {
         self.manager_of(&[field]).filter(|manager| manager.tool.reverts_changes())
-    }
-
-    /// Returns whether a reconciling tool owns `field` without declaring it.
-    pub fn is_defaulted_by_tool(&self, field: &str) -> bool {
-        let tool = self.defaulted.get(field).and_then(|manager| DeployTool::from_manager(manager));
-        tool.is_some_and(DeployTool::reverts_changes)
     }
 
     /// Returns whether pitstop has made the last restart of the rollout.

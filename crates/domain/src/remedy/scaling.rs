@@ -199,9 +199,7 @@ impl Workload {
         }
 
         let declarer = self.ownership.reverter_of("spec.replicas");
-        if edited.is_defaulted_by_tool(field) {
-            CountOwner::Defaulted
-        } else if declarer.is_some_and(|manager| manager.tool.is_gitops()) {
+        if declarer.is_some_and(|manager| manager.tool.is_gitops()) {
             CountOwner::Contested
         } else {
             CountOwner::None

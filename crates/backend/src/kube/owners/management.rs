@@ -38,14 +38,13 @@ pub(in crate::kube) fn parse_management(object: &Value) -> Ownership {
     // A client-side apply keeps its manifest in an annotation, whose manager is therefore the tool.
     let client = field_state(object, &["metadata", "annotations", LAST_APPLIED]).owners.pop();
     let mut managers: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    let mut defaulted = BTreeMap::new();
     for (name, path) in MANAGED_FIELDS {
         let FieldState { value, mut owners, declared, .. } = field_state(object, path);
         if let Some(client) = &client {
             let is_owner = owners.contains(client);
             if is_owner && declared.is_none() && !client.is_applier() {
+                // Its manifest omits the field, which the API server has defaulted.
                 owners.retain(|owner| owner != client);
-                defaulted.insert((*name).to_owned(), client.manager.clone());
             } else if !is_owner && declared.is_some() && declared == value {
                 // Someone has changed the value and changed it back. The tool still declares it.
                 owners.push(client.clone());
@@ -70,7 +69,6 @@ pub(in crate::kube) fn parse_management(object: &Value) -> Ownership {
             uid: string_or_empty(&owner["uid"]).into(),
         }),
         managers,
-        defaulted,
         trackers: trackers.collect(),
         flux_namespace: ["helm.toolkit.fluxcd.io/namespace", "kustomize.toolkit.fluxcd.io/namespace"]
             .iter()

@@ -45,19 +45,13 @@ impl<'a> Successors<'a> {
     }
 }
 
-/// What the drain does for one workload.
-struct Intent {
-    decision: Decision,
-    is_best_effort: bool,
-}
-
 fn owner_of(row: &PodRow) -> Option<&Text> {
     row.owner.as_ref().map(|owner| &owner.uid)
 }
 
 impl<'a> DrainSimulation<'a> {
     /// Returns what the drain does before it evicts `target`, or `None` if there is nothing to decide.
-    fn decide_surge(&self, target: &DrainedPod<'a>) -> Option<Intent> {
+    fn decide_surge(&self, target: &DrainedPod<'a>) -> Option<Decision> {
         // An exclusion can end, as when the workload's other replicas become Ready.
         let is_undecided = matches!(target.surge, None | Some(Surge::Excluded { is_foreseen: false, .. }));
         let is_serving_until_evicted =
@@ -80,12 +74,8 @@ impl<'a> DrainSimulation<'a> {
         let need =
             Need::of(row, inspection.names_node(&row.key), &neighbors, self.input.cluster, self.options)?;
         match (inspection.scaling.get(owner_of(row)?), &need.extra) {
-            (Some(scaling), _) => {
-                Some(Intent { decision: need.decide(scaling), is_best_effort: need.is_best_effort(scaling) })
-            }
-            (None, Err(why)) => {
-                Some(Intent { decision: Decision::Exclude(why.clone()), is_best_effort: false })
-            }
+            (Some(scaling), _) => Some(need.decide(scaling)),
+            (None, Err(why)) => Some(Decision::Exclude(why.clone())),
             // The workload was not read, so the forecast promises no successor.
             (None, Ok(_)) => None,
         }
@@ -106,7 +96,7 @@ impl<'a> DrainSimulation<'a> {
         self.settle_fully();
 
         // The first pod of each workload decides for all of them.
-        let mut intents: BTreeMap<&Text, (&'a PodRow, Intent)> = BTreeMap::new();
+        let mut intents: BTreeMap<&Text, (&'a PodRow, Decision)> = BTreeMap::new();
         for target in &*targets {
             let Some((owner, intent)) = owner_of(target.row).zip(self.decide_surge(target)) else {
                 continue;
@@ -114,7 +104,7 @@ impl<'a> DrainSimulation<'a> {
             if intents.contains_key(owner) {
                 continue;
             }
-            if let Decision::Add(pods) | Decision::Restart(pods) = intent.decision {
+            if let Decision::Add(pods) | Decision::Restart(pods) = intent {
                 self.add_successors(owner, target, pods);
             }
             intents.insert(owner, (target.row, intent));
@@ -140,8 +130,8 @@ impl<'a> DrainSimulation<'a> {
         has_changed
     }
 
-    fn judge(&mut self, owner: &Text, row: &'a PodRow, intent: Intent) -> Surge {
-        let mut surge = match intent.decision {
+    fn judge(&mut self, owner: &Text, row: &'a PodRow, intent: Decision) -> Surge {
+        let mut surge = match intent {
             Decision::Exclude(why) => return Surge::Excluded { why, is_foreseen: false },
             Decision::Await => self.judge_starting_replicas(row),
             Decision::Add(extra) => {
@@ -166,8 +156,6 @@ impl<'a> DrainSimulation<'a> {
         let pinned_to = self.space.pinned_node(self.input.inspection.successor(row));
         if pinned_to.is_some() && pinned_to == row.node.as_ref() {
             Surge::Excluded { why: "it is pinned to its node".to_owned(), is_foreseen: true }
-        } else if intent.is_best_effort {
-            Surge::Excluded { why: format!("no successor would start: {why}"), is_foreseen: true }
         } else {
             Surge::Fails { why }
         }

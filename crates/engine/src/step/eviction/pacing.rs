@@ -76,11 +76,6 @@ impl Replicas {
         self.starting > 0
     }
 
-    /// Returns whether no new pod has got as far as a node.
-    pub(super) fn has_none_started(&self) -> bool {
-        self.starting == 0 && self.failure.is_none()
-    }
-
     /// Says why there is not one more Ready pod.
     pub(super) fn describe_lack(&self) -> String {
         let state = if self.is_starting() { "it is not Ready yet" } else { "it has not been created" };
@@ -235,9 +230,9 @@ mod tests {
         assert_eq!(count(&PodRow { phase: PodPhase::Failed, ..elsewhere() }, false), Replicas::default());
 
         let crashing = count(&waiting("CrashLoopBackOff"), false);
-        assert!(crashing.failure.is_some() && !crashing.is_starting() && !crashing.has_none_started());
+        assert!(crashing.failure.is_some() && !crashing.is_starting());
         let homeless = count(&PodRow { node: None, ..waiting("Unschedulable") }, false);
-        assert!(homeless.unschedulable == 1 && homeless.has_none_started() && !homeless.is_settled());
+        assert!(homeless.unschedulable == 1 && !homeless.is_settled());
     }
 
     #[tokio::test(start_paused = true)]

@@ -3,11 +3,11 @@
 
 use super::restore::restore;
 use super::task::{Attempt, Stage, TICK, Task, describe_maturing};
-use super::wait::{Patience, Setback, ensure_in_effect};
+use super::wait::{Patience, ensure_in_effect};
 use crate::step::resolve::restart;
-use pitstop_domain::TemporaryChange;
 use pitstop_domain::remedy::facts::Workload;
 use pitstop_domain::run::progress::note::NoteTopic;
+use pitstop_domain::{Failure, TemporaryChange};
 
 /// How often a Deployment is read until its status shows that the old pods have left.
 const STATUS_READS: u32 = 10;
@@ -19,10 +19,10 @@ pub(super) struct Restart<'t, 'a> {
 
 impl Restart<'_, '_> {
     /// Restarts the rollout, and rolls it back unless it replaces the pods.
-    pub(super) async fn run(mut self) -> Result<Attempt, Setback> {
+    pub(super) async fn run(mut self) -> Result<Attempt, Failure> {
         let (ctx, app) = (self.task.ctx, self.task.app.clone());
         self.task.set(Stage::Waiting(format!("restarting {app}")));
-        let change = restart::start(ctx, &self.workload).await.map_err(Setback::NotStarted)?;
+        let change = restart::start(ctx, &self.workload).await?;
         let note = format!("restarted {}; to roll that back: {}", self.workload.key, change.revert_command());
         ctx.shared.events.note_about(ctx.index, NoteTopic::Surge, note).await;
 
@@ -39,7 +39,7 @@ impl Restart<'_, '_> {
     }
 
     /// Waits until the old pods are terminating, or the drain has ended.
-    async fn await_departure(&mut self, change: &TemporaryChange) -> Result<(), Setback> {
+    async fn await_departure(&mut self, change: &TemporaryChange) -> Result<(), Failure> {
         let task = &mut *self.task;
         let desired = usize::try_from(self.workload.replicas.unwrap_or(0)).unwrap_or(0);
         let mut patience = Patience::new(task.ctx, &task.app, &self.workload);
@@ -69,7 +69,7 @@ impl Restart<'_, '_> {
             } else {
                 "it is Ready, and the rollout has yet to remove the old pod".to_owned()
             };
-            patience.spend(&sighting.replicas, is_lacking, &why).await?;
+            patience.spend(&sighting.replicas, &why).await?;
             task.set(Stage::Waiting(format!("waiting for its successor: {why}")));
             task.pause(TICK).await;
         }

@@ -4,11 +4,10 @@
 use super::super::pacing::Replicas;
 use super::restore::restore;
 use super::rollout::Restart;
-use super::wait::{Patience, Setback, ensure_in_effect};
+use super::wait::{Patience, ensure_in_effect};
 use crate::check::scaling;
 use crate::context::StepContext;
 use crate::step::resolve::scale;
-use crate::store::checkpoint::Unsurged;
 use pitstop_domain::base::text::join;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::apps::Application;
@@ -119,7 +118,6 @@ impl<'w> Goal<'w> {
 /// What to do for a workload, and what that is based on.
 struct Decided {
     decision: Decision,
-    is_best_effort: bool,
     node: Option<NodeName>,
     workload: Option<Workload>,
     /// The Ready pods on other nodes at that time.
@@ -229,7 +227,7 @@ impl Task<'_> {
         self.changed.notify_one();
     }
 
-    /// Returns why no successor can be started for `pod`, if the forecast or an attempt has shown that.
+    /// Returns why no successor can be started for `pod`, if the forecast has shown that.
     fn find_unsurged(&self, pod: &PodRow) -> Option<String> {
         let mut all = self.ctx.checkpoint().unsurged.into_iter();
         all.find(|entry| entry.app == self.app && Some(&entry.node) == pod.node.as_ref())
@@ -247,31 +245,17 @@ impl Task<'_> {
         };
 
         let Some(decided) = self.read_and_decide().await? else { return Ok(Attempt::NotNeeded) };
-        let Decided { decision, is_best_effort, node, workload, ready_elsewhere } = decided;
-        let result = match (decision, workload) {
-            (Decision::Exclude(why), _) => return Ok(Attempt::Excluded(why)),
+        let Decided { decision, node, workload, ready_elsewhere } = decided;
+        match (decision, workload) {
+            (Decision::Exclude(why), _) => Ok(Attempt::Excluded(why)),
             (_, None) => bail!(Unexpected, "its workload could not be read"),
             (Decision::Await, Some(workload)) => {
                 self.await_successors(&Goal::any_ready_replica(&workload)).await.map(|()| Attempt::NotNeeded)
             }
             (Decision::Add(extra), Some(workload)) => {
-                self.surge(&workload, extra, node.clone(), ready_elsewhere).await
+                self.surge(&workload, extra, node, ready_elsewhere).await
             }
             (Decision::Restart(_), Some(workload)) => Box::pin(Restart { task: self, workload }.run()).await,
-        };
-
-        match (result, node) {
-            (Ok(attempt), _) => Ok(attempt),
-            (Err(Setback::NotStarted(failure)), Some(node))
-                if is_best_effort && !ctx.cancel.is_cancelled() =>
-            {
-                let why = describe(&failure);
-                let entry = Unsurged { app: self.app.clone(), node, why: why.clone() };
-                ctx.warn(entry.describe()).await;
-                ctx.save(|checkpoint| checkpoint.unsurged.push(entry))?;
-                Ok(Attempt::Excluded(why))
-            }
-            (Err(Setback::NotStarted(failure) | Setback::Failed(failure)), _) => Err(failure),
         }
     }
 
@@ -296,14 +280,7 @@ impl Task<'_> {
 
             let is_rolling_out = workload.as_ref().is_some_and(Workload::is_rolling_out);
             if !is_rolling_out || rereads == ROLLOUT_REREADS {
-                let is_best_effort = need.is_best_effort(&scaling);
-                return Ok(Some(Decided {
-                    decision,
-                    is_best_effort,
-                    node: pod.node,
-                    workload,
-                    ready_elsewhere,
-                }));
+                return Ok(Some(Decided { decision, node: pod.node, workload, ready_elsewhere }));
             }
             rereads += 1;
             self.pause(TICK).await;
@@ -317,10 +294,10 @@ impl Task<'_> {
         extra: i32,
         node: Option<NodeName>,
         earlier: BTreeSet<Text>,
-    ) -> Result<Attempt, Setback> {
+    ) -> Result<Attempt, Failure> {
         let ctx = self.ctx;
         self.set(Stage::Waiting(format!("starting a successor in {}", self.app)));
-        let change = Box::pin(scale::raise(ctx, workload, extra, node)).await.map_err(Setback::NotStarted)?;
+        let change = Box::pin(scale::raise(ctx, workload, extra, node)).await?;
         ctx.shared.events.note_about(ctx.index, NoteTopic::Surge, change.describe_with_command()).await;
 
         let extra = usize::try_from(extra).unwrap_or(1);
@@ -348,7 +325,7 @@ impl Task<'_> {
     /// Lets the drain evict the pods whenever a successor serves, and returns once the count can be restored.
     ///
     /// The result is `NotNeeded` if the pods left without that, as when someone else deletes them.
-    async fn replace_pods(&mut self, goal: &Goal<'_>) -> Result<Attempt, Setback> {
+    async fn replace_pods(&mut self, goal: &Goal<'_>) -> Result<Attempt, Failure> {
         let replicas = usize::try_from(goal.workload.replicas.unwrap_or(0)).unwrap_or(0);
         // The number of pods with the surge, which the controller restores after each eviction. There can be
         // more than `replicas` beforehand, as while the controller is still scaling down.
@@ -385,7 +362,7 @@ impl Task<'_> {
     }
 
     /// Waits until the successors are Ready and in their Services, or until there are none to wait for.
-    async fn await_successors(&mut self, goal: &Goal<'_>) -> Result<(), Setback> {
+    async fn await_successors(&mut self, goal: &Goal<'_>) -> Result<(), Failure> {
         let mut patience = Patience::new(self.ctx, &self.app, goal.workload);
         let mut serving_for = Duration::ZERO;
         loop {
@@ -406,8 +383,7 @@ impl Task<'_> {
                     self.set(Stage::Waiting(format!("its successor in {} is Ready", self.app)));
                 }
                 Some(why) => {
-                    let is_lacking = sighting.ready_elsewhere.len() < goal.earlier.len() + goal.extra;
-                    patience.spend(&sighting.replicas, is_lacking, &why).await?;
+                    patience.spend(&sighting.replicas, &why).await?;
                     serving_for = Duration::ZERO;
                     self.set(Stage::Waiting(format!("waiting for its successor: {why}")));
                 }

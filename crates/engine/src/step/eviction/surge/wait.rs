@@ -1,4 +1,4 @@
-//! Decides when the wait for a successor has failed, and whether one has started at all.
+//! Decides when the wait for a successor has failed.
 
 use super::super::pacing::{FAILURE_TIMEOUT, Replicas, startup_timeout};
 use super::task::TICK;
@@ -11,28 +11,14 @@ use pitstop_domain::remedy::facts::Workload;
 use pitstop_domain::{Failure, TemporaryChange};
 use std::time::Duration;
 
-/// Why a workload has not got its successor.
-pub(super) enum Setback {
-    /// The edit was rejected or reverted, or its pod was not created or has no node.
-    NotStarted(Failure),
-    /// A replacement of the pod would probably fail alike, or the cause is unknown.
-    Failed(Failure),
-}
-
-impl From<Failure> for Setback {
-    fn from(failure: Failure) -> Self {
-        Self::Failed(failure)
-    }
-}
-
 /// Fails if someone has undone the `change`.
 pub(super) async fn ensure_in_effect(
     ctx: &StepContext,
     change: Option<&TemporaryChange>,
-) -> Result<(), Setback> {
+) -> Result<(), Failure> {
     let Some(change) = change else { return Ok(()) };
     match ctx.retry("checking the workload", || Box::pin(scale::find_undoing(ctx, change))).await? {
-        Some(what) => Err(Setback::NotStarted(failure!(Refused, "another user or tool {what}"))),
+        Some(what) => Err(failure!(Refused, "another user or tool {what}")),
         None => Ok(()),
     }
 }
@@ -54,28 +40,17 @@ impl<'a> Patience<'a> {
     }
 
     /// Counts a tick in which no successor has served for the reason `why`, or fails if that is one too many.
-    /// `is_lacking` is whether none is Ready.
-    pub(super) async fn spend(
-        &mut self,
-        replicas: &Replicas,
-        is_lacking: bool,
-        why: &str,
-    ) -> Result<(), Setback> {
+    pub(super) async fn spend(&mut self, replicas: &Replicas, why: &str) -> Result<(), Failure> {
         if let Some(NodeWaitState::InVain(Denial { advice, .. })) = &replicas.node_wait
             && !replicas.is_starting()
         {
-            return Err(failure!(Timeout, "{why}; {advice}").into());
+            return Err(failure!(Timeout, "{why}; {advice}"));
         }
 
         // A slow start gets the whole timeout, but a pod that is failing or has no node gets less.
         if self.waited >= self.timeout || self.nothing_starting_for >= FAILURE_TIMEOUT {
             let cause = self.read_creation_failure().await.unwrap_or_else(|| why.to_owned());
-            let failure =
-                failure!(Timeout, "no successor served within {}: {cause}", format_duration(self.waited));
-            if is_lacking && replicas.has_none_started() {
-                return Err(Setback::NotStarted(failure));
-            }
-            return Err(Setback::Failed(failure));
+            bail!(Timeout, "no successor served within {}: {cause}", format_duration(self.waited));
         }
 
         // The wait for a node has its own limit.
