@@ -1,12 +1,14 @@
 //! Converts Pods to rows.
 
 mod crash;
+mod host_path;
 
 use crate::page::{ParsedPage, parse_page};
 use crate::pod_markers::{PodAnnotations, describe_readiness_gates};
 use crate::quantity::{Quantities, max_amounts, parse_amounts};
 use crate::rules::{AffinityWire, SpreadWire, TolerationWire, scheduling_rules};
 use crate::{Meta, OwnerWire, Wire, WireCondition, nullable, sanitize_all, sanitize_labels, sanitize_owned};
+use host_path::{HostPath, VolumeMount};
 use pitstop_domain::base::ids::{PodKey, Text};
 use pitstop_domain::base::shared::Shared;
 use pitstop_domain::base::time::Stamp;
@@ -77,39 +79,6 @@ struct Volume {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct HostPath {
-    path: String,
-    #[serde(rename = "type", deserialize_with = "nullable")]
-    kind: String,
-}
-
-/// Host paths that exist on every node and therefore do not hold a pod's own data.
-const SYSTEM_PATHS: [&str; 12] = [
-    "/boot",
-    "/dev",
-    "/etc",
-    "/lib",
-    "/proc",
-    "/run",
-    "/sys",
-    "/tmp",
-    "/usr",
-    "/var/lib/kubelet",
-    "/var/log",
-    "/var/run",
-];
-
-impl HostPath {
-    fn holds_data(&self) -> bool {
-        let is_below = |root: &&str| self.path == **root || self.path.starts_with(&format!("{root}/"));
-        matches!(self.kind.as_str(), "" | "Directory" | "DirectoryOrCreate")
-            && self.path != "/"
-            && !SYSTEM_PATHS.iter().any(&is_below)
-    }
-}
-
-#[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Claim {
     claim_name: String,
@@ -123,6 +92,8 @@ struct ContainerSpec {
     resources: Resources,
     #[serde(deserialize_with = "nullable")]
     ports: Vec<Port>,
+    #[serde(deserialize_with = "nullable")]
+    volume_mounts: Vec<VolumeMount>,
     restart_policy: Option<Text>,
 }
 
@@ -372,8 +343,14 @@ impl RunningPodSpec {
     }
 
     fn rules(&self, is_node_agent: bool) -> SchedulingRules {
-        let host_paths = self.volumes.iter().filter_map(|volume| volume.host_path.as_ref());
-        let host_paths = host_paths.filter(|path| !is_node_agent && path.holds_data());
+        let is_written = |volume: &&Volume| {
+            let mut mounts =
+                self.init_containers.iter().chain(&self.containers).flat_map(|it| &it.volume_mounts);
+            mounts.any(|mount| mount.name == volume.name && !mount.read_only)
+        };
+        let of_host = self.volumes.iter().filter(|volume| !is_node_agent && volume.host_path.is_some());
+        let host_paths = of_host.filter(is_written).filter_map(|volume| volume.host_path.as_ref());
+        let host_paths = host_paths.filter(|path| path.holds_data());
         let ephemeral = self.volumes.iter().filter(|volume| volume.ephemeral.is_some());
         SchedulingRules {
             ports: self.host_ports(),
