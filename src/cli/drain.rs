@@ -38,13 +38,12 @@ pub struct DrainFlags {
     /// Ignored; lists are always fetched in pages of 500
     #[arg(long, value_name = "N", hide = true)]
     pub chunk_size: Option<i64>,
-    /// After the cordon, wait for matching pods to finish; "auto" selects run-to-completion and
-    /// do-not-disrupt pods; repeatable
+    /// After the cordon, also wait for matching pods to finish; "auto" selects run-to-completion and
+    /// do-not-disrupt pods; "none" does not wait for those that are both; repeatable
     #[arg(long, value_name = "SELECTOR")]
     pub wait_for_pods: Vec<String>,
     /// Stop without evicting if those pods are still running after this time; 0 disables it
-    #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = super::parse_timeout, allow_hyphen_values = true,
-          requires = "wait_for_pods")]
+    #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = super::parse_timeout, allow_hyphen_values = true)]
     pub wait_for_pods_timeout: Duration,
     /// When rebooting one worker or a cluster's only node, skip the drain; its pods stop with the node
     #[arg(long)]
@@ -174,7 +173,7 @@ impl DrainFlags {
             wait_for_replacements: self.wait,
             surge: self.surge == Some(true),
             reason: self.reason.clone(),
-            wait: (!wait.selectors.is_empty()).then_some(wait),
+            wait: (!wait.selectors.is_empty() || wait.timeout != pod_wait::DEFAULT_TIMEOUT).then_some(wait),
         })
     }
 }

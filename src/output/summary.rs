@@ -73,7 +73,7 @@ impl Summary {
         }
 
         summary.add("Impact", prepared.forecast.as_ref().map(count_evictions));
-        summary.add("Wait", plan.drain.wait.as_ref().filter(|_| rules.drains).map(|wait| wait.describe()));
+        summary.add("Wait", plan.drain.selected_wait().filter(|_| rules.drains).map(|wait| wait.describe()));
         let has_own_impact = rules.changes_cluster && !rules.drains && !rules.consequence.is_empty();
         summary.add("Impact", has_own_impact.then(|| rules.consequence.to_owned()));
         summary.add("Traffic", prepared.load_balancers.clone());

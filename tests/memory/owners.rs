@@ -155,7 +155,8 @@ fn count_evictions(env: &TestEnv) -> usize {
 #[tokio::test(start_paused = true)]
 async fn pipeline_step_is_named_and_no_replacement_is_awaited() {
     let env = with_step("100h", json!([])).await;
-    let prediction = predict(&env, &DrainOptions::default()).await;
+    let options = DrainOptions::default().without_waits();
+    let prediction = predict(&env, &options).await;
     let step = prediction.nodes[0].pods.iter().find(|pod| pod.pod.name == "step").expect("the step");
     assert_eq!(step.replacement, Replacement::Lost);
     for text in ["loses its work", "karpenter.sh/do-not-disrupt", "--wait-for-pods auto"] {
@@ -166,7 +167,7 @@ async fn pipeline_step_is_named_and_no_replacement_is_awaited() {
         );
     }
     assert_eq!(env.backends.cluster.list_ready_endpoints("ci").await.expect("endpoints")["web"].len(), 4);
-    assert_clean(&run(&env, Kind::Reboot, DrainOptions::default()).await);
+    assert_clean(&run(&env, Kind::Reboot, options).await);
 }
 
 #[tokio::test(start_paused = true)]

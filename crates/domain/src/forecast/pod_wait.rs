@@ -13,13 +13,16 @@ use std::time::Duration;
 /// The selector that stands for all pods that run to completion or are marked do-not-disrupt.
 pub const AUTO: &str = "auto";
 
+/// The selector that turns off the default wait.
+pub const NONE: &str = "none";
+
 /// The default of `--wait-for-pods-timeout`.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The pods to wait for between the cordon and the evictions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodWait {
-    /// Unparsed label selectors, or [`AUTO`]. A pod must match at least one.
+    /// Unparsed label selectors, [`AUTO`] or [`NONE`]. A pod must match at least one.
     pub selectors: Vec<String>,
     /// The timeout for each node, or zero for none.
     #[serde(rename = "timeout_seconds", with = "crate::base::time::seconds")]
@@ -36,7 +39,7 @@ impl PodWait {
     pub fn validate(&self) -> Result<(), String> {
         for text in &self.selectors {
             let parsed = if text.trim().is_empty() {
-                Err(format!("must be a label selector or {AUTO}"))
+                Err(format!("must be a label selector, {AUTO} or {NONE}"))
             } else {
                 selector::parse(text)
             };
@@ -50,6 +53,7 @@ impl PodWait {
     pub fn awaits(&self, pod: &PodRow) -> bool {
         let is_selected = |text: &String| match text.as_str() {
             AUTO => pod.runs_to_completion() || pod.do_not_disrupt.is_some(),
+            NONE => false,
             text => selector::parse(text).is_ok_and(|selector| selector.matches(&pod.labels)),
         };
         pod.is_active() && pod.needs_eviction() && self.selectors.iter().any(is_selected)
@@ -61,7 +65,7 @@ impl PodWait {
             AUTO => "run to completion or are marked do-not-disrupt".to_owned(),
             text => format!("match {text}"),
         };
-        let pods: Vec<String> = self.selectors.iter().map(describe).collect();
+        let pods: Vec<String> = self.selectors.iter().filter(|text| *text != NONE).map(describe).collect();
         format!("{} for pods that {}", self.describe_timeout(), pods.join(", or "))
     }
 
@@ -88,10 +92,41 @@ impl PodWait {
 }
 
 impl DrainOptions {
+    /// Returns the wait for the pods that `--wait-for-pods` selects, if it selects any.
+    pub fn selected_wait(&self) -> Option<&PodWait> {
+        self.wait.as_ref().filter(|wait| wait.selectors.iter().any(|text| text != NONE))
+    }
+
+    /// Returns the timeout of the wait for pods, which is zero if there is none.
+    pub fn wait_timeout(&self) -> Duration {
+        self.wait.as_ref().map_or(DEFAULT_TIMEOUT, |wait| wait.timeout)
+    }
+
+    /// Returns whether the run waits for `pod` by default: it has work in progress, and asks not to be disrupted.
+    pub fn awaits_marked_pod(&self, pod: &PodRow) -> bool {
+        if pod.do_not_disrupt.is_none() || !pod.runs_to_completion() {
+            return false;
+        }
+        let is_off = self.wait.as_ref().is_some_and(|wait| wait.selectors.iter().any(|text| text == NONE));
+        let is_own = matches!(pod.labels.get("app.kubernetes.io/name"), Some("pitstop" | "pitstop-watchdog"));
+        let is_evicted =
+            selector::parse(&self.pod_selector).is_ok_and(|selector| selector.matches(&pod.labels));
+        let is_working = pod.is_active() && pod.needs_eviction() && pod.container_error().is_none();
+        is_working && is_evicted && !is_own && !is_off
+    }
+
     /// Returns `true` if the run waits for `pod` and the pod is expected to finish, so that it needs no
     /// eviction.
     pub fn expects_completion(&self, pod: &PodRow) -> bool {
-        pod.runs_to_completion() && self.wait.as_ref().is_some_and(|wait| wait.awaits(pod))
+        self.awaits_marked_pod(pod)
+            || (pod.runs_to_completion() && self.wait.as_ref().is_some_and(|wait| wait.awaits(pod)))
+    }
+
+    /// Returns these options for a time after the waits.
+    #[must_use]
+    pub fn without_waits(&self) -> Self {
+        let wait = PodWait { selectors: vec![NONE.to_owned()], timeout: DEFAULT_TIMEOUT };
+        Self { wait: Some(wait), ..self.clone() }
     }
 }
 

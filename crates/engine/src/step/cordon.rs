@@ -81,7 +81,12 @@ pub(crate) async fn cordon(ctx: &StepContext) -> StepResult {
         own_node::depart(ctx, departure).await?;
     }
 
+    // Without a drain step, the pods stop with the node.
     let node = ctx.node()?;
+    if ctx.shared.plan.drain.skip {
+        Box::pin(super::pod_wait::wait_for_marked_pods(ctx)).await?;
+    }
+
     let state = match cordoned {
         Cordoned::ByThisRun => "is cordoned",
         Cordoned::Inherited => "stays cordoned (inherited from the earlier run)",

@@ -59,6 +59,7 @@ pub(crate) async fn drain(ctx: &StepContext) -> StepResult {
         roll.may_have_drained.store(true, std::sync::atomic::Ordering::Relaxed);
     }
 
+    Box::pin(super::pod_wait::wait_for_marked_pods(ctx)).await?;
     super::load_balancer::before_drain(ctx).await?;
     // Evictions are not copied one by one, so a user on another machine must at least see that they have
     // started.

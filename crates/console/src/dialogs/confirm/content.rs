@@ -477,7 +477,7 @@ fn choices(model: &Model, request: &Request, tally: &DrainSummary) -> Vec<Choice
     .chain((tally.awaitable > 0).then_some((
         Toggle::WaitForPods,
         "--wait-for-pods auto",
-        drain.wait.is_some(),
+        drain.selected_wait().is_some(),
     )))
     .chain([(Toggle::Surge, "--surge", drain.surge)])
     .map(|(toggle, flag, on)| {
@@ -511,7 +511,8 @@ pub fn with_option_toggled(
         Toggle::Surge => drain.surge ^= true,
         Toggle::DisableEviction => drain.disable_eviction ^= true,
         Toggle::WaitForPods => {
-            drain.wait = drain.wait.is_none().then(pitstop_domain::forecast::pod_wait::PodWait::auto);
+            drain.wait =
+                drain.selected_wait().is_none().then(pitstop_domain::forecast::pod_wait::PodWait::auto);
         }
     }
 
