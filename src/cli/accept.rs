@@ -23,9 +23,11 @@ pub(super) fn parse_acceptance(text: &str) -> Result<(String, String), String> {
     let reason = reason.trim();
 
     let id = GateId::from(name);
-    if matches!(id, GateId::Unknown(_)) && name.starts_with(GateId::OperatorHealth.as_str()) {
-        let form = GateId::for_owner("NAMESPACE", "NAME");
-        return Err(format!("cannot accept {name}; to accept one owner, use --accept {form}=\"REASON\""));
+    if let (GateId::Unknown(_), Some(check)) = (&id, GateId::scope_of(name)) {
+        let form = check.scoped_to("NAMESPACE", "NAME");
+        return Err(format!(
+            "cannot accept {name}; to accept it for one object, use --accept {form}=\"REASON\""
+        ));
     }
     if let (Some(objection), Some(_)) = (id.unacceptable(false), id.unacceptable(true)) {
         let findings: Vec<GateId> = acceptable_names().collect();

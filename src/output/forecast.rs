@@ -74,6 +74,8 @@ struct PodJson {
     /// The reason why the replacement pod cannot or may not start.
     replacement_why: Option<String>,
     tied_to: Option<String>,
+    /// Whether the drain leaves the pod's application without a Ready pod.
+    downtime: bool,
     warnings: Vec<String>,
     preempts: Vec<VictimJson>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -209,6 +211,7 @@ impl PodJson {
             replacement,
             replacement_why: replacement_why.cloned(),
             tied_to: tied_to.map(ToString::to_string),
+            downtime: pod.causes_downtime(),
             warnings: pod.warnings.iter().map(ToString::to_string).collect(),
             preempts: pod.preempts.iter().map(VictimJson::new).collect(),
             surge: pod.surge.clone(),

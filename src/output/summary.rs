@@ -54,13 +54,7 @@ impl Summary {
             }
         }
 
-        if let Some(names) = &prepared.surge.would_help {
-            let hint = match &prepared.surge.unprobed {
-                Some(warning) => format!("--surge starts a successor first for {names}; {warning}"),
-                None => format!("--surge moves {names} without downtime or a block"),
-            };
-            summary.add("Hint", [hint]);
-        }
+        summary.add("Hint", prepared.surge.hint());
         summary.rows.extend(prepared.owners.rows(plan.roll.is_some(), MAX_NAMED_OWNERS));
         summary.add("Checks", count_checks(prepared));
         summary.add("Next boot", prepared.next_boots.notes());
@@ -141,7 +135,8 @@ impl Summary {
         let findings = prepared
             .checks
             .iter()
-            .filter(|gate| gate.name != GateId::DrainBlocked && !gate.verdict.allows_progress());
+            .filter(|gate| !matches!(gate.name.general(), GateId::DrainBlocked | GateId::LastReplica))
+            .filter(|gate| !gate.verdict.allows_progress());
         self.add("Warning", findings.map(|gate| gate.evidence.clone()));
         self.add("Warning", prepared.forecast.iter().flat_map(|forecast| forecast.warnings.clone()));
         self.add("Note", prepared.forecast.iter().flat_map(|forecast| forecast.gaps.clone()));

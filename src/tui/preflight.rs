@@ -65,10 +65,12 @@ fn judge(prepared: Prepared, request: &Request) -> PreflightResult {
     };
     let may_override = (!failing.is_empty() || prepared.pod_refusal.is_some())
         && failing.iter().all(|gate| is_acceptable(&gate.name));
-    let evidence_of =
-        |name: GateId| failing.iter().find(|gate| gate.name == name).map(|gate| gate.evidence.clone());
-    let block =
-        [GateId::DrainBlocked, GateId::CannotStart, GateId::Successor].into_iter().find_map(evidence_of);
+    let evidence_of = |name: GateId| {
+        failing.iter().find(|gate| gate.name.general() == name).map(|gate| gate.evidence.clone())
+    };
+    let block = [GateId::DrainBlocked, GateId::CannotStart, GateId::Successor, GateId::LastReplica]
+        .into_iter()
+        .find_map(evidence_of);
     let (notes, details) = (prepared.next_boots.notes(), prepared.next_boots.details());
     let hosts = match prepared.next_boots.summary() {
         Some(summary) => HostNotes { lines: vec![summary], details: [notes, details].concat() },

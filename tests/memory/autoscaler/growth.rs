@@ -1,6 +1,7 @@
 //! The forecast counts on an autoscaler's headroom, and the drain tests that assumption.
 
 use super::*;
+use pitstop::domain::forecast::drain::digest;
 use pitstop::domain::{DrainVerdict, GateId, Replacement};
 use pitstop::sim::store::resources::{CONFIG_MAPS, NODES};
 use serde_json::json;
@@ -37,7 +38,11 @@ async fn roles_can_read_the_headroom() {
         assert!(needs_new_node(&verdict(&env).await), "{kind}");
 
         use_older_role(&env);
-        assert_eq!(needs_new_node(&verdict(&env).await), kind == KINDS[1], "only labels remain");
+        let forecast = plan(&env, &drain()).await.forecast.expect("a forecast");
+        assert!(forecast.verdict().is_blocked(), "{kind}");
+        let rows = digest(&forecast.nodes, &forecast.cluster, &[]);
+        let unread = if kind == KINDS[0] { "cluster-autoscaler-status" } else { "NodePools" };
+        assert!(rows.iter().any(|(_, text)| text.contains(unread)), "{rows:?}");
     }
 }
 
@@ -84,7 +89,7 @@ async fn last_replicas_stay_if_the_assumption_is_wrong() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn single_replica_alone_is_evicted_as_on_a_fixed_cluster() {
+async fn single_replica_alone_is_evicted_to_request_its_node() {
     let env = cluster(Some(KINDS[0]), &app("solo", "")).await;
     assert!(needs_new_node(&verdict(&env).await));
     assert_eq!(observe(&env, drain()).await.exit, Exit::Done);
@@ -184,7 +189,7 @@ async fn plan_after_a_failed_scale_up_states_that_the_last_replica_stays() {
     let failing = prepared.checks.iter().filter(|gate| !gate.verdict.allows_progress());
     let failing: Vec<_> =
         failing.filter(|gate| gate.name != GateId::WaitsForNode).map(|gate| &gate.name).collect();
-    assert_eq!(failing, [&GateId::LastReplica]);
+    assert_eq!(failing, [&GateId::LastReplica.scoped_to("shop", "web")]);
     assert!(verdict(&env).await.is_blocked());
 
     let accept = [(GateId::LastReplica.as_str().to_owned(), "test".to_owned())].into();

@@ -2,6 +2,7 @@
 
 mod diagnosis;
 mod growth;
+mod last_pods;
 mod prospects;
 mod removal;
 mod reports;
@@ -50,11 +51,25 @@ fn use_older_role(env: &TestEnv) {
             .faults()
             .forbid(RequestFilter { resource: Some(resource.into()), ..RequestFilter::default() });
     }
+    forbid_listing_config_maps(env);
     env.sim.faults().forbid(RequestFilter {
         resource: Some("configmaps".into()),
         name: Some("cluster-autoscaler-status".into()),
         ..RequestFilter::default()
     });
+}
+
+fn forbid_listing_config_maps(env: &TestEnv) {
+    let resource = Some("configmaps".into());
+    env.sim.faults().forbid(RequestFilter {
+        resource,
+        verbs: vec!["list".into()],
+        ..RequestFilter::default()
+    });
+}
+
+fn accepting(finding: &str) -> Request {
+    Request { accept: [(finding.to_owned(), "test".to_owned())].into(), ..drain() }
 }
 
 fn drain() -> Request {

@@ -15,7 +15,13 @@ async fn last_replicas_serve_until_the_node_has_come() {
             if is_older_role {
                 use_older_role(&env);
             }
-            let seen = observe(&env, drain()).await;
+            // Without visible headroom, the plan is refused. An acceptance does not end the wait for a node.
+            let mut request = drain();
+            if is_older_role || kind == "status = 'none'" {
+                assert_eq!(observe(&env, drain()).await.exit, Exit::Findings, "{kind}");
+                request = accepting("last-replica");
+            }
+            let seen = observe(&env, request).await;
             assert_eq!((seen.exit, seen.fewest_ready["web"]), (Exit::Done, 2), "{kind} {is_older_role}");
         }
     }
@@ -36,7 +42,8 @@ async fn drain_does_not_wait_for_a_node_that_nobody_adds() {
     for (autoscaler, limit) in [(None, 60), (Some("max = 2"), 90), (Some("kind = 'karpenter'\nmax = 2"), 150)]
     {
         let env = cluster(autoscaler, &app("web", "replicas = 3")).await;
-        let seen = observe(&env, drain()).await;
+        assert_eq!(observe(&env, drain()).await.exit, Exit::Findings, "{autoscaler:?}");
+        let seen = observe(&env, accepting("last-replica")).await;
         assert_eq!((seen.exit, seen.fewest_ready["web"]), (Exit::Done, 0), "{autoscaler:?}");
         assert!(seen.took < Duration::from_secs(limit), "{autoscaler:?}: {seen:?}");
     }

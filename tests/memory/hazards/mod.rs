@@ -318,7 +318,9 @@ async fn parallel_stateful_set_does_not_wait_for_lower_ordinals() {
         });
         moved.unwrap();
         tokio::time::sleep(Duration::from_mins(2)).await;
-        assert_eq!(plan(&env, &Caller::Plan).await.readiness(), expected);
+        let request = accepting("last-replica");
+        let prepared = prepare(&env.backends, &Policy::default(), &request, &Caller::Plan).await.unwrap();
+        assert_eq!(prepared.readiness(), expected);
     }
 }
 

@@ -6,7 +6,7 @@ use pitstop::domain::run::guard::Request;
 use pitstop::domain::run::kinds::Kind;
 use pitstop::domain::run::roll::{MaxUnavailable, RollOptions};
 use pitstop::engine::Caller;
-use pitstop::sim::store::resources::{DEPLOYMENTS, NODES, PODS};
+use pitstop::sim::store::resources::{DEPLOYMENTS, PODS};
 use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -58,18 +58,6 @@ async fn paces_evictions_in_a_cluster_too_large_to_watch() {
         env.sim.store().create(&PODS, pod).unwrap();
     }
     assert_eq!(run_counting(&env, &drain()).await, (Ok(()), 2));
-}
-
-#[tokio::test(start_paused = true)]
-async fn finishes_if_no_replacement_can_be_scheduled() {
-    let env = cluster_as(None, &checkout("Deployment", "")).await;
-    env.sim
-        .store()
-        .modify(&NODES, "", "worker-2", |node| node["spec"]["unschedulable"] = json!(true))
-        .unwrap();
-    let started = Instant::now();
-    assert_eq!(run(&env, &drain()).await, Ok(()));
-    assert!(started.elapsed() < Duration::from_mins(1), "{:?}", started.elapsed());
 }
 
 #[tokio::test(start_paused = true)]

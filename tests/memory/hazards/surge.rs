@@ -222,7 +222,7 @@ async fn pod_keeps_serving_if_its_successor_never_becomes_ready() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn last_of_several_replicas_keeps_serving_if_no_replacement_has_a_node() {
+async fn remaining_replicas_keep_serving_if_no_replacement_has_a_node() {
     let env = cluster_as(None, &app("web", "replicas = 3")).await;
     let take_capacity = || {
         let taint =
@@ -230,8 +230,10 @@ async fn last_of_several_replicas_keeps_serving_if_no_replacement_has_a_node() {
         env.sim.store().modify(&NODES, "", "worker-2", taint).unwrap();
     };
 
+    let began = tokio::time::Instant::now();
     let (result, seen) = observe(&env, run_with(&env, &surging(drain()), take_capacity)).await;
-    assert_eq!((result.is_err(), seen["web"].fewest_ready), (true, 1), "{result:?}");
+    assert_eq!((result.is_err(), seen["web"].fewest_ready), (true, 2), "{result:?}");
+    assert!(began.elapsed() < Duration::from_mins(2), "{result:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -105,7 +105,7 @@ async fn declared_count_is_recognized_after_an_edit_has_taken_the_field() {
 #[tokio::test(start_paused = true)]
 async fn workload_that_cannot_be_restarted_either_is_drained_as_without_the_option() {
     type Setup = fn(&TestEnv);
-    let cases: [(&str, &str, Setup); 5] = [
+    let cases: [(&str, &str, Setup); 4] = [
         ("paused", "", |env| edit(env, "web", |spec| spec["paused"] = json!(true))),
         ("unavailable", "max_unavailable = 1", |_| ()),
         ("forbidden", "", |env| {
@@ -115,10 +115,6 @@ async fn workload_that_cannot_be_restarted_either_is_drained_as_without_the_opti
                 verbs: vec!["patch".into()],
                 ..Default::default()
             });
-        }),
-        ("full", "cpu = '1500m'", |env| {
-            let shrink = |node: &mut Value| node["status"]["allocatable"]["cpu"] = json!("1");
-            env.sim.store().modify(&NODES, "", "worker-2", shrink).unwrap();
         }),
         ("opted out", "", |env| {
             let annotate =
@@ -132,6 +128,21 @@ async fn workload_that_cannot_be_restarted_either_is_drained_as_without_the_opti
         sleep(Duration::from_secs(5)).await;
         assert_excluded(&env, case).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn restart_that_has_no_room_stops_the_drain() {
+    let env = cluster_as(None, &app("web", &format!("{SYNCED}\ncpu = '1500m'"))).await;
+    let shrink = |node: &mut Value| node["status"]["allocatable"]["cpu"] = json!("1");
+    env.sim.store().modify(&NODES, "", "worker-2", shrink).unwrap();
+    let planned = surges(&plan(&env, &surging(drain())).await);
+    assert!(matches!(planned[..], [Surge::Fails { .. }]), "{planned:?}");
+
+    assert_eq!(
+        crate::repeated::with_yes(&env.backends, surging(drain())).await,
+        pitstop::domain::Exit::Findings
+    );
+    assert_eq!((pods_on(&env, "shop", "worker-1"), is_restarted(&env)), (1, false));
 }
 
 #[tokio::test(start_paused = true)]
@@ -202,7 +213,7 @@ async fn undo_of_a_restart_leaves_a_release_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn workload_whose_tool_reverts_the_edit_is_drained_as_without_the_option() {
+async fn pod_stays_if_a_tool_reverts_the_edit() {
     for declares_count in [true, false] {
         let env = cluster_as(None, &app("web", &format!("{SYNCED}\nready = '1m'"))).await;
         sync_on_client(&env, if declares_count { json!({"replicas": 1}) } else { json!({}) }).await;
@@ -216,8 +227,11 @@ async fn workload_whose_tool_reverts_the_edit_is_drained_as_without_the_option()
 
         let request = surging(drain());
         let (view, ()) = tokio::join!(finish(&env, &request), heal);
-        assert_eq!((view.state, pods_on(&env, "shop", "worker-1")), (RunState::Done, 0), "{declares_count}");
-        assert!(surge_result(&view).starts_with("not surged"));
+        assert_eq!(
+            (view.state, pods_on(&env, "shop", "worker-1")),
+            (RunState::Failed, 1),
+            "{declares_count}"
+        );
         assert_eq!((is_restarted(&env), replicas(&env, "web")), (false, json!(1)));
     }
 }

@@ -87,7 +87,8 @@ async fn backends_that_need_each_other_leave_one_at_a_time() {
     for (index, (scopes, fields, request)) in cases.into_iter().enumerate() {
         let env = webhooks(scopes, fields).await;
         assert_eq!(plan(&env, &request).await, (Readiness::Ready, DrainVerdict::Finishes), "{index}");
-        assert_eq!(most_down(&env, scopes, run(&env, &request)).await, (Ok(()), 1), "{index}");
+        let down = usize::from(fields.is_empty());
+        assert_eq!(most_down(&env, scopes, run(&env, &request)).await, (Ok(()), down), "{index}");
         assert!(scopes.iter().all(|(name, _)| pods_on(&env, name, "worker-1") == 0), "{index}");
     }
 }

@@ -118,7 +118,7 @@ async fn plan_and_run_keep_the_last_node_in_the_load_balancer() {
     let env = balanced();
     let mut request = excluding_drain(&[NODE, "worker-2"]);
     request.drain.parallel = 2;
-    request.accept.insert("no-node".into(), "known".into());
+    request.accept.extend(["no-node", "last-replica"].map(|name| (name.into(), "known".into())));
 
     let prepared = prepare(&env.backends, &Policy::default(), &request, &Caller::Plan).await.expect("a plan");
     let text = prepared.load_balancers.unwrap_or_default();

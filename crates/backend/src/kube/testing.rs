@@ -107,6 +107,7 @@ pub(super) fn resolve_permit(
         ready_while_cordoned: None,
         awaits_cordon: false,
         is_unreplaced: false,
+        causes_downtime: false,
         is_unsure: false,
         healthy: None,
         pending: pitstop_domain::remedy::PendingNodes::default(),

@@ -60,9 +60,12 @@ pub(super) fn hint(model: &Model, blocked: BlockedNodes) -> Option<&'static str>
 /// Only what would stop the work gets a color, because a forecast is not a problem. A flag is routine.
 pub(crate) fn obstacle_tone(kind: ObstacleKind) -> Tone {
     match kind {
-        ObstacleKind::Budget | ObstacleKind::Stuck | ObstacleKind::Capacity | ObstacleKind::Loss => {
-            Tone::Warn
-        }
+        ObstacleKind::Budget
+        | ObstacleKind::Stuck
+        | ObstacleKind::LastReplica
+        | ObstacleKind::HostData
+        | ObstacleKind::Capacity
+        | ObstacleKind::Loss => Tone::Warn,
         ObstacleKind::OnePerNode => Tone::Muted,
         _ => Tone::Text,
     }

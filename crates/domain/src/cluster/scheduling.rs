@@ -281,23 +281,23 @@ pub(crate) fn is_host_key(key: &str) -> bool {
     HOST_KEYS.contains(&key) || ["/node", "/nodename", "/nodeid"].iter().any(|end| key.ends_with(end))
 }
 
-/// Returns whether only certain hosts can run `pod`, so that no new node could take it.
-pub(crate) fn needs_existing_node<'a>(
-    pod: &PodRow,
-    mut volumes: impl Iterator<Item = &'a VolumeRow>,
-) -> bool {
+fn all_name_hosts(terms: &[NodeTerm]) -> bool {
     let names_hosts = |it: &Requirement| it.operator == SelectorOperator::In && is_host_key(&it.key);
-    let all_name_hosts = |terms: &[NodeTerm]| {
-        !terms.is_empty()
-            && terms.iter().all(|term| term.expressions.iter().chain(&term.fields).any(names_hosts))
-    };
-    let affinity = pod.rules.as_ref().and_then(|rules| rules.node_terms.as_deref());
+    !terms.is_empty() && terms.iter().all(|term| term.expressions.iter().chain(&term.fields).any(names_hosts))
+}
 
+/// Returns whether `pod` uses one of `volumes` that is on certain hosts.
+pub(crate) fn has_local_volume<'a>(pod: &PodRow, mut volumes: impl Iterator<Item = &'a VolumeRow>) -> bool {
+    !pod.claims.is_empty() && volumes.any(|volume| volume.is_claimed_by(pod) && all_name_hosts(&volume.terms))
+}
+
+/// Returns whether only certain hosts can run `pod`, so that no new node could take it.
+pub(crate) fn needs_existing_node<'a>(pod: &PodRow, volumes: impl Iterator<Item = &'a VolumeRow>) -> bool {
+    let affinity = pod.rules.as_ref().and_then(|rules| rules.node_terms.as_deref());
     pod.is_daemon()
         || HOST_KEYS.iter().any(|key| pod.node_selector.contains_key(key))
         || affinity.is_some_and(all_name_hosts)
-        || !pod.claims.is_empty()
-            && volumes.any(|volume| volume.is_claimed_by(pod) && all_name_hosts(&volume.terms))
+        || has_local_volume(pod, volumes)
 }
 
 #[cfg(test)]

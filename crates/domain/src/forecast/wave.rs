@@ -44,6 +44,8 @@ pub enum Wave {
     Admission,
     /// Cluster DNS pods.
     Last,
+    /// The node autoscaler, once the drain turns out to need a new node.
+    Autoscaler,
 }
 
 impl Wave {
@@ -70,6 +72,7 @@ impl Wave {
             Self::Priority(priority) => format!("pods with priority {priority}"),
             Self::Admission => "admission webhook pods".to_owned(),
             Self::Last => "cluster DNS".to_owned(),
+            Self::Autoscaler => "the autoscaler".to_owned(),
         }
     }
 }

@@ -182,6 +182,9 @@ pub struct Resolution {
     /// Whether the pod is not expected to run again, so that there is no recovery to wait for.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unreplaced: bool,
+    /// Whether the user has confirmed that it leaves a workload without a Ready pod.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub causes_downtime: bool,
     /// The nodes for which a surge is kept, until a rolling update has passed them. Empty for a surge that
     /// ends at once.
     #[serde(default, skip_serializing_if = "PendingNodes::is_empty")]
@@ -335,6 +338,7 @@ impl Analysis {
             ready_while_cordoned,
             awaits_cordon: false,
             is_unreplaced: self.offer(remedy).is_some_and(Offer::loses_pod),
+            causes_downtime: self.offer(remedy).is_some_and(|offer| offer.downtime),
             pending,
         }
     }

@@ -1,17 +1,19 @@
 //! Fetches the cluster state and predicts the outcome of a drain, without changing anything.
 
+use crate::setup::overrides::Overrides;
 use futures::{FutureExt, StreamExt};
 use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::cluster::feed::apply;
 use pitstop_domain::cluster::inspection::{EvictionAnswers, Inspection};
 use pitstop_domain::forecast::drain::{ForecastInput, NodeForecast, needs_inspection, uncounted_ready_pods};
+use pitstop_domain::forecast::last_pod::Ruling;
 use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::forecast::surge::Surge;
 use pitstop_domain::health::drain_findings::blocking_findings;
 use pitstop_domain::{
-    BudgetRow, ClusterState, Delta, DrainOptions, DrainVerdict, Expectation, FailureKind, Forecast, NodeName,
-    Observation, PodClass, PodRow, Pods, Replacement, Table, WebhookBackends,
+    BudgetRow, ClusterState, Delta, DrainOptions, DrainVerdict, Expectation, FailureKind, Forecast, GateId,
+    NodeName, Observation, PodClass, PodRow, Pods, Replacement, StepKind, Table, WebhookBackends,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -40,8 +42,6 @@ pub struct DrainForecast {
     pub warnings: Vec<String>,
     /// The names of the nodes' VolumeAttachments that fail to detach.
     pub stuck_attachments: BTreeSet<String>,
-    /// Whether the drain would be refused if the cluster could not grow.
-    pub relies_on_growth: bool,
     pub cluster: Box<ClusterState>,
     pub inspection: Inspection,
     /// The Services of type `LoadBalancer`, if they were needed to rank outages.
@@ -70,6 +70,20 @@ impl DrainForecast {
     /// Iterates over the forecasts of all pods.
     pub fn pods(&self) -> impl Iterator<Item = &Forecast> {
         self.nodes.iter().flat_map(|node| &node.pods)
+    }
+
+    /// Returns whether a replacement needs a node that an autoscaler is assumed to add.
+    pub fn needs_node(&self) -> bool {
+        self.pods().any(|pod| pod.replacement == Replacement::NewNode)
+    }
+
+    /// Lets the last pods leave whose outage the user has accepted.
+    pub(crate) fn release_last_pods(&mut self, accepted: &Overrides) {
+        for node in &mut self.nodes {
+            node.release_last_pods(|app| {
+                accepted.contains(&GateId::LastReplica.for_app(app), StepKind::Predict)
+            });
+        }
     }
 
     /// Returns whether any finding would stop an unattended run.
@@ -109,7 +123,7 @@ pub async fn forecast_in_waves(
     options: &DrainOptions,
 ) -> Result<DrainForecast, Error> {
     let nodes = waves.concat();
-    let depth = Depth { inspected: &nodes, next: nodes.first() };
+    let depth = Depth { inspected: &nodes, next: nodes.first(), drain: None };
     Box::pin(forecast_inspecting(cluster, waves, depth, options)).await
 }
 
@@ -120,6 +134,30 @@ pub(crate) struct Depth<'a> {
     pub inspected: &'a [NodeName],
     /// The node that is drained next. Only its evictions get a dry run, which some webhooks count as real.
     pub next: Option<&'a NodeName>,
+    /// Set if the drain has begun.
+    pub drain: Option<&'a InProgress>,
+}
+
+/// What a drain knows that the cluster does not show.
+pub(crate) struct InProgress {
+    /// The pods whose replacements may not exist yet.
+    pub just_evicted: Vec<PodRow>,
+    /// The nodes that the roll's other runs have.
+    pub siblings: BTreeSet<NodeName>,
+}
+
+impl InProgress {
+    /// Adds the `siblings` that are cordoned to `own`, because their pods compete for the same room. Each drain gets
+    /// the same order.
+    fn with_siblings(&self, own: &[NodeName], state: &ClusterState) -> Vec<NodeName> {
+        let is_cordoned = |node: &&NodeName| state.nodes.get(*node).is_some_and(|row| row.cordoned);
+        let mut nodes: Vec<NodeName> =
+            own.iter().chain(self.siblings.iter().filter(is_cordoned)).cloned().collect();
+        if nodes.len() > own.len() {
+            nodes.sort();
+        }
+        nodes
+    }
 }
 
 /// Like [`forecast`], for a node whose drain is not next.
@@ -128,7 +166,7 @@ pub(crate) async fn forecast_later(
     node: &NodeName,
     options: &DrainOptions,
 ) -> Result<DrainForecast, Error> {
-    let depth = Depth { inspected: std::slice::from_ref(node), next: None };
+    let depth = Depth { inspected: std::slice::from_ref(node), next: None, drain: None };
     Box::pin(forecast_inspecting(cluster, &[vec![node.clone()]], depth, options)).await
 }
 
@@ -136,7 +174,7 @@ pub(crate) async fn forecast_later(
 pub(crate) async fn forecast_inspecting(
     cluster: &Cluster,
     waves: &[Vec<NodeName>],
-    Depth { inspected, next }: Depth<'_>,
+    Depth { inspected, next, drain }: Depth<'_>,
     options: &DrainOptions,
 ) -> Result<DrainForecast, Error> {
     let targets: Vec<NodeName> = waves.concat();
@@ -221,18 +259,23 @@ pub(crate) async fn forecast_inspecting(
         admission,
         inspection,
         is_paced: true,
+        just_evicted: drain.map(|drain| drain.just_evicted.clone()),
         now: now(),
     };
 
-    let nodes = simulate(&input, waves, options);
-    let relies_on_growth = relies_on_growth(&input, waves, options, &nodes);
+    let nodes = match drain {
+        Some(drain) => simulate(&input, &[drain.with_siblings(&targets, &state)], options),
+        None => simulate(&input, waves, options),
+    };
+    if nodes.iter().flat_map(|node| &node.pods).any(Forecast::may_lack_room) {
+        notes.extend_from_slice(state.unread_limits());
+    }
     let inspection = input.inspection;
     Ok(DrainForecast {
         nodes,
         gaps: notes,
         warnings,
         stuck_attachments,
-        relies_on_growth,
         cluster: Box::new(state),
         inspection,
         balanced: Vec::new(),
@@ -245,24 +288,6 @@ fn simulate(input: &ForecastInput<'_>, waves: &[Vec<NodeName>], options: &DrainO
     let batch_size = if is_large { MAX_BATCH_NODES / widest } else { waves.len() };
     let simulate = |batch| pitstop_domain::forecast::drain::forecast_in_waves(input, batch, options);
     waves.chunks(batch_size.max(1)).flat_map(simulate).collect()
-}
-
-/// Returns whether the forecast `nodes` would have another finding that stops a run, without new nodes.
-fn relies_on_growth(
-    input: &ForecastInput<'_>,
-    waves: &[Vec<NodeName>],
-    options: &DrainOptions,
-    nodes: &[NodeForecast],
-) -> bool {
-    if nodes.iter().flat_map(|node| &node.pods).all(|pod| pod.replacement != Replacement::NewNode) {
-        return false;
-    }
-
-    let mut fixed = input.cluster.clone();
-    fixed.autoscaling = None;
-    let without = simulate(&ForecastInput { cluster: &fixed, ..input.clone() }, waves, options);
-    let known: BTreeSet<String> = blocking_findings(nodes).collect();
-    blocking_findings(&without).any(|finding| !known.contains(&finding))
 }
 
 /// Checks what evicting the pods on `nodes` would destroy, and whether their replacements could start.
@@ -437,9 +462,12 @@ pub fn describe_pod(pod: &Forecast) -> String {
         (_, Expectation::Stays) => "stays".to_owned(),
         (PodClass::Terminating, Expectation::Moves) => "already terminating".to_owned(),
         (PodClass::Finished, Expectation::Moves) => "finished, will be removed".to_owned(),
-        (PodClass::Awaited, Expectation::Moves) => "finishes before the drain (--wait-for-pods)".to_owned(),
+        (PodClass::Awaited, Expectation::Moves) => "finishes before the evictions".to_owned(),
         (PodClass::Evict, Expectation::Moves) if pod.surge.as_ref().is_some_and(Surge::protects_pod) => {
             "evictable once its successor is Ready".to_owned()
+        }
+        (PodClass::Evict, Expectation::Moves) if pod.ruling() == Some(Ruling::AwaitsNode) => {
+            "evictable once a new node has joined".to_owned()
         }
         (PodClass::Evict, Expectation::Moves) if pod.replacement == Replacement::NewNode => {
             "evictable; its replacement needs a new node".to_owned()

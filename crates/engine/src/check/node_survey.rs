@@ -5,7 +5,7 @@ use futures::FutureExt;
 use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::base::selector::Selector;
-use pitstop_domain::forecast::drain::{DrainObstacles, ForecastInput};
+use pitstop_domain::forecast::drain::{DrainObstacles, ForecastInput, ObstacleKind};
 use pitstop_domain::{ClusterState, Delta, DrainOptions, NodeRow, Observation};
 
 #[derive(Debug, Clone, PartialEq)]
@@ -31,6 +31,9 @@ pub async fn survey(
         if selector.is_none_or(|selector| selector.matches(&row.labels)) {
             nodes.push((row.clone(), DrainObstacles::of(&input, &row.name, options)));
         }
+    }
+    if nodes.iter().any(|(_, obstacles)| obstacles.has(ObstacleKind::Capacity)) {
+        gaps.extend_from_slice(state.unread_limits());
     }
     Ok(NodeSurvey { nodes, gaps })
 }

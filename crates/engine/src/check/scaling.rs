@@ -20,6 +20,8 @@ pub struct SurgePreview {
     pub scaling: BTreeMap<Text, Scaling>,
     /// Names the workloads whose downtime or block the option would avoid, if it is off.
     pub would_help: Option<String>,
+    /// Those workloads, as `namespace/name`.
+    pub covered: BTreeSet<String>,
     /// Warns of those among them that have no readiness probe.
     pub unprobed: Option<String>,
 }
@@ -147,6 +149,18 @@ pub(crate) async fn preview(
         scaling: input.inspection.scaling,
         would_help: summary.name_covered(),
         unprobed: summary.describe_unprobed(),
+        covered: summary.covered,
+    }
+}
+
+impl SurgePreview {
+    /// Says what the option would do, if it would help.
+    pub fn hint(&self) -> Option<String> {
+        let names = self.would_help.as_ref()?;
+        Some(match &self.unprobed {
+            Some(warning) => format!("--surge starts a successor first for {names}; {warning}"),
+            None => format!("--surge moves {names} without downtime or a block"),
+        })
     }
 }
 

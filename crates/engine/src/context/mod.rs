@@ -25,6 +25,7 @@ use parking_lot::Mutex;
 use pitstop_backend::clock::now;
 use pitstop_backend::local::RunKubeconfig;
 use pitstop_backend::{Cluster, Error};
+use pitstop_domain::base::text::join;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::run::change::RecordedChanges;
 use pitstop_domain::run::policy::{Role, WrapUp};
@@ -242,6 +243,7 @@ impl RunContext {
             deadline,
             extension: Arc::default(),
             caveat: Arc::default(),
+            timeout_finding: Arc::default(),
             held_by: watch::Sender::default(),
         })
     }
@@ -337,6 +339,8 @@ pub struct StepContext {
     pub extension: Arc<Mutex<Duration>>,
     /// What the result must say about this attempt, even if it succeeds.
     pub caveat: Arc<Mutex<Option<Caveat>>>,
+    /// Set while the step waits for a safeguard, so that a timeout is that safeguard's stop.
+    pub timeout_finding: Arc<Mutex<Option<Failure>>>,
     /// The last problem for which this attempt has had to wait.
     pub held_by: watch::Sender<Option<String>>,
 }
@@ -358,6 +362,13 @@ impl StepContext {
     /// Extends the step's timeout.
     pub fn extend(&self, by: Duration) {
         *self.extension.lock() += by;
+    }
+
+    /// Returns `timeout` as the stop of the safeguard that the step was waiting for, if there is one.
+    pub fn explain_timeout(&self, timeout: Failure) -> Failure {
+        let Some(finding) = self.timeout_finding.lock().clone() else { return timeout };
+        let hints = join(finding.hint.iter().chain(&timeout.hint), "; ");
+        Failure { kind: finding.kind, ..timeout }.with_cause(finding.message).with_hint(hints)
     }
 
     /// Extends the step's timeout to at least `total`.

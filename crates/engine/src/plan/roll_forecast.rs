@@ -117,7 +117,7 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     ctx.set_status("reading nodes, pods and PDBs");
     let read = || forecast_roll(ctx.backends(), &ctx.shared.plan);
     let mut lag = StatusLag::new();
-    let RollForecast { forecast, estimate, .. } = loop {
+    let RollForecast { mut forecast, estimate, .. } = loop {
         let Some(roll) = ctx.retry("reading nodes, pods and PDBs", read).await? else {
             return Ok(Outcome::not_needed("not a roll"));
         };
@@ -126,6 +126,7 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
         }
     };
 
+    forecast.release_last_pods(&ctx.shared.accepted);
     log_notes(ctx, &forecast).await;
     let notable: Vec<&Forecast> = forecast.pods().filter(|pod| is_notable(pod)).take(MAX_RECORDED).collect();
     emit_forecast(ctx, notable.into_iter()).await;

@@ -48,7 +48,17 @@ impl Overrides {
 
     /// Returns whether the check is overridden for steps of this kind.
     pub fn contains(&self, gate: &GateId, kind: StepKind) -> bool {
-        self.reasons.lock().contains_key(&(gate.clone(), kind.is_after_reboot()))
+        self.reason(gate, kind).is_some()
+    }
+
+    /// A check that is accepted as a whole is accepted for each object.
+    fn reason(&self, gate: &GateId, kind: StepKind) -> Option<String> {
+        let reasons = self.reasons.lock();
+        let of = |gate: GateId| reasons.get(&(gate, kind.is_after_reboot())).cloned();
+        match gate {
+            GateId::Scoped(_) => of(gate.clone()).or_else(|| of(gate.general())),
+            _ => of(gate.clone()),
+        }
     }
 
     /// Returns the `operator-health` check of `survey`, with the owners that the user has accepted.
@@ -79,7 +89,7 @@ impl Overrides {
         if let Some(objection) = gate.name.unacceptable(kind.is_after_reboot()) {
             return self.refuse(gate, objection);
         }
-        let reason = self.reasons.lock().get(&(gate.name.clone(), kind.is_after_reboot())).cloned();
+        let reason = self.reason(&gate.name, kind);
         if let Some(reason) = reason.filter(|_| !gate.verdict.allows_progress() && !gate.is_final()) {
             gate.verdict = Verdict::Accepted(reason);
         }

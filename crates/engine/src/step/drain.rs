@@ -69,6 +69,7 @@ pub(crate) async fn drain(ctx: &StepContext) -> StepResult {
         Outcome::Warned(message) => ctx.finding_outcome(&GateId::PodsLeft, message).await,
         outcome => outcome,
     };
+    *ctx.timeout_finding.lock() = None;
     // A reboot waits for the volumes in a step of its own.
     if ctx.shared.plan.kind != Kind::Drain {
         return Ok(outcome);

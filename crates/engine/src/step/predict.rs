@@ -3,17 +3,20 @@
 use crate::check::forecast::{
     Depth, DrainForecast, describe_pod, forecast_inspecting, format_pod_line, summarize_pods,
 };
-use crate::check::{owners, scaling};
+use crate::check::owners;
+use crate::check::scaling::{self, SurgePreview};
 use crate::context::{StepContext, StepResult};
+use pitstop_backend::clock::now;
 use pitstop_domain::base::text::{abbreviate, join, pluralize};
-use pitstop_domain::cluster::autoscaler::{NodeProspect, Prospects};
 use pitstop_domain::cluster::inspection::Hazard;
-use pitstop_domain::health::drain_findings::findings;
+use pitstop_domain::forecast::drain::{ForecastInput, PodWarning, WarningKind, describe_limit};
+use pitstop_domain::forecast::last_pod::Harm;
+use pitstop_domain::health::drain_findings::{AppFinding, app_findings, findings};
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::run::progress::PodForecast;
 use pitstop_domain::{
-    DrainOptions, DrainVerdict, Expectation, Failure, Forecast, GateId, Kind, NodeName, Outcome, PodClass,
-    PodKey, Progress, Replacement, Roll, RunChange, Step, StepKind, Text, cmd,
+    DrainOptions, DrainVerdict, Expectation, Failure, FailureKind, Forecast, GateId, Kind, NodeName, Outcome,
+    PodClass, PodKey, Progress, Replacement, Roll, RunChange, Severity, Step, StepKind, Text, cmd,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -44,6 +47,7 @@ pub(crate) fn plan_for_roll(nodes: &[NodeName], roll: &Roll, drain: &DrainOption
 }
 
 const MAX_LISTED: usize = 12;
+const MAX_NAMED_APPS: usize = 3;
 
 /// How long a node run waits for PDBs to recover from the roll's other drains.
 const BUDGET_RECOVERY_GRACE: Duration = Duration::from_secs(45);
@@ -87,9 +91,9 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     let deadline = Instant::now() + BUDGET_RECOVERY_GRACE;
     let waves = [targets.to_vec()];
     let next = (targets.first() == Some(node)).then_some(node);
-    let depth = Depth { inspected: std::slice::from_ref(node), next };
+    let depth = Depth { inspected: std::slice::from_ref(node), next, drain: None };
     let mut lag = StatusLag::new();
-    let prediction = loop {
+    let mut prediction = loop {
         let read = || Box::pin(forecast_inspecting(cluster, &waves, depth, options));
         let mut prediction = ctx.retry("reading nodes, pods and PDBs", read).await?;
         prediction.nodes.retain(|entry| entry.node == *node);
@@ -97,7 +101,7 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
             continue;
         }
 
-        // Other nodes of the roll use up allowed disruptions only temporarily.
+        // Other nodes of the roll use up allowed disruptions and room only temporarily.
         let waiting_helps = match prediction.verdict() {
             DrainVerdict::Blocked { by: blocks } => blocks.iter().any(|block| block.helps.is_some()),
             _ => false,
@@ -116,6 +120,10 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
         tokio::time::sleep(ctx.settings().timing.poll.max(Duration::from_secs(1))).await;
     };
 
+    let surge = Box::pin(preview_surge(ctx, &prediction)).await;
+    let stop = judge_apps(ctx, &prediction, &surge).await;
+    prediction.release_last_pods(&ctx.shared.accepted);
+
     let pods: Vec<&Forecast> = prediction.nodes.iter().flat_map(|node| &node.pods).collect();
     log_notes(ctx, &prediction).await;
     if plan.kind == Kind::Drain && plan.parent.is_none() {
@@ -125,6 +133,9 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
         }
     }
     log_pod_warnings(ctx, &pods).await;
+    if let Some(hint) = surge.hint() {
+        ctx.warn(hint).await;
+    }
 
     let text = format!("{} on {node}", pluralize(pods.len(), "pod"));
     let items = pods.iter().map(|pod| format_pod_line(pod)).collect();
@@ -140,16 +151,73 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     record_pinned(ctx, &prediction)?;
     super::eviction::record_unsurged(ctx, node, &prediction).await?;
     record_naming_node(ctx, &prediction)?;
-    record_awaited_pods(ctx, &prediction)?;
-    record_reliance_on_growth(ctx, &prediction)?;
-    evaluate_forecast(ctx, &prediction).await
+    super::eviction::record_planned_harm(ctx, node, &prediction)?;
+
+    let outcome = evaluate_forecast(ctx, &prediction).await?;
+    match (stop, outcome) {
+        (None, outcome) => Ok(outcome),
+        // A node run waits at a warning, and its roll can postpone it.
+        (Some(stop), _) if plan.parent.is_some() => Ok(Outcome::Warned(stop.to_line())),
+        (Some(stop), Outcome::Warned(others)) if has_other_findings(&prediction) => {
+            Err(stop.with_cause(others))
+        }
+        (Some(stop), _) => Err(stop),
+    }
+}
+
+/// Returns what `--surge` would do for the applications that go down without it.
+async fn preview_surge(ctx: &StepContext, prediction: &DrainForecast) -> SurgePreview {
+    let options = &ctx.shared.plan.drain;
+    if options.surge || prediction.pods().all(|pod| pod.warning(WarningKind::Outage).is_none()) {
+        return SurgePreview::default();
+    }
+    let nodes = prediction.nodes.iter().map(|node| node.node.clone()).collect();
+    let input = ForecastInput {
+        inspection: prediction.inspection.clone(),
+        ..ForecastInput::from_state(&prediction.cluster, now())
+    };
+    scaling::preview(ctx.cluster(), input, &[nodes], options).await
+}
+
+/// Reports the outages and losses of data that the drain would cause. Returns a failure for those that are not
+/// accepted, because confirming the next step would not release their pods.
+async fn judge_apps(ctx: &StepContext, prediction: &DrainForecast, surge: &SurgePreview) -> Option<Failure> {
+    let mut open = Vec::new();
+    for finding in app_findings(&prediction.nodes) {
+        if !ctx.is_finding_accepted(&finding.id, &finding.harm.to_string()).await {
+            open.push(finding);
+        }
+    }
+
+    let failure = match &open[..] {
+        [] => return None,
+        [only] => {
+            let Harm { app, effect, cause, .. } = only.harm;
+            Failure::new(FailureKind::Denied, format!("{} {effect}", app.path())).with_cause(cause)
+        }
+        _ => {
+            let apps: BTreeSet<_> = open.iter().map(|finding| finding.harm.app.path()).collect();
+            let failure = failure!(Denied, "the drain would harm {}", abbreviate(apps, MAX_NAMED_APPS));
+            failure.with_causes(open.iter().take(MAX_LISTED).map(|finding| finding.harm.to_string()))
+        }
+    };
+    Some(failure.with_hint(AppFinding::hint_for_all(&open, &surge.covered)))
+}
+
+fn has_other_findings(prediction: &DrainForecast) -> bool {
+    let is_other = |id: &GateId| id.weight() > Severity::Advisory && !matches!(id, GateId::Scoped(_));
+    findings(&prediction.nodes).iter().any(|(id, _)| is_other(id))
 }
 
 /// Logs each warning once, with the pods that have it.
 async fn log_pod_warnings(ctx: &StepContext, pods: &[&Forecast]) {
     let mut warned: BTreeMap<String, Vec<&PodKey>> = BTreeMap::new();
     for pod in pods {
-        for warning in &pod.warnings {
+        // A pod that stays causes no outage, and the step's failure says why it does.
+        let is_moot = |warning: &PodWarning| {
+            pod.avoided_outage().is_some() && matches!(warning.kind, WarningKind::Outage | WarningKind::Kept)
+        };
+        for warning in pod.warnings.iter().filter(|warning| !is_moot(warning)) {
             warned.entry(warning.to_string()).or_default().push(&pod.pod);
         }
     }
@@ -176,8 +244,7 @@ pub(crate) async fn log_notes(ctx: &StepContext, prediction: &DrainForecast) {
     }
 }
 
-/// Saves the owners all of whose pods on the node are pinned to it, so that the drain does not wait for their
-/// replacements.
+/// Saves the owners all of whose pods on the node are pinned to it.
 fn record_pinned(ctx: &StepContext, prediction: &DrainForecast) -> Result<(), Failure> {
     let mut owners: BTreeMap<&Text, bool> = BTreeMap::new();
     for pod in prediction.nodes.iter().flat_map(|node| &node.pods) {
@@ -196,32 +263,6 @@ fn record_pinned(ctx: &StepContext, prediction: &DrainForecast) -> Result<(), Fa
         return Ok(());
     }
     ctx.save(|checkpoint| checkpoint.pinned = pinned)
-}
-
-/// Saves whether the drain must look for pods that already wait for a node, which is costly on a large cluster.
-fn record_awaited_pods(ctx: &StepContext, prediction: &DrainForecast) -> Result<(), Failure> {
-    let prospects = Prospects::new(&prediction.cluster);
-    let mut unbound = prediction.cluster.pods().unbound().iter();
-    let has_awaited_pods = unbound.any(|pod| prospects.of(pod) != NodeProspect::Absent);
-    if has_awaited_pods == ctx.checkpoint().has_awaited_pods {
-        return Ok(());
-    }
-    ctx.save(|checkpoint| checkpoint.has_awaited_pods = has_awaited_pods)
-}
-
-/// Saves that the drain must see the cluster grow before it evicts a last replica. A resume keeps that duty.
-fn record_reliance_on_growth(ctx: &StepContext, prediction: &DrainForecast) -> Result<(), Failure> {
-    if !prediction.relies_on_growth || ctx.checkpoint().needs_node_after.is_some() {
-        return Ok(());
-    }
-    let newest = prediction
-        .cluster
-        .nodes
-        .values()
-        .filter(|node| node.is_ready())
-        .filter_map(|node| node.created)
-        .max();
-    ctx.save(|checkpoint| checkpoint.needs_node_after = Some(newest.unwrap_or_default()))
 }
 
 /// Saves the owners whose template sets `nodeName`, so that the drain evicts their pods only once.
@@ -280,6 +321,8 @@ async fn evaluate_forecast(ctx: &StepContext, prediction: &DrainForecast) -> Ste
             ))
         }));
         parts.extend(pitstop_domain::forecast::drain::DrainBlock::lines(blocks));
+        let limit = describe_limit(&pods.iter().collect::<Vec<_>>(), &prediction.cluster);
+        parts.extend(limit.map(|limit| format!("as for a new node, {limit}")));
     }
 
     let waiting = pods.iter().filter(|pod| matches!(pod.expectation, Expectation::Waits { .. }));

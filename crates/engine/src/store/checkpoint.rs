@@ -1,7 +1,7 @@
 //! State that a run carries from one step to the next. Every update is written to the journal.
 
 use super::journal::LARGE_RUN;
-use pitstop_domain::cluster::apps::AppBefore;
+use pitstop_domain::cluster::apps::{AppBefore, Application};
 use pitstop_domain::cluster::node::baseline::NodeBaseline;
 use pitstop_domain::cluster::owner_status::OwnerStatements;
 use pitstop_domain::cluster::pod_network::{NetworkBaseline, WorkingPath};
@@ -56,6 +56,24 @@ pub struct AwaitedOwner {
     /// How many active pods those controllers had, if the members may be work that is never replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pods_before: Option<usize>,
+}
+
+/// What the forecast has shown for the applications on one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PlannedHarm {
+    /// Those that may be down until the node is back.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub stranded: BTreeSet<Application>,
+    /// Those that may be down until a new node has joined.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub requesting: BTreeSet<Application>,
+    /// Those that get a successor.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub surged: BTreeSet<Application>,
+    /// Whether the drain counts on a new node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_node: bool,
 }
 
 /// Where a Job has put a backup, because the disk of its pod is ephemeral. `file` is the name of the main
@@ -166,7 +184,7 @@ pub struct Checkpoint {
     pub apps: Vec<AppBefore>,
     /// The applications whose failure a user has accepted at a prompt of a roll.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub accepted_apps: BTreeSet<pitstop_domain::cluster::apps::Application>,
+    pub accepted_apps: BTreeSet<Application>,
     /// The Services of `apps`. A roll keeps those that have lost endpoints.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub services: Vec<ServiceBefore>,
@@ -193,13 +211,12 @@ pub struct Checkpoint {
     /// UIDs of the owners whose pods the forecast found pinned to the node that is drained.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub pinned: BTreeSet<pitstop_domain::Text>,
-    /// Whether the forecast found an unschedulable pod with which an autoscaler is concerned.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_awaited_pods: bool,
-    /// Set if the drain was allowed only because the cluster can grow. Holds the creation time of the newest
-    /// node at that point.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub needs_node_after: Option<pitstop_domain::Stamp>,
+    /// The harm that the forecast has shown for each node.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub planned_harm: BTreeMap<NodeName, PlannedHarm>,
+    /// The applications whose only replica was evicted so that the autoscaler adds a node.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub node_requesters: BTreeSet<Application>,
     /// For how long PDBs have blocked the run's drains.
     #[serde(default, skip_serializing_if = "BlockLog::is_empty")]
     pub blocks: BlockLog,
@@ -225,11 +242,11 @@ pub struct Checkpoint {
     pub remote_backup: Option<RemoteBackup>,
     /// The workloads whose surge has failed, with the cause.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub failed_surges: Vec<(pitstop_domain::cluster::apps::Application, String)>,
+    pub failed_surges: Vec<(Application, String)>,
     /// The pods that were Ready on other nodes when a surge let their workload's pods leave. The set is empty for
     /// the surge of another run, whose pods are not known.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub successors: Vec<(pitstop_domain::cluster::apps::Application, BTreeSet<pitstop_domain::Text>)>,
+    pub successors: Vec<(Application, BTreeSet<pitstop_domain::Text>)>,
     /// The workloads for which no successor can be started, so that they are drained as without `--surge`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unsurged: Vec<Unsurged>,
@@ -349,7 +366,7 @@ impl Checkpoint {
 /// A workload whose pods leave a node without a successor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unsurged {
-    pub app: pitstop_domain::cluster::apps::Application,
+    pub app: Application,
     pub node: NodeName,
     pub why: String,
 }

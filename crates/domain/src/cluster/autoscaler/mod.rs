@@ -21,6 +21,7 @@ pub use wait::{NodeWait, NodeWaitState};
 
 use super::node::NodeRow;
 use super::node::platform::Platform;
+use super::pod::PodRow;
 use crate::base::ids::Text;
 use crate::base::time::Stamp;
 use serde::{Deserialize, Serialize};
@@ -70,6 +71,13 @@ impl NodeAutoscaler {
 }
 
 impl_display!(NodeAutoscaler, |autoscaler| "{}", autoscaler.name());
+
+/// Returns whether `pod` runs Cluster Autoscaler or Karpenter, going by the names that their charts and manifests use.
+pub fn is_autoscaler(pod: &PodRow) -> bool {
+    let labels = ["app.kubernetes.io/name", "app", "k8s-app"].map(|key| pod.labels.get(key));
+    let mut names = labels.into_iter().chain([pod.workload()]).flatten();
+    names.any(|name| name.ends_with("cluster-autoscaler") || name.ends_with("karpenter"))
+}
 
 /// One reading of the autoscalers. Whatever the role may not read is missing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,12 +3,15 @@
 
 use super::{DrainBlock, DrainVerdict, Forecast, NodeForecast, Replacement, SurgeSummary, WarningKind};
 use crate::base::text::{abbreviate, pluralize};
+use crate::cluster::apps::Application;
 use crate::cluster::autoscaler::Growth;
 use crate::cluster::budget::BudgetRow;
 use crate::cluster::node::load_balancer::BalancedService;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
-use std::collections::BTreeSet;
+use crate::forecast::last_pod::Ruling;
+use crate::forecast::pod_class::PodClass;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The most pods that are described individually under one label.
 const MAX_DESCRIBED: usize = 3;
@@ -67,31 +70,9 @@ pub fn digest(
 
     match &verdict {
         DrainVerdict::Blocked { by } => {
-            let (refused, blocks): (Vec<_>, Vec<_>) = by.iter().cloned().partition(|block| block.refused);
-            add(DigestTopic::Refused, shorten(DrainBlock::lines(&refused), MAX_DESCRIBED));
-            add(DigestTopic::Blocked, blocked_lines(&blocks));
-            let budgets: BTreeSet<_> = blocks.iter().filter_map(|block| block.budget.as_ref()).collect();
-            let command = |budget: &&crate::base::ids::BudgetKey| {
-                let node = nodes.iter().find(|node| is_blocked_by(node, budget))?;
-                Some(crate::cmd!("pitstop plan resolve {} --node {}", budget, node.node))
-            };
-            // A diagnosis is for one node. It cannot see that the others have taken its capacity, so it would find
-            // no fault with a PDB that allows an eviction now.
-            let lacks_room =
-                |pod: &&Forecast| matches!(pod.replacement, Replacement::Nowhere { tied_to: None, .. });
-            let is_joint = nodes.len() > 1 && !budgets.is_empty() && pods.iter().any(lacks_room);
-            let allows_eviction = |key| cluster.budgets().get(key).is_some_and(BudgetRow::allows_disruption);
-            let diagnosable = budgets.iter().filter(|key| !(is_joint && allows_eviction(**key)));
-
-            let mut commands: Vec<String> = diagnosable.filter_map(command).collect();
-            if commands.len() > 2 {
-                commands.splice(1.., ["and the same for each other PDB".to_owned()]);
+            for (topic, texts) in describe_blocks(by, nodes, &pods, cluster) {
+                add(topic, texts);
             }
-            if is_joint {
-                let conjunction = if commands.is_empty() { "" } else { "or " };
-                commands.push(format!("{conjunction}add a node, or drain fewer nodes together"));
-            }
-            add(DigestTopic::Remedies, commands);
         }
         DrainVerdict::Unclear { why } => add(DigestTopic::Unknown, shorten(why.clone(), MAX_DESCRIBED)),
         DrainVerdict::Finishes | DrainVerdict::Waits { .. } => {}
@@ -114,7 +95,11 @@ pub fn digest(
     let at_risk =
         pods.iter().filter_map(|pod| Some(format!("{}: {}", pod.pod, pod.warning(WarningKind::Dependents)?)));
     add(DigestTopic::AtRisk, shorten(at_risk.collect(), MAX_DESCRIBED));
-    let is_down = |pod: &Forecast| pod.warning(WarningKind::Outage).is_some();
+    // The other replicas of an application that goes down add nothing.
+    let down = pods.iter().filter(|pod| pod.warning(WarningKind::Outage).is_some());
+    let app_of = |pod: &Forecast| cluster.pods().rows().get(&pod.pod).and_then(Application::from_pod);
+    let down: BTreeSet<Application> = down.filter_map(|pod| app_of(pod)).collect();
+    let is_down = |pod: &Forecast| app_of(pod).is_some_and(|app| down.contains(&app));
     let degraded = pods.iter().filter(|pod| !is_down(pod) && !pod.is_kept() && stays_down(pod));
     add(
         DigestTopic::Degraded,
@@ -142,6 +127,11 @@ pub fn digest(
         }
     }
 
+    let working: Vec<_> =
+        pods.iter().filter(|pod| pod.class == PodClass::Awaited).map(|pod| &pod.pod).collect();
+    if !working.is_empty() {
+        add(DigestTopic::WaitsFor, vec![format!("{} to finish", abbreviate(working, MAX_DESCRIBED))]);
+    }
     if let DrainVerdict::Waits { on, .. } = &verdict {
         let mut awaited = Vec::from_iter((!on.is_empty()).then(|| format!("PDB {}", abbreviate(on, 2))));
         for pod in &pods {
@@ -163,6 +153,48 @@ pub fn digest(
     rows
 }
 
+/// Says what blocks the drain, and what to do about it.
+fn describe_blocks(
+    by: &[DrainBlock],
+    nodes: &[NodeForecast],
+    pods: &[&Forecast],
+    cluster: &ClusterState,
+) -> Vec<(DigestTopic, Vec<String>)> {
+    let mut rows = Vec::new();
+    let mut add = |topic, texts| rows.push((topic, texts));
+    let (refused, mut blocks): (Vec<_>, Vec<_>) = by.iter().cloned().partition(|block| block.refused);
+    add(DigestTopic::Refused, shorten(DrainBlock::lines(&refused), MAX_DESCRIBED));
+    let outages = pods.iter().filter_map(|pod| Some((&pod.pod, pod.avoided_outage()?)));
+    let outages: BTreeMap<_, _> = outages.collect();
+    blocks.retain(|block| !outages.contains_key(&block.pod));
+    add(DigestTopic::Blocked, shorten(outages.values().map(ToString::to_string).collect(), MAX_DESCRIBED));
+    add(DigestTopic::Blocked, blocked_lines(&blocks));
+    let budgets: BTreeSet<_> = blocks.iter().filter_map(|block| block.budget.as_ref()).collect();
+    let command = |budget: &&crate::base::ids::BudgetKey| {
+        let node = nodes.iter().find(|node| is_blocked_by(node, budget))?;
+        Some(crate::cmd!("pitstop plan resolve {} --node {}", budget, node.node))
+    };
+    // A diagnosis is for one node. It cannot see that the others have taken its capacity, so it would find
+    // no fault with a PDB that allows an eviction now.
+    let lacks_room = |pod: &&Forecast| matches!(pod.replacement, Replacement::Nowhere { tied_to: None, .. });
+    let is_joint = nodes.len() > 1 && !budgets.is_empty() && pods.iter().any(lacks_room);
+    let allows_eviction = |key| cluster.budgets().get(key).is_some_and(BudgetRow::allows_disruption);
+    let diagnosable = budgets.iter().filter(|key| !(is_joint && allows_eviction(**key)));
+
+    let mut commands: Vec<String> = diagnosable.filter_map(command).collect();
+    if commands.len() > 2 {
+        commands.splice(1.., ["and the same for each other PDB".to_owned()]);
+    }
+    if is_joint {
+        let conjunction = if commands.is_empty() { "" } else { "or " };
+        commands.push(format!("{conjunction}add a node, or drain fewer nodes together"));
+    }
+    add(DigestTopic::Remedies, commands);
+    let advice: BTreeSet<String> = outages.values().map(|harm| harm.advice.clone()).collect();
+    add(DigestTopic::Remedies, shorten(advice.into_iter().collect(), MAX_DESCRIBED));
+    rows
+}
+
 fn is_blocked_by(node: &NodeForecast, budget: &crate::base::ids::BudgetKey) -> bool {
     matches!(&node.verdict, DrainVerdict::Blocked { by } if by.iter().any(|it| it.budget.as_ref() == Some(budget)))
 }
@@ -171,11 +203,20 @@ fn describe_growth(pods: &[&Forecast], cluster: &ClusterState) -> Option<String>
     let unplaced = pods.iter().filter(|pod| pod.replacement == Replacement::NewNode);
     let unplaced: Vec<_> = unplaced.map(|pod| &pod.pod).collect();
     let subject = match unplaced[..] {
-        [] => return None,
+        [] => return describe_limit(pods, cluster),
         [only] => only.to_string(),
         _ => pluralize(unplaced.len(), "pod"),
     };
     Some(format!("no node fits {subject}; that {} adds one is an assumption", Growth::of(cluster)?))
+}
+
+/// Says why no node is added for the pods that lack room, unless the block of a last pod does.
+pub fn describe_limit(pods: &[&Forecast], cluster: &ClusterState) -> Option<String> {
+    if pods.iter().all(|pod| !pod.may_lack_room()) || pods.iter().any(|pod| pod.avoided_outage().is_some()) {
+        return None;
+    }
+    let denial = cluster.explain_no_growth()?;
+    Some(format!("none is expected, because {}; {}", denial.reason, denial.advice))
 }
 
 /// Describes a few blocks in full. Many are grouped by whether waiting can help.
@@ -266,6 +307,9 @@ fn duration(pod: &Forecast) -> String {
             format!(", until {node} is back (pinned)")
         }
         Replacement::Nowhere { returns: true, .. } => ", until its node is back".to_owned(),
+        Replacement::NewNode if pod.ruling() == Some(Ruling::AwaitsNode) => {
+            ", once a new node has joined; for longer if that one is full".to_owned()
+        }
         Replacement::NewNode => ", until a new node is Ready".to_owned(),
         Replacement::Unclear { .. } => ", possibly until its node is back".to_owned(),
         other => crate::base::text::prefixed(": ", other.warning().filter(|_| stays_down(pod))),

@@ -9,6 +9,7 @@ mod budgets;
 mod digest;
 mod hazards;
 mod health;
+mod last_pods;
 mod obstacles;
 mod one_per_node;
 mod play;
@@ -24,6 +25,7 @@ mod surge_summary;
 pub(crate) mod verdict;
 pub(crate) mod warnings;
 
+use super::last_pod::{Harm, LastPodForecast, Ruling};
 use super::options::DrainOptions;
 use super::placement::{Preference, SchedulingModel};
 use super::pod_class::PodClass;
@@ -31,18 +33,18 @@ use super::surge::Surge;
 use super::wave::WebhookBackends;
 use crate::base::ids::{BudgetKey, NodeName, PodKey};
 use crate::base::time::Stamp;
+use crate::cluster::apps::Application;
 use crate::cluster::feed::TableKind;
 use crate::cluster::inspection::Inspection;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
-pub use digest::{DigestTopic, digest};
+pub use digest::{DigestTopic, describe_limit, digest};
 pub use hazards::{ClaimRow, needs_inspection, needs_replacement, persistent_claims};
 pub use health::{Health, is_stranded, predict_health, running_job};
 pub use obstacles::{DrainObstacle, DrainObstacles, ObstacleKind};
 pub use play::{RemedyForecast, RemedyStep, play};
 pub use preemption::Victim;
 pub(crate) use quota::quota_shortage;
-pub use replicas::{is_protected, replicated_app};
 use serde::{Deserialize, Serialize};
 use simulation::{Assumption, SimulatedDrain, leaving_pods, simulate};
 use std::collections::BTreeSet;
@@ -66,8 +68,10 @@ pub struct ForecastInput<'a> {
     pub admission: WebhookBackends,
     /// What the API server reported about the pods to be evicted. Empty if it was not queried.
     pub inspection: Inspection,
-    /// Whether the drain keeps the last replicas until a replacement is Ready, as only pitstop does.
+    /// Whether the drain keeps an application's last pod until it has somewhere to go, as only pitstop does.
     pub is_paced: bool,
+    /// Set during a drain. Holds the pods that it has evicted so recently that `cluster` may lack their replacements.
+    pub just_evicted: Option<Vec<PodRow>>,
     pub now: Stamp,
 }
 
@@ -80,6 +84,7 @@ impl<'a> ForecastInput<'a> {
             admission: WebhookBackends::default(),
             inspection: Inspection::clone(&cluster.inspection),
             is_paced: true,
+            just_evicted: None,
             now,
         }
     }
@@ -188,21 +193,47 @@ pub struct Forecast {
     /// Set if `--surge` is on and the pod's workload cannot spare it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub surge: Option<Surge>,
+    /// Set for the last Ready pod of an application, unless a successor or a PDB protects it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_pod: Option<LastPodForecast>,
+    /// Set for a single replica that would start on another node without its `hostPath` data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_data: Option<Harm>,
 }
 
 impl Forecast {
-    /// Returns whether the pod stays only because pitstop keeps it serving: its successor would not start, or its
-    /// sibling's node has not come.
+    /// Returns whether the pod stays only because pitstop keeps it serving: its successor would not start, or it
+    /// is a last pod with nowhere to go.
     pub fn is_kept(&self) -> bool {
-        (matches!(self.surge, Some(Surge::Fails { .. })) || self.warning(WarningKind::Kept).is_some())
+        (matches!(self.surge, Some(Surge::Fails { .. })) || self.avoided_outage().is_some())
             && matches!(self.expectation, Expectation::Blocked { budget: None, .. })
     }
 
-    /// Returns whether the drain leaves the pod's application without a Ready pod. A pod that its PDB keeps
-    /// goes on serving.
+    /// Returns the outage for which the drain would keep this pod, and stop.
+    pub fn avoided_outage(&self) -> Option<&Harm> {
+        self.warning(WarningKind::Kept)?;
+        self.last_pod.as_ref()?.harm.as_ref()
+    }
+
+    pub fn ruling(&self) -> Option<Ruling> {
+        self.last_pod.as_ref().map(|last| last.ruling)
+    }
+
+    /// Returns whether the drain leaves the pod's application without a Ready pod. A pod that its PDB or the
+    /// drain keeps goes on serving.
     pub fn causes_downtime(&self) -> bool {
         self.warning(WarningKind::Outage).is_some()
             && !matches!(self.expectation, Expectation::Blocked { budget: Some(_), .. })
+            && self.avoided_outage().is_none()
+    }
+
+    /// Returns whether its replacement may find no room, although other nodes could run it.
+    pub fn may_lack_room(&self) -> bool {
+        let is_unplaced = matches!(
+            self.replacement,
+            Replacement::Nowhere { tied_to: None, .. } | Replacement::Unclear { .. }
+        );
+        is_unplaced && !self.ruling().is_some_and(Ruling::strands)
     }
 
     pub fn warning(&self, kind: WarningKind) -> Option<&PodWarning> {
@@ -217,6 +248,23 @@ pub struct NodeForecast {
     pub verdict: DrainVerdict,
     /// The node's pods, in eviction order.
     pub pods: Vec<Forecast>,
+}
+
+impl NodeForecast {
+    /// Lets the last pods leave whose outage the user has accepted.
+    pub fn release_last_pods(&mut self, is_accepted: impl Fn(&Application) -> bool) {
+        let mut has_changed = false;
+        for pod in &mut self.pods {
+            if pod.avoided_outage().is_some_and(|harm| is_accepted(&harm.app)) {
+                pod.warnings.retain(|warning| warning.kind != WarningKind::Kept);
+                pod.expectation = Expectation::Moves;
+                has_changed = true;
+            }
+        }
+        if has_changed {
+            self.verdict = verdict::verdict_of(&self.pods, BTreeSet::new());
+        }
+    }
 }
 
 impl Replacement {
@@ -298,23 +346,27 @@ pub fn forecast_in_waves(
         simulations.extend(is_uncertain.then(|| run(true).0));
     }
 
-    let siblings = warnings::count_pods_by_owner(input.cluster, &nodes);
     let final_replacements = verdict::stranded_replacements(&simulations);
-    let to_forecast = |merged: verdict::MergedPod<'_>| Forecast {
-        warnings: warnings::for_pod(input, options, &merged, &siblings),
-        pod: merged.row.key.clone(),
-        class: merged.class,
-        expectation: merged.expectation,
-        replacement: merged.replacement,
-        preempts: merged.victims,
-        surge: merged.surge,
+    let to_forecast = |merged: verdict::MergedPod<'_>| {
+        let mut pod = Forecast {
+            warnings: warnings::for_pod(input, options, &merged),
+            host_data: hazards::find_host_data(input, &space, &merged),
+            pod: merged.row.key.clone(),
+            class: merged.class,
+            expectation: merged.expectation,
+            replacement: merged.replacement,
+            preempts: merged.victims,
+            surge: merged.surge,
+            last_pod: merged.last_pod,
+        };
+        replicas::keep_last_pod(&mut pod);
+        pod
     };
 
     let forecast_node = |(index, node): (usize, &NodeName)| {
         let scenarios: Vec<&SimulatedDrain> = simulations.iter().filter_map(|all| all.get(index)).collect();
         let merged = verdict::merge(input, options, &scenarios, &final_replacements);
-        let mut pods: Vec<Forecast> = merged.into_iter().map(to_forecast).collect();
-        replicas::keep_last_replicas(input, waves.first().map_or(&[], Vec::as_slice), options, &mut pods);
+        let pods: Vec<Forecast> = merged.into_iter().map(to_forecast).collect();
         let verdict = verdict::node_verdict(input.cluster, node, &pods, &scenarios);
         NodeForecast { node: node.clone(), verdict, pods }
     };

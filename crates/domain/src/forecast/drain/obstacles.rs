@@ -22,8 +22,12 @@ enum_table! {
         Budget => "pdb",
         /// A pod does not leave for another reason, such as a finalizer.
         Stuck => "stuck",
+        /// The drain keeps an application's last pod, which has nowhere to go.
+        LastReplica => "last-replica",
         /// The drain options refuse a pod.
         Refused => "refused",
+        /// A single replica would leave its `hostPath` data behind.
+        HostData => "host-data",
         /// No other node can run a replacement.
         Capacity => "capacity",
         /// A replacement would not start, or a Job would fail.
@@ -49,7 +53,7 @@ enum_table! {
 impl ObstacleKind {
     /// Returns whether the drain does not finish.
     pub fn blocks(self) -> bool {
-        matches!(self, Self::Budget | Self::Stuck)
+        matches!(self, Self::Budget | Self::Stuck | Self::LastReplica)
     }
 
     /// Describes `count` obstacles of this kind in a few words.
@@ -58,7 +62,9 @@ impl ObstacleKind {
         match self {
             Self::Budget => format!("blocked by {}", pluralize(count, "PDB")),
             Self::Stuck => format!("blocked by {pods}"),
+            Self::LastReplica => format!("blocked by {}", pluralize(count, "last replica")),
             Self::Refused => format!("flag needed for {pods}"),
+            Self::HostData => format!("host data of {}", pluralize(count, "app")),
             Self::Capacity => format!("no node for {pods}"),
             Self::Loss => format!("{pods} may not restart"),
             Self::Unclear => format!("unclear for {pods}"),
@@ -184,6 +190,13 @@ impl DrainObstacles {
                 self.budgets.insert(budget.clone());
                 self.add(ObstacleKind::Budget, budget, why);
             }
+            Expectation::Blocked { .. } if let Some(harm) = pod.avoided_outage() => {
+                self.add(
+                    ObstacleKind::LastReplica,
+                    &harm.app.path(),
+                    &format!("{}: {}", harm.effect, harm.cause),
+                );
+            }
             Expectation::Blocked { budget: None, why, .. } => {
                 let is_refused = matches!(pod.class, PodClass::Refuse(_));
                 self.add(if is_refused { ObstacleKind::Refused } else { ObstacleKind::Stuck }, &pod.pod, why);
@@ -210,6 +223,10 @@ impl DrainObstacles {
             }
             // These show as a block or as downtime.
             Some(Surge::Fails { .. } | Surge::Excluded { .. }) | None => {}
+        }
+
+        if let Some(harm) = &pod.host_data {
+            self.add(ObstacleKind::HostData, &application(), &format!("{}: {}", harm.effect, harm.cause));
         }
 
         for kind in [WarningKind::Dependents, WarningKind::Preemption] {

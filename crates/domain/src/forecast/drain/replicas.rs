@@ -1,26 +1,25 @@
-//! Finds the applications that have all their Ready replicas on the nodes being drained.
+//! States what becomes of the applications that have all their Ready replicas on the nodes being drained.
 
 use super::{Expectation, Forecast, ForecastInput, NodeForecast, PodWarning, Replacement, WarningKind};
 use crate::base::ids::{NodeName, PodKey, Text};
 use crate::base::text::abbreviate;
 use crate::cluster::apps::{AppPods, Application, group_by_app};
-use crate::cluster::autoscaler::NodeProspect;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::forecast::last_pod::{Ruling, is_single};
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::PodClass;
 use crate::forecast::surge::Surge;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns the pod's application if a built-in controller keeps a fixed number of its pods running. A placeholder
-/// serves nothing.
-pub fn replicated_app(pod: &PodRow) -> Option<Application> {
-    let is_replicated = matches!(pod.owner_kind(), "ReplicaSet" | "StatefulSet" | "ReplicationController");
-    if is_replicated && !pod.is_placeholder() { Application::from_pod(pod) } else { None }
+/// Returns whether a built-in controller keeps a fixed number of such pods running. A placeholder serves nothing.
+pub(super) fn is_replicated(pod: &PodRow) -> bool {
+    matches!(pod.owner_kind(), "ReplicaSet" | "StatefulSet" | "ReplicationController")
+        && !pod.is_placeholder()
 }
 
-/// Returns whether a PDB already ensures that the pod's application keeps a Ready pod.
-pub fn is_protected(cluster: &ClusterState, pod: &PodRow) -> bool {
+/// Returns whether a PDB keeps some of the pods that it covers.
+fn is_protected(cluster: &ClusterState, pod: &PodRow) -> bool {
     cluster.budgets_covering(pod).any(|budget| budget.desired > 0)
 }
 
@@ -40,51 +39,36 @@ fn majority_warning(app: &Application, pods: &AppPods<'_>, leaving: usize) -> Op
     )))
 }
 
-/// Blocks the pods that a drain would keep at once: the last Ready replicas of an application that has waited for
-/// a new node in vain. `leaving` are the nodes that are drained first.
-pub(super) fn keep_last_replicas(
-    input: &ForecastInput<'_>,
-    leaving: &[NodeName],
-    options: &DrainOptions,
-    pods: &mut [Forecast],
-) {
-    let cluster = input.cluster;
-    if !input.is_paced || options.disable_eviction || cluster.pods().unbound().is_empty() {
+/// Makes the forecast of a last pod show its ruling.
+pub(super) fn keep_last_pod(pod: &mut Forecast) {
+    let Some(last) = &pod.last_pod else { return };
+    if last.ruling != Ruling::AwaitsReplica && pod.warning(WarningKind::Outage).is_none() {
+        let text = format!(
+            "last Ready replica of {} {}: unavailable until one is Ready again",
+            last.app.kind, last.app.name
+        );
+        pod.warnings.push(WarningKind::Outage.with(text));
+    }
+
+    // Another finding already stops the drain for this pod.
+    let is_stopped = matches!(pod.expectation, Expectation::Blocked { .. })
+        || matches!(pod.replacement, Replacement::CannotStart { .. });
+    let Some(harm) = last.harm.as_ref().filter(|_| !is_stopped) else { return };
+    if last.ruling == Ruling::MayStay {
+        pod.expectation = Expectation::Unclear { budget: None, why: format!("it stays if {}", harm.cause) };
         return;
     }
-
-    let is_leaving = |row: &PodRow| row.node.as_ref().is_some_and(|node| leaving.contains(node));
-    for pod in
-        pods.iter_mut().filter(|pod| pod.class == PodClass::Evict && pod.expectation == Expectation::Moves)
-    {
-        let Some(row) = cluster.pods().rows().get(&pod.pod) else { continue };
-        let Some(app) = replicated_app(row) else { continue };
-        if !row.ready || !is_leaving(row) || is_protected(cluster, row) {
-            continue;
-        }
-
-        let neighbors = cluster.pods().in_namespace(&row.key.namespace).filter(|other| other.is_active());
-        let replicas: Vec<_> =
-            neighbors.filter(|other| Application::from_pod(other).as_ref() == Some(&app)).collect();
-        // Any replica on another node either serves or may be about to.
-        if replicas.iter().any(|other| other.node.is_some() && !is_leaving(other)) {
-            continue;
-        }
-
-        if let Some(NodeProspect::Failed(denial)) = replicas.iter().map(|it| cluster.node_prospect(it)).min()
-        {
-            let why = format!("no node is coming for another replica of {app} ({})", denial.reason);
-            pod.warnings.retain(|warning| warning.kind != WarningKind::Outage);
-            pod.warnings.push(WarningKind::Kept.with(format!("stays, because {why}")));
-            let helps = Some(format!("you {}", denial.advice));
-            pod.expectation = Expectation::Blocked { budget: None, why, helps };
-        }
-    }
+    pod.warnings.push(WarningKind::Kept.with(format!("stays, because {} {}", harm.app.path(), harm.effect)));
+    pod.expectation = Expectation::Blocked {
+        budget: None,
+        why: harm.to_string(),
+        helps: Some(format!("you {}", harm.advice)),
+    };
 }
 
 /// Adds a warning to the first pod of each application whose Ready replicas are all evicted in the same wave.
 ///
-/// A single replica has its own warning.
+/// A single replica has its own warning, and so has a last pod that may leave without a Ready replacement.
 pub(super) fn warn_about_last_replicas(
     input: &ForecastInput<'_>,
     waves: &[Vec<NodeName>],
@@ -100,6 +84,9 @@ pub(super) fn warn_about_last_replicas(
             evicted.insert(&pod.pod, (wave, can_move));
         }
     }
+
+    let last_pods = forecasts.iter().flat_map(|node| &node.pods).filter_map(|pod| pod.last_pod.as_ref());
+    let ruled: BTreeMap<&Application, Ruling> = last_pods.map(|last| (&last.app, last.ruling)).collect();
 
     let namespaces: BTreeSet<&Text> = evicted.keys().map(|key| &key.namespace).collect();
     let rows = namespaces.into_iter().flat_map(|namespace| cluster.pods().in_namespace(namespace));
@@ -124,9 +111,11 @@ pub(super) fn warn_about_last_replicas(
 
         let ready = pods.ready.len();
         let total = pods.ready.len() + pods.unready.len();
-        if total == 1
+        let ruling = ruled.get(&app).copied();
+        if ruling.is_some_and(|ruling| ruling != Ruling::AwaitsReplica)
+            || is_single(first, pods.all())
             || fates.iter().any(|(wave, _)| *wave != fates[0].0)
-            || replicated_app(first).is_none()
+            || !is_replicated(first)
             || (!options.disable_eviction && is_protected(cluster, first))
         {
             continue;
@@ -135,10 +124,14 @@ pub(super) fn warn_about_last_replicas(
         let app = format!("{} {}", app.kind, app.name);
         let nodes: BTreeSet<&NodeName> = pods.ready.iter().filter_map(|pod| pod.node.as_ref()).collect();
         let all = format!("all {ready} Ready replicas of {app} are on {}", abbreviate(nodes, 3));
-        let warning = if ready == 1 {
+        let is_paced = ruling.is_some() || (input.is_paced && fates.iter().any(|(_, can_move)| *can_move));
+        let warning = if ready == 1 && is_paced {
+            WarningKind::Slow
+                .with(format!("last Ready replica of {app} (1/{total}): stays until another is Ready"))
+        } else if ready == 1 {
             WarningKind::Outage
                 .with(format!("last Ready replica of {app} (1/{total}): unavailable until another is Ready"))
-        } else if fates.iter().any(|(_, can_move)| *can_move) && input.is_paced && !options.disable_eviction {
+        } else if is_paced {
             WarningKind::Slow.with(format!("{all}: evictions wait for Ready replacements"))
         } else {
             WarningKind::Outage.with(format!("{all}: unavailable until one is Ready again"))

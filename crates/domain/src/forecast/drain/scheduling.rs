@@ -5,10 +5,11 @@ use super::health::{Health, predict_health};
 use super::simulation::DrainSimulation;
 use crate::base::ids::Text;
 use crate::base::text::{join, pluralize};
+use crate::cluster::autoscaler::Denial;
 use crate::cluster::node::NodeRow;
 use crate::cluster::node::platform::Platform;
 use crate::cluster::pod::PodRow;
-use crate::forecast::placement::Obstacle;
+use crate::forecast::placement::{Obstacle, is_meant_for};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// A replacement pod that has not been scheduled yet.
@@ -225,10 +226,7 @@ impl<'a> DrainSimulation<'a> {
     /// Adds a node for a pod that fits none, if an autoscaler is expected to do so.
     fn add_node_for(&mut self, row: &PodRow) -> Option<usize> {
         let growth = self.growth.as_ref().filter(|growth| growth.admits(&row.requests))?;
-        // What the autoscaler has answered for a pod of the same owner is better evidence than its headroom.
-        let cluster = self.input.cluster;
-        let mut siblings = cluster.pods().unbound().iter().filter(|other| other.owner == row.owner);
-        if siblings.any(|other| cluster.node_prospect(other).denial().is_some()) {
+        if self.find_denial(row).is_some() {
             return None;
         }
 
@@ -242,6 +240,42 @@ impl<'a> DrainSimulation<'a> {
             }
         }
         Some(self.space.add_node_like(template))
+    }
+
+    /// Returns what the autoscaler has answered for a pod like `row`, which is better evidence than its headroom.
+    pub(super) fn find_denial(&self, row: &PodRow) -> Option<Denial> {
+        let cluster = self.input.cluster;
+        let own = row.node.as_ref().and_then(|node| self.space.node_index(node));
+        // Such a pod lacks only a node like the cordoned one. One with a claim may lack its volume instead.
+        let is_displaced = |other: &PodRow| {
+            let fits = |index| {
+                self.space.node(index).is_some_and(|node| node.cordoned && is_meant_for(other, node))
+                    && self.space.is_large_enough(other, index)
+            };
+            other.priority >= 0 && other.claims.is_empty() && own.is_some_and(fits)
+        };
+
+        let unbound = cluster.pods().unbound().iter();
+        let mut alike = unbound.filter(|other| other.owner == row.owner || is_displaced(other));
+        alike.find_map(|other| cluster.node_prospect(other).denial().cloned())
+    }
+
+    /// Returns whether an autoscaler's headroom may be enough for a node that takes `row`.
+    pub(super) fn fits_new_node(&self, row: &PodRow) -> bool {
+        self.growth.as_ref().is_some_and(|growth| {
+            growth.admits(&row.requests) && self.space.find_template(row, growth, &BTreeSet::new()).is_some()
+        })
+    }
+
+    /// Sets aside the room for the pods that have no node yet, and for the replacements of the `evicted` ones.
+    pub(super) fn reserve_room(&mut self, evicted: &'a [PodRow]) {
+        let unbound = self.input.cluster.pods().unbound().iter().map(|pod| &**pod);
+        let queued = unbound.filter(|pod| pod.is_active() && (pod.waiting.is_none() || pod.is_nominated));
+        for row in queued.chain(evicted) {
+            if let Some(node) = self.space.select_node(row, self.assumptions.preference, &self.targets) {
+                self.space.occupy(row, node);
+            }
+        }
     }
 
     /// Returns whether an existing pod is unschedulable only until its node has come.

@@ -14,6 +14,7 @@ use crate::cluster::job::JobDisruption;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::cluster::webhook_cycle::CycleMember;
+use crate::forecast::last_pod::LastPodForecast;
 use crate::forecast::options::DrainOptions;
 use crate::forecast::placement::{PlacedPod, Preference, SchedulingModel};
 use crate::forecast::pod_class::PodClass;
@@ -53,6 +54,7 @@ pub(super) struct SimulatedPod<'a> {
     pub is_replacement: bool,
     pub victims: BTreeSet<Victim>,
     pub surge: Option<Surge>,
+    pub last_pod: Option<LastPodForecast>,
 }
 
 /// The simulation result for one node.
@@ -71,6 +73,8 @@ pub(super) struct DrainSimulation<'a> {
     /// The reason why each stuck pod will not become Ready, by pod ID.
     pub(super) stuck: BTreeMap<usize, String>,
     pub(super) pending: Vec<PendingPod<'a>>,
+    /// The IDs of the pods whose replacements are scheduled before the others.
+    pub(super) first_in_line: BTreeSet<usize>,
     pub(super) starting: Vec<StartingPod<'a>>,
     pub(super) successors: Successors<'a>,
     /// The Ready replacements that got a new node of their own.
@@ -122,6 +126,9 @@ pub(super) fn simulate<'a>(
         for node in wave {
             simulation.cordon(node);
         }
+        if let (0, Some(evicted)) = (index, &input.just_evicted) {
+            simulation.reserve_room(evicted);
+        }
         drains.extend(wave.iter().map(|node| simulation.drain(node)).collect::<Vec<_>>());
     }
 
@@ -168,6 +175,7 @@ impl<'a> DrainSimulation<'a> {
             space,
             stuck: BTreeMap::new(),
             pending: Vec::new(),
+            first_in_line: BTreeSet::new(),
             starting: Vec::new(),
             successors: Successors::default(),
             on_new_nodes: Vec::new(),
@@ -203,6 +211,8 @@ impl<'a> DrainSimulation<'a> {
     fn drain(&mut self, node: &NodeName) -> SimulatedDrain<'a> {
         let Some(node_index) = self.space.node_index(node) else { return Vec::new() };
         let mut targets = self.targets_on(node_index);
+        let exposed = self.find_exposed_apps(&targets);
+        self.put_first_in_line(&exposed, &targets);
         loop {
             // The extra pods of a surge race the other pods' replacements, and win in the favorable case.
             let mut has_changed = self.assumptions.recovers && self.start_surges(&mut targets);
@@ -213,7 +223,13 @@ impl<'a> DrainSimulation<'a> {
                 break;
             }
         }
-        targets.into_iter().map(|target| self.finish_pod(target)).collect()
+
+        let mut pods: SimulatedDrain<'a> =
+            targets.into_iter().map(|target| self.finish_pod(target)).collect();
+        if self.input.is_paced {
+            self.rule_on_last_pods(exposed, &mut pods);
+        }
+        pods
     }
 
     /// Evicts the pods that can leave now. Returns whether there were any.
@@ -413,7 +429,8 @@ impl<'a> DrainSimulation<'a> {
         queue.append(&mut self.pending);
         // A StatefulSet waits until the old pod is gone, so other replacements get ahead of its pods.
         queue.sort_by_key(|pending| {
-            (pending.row.owner_kind() == "StatefulSet", std::cmp::Reverse(pending.row.priority))
+            let is_behind = !self.first_in_line.contains(&pending.origin);
+            (is_behind, pending.row.owner_kind() == "StatefulSet", std::cmp::Reverse(pending.row.priority))
         });
 
         for mut pending in queue {
@@ -458,7 +475,7 @@ impl<'a> DrainSimulation<'a> {
         let is_replacement = self.replacements.contains_key(&target.id);
         let victims = self.victims.remove(&target.id).unwrap_or_default();
         let DrainedPod { row, class, surge, .. } = target;
-        SimulatedPod { row, class, outcome, replacement, is_replacement, victims, surge }
+        SimulatedPod { row, class, outcome, replacement, is_replacement, victims, surge, last_pod: None }
     }
 
     /// Returns what has become of the replacement of a removed pod.

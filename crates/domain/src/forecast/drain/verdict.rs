@@ -12,6 +12,7 @@ use crate::cluster::operators::{AllowsEviction, BudgetManager, Operator, Release
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::cluster::webhook_cycle::describe_wait;
+use crate::forecast::last_pod::LastPodForecast;
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::PodClass;
 use crate::forecast::surge::Surge;
@@ -171,6 +172,7 @@ pub(super) struct MergedPod<'a> {
     pub replacement: Replacement,
     pub victims: BTreeSet<super::Victim>,
     pub surge: Option<Surge>,
+    pub last_pod: Option<LastPodForecast>,
 }
 
 /// Finds replacements that landed on another drained node and were unschedulable after the second eviction,
@@ -183,8 +185,7 @@ pub(super) fn stranded_replacements<'a>(
     let mut found: BTreeMap<&PodKey, (usize, String)> = BTreeMap::new();
     for simulation in simulations {
         let mut seen = BTreeSet::new();
-        // A pod whose surge fails is not evicted.
-        for pod in simulation.iter().flatten().filter(|pod| pod.is_replacement && !pod.has_failed_surge()) {
+        for pod in simulation.iter().flatten().filter(|pod| pod.is_replacement && !pod.is_kept()) {
             if let Replacement::Nowhere { why, .. } = &pod.replacement
                 && seen.insert(&pod.row.key)
             {
@@ -238,9 +239,10 @@ pub(super) fn merge<'a>(
             };
             let expectation = with_answer(expectation, answer);
             let surge = super::successors::merge(all.iter().map(|scenario| scenario.surge.as_ref()));
+            let last_pod = super::last_pods::merge(all.iter().map(|scenario| scenario.last_pod.as_ref()));
             let victims = all.into_iter().flat_map(|scenario| scenario.victims).collect();
             let class = pod.class.clone();
-            MergedPod { row: pod.row, class, expectation, replacement, victims, surge }.with_surge()
+            MergedPod { row: pod.row, class, expectation, replacement, victims, surge, last_pod }.with_surge()
         })
         .collect()
 }
@@ -262,8 +264,10 @@ impl MergedPod<'_> {
 }
 
 impl SimulatedPod<'_> {
-    fn has_failed_surge(&self) -> bool {
+    /// Returns whether the drain would keep the pod, although the simulation has evicted it.
+    fn is_kept(&self) -> bool {
         matches!(self.surge, Some(Surge::Fails { .. }))
+            || self.last_pod.as_ref().is_some_and(|it| it.harm.is_some())
     }
 }
 
@@ -520,6 +524,11 @@ pub(super) fn node_verdict(
         return DrainVerdict::Unclear { why: vec![format!("node {node} not found")] };
     }
 
+    verdict_of(pods, blocked_replacements(scenarios))
+}
+
+/// `doubts` concern the pods that are not on the node yet.
+pub(super) fn verdict_of(pods: &[Forecast], doubts: BTreeSet<String>) -> DrainVerdict {
     let mut on: Option<BTreeSet<BudgetKey>> = None;
     let mut by = Vec::new();
     let mut uncertainties = Vec::new();
@@ -538,7 +547,7 @@ pub(super) fn node_verdict(
         }
     }
 
-    uncertainties.extend(blocked_replacements(scenarios));
+    uncertainties.extend(doubts);
     let new_node = pods.iter().any(|pod| pod.replacement == Replacement::NewNode);
     DrainVerdict::most_severe(on, new_node, by, uncertainties)
 }
@@ -555,7 +564,10 @@ fn blocked_replacements(scenarios: &[&SimulatedDrain<'_>]) -> BTreeSet<String> {
                 "the replacement of {}, if scheduled here: its successor would not start: {why}",
                 pod.row.key
             )),
-            _ => None,
+            _ => {
+                let harm = pod.last_pod.as_ref()?.harm.as_ref()?;
+                Some(format!("the replacement of {}, if scheduled here, stays: {}", pod.row.key, harm.cause))
+            }
         },
     })
     .collect()

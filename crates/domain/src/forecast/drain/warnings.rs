@@ -1,18 +1,17 @@
 //! Builds warnings about the side effects of evicting a pod.
 
+use super::replicas::is_replicated;
 use super::verdict::MergedPod;
 use super::{ForecastInput, has_daemonset};
-use crate::base::ids::{NodeName, Text};
 use crate::base::time::format_duration;
 use crate::cluster::inspection::Hazard;
 use crate::cluster::operators::Release;
 use crate::cluster::pod::PodRow;
-use crate::cluster::state::ClusterState;
+use crate::forecast::last_pod::is_single;
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::PodClass;
 use crate::forecast::surge::{Surge, SurgeDetail};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// What a warning is about.
@@ -34,7 +33,7 @@ pub enum WarningKind {
     Work,
     Revision,
     Bypass,
-    /// The drain keeps the pod, because the node that its sibling waits for has not come.
+    /// The drain keeps the pod, because its application would go down.
     Kept,
     /// The eviction may take long.
     Slow,
@@ -55,28 +54,11 @@ pub struct PodWarning {
 
 impl_display!(PodWarning, |warning| "{}", warning.text);
 
-/// The number of active pods by owner UID.
-type OwnerCounts<'a> = BTreeMap<&'a str, usize>;
-
-/// Counts active pods by owner UID in the namespaces that have pods on `nodes`.
-pub(super) fn count_pods_by_owner<'a>(cluster: &'a ClusterState, nodes: &[NodeName]) -> OwnerCounts<'a> {
-    let leaving = nodes.iter().flat_map(|node| cluster.pods().on_node(node));
-    let namespaces: BTreeSet<&Text> = leaving.map(|pod| &pod.key.namespace).collect();
-    let mut siblings = BTreeMap::new();
-    for pod in namespaces.into_iter().flat_map(|namespace| cluster.pods().in_namespace(namespace)) {
-        if let Some(owner) = pod.owner.as_ref().filter(|_| pod.is_active()) {
-            *siblings.entry(owner.uid.as_str()).or_default() += 1;
-        }
-    }
-    siblings
-}
-
 /// Returns the warnings for one pod, such as lost local data, finalizers or bypassed PDBs.
 pub(super) fn for_pod(
     input: &ForecastInput<'_>,
     options: &DrainOptions,
     pod: &MergedPod<'_>,
-    siblings: &OwnerCounts<'_>,
 ) -> Vec<PodWarning> {
     let row = pod.row;
     let mut warnings = Vec::new();
@@ -109,7 +91,7 @@ pub(super) fn for_pod(
     warnings.extend(grace_period_warning(options, row).map(|text| WarningKind::Slow.with(text)));
     let has_successor = pod.surge.as_ref().is_some_and(Surge::protects_pod);
     if !has_successor && !row.is_placeholder() {
-        warnings.extend(owner_warning(input, row, siblings));
+        warnings.extend(owner_warning(input, row));
     }
     if pod.surge.as_ref().is_some_and(|surge| surge.has(SurgeDetail::NoProbe)) {
         warnings.push(
@@ -187,29 +169,16 @@ fn grace_period_warning(options: &DrainOptions, row: &PodRow) -> Option<String> 
     })
 }
 
-fn owner_warning(input: &ForecastInput<'_>, row: &PodRow, siblings: &OwnerCounts<'_>) -> Option<PodWarning> {
-    let Some(owner) = &row.owner else {
+fn owner_warning(input: &ForecastInput<'_>, row: &PodRow) -> Option<PodWarning> {
+    if row.owner.is_none() {
         return (!row.is_guard()).then(|| WarningKind::NotRecreated.with("will not be recreated"));
-    };
+    }
     if !has_daemonset(input, row) {
         return Some(WarningKind::NotRecreated.with("will not be recreated; its DaemonSet no longer exists"));
     }
 
-    let is_replicated = matches!(owner.kind.as_str(), "ReplicaSet" | "StatefulSet" | "ReplicationController");
-    let is_only = siblings.get(owner.uid.as_str()).copied().unwrap_or(0) <= 1;
     let is_broken = !row.ready && row.container_error().is_some();
-    // During a rollout, an application has several owners.
-    let has_other_revision = || {
-        let mut others = input.cluster.pods().in_namespace(&row.key.namespace);
-        others.any(|other| {
-            other.ready
-                && other.is_active()
-                && other.owner != row.owner
-                && other.application() == row.application()
-                && other.owner_kind() == row.owner_kind()
-        })
-    };
-    (is_replicated && is_only && !is_broken && !has_other_revision()).then(|| {
-        WarningKind::Outage.with("single replica, so it is down until its replacement is Ready".to_owned())
-    })
+    let neighbors = input.cluster.pods().in_namespace(&row.key.namespace).map(|pod| &**pod);
+    (is_replicated(row) && !is_broken && is_single(row, neighbors))
+        .then(|| WarningKind::Outage.with("single replica, so it is down until its replacement is Ready"))
 }

@@ -1,5 +1,6 @@
 //! The kube-scheduler filters (`pkg/scheduler/framework/plugins`), as plain functions.
 
+use crate::cluster::autoscaler::is_removal_taint;
 use crate::cluster::node::NodeRow;
 use crate::cluster::pod::PodRow;
 use crate::cluster::scheduling::{Load, SlotRow, Spread, VolumeRow, ports};
@@ -133,14 +134,36 @@ pub(super) fn is_blocked_by_cordon(pod: &PodRow, capacity: &NodeCapacity<'_>) ->
 /// Returns the key of the first blocking taint that the pod does not tolerate. The cordon taint is handled
 /// separately.
 pub(super) fn untolerated_taint<'n>(pod: &PodRow, node: &'n NodeRow) -> Option<&'n str> {
+    untolerated_taints(pod, node).next()
+}
+
+fn untolerated_taints<'n>(pod: &PodRow, node: &'n NodeRow) -> impl Iterator<Item = &'n str> {
     let is_blocking = |taint: &&String| {
         let effect = taint.rsplit_once(':').map_or("", |(_, effect)| effect);
         matches!(effect, "NoSchedule" | "NoExecute") && !taint.starts_with(CORDON_TAINT)
     };
     let tolerations = pod.rules.as_ref().map_or(&[][..], |rules| &rules.tolerations);
-    let mut taints = node.taints.iter().filter(is_blocking);
-    let found = taints.find(|taint| !tolerations.iter().any(|toleration| toleration.tolerates(taint)))?;
-    Some(found.split([':', '=']).next().unwrap_or(found))
+    let taints = node.taints.iter().filter(is_blocking);
+    let found = taints.filter(|taint| !tolerations.iter().any(|toleration| toleration.tolerates(taint)));
+    found.map(|taint| taint.split([':', '=']).next().unwrap_or(taint))
+}
+
+/// Returns whether `node` could run `pod` once it is in service and has room. `own` is the pod's node.
+pub(super) fn could_host(pod: &PodRow, node: &NodeRow, own: Option<&NodeRow>) -> bool {
+    // These taints show that a node is down, starting or being removed, and not what it is for.
+    let is_of_state = |key: &str| {
+        key.starts_with("node.kubernetes.io/")
+            || key.ends_with("not-ready")
+            || key.ends_with("uninitialized")
+            || is_removal_taint(key)
+    };
+
+    // A smaller node lacks room, but one without the pod's device is of another kind.
+    let lists = |node: &NodeRow, name: &str| node.allocatable.as_ref().is_none_or(|it| it.other(name) > 0);
+    let mut devices = pod.requests.others.iter().flat_map(|others| others.keys());
+    let lacks_device = devices.any(|name| own.is_some_and(|own| lists(own, name)) && !lists(node, name));
+
+    matches_node_affinity(pod, node) && untolerated_taints(pod, node).all(is_of_state) && !lacks_device
 }
 
 /// Returns whether `node` satisfies the affinity and tolerations of `pod`, whatever state it is in now.

@@ -3,11 +3,13 @@
 use super::finding::Severity;
 use super::gate::GateId;
 use crate::base::ids::PodKey;
-use crate::base::text::{abbreviate, pluralize};
+use crate::base::text::{abbreviate, join, pluralize};
 use crate::forecast::drain::Replacement::{self, Behind, CannotStart, FailsJob, Nowhere};
-use crate::forecast::drain::{DrainVerdict, NodeForecast, WarningKind};
+use crate::forecast::drain::{DrainVerdict, NodeForecast};
+use crate::forecast::last_pod::Harm;
 use crate::forecast::pod_class::PodClass;
 use crate::forecast::surge::Surge;
+use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_LISTED_PODS: usize = 3;
 
@@ -32,6 +34,44 @@ fn describe_pods(pods: &[&PodKey], problem: &str) -> String {
 /// Formats the `cannot-start` finding from a description of each pod.
 pub fn describe_unstartable(pods: &[String]) -> String {
     format!("{} would not start again: {}", pluralize(pods.len(), "pod"), abbreviate(pods, MAX_LISTED_PODS))
+}
+
+/// A finding that concerns one application, and is accepted for that one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AppFinding<'a> {
+    pub id: GateId,
+    pub harm: &'a Harm,
+}
+
+/// Returns the outages and the losses of data for which a drain would stop.
+pub fn app_findings(nodes: &[NodeForecast]) -> Vec<AppFinding<'_>> {
+    let mut found = BTreeMap::new();
+    for pod in nodes.iter().flat_map(|node| &node.pods) {
+        for (check, harm) in
+            [(GateId::LastReplica, pod.avoided_outage()), (GateId::HostData, pod.host_data.as_ref())]
+        {
+            found.extend(harm.map(|harm| (check.for_app(&harm.app), harm)));
+        }
+    }
+    found.into_iter().map(|(id, harm)| AppFinding { id, harm }).collect()
+}
+
+impl AppFinding<'_> {
+    /// Returns the narrowest ways out. `surgeable` names the applications that `--surge` would move.
+    pub fn hint(&self, surgeable: &BTreeSet<String>) -> String {
+        Self::hint_for_all(std::slice::from_ref(self), surgeable)
+    }
+
+    /// Like [`Self::hint`], with each piece of advice once.
+    pub fn hint_for_all(findings: &[Self], surgeable: &BTreeSet<String>) -> String {
+        let mut by_advice: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        for Self { id, harm } in findings {
+            let would_surge = id.general() == GateId::LastReplica && surgeable.contains(&harm.app.path());
+            let advice = if would_surge { "add --surge" } else { &harm.advice };
+            by_advice.entry(advice).or_default().push(format!("--accept {id}=\"REASON\""));
+        }
+        join(by_advice.iter().map(|(advice, flags)| format!("{advice}, or add {}", join(flags, " "))), "; ")
+    }
 }
 
 /// Returns the name and message of each finding in the forecasts.
@@ -64,11 +104,7 @@ pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
         found.push((GateId::Successor, format!("no successor would start for {pods}")));
     }
 
-    let kept: Vec<String> =
-        pods().filter_map(|pod| Some(format!("{} {}", pod.pod, pod.warning(WarningKind::Kept)?))).collect();
-    if !kept.is_empty() {
-        found.push((GateId::LastReplica, abbreviate(&kept, 1)));
-    }
+    found.extend(app_findings(nodes).into_iter().map(|finding| (finding.id, finding.harm.to_string())));
 
     let unstartable: Vec<String> = pods()
         .filter_map(|pod| match &pod.replacement {
@@ -82,8 +118,7 @@ pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
     }
 
     let victims = pods().flat_map(|pod| &pod.preempts);
-    let protected: std::collections::BTreeSet<_> =
-        victims.filter(|victim| victim.violates.is_some()).collect();
+    let protected: BTreeSet<_> = victims.filter(|victim| victim.violates.is_some()).collect();
     if !protected.is_empty() {
         found.push((
             GateId::Preemption,

@@ -3,6 +3,7 @@
 use super::{Gate, Unacceptable, Verdict};
 use crate::base::offender::Offender;
 use crate::base::time::Stamp;
+use crate::cluster::apps::Application;
 use crate::health::finding::Severity;
 use Acceptance::{AfterReboot, Always, BeforeReboot, Never};
 use serde::{Deserialize, Serialize};
@@ -51,8 +52,8 @@ macro_rules! gate_ids {
             $($id,)*
             /// A user-defined health check. Holds its full name, such as `health:ceph`.
             Health(String),
-            /// `operator-health` for one custom resource. Holds its full name, such as `operator-health:data/db`.
-            Owner(String),
+            /// One of [`SCOPED`] for one object. Holds its full name, such as `operator-health:data/db`.
+            Scoped(String),
             /// A name that this version does not know. It stops a run and cannot be accepted.
             Unknown(String),
         }
@@ -64,7 +65,7 @@ macro_rules! gate_ids {
             pub fn as_str(&self) -> &str {
                 match self {
                     $(Self::$id => $name,)*
-                    Self::Health(name) | Self::Owner(name) | Self::Unknown(name) => name,
+                    Self::Health(name) | Self::Scoped(name) | Self::Unknown(name) => name,
                 }
             }
 
@@ -72,7 +73,7 @@ macro_rules! gate_ids {
                 match self {
                     $(Self::$id => GateProperties(GateGroup::$group, Severity::$weight, $accept, Persistence::$lasts, $text),)*
                     Self::Health(_) => Self::HealthCheck.row(),
-                    Self::Owner(_) => Self::OperatorHealth.row(),
+                    Self::Scoped(_) => self.general().row(),
                     Self::Unknown(_) => GateProperties(GateGroup::Check, Severity::Stops, Never(Unacceptable::Unlisted), Persistence::Transient, ""),
                 }
             }
@@ -148,7 +149,8 @@ gate_ids! {
     DrainBlocked = "drain-blocked", Finding, StopsUnlessAccepted, Always, Transient: "no eviction on the node is blocked";
     NoNode = "no-node", Finding, StopsUnlessAccepted, Always, Transient: "all evicted pods can be rescheduled";
     CannotStart = "cannot-start", Finding, StopsUnlessAccepted, Always, Transient: "the replacements of all evicted pods would be admitted and find what they reference";
-    LastReplica = "last-replica", Finding, StopsUnlessAccepted, Always, Transient: "a replacement is Ready before the last replicas of an application are evicted";
+    LastReplica = "last-replica", Finding, StopsUnlessAccepted, Always, Transient: "the last Ready pod of each application has somewhere to go";
+    HostData = "host-data", Finding, StopsUnlessAccepted, Always, Transient: "no single replica moves away from its hostPath data";
     Successor = "successor", Finding, StopsUnlessAccepted, Always, Transient: "each workload that --surge covers gets a Ready successor before its eviction";
     MembersDown = "members-down", Finding, StopsUnlessAccepted, Always, Transient: "all other members are Ready when a remedy takes a pod past its PDB";
     OperatorBypass = "operator-bypass", Finding, StopsUnlessAccepted, Always, Transient: "no remedy bypasses an operator's own procedure";
@@ -159,7 +161,7 @@ gate_ids! {
     Applications = "applications", Finding, StopsUnlessAccepted, Always, Transient: "the applications have as many Ready pods as before";
     BackupCopy = "backup-copy", Finding, StopsUnlessAccepted, Always, Transient: "the backup and its copies are stored off the node";
     PodsLeft = "pods-left", Finding, StopsUnlessAccepted, Always, Transient: "only DaemonSet and static pods remain on the node";
-    PodsRunning = "pods-running", Finding, StopsUnlessAccepted, Always, Transient: "the pods that --wait-for-pods selects finish in time";
+    PodsRunning = "pods-running", Finding, StopsUnlessAccepted, Always, Transient: "the pods that a drain waits for finish in time";
     VolumesAttached = "volumes-attached", Finding, StopsUnlessAccepted, Always, Transient: "the volumes of the evicted pods are detached from the node";
     NodeChanged = "node-changed", Finding, StopsUnlessAccepted, Always, Transient: "no other user or tool has changed the node";
     LastCheck = "last-check", Finding, StopsUnlessAccepted, Always, Transient: "there are no unexpected changes since maintenance began";
@@ -172,7 +174,8 @@ gate_ids! {
 }
 
 const HEALTH_PREFIX: &str = "health:";
-const OWNER_PREFIX: &str = "operator-health:";
+/// The checks that can be accepted for one object.
+const SCOPED: [GateId; 3] = [GateId::OperatorHealth, GateId::LastReplica, GateId::HostData];
 
 impl GateId {
     /// Returns the ID of the user-defined health check with this name.
@@ -182,7 +185,24 @@ impl GateId {
 
     /// Returns the ID that accepts `operator-health` for the custom resources with this name.
     pub fn for_owner(namespace: &str, name: &str) -> Self {
-        Self::Owner(format!("{OWNER_PREFIX}{namespace}/{name}"))
+        Self::OperatorHealth.scoped_to(namespace, name)
+    }
+
+    /// Returns the ID that accepts this check for the application `app` alone.
+    #[must_use]
+    pub fn for_app(&self, app: &Application) -> Self {
+        self.scoped_to(&app.namespace, &app.name)
+    }
+
+    #[must_use]
+    pub fn scoped_to(&self, namespace: &str, name: &str) -> Self {
+        Self::Scoped(format!("{self}:{namespace}/{name}"))
+    }
+
+    /// Returns the check that `name` limits to one object, or tries to.
+    pub fn scope_of(name: &str) -> Option<Self> {
+        let (check, _) = name.split_once(':')?;
+        SCOPED.into_iter().find(|id| id.as_str() == check)
     }
 
     /// Returns the ID under which this check is documented, which for example all user-defined checks share.
@@ -190,7 +210,7 @@ impl GateId {
     pub fn general(&self) -> Self {
         match self {
             Self::Health(_) => Self::HealthCheck,
-            Self::Owner(_) => Self::OperatorHealth,
+            Self::Scoped(name) => Self::scope_of(name).unwrap_or_else(|| Self::Unknown(name.clone())),
             other => other.clone(),
         }
     }
@@ -263,12 +283,13 @@ impl<T: AsRef<str>> From<T> for GateId {
         if let Some(check) = name.as_ref().strip_prefix(HEALTH_PREFIX).filter(|check| !check.is_empty()) {
             return Self::for_health_check(check);
         }
-        if let Some(path) = name.as_ref().strip_prefix(OWNER_PREFIX)
+        if let Some(check) = Self::scope_of(name.as_ref())
+            && let Some((_, path)) = name.as_ref().split_once(':')
             && let [namespace, owner] = path.split('/').collect::<Vec<_>>()[..]
             && !namespace.is_empty()
             && !owner.is_empty()
         {
-            return Self::for_owner(namespace, owner);
+            return check.scoped_to(namespace, owner);
         }
 
         let known = Self::KNOWN.iter().find(|id| id.as_str() == name.as_ref());
@@ -300,7 +321,11 @@ mod tests {
 
     #[test]
     fn names_round_trip_including_unknown_ones() {
-        let others = [GateId::for_owner("data", "db"), GateId::Unknown("from-a-newer-version".into())];
+        let others = [
+            GateId::for_owner("data", "db"),
+            GateId::LastReplica.scoped_to("shop", "cart"),
+            GateId::Unknown("from-a-newer-version".into()),
+        ];
         for id in GateId::KNOWN.iter().cloned().chain(others) {
             let json = serde_json::to_string(&id).unwrap();
             assert_eq!(json, format!("\"{id}\""));

@@ -82,6 +82,7 @@ mod tests {
             ready_while_cordoned: None,
             awaits_cordon: false,
             is_unreplaced: false,
+            causes_downtime: false,
             is_unsure: false,
             healthy: Some(1),
             pending: crate::remedy::PendingNodes::default(),

@@ -21,7 +21,7 @@ use pitstop_backend::clock::now;
 use pitstop_domain::base::text::join;
 use pitstop_domain::cluster::inspection::{Hazard, Inspection, PodFindings};
 use pitstop_domain::forecast::drain::ForecastInput;
-use pitstop_domain::health::drain_findings::{describe_unstartable, findings};
+use pitstop_domain::health::drain_findings::{app_findings, describe_unstartable, findings};
 use pitstop_domain::health::owners::OwnerSurvey;
 use pitstop_domain::{
     ClusterState, Failure, FailureKind, Gate, GateId, Kind, NodeName, Plan, RollAction, Severity, StepKind,
@@ -58,7 +58,7 @@ pub(super) async fn evaluate(
         Caller::Detached => super::detached::run_checks(backends, prepared, &accepted).boxed(),
         _ => run_checks(backends, prepared, &accepted).boxed(),
     };
-    let (checked, predicted, (load_balancers, warnings), dependents) = futures::join!(
+    let (checked, mut predicted, (load_balancers, warnings), dependents) = futures::join!(
         checked,
         predicted.boxed(),
         load_balancer::preview(backends, &plan, &nodes).boxed(),
@@ -73,12 +73,13 @@ pub(super) async fn evaluate(
         let attachments = backends.cluster.list_attachments(&plan.nodes).await;
         crate::check::attachments::note_stuck(attachments, false, &mut prepared.warnings);
     }
-    if let Ok(Predicted { forecast: Some(forecast), .. }) = &predicted {
-        record_findings(prepared, forecast, &accepted);
+    if let Ok(Predicted { forecast: Some(forecast), .. }) = &mut predicted {
         prepared.evictions = forecast.inspection.evictions.clone();
         prepared.pod_findings = PodFindings::of(&forecast.inspection);
         prepared.surge =
             preview_surge(backends, &plan, &forecast.cluster, &forecast.inspection).boxed().await;
+        record_findings(prepared, forecast, &accepted);
+        forecast.release_last_pods(&accepted);
     }
 
     let checked = match checked {
@@ -275,7 +276,7 @@ async fn inspect_watched(
 
     if !unstartable.is_empty() {
         prepared.request.blocked = true;
-        record_stop(prepared, &GateId::CannotStart, describe_unstartable(&unstartable), accepted);
+        record_stop(prepared, &GateId::CannotStart, describe_unstartable(&unstartable), None, accepted);
     }
     prepared.gaps.extend(inspection.notes);
     Ok(())
@@ -328,17 +329,27 @@ fn record_findings(prepared: &mut Prepared, forecast: &DrainForecast, accepted: 
     if let Err(failure) = scaling::ensure_permitted(forecast) {
         prepared.refuse_caller(failure);
     }
+
+    let of_apps = app_findings(&forecast.nodes);
     for (name, evidence) in findings(&forecast.nodes) {
         if name.weight() == Severity::StopsUnlessAccepted {
-            record_stop(prepared, &name, evidence, accepted);
+            let of_app = of_apps.iter().find(|finding| finding.id == name);
+            let hint = of_app.map(|finding| finding.hint(&prepared.surge.covered));
+            record_stop(prepared, &name, evidence, hint, accepted);
         }
     }
 }
 
-fn record_stop(prepared: &mut Prepared, name: &GateId, evidence: String, accepted: &Overrides) {
+fn record_stop(
+    prepared: &mut Prepared,
+    name: &GateId,
+    evidence: String,
+    hint: Option<String>,
+    accepted: &Overrides,
+) {
     let gate = accepted.apply(name.gate(Verdict::Failed, &evidence, now()), StepKind::Predict);
     if !gate.verdict.allows_progress() {
-        let hint = format!("to continue anyway, add --accept {name}=\"REASON\"");
+        let hint = hint.unwrap_or_else(|| format!("to continue anyway, add --accept {name}=\"REASON\""));
         prepared.stops.push(Failure::new(FailureKind::Denied, evidence).with_hint(hint));
     }
     prepared.checks.push(gate);

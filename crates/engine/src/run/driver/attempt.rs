@@ -185,7 +185,11 @@ impl Driver {
             failure = failure.with_cause(last.text).with_causes(items.into_iter().take(MAX_LISTED_ITEMS));
             failure = failure.with_causes((more > 0).then(|| format!("and {more} more")));
         }
-        if is_gate { failure.with_causes(ctx.checkpoint().describe_pending()) } else { failure }
+        if is_gate {
+            failure.with_causes(ctx.checkpoint().describe_pending())
+        } else {
+            ctx.explain_timeout(failure)
+        }
     }
 }
 

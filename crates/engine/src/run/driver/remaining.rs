@@ -241,7 +241,9 @@ impl EndingRun {
         // An aborted node run keeps the cordon of a node that is not verified.
         let node_runs = self.view.roll.iter().flat_map(|roll| &roll.node_runs);
         for leftover in node_runs.filter_map(|it| it.child.as_deref()).flat_map(RunView::leftovers) {
-            if let Some(change @ (Change::Cordon(_) | Change::Exclude(_))) = leftover.change {
+            if let Some(change @ (Change::Cordon(_) | Change::Exclude(_) | Change::Guard(_))) =
+                leftover.change
+            {
                 add(found, change, leftover.description);
             }
         }

@@ -39,9 +39,15 @@ impl PostponedNodes {
         };
         let shows_in_forecast = |step: &StepView| match step.step.kind {
             StepKind::Predict => true,
-            // The forecast has expected this surge to work, and would do so again.
+            // The forecast has expected a successor, a replacement or a Job's end, and would do so again.
             StepKind::Drain => {
-                step.gates.iter().all(|gate| gate.name != GateId::Successor || gate.verdict.allows_progress())
+                let mut failed = step.gates.iter().filter(|gate| !gate.verdict.allows_progress());
+                !failed.any(|gate| {
+                    matches!(
+                        gate.name.general(),
+                        GateId::Successor | GateId::LastReplica | GateId::PodsRunning
+                    )
+                })
             }
             _ => false,
         };
@@ -116,7 +122,12 @@ impl Roll<'_> {
         let mut block_reason = None;
         let mut is_cacheable = true;
         for node_run in blocked {
-            let prediction = forecast_later(cluster, &node_run.node, &self.shared.plan.drain).await;
+            let mut prediction = forecast_later(cluster, &node_run.node, &self.shared.plan.drain).await;
+            if let Ok(prediction) = &mut prediction {
+                prediction.release_last_pods(&self.shared.accepted);
+                // Room can appear without a change to any PDB.
+                is_cacheable &= prediction.pods().all(|pod| pod.avoided_outage().is_none());
+            }
             let failing_owner = match &prediction {
                 Ok(prediction) => self.describe_failing_owner(node_run, prediction).await,
                 Err(_) => None,

@@ -2,7 +2,7 @@
 
 use crate::check::forecast::forecast_later;
 use crate::context::RunContext;
-use pitstop_domain::base::text::join;
+use pitstop_domain::base::text::{join, prefixed};
 use pitstop_domain::forecast::drain::DrainBlock;
 use pitstop_domain::{
     BudgetKey, DrainVerdict, Kind, NodeName, NodeRunView, Roll, RollAction, RunState, RunView, StepKind,
@@ -71,7 +71,12 @@ fn unfinished_nodes(view: &RunView) -> Vec<NodeName> {
 pub(super) fn describe_blocks(blocks: &[DrainBlock]) -> String {
     let budgets: BTreeSet<&BudgetKey> = blocks.iter().filter_map(|block| block.budget.as_ref()).collect();
     let pods = join(blocks.iter().take(3).map(|block| &block.pod), ", ");
-    let Some(first) = budgets.first() else { return format!("{pods} cannot be evicted") };
+    let Some(first) = budgets.first() else {
+        return format!(
+            "{pods} cannot be evicted{}",
+            prefixed(", because ", blocks.first().map(|block| &block.why))
+        );
+    };
     let noun = if budgets.len() == 1 { "PDB" } else { "PDBs" };
     let command = cmd!("pitstop plan resolve {}", first);
     format!("blocked by {noun} {} ({pods}); for remedies, run {command}", join(&budgets, ", "))

@@ -8,16 +8,15 @@
 //!
 //! `nodes` holds the main loop and `feeds` its watches. `node_drain` and `pod_drain` track a node's pods,
 //! `ledger` tracks the PDBs, and `response` interprets refusals. `replacement` finds the pods that replace
-//! evicted ones. `safeguards` holds back harmful evictions, `pacing` those of last replicas, and `surge` those
-//! that wait for a successor. `new_nodes` follows the autoscaler, and `growth_trial` keeps the
-//! last replicas until it has delivered. `estimate` and `progress` report
+//! evicted ones. `safeguards` holds back harmful evictions, `last_pods` those that would take an application down, and
+//! `surge` those that wait for a successor. `new_nodes` follows the autoscaler. `estimate` and `progress` report
 //! progress.
 
 mod block_times;
 mod estimate;
 mod feeds;
 mod freshness;
-mod growth_trial;
+mod last_pods;
 mod ledger;
 mod log_message;
 mod manifest;
@@ -37,6 +36,7 @@ mod surge;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use last_pods::record_planned_harm;
 pub(crate) use selection::{Removal, Selection};
 pub(crate) use surge::{note_recorded_surges, record_unsurged, restore_counts};
 

@@ -1,5 +1,6 @@
 //! Follows whether a node is coming for the unschedulable pods of the applications that a drain touches.
 
+use super::last_pods::LastPods;
 use super::log_message::LogMessage;
 use super::node_drain::NodeDrain;
 use super::pod_drain::Hold;
@@ -8,7 +9,7 @@ use pitstop_backend::Error;
 use pitstop_backend::clock::now as wall;
 use pitstop_domain::cluster::apps::Application;
 use pitstop_domain::cluster::autoscaler::{Denial, NodeWait, NodeWaitState, Prospects};
-use pitstop_domain::{BudgetRow, ClusterState, GateId, PodKey, PodRow, Text};
+use pitstop_domain::{BudgetRow, ClusterState, PodKey, PodRow, Text};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
@@ -25,15 +26,9 @@ pub(super) struct NewNodes {
     requested: Option<Instant>,
     due: Option<Instant>,
     apps: BTreeMap<Application, AppWait>,
-    /// Whether the drain was allowed only because the cluster can grow. A refusal then stops it too.
-    is_growth_required: bool,
 }
 
 impl NewNodes {
-    pub(super) fn new(is_growth_required: bool) -> Self {
-        Self { is_growth_required, ..Self::default() }
-    }
-
     /// Returns whether it is too early to give up on some node.
     pub(super) fn has_open_wait(&self) -> bool {
         self.apps.values().any(|known| known.state.is_open())
@@ -56,9 +51,15 @@ impl NewNodes {
         self.prospects = prospects.ok();
     }
 
-    /// Judges those of the `unschedulable` pods that belong to the applications of `drains`.
-    pub(super) fn update(&mut self, unschedulable: &[&PodRow], drains: &mut [NodeDrain]) {
-        let pending = group_by_drained_app(unschedulable, drains);
+    /// Judges those of the `unschedulable` pods that belong to the applications of `drains`, or to those that
+    /// `last_pods` follows.
+    pub(super) fn update(
+        &mut self,
+        unschedulable: &[&PodRow],
+        drains: &mut [NodeDrain],
+        last_pods: &LastPods<'_>,
+    ) {
+        let pending = group_by_drained_app(unschedulable, drains, last_pods);
         self.apps.retain(|app, _| pending.contains_key(app));
         if pending.is_empty() {
             // The next unschedulable pod must not be judged by an old reading.
@@ -73,7 +74,8 @@ impl NewNodes {
                 .entry(app.clone())
                 .or_insert_with(|| AppWait { wait: NodeWait::default(), state: NodeWaitState::Unread });
             let prospect = self.prospects.as_ref().and_then(|it| pods.iter().map(|pod| it.of(pod)).min());
-            let needs_node = self.is_growth_required
+            // If the drain counts on a new node, a refusal ends the wait as a failure does.
+            let needs_node = last_pods.needs_node()
                 && self
                     .prospects
                     .as_ref()
@@ -154,8 +156,9 @@ impl NewNodes {
         }
 
         // The PDB's own count can lag behind a pod that has just become Ready.
-        let denial = cause.filter(|_| ready <= budget.desired)?;
-        let hold = no_node_hold(&format!("PDB {} lacks a pod", budget.key), denial, None);
+        let Denial { reason, advice, command } = cause.filter(|_| ready <= budget.desired)?;
+        let reason = format!("PDB {} lacks a pod, and no node is coming ({reason})", budget.key);
+        let hold = Hold::blocked_with_hint(reason, None, format!("{advice} ({command}), then retry"));
         Some(Hold { precedes_budget: true, ..hold })
     }
 }
@@ -163,6 +166,7 @@ impl NewNodes {
 fn group_by_drained_app<'p>(
     pods: &[&'p PodRow],
     drains: &[NodeDrain],
+    last_pods: &LastPods<'_>,
 ) -> BTreeMap<Application, Vec<&'p PodRow>> {
     let mut by_app: BTreeMap<Application, Vec<&PodRow>> = BTreeMap::new();
     if pods.is_empty() {
@@ -175,6 +179,7 @@ fn group_by_drained_app<'p>(
         .chain(removed)
         .filter(|pod| !pod.is_placeholder())
         .filter_map(Application::from_pod)
+        .chain(last_pods.followed_apps().cloned())
         .collect();
     for pod in pods {
         if let Some(app) = Application::from_pod(pod).filter(|app| drained.contains(app)) {
@@ -182,13 +187,6 @@ fn group_by_drained_app<'p>(
         }
     }
     by_app
-}
-
-/// Creates the hold that ends a drain because no node is coming. `stake` says why that keeps the pod.
-pub(super) fn no_node_hold(stake: &str, denial: &Denial, finding: Option<GateId>) -> Hold {
-    let Denial { reason, advice, command } = denial;
-    let hint = format!("{advice} ({command}), then retry");
-    Hold::blocked_with_hint(format!("{stake}, and no node is coming ({reason})"), finding, hint)
 }
 
 #[cfg(test)]

@@ -317,6 +317,11 @@ impl NodeDrain {
             .collect()
     }
 
+    /// Returns whether no pod of an earlier wave delays the pods of `wave`.
+    pub(super) fn is_due(&self, wave: Wave) -> bool {
+        self.wave.is_none_or(|(current, _)| wave <= current)
+    }
+
     /// Returns the pods that are being evicted or have left the node.
     pub(super) fn evicted_pods(&self) -> impl Iterator<Item = &PodKey> {
         let leaving = self.targets().filter(|(_, entry)| entry.wait().is_none()).map(|(key, _)| key);

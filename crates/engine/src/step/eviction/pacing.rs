@@ -3,6 +3,7 @@
 //! The first replica is evicted alone. Each later one waits for a Ready replacement, except that a quarter of
 //! a large application may be down at a time, as in a Deployment's rolling update. It does no I/O.
 
+use super::last_pods::UNSCHEDULABLE_TIMEOUT;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::apps::{AppBefore, required_ready};
 use pitstop_domain::cluster::autoscaler::{Denial, NodeWaitState};
@@ -12,9 +13,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long replacements may be unschedulable, with no node coming, before the remaining replicas are evicted,
-/// as the forecast warned.
-const UNSCHEDULABLE_GRACE: Duration = Duration::from_secs(15);
 /// How long to wait for a replacement that has failed or was not created.
 pub(super) const FAILURE_TIMEOUT: Duration = Duration::from_mins(2);
 /// How long to wait for a replacement that is starting, unless the application is known to take longer.
@@ -28,14 +26,17 @@ pub(super) fn startup_timeout(before: Option<&AppBefore>) -> Duration {
 /// The pods of one application, by state.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Replicas {
-    ready: usize,
+    pub(super) ready: usize,
     /// The Ready pods that are not on a node being drained.
-    safe: usize,
+    pub(super) safe: usize,
+    /// The pods that have room on another node, whether or not they are Ready.
+    pub(super) placed: usize,
     starting: usize,
+    /// For how long the newest of those has been starting.
+    pub(super) starting_for: Duration,
     unschedulable: usize,
-    /// Whether an evicted pod still exists, which can delay the creation of its replacement.
-    is_stopping: bool,
-    is_stateful: bool,
+    /// Whether an evicted pod still exists, which can delay its replacement.
+    pub(super) is_stopping: bool,
     /// Describes a pod that will not become Ready.
     failure: Option<String>,
     /// Describes a pod that has no node.
@@ -54,7 +55,6 @@ impl Replicas {
     ) -> Self {
         let mut counts = Self::default();
         for pod in pods.filter(|pod| !pod.is_finished()) {
-            counts.is_stateful = pod.owner_kind() == "StatefulSet";
             if pod.deleting.is_some() || evicted.contains(&pod.key) {
                 counts.is_stopping |= pod.deleting.is_none_or(|deadline| now < deadline);
             } else if pod.ready {
@@ -66,6 +66,8 @@ impl Replicas {
             } else if let Health::Stuck(why) = predict_health(pod, None, now) {
                 counts.failure = Some(format!("{} is {why}", pod.key.name));
             } else {
+                let age = pod.starting_since().map_or(Duration::ZERO, |since| now.since(since));
+                counts.starting_for = if counts.starting == 0 { age } else { age.min(counts.starting_for) };
                 counts.starting += 1;
             }
         }
@@ -74,6 +76,18 @@ impl Replicas {
 
     pub(super) fn is_starting(&self) -> bool {
         self.starting > 0
+    }
+
+    /// Returns whether a new pod has no node, and no other is starting.
+    pub(super) fn is_unschedulable(&self) -> bool {
+        self.starting == 0 && self.unschedulable > 0
+    }
+
+    /// Returns whether replacements have failed or been starting for too long, and nothing else is in progress.
+    pub(super) fn is_hopeless(&self) -> bool {
+        let is_overdue =
+            if self.is_starting() { self.starting_for >= STARTUP_TIMEOUT } else { self.failure.is_some() };
+        is_overdue && !self.is_stopping && self.unschedulable == 0
     }
 
     /// Says why there is not one more Ready pod.
@@ -109,8 +123,6 @@ pub(super) struct Pace {
     startup_timeout: Duration,
     /// Whether the application has been without a Ready pod on other nodes.
     is_exposed: bool,
-    /// Whether waiting has proved pointless.
-    pub(super) is_released: bool,
     waiting_since: Instant,
 }
 
@@ -120,7 +132,6 @@ impl Pace {
             expected: before.map_or(0, |before| before.ready),
             startup_timeout: startup_timeout(before),
             is_exposed: false,
-            is_released: false,
             waiting_since: now,
         }
     }
@@ -130,55 +141,57 @@ impl Pace {
         self.expected = required_ready(self.expected, Some(desired));
     }
 
+    /// Returns whether the application has had more than one Ready pod.
+    pub(super) fn has_several(&self) -> bool {
+        self.expected > 1
+    }
+
     pub(super) fn allowance(&mut self, replicas: &Replicas, now: Instant) -> Allowance {
         self.expected = self.expected.max(replicas.ready);
+        let is_node_awaited = replicas.node_wait.as_ref().is_some_and(NodeWaitState::is_open);
         // A pod may have been waiting for a node since before the drain. It then counts as the first replacement.
         match &replicas.node_wait {
-            _ if replicas.safe > 0 => {}
+            _ if replicas.safe > 0 || replicas.ready < 2 => {}
             Some(NodeWaitState::Unread) => return Allowance::Limited(0),
             Some(NodeWaitState::Waiting(_) | NodeWaitState::InVain(_)) => {
                 self.expected = self.expected.max(replicas.ready + 1);
             }
             Some(NodeWaitState::Unaided(_)) | None => {}
         }
-        self.is_exposed |= replicas.safe == 0 && self.expected > 1;
-        if !self.is_exposed || self.is_released {
+        self.is_exposed |= replicas.safe == 0 && self.has_several();
+        // With a Ready pod elsewhere, only a replacement that has or gets a node is worth waiting for.
+        if !self.is_exposed || (replicas.safe > 0 && replicas.is_unschedulable() && !is_node_awaited) {
             self.waiting_since = now;
             return Allowance::All;
         }
 
         let limit = if replicas.safe == 0 { 1 } else { (self.expected / 4).max(1) };
         let available = limit.saturating_sub(self.expected - replicas.ready);
-        if available > 0 || (replicas.is_stopping && (replicas.is_stateful || replicas.unschedulable == 0)) {
+        let has_failed = replicas.failure.is_some() && replicas.safe > 0;
+        if available > 0 || (replicas.is_stopping && !has_failed) || is_node_awaited {
             self.waiting_since = now;
             return Allowance::Limited(available);
         }
 
-        match &replicas.node_wait {
-            Some(NodeWaitState::Unread | NodeWaitState::Waiting(_)) => {
-                self.waiting_since = now;
-                return Allowance::Limited(0);
-            }
-            Some(NodeWaitState::InVain(denial)) if replicas.starting == 0 => {
-                return Allowance::NoNode(denial.clone());
-            }
-            Some(NodeWaitState::InVain(_) | NodeWaitState::Unaided(_)) | None => {}
-        }
-
-        let is_unschedulable = replicas.starting == 0 && replicas.unschedulable > 0;
-        let timeout = match replicas.starting {
-            0 if is_unschedulable => UNSCHEDULABLE_GRACE,
-            0 => FAILURE_TIMEOUT,
-            _ => self.startup_timeout,
+        let denial = replicas.node_wait.as_ref().and_then(NodeWaitState::denial);
+        let timeout = match &replicas.node_wait {
+            _ if replicas.is_starting() => self.startup_timeout,
+            Some(NodeWaitState::InVain(_)) => Duration::ZERO,
+            _ if replicas.is_unschedulable() => UNSCHEDULABLE_TIMEOUT,
+            _ => FAILURE_TIMEOUT,
         };
         if now.saturating_duration_since(self.waiting_since) < timeout {
             return Allowance::Limited(0);
         }
-        if is_unschedulable || replicas.safe > 0 {
-            self.is_released = true;
+        if replicas.safe > 0 {
             return Allowance::All;
         }
 
+        if replicas.is_unschedulable() {
+            return denial
+                .cloned()
+                .map_or_else(|| Allowance::Exhausted(replicas.describe_lack()), Allowance::NoNode);
+        }
         Allowance::Exhausted(replicas.failure.clone().unwrap_or_else(|| {
             let state = if replicas.starting > 0 { "became Ready" } else { "was created" };
             format!("no replacement {state} within {}", format_duration(timeout))
@@ -254,17 +267,17 @@ mod tests {
         let cases = [
             (lacking(0, 0, None), Some((120, End::Keeps))),
             (lacking(1, 0, None), Some((600, End::Keeps))),
-            (lacking(0, 1, None), Some((15, End::Evicts))),
+            (lacking(0, 1, None), Some((15, End::Keeps))),
+            (Replicas { safe: 1, ..lacking(0, 1, None) }, Some((0, End::Evicts))),
             (lacking(1, 1, None), Some((600, End::Keeps))),
             (replicas(2, 1, 1), Some((600, End::Evicts))),
-            (lacking(0, 1, Some(NodeWaitState::Unaided(None))), Some((15, End::Evicts))),
+            (lacking(0, 1, Some(NodeWaitState::Unaided(None))), Some((15, End::Keeps))),
             (lacking(0, 1, Some(NodeWaitState::Unread)), None),
             (lacking(0, 1, Some(NodeWaitState::Waiting(String::new()))), None),
             (lacking(0, 1, in_vain()), Some((0, End::NoNode))),
             (lacking(1, 1, in_vain()), Some((600, End::Keeps))),
             (Replicas { is_stopping: true, ..lacking(0, 0, None) }, None),
-            (Replicas { is_stopping: true, ..lacking(0, 1, None) }, Some((15, End::Evicts))),
-            (Replicas { is_stopping: true, is_stateful: true, ..lacking(0, 1, None) }, None),
+            (Replicas { is_stopping: true, ..lacking(0, 1, None) }, None),
         ];
 
         let start = Instant::now();

@@ -65,13 +65,24 @@ pub(super) struct Hold {
     pub(super) obstacle: Option<Obstacle>,
     /// Whether the pod only waits for the check that its replacement can start.
     pub(super) awaits_inspection: bool,
+    /// Whether it is decided anew by a forecast on fresh state.
+    pub(super) awaits_forecast: bool,
+    /// Whether it follows from the rule for last pods.
+    pub(super) keeps_last_pod: bool,
     /// Whether it applies even while the PDB refuses the eviction, because the hold is what unblocks that.
     pub(super) precedes_budget: bool,
 }
 
 impl Hold {
     pub(super) fn waiting(reason: String) -> Self {
-        Self { wait: Wait::new(reason), obstacle: None, awaits_inspection: false, precedes_budget: false }
+        Self {
+            wait: Wait::new(reason),
+            obstacle: None,
+            awaits_inspection: false,
+            awaits_forecast: false,
+            keeps_last_pod: false,
+            precedes_budget: false,
+        }
     }
 
     /// Creates a hold that ends the drain, unless it clears while other pods leave or `finding` is accepted.

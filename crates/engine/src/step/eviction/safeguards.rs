@@ -2,30 +2,29 @@
 //!
 //! Each pod is inspected shortly before its eviction, because the forecast may be minutes or hours old.
 
-use super::growth_trial::{GrowthTrial, Outlook};
+use super::last_pods::{LastPods, Outlook, Sight};
 use super::ledger::{Ledger, Wait};
-use super::new_nodes::{NewNodes, no_node_hold};
+use super::new_nodes::NewNodes;
 use super::node_drain::NodeDrain;
-use super::pacing::{Allowance, Pace, Replicas};
 use super::pod_drain::{Hold, PodDrain};
 use super::surge::Surges;
 use crate::check::autoscaling::{is_unschedulable, read_prospects};
 use crate::context::StepContext;
-use crate::setup::reservations::{BudgetReservation, ReservationPurpose};
 use crate::setup::webhook_turns::Round;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use pitstop_backend::Error;
-use pitstop_backend::clock::now as wall;
 use pitstop_backend::kube::MAX_INSPECTED_OWNERS;
 use pitstop_domain::base::text::prefixed;
-use pitstop_domain::cluster::apps::{AppBefore, Application};
-use pitstop_domain::cluster::autoscaler::Prospects;
+use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::cluster::autoscaler::{Prospects, is_autoscaler};
 use pitstop_domain::cluster::inspection::{Hazard, Inspection};
 use pitstop_domain::cluster::webhook_cycle::{AwaitedWebhook, describe_wait};
-use pitstop_domain::forecast::drain::{is_protected, needs_inspection, replicated_app};
-use pitstop_domain::{BudgetKey, Failure, GateId, NodeName, PodKey, PodRow, TableKind, Text};
+use pitstop_domain::forecast::drain::needs_inspection;
+use pitstop_domain::forecast::last_pod::protected_app;
+use pitstop_domain::forecast::wave::Wave;
+use pitstop_domain::{Failure, GateId, PodKey, PodRow, TableKind, Text};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -75,29 +74,16 @@ pub(super) struct Safeguards<'a> {
     inspection_error: Option<String>,
     /// The owners whose pods cannot start again and are evicted anyway, as the operator has decided.
     unstartable: BTreeSet<Text>,
-    /// The owners whose replacements the forecast has ruled out, so that there is nothing to wait for.
-    pinned: BTreeSet<Text>,
-    baseline: Vec<AppBefore>,
-    /// Whether the run had evicted nothing before this step, so that `baseline` is still accurate.
-    is_baseline_current: bool,
-    /// `None` for an application that is known to keep Ready pods elsewhere.
-    paces: BTreeMap<Application, Option<Pace>>,
-    /// Keeps the roll's other drains from evicting an application's pods until they have seen this one's
-    /// eviction.
-    turns: BTreeMap<Application, (BudgetReservation, Instant)>,
     polled: BTreeMap<Text, PolledPods>,
     /// When each application's desired size was last requested.
     sized_at: BTreeMap<Application, Instant>,
     surges: Option<Surges<'a>>,
     pub(super) new_nodes: NewNodes,
-    /// Whether a pod was waiting for a node before the drain, so that a single Ready replica may have a sibling.
-    has_awaited_pods: bool,
-    trial: Option<GrowthTrial>,
+    pub(super) last_pods: LastPods<'a>,
 }
 
 impl<'a> Safeguards<'a> {
     pub(super) fn new(ctx: &'a StepContext, surges: Option<Surges<'a>>) -> Self {
-        let checkpoint = ctx.checkpoint();
         Self {
             ctx,
             requests: FuturesUnordered::new(),
@@ -105,18 +91,12 @@ impl<'a> Safeguards<'a> {
             cycle_backends: BTreeMap::new(),
             inspection_due: Some(Instant::now()),
             inspection_error: None,
-            unstartable: checkpoint.unstartable,
-            pinned: checkpoint.pinned,
-            baseline: checkpoint.apps,
-            is_baseline_current: checkpoint.moved.is_empty(),
-            paces: BTreeMap::new(),
-            turns: BTreeMap::new(),
+            unstartable: ctx.checkpoint().unstartable,
             polled: BTreeMap::new(),
             sized_at: BTreeMap::new(),
             surges,
-            new_nodes: NewNodes::new(checkpoint.needs_node_after.is_some()),
-            trial: checkpoint.needs_node_after.map(GrowthTrial::new),
-            has_awaited_pods: checkpoint.has_awaited_pods,
+            new_nodes: NewNodes::default(),
+            last_pods: LastPods::new(ctx),
         }
     }
 
@@ -160,17 +140,9 @@ impl<'a> Safeguards<'a> {
                 }
             }
             Fetched::Prospects(prospects) => self.new_nodes.store(prospects, now),
-            Fetched::Outlook(outlook) => {
-                if let Some(trial) = &mut self.trial {
-                    trial.store(outlook.ok(), now);
-                }
-            }
-            Fetched::Surge => {}
-            Fetched::Size(app, desired) => {
-                if let (Some(Some(pace)), Some(desired)) = (self.paces.get_mut(&app), desired) {
-                    pace.limit_to(desired);
-                }
-            }
+            Fetched::Outlook(outlook) => self.last_pods.store_forecast(outlook, now),
+            Fetched::Size(app, Some(desired)) => self.last_pods.store_size(&app, desired),
+            Fetched::Surge | Fetched::Size(_, None) => {}
             Fetched::Pods(namespace, rows) => {
                 self.polled.insert(namespace, PolledPods { rows: rows.ok(), due: Some(now + POLL_INTERVAL) });
             }
@@ -188,65 +160,47 @@ impl<'a> Safeguards<'a> {
     ) {
         self.forget_outdated_backends();
         self.follow_new_nodes(drains, ledger, now);
+        if self.last_pods.needs_node() {
+            let pods = drains.iter_mut().flat_map(|drain| drain.pods.values_mut());
+            pods.filter(|entry| entry.row.ready && is_autoscaler(&entry.row))
+                .for_each(|entry| entry.wave = Wave::Autoscaler);
+        }
+
         let mut holds = self.surge_holds(drains, active, ledger, now);
-        let mut apps: BTreeMap<Application, Vec<&PodDrain>> = BTreeMap::new();
-        let is_paced =
-            !self.ctx.shared.plan.drain.disable_eviction && !self.is_accepted(&GateId::LastReplica);
-        let mut candidates = Vec::new();
-        let unsent = active.iter().flat_map(|index| drains[*index].pods.values());
-        for entry in unsent.filter(|entry| entry.is_evictable() && entry.wait().is_some()) {
+        let mut unsent = Vec::new();
+        // The pods that a surge keeps for last, which wait for their own replicas to leave.
+        let mut reserved = Vec::new();
+        let entries = active.iter().flat_map(|index| drains[*index].pods.values());
+        for entry in entries.filter(|entry| entry.is_evictable() && entry.wait().is_some()) {
             let row = &entry.row;
-            if holds.contains_key(&row.key) {
+            if let Some(hold) = holds.get(&row.key) {
+                reserved.extend((!hold.precedes_budget).then_some(row));
                 // Its successor changes the result, as for the last backend of a webhook.
                 self.inspected.remove(&row.key);
                 continue;
             }
-            candidates.push(row);
+            unsent.push(entry);
             if self.has_hazard(row) && self.is_accepted(&GateId::CannotStart) {
                 self.unstartable.extend(row.owner.as_ref().map(|owner| owner.uid.clone()));
             }
             holds.extend(self.hazard_hold(entry, now).map(|hold| (row.key.clone(), hold)));
-
-            if let Some(app) = replicated_app(row)
-                && is_paced
-                && row.ready
-                && !self.has_hazard(row)
-                && !self.is_unstartable(row)
-                && !row.owner.as_ref().is_some_and(|owner| self.pinned.contains(&owner.uid))
-                && !is_protected(&ledger.cluster, row)
-            {
-                apps.entry(app).or_default().push(entry);
-            }
         }
 
-        self.turns.retain(|_, (_, until)| now < *until);
-        for (app, mut pods) in apps {
-            let (allowed, hold) = match self.allowance(&app, pods.len(), drains, ledger, now) {
-                Allowance::All => continue,
-                Allowance::Limited(count) => {
-                    let node =
-                        prefixed("; ", self.new_nodes.state(&app).and_then(|wait| wait.describe("it")));
-                    (count, Hold::waiting(format!("waiting for a Ready replacement in {app}{node}")))
-                }
-                Allowance::Exhausted(why) => (0, last_replica_hold(&app, &why)),
-                Allowance::NoNode(denial) => {
-                    (0, no_node_hold(&format!("{app} lacks a replica"), &denial, Some(GateId::LastReplica)))
-                }
-            };
-            // A pod whose eviction is refused must not keep the others waiting.
-            pods.sort_by_key(|entry| (entry.tries, entry.wave));
-            holds.extend(pods.iter().skip(allowed).map(|entry| (entry.row.key.clone(), hold.clone())));
+        for (pod, mut hold) in self.last_pod_holds(&unsent, drains, ledger, now) {
+            match holds.get(&pod) {
+                Some(other) if !other.awaits_inspection => continue,
+                // The inspection and the forecast run at the same time.
+                Some(_) => hold.awaits_inspection = hold.awaits_forecast && !hold.keeps_last_pod,
+                None => {}
+            }
+            holds.insert(pod, hold);
         }
 
-        if let Some(trial) = self.trial.as_mut().filter(|_| is_paced) {
-            let pods_in = |namespace: &Text| known_pods(&self.polled, ledger, namespace);
-            for (pod, hold) in trial.holds(&candidates, drains, &ledger.cluster, &self.new_nodes, pods_in) {
-                if holds.get(&pod).is_none_or(|other| other.awaits_inspection) {
-                    holds.insert(pod, hold);
-                }
-            }
-            let forecast = trial.begin_forecast(self.ctx, drains, now);
-            self.requests.extend(forecast.map(|forecast| forecast.map(Fetched::Outlook).boxed()));
+        for row in reserved {
+            let replicas = unsent.iter().filter(|entry| protected_app(&entry.row) == protected_app(row));
+            let mut theirs = replicas.filter_map(|entry| holds.get(&entry.row.key));
+            let stop = theirs.find(|hold| hold.keeps_last_pod && hold.obstacle.is_some()).cloned();
+            holds.extend(stop.map(|stop| (row.key.clone(), stop)));
         }
 
         // Whoever has accepted a block is going to resolve it while the drain waits.
@@ -269,6 +223,70 @@ impl<'a> Safeguards<'a> {
         }
     }
 
+    /// Returns the holds with which no application loses its last Ready pod.
+    fn last_pod_holds(
+        &mut self,
+        unsent: &[&PodDrain],
+        drains: &[NodeDrain],
+        ledger: &Ledger,
+        now: Instant,
+    ) -> BTreeMap<PodKey, Hold> {
+        if self.ctx.shared.plan.resolve.as_ref().is_some_and(|remedy| remedy.causes_downtime) {
+            return BTreeMap::new();
+        }
+
+        // A pod that cannot start again has a finding of its own.
+        let can_go_down = |row: &PodRow| {
+            row.ready && protected_app(row).is_some() && !self.has_hazard(row) && !self.is_unstartable(row)
+        };
+        let serving: Vec<&PodDrain> =
+            unsent.iter().copied().filter(|entry| can_go_down(&entry.row)).collect();
+        if !ledger.cluster.was_listed(TableKind::Pods) {
+            let mut namespaces: BTreeSet<Text> =
+                serving.iter().map(|entry| entry.row.key.namespace.clone()).collect();
+            namespaces.extend(self.last_pods.followed_apps().map(|app| app.namespace.clone()));
+            for namespace in namespaces {
+                self.poll(&namespace, now);
+            }
+        }
+
+        let sight = Sight {
+            drains,
+            cluster: &ledger.cluster,
+            new_nodes: &self.new_nodes,
+            pods_in: &|namespace| known_pods(&self.polled, ledger, namespace),
+            evicted: drains.iter().flat_map(NodeDrain::evicted_pods).collect(),
+            drained: drains
+                .iter()
+                .map(|drain| drain.node.clone())
+                .chain(self.ctx.shared.siblings())
+                .collect(),
+            now,
+        };
+        let holds = self.last_pods.holds(unsent, &serving, &sight);
+        for app in std::mem::take(&mut self.last_pods.unsized_apps) {
+            self.poll_size(&app, now);
+        }
+        holds
+    }
+
+    /// Starts a forecast, if a pod waits for nothing else.
+    pub(super) fn forecast_if_due(&mut self, drains: &[NodeDrain], now: Instant) {
+        let is_due = |drain: &NodeDrain| {
+            drain.pods.values().any(|entry| {
+                let hold = entry
+                    .hold
+                    .as_ref()
+                    .filter(|hold| hold.awaits_forecast && entry.wait() == Some(&hold.wait));
+                hold.is_some() && drain.is_due(entry.wave)
+            })
+        };
+        if drains.iter().any(is_due) {
+            let forecast = self.last_pods.request_forecast(drains, now);
+            self.requests.extend(forecast.map(|forecast| forecast.map(Fetched::Outlook).boxed()));
+        }
+    }
+
     /// Has the backends in cycles of webhooks inspected again, if another one was evicted meanwhile.
     fn forget_outdated_backends(&mut self) {
         let round = self.ctx.backends().reserved.webhook_turns.round();
@@ -288,7 +306,7 @@ impl<'a> Safeguards<'a> {
         let polled = self.polled.values().flat_map(|polled| polled.rows.iter().flatten());
         let pending: Vec<&PodRow> = watched.chain(polled).filter(|pod| is_unschedulable(pod)).collect();
         let has_claims = pending.iter().any(|pod| !pod.claims.is_empty());
-        self.new_nodes.update(&pending, drains);
+        self.new_nodes.update(&pending, drains, &self.last_pods);
 
         if self.new_nodes.begin_reading(now) {
             let cluster = self.ctx.cluster().clone();
@@ -305,7 +323,7 @@ impl<'a> Safeguards<'a> {
         ledger: &Ledger,
         now: Instant,
     ) -> BTreeMap<PodKey, Hold> {
-        if (self.surges.is_some() || self.trial.is_some()) && !ledger.cluster.was_listed(TableKind::Pods) {
+        if self.surges.is_some() && !ledger.cluster.was_listed(TableKind::Pods) {
             for (key, _) in active.iter().flat_map(|index| drains[*index].targets()) {
                 self.poll(&key.namespace, now);
             }
@@ -401,111 +419,6 @@ impl<'a> Safeguards<'a> {
         }
     }
 
-    /// Decides how many of the `local` Ready pods of `app` may be evicted now.
-    fn allowance(
-        &mut self,
-        app: &Application,
-        local: usize,
-        drains: &[NodeDrain],
-        ledger: &Ledger,
-        now: Instant,
-    ) -> Allowance {
-        let siblings = self.ctx.shared.siblings();
-        if !self.paces.contains_key(app) {
-            let pace = self.initial_pace(app, local, drains, ledger, now);
-            self.paces.insert(app.clone(), pace);
-        }
-
-        let is_paced = matches!(self.paces.get(app), Some(Some(pace)) if !pace.is_released);
-        if !is_paced {
-            return Allowance::All;
-        }
-
-        // Nothing is evicted while the number of replicas is unknown.
-        let Some(replicas) = self.count_replicas(app, drains, ledger, now) else {
-            return Allowance::Limited(0);
-        };
-        let Some(Some(pace)) = self.paces.get_mut(app) else { return Allowance::All };
-
-        let allowance = pace.allowance(&replicas, now);
-        if allowance == Allowance::Limited(0) && replicas.is_settled() {
-            self.poll_size(app, now);
-        }
-
-        match allowance {
-            Allowance::Limited(1..) if !siblings.is_empty() && !self.take_turn(app, now) => {
-                Allowance::Limited(0)
-            }
-            Allowance::Exhausted(_) if self.is_accepted(&GateId::Applications) => Allowance::All,
-            allowance => allowance,
-        }
-    }
-
-    /// Returns how the evictions of `app` are paced, or `None` if the baseline proves that they need not be.
-    fn initial_pace(
-        &self,
-        app: &Application,
-        local: usize,
-        drains: &[NodeDrain],
-        ledger: &Ledger,
-        now: Instant,
-    ) -> Option<Pace> {
-        let before = self.baseline.iter().find(|before| before.app == *app);
-        let nodes: Vec<NodeName> = drains.iter().map(|drain| drain.node.clone()).collect();
-        let displaced = match &self.ctx.shared.roll {
-            Some(roll) => roll.displaced_pods(&nodes, app),
-            None => 0,
-        };
-
-        // Either a replica stays Ready on another node, or there is no second one to protect.
-        let is_single = |before: &AppBefore| before.ready < 2 && !self.has_awaited_pods;
-        let is_safe = before.is_some_and(|before| before.ready > local + displaced || is_single(before));
-        // The exemption only saves polling. With a watch, or the polls of surges, current counts cost nothing.
-        let are_counts_free = ledger.cluster.was_listed(TableKind::Pods) || self.surges.is_some();
-        if is_safe && !are_counts_free && self.is_baseline_current && drains.len() == 1 {
-            return None;
-        }
-        Some(Pace::new(before, now))
-    }
-
-    /// Counts the replicas of `app` from the watch or, without one, from a poll. Returns `None` until a poll
-    /// has a result.
-    fn count_replicas(
-        &mut self,
-        app: &Application,
-        drains: &[NodeDrain],
-        ledger: &Ledger,
-        now: Instant,
-    ) -> Option<Replicas> {
-        if !ledger.cluster.was_listed(TableKind::Pods) {
-            self.poll(&app.namespace, now);
-        }
-
-        let mut pods = known_pods(&self.polled, ledger, &app.namespace)?;
-        pods.retain(|pod| {
-            pod.workload() == Some(app.name.as_str()) && replicated_app(pod).as_ref() == Some(app)
-        });
-
-        let evicted: BTreeSet<&PodKey> = drains.iter().flat_map(NodeDrain::evicted_pods).collect();
-        let drained =
-            drains.iter().map(|drain| drain.node.clone()).chain(self.ctx.shared.siblings()).collect();
-        let mut replicas = Replicas::count(pods.into_iter(), &evicted, &drained, wall());
-        replicas.node_wait = self.new_nodes.state(app).cloned();
-        Some(replicas)
-    }
-
-    /// Reserves `app` among the drains of a roll. Returns `false` if another drain holds it.
-    fn take_turn(&mut self, app: &Application, now: Instant) -> bool {
-        // A PDB's name cannot contain a slash.
-        let key =
-            BudgetKey { namespace: app.namespace.clone(), name: format!("{}/{}", app.kind, app.name).into() };
-        let held = self.turns.remove(app).map(|(turn, _)| turn);
-        let turn =
-            held.or_else(|| self.ctx.backends().reserved.try_reserve(&key, ReservationPurpose::Eviction));
-        self.turns.extend(turn.map(|turn| (app.clone(), (turn, now + POLL_INTERVAL * 2))));
-        self.turns.contains_key(app)
-    }
-
     /// Reads the desired size of `app` in the background, unless that was done recently.
     fn poll_size(&mut self, app: &Application, now: Instant) {
         if self.sized_at.get(app).is_some_and(|at| now - *at < INSPECTION_TTL) {
@@ -551,8 +464,4 @@ fn known_pods<'p>(
 
 fn uncertain_hold(why: &str) -> Hold {
     Hold { wait: Wait::new(format!("waiting because {why}")).uncertain(), ..Hold::waiting(String::new()) }
-}
-
-fn last_replica_hold(app: &Application, why: &str) -> Hold {
-    Hold::blocked(format!("{app} has no Ready replica on another node: {why}"), Some(GateId::LastReplica))
 }

@@ -50,6 +50,7 @@ pub(crate) fn cluster(nodes: &[NodeRow], pods: &[PodRow], budgets: &[BudgetRow])
 pub(crate) fn forecast_input(cluster: &ClusterState) -> ForecastInput<'_> {
     ForecastInput {
         is_paced: true,
+        just_evicted: None,
         cluster,
         missing_daemonsets: BTreeSet::new(),
         admission: WebhookBackends::default(),
@@ -207,7 +208,9 @@ proptest! {
             if always { row.unhealthy = UnhealthyPolicy::AlwaysAllow; }
             row
         }).collect();
-        let told = forecast_for(&pods, &budgets, &DrainOptions::default());
+        let cluster = cluster(&[node("worker-1"), node("worker-2")], &pods, &budgets);
+        let input = ForecastInput { is_paced: false, ..forecast_input(&cluster) };
+        let told = single(forecast(&input, &["worker-1".into()], &DrainOptions::default())).pods;
         let moves: Vec<bool> = told.iter().map(|one| one.expectation == Expectation::Moves).collect();
         prop_assert_eq!(moves, reference_evictions(&pods, &budgets));
     }
@@ -289,11 +292,8 @@ fn unschedulable_replacement_blocks_further_evictions() {
     assert_eq!(count_unschedulable(&result), 1);
 
     let free = forecast_worker_1(&nodes, &pods, &[]);
-    assert_eq!(
-        (free.verdict, free.pods.len()),
-        (DrainVerdict::Finishes, 3),
-        "without a PDB, no eviction waits for capacity"
-    );
+    let kept = free.pods.iter().filter(|pod| pod.avoided_outage().is_some());
+    assert_eq!((free.verdict.is_blocked(), kept.count()), (true, 1), "without a PDB, the last pod stays");
 }
 
 #[test]

@@ -25,7 +25,7 @@ fn blocked_pod_is_no_downtime_and_does_not_move() {
 fn replacement_without_a_node_lacks_capacity() {
     let nodes = [node("worker-1"), NodeRow { cordoned: true, ..node("worker-2") }];
     let found = obstacles_on(&nodes, &[pod("a", "web")], &[]);
-    assert_eq!(kinds(&found), [ObstacleKind::Capacity, ObstacleKind::Downtime]);
+    assert_eq!(kinds(&found), [ObstacleKind::LastReplica, ObstacleKind::Capacity]);
 }
 
 #[test]

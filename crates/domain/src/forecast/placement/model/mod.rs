@@ -192,7 +192,8 @@ impl<'a> SchedulingModel<'a> {
         self.register(row, node)
     }
 
-    fn occupy(&mut self, row: &'a PodRow, node: usize) {
+    /// Takes the room of a pod on a node, without tracking the pod.
+    pub(crate) fn occupy(&mut self, row: &'a PodRow, node: usize) {
         let volumes = self.volumes_of(row);
         self.update_node(node, |node| {
             node.load.add(row);
@@ -377,6 +378,17 @@ impl<'a> SchedulingModel<'a> {
         });
         let first = fits.next()?;
         (fits.next().is_none() && self.nodes.len() > 1).then_some(&first.row.name)
+    }
+
+    /// Returns whether a node other than its own could run `pod`, if it were in service and had room.
+    pub(crate) fn has_other_node(&self, pod: &PodRow) -> bool {
+        let own = pod.node.as_ref().and_then(|node| self.node(self.node_index(node)?));
+        let volumes = self.bound_volumes(pod);
+        self.nodes.iter().map(|node| node.row).any(|node| {
+            pod.node.as_ref() != Some(&node.name)
+                && super::filters::could_host(pod, node, own)
+                && volumes.iter().all(|volume| volume.is_accessible_from(node))
+        })
     }
 
     fn bound_volumes(&self, pod: &PodRow) -> Vec<&'a VolumeRow> {

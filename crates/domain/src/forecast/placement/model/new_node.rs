@@ -16,7 +16,7 @@ impl SchedulingModel<'_> {
         growth: &Growth,
         excluded: &BTreeSet<usize>,
     ) -> Option<usize> {
-        if needs_existing_node(pod, self.bound_volumes(pod).into_iter()) || !self.can_return_to_node(pod) {
+        if !self.could_use_new_node(pod) || !self.can_return_to_node(pod) {
             return None;
         }
 
@@ -37,6 +37,11 @@ impl SchedulingModel<'_> {
                 && growth.may_copy(row)
                 && find_rule_obstacle(pod, &empty, &state).is_none()
         })
+    }
+
+    /// Returns whether nothing ties `pod` to hosts that exist.
+    pub(crate) fn could_use_new_node(&self, pod: &PodRow) -> bool {
+        !needs_existing_node(pod, self.bound_volumes(pod).into_iter())
     }
 
     /// Adds a copy of the node `template`, and returns its index. The scheduler never selects it.

@@ -10,6 +10,7 @@ fn remedy_request(remedy: Remedy, is_unsure: bool) -> Request {
         ready_while_cordoned: None,
         awaits_cordon: false,
         is_unreplaced: false,
+        causes_downtime: false,
         budget,
         remedy,
         targets: vec![target],

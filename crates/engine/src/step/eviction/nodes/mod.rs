@@ -196,9 +196,12 @@ impl<'a> Drain<'a> {
             if let Some(outcome) = self.selection_outcome() {
                 return Ok(outcome);
             }
-            if let Some(result) = self.result() {
+            if let Some(result) = self.result()
+                && (result.is_err() || !safeguards.last_pods.is_waiting())
+            {
                 self.save_stop_times()?;
-                return self.conclude(result?).await;
+                let homeless = safeguards.last_pods.homeless().cloned().collect();
+                return self.conclude(result?, homeless).await;
             }
         }
     }
@@ -297,7 +300,8 @@ impl<'a> Drain<'a> {
                 let timeout = format_duration(self.options.timeout);
                 let failure =
                     failure!(Timeout, "{node} was not drained within {timeout}").with_hint(REMEDY_HINT);
-                self.fail(index, failure.with_cause(format!("remaining: {remaining}")));
+                let failure = failure.with_cause(format!("remaining: {remaining}"));
+                self.fail(index, self.ctx.explain_timeout(failure));
             }
         }
 
@@ -373,6 +377,7 @@ impl<'a> Drain<'a> {
         }
 
         safeguards.inspect_due_pods(&self.drains, now);
+        safeguards.forecast_if_due(&self.drains, now);
         for (index, key) in &ready {
             if self.drains[*index].pods.get(key).is_some_and(PodDrain::is_unmanaged) {
                 manifest::save(self.ctx, key).await;

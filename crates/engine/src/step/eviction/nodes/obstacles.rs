@@ -5,7 +5,8 @@ use crate::context::StepResult;
 use crate::step::eviction::is_last_drain;
 use crate::step::eviction::pod_drain::Obstacle;
 use pitstop_domain::base::text::{abbreviate, join};
-use pitstop_domain::{Failure, FailureKind, GateId, NodeName, Outcome, PodKey};
+use pitstop_domain::forecast::last_pod::Harm;
+use pitstop_domain::{Failure, FailureKind, GateId, NodeName, Outcome, PodKey, cmd};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_LISTED_PODS: usize = 12;
@@ -15,7 +16,26 @@ impl Drain<'_> {
     ///
     /// As in kubectl, a missing permission does not keep the run's other nodes from being drained. The last
     /// drain step retries such pods and reports them.
-    pub(super) async fn conclude(&mut self, outcome: Outcome) -> StepResult {
+    ///
+    /// `homeless` are the applications whose last pod has left for a place that has not come.
+    pub(super) async fn conclude(&mut self, outcome: Outcome, homeless: Vec<Harm>) -> StepResult {
+        let result = self.report_obstacles(outcome).await;
+        let Some(first) = homeless.first() else { return result };
+        for harm in &homeless {
+            self.ctx.is_finding_accepted(&GateId::LastReplica.for_app(&harm.app), &harm.to_string()).await;
+        }
+
+        let uncordon = cmd!("pitstop uncordon {}", ..self.drains.iter().map(|drain| &drain.node));
+        let failure = Failure::new(FailureKind::Denied, first.to_string())
+            .with_causes(homeless.iter().skip(1).map(Harm::to_string))
+            .with_hint(format!("an uncordon restores it ({uncordon}); or {}, then retry", first.advice));
+        Err(match result {
+            Ok(_) => failure,
+            Err(other) => failure.with_causes(other.causes),
+        })
+    }
+
+    async fn report_obstacles(&mut self, outcome: Outcome) -> StepResult {
         let mut nodes: Vec<NodeName> = Vec::new();
         let mut remaining: Vec<(PodKey, Obstacle)> = Vec::new();
         for (drain, state) in self.drains.iter().zip(&self.states) {

@@ -1,0 +1,33 @@
+//! Records what the plan has shown for the applications on a node. The drain does no more harm than that.
+
+use crate::check::forecast::DrainForecast;
+use crate::context::StepContext;
+use crate::store::checkpoint::PlannedHarm;
+use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::forecast::surge::Surge;
+use pitstop_domain::{Failure, NodeName};
+
+/// Saves the harm that `forecast` shows for `node`.
+pub(crate) fn record_planned_harm(
+    ctx: &StepContext,
+    node: &NodeName,
+    forecast: &DrainForecast,
+) -> Result<(), Failure> {
+    let mut planned = PlannedHarm { needs_node: forecast.needs_node(), ..PlannedHarm::default() };
+    for pod in forecast.pods() {
+        if let Some(last) = &pod.last_pod {
+            planned.stranded.extend(last.ruling.strands().then(|| last.app.clone()));
+            planned.requesting.extend(last.ruling.may_request_node().then(|| last.app.clone()));
+        }
+        if pod.surge.as_ref().is_some_and(Surge::protects_pod) {
+            planned
+                .surged
+                .extend(forecast.cluster.pods().rows().get(&pod.pod).and_then(Application::from_pod));
+        }
+    }
+
+    if ctx.checkpoint().planned_harm.get(node) == Some(&planned) {
+        return Ok(());
+    }
+    ctx.save(|checkpoint| drop(checkpoint.planned_harm.insert(node.clone(), planned)))
+}
