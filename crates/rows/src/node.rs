@@ -114,6 +114,8 @@ impl Wire for NodeWire {
         let cordon = if self.spec.unschedulable { self.cordon_note() } else { None };
         let has_own_annotations = self.has_cordon_annotations();
         let has_own_metadata = has_own_annotations || self.label(EXCLUDE_LABEL) == Some(EXCLUDED_BY_PITSTOP);
+        // A run can protect a node from autoscalers whoever has cordoned it.
+        let has_cordon_note = annotation::OF_CORDON.iter().any(|key| self.annotation(key).is_some());
         let is_reboot_pending = self.is_reboot_pending();
         let Self { metadata, spec, status } = self;
         let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
@@ -136,7 +138,7 @@ impl Wire for NodeWire {
             surges,
             has_stale_marks: !spec.unschedulable
                 && (has_own_metadata || conditions.iter().any(NodeCondition::is_own)),
-            has_stale_annotations: is_foreign_cordon && has_own_annotations,
+            has_stale_annotations: is_foreign_cordon && has_cordon_note,
             conditions,
             roles: roles(&metadata.labels, &status.conditions),
             readiness: readiness(ready),

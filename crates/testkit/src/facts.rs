@@ -101,7 +101,7 @@ pub fn summarize(view: &RunView, state: RunState, remaining: usize, open: &[Opti
     for change in open.iter().flatten() {
         match change {
             Change::Cordon(node) | Change::Exclude(node) => drop(report.cordons.insert(node.to_string())),
-            Change::Tidy(node) => drop(report.marked.insert(node.to_string())),
+            Change::Tidy(node) | Change::Guard(node) => drop(report.marked.insert(node.to_string())),
             Change::TakeLock => report.has_lock = true,
             Change::Borrow(TemporaryChange::NodesMarked { .. }) => report.has_taints = true,
             Change::Borrow(TemporaryChange::HostPod { .. }) => report.has_host_pods = true,

@@ -2,6 +2,7 @@
 
 mod diagnosis;
 mod growth;
+mod guard;
 mod last_pods;
 mod prospects;
 mod removal;

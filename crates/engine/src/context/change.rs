@@ -217,7 +217,7 @@ impl StepContext {
         let event = RunChange::Recorded { step: self.index, what: change.clone(), is_made, patch: None };
         self.shared.events.emit(event).await;
         // A user who aborts the run from another machine must be able to see the cordon.
-        if !is_made && matches!(change, Change::Cordon(_) | Change::Exclude(_)) {
+        if !is_made && matches!(change, Change::Cordon(_) | Change::Exclude(_) | Change::Guard(_)) {
             self.shared.sync_journal_copy(self.index, false).await;
         }
     }

@@ -49,7 +49,12 @@ pub(crate) fn is_unanswered(error: &Error) -> bool {
 fn needs_undo(change: &Change) -> bool {
     matches!(
         change,
-        Change::Cordon(_) | Change::Exclude(_) | Change::Mark(_) | Change::TakeLock | Change::Borrow(_)
+        Change::Cordon(_)
+            | Change::Exclude(_)
+            | Change::Guard(_)
+            | Change::Mark(_)
+            | Change::TakeLock
+            | Change::Borrow(_)
     )
 }
 

@@ -76,6 +76,7 @@ pub(super) fn describe_cordon_owner(row: &NodeRow) -> String {
 pub(crate) async fn cordon(ctx: &StepContext) -> StepResult {
     let departure = Box::pin(own_node::plan_departure(ctx)).await?;
     let cordoned = ensure_cordoned(ctx).await?;
+    let is_protected = Box::pin(super::autoscaler_guard::after_cordon(ctx)).await?;
     super::load_balancer::after_cordon(ctx).await?;
     if let Some(departure) = departure {
         own_node::depart(ctx, departure).await?;
@@ -87,16 +88,14 @@ pub(crate) async fn cordon(ctx: &StepContext) -> StepResult {
         Box::pin(super::pod_wait::wait_for_marked_pods(ctx)).await?;
     }
 
+    let protection = if is_protected { " and protected from autoscalers" } else { "" };
     let state = match cordoned {
         Cordoned::ByThisRun => "is cordoned",
         Cordoned::Inherited => "stays cordoned (inherited from the earlier run)",
-        Cordoned::ByAnother(message) => return Ok(Outcome::not_needed(message)),
+        Cordoned::ByAnother(message) => return Ok(Outcome::not_needed(message + protection)),
     };
 
-    let mut message = format!("{node} {state}");
-    if ctx.shared.plan.kind == Kind::Reboot {
-        message += " and protected from autoscalers";
-    }
+    let mut message = format!("{node} {state}{protection}");
     if ctx.changes().contains(&Change::Exclude(node.clone())) {
         message += ", and is excluded from load balancers";
     }
@@ -229,6 +228,7 @@ async fn release_own_marks(ctx: &StepContext, row: &NodeRow) -> Result<(), Failu
 
 async fn keep_foreign_cordon(ctx: &StepContext, row: &NodeRow) -> StepResult {
     super::load_balancer::include(ctx, row).await?;
+    Box::pin(super::autoscaler_guard::release(ctx, row)).await?;
     release_own_marks(ctx, row).await?;
     let owner = describe_cordon_owner(row);
     ctx.set_caveat(Some(Caveat::for_cordoned(&row.name)));
@@ -250,8 +250,9 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
     let change = Change::Uncordon(node.clone());
     let cluster = ctx.cluster();
     if !row.cordoned {
-        let has_pending_cordon =
-            ctx.changes().contains(&Change::Cordon(node.clone())) && !ctx.checkpoint().is_replacement(&row);
+        let marks = [Change::Cordon(node.clone()), Change::Guard(node.clone())];
+        let has_pending_cordon = marks.iter().any(|change| ctx.changes().contains(change))
+            && !ctx.checkpoint().is_replacement(&row);
         if is_standalone || has_pending_cordon || row.is_excluded_by_pitstop() {
             // An external uncordon leaves this run's annotations behind, including those for autoscalers.
             let remove_annotations = || async {

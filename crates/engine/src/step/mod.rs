@@ -5,6 +5,7 @@
 //!
 //! A step is planned in `plan::kinds`, and `run::dispatch` calls it.
 
+mod autoscaler_guard;
 pub(crate) mod backup;
 pub(crate) mod boot_id;
 mod boot_trace;

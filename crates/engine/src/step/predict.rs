@@ -152,6 +152,7 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     super::eviction::record_unsurged(ctx, node, &prediction).await?;
     record_naming_node(ctx, &prediction)?;
     super::eviction::record_planned_harm(ctx, node, &prediction)?;
+    super::autoscaler_guard::record_need(ctx, node, &prediction)?;
 
     let outcome = evaluate_forecast(ctx, &prediction).await?;
     match (stop, outcome) {

@@ -180,6 +180,7 @@ async fn evaluate_change(
         },
         Change::Cordon(node) => evaluate_node(cluster, node, |row| cordon_state(row, runs)).await?,
         Change::Exclude(node) => evaluate_node(cluster, node, exclusion_state).await?,
+        Change::Guard(node) => evaluate_node(cluster, node, guard_state).await?,
         Change::Mark(node) => {
             let taint = TemporaryChange::NodesMarked { nodes: vec![node.clone()] };
             taint.state_for(&fetch_object_state(cluster, &taint).await?)
@@ -225,6 +226,10 @@ pub(crate) fn cordon_state(row: &NodeRow, runs: &[RunId]) -> LeftoverState {
 
 fn exclusion_state(row: &NodeRow) -> LeftoverState {
     if row.is_excluded_by_pitstop() { LeftoverState::Still } else { LeftoverState::PutBack }
+}
+
+fn guard_state(row: &NodeRow) -> LeftoverState {
+    if row.kept_from.is_empty() { LeftoverState::PutBack } else { LeftoverState::Still }
 }
 
 fn uncordon_state(row: &NodeRow) -> LeftoverState {

@@ -217,6 +217,9 @@ pub struct Checkpoint {
     /// The applications whose only replica was evicted so that the autoscaler adds a node.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub node_requesters: BTreeSet<Application>,
+    /// The nodes on which the drain leaves data that an autoscaler could destroy.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub guarded_nodes: BTreeSet<NodeName>,
     /// For how long PDBs have blocked the run's drains.
     #[serde(default, skip_serializing_if = "BlockLog::is_empty")]
     pub blocks: BlockLog,

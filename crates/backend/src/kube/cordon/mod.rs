@@ -55,6 +55,30 @@ impl Cluster {
         retry_on_conflict(|| self.patch_cordon(node, false, remove_cordon_annotations, cancel)).await
     }
 
+    /// Sets or removes pitstop's annotations for autoscalers. One that someone else has set is left alone.
+    pub async fn set_autoscaler_guard(&self, node: &NodeRow, present: bool, permit: &Permit) -> Result<()> {
+        let change = if present { Change::Guard } else { Change::Unguard };
+        permit.check(&change(node.name.clone()))?;
+        retry_on_conflict(|| self.patch_autoscaler_guard(node, present)).await
+    }
+
+    async fn patch_autoscaler_guard(&self, node: &NodeRow, present: bool) -> Result<()> {
+        let (op, name) = ("annotate", &node.name);
+        let wire: NodeWire = self.get(op, name, node_path(name)).await?;
+        let annotations =
+            if present { add_autoscaler_guards(&wire) } else { remove_autoscaler_guards(&wire) };
+        if annotations.is_empty() {
+            return Ok(());
+        }
+
+        let body =
+            json!({"metadata": {"resourceVersion": wire.resource_version(), "annotations": annotations}});
+        if wire.into_row().is_none_or(|current| current.uid != node.uid) {
+            return Err(Error::new(FailureKind::Identity, op, name, "the node was replaced"));
+        }
+        self.inner.execute(&ApiRequest::merge_patch(op, name, node_path(name), &body)).await.map(drop)
+    }
+
     /// Removes pitstop's marks from a node that it no longer has cordoned, and never changes a cordon.
     ///
     /// A node that someone else has cordoned loses only the annotations, because another run may be servicing

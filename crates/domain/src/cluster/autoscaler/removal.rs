@@ -3,8 +3,11 @@
 use super::NodeAutoscaler;
 use crate::base::ids::NodeName;
 use crate::base::text::abbreviate;
+use crate::cluster::feed::TableKind;
 use crate::cluster::node::NodeRow;
 use crate::cluster::node::annotation::AUTOSCALER_GUARDS;
+use crate::cluster::pod::PodRow;
+use crate::cluster::scheduling::{has_local_volume, needs_existing_node};
 use crate::cluster::state::ClusterState;
 
 const MAX_NAMED_NODES: usize = 3;
@@ -35,6 +38,22 @@ impl ClusterState {
         NodeAutoscaler::ALL.into_iter().find(|it| self.is_scaled_by(*it))
     }
 
+    /// Returns whether a drain leaves data on `node` that an autoscaler would destroy with the empty node.
+    pub fn must_keep_from_autoscalers(&self, node: &NodeName) -> bool {
+        if self.find_autoscaler().is_none() || self.nodes.get(node).is_none_or(NodeRow::is_control_plane) {
+            return false;
+        }
+
+        let leaves_data = |pod: &PodRow| {
+            let has_host_data = pod.rules.as_ref().is_some_and(|rules| !rules.host_paths.is_empty());
+            let may_have_volume = !pod.claims.is_empty() && !self.was_listed(TableKind::Volumes);
+            may_have_volume
+                || has_local_volume(pod, self.volumes.values())
+                || (has_host_data && needs_existing_node(pod, std::iter::empty()))
+        };
+        self.pods().on_node(node).iter().any(|pod| leaves_data(pod))
+    }
+
     fn remover_of(&self, node: &NodeRow) -> Option<NodeAutoscaler> {
         // Cluster Autoscaler does not publish which nodes are in its groups.
         let remover = if NodeAutoscaler::Karpenter.has_created(node) {
@@ -58,8 +77,17 @@ impl ClusterState {
             lines.push(format!("an autoscaler has begun to remove {}", abbreviate(chosen, MAX_NAMED_NODES)));
         }
 
+        let (kept, drained): (Vec<_>, Vec<_>) =
+            drained.iter().partition(|node| self.must_keep_from_autoscalers(node));
+        if !kept.is_empty() {
+            let names = abbreviate(kept, MAX_NAMED_NODES);
+            lines.push(format!(
+                "may not remove {names} until the uncordon, because of the local volumes there"
+            ));
+        }
+
         for autoscaler in NodeAutoscaler::ALL {
-            let rows = drained.iter().filter_map(|name| self.nodes.get(name));
+            let rows = drained.iter().filter_map(|name| self.nodes.get(*name));
             let names: Vec<&NodeName> =
                 rows.filter(|row| self.remover_of(row) == Some(autoscaler)).map(|row| &row.name).collect();
             let (pronoun, argument) = match names[..] {

@@ -22,6 +22,10 @@ pub enum Change {
     Exclude(NodeName),
     /// Removes that label from a node that stays cordoned.
     Include(NodeName),
+    /// Sets the annotations that keep autoscalers from removing the node. An uncordon also removes them.
+    Guard(NodeName),
+    /// Removes those annotations from a node that stays cordoned.
+    Unguard(NodeName),
     /// Updates the conditions that show the node's maintenance, or records an Event about it.
     Publish(NodeName),
     /// Sets or removes the annotation which records that a reboot did not clear the node's need for one, or
@@ -147,6 +151,8 @@ impl Change {
             Self::Uncordon(node) => format!("uncordon {node}"),
             Self::Exclude(node) => format!("exclude {node} from load balancers"),
             Self::Include(node) => format!("return {node} to load balancers"),
+            Self::Guard(node) => format!("protect {node} from autoscalers"),
+            Self::Unguard(node) => format!("return {node} to autoscalers"),
             Self::Publish(node) => format!("update the maintenance conditions of {node}"),
             Self::Annotate(node) => format!("record whether {node} still needs a reboot"),
             Self::Tidy(node) => format!("remove leftover marks from {node}"),
@@ -185,7 +191,9 @@ impl Change {
     /// Returns how an abort undoes the change, if it can.
     pub fn inverse(&self) -> Option<Inverse> {
         match self {
-            Self::Cordon(node) | Self::Exclude(node) => Some(Inverse::Uncordon(node.clone())),
+            Self::Cordon(node) | Self::Exclude(node) | Self::Guard(node) => {
+                Some(Inverse::Uncordon(node.clone()))
+            }
             Self::TakeLock => Some(Inverse::ReleaseLock),
             Self::Silence(node) => Some(Inverse::Unsilence(node.clone())),
             Self::Borrow(temporary) => Some(Inverse::Restore(Box::new(temporary.clone()))),
@@ -193,6 +201,7 @@ impl Change {
             Self::Mark(_)
             | Self::Uncordon(_)
             | Self::Include(_)
+            | Self::Unguard(_)
             | Self::Publish(_)
             | Self::Annotate(_)
             | Self::Tidy(_)
@@ -227,7 +236,7 @@ impl Change {
         self.inverse().is_some_and(|inverse| Self::from(inverse) == *other)
     }
 
-    /// Returns whether the run's view tracks the change: a cordon, a load balancer label, the lock, their
+    /// Returns whether the run's view tracks the change: a cordon, the marks that go with it, the lock, their
     /// inverses, or a patch that an abort must wait for.
     ///
     /// Temporary changes are tracked in the checkpoint, with their original values.
@@ -236,6 +245,7 @@ impl Change {
             self,
             Self::Cordon(_)
                 | Self::Exclude(_)
+                | Self::Guard(_)
                 | Self::Uncordon(_)
                 | Self::TakeLock
                 | Self::ReturnLock
@@ -250,6 +260,8 @@ impl Change {
             | Self::Uncordon(node)
             | Self::Exclude(node)
             | Self::Include(node)
+            | Self::Guard(node)
+            | Self::Unguard(node)
             | Self::Publish(node)
             | Self::Annotate(node)
             | Self::Mark(node)

@@ -344,6 +344,13 @@ pub fn collect_leftovers(view: &RunView, end: RunState) -> Vec<Leftover> {
             leftovers.push(Leftover { description, change: Some(excluded) });
         }
 
+        // The run's own cordon stands for its annotations too.
+        let guard = Change::Guard(node.clone());
+        if view.changes().contains(&guard) && !is_intended && !history.is_cordoned_by_us() {
+            let description = format!("{node} is protected from autoscalers until pitstop uncordons it");
+            leftovers.push(Leftover { description, change: Some(guard) });
+        }
+
         if end != RunState::Done {
             leftovers.extend(irreversible_changes(&history).into_iter().map(Leftover::from_description));
             leftovers.extend(

@@ -47,7 +47,9 @@ impl Succession {
             Change::TakeLock | Change::Borrow(TemporaryChange::HostPod { .. }) | Change::Defragment(_) => {
                 self.has_lock
             }
-            Change::Cordon(node) | Change::Exclude(node) | Change::Tidy(node) => self.cordons.contains(node),
+            Change::Cordon(node) | Change::Exclude(node) | Change::Guard(node) | Change::Tidy(node) => {
+                self.cordons.contains(node)
+            }
             Change::Borrow(TemporaryChange::NodesMarked { nodes }) => {
                 nodes.iter().all(|node| self.taints.contains(node))
             }
