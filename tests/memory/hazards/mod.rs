@@ -1,5 +1,6 @@
 //! Tests that a drain neither destroys data nor evicts a pod whose replacement could not start.
 
+mod abandoned;
 mod pinned;
 mod replicas;
 mod surge;
