@@ -1,4 +1,4 @@
-//! Cases with a node autoscaler. From the simulator's store, checks that no application loses its last Ready
+//! Cases with a full cluster, most with a node autoscaler. From the simulator's store, checks that no application loses its last Ready
 //! replica to an eviction while a node is coming for another of its pods.
 
 use crate::case::{Case, Distribution, Fault};
@@ -22,6 +22,9 @@ pub struct Autoscaler {
     pub large_node: String,
     /// Whether `crowd` has a PDB.
     pub has_budget: bool,
+    /// How many applications with a single replica fit only that worker.
+    #[serde(default)]
+    pub singles: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,43 +34,77 @@ pub enum Behavior {
     Shrinks,
     IsFull,
     Fails,
+    /// Its only headroom is in a group that the pods cannot use.
+    Misfits,
+    /// It has just crashed, so its status is still fresh.
+    Crashed,
+    /// There is none, and the cluster is full.
+    Absent,
+    /// There is none, and the other workers are reserved for something else.
+    OnlyWorker,
 }
 
+/// The memory of a pod that fits only the large worker, or a new one.
+pub const LARGE: &str = "6500Mi";
+
 impl Autoscaler {
-    /// Returns whether `crowd` can leave its node. If the run `surges`, its last replica needs room for a successor.
+    /// Returns whether the large pods can leave their node. If the run `surges`, each needs room for a successor.
     pub fn lets_drain_finish(&self, surges: bool) -> bool {
         match self.behavior {
             Behavior::Grows | Behavior::Shrinks => true,
-            Behavior::IsFull => !self.has_budget && !surges,
-            Behavior::Fails => false,
+            Behavior::OnlyWorker => !self.has_budget && !surges,
+            Behavior::IsFull | Behavior::Fails | Behavior::Misfits | Behavior::Crashed | Behavior::Absent => {
+                false
+            }
         }
     }
 
+    pub fn shows_headroom(&self) -> bool {
+        !matches!(self.behavior, Behavior::IsFull | Behavior::Absent | Behavior::OnlyWorker)
+    }
+
     pub fn scenario(&self, workers: u32) -> String {
+        let workload = |name: &str, keys: &str| {
+            format!(
+                "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = '{name}'\nmemory = '{LARGE}'\n{keys}\n"
+            )
+        };
+        let budget = if self.has_budget { "budget = { max_unavailable = 1 }" } else { "" };
+        let mut workloads: String =
+            (1..=self.singles).map(|number| workload(&format!("lone-{number}"), "")).collect();
+        // Two single replicas come without it, so that one of them has to request the node.
+        if self.singles < 2 {
+            workloads += &workload("crowd", &format!("replicas = 3\n{budget}"));
+        }
+
         let kind = if self.is_karpenter { "karpenter" } else { "cluster-autoscaler" };
         let max = if self.behavior == Behavior::IsFull { workers } else { workers + 2 };
         let behavior = match self.behavior {
+            Behavior::Absent | Behavior::OnlyWorker => return workloads,
             Behavior::Grows | Behavior::IsFull => "",
             Behavior::Shrinks => "scale_down = '2m'",
             Behavior::Fails => "failure = { after = '50s', message = 'quota exceeded' }",
+            Behavior::Misfits => "taints = ['gpu=true:NoSchedule']",
+            Behavior::Crashed => "scan = '24h'",
         };
-        let budget = if self.has_budget { "budget = { max_unavailable = 1 }" } else { "" };
         format!(
-            "[autoscaler]\nkind = '{kind}'\nmin = {workers}\nmax = {max}\ndelay = '130s'\n{behavior}\n\
-             [[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'crowd'\nreplicas = 3\n\
-             memory = '8Gi'\n{budget}\n"
+            "[autoscaler]\nkind = '{kind}'\nmin = {workers}\nmax = {max}\ndelay = '130s'\n{behavior}\n{workloads}"
         )
     }
 
     /// Returns the keys to add to the table of the worker `node`.
     pub fn node_keys(&self, node: &str) -> &'static str {
-        if node == self.large_node { "" } else { "memory = '6Gi'\n" }
+        match self.behavior {
+            _ if node == self.large_node => "",
+            Behavior::OnlyWorker => "taints = ['reserved=true:NoSchedule']\n",
+            _ => "memory = '6Gi'\n",
+        }
     }
 }
 
 /// Adds an autoscaler to some cases. Dice of its own leave the case's other choices as they are.
 pub fn widen(case: &mut Case) {
-    use Behavior::{Fails, Grows, IsFull, Shrinks};
+    use Behavior::{Absent, Crashed, Fails, Grows, IsFull, Misfits, OnlyWorker, Shrinks};
 
     let mut dice = Dice::new(case.seed ^ 0x000a_5ca1);
     let command = &case.processes[0].command;
@@ -83,17 +120,26 @@ pub fn widen(case: &mut Case) {
         || cluster.programs
         || cluster.distribution == Distribution::Microk8s
         || matches!(cluster.mess, Some(crate::case::Mess::TightBudget));
-    if !drains_worker || is_special || !dice.chance(35) {
+    if !drains_worker || is_special || !dice.chance(50) {
         return;
     }
 
     let large_node = command.split(' ').nth(1).expect("a node").to_owned();
-    case.cluster.autoscaler = Some(Autoscaler {
+    let mut autoscaler = Autoscaler {
         is_karpenter: dice.chance(40),
         behavior: dice.pick(&[Grows, Grows, Grows, Shrinks, Shrinks, IsFull, Fails]),
         large_node,
         has_budget: dice.chance(35),
-    });
+        singles: dice.pick(&[0, 1, 1, 2]),
+    };
+    if dice.chance(45) {
+        autoscaler.behavior = dice.pick(&[Misfits, Crashed, Absent]);
+        // The workloads of the other cases need more than one worker.
+        if !cluster.is_busy && !cluster.surges && cluster.owner.is_none() && dice.chance(60) {
+            autoscaler.behavior = OnlyWorker;
+        }
+    }
+    case.cluster.autoscaler = Some(autoscaler);
     for process in &mut case.processes {
         process.command = process.command.replace("--timeout 2m", "--timeout 8m");
     }

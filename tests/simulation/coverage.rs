@@ -10,10 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const RARE_SEEDS: [u64; 3] = [186, 266, 332];
 
 /// In how many cases each invariant must have had something to compare.
-const COMPARISONS: [(&str, usize); 24] = [
+const COMPARISONS: [(&str, usize); 26] = [
     ("configuration/check", 3),
     ("configuration/command", 2),
     ("forgotten", 1),
+    ("needless-outage", 10),
+    ("needless-stop", 30),
     ("success", 40),
     ("success/drain", 8),
     ("control-plane", 20),

@@ -22,6 +22,7 @@ mod front_end;
 mod generate;
 mod incidents;
 mod job;
+mod last_pods;
 mod meanwhile;
 mod network;
 mod nights;

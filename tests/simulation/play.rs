@@ -132,6 +132,7 @@ pub fn play(case: &Case) -> Played {
         let mut surges = crate::surges::Surges::new(&world);
         let mut spreading = crate::spreading::Spreading::new(&world);
         let mut patience = crate::autoscaler::Patience::new(&world);
+        let mut last_pods = crate::last_pods::LastPods::new(&world);
         let mut stage = Stage { case, world, commands: Vec::new(), processes: Vec::new(), after_retry: None };
         tokio::select! {
             biased;
@@ -139,6 +140,7 @@ pub fn play(case: &Case) -> Played {
             () = surges.follow() => panic!("the store has stopped"),
             () = spreading.follow() => panic!("the store has stopped"),
             () = patience.follow() => panic!("the store has stopped"),
+            () = last_pods.follow() => panic!("the store has stopped"),
             () = owner.operate(case.seed) => panic!("the operator has stopped"),
             () = Box::pin(stage.play_and_recover()) => {}
         }
@@ -154,6 +156,7 @@ pub fn play(case: &Case) -> Played {
         let mut of_results = stage.check_results(&history, &periods, &mut reached);
         of_results.extend(owner.check(case, &history, &mut reached));
         of_results.extend(spreading.check(case, &history, &mut reached));
+        of_results.extend(last_pods.finish(case, &history, &mut reached));
 
         let mut played =
             Played { violations: verdict.violations, history, reached, trace: stage.processes[0].trace() };

@@ -178,10 +178,6 @@ impl Surges {
         if is_ready && !is_removed {
             ready.insert(uid);
         } else if ready.remove(&uid) && ready.is_empty() && is_removed {
-            // If the cluster rejects its restart, this one is drained as without the option.
-            if *app == RESTARTED.0 && self.has_printed("shop/synced is drained without a successor") {
-                return;
-            }
             // A pod on a node that fails stops being Ready long before it is deleted.
             self.violate("surge/downtime", format!("{}, the last Ready pod, was removed", metadata["name"]));
         }

@@ -52,8 +52,10 @@ fn scenario(spec: &Cluster, has_blocker: bool) -> Scenario {
     };
 
     if *workers > 0 {
-        text += "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'web'\nreplicas = 2\n\
-                 budget = { max_unavailable = 1 }\n";
+        text += "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'web'\nreplicas = 2\n";
+        if spec.autoscaler.as_ref().is_none_or(|it| it.behavior != crate::autoscaler::Behavior::OnlyWorker) {
+            text += "budget = { max_unavailable = 1 }\n";
+        }
     }
     if spec.mess == Some(Mess::EmptyDir) {
         text += "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'cache'\nreplicas = 2\nempty_dir = true\n";
