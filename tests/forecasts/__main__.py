@@ -28,11 +28,13 @@ TITLES = {
     "watch": "`watch` announces the plan's block",
     "rehearse": "`rehearse` reports the plan's block",
     "simulator": "The simulated drain finishes",
+    "outage": "An application keeps a Ready pod, or the plan shows its outage",
     "surge": "Surges that are forecast to fit move their pods without downtime",
 }
 # A prediction, some of its results, and the largest share that they may have together.
 LIMITS = [
     ("drain", ["optimistic"], 0),
+    ("outage", ["optimistic"], 0),
     ("surge", ["optimistic"], 0),
     ("watch", ["optimistic"], 0),
     ("rehearse", ["optimistic"], 0),

@@ -11,6 +11,8 @@ from pathlib import Path
 from .api import Json
 
 WATCH_TIMEOUT = 40
+# The options that describe the reference drain, which keeps no pod for its application's sake.
+EVICT_ALL = ["--force", "--accept=last-replica=not under test"]
 
 
 @dataclass

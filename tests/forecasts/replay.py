@@ -15,7 +15,7 @@ from urllib.parse import parse_qs, urlparse
 from .api import KINDS, Json, node_of
 from .compare import Score, compare_drain, compare_remedy
 from .control_plane import write_kubeconfig
-from .product import Pitstop, recommended
+from .product import EVICT_ALL, Pitstop, recommended
 
 PATH = re.compile(r"/(?:api|apis/[^/]+)/[^/]+(?:/namespaces/(?P<namespace>[^/]+))?/(?P<resource>[^/]+)(?:/(?P<name>[^/]+))?")
 NOT_FOUND = {"kind": "Status", "status": "Failure", "reason": "NotFound", "code": 404, "message": "not found"}
@@ -86,7 +86,7 @@ def replay(file: Path, pitstop: Pitstop) -> Score:
             offer = recommended(pitstop.query("plan", "resolve", observed["budget"], *node))
             is_still_recommended = offer is not None and offer["remedy"] == observed["remedy"]
             return compare_remedy(offer, observed) if is_still_recommended else Score()
-        plan = pitstop.query("plan", "drain", observed["node"], "--force")
+        plan = pitstop.query("plan", "drain", observed["node"], *EVICT_ALL)
         score = compare_drain(plan, observed)
         for budget in pitstop.unannounced_blocks(observed["node"], plan):
             score.add("watch", "optimistic", f"{budget} was not announced")

@@ -12,7 +12,7 @@ from .generate import generate
 from .product import Pitstop
 
 # Whatever else stands in the way of the drain is not under test.
-ACCEPTED = ["drain-blocked", "no-node", "cannot-start", "job-fails", "behind-another", "preemption"]
+ACCEPTED = ["drain-blocked", "no-node", "cannot-start", "job-fails", "behind-another", "preemption", "last-replica"]
 
 
 class SurgeTrial:

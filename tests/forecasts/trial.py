@@ -7,7 +7,8 @@ from .block import Block
 from .cluster import Cluster
 from .compare import Ending, Score, compare_drain
 from .generate import generate
-from .product import Pitstop, blocking_budgets
+from .outage import check_outages
+from .product import EVICT_ALL, Pitstop, blocking_budgets
 
 # A disagreement counts only if it lasts this long, because a controller may be in a backoff.
 RECHECK = 6
@@ -39,15 +40,19 @@ class Trial:
         for block in sorted(blocks, key=lambda block: block.ending == Ending.OTHER_BLOCK):
             self.score.merge(block.finish(is_node_held))
             is_node_held |= block.ending.is_good and block.ending != Ending.DRAINED
+
+        self.cluster.load(generate(self.seed))
+        self.pitstop.state += "-own"
+        self.score.merge(check_outages(self.cluster, self.pitstop, node, self.keep_in / f"{self.seed}-outage.jsonl"))
         return self.score
 
     def drain(self, node: str) -> list[Json]:
         cluster = self.cluster
         objects, before = cluster.dump(), cluster.pods()
-        plan = self.pitstop.query("plan", "drain", node, "--force")
+        plan = self.pitstop.query("plan", "drain", node, *EVICT_ALL)
         is_watched = are_all_nodes_in_service(objects)
         missed = self.pitstop.unannounced_blocks(node, plan) if is_watched else []
-        rehearsal = self.pitstop.query("rehearse", "drain", node, "--force", "--timeout", "3m")
+        rehearsal = self.pitstop.query("rehearse", "drain", node, *EVICT_ALL, "--timeout", "3m")
         cluster.mirror.history.clear()
         remaining = cluster.drain(node, cluster.pods_on(node))
         if compare_drain(plan, self.observe_drain(node, before)).disagreements:
