@@ -123,7 +123,7 @@ fn parse_remedy(text: &str) -> Result<Remedy, String> {
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Restore options")]
 pub struct RestoreFlags {
-    /// Use this snapshot instead of the newest valid one
+    /// Use this snapshot instead of the one with the most data
     #[arg(long, value_name = "FILE")]
     pub from: Option<PathBuf>,
     /// Omit the first command, which stops the restore if etcd has quorum

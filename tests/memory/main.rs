@@ -8,6 +8,7 @@ mod api_outage;
 mod api_server;
 mod apps;
 mod autoscaler;
+mod backups;
 mod captured;
 mod causes;
 mod compared;

@@ -1,5 +1,4 @@
-//! `pitstop plan restore`: prints the commands that restore etcd from the newest verified snapshot. It never
-//! runs them.
+//! `pitstop plan restore`: prints the commands that restore etcd from a verified snapshot. It never runs them.
 
 use crate::backend::store::encryption::plaintext_path;
 use crate::backend::store::{SnapshotFile, verify};
@@ -11,7 +10,7 @@ use crate::domain::health::restore::{
     Peer, RestoreGuide, RestoreSource, RestoreStep, quorum_guard, quorum_warning, restore_guide,
 };
 use crate::domain::{EtcdView, Exit, Failure, FailureKind, NodeName, NodeRow};
-use crate::engine::store::snapshots::Provenance;
+use crate::engine::store::snapshots::{Provenance, Recommendation, recommend};
 use crate::engine::{Backends, locate_etcd, node_cache};
 use crate::output::{Format, print_json, print_line, print_notice};
 use futures::future::join_all;
@@ -41,7 +40,7 @@ struct RestoreJson<'a> {
 pub struct RestoreRequest {
     /// The nodes to restore on. If empty, all nodes with a reachable host are used.
     pub nodes: Vec<NodeName>,
-    /// The snapshot to restore. Defaults to the newest valid one.
+    /// The snapshot to restore. Defaults to the valid one with the most data.
     pub from: Option<PathBuf>,
     /// Omit the first command, which stops the recipe while etcd has quorum.
     pub despite_quorum: bool,
@@ -125,7 +124,7 @@ pub async fn plan_restore(backends: &Backends, request: &RestoreRequest) -> Resu
     });
 
     let found = task.await.map_err(|error| Failure::new(FailureKind::Unexpected, error.to_string()))??;
-    let Selected { file, kinship, origin } = found;
+    let Selected { file, later, kinship, origin } = found;
 
     let location = location.or_else(|| file.meta.place.clone());
     let mut peers = snapshot_peers(&file);
@@ -141,6 +140,14 @@ pub async fn plan_restore(backends: &Backends, request: &RestoreRequest) -> Resu
         location.as_ref(),
     );
 
+    if let Some(later) = later {
+        let note = format!(
+            "the later snapshot {} was taken without quorum, and has only revision {}",
+            later.path.display(),
+            later.meta.revision
+        );
+        recipe.notes.insert(0, note);
+    }
     if kinship != Kinship::Same || !backends.cluster.has_read_uid() {
         recipe.notes.insert(
             0,
@@ -178,21 +185,22 @@ pub async fn plan_restore(backends: &Backends, request: &RestoreRequest) -> Resu
 
 struct Selected {
     file: SnapshotFile,
+    later: Option<SnapshotFile>,
     kinship: Kinship,
     origin: String,
 }
 
-/// Verifies the snapshot at `from`, or else finds the newest valid one that belongs to the cluster.
+/// Verifies the snapshot at `from`, or else finds the cluster's valid one with the most data.
 fn select_snapshot(backends: &Backends, from: Option<PathBuf>) -> Result<Selected, Failure> {
     let provenance = Provenance::load(backends);
     let dir = &backends.settings.snapshot_dir;
-    let file = match from {
-        Some(path) => Some(verify(&path)?),
-        None => provenance.list(dir)?.iter().find_map(|file| verify(&file.path).ok()),
+    let found = match from {
+        Some(path) => Some(Recommendation { file: verify(&path)?, later: None }),
+        None => recommend(provenance.list(dir)?.iter().filter_map(|file| verify(&file.path).ok())),
     };
 
-    let file = file.ok_or_else(|| no_snapshot(backends, &provenance))?;
-    Ok(Selected { kinship: provenance.kinship(&file), origin: provenance.origin(&file), file })
+    let Recommendation { file, later } = found.ok_or_else(|| no_snapshot(backends, &provenance))?;
+    Ok(Selected { kinship: provenance.kinship(&file), origin: provenance.origin(&file), file, later })
 }
 
 /// Explains that no snapshot was selected, and lists those among which only the user can choose.

@@ -13,6 +13,36 @@ use pitstop_domain::cluster::identity::{ClusterIdentity, Kinship};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+/// The snapshot that a restore should use.
+pub struct Recommendation {
+    pub file: SnapshotFile,
+    /// The newest valid snapshot, if that has less data.
+    pub later: Option<SnapshotFile>,
+}
+
+/// Selects the snapshot with the most data from `newest_first`, and reads no further than it must.
+///
+/// A member without quorum can be far behind, so a later snapshot is not always a better one. Nothing before
+/// the last snapshot with quorum counts, because a restore can lower the revision.
+pub fn recommend(mut newest_first: impl Iterator<Item = SnapshotFile>) -> Option<Recommendation> {
+    let newest = newest_first.next()?;
+    let mut best = newest.clone();
+    let mut has_seen_quorum = newest.meta.has_quorum;
+    while !has_seen_quorum && let Some(older) = newest_first.next() {
+        // The revisions of another etcd say nothing about this one's.
+        if older.meta.cluster_id != newest.meta.cluster_id {
+            break;
+        }
+        has_seen_quorum = older.meta.has_quorum;
+        if older.meta.revision > best.meta.revision {
+            best = older;
+        }
+    }
+
+    let later = (best.path != newest.path).then_some(newest);
+    Some(Recommendation { file: best, later })
+}
+
 /// What this machine has recorded about the cluster in use, and about the origin of snapshots.
 pub struct Provenance {
     own: ClusterIdentity,
@@ -151,5 +181,40 @@ impl Provenance {
         }
         files.sort_by_key(|file| std::cmp::Reverse(file.meta.taken));
         Ok(files)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    /// Takes the etcd, the revision and the quorum of each snapshot, newest first. Returns the position of the
+    /// recommended one, and whether a later one is named.
+    fn choose(snapshots: &[(&str, i64, bool)]) -> (String, bool) {
+        let files = snapshots.iter().enumerate().map(|(position, (etcd, revision, has_quorum))| {
+            let meta = json!({"cluster_id": etcd, "revision": revision, "version": "3.5.21", "sha256": "",
+                "member": "cp-1", "size": 1, "taken": 0});
+            let meta = SnapshotMeta { has_quorum: *has_quorum, ..serde_json::from_value(meta).unwrap() };
+            SnapshotFile { path: position.to_string().into(), meta }
+        });
+        let Recommendation { file, later } = recommend(files).unwrap();
+        (file.path.display().to_string(), later.is_some())
+    }
+
+    #[test]
+    fn highest_revision_since_the_last_quorum_is_recommended() {
+        assert_eq!(choose(&[("a", 5, false), ("a", 9, true)]), ("1".into(), true));
+        assert_eq!(choose(&[("a", 5, false), ("a", 9, false), ("a", 7, true)]), ("1".into(), true));
+        assert_eq!(choose(&[("a", 5, false), ("a", 9, false)]), ("1".into(), true));
+        assert_eq!(choose(&[("a", 9, false), ("a", 5, true)]), ("0".into(), false));
+        assert_eq!(choose(&[("a", 9, false), ("a", 9, true)]), ("0".into(), false));
+    }
+
+    #[test]
+    fn revision_from_before_a_restore_does_not_count() {
+        assert_eq!(choose(&[("a", 5, true), ("a", 9, true)]), ("0".into(), false));
+        assert_eq!(choose(&[("a", 4, false), ("a", 5, true), ("a", 9, true)]), ("1".into(), true));
+        assert_eq!(choose(&[("a", 5, false), ("b", 9, true)]), ("0".into(), false));
     }
 }
