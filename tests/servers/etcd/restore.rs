@@ -131,7 +131,7 @@ async fn printed_restore_plan_recovers_from_quorum_loss() {
     }
 
     let name = file.path.file_name().expect("a name");
-    std::fs::remove_file(std::path::Path::new("/var/tmp").join(name)).expect("the copy");
+    assert!(file.path.exists() && !std::path::Path::new("/var/tmp").join(name).exists());
     let keys = members.etcdctl(0, &["get", "--prefix", "--keys-only", "/registry/pods/"]);
     assert_eq!(keys.split_whitespace().count(), 21, "{keys}");
 

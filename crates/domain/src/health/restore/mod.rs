@@ -120,6 +120,7 @@ pub fn restore_guide(
         }
     });
     steps.push(restart_clients_step(&usable, distribution));
+    steps.extend(remove_copies_step(&restore));
 
     if let (Some(first), false) = (usable.first(), lost.is_empty()) {
         steps.push(rejoin_step(&restore, first, &lost));
@@ -160,6 +161,27 @@ fn restart_clients_step(peers: &[&Peer], distribution: Distribution) -> RestoreS
     lines.push("# on every node: sudo systemctl restart kubelet (k3s, rke2: their own service)".to_owned());
     lines.push(cmd!("pitstop check; pitstop snapshot"));
     restore_step("restart API clients after etcd is healthy", lines)
+}
+
+/// Builds the step that removes the copies of the snapshot that the earlier steps have made, if there are any.
+fn remove_copies_step(restore: &Restore<'_>) -> Option<RestoreStep> {
+    let Restore { source, peers, distribution, .. } = *restore;
+    let copy = format!("/var/tmp/{}", source.name);
+    // This machine may be one of the hosts, and that file the only one.
+    let may_be_original = source.encrypted.is_none() && source.file == copy;
+
+    let mut lines = Vec::new();
+    if !may_be_original {
+        lines.extend(peers.iter().map(|peer| ssh_script(host(peer), &cmd!("rm -f {}", copy))));
+    }
+    if let (Distribution::OpenShift, Some(first), false) = (distribution, peers.first(), may_be_original) {
+        let staged = cmd!("sudo rm -f /home/core/backup/snapshot_{}.db", source.stamp);
+        lines.push(ssh_script(&format!("core@{}", host(first)), &staged));
+    }
+    if source.encrypted.is_some() {
+        lines.push(cmd!("rm -f {}", source.file));
+    }
+    (!lines.is_empty()).then(|| restore_step("remove the copies of the snapshot, which hold Secrets", lines))
 }
 
 fn rejoin_step(restore: &Restore<'_>, first: &Peer, lost: &[&Peer]) -> RestoreStep {

@@ -197,3 +197,18 @@ fn failed_guard_stops_scripts_and_interactive_shells() {
         assert_eq!((restored, output.status.success()), (status == 0, status == 0), "{mode} {status}");
     }
 }
+
+#[test]
+fn removes_its_copies_but_never_the_snapshot() {
+    let removals = |source: &RestoreSource| -> Vec<String> {
+        let lines = restore_guide(source, &peers(), None).parts.into_iter().flat_map(|part| part.lines);
+        lines.filter(|line| line.contains("rm -f")).collect()
+    };
+    let copies = ["ssh cp-1 'rm -f /var/tmp/etcd-ab-1.db'", "ssh cp-2 'rm -f /var/tmp/etcd-ab-1.db'"];
+    assert_eq!(removals(&source()), copies);
+
+    let encrypted = Some(("/srv/snaps/etcd-ab-1.db.age".to_owned(), "11ee".to_owned()));
+    let decrypted = "rm -f /srv/snaps/etcd-ab-1.db";
+    assert_eq!(removals(&RestoreSource { encrypted, ..source() }), [copies[0], copies[1], decrypted]);
+    assert!(removals(&RestoreSource { file: "/var/tmp/etcd-ab-1.db".into(), ..source() }).is_empty());
+}
