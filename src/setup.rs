@@ -237,12 +237,14 @@ fn assemble_backends(
         Some(Location::Directory(dir)) => (Some(dir), None),
         bucket => (None, bucket),
     };
-    let snapshot_dir = dir
-        .or_else(|| config.snapshot.dir.clone())
+    let chosen_dir = dir.or_else(|| config.snapshot.dir.clone());
+    let has_chosen_dir = chosen_dir.is_some();
+    let snapshot_dir = chosen_dir
         .unwrap_or_else(|| environment.state_dir.join("snapshots").join(context_dir_name(&context)));
 
     let upload = bucket.or_else(|| config.snapshot.upload.clone());
     let backup = BackupOptions {
+        has_chosen_dir,
         upload: upload.map(|to| Upload { destination: to, s3: config.snapshot.s3.clone() }),
         keep: config.snapshot.keep,
         recipients: config.snapshot.recipients.clone(),

@@ -27,7 +27,7 @@ pub struct GoalReport {
     /// Those of these nodes that are deleted or down.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub lost: BTreeSet<NodeName>,
-    /// What an autoscaler has done or may do to the nodes. That is its job, and no warning.
+    /// What the user should know, although it is no warning, such as what an autoscaler has done to the nodes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// The nodes that were deleted from a cluster with an autoscaler.

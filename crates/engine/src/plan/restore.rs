@@ -22,6 +22,7 @@ use pitstop_domain::{
 };
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
+use std::path::Path;
 
 /// The settings for resuming or aborting a run. They may be used only once everything in `review.unapproved`
 /// is approved.
@@ -286,6 +287,7 @@ impl SpecMerge<'_> {
         let settings = &mut self.out.settings;
         // A copy must not choose where this machine writes or deletes files.
         if self.is_own {
+            settings.backup.has_chosen_dir |= settings.snapshot_dir != Path::new(&spec.snapshot_dir);
             settings.snapshot_dir = spec.snapshot_dir.clone().into();
             settings.backup.keep = spec.snapshots_kept;
         }

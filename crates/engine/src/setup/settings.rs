@@ -73,6 +73,8 @@ impl Settings {
 /// Upload, retention and encryption settings for snapshots and archives.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BackupOptions {
+    /// Whether the user has chosen the snapshot directory.
+    pub has_chosen_dir: bool,
     /// The destination for copies, if any.
     pub upload: Option<Upload>,
     /// Number of snapshots per cluster and archives per node to retain locally. Zero retains all.

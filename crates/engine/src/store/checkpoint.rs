@@ -85,6 +85,14 @@ pub enum RemoteBackup {
     Host { node: NodeName, directory: String, file: String },
 }
 
+/// An archive of a control-plane host's files that the run has stored. It holds the cluster's private keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostArchive {
+    pub path: PathBuf,
+    /// Whether it is only a precaution for this run, and is deleted once that has succeeded.
+    pub is_temporary: bool,
+}
+
 /// The state that later steps, or a resumed run, need from earlier steps.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
@@ -240,7 +248,10 @@ pub struct Checkpoint {
     pub snapshot: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty", rename = "snapshots_beside")]
     pub other_snapshots: BTreeMap<String, PathBuf>,
+    /// The archive of the run's node, which a retry can reuse.
     pub archive: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub archives: Vec<HostArchive>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remote_backup: Option<RemoteBackup>,
     /// The workloads whose surge has failed, with the cause.

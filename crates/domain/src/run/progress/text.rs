@@ -373,13 +373,18 @@ fn checklist_entry(step: usize, components: &[ExpectedComponent]) -> LogEntry {
 fn finished_entry(run: &RunView, state: RunState, leftovers: &[String]) -> LogEntry {
     let mut lines: Vec<String> =
         leftovers.iter().map(|leftovers| format!("remaining: {leftovers}")).collect();
+    let notes = run.goal.iter().flat_map(|goal| goal.notes.clone());
     match state {
         RunState::Done => {
-            lines.extend(run.goal.iter().flat_map(|goal| goal.notes.clone()));
+            lines.extend(notes);
             lines.extend(uncordon_reminder(run));
         }
-        _ if lines.is_empty() => lines.push(describe_no_leftovers(run).to_owned()),
-        _ => {}
+        _ => {
+            if lines.is_empty() {
+                lines.push(describe_no_leftovers(run).to_owned());
+            }
+            lines.extend(notes);
+        }
     }
 
     lines.splice(..0, describe_outages(run));

@@ -216,6 +216,14 @@ impl RunResult {
         self.warnings.iter().find(is_after_node).map(|warning| warning.text.as_str())
     }
 
+    /// Returns whether a warning about the run's own work still applies, whoever has attended it.
+    pub fn has_open_findings(&self) -> bool {
+        self.warnings.iter().any(|warning| match warning.source {
+            WarningSource::Step(_) | WarningSource::Hold | WarningSource::SkippedNode => true,
+            WarningSource::Caveat(_) | WarningSource::LaterChange | WarningSource::Outage => false,
+        })
+    }
+
     fn has_findings(&self, who: Attendance) -> bool {
         self.warnings.iter().any(|warning| match warning.source {
             // A user has seen these as they occurred.

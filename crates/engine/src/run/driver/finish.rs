@@ -178,6 +178,7 @@ impl Driver {
         self.finish_probes().await;
         report_remaining_nodes(shared, end).await;
         log_backup_locations(shared, end).await;
+        self.goal.notes.extend(super::archives::settle(shared, end).boxed().await);
 
         // Read last, so that the result is as recent as possible.
         let observed = audit.observe(&run).boxed().await;

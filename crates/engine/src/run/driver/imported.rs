@@ -108,6 +108,9 @@ pub(super) fn distrust(plan: &Plan, course: &mut [OnResume], checkpoint: &mut Ch
     let will_back_up = will_run(StepKind::Backup);
     let will_reboot = will_run(StepKind::Reboot);
     checkpoint.rechecked = None;
+    for archive in &mut checkpoint.archives {
+        archive.is_temporary = false;
+    }
     if will_back_up {
         // The backup step would encrypt, upload and delete these files.
         checkpoint.snapshot = None;

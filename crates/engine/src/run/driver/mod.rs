@@ -15,6 +15,7 @@
 //! | `Waiting`, `Paused`, `Failed` | No decision will come | `Running`, if a Job can return the node to service; otherwise the run ends |
 //! | any | A signal, a handover or a takeover | `Interrupted` |
 
+mod archives;
 mod attempt;
 mod commands;
 mod finish;

@@ -4,13 +4,15 @@
 use super::progress::StreamProgress;
 use super::{BackupReport, REUSE_WINDOW, list_paths};
 use crate::context::StepContext;
+use crate::setup::settings::Settings;
+use crate::store::checkpoint::HostArchive;
 use futures::FutureExt;
 use pitstop_backend::Etcd;
 use pitstop_backend::host::ArchiveContents;
 use pitstop_backend::store::object;
 use pitstop_domain::base::text::format_bytes;
 use pitstop_domain::cluster::etcd::discovery::control_plane_paths;
-use pitstop_domain::{Change, Failure, FailureKind, NodeName, RollGroup};
+use pitstop_domain::{Change, Failure, FailureKind, NodeName, NodeRow, RollGroup};
 use std::path::{Path, PathBuf};
 
 /// Namespace and name of the kubeadm `ConfigMap`.
@@ -27,6 +29,7 @@ type ArchivedObject = (String, String);
 /// Returns the stored paths. Files that cannot be archived cause a warning, not a failure.
 pub(super) async fn archive_hosts(
     ctx: &StepContext,
+    rows: &[NodeRow],
     summary: &mut BackupReport,
 ) -> Result<Vec<PathBuf>, Failure> {
     let plan = &ctx.shared.plan;
@@ -53,6 +56,7 @@ pub(super) async fn archive_hosts(
     let contents = ArchiveContents { paths, objects: object.iter().cloned().collect() };
     let path_list = list_paths(&contents.paths);
 
+    let is_temporary = !are_archives_kept(ctx.settings(), rows);
     let mut stored = Vec::new();
     for node in &nodes {
         if let Some(platform) =
@@ -62,7 +66,7 @@ pub(super) async fn archive_hosts(
             continue;
         }
 
-        match archive_host(ctx, node, &contents).await {
+        match archive_host(ctx, node, &contents, is_temporary).await {
             Ok(Some((message, path))) => {
                 summary.add(if nodes.len() == 1 { message } else { format!("{node}: {message}") });
                 stored.push(path);
@@ -79,6 +83,15 @@ pub(super) async fn archive_hosts(
         stored.push(store_kubeadm_config(ctx, node, text, summary).await?);
     }
     Ok(stored)
+}
+
+/// Returns whether archives outlast a successful run, because the user wants them or no other node has the keys.
+fn are_archives_kept(settings: &Settings, rows: &[NodeRow]) -> bool {
+    let backup = &settings.backup;
+    // A Job always has a destination: its volume, a store or another control-plane host.
+    let has_destination = backup.has_chosen_dir || backup.upload.is_some() || settings.runner.is_some();
+    let control_planes = rows.iter().filter(|row| row.is_control_plane()).count();
+    has_destination || !backup.recipients.is_empty() || control_planes < 2
 }
 
 fn is_recent(path: &Path) -> bool {
@@ -107,6 +120,7 @@ async fn archive_host(
     ctx: &StepContext,
     node: &NodeName,
     contents: &ArchiveContents,
+    is_temporary: bool,
 ) -> Result<Option<(String, PathBuf)>, Failure> {
     let Some(hosts) = &ctx.backends().hosts else { return Ok(None) };
     let row = ctx.fetch_node(node).await?;
@@ -116,11 +130,13 @@ async fn archive_host(
     let request = hosts.archive(&row, contents, dir, progress, &ctx.cancel, ctx.permit()).boxed();
     let path_list = list_paths(&contents.paths);
     let file = ctx.apply_change(&Change::File(format!("archive {path_list} on {node}")), request).await?;
-    // The archives of a roll are not checkpointed, so a retry recreates them.
-    if ctx.step.node.is_some() {
-        let path = file.path.clone();
-        ctx.save(|checkpoint| checkpoint.archive = Some(path))?;
-    }
+    ctx.save(|checkpoint| {
+        checkpoint.archives.push(HostArchive { path: file.path.clone(), is_temporary });
+        // A retry recreates the archives of a roll.
+        if ctx.step.node.is_some() {
+            checkpoint.archive = Some(file.path.clone());
+        }
+    })?;
 
     let (objects, host_files): (Vec<_>, Vec<_>) =
         file.meta.paths.iter().partition(|path| contents.objects.iter().any(|(name, _)| name == *path));

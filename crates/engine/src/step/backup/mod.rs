@@ -139,7 +139,7 @@ pub(crate) async fn run_backup(ctx: &StepContext) -> StepResult {
         clusters.push(file.meta.cluster_id.clone());
         stored.push(file.path);
     }
-    stored.extend(files::archive_hosts(ctx, &mut summary).await?);
+    stored.extend(files::archive_hosts(ctx, &nodes, &mut summary).await?);
 
     let files = encrypt_all(ctx, stored, &mut summary).await?;
     upload_all(ctx, &files, on_node.is_some() || job::is_ephemeral(ctx.settings()), &mut summary).await?;
@@ -383,6 +383,7 @@ async fn encrypt_all(
 
         ctx.save(|checkpoint| {
             let recorded = [&mut checkpoint.snapshot, &mut checkpoint.archive].into_iter().flatten();
+            let recorded = recorded.chain(checkpoint.archives.iter_mut().map(|archive| &mut archive.path));
             for recorded in
                 recorded.chain(checkpoint.other_snapshots.values_mut()).filter(|old| **old == file)
             {
