@@ -1,6 +1,7 @@
 //! Tests for rolls: node order, concurrency limits, failure handling and undo.
 
 mod brakes;
+mod crowding;
 mod first_node;
 mod interrupted;
 mod node_runs;

@@ -6,6 +6,7 @@ pub mod assessment;
 pub mod baseline;
 pub mod checklist;
 pub mod closing;
+pub mod crowding;
 pub mod drain_findings;
 pub mod drift;
 pub mod endpoints;

@@ -159,6 +159,18 @@ impl Workload {
         rollout.observed >= rollout.generation && (rollout.updated == rollout.replicas || are_all_available)
     }
 
+    /// Returns whether `kubectl rollout restart` would replace its pods, and keep one of them Ready meanwhile.
+    pub fn survives_restart(&self) -> bool {
+        let replicas = self.replicas.unwrap_or(0);
+        match self.strategy {
+            Strategy::Rolling { unavailable, .. } => {
+                !self.rollout.is_paused && unavailable.resolve(replicas) < replicas
+            }
+            Strategy::InPlace => replicas > 1,
+            Strategy::Recreate | Strategy::OnDelete | Strategy::None => false,
+        }
+    }
+
     /// Returns the name in kubectl's `kind/name` form, such as `deployment/web`.
     pub fn kubectl_name(&self) -> String {
         format!("{}/{}", self.key.kubectl_type(), self.key.name)

@@ -221,6 +221,19 @@ mod tests {
     }
 
     #[test]
+    fn only_a_gradual_rollout_survives_a_restart() {
+        for (strategy, survives) in [
+            (Strategy::Rolling { surge: Pods(1), unavailable: Percent(25) }, true),
+            (Strategy::Rolling { surge: Pods(1), unavailable: Percent(100) }, false),
+            (Strategy::InPlace, true),
+            (Strategy::Recreate, false),
+            (Strategy::OnDelete, false),
+        ] {
+            assert_eq!(Workload { strategy, ..deployment(3) }.survives_restart(), survives, "{strategy:?}");
+        }
+    }
+
+    #[test]
     fn each_obstacle_prevents_a_surge_or_a_restart() {
         // Whether the count may be raised, and whether the rollout may be restarted.
         let cases: [(Edit, _); 16] = [

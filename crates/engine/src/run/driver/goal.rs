@@ -3,6 +3,7 @@
 use super::Driver;
 use crate::check::goal::{self, RecordedRun};
 use crate::context::host_access;
+use crate::setup::cancel::unless_cancelled;
 use pitstop_domain::base::text::{abbreviate, and_more};
 use pitstop_domain::run::goal::{Deviation, GoalReport};
 use pitstop_domain::run::resume::OnResume;
@@ -24,6 +25,10 @@ impl Driver {
         let Some(report) = self.compare_results(|_| true).await else { return RunState::Interrupted };
         let end = if report.failure.is_some() { RunState::Failed } else { RunState::Done };
         self.goal = report;
+        if end == RunState::Done {
+            let crowded = Box::pin(super::crowding::report(&self.shared));
+            self.goal.notes.extend(unless_cancelled(&self.cancel, crowded).await.flatten());
+        }
         end
     }
 

@@ -18,6 +18,7 @@
 mod archives;
 mod attempt;
 mod commands;
+mod crowding;
 mod finish;
 mod goal;
 mod handover;
