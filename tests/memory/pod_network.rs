@@ -251,3 +251,19 @@ fn console_lists_the_regression_as_a_problem() {
         console.hang_up();
     });
 }
+
+/// Rolls two of three control-plane nodes, and returns the final state and how often the cluster has booted.
+async fn roll_control_planes(closes_port: bool) -> (RunState, u32) {
+    let node = |name| format!("{{ name = '{name}', host = {{ closes_api_port_at_boot = {closes_port} }} }}");
+    let env = TestEnv::new(&format!("size = {{ workers = 1 }}\nnode = [{}, {}]", node("cp-2"), node("cp-3")));
+    let request = Request { nodes: vec!["cp-2".into(), "cp-3".into()], ..roll() };
+    let mut driver = User::new(&env.backends).begin(&request).await;
+    driver.abandon();
+    (driver.finish().await.0.state, env.reboots("cp-2") + env.reboots("cp-3"))
+}
+
+#[tokio::test(start_paused = true)]
+async fn api_server_that_other_hosts_cannot_reach_stops_a_roll() {
+    assert_eq!(roll_control_planes(true).await, (RunState::Failed, 1));
+    assert_eq!(roll_control_planes(false).await, (RunState::Done, 2));
+}

@@ -36,7 +36,7 @@ pub struct PodPath {
     pub workload: String,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_kubelet: bool,
-    /// Whether the Service is that of the API servers. The other one is that of cluster DNS.
+    /// Whether it leads to the API server on that node, or to their Service. The other Service is cluster DNS.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_api: bool,
     /// Whether it uses the second IP family of a dual-stack cluster.
@@ -82,11 +82,22 @@ impl PodPath {
         Self { is_kubelet: true, ..Self::new(from, Some(node), "the kubelet") }
     }
 
+    /// The kubelet probes this port locally, so the pod stays Ready if a firewall closes it to other hosts.
+    pub fn to_api_server(from: &NodeName, node: &NodeName) -> Self {
+        Self { is_api: true, ..Self::new(from, Some(node), "the API server") }
+    }
+
+    /// Returns whether it leads to a port of another host, and not to a pod or a Service.
+    pub fn leads_to_host(&self) -> bool {
+        self.to.is_some() && (self.is_kubelet || self.is_api)
+    }
+
     pub fn direction(&self, node: &NodeName) -> Direction {
         match &self.to {
             None if self.is_api => Direction::Services,
             None => Direction::Dns,
             Some(_) if self.is_kubelet => Direction::Kubelet,
+            Some(_) if self.is_api => Direction::ApiServer,
             Some(to) if to == node => Direction::Inbound,
             Some(_) => Direction::Outbound,
         }
@@ -95,7 +106,7 @@ impl PodPath {
     /// Returns whether it leads to a pod on another node. A host reaches its own pods without the network, and
     /// despite any policy.
     pub fn crosses_pod_network(&self) -> bool {
-        !self.is_kubelet && self.to.as_ref().is_some_and(|to| *to != self.from)
+        !self.leads_to_host() && self.to.as_ref().is_some_and(|to| *to != self.from)
     }
 
     /// Selects the address of this path's IP family.
@@ -113,10 +124,12 @@ pub enum Direction {
     Dns,
     Services,
     Kubelet,
+    ApiServer,
 }
 
 impl Direction {
-    pub const ALL: [Self; 5] = [Self::Inbound, Self::Outbound, Self::Dns, Self::Services, Self::Kubelet];
+    pub const ALL: [Self; 6] =
+        [Self::Inbound, Self::Outbound, Self::Dns, Self::Services, Self::Kubelet, Self::ApiServer];
 
     pub fn destination(self) -> &'static str {
         match self {
@@ -125,6 +138,7 @@ impl Direction {
             Self::Dns => "DNS",
             Self::Services => "Services",
             Self::Kubelet => "its kubelet",
+            Self::ApiServer => "its API server",
         }
     }
 }

@@ -8,6 +8,7 @@ use serde_json::Value;
 use std::sync::Arc;
 
 const DNS_PORT: u64 = 53;
+const KUBELET_PORT: u64 = 10250;
 
 /// Whether a host forwards packets between its pods and other nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -53,8 +54,15 @@ impl Host {
     fn answer_at(&self, infra: &Infrastructure, pods: &[Arc<Value>], ip: &str, port: u64) -> Answer {
         if let Some(pod) = pods.iter().find(|pod| pod["status"]["hostIP"] == ip) {
             let node = node_of(pod);
-            let is_open = is_up(infra, node) && !infra.faults.host_faults(node).lock().firewalled;
-            return if is_open { Answer::Accepted } else { Answer::Unreachable };
+            let faults = infra.faults.host_faults(node).lock().clone();
+            let has_rebooted = infra.machine(node).is_some_and(|machine| machine.reboots() > 0);
+            return if !is_up(infra, node) || faults.firewalled {
+                Answer::Unreachable
+            } else if faults.closes_api_port_at_boot && has_rebooted && port != KUBELET_PORT {
+                Answer::Refused
+            } else {
+                Answer::Accepted
+            };
         }
         if let Some(pod) = pods.iter().find(|pod| pod["status"]["podIP"] == ip) {
             let listener = if declares(pod, port) { Answer::Accepted } else { Answer::Refused };

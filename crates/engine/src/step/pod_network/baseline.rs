@@ -68,11 +68,12 @@ async fn measure(mut prober: Prober<'_>, node: &NodeName) -> NetworkBaseline {
     let ctx = prober.ctx;
     let cluster = ctx.cluster();
     ctx.extend(TEST_TIMEOUT);
-    let (own, elsewhere, dns, api) = futures::join!(
+    let (own, elsewhere, dns, api, own_server) = futures::join!(
         read(|| prober.pods_on([node.clone()].into()).boxed()),
         read(|| prober.pods_on(prober.neighbors(node)).boxed()),
         read(|| cluster.fetch_dns_service().boxed()),
         read(|| cluster.fetch_api_service().boxed()),
+        read(|| prober.api_server_address(node).boxed()),
     );
     let was_empty = own.as_ref().is_some_and(Vec::is_empty);
 
@@ -84,6 +85,10 @@ async fn measure(mut prober: Prober<'_>, node: &NodeName) -> NetworkBaseline {
     }
     if let Some(api) = api.flatten() {
         probes.extend(Probe::for_each_family(&PodPath::to_api(node), &api.addresses));
+    }
+    if let Some(address) = own_server.flatten() {
+        let paths = prober.peers(node).into_iter().map(|peer| PodPath::to_api_server(&peer, node));
+        probes.extend(paths.map(|path| Probe::new(path, address)));
     }
     probes.retain(|probe| prober.is_steady(&probe.path.from));
     prober.run(&mut probes).await;

@@ -61,6 +61,14 @@ impl<'a> Prober<'a> {
         Some(SocketAddr::new(address.parse().ok()?, KUBELET_PORT))
     }
 
+    /// Returns the address under which the `kubernetes` Service lists the API server on `node`, if it does.
+    pub(super) async fn api_server_address(&self, node: &NodeName) -> Result<Option<SocketAddr>, Error> {
+        let Some(row) = self.nodes.get(node).filter(|row| row.is_control_plane()) else { return Ok(None) };
+        let listed = self.ctx.cluster().discover_endpoints().await?;
+        let mut addresses = listed.iter().filter_map(|address| address.parse::<SocketAddr>().ok());
+        Ok(addresses.find(|address| row.addresses.contains(&address.ip().to_string())))
+    }
+
     /// Lists the pods of each node, or fails if one list does.
     pub(super) async fn pods_on(&self, nodes: BTreeSet<NodeName>) -> Result<Vec<PodAddress>, Error> {
         let lists: Vec<_> =

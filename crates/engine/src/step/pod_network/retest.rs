@@ -8,7 +8,7 @@ use pitstop_domain::cluster::pod_network::{
     Direction, NetworkBaseline, PodAddress, PodPath, Probe, Reach, WorkingPath,
 };
 use pitstop_domain::health::network_loss::{PathsNow, SecondTest};
-use pitstop_domain::{Gate, GateId, NodeName, Offender, Verdict};
+use pitstop_domain::{Gate, GateId, NodeName, NodeRow, Offender, Verdict};
 use std::net::SocketAddr;
 
 /// How many pods of each other node show whether the pod network works at all.
@@ -59,8 +59,12 @@ impl Retest {
             discount_moved_dns(prober, node, &mut test).await;
         }
 
+        let is_control_plane = prober.nodes.get(node).is_some_and(NodeRow::is_control_plane);
         let mut findings = Vec::new();
         for direction in Direction::ALL {
+            if direction == Direction::ApiServer && !is_control_plane {
+                continue;
+            }
             let has_failed = baseline.failing.contains(&direction);
             let paths = baseline.paths(node, direction);
             let mut finding =
@@ -150,13 +154,18 @@ async fn resolve(prober: &Prober<'_>, paths: &[WorkingPath], has_dns: bool) -> S
     };
     let (paths, moved): (Vec<PodPath>, Vec<PodPath>) =
         paths.iter().map(|it| it.path.clone()).partition(has_both_ends);
-    let nodes = paths.iter().filter(|path| !path.is_kubelet).filter_map(|path| path.to.clone()).collect();
+    let nodes =
+        paths.iter().filter(|path| !path.leads_to_host()).filter_map(|path| path.to.clone()).collect();
     let pods = prober.pods_on(nodes).await;
 
     let mut test = SecondTest { probes: Vec::new(), moved };
     for path in paths {
         let address = match (&path.to, &pods) {
             (Some(to), _) if path.is_kubelet => prober.kubelet_address(to),
+            (Some(to), _) if path.is_api => match prober.api_server_address(to).await {
+                Ok(Some(address)) => Some(address),
+                Ok(None) | Err(_) => continue,
+            },
             (Some(to), Ok(pods)) => {
                 let pod = pods.iter().find(|pod| pod.node == *to && pod.workload == path.workload);
                 pod.and_then(|pod| path.select(&pod.addresses))
@@ -262,6 +271,9 @@ fn offender(node: &NodeName, Probe { path, address, reach }: &Probe) -> Offender
         ),
         Direction::Kubelet => format!(
             "logs, exec and metrics need this port; check the firewall of {node}: iptables-save; nft list ruleset"
+        ),
+        Direction::ApiServer => format!(
+            "the load balancer and the pods need this port; check the firewall of {node}: iptables-save; nft list ruleset"
         ),
         Direction::Inbound | Direction::Outbound => format!(
             "read the log of the network agent on {node}, and compare with another node: ip route; \
