@@ -267,3 +267,23 @@ async fn api_server_that_other_hosts_cannot_reach_stops_a_roll() {
     assert_eq!(roll_control_planes(true).await, (RunState::Failed, 1));
     assert_eq!(roll_control_planes(false).await, (RunState::Done, 2));
 }
+
+#[tokio::test(start_paused = true)]
+async fn failure_on_an_updated_node_is_no_excuse() {
+    for (other, is_excused) in [("worker-1", false), ("cp-1", true)] {
+        let env = cluster(AGENT, "works");
+        let mut driver = User::new(&env.backends).begin(&roll()).await;
+        driver.abandon();
+        let lose_services = async {
+            while env.reboots("worker-2") == 0 {
+                sleep(Duration::from_secs(1)).await;
+            }
+            for node in ["worker-2", other] {
+                env.sim.host(node).expect("a host").update_faults(|faults| faults.lacks_service_rules = true);
+            }
+        };
+
+        let ((view, _), ()) = tokio::join!(driver.finish(), lose_services);
+        assert_eq!(view.state == RunState::Done, is_excused, "{other}");
+    }
+}

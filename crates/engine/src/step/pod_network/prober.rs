@@ -41,15 +41,23 @@ impl<'a> Prober<'a> {
         self.steady().any(|row| row.name == *node)
     }
 
+    fn others(&self, node: &NodeName, excluded: &BTreeSet<NodeName>) -> Vec<&NodeRow> {
+        self.steady().filter(|row| row.name != *node && !excluded.contains(&row.name)).collect()
+    }
+
     /// Returns the hosts from which to connect to `node`. A run starts host pods only on its own nodes.
     pub(super) fn peers(&self, node: &NodeName) -> Vec<NodeName> {
+        self.peers_except(node, &BTreeSet::new())
+    }
+
+    pub(super) fn peers_except(&self, node: &NodeName, excluded: &BTreeSet<NodeName>) -> Vec<NodeName> {
         let roll = self.ctx.shared.roll.as_ref();
         let is_of_run =
             |row: &NodeRow| roll.and_then(|it| it.nodes.get()).is_some_and(|it| it.contains(&row.name));
         let needs_pod = self.ctx.backends().host_pods().is_some();
         let untested = roll.map(|roll| roll.untested_networks()).unwrap_or_default();
 
-        let mut peers: Vec<&NodeRow> = self.steady().filter(|row| row.name != *node).collect();
+        let mut peers = self.others(node, excluded);
         peers.retain(|row| self.ctx.backends().hosts_of(row).is_some() && (!needs_pod || is_of_run(row)));
         // The run is known to reach its own hosts and, for etcd, usually those of the control plane.
         peers.sort_by_key(|row| (untested.contains_key(&row.name), !is_of_run(row), !row.is_control_plane()));
@@ -79,7 +87,15 @@ impl<'a> Prober<'a> {
 
     /// Returns a few other nodes that are likely to have pods.
     pub(super) fn neighbors(&self, node: &NodeName) -> BTreeSet<NodeName> {
-        let mut others: Vec<&NodeRow> = self.steady().filter(|row| row.name != *node).collect();
+        self.neighbors_except(node, &BTreeSet::new())
+    }
+
+    pub(super) fn neighbors_except(
+        &self,
+        node: &NodeName,
+        excluded: &BTreeSet<NodeName>,
+    ) -> BTreeSet<NodeName> {
+        let mut others = self.others(node, excluded);
         others.sort_by_key(|row| (row.cordoned, row.is_control_plane()));
         others.iter().take(MAX_NEIGHBORS).map(|row| row.name.clone()).collect()
     }

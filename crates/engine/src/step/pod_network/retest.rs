@@ -234,12 +234,22 @@ async fn judge(
 }
 
 /// Returns the same connections with another node in the place of `node`, and some to other workloads.
+///
+/// The roll's earlier nodes do not take that place, because a failure that it has caused there is no excuse.
 async fn controls_for(prober: &Prober<'_>, node: &NodeName, failed: &[Probe]) -> Vec<Probe> {
-    let elsewhere = prober.pods_on(prober.neighbors(node)).await.unwrap_or_default();
+    let updated = prober.ctx.shared.roll.as_ref().map(|roll| roll.serviced_nodes()).unwrap_or_default();
+    let has_updated_server =
+        updated.iter().filter_map(|name| prober.nodes.get(name)).any(NodeRow::is_control_plane);
+    let elsewhere = prober.pods_on(prober.neighbors_except(node, &updated)).await.unwrap_or_default();
+
     let mut controls = Vec::new();
     for Probe { path, address, .. } in failed {
+        // From any host, the Service of the API servers can lead to one that the roll has updated.
+        if path.is_api && has_updated_server {
+            continue;
+        }
         if path.from == *node {
-            let peers = prober.peers(node).into_iter();
+            let peers = prober.peers_except(node, &updated).into_iter();
             controls.extend(peers.map(|from| Probe::new(PodPath { from, ..path.clone() }, *address)));
         } else {
             let siblings = elsewhere.iter().filter(|pod| pod.workload == path.workload);
