@@ -142,3 +142,19 @@ fn resolve_lists_blocks_and_takes_only_the_specified_node() {
     assert_eq!(run(&served, "resolve --node worker-2").0, 0);
     assert_eq!(run(&served, "resolve --node worker-1").0, 2);
 }
+
+#[test]
+fn roll_keeps_the_last_backend_of_the_api_endpoint_until_that_is_accepted() {
+    let node = |name| format!("[[node]]\nname = '{name}'\nhost = {{ leaves_balancer_at_boot = true }}\n");
+    let served = serve(&format!("[size]\nworkers = 1\n{}", ["cp-1", "cp-2", "cp-3"].map(node).concat()));
+    let config = served.sim_dir().join("config.toml");
+    let text = std::fs::read_to_string(&config).expect("the configuration");
+    std::fs::write(&config, text.replace(".timing]\n", ".timing]\nverify = '15s'\n")).expect("written");
+
+    let (code, output) = run(&served, "roll cp-1 cp-2 cp-3 --yes");
+    assert!(code == 2 && output.contains("--accept api-backends"), "{output}");
+    assert!(unwrapped(&output).contains("is the last that responds"), "{output}");
+
+    let (code, output) = run(&served, "runs resume --yes --accept api-backends=planned");
+    assert_eq!(code, 0, "{output}");
+}

@@ -91,7 +91,7 @@ fn services(cluster: &Cluster) -> Result<Vec<Service>, Error> {
         let ip = machine_ip(machine);
         if machine.is_control_plane() {
             let plane = cluster.control_plane(machine)?;
-            servers.push(plane.api.clone());
+            servers.push((plane.api.clone(), cluster.host(name)?));
             let api = plane.api;
             let etcd = plane.etcd;
             let accept = move |stream| accept_or_reset(stream, api.is_open(), |stream| api.accept(stream));
@@ -127,12 +127,13 @@ fn ssh_handler(cluster: &Cluster, machine: &Machine) -> Result<ConnectionHandler
 }
 
 /// Returns a handler that distributes connections round-robin over the available API servers.
-fn load_balancer(servers: Vec<ApiListener>) -> ConnectionHandler {
+fn load_balancer(servers: Vec<(ApiListener, Host)>) -> ConnectionHandler {
     let next_index = AtomicUsize::new(0);
     Arc::new(move |stream| {
         let first = next_index.fetch_add(1, Ordering::Relaxed);
         let candidates = (0..servers.len()).map(|offset| &servers[(first + offset) % servers.len()]);
-        let open = candidates.into_iter().find(|server| server.is_open());
+        let mut in_pool = candidates.filter(|(_, host)| !host.has_left_balancer()).map(|(server, _)| server);
+        let open = in_pool.find(|server| server.is_open());
         accept_or_reset(stream, open.is_some(), |stream| open.map_or(Ok(()), |server| server.accept(stream)));
     })
 }

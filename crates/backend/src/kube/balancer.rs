@@ -5,6 +5,7 @@ use ::kube::client::ConfigExt;
 use pitstop_domain::{NodeName, NodeRow};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -17,25 +18,17 @@ const SAMPLES: usize = 12;
 const ATTEMPTS: usize = 3;
 
 impl Cluster {
-    /// Returns the one of `servers` whose certificate every new connection to the endpoint gets.
+    /// Returns those of `servers` whose certificates new connections to the endpoint get.
     ///
-    /// Returns `None` also if that cannot be seen, as behind a proxy or with a shared certificate.
-    pub async fn find_sole_backend(&self, servers: &[&NodeRow]) -> Option<NodeName> {
-        let first = self.handshake().await?;
-        let certificate = ParsedCertificate::try_from(&first).ok()?;
-        let is_named = |name: &str| {
-            ServerName::try_from(name)
-                .is_ok_and(|it| rustls::client::verify_server_name(&certificate, &it).is_ok())
-        };
-        let mut owners = servers
-            .iter()
-            .filter(|row| is_named(row.name.as_str()) || row.address.as_deref().is_some_and(is_named));
-        let (Some(owner), None) = (owners.next(), owners.next()) else { return None };
-
+    /// Returns `None` if that cannot be seen, as behind a proxy or with a shared certificate.
+    pub async fn find_backends(&self, servers: &[&NodeRow]) -> Option<BTreeSet<NodeName>> {
         // They are open together, because a load balancer may choose the server with the fewest connections.
-        let others = futures::future::join_all((1..SAMPLES).map(|_| self.handshake())).await;
-        let others: Vec<_> = others.into_iter().flatten().collect();
-        (others.len() >= ATTEMPTS && others.iter().all(|other| *other == first)).then(|| owner.name.clone())
+        let samples = futures::future::join_all((0..SAMPLES).map(|_| self.handshake())).await;
+        let certificates: Vec<_> = samples.into_iter().flatten().collect();
+        if certificates.len() <= ATTEMPTS {
+            return None;
+        }
+        certificates.iter().map(|certificate| find_owner(certificate, servers)).collect()
     }
 
     /// Returns whether a request has recently failed or stalled as it does in an outage of the API.
@@ -66,4 +59,18 @@ impl Cluster {
         let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, connect).await.ok()?.ok()?;
         stream.get_ref().1.peer_certificates()?.first().cloned()
     }
+}
+
+/// Returns the only one of `servers` that `certificate` names.
+fn find_owner(certificate: &CertificateDer<'_>, servers: &[&NodeRow]) -> Option<NodeName> {
+    let certificate = ParsedCertificate::try_from(certificate).ok()?;
+    let is_named = |name: &str| {
+        ServerName::try_from(name)
+            .is_ok_and(|it| rustls::client::verify_server_name(&certificate, &it).is_ok())
+    };
+    let mut owners = servers
+        .iter()
+        .filter(|row| is_named(row.name.as_str()) || row.address.as_deref().is_some_and(is_named));
+    let (Some(owner), None) = (owners.next(), owners.next()) else { return None };
+    Some(owner.name.clone())
 }

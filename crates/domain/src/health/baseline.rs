@@ -22,6 +22,9 @@ pub struct Baseline {
     /// Workloads whose pods are all ignored. Set only by older journals, which did not record individual
     /// pods.
     pub owners: BTreeSet<String>,
+    /// The nodes that responded through the kubeconfig's endpoint. It is empty if that could not be seen.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub api_backends: BTreeSet<NodeName>,
 }
 
 /// The serialized forms of `Baseline`, including the legacy list of workloads.
@@ -37,6 +40,8 @@ enum StoredBaseline {
         stops: BTreeMap<NodeName, u32>,
         #[serde(default)]
         owners: BTreeSet<String>,
+        #[serde(default)]
+        api_backends: BTreeSet<NodeName>,
     },
 }
 
@@ -44,8 +49,8 @@ impl From<StoredBaseline> for Baseline {
     fn from(stored: StoredBaseline) -> Self {
         match stored {
             StoredBaseline::Owners(owners) => Self { owners, ..Self::default() },
-            StoredBaseline::Apart { pods, nodes, unsteady, cordoned, stops, owners } => {
-                Self { pods, nodes, unsteady, cordoned, stops, owners }
+            StoredBaseline::Apart { pods, nodes, unsteady, cordoned, stops, owners, api_backends } => {
+                Self { pods, nodes, unsteady, cordoned, stops, owners, api_backends }
             }
         }
     }

@@ -6,6 +6,7 @@
 //! A step is planned in `plan::kinds`, and `run::dispatch` calls it.
 
 mod autoscaler_guard;
+mod api_backends;
 pub(crate) mod backup;
 pub(crate) mod boot_id;
 mod boot_trace;

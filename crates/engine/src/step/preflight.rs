@@ -84,8 +84,15 @@ pub(crate) async fn run_preflight(ctx: &StepContext) -> StepResult {
 async fn wait_for_checks(ctx: &StepContext) -> Result<(GateInput, Vec<Gate>), Failure> {
     let mut patience = Patience::new(ctx, POST_CHANGE_GRACE);
     let mut is_announced = false;
+    let mut balancer = super::api_backends::BalancerWait::default();
     loop {
         let (_, input, gates) = wait_until_passing(ctx).await?;
+        // A resumed run may have rebooted its node already, and checks again if it has not.
+        let is_fresh = ctx.checkpoint().node_uid.is_none();
+        if is_fresh && !Box::pin(balancer.is_over(ctx, &input)).await? {
+            continue;
+        }
+
         // In a roll, the previous node's window can pass during this node's drain.
         let must_wait = ctx.shared.plan.parent.is_none() && stable_peers::has_recent_return(&input);
         let failure = match stable_peers::ensure(ctx, &input) {

@@ -1,5 +1,6 @@
 //! Reruns all checks just before a host is rebooted or anything is removed.
 
+use super::api_backends::BalancerWait;
 use super::gates::{POST_CHANGE_GRACE, concurrent_nodes, summarize_passed, wait_until_passing};
 use crate::check::gate::GateInput;
 use crate::context::{StepContext, StepResult};
@@ -32,8 +33,12 @@ pub(crate) async fn run_recheck(ctx: &StepContext) -> StepResult {
     ctx.set_status("rerunning checks");
 
     let mut patience = Patience::new(ctx, POST_CHANGE_GRACE);
+    let mut balancer = BalancerWait::default();
     let (started, input, gates) = loop {
         let results = wait_until_passing(ctx).await?;
+        if !Box::pin(balancer.is_over(ctx, &results.1)).await? {
+            continue;
+        }
         match super::stable_peers::ensure(ctx, &results.1).and_then(|()| ensure_within_quota(ctx, &results.1))
         {
             Ok(()) => break results,

@@ -97,6 +97,8 @@ pub struct HostFaults {
     pub firewalled: bool,
     /// After a reboot, a firewall refuses the connections of other nodes to the API server.
     pub closes_api_port_at_boot: bool,
+    /// After a reboot, the load balancer of a served cluster no longer uses the API server.
+    pub leaves_balancer_at_boot: bool,
     /// The host cannot connect to the address of any Service, as without kube-proxy.
     pub lacks_service_rules: bool,
     /// A cache on the host answers at the address of the DNS Service.

@@ -31,6 +31,10 @@ enum Answer {
 }
 
 impl Host {
+    pub(crate) fn has_left_balancer(&self) -> bool {
+        self.faults().leaves_balancer_at_boot && self.machine().reboots() > 0
+    }
+
     /// Answers for each `IP/PORT`.
     pub(super) fn connect(&self, addresses: &[&str]) -> Output {
         let Some(infra) = &self.inner.infra else { return Output::text(String::new()) };

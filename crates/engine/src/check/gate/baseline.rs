@@ -46,6 +46,9 @@ pub fn build_baseline(input: &GateInput) -> Baseline {
         }
     }
 
+    if let Some((_, nodes)) = &input.api_backends {
+        baseline.api_backends.clone_from(nodes);
+    }
     if let Some(Ok(flaps)) = &input.flaps {
         for (node, stops) in flaps {
             baseline.stops.insert(node.clone(), stops.total);

@@ -64,8 +64,8 @@ pub(super) fn check_api_servers(input: &GateInput) -> RuleResult {
 impl GateInput {
     /// Warns if the run takes down the only server behind the endpoint. A virtual IP looks the same, and moves.
     pub(crate) fn endpoint_warning(&self) -> Option<String> {
-        let (endpoint, node) =
-            self.sole_backend.as_ref().filter(|(_, node)| self.run_nodes.contains(node))?;
+        let (endpoint, nodes) = self.api_backends.as_ref()?;
+        let node = nodes.first().filter(|node| nodes.len() == 1 && self.run_nodes.contains(*node))?;
         if node_by_address(self, endpoint).is_some() {
             return Some(format!(
                 "the API endpoint {endpoint} is {node} itself, so it goes down with that node"

@@ -138,8 +138,8 @@ pub struct GateInput {
     pub endpoints: Result<Vec<Endpoint>, Failure>,
     /// The kubeconfig's server and its error, if it does not respond although an API server does.
     pub dead_endpoint: Option<(String, Failure)>,
-    /// The kubeconfig's server, and the only one of several control-plane nodes that responds through it.
-    pub sole_backend: Option<(String, NodeName)>,
+    /// The kubeconfig's server, and those of several control-plane nodes that respond through it.
+    pub api_backends: Option<(String, BTreeSet<NodeName>)>,
     /// The addresses of the `kubernetes` Service.
     pub service_addresses: Result<Vec<String>, Failure>,
     pub leaders: Result<Vec<Leader>, Failure>,
@@ -204,7 +204,7 @@ impl GateInput {
             cluster,
             endpoints: Err(not_watched()),
             dead_endpoint: None,
-            sole_backend: None,
+            api_backends: None,
             service_addresses: Err(not_watched()),
             leaders: Err(not_watched()),
             daemons: Err(not_watched()),
@@ -412,8 +412,8 @@ impl GateInput {
         let configured = backends.cluster.configured_server();
         let servers = self.control_planes().unwrap_or_default();
         if holds_next && servers.len() > 1 && self.target().is_some_and(NodeRow::is_control_plane) {
-            let node = backends.cluster.find_sole_backend(&servers).boxed().await;
-            self.sole_backend = node.map(|node| (configured.clone(), node));
+            let nodes = backends.cluster.find_backends(&servers).boxed().await;
+            self.api_backends = nodes.map(|nodes| (configured.clone(), nodes));
         }
 
         let probed = self.endpoints.as_deref().unwrap_or_default();
