@@ -60,5 +60,6 @@ mod service;
 mod stable_peers;
 mod stop_reason;
 mod timing;
+mod volume_mounts;
 mod watch;
 mod window;

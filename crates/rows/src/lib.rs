@@ -37,7 +37,7 @@ pub use quantity::parse_exact_milli;
 pub use rules::{AffinityWire, TolerationWire, daemon_placement};
 pub use selector::{SelectorWire, parse_selector};
 pub use usage::UsageWire;
-pub use volume::VolumeWire;
+pub use volume::{HostVolumeWire, VolumeWire};
 
 use pitstop_domain::base::ids::Text;
 use pitstop_domain::base::table::Row;

@@ -1,8 +1,8 @@
-//! Converts PersistentVolumes to rows, keeping only those with a node affinity or with a driver that may
-//! limit attachments per node.
+//! Converts PersistentVolumes to rows: those that constrain scheduling, and those that are directories of a node.
 
 use crate::rules::TermsWire;
 use crate::{Meta, Wire, nullable, sanitize_owned};
+use pitstop_domain::cluster::host_volume::HostVolume;
 use pitstop_domain::cluster::scheduling::VolumeRow;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -22,6 +22,8 @@ struct VolumeSpec {
     claim_ref: Option<ClaimRef>,
     #[serde(deserialize_with = "nullable")]
     node_affinity: Affinity,
+    local: Option<Directory>,
+    host_path: Option<Directory>,
     csi: Option<Csi>,
     aws_elastic_block_store: Option<IgnoredAny>,
     azure_disk: Option<IgnoredAny>,
@@ -34,6 +36,12 @@ struct VolumeSpec {
 #[serde(default)]
 struct Csi {
     driver: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Directory {
+    path: String,
 }
 
 impl VolumeSpec {
@@ -74,12 +82,36 @@ impl Wire for VolumeWire {
     }
 
     fn into_row(self) -> Option<VolumeRow> {
+        Some(self.convert()).filter(|row| row.driver.is_some() || !row.terms.is_empty())
+    }
+}
+
+/// A PersistentVolume, of which only a `local` or `hostPath` one is kept.
+#[derive(Debug, Default, Deserialize)]
+#[serde(transparent)]
+pub struct HostVolumeWire(VolumeWire);
+
+impl Wire for HostVolumeWire {
+    type Row = HostVolume;
+
+    fn resource_version(&self) -> &str {
+        self.0.resource_version()
+    }
+
+    fn into_row(mut self) -> Option<HostVolume> {
+        let directory = self.0.spec.local.take().or_else(|| self.0.spec.host_path.take())?;
+        Some(HostVolume { row: self.0.convert(), path: sanitize_owned(directory.path) })
+    }
+}
+
+impl VolumeWire {
+    fn convert(self) -> VolumeRow {
         let driver = self.spec.driver();
         let terms = self.spec.node_affinity.required.map(TermsWire::into_terms).unwrap_or_default();
         let claim =
             self.spec.claim_ref.map(|claim| (sanitize_owned(claim.namespace), sanitize_owned(claim.name)));
         let name = sanitize_owned(self.metadata.name);
-        (driver.is_some() || !terms.is_empty()).then_some(VolumeRow { name, claim, terms, driver })
+        VolumeRow { name, claim, terms, driver }
     }
 }
 
@@ -87,6 +119,17 @@ impl Wire for VolumeWire {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn keeps_the_path_of_local_and_host_path_volumes() {
+        let path = |spec| {
+            let object = json!({"metadata": {"name": "pv"}, "spec": spec});
+            serde_json::from_value::<HostVolumeWire>(object).unwrap().into_row().map(|volume| volume.path)
+        };
+        assert_eq!(path(json!({"local": {"path": "/mnt/a"}})).as_deref(), Some("/mnt/a"));
+        assert_eq!(path(json!({"hostPath": {"path": "/mnt/b"}})).as_deref(), Some("/mnt/b"));
+        assert_eq!(path(json!({"nfs": {"path": "/export"}})), None);
+    }
 
     #[test]
     fn keeps_only_volumes_that_constrain_scheduling() {

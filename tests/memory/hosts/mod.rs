@@ -246,7 +246,7 @@ async fn detects_reboot_blockers() {
     let fixture = Fixture::new();
     let host = fixture.cluster.host("cp-1").expect("host");
     let node = fixture.node("cp-1");
-    let clear = fixture.hosts.check_readiness(node).await.expect("readiness");
+    let clear = fixture.hosts.check_readiness(node, &[]).await.expect("readiness");
     assert_eq!((clear.privilege, clear.findings), (Privilege::Sudo, Vec::new()));
 
     host.update_faults(|faults| {
@@ -257,7 +257,7 @@ async fn detects_reboot_blockers() {
         faults.upgrading = true;
     });
 
-    let readiness = fixture.hosts.check_readiness(node).await.expect("readiness");
+    let readiness = fixture.hosts.check_readiness(node, &[]).await.expect("readiness");
     assert_eq!(readiness.privilege, Privilege::RebootOnly);
 
     let checks: Vec<(&str, bool)> =
@@ -266,7 +266,7 @@ async fn detects_reboot_blockers() {
     assert_eq!(checks, expected);
 
     host.update_faults(|faults| faults.sudo = Sudo::None);
-    let readiness = fixture.hosts.check_readiness(node).await.expect("readiness");
+    let readiness = fixture.hosts.check_readiness(node, &[]).await.expect("readiness");
     assert!(matches!(readiness.privilege, Privilege::Doubtful(_)), "{readiness:?}");
 }
 
@@ -280,7 +280,7 @@ async fn detects_problems_that_would_prevent_host_recovery() {
             faults.fstab = fstab.to_owned();
             faults.disabled = disabled.map(str::to_owned);
         });
-        let readiness = fixture.hosts.check_readiness(node).await.expect("readiness");
+        let readiness = fixture.hosts.check_readiness(node, &[]).await.expect("readiness");
         readiness.next_boot.expect("a comparison").fatal().map(|fault| fault.topic).collect::<Vec<_>>()
     };
 

@@ -193,7 +193,7 @@ async fn abort_waits_for_kubeadm_before_uncordoning() {
     let record = interrupt(&env, roll).await;
     let hosts = env.backends.hosts.clone().expect("SSH");
     let row = env.backends.cluster.fetch_node(&"cp-2".into()).await.expect("cp-2");
-    let count_blockers = async || hosts.check_readiness(&row).await.expect("checked").blocking().count();
+    let count_blockers = async || hosts.check_readiness(&row, &[]).await.expect("checked").blocking().count();
     assert_eq!(count_blockers().await, 1, "reboots are blocked during the upgrade");
 
     let abort = User::new(&env.backends).abort(&record).await.expect("an abort");

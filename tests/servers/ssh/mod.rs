@@ -359,7 +359,7 @@ async fn host_facts_match_local_machine() {
     assert_eq!(facts.kernel, run_checked("uname", &["-r"]).trim());
     assert!(!facts.os.is_empty() && facts.uptime.as_secs() > 0, "{facts:?}");
 
-    let readiness = hosts.check_readiness(&node).await.expect("readiness");
+    let readiness = hosts.check_readiness(&node, &[]).await.expect("readiness");
     if server.user == "root" {
         assert_eq!(readiness.privilege, Privilege::Root);
     }

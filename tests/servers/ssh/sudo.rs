@@ -40,7 +40,7 @@ fn must_succeed(program: &str, args: &[&str]) {
 
 async fn detect_privilege(sudoers: &str) -> Privilege {
     let server = server_with_sudoers(sudoers);
-    server.hosts().check_readiness(&test_node()).await.expect("readiness").privilege
+    server.hosts().check_readiness(&test_node(), &[]).await.expect("readiness").privilege
 }
 
 /// Returns whether this process can run a real sudo with files of its own, in a new mount namespace.
@@ -109,6 +109,6 @@ async fn reports_missing_sudo() {
     let server = Server::start(
         "ForceCommand case \"$SSH_ORIGINAL_COMMAND\" in 'id -u') echo 1000;; *sudo*) exit 127;; *) exit 1;; esac",
     );
-    let readiness = server.hosts().check_readiness(&test_node()).await.expect("readiness");
+    let readiness = server.hosts().check_readiness(&test_node(), &[]).await.expect("readiness");
     assert_eq!(readiness.privilege, Privilege::Doubtful("sudo is not installed".to_owned()));
 }

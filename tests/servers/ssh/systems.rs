@@ -45,7 +45,8 @@ impl StubHost {
 
     /// Returns whether each finding of `check` blocks a reboot, and its message.
     async fn findings(&self, check: &str) -> Vec<(bool, String)> {
-        let findings = self.server.hosts().check_readiness(&test_node()).await.expect("readiness").findings;
+        let findings =
+            self.server.hosts().check_readiness(&test_node(), &[]).await.expect("readiness").findings;
         let select =
             |finding: HostFinding| (finding.check == check).then_some((finding.blocks, finding.text));
         findings.into_iter().filter_map(select).collect()
@@ -180,7 +181,7 @@ async fn next_boot_script_runs_in_a_real_shell() {
     require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let full = "printf 'Filesystem 1024-blocks Used Available Capacity Mounted on\\n/dev/vda1 129039 128258 781 100%% /boot\\n'";
     let host = StubHost::new(&[("df", full)]);
-    let readiness = host.server.hosts().check_readiness(&test_node()).await.expect("readiness");
+    let readiness = host.server.hosts().check_readiness(&test_node(), &[]).await.expect("readiness");
 
     let next_boot = readiness.next_boot.expect("a comparison");
     assert!(next_boot.fatal().any(|fault| fault.subject == "the file system /boot"), "{next_boot:?}");

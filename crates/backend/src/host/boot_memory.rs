@@ -45,7 +45,7 @@ impl Hosts {
         }
 
         let as_root = self.check_privilege(&self.target(node)).await.ok()?.can_read_as_root();
-        let comparison = Box::pin(self.compare_next_boot(node, as_root)).await.ok()?;
+        let comparison = Box::pin(self.compare_next_boot(node, &[], as_root)).await.ok()?;
         latest.lock().insert(node.name.clone(), (Instant::now(), comparison.clone()));
         Some(comparison)
     }

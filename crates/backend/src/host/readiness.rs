@@ -7,6 +7,7 @@ use super::{CommandOutput, HostTarget, Hosts, inhibitors};
 use crate::{Error, Result, clock};
 use pitstop_domain::base::text::sanitize;
 use pitstop_domain::cluster::host::{HostReadiness, Privilege};
+use pitstop_domain::cluster::host_volume::HostVolume;
 use pitstop_domain::{HostFinding, NodeRow};
 use std::time::Duration;
 use tokio::net::lookup_host;
@@ -30,8 +31,8 @@ const SCHEDULED_SHUTDOWN_QUERY: [&str; 2] = ["cat", "/run/systemd/shutdown/sched
 
 impl Hosts {
     /// Checks whether the host can be rebooted and reports any obstacles. Checks whose program is not
-    /// installed are skipped.
-    pub async fn check_readiness(&self, node: &NodeRow) -> Result<HostReadiness> {
+    /// installed are skipped. The mounts of `volumes` must return at the next boot.
+    pub async fn check_readiness(&self, node: &NodeRow, volumes: &[HostVolume]) -> Result<HostReadiness> {
         let target = self.target(node);
         let privilege = self.check_privilege(&target).await?;
         let as_root = privilege.can_read_as_root();
@@ -49,7 +50,7 @@ impl Hosts {
         }
         findings.extend(changes);
 
-        let next_boot = match Box::pin(self.compare_next_boot(node, as_root)).await {
+        let next_boot = match Box::pin(self.compare_next_boot(node, volumes, as_root)).await {
             Err(error) if error.kind == pitstop_domain::FailureKind::Unreachable => return Err(error),
             result => result.map_err(Into::into),
         };

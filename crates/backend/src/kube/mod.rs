@@ -486,6 +486,11 @@ impl Cluster {
         Ok(self.inner.list::<rows::VolumeWire>(&volumes_scope()).await?.0)
     }
 
+    /// Lists the `local` and `hostPath` PersistentVolumes.
+    pub async fn list_host_volumes(&self) -> Result<Vec<pitstop_domain::cluster::host_volume::HostVolume>> {
+        Ok(self.inner.list::<rows::HostVolumeWire>(&volumes_scope()).await?.0)
+    }
+
     /// Lists the VolumeAttachments of `nodes`.
     pub async fn list_attachments(&self, nodes: &[NodeName]) -> Result<Vec<Attachment>> {
         let url = "/apis/storage.k8s.io/v1/volumeattachments".into();

@@ -12,6 +12,7 @@ pub mod detail;
 pub mod etcd;
 pub mod feed;
 pub mod host;
+pub mod host_volume;
 pub mod identity;
 pub mod inspection;
 pub mod job;

@@ -1,5 +1,6 @@
 //! How a running host differs from what its next boot will produce, and what a boot has changed.
 
+use super::host_volume::VolumeMount;
 use crate::base::text::{abbreviate, and_more, join, sanitize};
 use crate::base::version::Version;
 use serde::{Deserialize, Serialize};
@@ -120,6 +121,8 @@ pub struct NextBoot {
     /// The installed kubelet, if it is not the one that runs.
     #[serde(default)]
     pub next_kubelet: Option<Version>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volume_mounts: Vec<VolumeMount>,
     pub facts: BootFacts,
 }
 

@@ -126,6 +126,10 @@ pub struct HostFaults {
     pub stop_job: u64,
     /// Additional lines in `/etc/fstab`.
     pub fstab: String,
+    /// The mount point of a second disk. It returns after a reboot only if `fstab` has it.
+    pub disk: Option<String>,
+    /// That disk fails to mount after a reboot.
+    pub disk_fails: bool,
     /// A unit that is running but not enabled.
     pub disabled: Option<String>,
     /// A file that was deleted after its component started. Only the comparison with the next boot sees this.

@@ -12,6 +12,7 @@ default_runtime_name = "runc"
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
 runtime_type = "io.containerd.runc.v2"
 status 0"#;
+const SYSTEM_MOUNTS: &str = "24 1 8:3 / / rw - ext4 /dev/sda3 rw\n25 24 8:2 / /boot rw - ext4 /dev/sda2 rw";
 const API_HOST: &str = "api.pitstop-sim.internal";
 const NOT_FOUND: &str = "No such file or directory";
 
@@ -78,7 +79,13 @@ impl Host {
             }
             ("space", path) => String::from_utf8_lossy(&self.df(&[path]).stdout).into_owned(),
             ("mounts", _) => {
-                "24 1 8:3 / / rw - ext4 /dev/sda3 rw\n25 24 8:2 / /boot rw - ext4 /dev/sda2 rw".to_owned()
+                let disk =
+                    self.mounted_disk().map(|point| format!("26 24 8:16 / {point} rw - ext4 /dev/sdb rw"));
+                format!("{SYSTEM_MOUNTS}\n{}", disk.unwrap_or_default())
+            }
+            // It was mounted long after the boot.
+            ("units", point) if self.mounted_disk().as_deref() == Some(point) => {
+                "InactiveExitTimestampMonotonic=900000000".to_owned()
             }
             ("units", names) if names.contains("*.service") => {
                 UNITS.map(|unit| self.describe_unit(unit)).join("\n")
@@ -87,6 +94,13 @@ impl Host {
             ("url" | "kubelet" | "sshd", _) => "status 0".to_owned(),
             _ => String::new(),
         }
+    }
+
+    fn mounted_disk(&self) -> Option<String> {
+        let faults = self.faults();
+        let point = faults.disk?;
+        let returns = faults.fstab.contains(&format!(" {point} ")) && !faults.disk_fails;
+        (returns || self.machine().reboots() == 0).then_some(point)
     }
 
     fn edit_time(&self) -> i64 {
@@ -112,8 +126,9 @@ impl Host {
     fn describe_file(&self, path: &str, with_content: bool, caller: &Caller) -> String {
         let faults = self.faults();
         let is_swap = |line: &str| line.starts_with(&format!("{path} ")) && line.contains(" swap ");
-        let is_installed =
-            [UNIT_DIRECTORY, "/usr/bin/", "/var/lib/etcd"].iter().any(|it| path.starts_with(it));
+        let is_installed = [UNIT_DIRECTORY, "/usr/bin/", "/var/lib/etcd", "/var/lib/volumes"]
+            .iter()
+            .any(|it| path.starts_with(it));
         let is_staged = faults.staged_image && path == "/run/ostree/staged-deployment";
         let content = if faults.deleted_file.as_deref() == Some(path) {
             Err(NOT_FOUND)

@@ -5,6 +5,7 @@ use super::last_boot::LastBoot;
 use super::reading::Reading;
 use super::units::Units;
 use pitstop_domain::base::text::sanitize;
+use pitstop_domain::cluster::host_volume::{HostVolume, VolumeMount, merge_mounts};
 use pitstop_domain::cluster::next_boot::{Difference, NextBoot, Topic};
 use pitstop_domain::{NodeRow, Stamp, Version};
 use std::collections::BTreeMap;
@@ -41,6 +42,7 @@ pub(super) enum Data {
 pub(super) struct BootComparison<'a> {
     pub host: &'a Reading,
     pub node: &'a NodeRow,
+    pub volumes: &'a [HostVolume],
     pub is_over_ssh: bool,
     pub now: Stamp,
     pub units: Rc<Units<'a>>,
@@ -54,7 +56,13 @@ pub(super) struct BootComparison<'a> {
 }
 
 impl<'a> BootComparison<'a> {
-    pub(super) fn new(host: &'a Reading, node: &'a NodeRow, is_over_ssh: bool, now: Stamp) -> Self {
+    pub(super) fn new(
+        host: &'a Reading,
+        node: &'a NodeRow,
+        volumes: &'a [HostVolume],
+        is_over_ssh: bool,
+        now: Stamp,
+    ) -> Self {
         let units = Rc::new(Units::read(host));
         let kubelet = Kubelet::read(host, &units, node).map(Rc::new);
         let data = [
@@ -66,6 +74,7 @@ impl<'a> BootComparison<'a> {
         Self {
             host,
             node,
+            volumes,
             is_over_ssh,
             now,
             units,
@@ -95,6 +104,11 @@ impl<'a> BootComparison<'a> {
         if !value.is_empty() {
             self.result.facts.values.insert(sanitize(name), sanitize(value));
         }
+    }
+
+    /// Records a mount that must be back after the boot.
+    pub(super) fn expect_mount(&mut self, mount: VolumeMount) {
+        merge_mounts(&mut self.result.volume_mounts, &[mount]);
     }
 
     /// Reports a prediction. `text` follows `subject` in a sentence.

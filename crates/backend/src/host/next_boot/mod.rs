@@ -25,10 +25,12 @@ mod static_pods;
 mod tests;
 mod unit_file;
 mod units;
+mod volumes;
 
 use super::{HostTarget, Hosts};
 use crate::{Error, Result, clock};
 use comparison::BootComparison;
+use pitstop_domain::cluster::host_volume::{HostVolume, VolumeMount};
 use pitstop_domain::cluster::next_boot::NextBoot;
 use pitstop_domain::{FailureKind, NodeRow, Stamp};
 use reading::Reading;
@@ -44,7 +46,7 @@ pub(super) use units::{ETCD_UNITS, RUNTIME_UNITS};
 const DEADLINE: Duration = Duration::from_secs(45);
 
 /// What is compared. Each row records the current values, and reports where the next boot will differ.
-const FACTS: [fn(&mut BootComparison<'_>); 15] = [
+const FACTS: [fn(&mut BootComparison<'_>); 16] = [
     services::compare,
     services::compare_sshd,
     runtime::compare,
@@ -55,6 +57,7 @@ const FACTS: [fn(&mut BootComparison<'_>); 15] = [
     kubelet::compare_host_name,
     kubelet::compare_swap,
     mounts::compare,
+    volumes::compare,
     space::compare,
     kernel::compare_selinux,
     kernel::compare_modules,
@@ -65,6 +68,7 @@ const FACTS: [fn(&mut BootComparison<'_>); 15] = [
 /// The state of one comparison between its round trips.
 struct Survey<'a> {
     node: &'a NodeRow,
+    volumes: &'a [HostVolume],
     is_over_ssh: bool,
     reading: Reading,
     now: Stamp,
@@ -73,7 +77,8 @@ struct Survey<'a> {
 impl Survey<'_> {
     /// Evaluates the table. Returns the result, or else the queries to send next.
     fn advance(&mut self) -> ControlFlow<NextBoot, BTreeSet<String>> {
-        let mut comparison = BootComparison::new(&self.reading, self.node, self.is_over_ssh, self.now);
+        let mut comparison =
+            BootComparison::new(&self.reading, self.node, self.volumes, self.is_over_ssh, self.now);
         for compare in FACTS {
             compare(&mut comparison);
         }
@@ -89,10 +94,16 @@ impl Survey<'_> {
 
 impl Hosts {
     /// Compares the host with its next boot. Without `as_root`, the result lists what could not be read.
-    pub(super) async fn compare_next_boot(&self, node: &NodeRow, as_root: bool) -> Result<NextBoot> {
+    pub(super) async fn compare_next_boot(
+        &self,
+        node: &NodeRow,
+        volumes: &[HostVolume],
+        as_root: bool,
+    ) -> Result<NextBoot> {
         let target = self.target(node);
         let is_over_ssh = self.pods().is_none();
-        let mut survey = Survey { node, is_over_ssh, reading: Reading::new(as_root), now: clock::now() };
+        let mut survey =
+            Survey { node, volumes, is_over_ssh, reading: Reading::new(as_root), now: clock::now() };
 
         let started = Instant::now();
         while started.elapsed() < DEADLINE {
@@ -107,6 +118,22 @@ impl Hosts {
             }
         }
         Err(unfinished(&target, "timed out"))
+    }
+
+    /// Returns those of `mounts` that the host does not have now.
+    pub async fn find_missing_mounts(
+        &self,
+        node: &NodeRow,
+        mounts: &[VolumeMount],
+    ) -> Result<Vec<VolumeMount>> {
+        let target = self.target(node);
+        let queries = BTreeSet::from(["mounts:".to_owned()]);
+        let output = self.query(&target, &queries, false).await?;
+
+        let mut reading = Reading::new(false);
+        let is_complete = reading.add(&queries, &output).is_ok();
+        let missing = volumes::find_missing(&reading, mounts).filter(|_| is_complete);
+        missing.ok_or_else(|| Error::unexpected("read the mounts of", target.label(), "the host listed none"))
     }
 
     async fn query(&self, target: &HostTarget, queries: &BTreeSet<String>, as_root: bool) -> Result<String> {

@@ -65,33 +65,44 @@ impl FstabEntry<'_> {
 
 /// Paths have no trailing slash, so the root is empty.
 #[derive(Debug, Clone, Copy)]
-struct Mount<'a> {
+pub(super) struct Mount<'a> {
     device: &'a str,
     /// The directory of the device that is mounted.
-    root: &'a str,
-    point: &'a str,
+    pub root: &'a str,
+    pub point: &'a str,
     is_read_only: bool,
-    kind: &'a str,
+    pub kind: &'a str,
+}
+
+fn parse_mount(line: &str) -> Option<Mount<'_>> {
+    let (fields, rest) = line.split_once(" - ")?;
+    let [_, _, device, root, point, options, ..] = fields.split(' ').collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    Some(Mount {
+        device,
+        root: root.trim_end_matches('/'),
+        point: point.trim_end_matches('/'),
+        is_read_only: options.starts_with("ro"),
+        kind: rest.split(' ').next().unwrap_or_default(),
+    })
+}
+
+fn all_mounts(host: &Reading) -> impl Iterator<Item = Mount<'_>> {
+    host.get("mounts", "").unwrap_or_default().lines().filter_map(parse_mount)
+}
+
+/// Returns whether an access to `path` mounts what holds it.
+pub(super) fn is_automounted(host: &Reading, path: &str) -> bool {
+    all_mounts(host).any(|mount| mount.kind == "autofs" && below(path, mount.point).is_some())
 }
 
 /// Returns the mounts in their order, without those that bind a directory to itself, as the kubelet does.
-fn mounts(host: &Reading) -> Vec<Mount<'_>> {
+pub(super) fn mounts(host: &Reading) -> Vec<Mount<'_>> {
     let mut mounts: Vec<Mount<'_>> = Vec::new();
-    for line in host.get("mounts", "").unwrap_or_default().lines() {
-        let Some((fields, rest)) = line.split_once(" - ") else { continue };
-        let [_, _, device, root, point, options, ..] = fields.split(' ').collect::<Vec<_>>()[..] else {
-            continue;
-        };
-        let mount = Mount {
-            device,
-            root: root.trim_end_matches('/'),
-            point: point.trim_end_matches('/'),
-            is_read_only: options.starts_with("ro"),
-            kind: rest.split(' ').next().unwrap_or_default(),
-        };
-
+    for mount in all_mounts(host) {
         let is_redundant = holder(&mounts, mount.point).is_some_and(|parent| {
-            parent.device == device
+            parent.device == mount.device
                 && parent.is_read_only == mount.is_read_only
                 && below(mount.root, parent.root) == below(mount.point, parent.point)
         });
@@ -103,7 +114,7 @@ fn mounts(host: &Reading) -> Vec<Mount<'_>> {
 }
 
 /// Returns the topmost mount that contains `path`.
-fn holder<'a>(mounts: &[Mount<'a>], path: &str) -> Option<Mount<'a>> {
+pub(super) fn holder<'a>(mounts: &[Mount<'a>], path: &str) -> Option<Mount<'a>> {
     mounts
         .iter()
         .copied()
@@ -111,12 +122,25 @@ fn holder<'a>(mounts: &[Mount<'a>], path: &str) -> Option<Mount<'a>> {
         .max_by_key(|mount| mount.point.len())
 }
 
+fn is_mounted(host: &Reading, point: &str) -> bool {
+    host.get("mounts", "").unwrap_or_default().contains(&format!(" {point} "))
+}
+
+fn file_systems(host: &Reading) -> impl Iterator<Item = FstabEntry<'_>> {
+    fstab(host).filter(|it| it.point.starts_with('/') && it.kind != "swap")
+}
+
+/// Returns where the next boot will mount something over `path`, which is on `holder` now.
+pub(super) fn find_hiding_mount<'a>(host: &'a Reading, holder: Mount<'_>, path: &str) -> Option<&'a str> {
+    let mut pending = file_systems(host).filter(|it| it.is_automatic() && !is_mounted(host, it.point));
+    let hiding = pending.find(|it| it.point.len() > holder.point.len() && below(path, it.point).is_some());
+    hiding.map(|entry| entry.point)
+}
+
 pub(super) fn compare(out: &mut BootComparison<'_>) {
     let host = out.host;
     let mounts = mounts(host);
-    let is_mounted = |point: &str| host.get("mounts", "").unwrap_or_default().contains(&format!(" {point} "));
-    let entries = || fstab(host).filter(|it| it.point.starts_with('/') && it.kind != "swap");
-    let pending: Vec<_> = entries().filter(|it| !is_mounted(it.point)).collect();
+    let is_mounted = |point: &str| is_mounted(host, point);
 
     let has_fstab = host.get("fstab", "").is_some_and(|it| it.ends_with("# complete\n"));
     if !mounts.is_empty() && (has_fstab || host.stat("/etc/fstab").is_missing()) {
@@ -126,7 +150,7 @@ pub(super) fn compare(out: &mut BootComparison<'_>) {
     }
 
     // The boot waits for the device that an entry names, whatever is mounted there now.
-    for entry in entries().filter(|entry| !entry.has_any_option(&NON_BLOCKING_OPTIONS)) {
+    for entry in file_systems(host).filter(|entry| !entry.has_any_option(&NON_BLOCKING_OPTIONS)) {
         if entry.lacks_device(host) && !is_mounted_without_udev(out, entry) {
             let text = format!(
                 "is in /etc/fstab with the missing device {}, which will block the boot",
@@ -156,15 +180,13 @@ pub(super) fn compare(out: &mut BootComparison<'_>) {
         // Whether the node misses any other data depends on what the mount covers.
         let outlook = Outlook::fails_unless(data != Data::Etcd);
 
-        if let Some(entry) = pending.iter().find(|it| {
-            it.is_automatic() && it.point.len() > mount.point.len() && below(real_path, it.point).is_some()
-        }) {
+        if let Some(point) = find_hiding_mount(host, mount, real_path) {
             let text =
                 format!("is mounted at boot, but not now; that will hide the present content of {path}");
             out.predict(
                 outlook,
                 Topic::Mount,
-                entry.point,
+                point,
                 &text,
                 "move the data there first, or correct /etc/fstab",
             );
@@ -199,7 +221,7 @@ fn is_mounted_without_udev(out: &BootComparison<'_>, entry: FstabEntry<'_>) -> b
         && Unit::query(out.host, entry.point).is_some_and(|unit| out.last_boot().has_started(unit))
 }
 
-fn is_made_at_boot(host: &Reading, all: &[Mount<'_>], mount: Mount<'_>) -> bool {
+pub(super) fn is_made_at_boot(host: &Reading, all: &[Mount<'_>], mount: Mount<'_>) -> bool {
     let names_it = |entry: FstabEntry<'_>| {
         entry.point == mount.point
             || (entry.point.starts_with('/')
@@ -208,6 +230,7 @@ fn is_made_at_boot(host: &Reading, all: &[Mount<'_>], mount: Mount<'_>) -> bool 
     };
     if mount.point.is_empty()
         || mount.kind == "zfs"
+        || is_automounted(host, mount.point)
         || fstab(host).any(|entry| entry.is_automatic() && names_it(entry))
     {
         return true;

@@ -1,5 +1,6 @@
 //! The `host-access` check: applies the host checks of a reboot to many nodes at once.
 
+use super::next_boot::{HostVolumes, list_volumes, read_readiness};
 use super::{GateInput, NextBoots, RuleOutcome, host, patch_access};
 use crate::context::StepContext;
 use crate::context::host_access::{preview, with_host};
@@ -148,10 +149,13 @@ async fn probe_all(
     budget: Duration,
     run: Option<&StepContext>,
 ) -> Vec<Probe> {
+    let volumes = list_volumes(cluster).await;
     let started = Instant::now();
     let probes: Vec<_> = nodes
         .into_iter()
-        .map(|row| probe_in(run.cloned(), cluster.clone(), hosts.clone(), row, patch.to_vec()))
+        .map(|row| {
+            probe_in(run.cloned(), cluster.clone(), hosts.clone(), row, patch.to_vec(), volumes.clone())
+        })
         .collect();
     let in_time = probes.into_iter().take_while(move |_| started.elapsed() < budget);
     futures::stream::iter(in_time).buffer_unordered(CONCURRENCY).collect().await
@@ -163,19 +167,26 @@ async fn probe_in(
     hosts: Hosts,
     row: NodeRow,
     patch: Vec<String>,
+    volumes: HostVolumes,
 ) -> Probe {
-    let probe = Box::pin(probe(cluster, hosts, row.clone(), patch));
+    let probe = Box::pin(probe(cluster, hosts, row.clone(), patch, volumes));
     let Some(ctx) = run else { return probe.await };
     let result = with_host(&ctx, &row, probe).await;
     result.unwrap_or_else(|failure| (row, Err(failure), None))
 }
 
-async fn probe(cluster: Cluster, hosts: Hosts, row: NodeRow, patch: Vec<String>) -> Probe {
+async fn probe(
+    cluster: Cluster,
+    hosts: Hosts,
+    row: NodeRow,
+    patch: Vec<String>,
+    volumes: HostVolumes,
+) -> Probe {
     let facts = hosts.fetch_facts(&row).await.map_err(Failure::from);
     if facts.is_err() {
         return (row, facts, None);
     }
-    let mut readiness = super::next_boot::read_readiness(&cluster, &hosts, &row).await;
+    let mut readiness = read_readiness(&cluster, &hosts, &row, volumes).await;
     if let Ok(readiness) = &mut readiness {
         ignore_transient(readiness);
         patch_access::check(&hosts, &row, &patch, readiness).await;

@@ -519,10 +519,12 @@ async fn fetch_host_readiness(
 ) -> Option<Result<HostReadiness, Failure>> {
     let hosts = backends.hosts_of(target?)?;
     let row = target?;
-    let mut readiness = match super::next_boot::read_readiness(&backends.cluster, hosts, row).boxed().await {
-        Ok(readiness) => readiness,
-        Err(failure) => return Some(Err(failure)),
-    };
+    let volumes = super::next_boot::list_volumes(&backends.cluster).await;
+    let mut readiness =
+        match super::next_boot::read_readiness(&backends.cluster, hosts, row, volumes).boxed().await {
+            Ok(readiness) => readiness,
+            Err(failure) => return Some(Err(failure)),
+        };
     if row.is_control_plane() {
         let server = backends.cluster.server();
         readiness.findings.extend(hosts.check_api_vip(row, &server).boxed().await);

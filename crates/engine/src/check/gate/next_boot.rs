@@ -4,10 +4,14 @@ use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
 use pitstop_backend::{Cluster, Hosts};
 use pitstop_domain::base::text::abbreviate;
 use pitstop_domain::cluster::host::HostReadiness;
+use pitstop_domain::cluster::host_volume::HostVolume;
 use pitstop_domain::cluster::next_boot::{Difference, NextBoot, Topic};
 use pitstop_domain::health::upgrade::kubelet_skew;
-use pitstop_domain::{Failure, Gate, GateId, NodeName, NodeRow, Offender, Stamp, Verdict, Version};
+use pitstop_domain::{
+    Failure, FailureKind, Gate, GateId, NodeName, NodeRow, Offender, Stamp, Verdict, Version,
+};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// How many of the things that were not checked a line names.
 const MAX_UNCHECKED: usize = 4;
@@ -21,14 +25,31 @@ impl GateInput {
     }
 }
 
+/// The cluster's volumes that are directories of a node. One list serves all hosts.
+pub(super) type HostVolumes = Result<Arc<[HostVolume]>, Failure>;
+
+pub(super) async fn list_volumes(cluster: &Cluster) -> HostVolumes {
+    Ok(Box::pin(cluster.list_host_volumes()).await?.into())
+}
+
 /// Reads whether the host can be rebooted. Only the cluster shows whether its next kubelet is supported.
 pub(super) async fn read_readiness(
     cluster: &Cluster,
     hosts: &Hosts,
     row: &NodeRow,
+    volumes: HostVolumes,
 ) -> Result<HostReadiness, Failure> {
-    let mut readiness = Box::pin(hosts.check_readiness(row)).await?;
+    let own = HostVolume::of_node(volumes.as_deref().unwrap_or_default(), row);
+    let mut readiness = Box::pin(hosts.check_readiness(row, &own)).await?;
     let Ok(next_boot) = &mut readiness.next_boot else { return Ok(readiness) };
+    match volumes {
+        Ok(_) => {}
+        Err(failure) if failure.kind == FailureKind::Forbidden => {
+            next_boot.unchecked.insert("the mounts of volumes (your role may not list them)".to_owned());
+        }
+        Err(failure) => return Ok(HostReadiness { next_boot: Err(failure), ..readiness }),
+    }
+
     let current = Version::parse_lenient(&row.version).map(|version| version.minor);
     let Some(next) = next_boot.next_kubelet.filter(|next| Some(next.minor) != current) else {
         return Ok(readiness);

@@ -1,0 +1,45 @@
+//! The disk of a local volume must come back with its node.
+
+use pitstop::domain::{GateId, Kind, Request, RunState, RunView, Verdict};
+use pitstop_testkit::User;
+use pitstop_testkit::env::TestEnv;
+
+const BY_HAND: &str = "disk = '/var/lib/volumes'";
+const IN_FSTAB: &str = "disk = '/var/lib/volumes', fstab = '/dev/sdb /var/lib/volumes ext4 nofail 0 2'";
+
+/// Returns a cluster with a local volume on `node`, and these faults on worker-1.
+fn cluster(node: &str, host: &str) -> TestEnv {
+    TestEnv::new(&format!(
+        "size = {{ control_planes = 1, workers = 2 }}\n\
+         node = [{{ name = 'worker-1', host = {{ {host} }} }}]\n\
+         workload = [{{ kind = 'StatefulSet', namespace = 'shop', name = 'db', claim = true, local = true, \
+         node_selector = {{ 'kubernetes.io/hostname' = '{node}' }} }}]"
+    ))
+}
+
+async fn reboot(env: &TestEnv, accepted: &[GateId]) -> RunView {
+    let accept = accepted.iter().map(|id| (id.to_string(), "known".to_owned())).collect();
+    let request = Request { accept, ..Request::new(Kind::Reboot, vec!["worker-1".into()]) };
+    let mut driver = User::new(&env.backends).begin(&request).await;
+    driver.abandon();
+    driver.finish().await.0
+}
+
+fn verdict(view: &RunView, id: &GateId) -> Option<Verdict> {
+    let mut gates = view.steps.iter().flat_map(|step| &step.gates);
+    gates.rfind(|gate| gate.name == *id).map(|gate| gate.verdict.clone())
+}
+
+#[tokio::test(start_paused = true)]
+async fn disk_that_was_mounted_by_hand_prevents_the_reboot() {
+    let env = cluster("worker-1", BY_HAND);
+    let view = reboot(&env, &[]).await;
+    assert_eq!((verdict(&view, &GateId::NextBoot), env.reboots("worker-1")), (Some(Verdict::Failed), 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn disk_that_returns_or_holds_no_volume_stops_nothing() {
+    for (node, host) in [("worker-1", IN_FSTAB), ("worker-1", ""), ("worker-2", BY_HAND)] {
+        assert_eq!(reboot(&cluster(node, host), &[]).await.state, RunState::Done, "{node} {host}");
+    }
+}
