@@ -43,3 +43,28 @@ async fn disk_that_returns_or_holds_no_volume_stops_nothing() {
         assert_eq!(reboot(&cluster(node, host), &[]).await.state, RunState::Done, "{node} {host}");
     }
 }
+
+fn is_cordoned(env: &TestEnv) -> bool {
+    env.nodes().iter().any(|node| node["spec"]["unschedulable"] == true)
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_stays_cordoned_while_its_disk_is_missing() {
+    let failing = format!("{IN_FSTAB}, disk_fails = true");
+    for (env, accepted) in [
+        (cluster("worker-1", &failing), vec![]),
+        (cluster("worker-1", &failing).via_pod(), vec![]),
+        (cluster("worker-1", BY_HAND), vec![GateId::NextBoot]),
+    ] {
+        let view = reboot(&env, &accepted).await;
+        assert_eq!(verdict(&view, &GateId::VolumeMounts), Some(Verdict::Failed));
+        assert!(view.state == RunState::Failed && is_cordoned(&env));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn missing_disk_can_be_accepted() {
+    let env = cluster("worker-1", BY_HAND);
+    let view = reboot(&env, &[GateId::NextBoot, GateId::VolumeMounts]).await;
+    assert!(view.state == RunState::Done && !is_cordoned(&env));
+}

@@ -54,6 +54,7 @@ pub(crate) mod stale_marks;
 pub(crate) mod taint;
 pub(crate) mod upgrade;
 pub(crate) mod verify;
+mod volume_mounts;
 pub(crate) mod volumes;
 pub(crate) mod workload_recovery;
 

@@ -203,6 +203,7 @@ fn save_baseline(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
         checkpoint.baseline = baseline;
         checkpoint.manifests = manifests;
         checkpoint.host_before = input.next_boot().map(|it| it.facts.clone());
+        checkpoint.volume_mounts = input.next_boot().map(|it| it.volume_mounts.clone()).unwrap_or_default();
         checkpoint.boot_differences =
             input.next_boot().iter().flat_map(|it| &it.differences).map(|it| it.subject.clone()).collect();
     })

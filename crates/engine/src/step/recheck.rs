@@ -8,6 +8,7 @@ use crate::setup::settings::Timing;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::boot::ContainerStarts;
+use pitstop_domain::cluster::host_volume::merge_mounts;
 use pitstop_domain::run::progress::note::NoteTopic;
 use pitstop_domain::{Failure, Kind, NodeName, Outcome, Stamp, Step, StepKind};
 use std::time::Duration;
@@ -62,6 +63,7 @@ pub(crate) async fn run_recheck(ctx: &StepContext) -> StepResult {
         if let Some(next_boot) = input.next_boot() {
             checkpoint.boot_differences = next_boot.differences.iter().map(|it| it.subject.clone()).collect();
             checkpoint.host_before = Some(next_boot.facts.clone());
+            merge_mounts(&mut checkpoint.volume_mounts, &next_boot.volume_mounts);
         }
         checkpoint.rechecked = Some(started);
         checkpoint.containers_before = containers;

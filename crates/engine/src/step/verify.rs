@@ -47,6 +47,7 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
     let mut evidence: Option<ReturnEvidence> = None;
     let mut trace = super::boot_trace::BootTrace::new(ctx);
     let mut network = super::pod_network::NetworkCheck::new(ctx);
+    let mut mounts = super::volume_mounts::MountCheck::default();
     let started = Instant::now();
 
     // No sample from before the node's return may count.
@@ -81,6 +82,7 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
         // Until the other checks pass, a pod may still have the address of the previous boot.
         let evaluated = Instant::now();
         if failed_gates(&gates).is_empty() {
+            gates.extend(Box::pin(mounts.verify(ctx, &input)).await);
             gates.extend(Box::pin(network.verify(&input)).await);
         }
 

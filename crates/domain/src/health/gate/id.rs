@@ -101,6 +101,7 @@ gate_ids! {
     Steady = "steady", Check, StopsUnlessAccepted, Always, Transient: "no node is flapping or under resource pressure";
     NodeConditions = "node-conditions", Check, Advisory, Never(Unacceptable::Unlisted), Transient: "no node reports a problem condition";
     NodeRestored = "node-restored", Check, StopsUnlessAccepted, Always, Transient: "the node has the resources, conditions, taints and DaemonSet pods that it had before";
+    VolumeMounts = "volume-mounts", Check, StopsUnlessAccepted, Always, Transient: "the mounts that held the node's volumes are back";
     // Except before the reboot of a control-plane node, which the engine refuses.
     StaticPods = "static-pods", Check, StopsUnlessAccepted, Always, Transient: "all control-plane static pods are Ready, match their manifests and are not restarting";
     CriticalPods = "critical-pods", Check, StopsUnlessAccepted, Always, Transient: "all system-critical pods are Ready, ignoring pre-existing failures";
