@@ -26,8 +26,23 @@ impl Argv {
     /// Splits `text` into arguments using shell quoting rules.
     ///
     /// # Errors
-    /// Fails if `shell::split` rejects the text.
+    /// Fails if `shell::split` rejects the text, or if it is only a comment, which would turn the patch off.
     pub fn parse(text: &str) -> Result<Self, String> {
-        shell::split(text).map(Self)
+        let argv = shell::split(text)?;
+        if argv.is_empty() && !text.trim().is_empty() {
+            return Err("it has no command; to run no patch, pass ''".to_owned());
+        }
+        Ok(Self(argv))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_empty_command_turns_the_patch_off() {
+        assert_eq!(Argv::parse(""), Ok(Argv::default()));
+        assert!(Argv::parse("# apt-get upgrade").is_err());
     }
 }

@@ -29,40 +29,9 @@ pub fn join_for_ssh<T: Display>(args: impl IntoIterator<Item = T>) -> String {
     if line.contains('\'') { quote(line) } else { line }
 }
 
-/// Splits a command into arguments at unquoted whitespace, without any expansion.
-///
-/// Single quotes preserve everything. Elsewhere, a backslash escapes the next character, or continues the
-/// line. CRLF counts as LF. Returns an error for an unclosed quote or a trailing backslash.
+/// Splits a command into arguments as a POSIX shell does, without any expansion. CRLF counts as LF.
 pub fn split(text: &str) -> Result<Vec<String>, String> {
-    let mut args = Vec::new();
-    let mut arg = None::<String>;
-    let mut quote = None::<char>;
-    let text = text.replace("\r\n", "\n");
-    let mut chars = text.chars();
-    while let Some(ch) = chars.next() {
-        match (quote, ch) {
-            (Some(open), _) if ch == open => quote = None,
-            (None, '\'' | '"') => {
-                quote = Some(ch);
-                arg.get_or_insert_default();
-            }
-            (None | Some('"'), '\\') => {
-                let next = chars.next().ok_or("trailing backslash")?;
-                if next != '\n' {
-                    arg.get_or_insert_default().push(next);
-                }
-            }
-            (None, _) if ch.is_whitespace() => args.extend(arg.take()),
-            _ => arg.get_or_insert_default().push(ch),
-        }
-    }
-
-    if let Some(open) = quote {
-        return Err(format!("missing closing {open}"));
-    }
-
-    args.extend(arg);
-    Ok(args)
+    shell_words::split(&text.replace("\r\n", "\n")).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -124,6 +93,18 @@ mod tests {
         assert_eq!(split_args("a '' b"), list(&["a", "", "b"]));
         assert_eq!(split_args("  "), list(&[]));
         assert_eq!(split_args("sh \\\r\n -c 'a &&\r\n b'\r\n"), list(&["sh", "-c", "a &&\n b"]));
-        assert!(split_args("a 'b").is_err() && split_args("a \\").is_err());
+        assert!(split_args("a 'b").is_err());
+    }
+
+    #[test]
+    fn backslashes_and_comments_are_treated_as_in_a_shell() {
+        for line in
+            [r#"-i "s/^\(max_pods\)=.*/\1=200/" f"#, r#""\$ \\ \" \n" \n '\n'"#, "a#b '#c' # d", "a\u{a0}b"]
+        {
+            let command = format!(r"printf '%s\0' {line}");
+            let output = std::process::Command::new("sh").args(["-c", &command]).output().expect("sh");
+            let text = String::from_utf8(output.stdout).expect("text");
+            assert_eq!(split(line).unwrap(), text.split_terminator('\0').collect::<Vec<_>>(), "{line}");
+        }
     }
 }
