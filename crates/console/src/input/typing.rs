@@ -7,7 +7,7 @@ pub(crate) fn edit(line: &mut String, key: Key) -> bool {
     match key.code {
         Code::Char('u') if key.ctrl => line.clear(),
         Code::Char('w') if key.ctrl => {
-            let end = line.trim_end().rfind(char::is_whitespace).map_or(0, |index| index + 1);
+            let end = line.trim_end().trim_end_matches(|ch: char| !ch.is_whitespace()).len();
             line.truncate(end);
         }
         Code::Char('h') if key.ctrl => drop(line.pop()),
@@ -32,6 +32,15 @@ pub(crate) fn edit_filter(filter: &mut String, is_typing: &mut bool, key: Key) -
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn word_is_deleted_after_any_kind_of_space() {
+        for space in [' ', '\u{a0}', '\u{3000}'] {
+            let mut line = format!("drain{space}wörker{space}");
+            assert!(edit(&mut line, Key::ctrl('w')));
+            assert_eq!(line, format!("drain{space}"));
+        }
+    }
 
     #[test]
     fn supports_shell_editing_keys() {
