@@ -86,7 +86,6 @@ pub const SAMPLE: &str = include_str!("../../assets/config.toml");
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     fn parse_config(text: &str) -> Result<Config, Failure> {
         parse(text, Path::new("/etc/pitstop/config.toml"))
@@ -135,15 +134,10 @@ mod tests {
     fn sample_matches_defaults() {
         let sample = parse(SAMPLE, Path::new("/sample/config.toml")).unwrap();
         let default = Config::default();
-        assert_eq!(sample.theme, default.theme);
-        assert_eq!(sample.keys, default.keys);
-        assert_eq!(sample.protected, ["*prod*"]);
-        let sample = sample.cluster("any");
-        let default = ClusterConfig::default();
-        assert_eq!(sample.timing, default.timing);
-        assert_eq!(sample.maintenance_namespace, default.maintenance_namespace);
-        assert_eq!(sample.etcd.access, default.etcd.access);
-        assert_eq!(sample.timing.settle.0, Duration::from_secs(10));
+        assert_eq!(sample.cluster("any"), default.cluster("any"));
+
+        let (cluster, written, path) = (sample.cluster.clone(), sample.written.clone(), sample.path.clone());
+        assert_eq!(sample, Config { cluster, written, path, ..default });
     }
 
     #[test]
