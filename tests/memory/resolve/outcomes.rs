@@ -124,3 +124,13 @@ async fn stalled_remedy_names_the_cause_within_30s_and_is_undone() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn result_repeats_the_command_that_resumes_argo_cd() {
+    for (fields, is_reminded) in [("managed_by = 'argocd-controller'", true), ("", false)] {
+        let (fixture, _) = blocked("Deployment", 2, fields).await;
+        let view = fixture.run_with_consent(APP, Remedy::Surge).await;
+        let mut notes = view.goal.iter().flat_map(|goal| &goal.notes);
+        assert_eq!(notes.any(|note| note.contains("--self-heal ")), is_reminded, "{:?}", view.goal);
+    }
+}

@@ -101,6 +101,7 @@ pub(super) fn resolve_permit(
 ) -> Permit {
     let targets = Vec::new();
     let resolution = pitstop_domain::remedy::Resolution {
+        reconciler: None,
         budget,
         remedy,
         targets,

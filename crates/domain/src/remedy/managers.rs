@@ -1,5 +1,6 @@
 //! Determines which controllers and deployment tools may revert a change to an object.
 
+use super::reconciler::Reconciler;
 use crate::base::labels::Labels;
 use crate::cluster::pod::Owner;
 use crate::cluster::temporary_change::FIELD_MANAGER;
@@ -125,14 +126,15 @@ impl FieldManager {
         if self.tool == DeployTool::Controller { &self.manager } else { self.tool.name() }
     }
 
-    /// Returns the command that suspends reconciliation, if one is known.
-    pub fn suspend_command(&self, namespace: &str) -> Option<String> {
-        let name = if self.source.is_empty() { "NAME" } else { &self.source };
-        let kind =
-            if self.manager.to_lowercase().starts_with("helm") { "helmrelease" } else { "kustomization" };
+    /// Returns what has to be suspended, if that is known. `namespace` is that of Flux's object.
+    pub fn reconciler(&self, namespace: &str) -> Option<Reconciler> {
+        let name = if self.source.is_empty() { "NAME".to_owned() } else { self.source.clone() };
+        let namespace = namespace.to_owned();
+        let is_release = self.manager.to_lowercase().starts_with("helm");
         match self.tool {
-            DeployTool::ArgoCd => Some(crate::cmd!("argocd app set {} --sync-policy none", name)),
-            DeployTool::Flux => Some(crate::cmd!("flux suspend {} {} -n {}", kind, name, namespace)),
+            DeployTool::ArgoCd => Some(Reconciler::Application { name }),
+            DeployTool::Flux if is_release => Some(Reconciler::HelmRelease { name, namespace }),
+            DeployTool::Flux => Some(Reconciler::Kustomization { name, namespace }),
             DeployTool::Helm | DeployTool::Controller => None,
         }
     }

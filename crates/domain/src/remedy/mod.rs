@@ -21,6 +21,7 @@ mod offer;
 pub mod ownership;
 pub mod placement;
 mod recommend;
+pub mod reconciler;
 pub mod scaling;
 
 pub use ahead::PendingNodes;
@@ -189,6 +190,9 @@ pub struct Resolution {
     /// ends at once.
     #[serde(default, skip_serializing_if = "PendingNodes::is_empty")]
     pub pending: PendingNodes,
+    /// What the user was advised to suspend for the remedy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reconciler: Option<Box<reconciler::Reconciler>>,
 }
 
 impl Resolution {
@@ -334,6 +338,7 @@ impl Analysis {
             remedy,
             targets,
             is_unsure,
+            reconciler: self.offer(remedy).and_then(|offer| offer.reconciler.clone()).map(Box::new),
             healthy,
             ready_while_cordoned,
             awaits_cordon: false,

@@ -261,6 +261,7 @@ impl Analysis {
             None => cmd!("pitstop resolve {} --remedy {}", self.budget, offer.remedy),
         };
         commands.push(apply + &offer.needs.flags());
+        commands.extend(offer.reconciler.as_ref().map(super::reconciler::Reconciler::resume_command));
         commands
     }
 }

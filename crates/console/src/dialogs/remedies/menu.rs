@@ -7,6 +7,7 @@ use crate::widgets::fact::FactTone;
 use crate::widgets::style::FrameStyle;
 use crate::widgets::text::width;
 use pitstop_domain::base::text::{capitalize, join};
+use pitstop_domain::remedy::reconciler::Reconciler;
 use pitstop_domain::remedy::{Met, Offer, Recommendation};
 use pitstop_domain::{Analysis, Remedy};
 use ratatui::text::Line;
@@ -108,7 +109,8 @@ impl<'a> Menu<'a> {
         self.add_text(6, Tone::Accent, &format!("Recommended: {}", advice.reason));
 
         let manual = if offer.remedy.is_automated() { &[][..] } else { &advice.commands };
-        for command in manual.iter().chain(&offer.suspend_command) {
+        let resume = offer.reconciler.as_ref().map(Reconciler::resume_command);
+        for command in manual.iter().chain(&offer.suspend_command).chain(&resume) {
             self.add_text(6, Tone::Text, &format!("$ {command}"));
         }
     }

@@ -15,6 +15,7 @@ use super::detect::{is_blocking, known_operator};
 use super::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
 use super::impact::{causes_downtime, members};
 use super::managers::{DeployTool, Ownership};
+use super::reconciler::Reconciler;
 use super::{Consent, Remedy};
 use crate::base::ids::{NodeName, PodKey};
 use crate::base::text::{abbreviate, join, prefixed};
@@ -114,6 +115,9 @@ pub struct Offer {
     /// The command that keeps it from doing so, if one is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspend_command: Option<String>,
+    /// What that command suspends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reconciler: Option<Reconciler>,
     /// The expected impact on the application.
     pub effect: String,
     /// Whether it leaves a workload without a healthy pod. `effect` then starts with `DOWNTIME`.
@@ -194,14 +198,21 @@ impl Offer {
         let evidence = &manager.evidence;
         if manager.tool.reverts_changes() {
             self.reverted_by = Some(tool.to_owned());
-            self.suspend_command =
-                manager.suspend_command(ownership.flux_namespace.as_deref().unwrap_or(namespace));
+            self.reconciler = manager.reconciler(ownership.flux_namespace.as_deref().unwrap_or(namespace));
+            self.suspend_command = self.reconciler.as_ref().map(Reconciler::suspend_command);
             let warning = format!("suspend {tool} first{}", prefixed(": ", self.suspend_command.as_ref()));
             let reason = format!("{evidence}; {tool} may revert it unless suspended");
-            self.with_condition(condition(Met::Unknown, reason)).with_warning(warning)
+            self.traps.push(warning);
+            if let Some(reconciler) = &self.reconciler {
+                self.traps.push(format!("resume {tool} afterward: {}", reconciler.resume_command()));
+                self.traps.extend(reconciler.caveat().map(str::to_owned));
+            }
+            self.with_condition(condition(Met::Unknown, reason))
         } else {
             self.with_condition(condition(Met::Yes, format!("{evidence}; only a release overwrites it")))
-                .with_warning(format!("{tool} overwrites it on the next release"))
+                .with_warning(format!(
+                    "a {tool} release meanwhile overwrites {field}, or with Helm 4 can fail"
+                ))
         }
     }
 

@@ -167,7 +167,16 @@ fn gitops_is_suspended_if_nothing_else_avoids_downtime() {
     workload.strategy = Strategy::Rolling { surge: Pods(1), unavailable: Pods(1) };
     workload.ownership.managers.insert("spec.replicas".into(), vec!["argocd-controller".into()]);
     workload.ownership.trackers.insert(DeployTool::ArgoCd, "a; b".into());
-    assert_recommends(&facts, Remedy::Surge, "argocd app set 'a; b'");
+    assert_recommends(&facts, Remedy::Surge, "argocd app set 'a; b' --self-heal=false");
+    assert_recommends(&facts, Remedy::Surge, "argocd app set 'a; b' --self-heal  # only if it was on");
+
+    let ownership = &mut facts.workloads.as_mut().unwrap()[0].ownership;
+    ownership.managers.insert("spec.replicas".into(), vec!["helm-controller".into()]);
+    ownership.trackers = [(DeployTool::Flux, "web".into())].into();
+    ownership.flux_namespace = Some("flux".into());
+    let commands = analyze(&facts).recommendation().unwrap().commands;
+    assert_eq!(commands.first().unwrap(), "flux suspend helmrelease web -n flux");
+    assert_eq!(commands.last().unwrap(), "flux resume helmrelease web -n flux");
 }
 
 #[test]

@@ -76,6 +76,7 @@ mod tests {
         let pod = PodKey { namespace: "shop".into(), name: budget.into(), uid: "u".into() };
         let target = PodToMove { pod, node: node.into(), is_ready: true };
         Request::from_resolution(Resolution {
+            reconciler: None,
             budget: BudgetKey { namespace: "shop".into(), name: budget.into() },
             remedy,
             targets: vec![target],

@@ -17,6 +17,7 @@ use crate::store::observed_state::capture_state;
 use futures::FutureExt as _;
 use pitstop_backend::clock::now;
 use pitstop_backend::{Error, Etcd};
+use pitstop_domain::base::text::sanitize;
 use pitstop_domain::cluster::etcd::discovery::control_plane_paths;
 use pitstop_domain::observe::impact::{FinalNodeState, OutageReport};
 use pitstop_domain::run::goal::GoalReport;
@@ -179,6 +180,8 @@ impl Driver {
         report_remaining_nodes(shared, end).await;
         log_backup_locations(shared, end).await;
         self.goal.notes.extend(super::archives::settle(shared, end).boxed().await);
+        let reconciler = shared.plan.resolve.as_ref().and_then(|remedy| remedy.reconciler.as_ref());
+        self.goal.notes.extend(reconciler.map(|reconciler| sanitize(&reconciler.reminder())));
 
         // Read last, so that the result is as recent as possible.
         let observed = audit.observe(&run).boxed().await;

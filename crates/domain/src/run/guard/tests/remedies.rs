@@ -7,6 +7,7 @@ fn remedy_request(remedy: Remedy, is_unsure: bool) -> Request {
     let target = crate::remedy::PodToMove { pod, node: "worker-1".into(), is_ready: true };
     let budget = BudgetKey { namespace: "shop".into(), name: "web".into() };
     Request::from_resolution(Resolution {
+        reconciler: None,
         ready_while_cordoned: None,
         awaits_cordon: false,
         is_unreplaced: false,
