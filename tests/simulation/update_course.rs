@@ -35,6 +35,8 @@ pub enum Course {
     KeepsCrashing,
     /// A new node joins and never becomes Ready.
     AddsDeadNode,
+    /// The tool evicts the last pods of an application while their predecessors' replacements are starting.
+    OutrunsPods,
 }
 
 /// The damage that a course has done. It depends on where the pods happen to be.
@@ -47,7 +49,7 @@ pub struct Damage {
 }
 
 impl Course {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Plain,
         Self::Abandoned,
         Self::JoinedLate,
@@ -59,6 +61,7 @@ impl Course {
         Self::CrowdsOutDaemon,
         Self::KeepsCrashing,
         Self::AddsDeadNode,
+        Self::OutrunsPods,
     ];
 
     /// Consecutive seeds cover every course.
@@ -70,7 +73,7 @@ impl Course {
     pub fn actors(self, dice: &mut Dice) -> String {
         // The simulated tools run once, and wait for every node of the cluster.
         let tool = match self {
-            Self::Paused | Self::LosesSpotNode | Self::AddsDeadNode => "hand",
+            Self::Paused | Self::LosesSpotNode | Self::AddsDeadNode | Self::OutrunsPods => "hand",
             Self::DeletesNodeWithPod | Self::CrowdsOutDaemon => "cluster-api",
             _ => dice.pick(&["kops", "cluster-api", "hand"]),
         };
@@ -100,7 +103,7 @@ impl Course {
 
     pub async fn during_watch(self, env: &TestEnv, prefix: &str, damage: &Damage) {
         match self {
-            Self::Plain | Self::Abandoned | Self::Paused | Self::JoinedLate => {}
+            Self::Plain | Self::Abandoned | Self::Paused | Self::JoinedLate | Self::OutrunsPods => {}
             Self::LosesSpotNode => reclaim_spot_node(env, prefix, damage).await,
             Self::CrashesLate => {
                 if let Some(pod) = moved_pod(env, prefix).await {

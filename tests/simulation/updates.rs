@@ -20,16 +20,24 @@ use tokio::sync::Notify;
 /// In milliseconds. The watch samples once a second, and timestamps of pods have whole seconds.
 const TOLERANCE: i64 = 3_000;
 
-/// Keeps the last event of the watch.
+/// In milliseconds. For this long, the verdict may lag behind an outage.
+const MAX_CALM: i64 = 5_000;
+
+/// Keeps the last event of the watch, and its verdicts.
 #[derive(Default)]
-struct Terminal {
-    last_line: parking_lot::Mutex<String>,
+pub struct Terminal {
+    /// The time of each status, and whether it was `ok`.
+    verdicts: parking_lot::Mutex<Vec<(i64, bool)>>,
+    pub last_line: parking_lot::Mutex<String>,
     interrupts: Notify,
 }
 
 impl Embedder for Terminal {
     fn print(&self, line: &str) {
         line.clone_into(&mut self.last_line.lock());
+        if let Some(status) = serde_json::from_str::<Value>(line).ok().filter(|it| it["event"] == "status") {
+            self.verdicts.lock().push((status["at"].as_i64().expect("a time"), status["verdict"] == "ok"));
+        }
     }
 
     fn observe(&self, _: &RunEvent) {}
@@ -87,7 +95,8 @@ fn scenario(dice: &mut Dice, course: Course) -> String {
         if name == "broken" && course == Course::JoinedLate {
             continue;
         }
-        let ready = dice.pick(&[1, 6, 15, 40]);
+        let is_outrun = name == "web" && course == Course::OutrunsPods;
+        let ready = if is_outrun { 200 } else { dice.pick(&[1, 6, 15, 40]) };
         text += &format!(
             "[[workload]]\nkind = '{kind}'\nnamespace = 'shop'\nname = '{name}'\nready = '{ready}s'\n\
              node_selector = {{ agentpool = '{pool}' }}\n{rest}\n"
@@ -194,6 +203,29 @@ fn compare(actual: &[Period], account: &Value, course: Course) -> Vec<String> {
     violations
 }
 
+/// The invariant "No false calm": the verdict is not `ok` while the update has left a replicated application
+/// without a Ready pod.
+fn find_false_calm(actual: &[Period], verdicts: &[(i64, bool)], course: Course) -> Vec<String> {
+    let is_replicated = |period: &Period| matches!(period.app.as_str(), "web" | "batch");
+    let mut violations = Vec::new();
+    let mut has_compared = false;
+    for period in actual.iter().filter(|it| it.is_down && it.follows_eviction && is_replicated(it)) {
+        // No verdict is printed until the activity is known to be an update.
+        let moments = (period.from + MAX_CALM..period.until - TOLERANCE).step_by(1000);
+        let calm: Vec<bool> =
+            moments.filter_map(|at| Some(verdicts.iter().rfind(|(since, _)| *since <= at)?.1)).collect();
+        has_compared |= !calm.is_empty();
+        if calm.contains(&true) {
+            violations.push(format!("watch/false-calm: {period:?}"));
+        }
+    }
+
+    if course == Course::OutrunsPods && !has_compared {
+        violations.push("watch/coverage: no replicated application was down".to_owned());
+    }
+    violations
+}
+
 fn is_right_exit(
     exit: Exit,
     course: Course,
@@ -266,6 +298,7 @@ pub fn play(seed: u64, prints_history: bool) -> Vec<String> {
         // The history knows nothing of a missed start.
         if course != Course::JoinedLate {
             violations.extend(compare(&actual, &account, course));
+            violations.extend(find_false_calm(&actual, &terminal.verdicts.lock(), course));
         }
         if course == Course::NeighborsFail && !nodes.has_long_outage() {
             violations.push("watch/coverage: no node was down".to_owned());

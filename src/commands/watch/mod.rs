@@ -516,7 +516,7 @@ impl Watcher {
         }
 
         let status = update.status(at);
-        let key = status_key(&status, at);
+        let key = format!("{} {}", judgment.verdict.label(), status_key(&status, at));
         if line.is_none() && key == self.last_status {
             return Ok(());
         }

@@ -1,14 +1,20 @@
 //! The status line of `pitstop watch`, and when it is worth printing.
 
-use crate::domain::base::text::{abbreviate, and_more, join};
-use crate::domain::observe::verdict::{Cause, Judgment, Topic, UpdateVerdict};
+use crate::domain::base::text::{abbreviate, and_more, join, prefixed};
+use crate::domain::observe::impact::whole_seconds;
+use crate::domain::observe::timing::{QUIET, WATCH_LAG};
+use crate::domain::observe::verdict::{Cause, Extent, Judgment, Topic, UpdateVerdict};
 use crate::domain::observe::watched_update::{NodePhase, format_hour_minute};
 use crate::domain::{NodeTracker, Stamp, WatchedUpdate};
 use std::time::Duration;
 
 /// After this long without a line, one shows that the watch still runs.
 const MAX_SILENCE: Duration = Duration::from_mins(5);
-const MAX_CAUSES: usize = 2;
+/// One event can reach the watch in two parts, between which the cluster looks better than it is.
+const SETTLING_TIME: Duration = Duration::from_secs(2);
+/// Beyond this many causes, a line only shows new ones.
+const USUAL_CAUSES: usize = 2;
+const MAX_CAUSES: usize = 3;
 const MAX_NODES: usize = 2;
 
 /// What a line reports. A change of anything else prints none.
@@ -21,6 +27,8 @@ struct News {
 #[derive(Default)]
 pub(super) struct StatusLines {
     last: Option<(News, Stamp)>,
+    /// When the last line was still current.
+    confirmed_at: Stamp,
 }
 
 impl StatusLines {
@@ -34,38 +42,56 @@ impl StatusLines {
     ) -> Option<String> {
         let topics: Vec<Topic> = judgment.causes.iter().map(|cause| cause.topic.clone()).collect();
         let news = News { verdict: judgment.verdict, count: format_count(update, is_roll), topics };
-        if let Some((last, printed)) = &self.last
-            && last.is_same_as(&news)
-            && at.since(*printed) < MAX_SILENCE
-        {
+        if !self.is_due(&news, at) {
             return None;
         }
 
-        // A pod that is permanently lost is worth one line, and is in the result.
-        let is_known =
-            |cause: &Cause| self.last.as_ref().is_some_and(|(last, _)| last.topics.contains(&cause.topic));
-        let is_past =
-            |cause: &Cause| cause.verdict == UpdateVerdict::Ok && !matches!(cause.topic, Topic::Forecast(_));
-        let causes: Vec<&Cause> =
-            judgment.causes.iter().filter(|cause| !(is_past(cause) && is_known(cause))).collect();
+        let known = self.last.take().map(|(last, _)| last.topics).unwrap_or_default();
+        let mut text = describe(update, &judgment.causes, &known, is_roll, at);
+        text += &prefixed("; ", describe_ended_outages(update, &known));
 
-        let line = format!(
-            "{:<7}  {}  {}",
-            news.verdict.label(),
-            news.count,
-            describe(update, &causes, is_roll, at)
-        );
+        let line = format!("{:<7}  {}  {text}", news.verdict.label(), news.count);
         self.last = Some((news, at));
+        self.confirmed_at = at;
         Some(line)
+    }
+
+    /// A worse verdict is printed at once. Other changes within a few seconds share a line.
+    fn is_due(&mut self, news: &News, at: Stamp) -> bool {
+        let Some((last, printed)) = &self.last else { return true };
+        let silence = at.since(*printed);
+        let outdated_for = at.since(self.confirmed_at);
+
+        // Causes are ranked by their durations too, so their order can change at any time.
+        let has_new_topic = news.topics.iter().any(|topic| !last.topics.contains(topic));
+        if news.verdict > last.verdict {
+            true
+        } else if news.verdict < last.verdict {
+            silence >= WATCH_LAG && outdated_for >= SETTLING_TIME
+        } else if has_new_topic || news.count != last.count {
+            silence >= WATCH_LAG
+        } else if news.topics.len() < last.topics.len() {
+            // The next line usually follows soon, and then covers this.
+            outdated_for >= QUIET
+        } else {
+            self.confirmed_at = at;
+            silence >= MAX_SILENCE
+        }
     }
 }
 
-impl News {
-    /// Causes are ranked by their durations too, so their order can change at any time.
-    fn is_same_as(&self, other: &Self) -> bool {
-        (self.verdict, &self.count, self.topics.len()) == (other.verdict, &other.count, other.topics.len())
-            && self.topics.iter().all(|topic| other.topics.contains(topic))
+/// Describes the applications that were down at the previous line, which had the topics `known`.
+fn describe_ended_outages(update: &WatchedUpdate, known: &[Topic]) -> Option<String> {
+    let mut ended = Vec::new();
+    for topic in known {
+        if let Topic::Outage(app, Extent::AllReplicas | Extent::OnlyReplica) = topic
+            && let Some(outage) = update.applications().outages.iter().rfind(|outage| outage.app == *app)
+            && outage.is_over
+        {
+            ended.push(format!("{} was down for {}", app.path(), whole_seconds(outage.duration())));
+        }
     }
+    (!ended.is_empty()).then(|| abbreviate(ended, 1))
 }
 
 /// Formats the finished nodes, such as `1/4`. A new node counts only once the Node that it replaces is deleted,
@@ -85,10 +111,19 @@ fn format_count(update: &WatchedUpdate, is_roll: bool) -> String {
     }
 }
 
-fn describe(update: &WatchedUpdate, causes: &[&Cause], is_roll: bool, at: Stamp) -> String {
+fn describe(update: &WatchedUpdate, causes: &[Cause], known: &[Topic], is_roll: bool, at: Stamp) -> String {
+    let is_new = |cause: &Cause| !known.contains(&cause.topic);
+    // A pod that is permanently lost is worth one line, and is in the result.
+    let is_past = |cause: &Cause| {
+        cause.verdict == UpdateVerdict::Ok && !matches!(cause.topic, Topic::Forecast(_) | Topic::Outage(..))
+    };
+    let causes: Vec<&Cause> = causes.iter().filter(|cause| is_new(cause) || !is_past(cause)).collect();
+
     let progress = describe_progress(update, is_roll, at);
     let Some(worst) = causes.first() else { return progress };
-    let shown = &causes[..causes.len().min(MAX_CAUSES)];
+    let (usual, others) = causes.split_at(causes.len().min(USUAL_CAUSES));
+    let shown: Vec<&&Cause> =
+        usual.iter().chain(others.iter().filter(|cause| is_new(cause))).take(MAX_CAUSES).collect();
     let text = join(shown.iter().map(|cause| &cause.text), "; ") + &and_more(causes.len() - shown.len());
 
     // These name their node, and leave no estimate.
@@ -99,7 +134,7 @@ fn describe(update: &WatchedUpdate, causes: &[&Cause], is_roll: bool, at: Stamp)
         }
         return text;
     }
-    if worst.verdict == UpdateVerdict::Ok {
+    if worst.verdict == UpdateVerdict::Ok && !matches!(worst.topic, Topic::Outage(..)) {
         format!("{progress}; {text}")
     } else {
         format!("{text}; {progress}")

@@ -1,6 +1,7 @@
 //! Tests for `pitstop watch` on the simulated cluster.
 
 mod closing;
+mod facts;
 mod status;
 
 use pitstop::commands::watch::{Detail, watch};

@@ -31,11 +31,11 @@ impl Watched {
 }
 
 #[test]
-fn harmless_update_is_ok_throughout_and_prints_at_most_twenty_lines() {
+fn harmless_update_is_ok_throughout_and_prints_at_most_25_lines() {
     for tool in ["hand", "kured", "kops", "cluster-api"] {
         let scenario = rolled_by(tool, "");
         let text = Watched::run(&scenario, WatchArgs::default(), Detail::Status, HOUR, async |_| {});
-        assert!(text.exit == Some(Exit::Done) && text.lines.len() <= 20, "{}", text.lines.join("\n"));
+        assert!(text.exit == Some(Exit::Done) && text.lines.len() <= 25, "{}", text.lines.join("\n"));
         assert_eq!(Watched::json(&scenario, async |_| {}).verdicts(), ["ok"], "{}", text.lines.join("\n"));
     }
 }

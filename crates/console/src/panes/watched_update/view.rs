@@ -52,8 +52,12 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
     let has_chart =
         rolling_update.is_recognized() && !model.lists_tracks() && body.height >= MIN_CHART_PANE_HEIGHT;
     let max_width = usize::from(inset(body, 1).width);
-    let mut affected = Vec::from_iter(cause_line(style, &judgment, max_width));
-    affected.extend(applications::lines(style, model, usize::from(body.height / 4).max(1), max_width));
+    let mut affected = applications::lines(style, model, usize::from(body.height / 4).max(1), max_width);
+    let is_outage_worst =
+        judgment.causes.first().is_some_and(|cause| matches!(cause.topic, Topic::Outage(..)));
+    if let Some(line) = cause_line(style, &judgment, max_width) {
+        affected.insert(if is_outage_worst { affected.len() } else { 0 }, line);
+    }
     // The applications say more than the counts of pods.
     let mut facts = summary(style, model, has_chart, body.height >= 14 && affected.is_empty(), max_width);
     facts.splice(1..1, affected);

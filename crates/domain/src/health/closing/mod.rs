@@ -5,6 +5,7 @@
 
 mod fault;
 mod nodes;
+mod returns;
 mod survey;
 mod surveys;
 #[cfg(test)]
@@ -13,6 +14,7 @@ mod workloads;
 
 pub use fault::{Fault, FaultKind, Link};
 pub use nodes::{NodeStanding, ProblemsBefore};
+pub use returns::NodeReturns;
 pub use survey::{ServiceEndpoints, Survey, SurveyRequest};
 pub use surveys::Surveys;
 pub use workloads::{UpdatedNode, UpdatedNodes, Workload, WorkloadCheck, Worse};

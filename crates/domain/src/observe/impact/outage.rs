@@ -77,6 +77,10 @@ impl AppOutage {
         self.ready == 0
     }
 
+    pub fn is_replicated(&self) -> bool {
+        self.desired > 1
+    }
+
     /// Returns whether this is more than the ordinary effect of a drain.
     pub fn is_notable(&self) -> bool {
         self.is_down() || self.is_overdue
@@ -128,7 +132,14 @@ impl AppOutage {
 
     /// Sorts the worst first.
     fn rank(&self) -> impl Ord + use<> {
-        (self.is_over, !self.is_down(), Reverse(self.prospect), Reverse(self.duration()))
+        let has_lost_all_replicas = !self.is_over && self.is_down() && self.is_replicated();
+        (
+            self.is_over,
+            !has_lost_all_replicas,
+            !self.is_down(),
+            Reverse(self.prospect),
+            Reverse(self.duration()),
+        )
     }
 }
 

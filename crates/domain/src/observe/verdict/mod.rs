@@ -10,8 +10,10 @@ use super::watched_update::{
 use crate::base::ids::{BudgetKey, NodeName};
 use crate::base::text::prefixed;
 use crate::base::time::{Stamp, format_duration};
-use crate::cluster::apps::Application;
+use crate::cluster::apps::{Application, unready_since};
+use crate::cluster::node::NodeRow;
 use crate::cluster::outlook::has_failed;
+use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::health::closing::{Fault, FaultKind, Link};
 use serde::Serialize;
@@ -43,13 +45,44 @@ pub enum Topic {
     Node(NodeName),
     /// What a node reports, or what was lost with it.
     Fault(String),
-    /// An outage, restarts or a failed Job in the record of the applications.
+    Outage(Application, Extent),
+    /// Restarts or a failed Job in the record of the applications.
     Impact(Application),
     /// A workload that is worse without such a record.
     Workload(Application),
     Stall(Option<NodeName>, Option<BudgetKey>),
     Pace,
     Forecast(String),
+}
+
+/// How much of an application is down.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Extent {
+    AllReplicas,
+    OnlyReplica,
+    SomeReplicas,
+}
+
+impl Extent {
+    fn of(outage: &AppOutage) -> Self {
+        match (outage.is_down(), outage.is_replicated()) {
+            (true, true) => Self::AllReplicas,
+            (true, false) => Self::OnlyReplica,
+            (false, _) => Self::SomeReplicas,
+        }
+    }
+}
+
+impl Topic {
+    /// Orders the causes of one verdict. What is down comes first.
+    fn rank(&self) -> u8 {
+        match self {
+            Self::Outage(_, Extent::AllReplicas) => 0,
+            Self::Node(_) => 1,
+            Self::Outage(_, Extent::OnlyReplica) => 2,
+            _ => 3,
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,7 +113,7 @@ impl Judgment {
         }
 
         let mut causes = Judge { update, cluster, now }.causes();
-        causes.sort_by_key(|cause| std::cmp::Reverse(cause.verdict));
+        causes.sort_by_key(|cause| (std::cmp::Reverse(cause.verdict), cause.topic.rank()));
         Self { verdict: causes.first().map_or(UpdateVerdict::Ok, |cause| cause.verdict), causes }
     }
 }
@@ -101,13 +134,13 @@ impl Judge<'_> {
             return vec![Cause { verdict: UpdateVerdict::Unknown, topic: Topic::Cluster, text }];
         }
 
-        let nodes = update.touched_nodes().chain(update.surge_nodes());
-        let mut causes: Vec<Cause> = nodes.filter_map(|track| self.of_node(track)).collect();
+        let mut causes: Vec<Cause> = self.of_nodes().collect();
         for cause in update.findings().iter().filter_map(|fault| self.of_finding(fault)) {
             if causes.iter().all(|known| known.topic != cause.topic) {
                 causes.push(cause);
             }
         }
+        causes.extend(self.of_outages());
         if update.are_applications_unknown() {
             let text = "pods cannot be read".to_owned();
             causes.push(Cause { verdict: UpdateVerdict::Unknown, topic: Topic::Pods, text });
@@ -121,18 +154,12 @@ impl Judge<'_> {
         causes
     }
 
-    fn of_node(&self, track: &NodeTracker) -> Option<Cause> {
-        // Some tools reboot a node once more after they have upgraded it.
-        if !track.has_relapsed() || track.time_in_phase(self.now) < POD_MOVE {
-            return None;
-        }
-
-        let text = format!(
-            "{} is down after its update: {}",
-            track.name,
-            self.update.status_detail(track, self.now)
-        );
-        Some(Cause { verdict: UpdateVerdict::Failing, topic: Topic::Node(track.name.clone()), text })
+    fn of_nodes(&self) -> impl Iterator<Item = Cause> {
+        self.update.failing_nodes().map(|(node, text)| Cause {
+            verdict: UpdateVerdict::Failing,
+            topic: Topic::Node(node.clone()),
+            text,
+        })
     }
 
     fn of_finding(&self, fault: &Fault) -> Option<Cause> {
@@ -155,39 +182,73 @@ impl Judge<'_> {
         }
 
         let record = self.update.applications();
-        let mut periods = record.caused().chain(&record.unrelated);
-        let mut text = fault.to_string();
-        if let Some(job) = record.lasting_job_failures().find(|job| job.app == *app) {
+        let text = if let Some(job) = record.lasting_job_failures().find(|job| job.app == *app) {
             // Its CronJob may yet start another run.
             if job.cron_run.is_some() {
                 verdict = UpdateVerdict::Ok;
             }
-        } else if record.unstable.iter().all(|unstable| unstable.app != *app) {
-            let outage = periods.find(|outage| !outage.is_over && outage.app == *app)?;
-            verdict = verdict.min(self.weigh(outage)?);
-            text = format!("{} has {}", app.path(), outage.status());
-        }
+            fault.to_string()
+        } else {
+            // Any other finding is an outage.
+            record.unstable.iter().find(|unstable| unstable.app == *app)?.summary()
+        };
         Some(Cause { verdict, topic: Topic::Impact(app.clone()), text })
+    }
+
+    fn of_outages(&self) -> impl Iterator<Item = Cause> {
+        let record = self.update.applications();
+        let suspected = record.current_unexplained().into_iter().filter(|outage| outage.is_suspected);
+        record.current().into_iter().chain(suspected).filter_map(|outage| {
+            let worst = if outage.node.is_some() { UpdateVerdict::Failing } else { UpdateVerdict::Unknown };
+            let verdict = self.weigh(outage)?.min(worst);
+
+            let (app, extent) = (outage.app.path(), Extent::of(outage));
+            let text = match extent {
+                Extent::OnlyReplica if verdict == UpdateVerdict::Ok => {
+                    format!("{app} is down (single replica)")
+                }
+                Extent::AllReplicas if !outage.is_overdue => format!("{app} has 0/{} Ready", outage.desired),
+                _ => format!("{app} has {}", outage.status()),
+            };
+            Some(Cause { verdict, topic: Topic::Outage(outage.app.clone(), extent), text })
+        })
     }
 
     /// Returns `None` for the ordinary effect of a drain.
     fn weigh(&self, outage: &AppOutage) -> Option<UpdateVerdict> {
-        if !outage.is_overdue {
-            return None;
-        }
-
         let pod = outage.pod.as_ref().and_then(|key| self.cluster.pods().rows().get(key));
+        // A period begins anew whenever its state changes, so the pod may have waited for longer.
+        let has_had_no_node = pod.is_some_and(|pod| {
+            pod.unschedulable_reason().is_some()
+                && unready_since(pod).is_some_and(|at| self.now.since(at) >= POD_MOVE)
+        });
+        let has_lasted = outage.duration() >= POD_MOVE || has_had_no_node;
+
+        match Extent::of(outage) {
+            Extent::AllReplicas => Some(UpdateVerdict::Failing),
+            // A pod may exit until its sidecar or its database is up.
+            Extent::SomeReplicas if !has_lasted && pod.is_some_and(has_restarted_briefly) => None,
+            _ if outage.is_overdue && self.is_broken(outage, pod) => Some(UpdateVerdict::Failing),
+            _ if has_lasted => Some(UpdateVerdict::Slow),
+            Extent::OnlyReplica if outage.is_overdue => Some(UpdateVerdict::Slow),
+            Extent::OnlyReplica => Some(UpdateVerdict::Ok),
+            Extent::SomeReplicas => None,
+        }
+    }
+
+    /// Returns whether neither time nor the return of a node is expected to end the outage.
+    fn is_broken(&self, outage: &AppOutage, pod: Option<&PodRow>) -> bool {
+        // The pods of a node that was down need a moment after its return.
+        let is_settled =
+            |row: &NodeRow| row.is_ready() && row.ready_since.is_none_or(|at| self.now.since(at) >= QUIET);
         let has_pod_failed = pod.is_some_and(|pod| {
             (has_failed(pod, None, self.now) || pod.is_in_crash_loop(self.now))
-                && self.cluster.node_of(pod).is_some_and(|row| row.is_ready())
+                && self.cluster.node_of(pod).is_some_and(is_settled)
         });
         match outage.prospect {
-            _ if has_pod_failed => Some(UpdateVerdict::Failing),
-            Prospect::Stranded => Some(UpdateVerdict::Failing),
-            Prospect::Starting => Some(UpdateVerdict::Slow),
-            Prospect::Failing if !self.may_await_its_node(outage) => Some(UpdateVerdict::Failing),
-            Prospect::Failing if outage.is_down() => Some(UpdateVerdict::Slow),
-            Prospect::Failing => None,
+            Prospect::Stranded => true,
+            Prospect::Failing => has_pod_failed || !self.may_await_its_node(outage),
+            Prospect::Starting => has_pod_failed,
         }
     }
 
@@ -246,6 +307,10 @@ impl Judge<'_> {
         let command = crate::cmd!("pitstop plan resolve {} --ahead", block.budget);
         format!("{}; to prevent that, run {command}", block.headline(self.now))
     }
+}
+
+fn has_restarted_briefly(pod: &PodRow) -> bool {
+    (pod.restarts > 0 || pod.crash.is_some()) && !pod.has_crashed_repeatedly()
 }
 
 #[cfg(test)]

@@ -12,8 +12,8 @@ use std::time::Duration;
 fn block_ahead_does_not_hide_a_node_that_is_down() {
     let mut sim = roll_in_progress();
     sim.set_budget(3, 3, 0);
+    sim.advance(1);
     sim.set_unreachable("worker-1");
-    sim.advance(POD_MOVE.as_secs() + 1);
 
     let Judgment { verdict, causes } = Judgment::of(&sim.rolling_update, &sim.cluster, sim.now);
     assert_eq!((verdict, causes[0].verdict), (UpdateVerdict::Failing, UpdateVerdict::Failing));

@@ -490,6 +490,11 @@ impl WatchedUpdate {
         self.node_health.unplanned_outages()
     }
 
+    /// Describes the updated nodes that are in an unplanned outage now.
+    pub fn failing_nodes(&self) -> impl Iterator<Item = (&NodeName, String)> {
+        self.node_health.returns.current_outages()
+    }
+
     pub fn unobserved_periods(&self) -> Vec<UnobservedPeriod> {
         let (began, until) = match self.stage {
             UpdateStage::Idle => return Vec::new(),

@@ -9,7 +9,7 @@ use crate::base::shared::Unstored;
 use crate::base::time::Stamp;
 use crate::cluster::node::NodeRow;
 use crate::cluster::state::ClusterState;
-use crate::health::closing::{Fault, Link, NodeStanding, ProblemsBefore};
+use crate::health::closing::{Fault, Link, NodeReturns, NodeStanding, ProblemsBefore};
 use crate::health::record::{HealthRecord, NodeHealth, Reading, Readings, Trend, trend};
 use crate::observe::impact::{NodeOutage, NodeOutageTracker, NodeReadiness};
 use crate::observe::timing::{NODE_PHASE, NODE_UPDATE};
@@ -24,6 +24,7 @@ pub(super) struct NodeHealthLog {
     outages: Vec<NodeOutage>,
     /// The nodes whose current outage is their update. Their trackers report it.
     planned: BTreeSet<NodeName>,
+    pub returns: NodeReturns,
     /// The nodes that are not Ready now, except those in progress.
     pub faults: Vec<Fault>,
     /// What the Ready nodes report, such as DiskPressure.
@@ -43,6 +44,7 @@ impl NodeHealthLog {
     pub fn reset(&mut self) {
         self.before = None;
         self.problems_before = None;
+        self.returns = NodeReturns::default();
         self.faults.clear();
         self.problems.clear();
         self.outages.retain(|outage| !outage.is_over);
@@ -65,6 +67,9 @@ impl NodeHealthLog {
         }
 
         // After the end, the result can only improve.
+        if update.is_rolling() {
+            self.follow_returns(work);
+        }
         let found = [self.find_faults(update, now, cluster), self.find_problems(work, now)];
         for (known, found) in [&mut self.faults, &mut self.problems].into_iter().zip(found) {
             if update.is_rolling() || found.len() < known.len() {
@@ -93,6 +98,17 @@ impl NodeHealthLog {
             if *is_over && self.planned.contains(node) && is_latest() {
                 self.planned.remove(node);
                 self.outages.remove(index);
+            }
+        }
+    }
+
+    fn follow_returns(&mut self, work: &UpdateWork<'_>) {
+        let UpdateWork { update, cluster, .. } = *work;
+        self.returns.observe(&cluster.nodes, |node| update.track(node).is_none_or(is_announced));
+        for row in cluster.nodes.values() {
+            let in_service = update.track(&row.name).filter(|track| !track.phase.is_unfinished());
+            if in_service.is_some() && work.returned_at(&row.name).is_some() {
+                self.returns.add(row);
             }
         }
     }
@@ -195,6 +211,16 @@ fn stake_of(track: &NodeTracker, row: &NodeRow, update: &WatchedUpdate) -> Stake
     } else {
         Stake::None
     }
+}
+
+/// Returns whether a cordon or a mark has announced that the node goes down, for an update or for good.
+fn is_announced(track: &NodeTracker) -> bool {
+    let marks = &track.marks;
+    track.had_cordon
+        || track.is_unschedulable
+        || marks.at_work.is_some()
+        || marks.is_surplus
+        || marks.is_interrupted
 }
 
 /// A node that fails again after its return is not down as planned.

@@ -156,15 +156,6 @@ impl NodeTracker {
         self.had_cordon || self.marks.at_work.is_some() || self.replaces.is_some() || self.is_extra
     }
 
-    /// Returns whether a node that was updated or added is down again, and no tool has taken it out of service.
-    pub fn has_relapsed(&self) -> bool {
-        let is_taken =
-            self.had_cordon || self.is_gone || self.marks.at_work.is_some() || self.marks.is_surplus;
-        matches!(self.phase, NodePhase::Down | NodePhase::Back)
-            && (self.updates > 0 || self.is_extra)
-            && !is_taken
-    }
-
     /// Starts tracking a node.
     pub(super) fn new(row: &NodeRow, now: Stamp) -> Self {
         let mut track = Self { name: row.name.clone(), since: now, moved: now, ..Self::default() };
