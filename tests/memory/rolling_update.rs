@@ -12,6 +12,7 @@ use pitstop::domain::base::ids::Generation;
 use pitstop::domain::base::time::Stamp;
 use pitstop::domain::cluster::feed::TableKind;
 use pitstop::domain::cluster::state::ClusterState;
+use pitstop::domain::health::closing::Survey;
 use pitstop::domain::observe::watched_update::{
     NodePhase, TimelineEvent, UpdateEnd, UpdatePace, UpdateStage as State, UpdateTarget, WatchArgs,
     WatchedUpdate,
@@ -52,6 +53,9 @@ async fn track_update(
 
         if changed && cluster.was_listed(TableKind::Nodes) {
             rolling_update.observe(now(), &cluster);
+            if let Some(request) = rolling_update.take_due_survey(now(), &cluster) {
+                rolling_update.apply_survey(Survey { request, ..Survey::default() }, &cluster);
+            }
             inspect(&rolling_update, now());
             if is_done(&rolling_update, now()) {
                 break;
@@ -199,12 +203,7 @@ fn lost_node_fails_and_stops_update() {
 fn detects_flapping_node() {
     let rolling_update =
         console::block_on_paused(track_update("roll-flapping", HOUR * 2, |_, _| {}, has_ended));
-    assert_eq!(
-        end_reason(&rolling_update),
-        Some(UpdateEnd::Complete),
-        "{}",
-        rolling_update.describe_outcome()
-    );
+    assert_eq!(end_reason(&rolling_update), Some(UpdateEnd::Failed), "{}", rolling_update.describe_outcome());
     assert!(rolling_update.members().iter().any(|track| track.flaps > 1));
 }
 

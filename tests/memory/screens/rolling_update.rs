@@ -72,7 +72,7 @@ impl UpdateBuilder {
     fn advance(&mut self, secs: i64) {
         let until = self.secs_ago - secs;
         while self.secs_ago > until {
-            self.secs_ago -= (self.secs_ago - until).min(60);
+            self.secs_ago -= (self.secs_ago - until).min(30);
             send(&mut self.model, Msg::Tick(ago(self.secs_ago)));
         }
         send(&mut self.model, Msg::Source(FIRST_GENERATION, Source::Api, Liveness::Live(ago(self.secs_ago))));

@@ -2,6 +2,7 @@
 
 mod closing;
 mod facts;
+mod proof;
 mod status;
 
 use pitstop::commands::watch::{Detail, watch};

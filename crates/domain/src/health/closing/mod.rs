@@ -15,6 +15,6 @@ mod workloads;
 pub use fault::{Fault, FaultKind, Link};
 pub use nodes::{NodeStanding, ProblemsBefore};
 pub use returns::NodeReturns;
-pub use survey::{ServiceEndpoints, Survey, SurveyRequest};
+pub use survey::{ServiceEndpoints, Survey, SurveyRequest, is_outdated};
 pub use surveys::Surveys;
 pub use workloads::{UpdatedNode, UpdatedNodes, Workload, WorkloadCheck, Worse};

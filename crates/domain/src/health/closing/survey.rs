@@ -7,11 +7,17 @@ use crate::base::time::Stamp;
 use crate::cluster::actor::DaemonRow;
 use crate::cluster::apps::Application;
 use crate::cluster::daemon_set::DaemonPlacement;
+use crate::cluster::node::NodeRow;
 use crate::cluster::owner_status::OwnerStatus;
-use crate::cluster::state::ClusterState;
+use crate::cluster::pod::PodRow;
+use crate::cluster::state::{ClusterState, Pods};
 use crate::health::record::ServiceKey;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// A watch that works has delivered a change within this time.
+const MAX_WATCH_LAG: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SurveyRequest {
@@ -36,6 +42,29 @@ pub struct Survey {
     pub services: Option<Vec<ServiceEndpoints>>,
     pub faulty_owners: Vec<OwnerStatus>,
     pub has_all_owners: bool,
+    /// Why a closing survey could not confirm that the watched nodes and pods are current.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub doubt: Option<String>,
+}
+
+/// Returns whether `watched`, the state at the time `at`, lacks a change that the lists from then show.
+pub fn is_outdated(watched: &ClusterState, nodes: &[NodeRow], pods: &Pods, at: Stamp) -> bool {
+    let is_overdue = |change: Option<Stamp>| change.is_none_or(|change| at.since(change) > MAX_WATCH_LAG);
+    let is_node_missed = |row: &NodeRow| {
+        let is_known = watched.nodes.get(&row.name).is_some_and(|known| known.is_ready() == row.is_ready());
+        !is_known && is_overdue(row.ready_since.or(row.created))
+    };
+    let is_pod_missed = |pod: &PodRow| match watched.pods().rows().get(&pod.key) {
+        // Each crash of a loop renews the time in the pod's condition.
+        Some(known) if pod.restarts > known.restarts + 1 => true,
+        Some(known) => known.ready != pod.ready && is_overdue(pod.ready_changed),
+        None => is_overdue(pod.created),
+    };
+
+    let is_node_deleted = watched.nodes.len() > nodes.len();
+    is_node_deleted
+        || nodes.iter().any(is_node_missed)
+        || pods.all().any(|pod| pod.is_active() && is_pod_missed(pod))
 }
 
 impl Survey {

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A closing survey that hangs must not keep the result back.
-const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// A closing survey that hangs counts as failed. Listing the pods of a large cluster can take minutes.
+const READ_TIMEOUT: Duration = Duration::from_mins(5);
 
 #[derive(Debug, Clone, Default)]
 struct Taken {
@@ -24,6 +24,8 @@ struct Taken {
     closing_since: Option<Stamp>,
     is_closing_requested: bool,
     after: Option<Survey>,
+    /// When and why the last closing survey was rejected.
+    rejection: Option<(Stamp, String)>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,6 +74,23 @@ impl Surveys {
             || self.taken.closing_since.is_some_and(|since| now.since(since) >= READ_TIMEOUT)
     }
 
+    /// Discards a closing survey that has not confirmed the watched nodes and pods. Returns whether it did.
+    pub fn reject_doubtful(&mut self, now: Stamp) -> bool {
+        let doubt = match &self.taken.after {
+            Some(survey) => survey.doubt.clone(),
+            None => self.is_closed(now).then(|| "listing the nodes and pods timed out".to_owned()),
+        };
+        let Some(doubt) = doubt else { return false };
+        self.reopen();
+        self.taken.rejection = Some((now, doubt));
+        true
+    }
+
+    /// Returns when and why the last closing survey was rejected.
+    pub fn rejection(&self) -> Option<&(Stamp, String)> {
+        self.taken.rejection.as_ref()
+    }
+
     /// Requests the closing survey. Once that is read, records its faults and returns `true`.
     pub fn close(&mut self, now: Stamp, cluster: &ClusterState) -> bool {
         self.taken.closing_since.get_or_insert(now);
@@ -115,9 +134,9 @@ impl Surveys {
 
     /// Discards the closing survey of an update that continues, or of the previous one.
     pub fn reopen(&mut self) {
-        let Taken { opened_at, before, serving, .. } = std::mem::take(&mut *self.taken);
+        let Taken { opened_at, before, serving, rejection, .. } = std::mem::take(&mut *self.taken);
         *self = Self {
-            taken: Unstored(Taken { opened_at, before, serving, ..Taken::default() }),
+            taken: Unstored(Taken { opened_at, before, serving, rejection, ..Taken::default() }),
             ..Self::default()
         };
     }

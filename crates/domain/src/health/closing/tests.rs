@@ -149,7 +149,29 @@ fn only_a_survey_from_after_the_end_closes_an_update() {
 
     surveys.reopen();
     assert!(!surveys.close(NOW, &cluster));
-    assert!(surveys.close(NOW.plus(Duration::from_secs(30)), &cluster));
+    assert!(surveys.close(NOW.plus(Duration::from_mins(5)), &cluster));
+    assert!(surveys.reject_doubtful(NOW.plus(Duration::from_mins(5))));
+}
+
+#[test]
+fn watched_state_is_outdated_unless_the_missing_change_is_recent() {
+    let web = pod("ReplicaSet", "u", true);
+    let watched = ClusterState::from_rows([node("u", &[])], [web.clone()], []);
+    let ago = |seconds: i64| Some(Stamp(NOW.0 - seconds * 1000));
+    for (listed, expected) in [
+        (web.clone(), false),
+        (PodRow { ready: false, ready_changed: ago(2), ..web.clone() }, false),
+        (PodRow { ready: false, ready_changed: ago(30), ..web.clone() }, true),
+        (PodRow { restarts: 3, ready_changed: ago(2), ..web.clone() }, true),
+        (PodRow { created: ago(2), ..pod("ReplicaSet", "x", false) }, false),
+        (PodRow { created: ago(30), ..pod("ReplicaSet", "x", false) }, true),
+    ] {
+        let pods = [listed.clone()].into_iter().collect();
+        assert_eq!(is_outdated(&watched, &[node("u", &[])], &pods, NOW), expected, "{listed:?}");
+    }
+
+    let down = NodeRow { readiness: Readiness::Unknown, ready_since: ago(30), ..node("u", &[]) };
+    assert!(is_outdated(&watched, &[down], watched.pods(), NOW));
 }
 
 #[test]

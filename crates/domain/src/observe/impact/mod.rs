@@ -25,7 +25,7 @@ mod tracker;
 
 pub use bystanders::Source;
 pub use incidents::{ForcedDeletion, UnstableApp};
-pub use jobs::FailedJob;
+pub use jobs::{FailedJob, StoppedJob};
 pub use merge::merge_records;
 pub use nodes::{NodeOutage, NodeOutageTracker, NodeReadiness, describe_node_outages};
 pub use outage::{AppOutage, AppRecord, Prospect, whole_seconds};

@@ -164,6 +164,8 @@ pub struct AppRecord {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failed_jobs: Vec<super::FailedJob>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stopped_jobs: Vec<super::StoppedJob>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unstable: Vec<super::UnstableApp>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub forced_deletions: Vec<super::ForcedDeletion>,

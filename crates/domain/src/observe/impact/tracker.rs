@@ -1,7 +1,6 @@
 //! Finds the pods that were lost between two versions of the pod table. Only their applications are followed,
 //! so the cost does not depend on the size of the cluster.
 
-use super::jobs::StoppedJobs;
 use super::replica::{Blame, LostReplica, PROBATION, Recovery};
 use super::sample::{Sample, is_serving};
 use super::shortfall::Shortfall;
@@ -10,7 +9,7 @@ use crate::base::ids::{NodeName, PodKey, Text};
 use crate::base::table::Table;
 use crate::base::time::Stamp;
 use crate::cluster::apps::{Application, unready_since};
-use crate::cluster::pod::PodRow;
+use crate::cluster::pod::{PodPhase, PodRow};
 use crate::observe::timing::BLIP;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -58,7 +57,6 @@ pub struct ImpactTracker {
     moved: BTreeMap<Text, NodeName>,
     /// The applications whose pods were all in a crash loop at the first observation.
     crash_loops: BTreeSet<Application>,
-    jobs: StoppedJobs,
     evaluated_at: Stamp,
     queried_at: Stamp,
     is_closed: bool,
@@ -131,14 +129,14 @@ impl ImpactTracker {
     /// Records each pod that has stopped being Ready, and returns the applications whose pods have changed.
     fn find_losses(&mut self, sample: &Sample<'_>, record: &mut AppRecord) -> BTreeSet<Application> {
         let mut changed = BTreeSet::new();
-        let mut created = Vec::new();
+        let mut started = Vec::new();
         for (old, new) in sample.pods.changes_since(sample.earlier) {
             changed.extend(old.or(new).and_then(workload_of));
+            if old.is_none_or(|pod| pod.phase == PodPhase::Pending) {
+                started.extend(new.filter(|pod| pod.phase != PodPhase::Pending && pod.deleting.is_none()));
+            }
 
-            let Some(old) = old else {
-                created.extend(new);
-                continue;
-            };
+            let Some(old) = old else { continue };
             let is_lost = old.is_active() && old.ready && !new.is_some_and(is_serving);
             if is_lost && (!self.is_closed || self.is_unstable(old)) {
                 self.lose(old, new, sample, record);
@@ -149,10 +147,7 @@ impl ImpactTracker {
         }
 
         if let Some(cluster) = sample.maintenance.cluster() {
-            for pod in created {
-                self.jobs.note_new_pod(pod);
-            }
-            self.jobs.record_failures(cluster, record);
+            record.follow_jobs(&started, cluster);
         }
         changed
     }
@@ -176,12 +171,12 @@ impl ImpactTracker {
         }
 
         // A pod that ends without a deletion has failed independently, unless its node was going down.
-        if old.owner_kind() == "Job" {
+        if old.owner_kind() == "Job" && sample.maintenance.cluster().is_some() {
             let is_deleted = new.is_none_or(|pod| pod.deleting.is_some());
             let stopped =
                 LostReplica { loss: if is_deleted { loss } else { Loss::Failed }, ..replica.clone() };
             if let Some(node) = sample.cause_of(&stopped) {
-                self.jobs.add(old, node);
+                record.note_stopped_job(old, node);
             }
         }
 

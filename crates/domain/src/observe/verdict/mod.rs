@@ -144,6 +144,9 @@ impl Judge<'_> {
         if update.are_applications_unknown() {
             let text = "pods cannot be read".to_owned();
             causes.push(Cause { verdict: UpdateVerdict::Unknown, topic: Topic::Pods, text });
+        } else if let Some(doubt) = update.closing_doubt(now) {
+            let text = format!("no result yet ({doubt})");
+            causes.push(Cause { verdict: UpdateVerdict::Unknown, topic: Topic::Pods, text });
         }
 
         causes.extend(self.of_stalls());
@@ -178,6 +181,10 @@ impl Judge<'_> {
             return Some(Cause { verdict, topic: Topic::Fault(fault.text.clone()), text: fault.to_string() });
         };
         if self.update.faults().any(|compared| compared == fault) {
+            // Its pod may be waiting for a node to return.
+            if app.kind == "Job" {
+                verdict = UpdateVerdict::Slow;
+            }
             return Some(Cause { verdict, topic: Topic::Workload(app.clone()), text: fault.to_string() });
         }
 

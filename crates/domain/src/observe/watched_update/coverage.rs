@@ -7,12 +7,12 @@ use crate::base::shared::Unstored;
 use crate::base::time::{Stamp, format_duration};
 use crate::cluster::feed::TableKind;
 use crate::cluster::state::ClusterState;
-use crate::observe::timing::WATCH_LAG;
+use crate::observe::timing::{QUIET, WATCH_LAG};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A longer gap between observations counts as missing data.
-const MAX_OBSERVATION_GAP: Duration = Duration::from_mins(2);
+/// The console observes an idle cluster this rarely.
+const MAX_IDLE_GAP: Duration = Duration::from_mins(2);
 
 /// What could not be observed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -73,13 +73,25 @@ pub(super) struct Coverage {
 impl Coverage {
     /// Returns whether the first observation should wait a little longer for the pod list.
     pub fn waits_for_pods(&mut self, now: Stamp, cluster: &ClusterState) -> bool {
-        self.seen.is_none()
+        (self.seen.is_none() || *self.is_restored)
             && !cluster.has_pods_and_budgets()
             && now.since(*self.awaits_pods.get_or_insert(now)) < WATCH_LAG
     }
 
-    pub fn observe(&mut self, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
-        self.record_gaps(now, cluster, entries);
+    /// Prepares the coverage of an earlier process for the first observation of this one.
+    pub fn resume(&mut self) {
+        *self.is_restored = true;
+        self.awaits_pods = None;
+    }
+
+    /// Returns the end of the latest period in which the nodes, or if `with_pods` the pods, were not observed.
+    pub fn unbroken_since(&self, with_pods: bool) -> Option<Stamp> {
+        let gaps = [self.gaps.latest(), self.pod_gaps.latest().filter(|_| with_pods)];
+        gaps.into_iter().flatten().map(|(_, until)| until).chain(self.missed.map(|it| it.until)).max()
+    }
+
+    pub fn observe(&mut self, now: Stamp, cluster: &ClusterState, is_rolling: bool, entries: &mut Entries) {
+        self.record_gaps(now, cluster, if is_rolling { QUIET } else { MAX_IDLE_GAP }, entries);
         if self.is_live && !cluster.is_available(TableKind::Pods) {
             self.pod_gaps.record_gap(self.seen.unwrap_or(now), now);
         }
@@ -105,15 +117,14 @@ impl Coverage {
         Self { seen: self.seen, live: self.live, is_live: true, ..Self::default() }
     }
 
-    fn record_gaps(&mut self, now: Stamp, cluster: &ClusterState, entries: &mut Entries) {
+    /// More than `max_gap` between two observations counts as missing data, as after a sleep.
+    fn record_gaps(&mut self, now: Stamp, cluster: &ClusterState, max_gap: Duration, entries: &mut Entries) {
         let was_live = self.is_live || self.live.is_none();
         let is_live = self.gaps.update_liveness(cluster.is_live(), was_live, now);
-        if let Some(last) =
-            self.live.filter(|last| !is_live || !was_live || now.since(*last) > MAX_OBSERVATION_GAP)
-        {
+        if let Some(last) = self.live.filter(|last| !is_live || !was_live || now.since(*last) > max_gap) {
             self.gaps.record_gap(last, now);
         }
-        if let Some(last) = self.live.filter(|last| is_live && now.since(*last) > MAX_OBSERVATION_GAP) {
+        if let Some(last) = self.live.filter(|last| is_live && now.since(*last) > max_gap) {
             let text = format!("no data for {}", format_duration(now.since(last)));
             entries.push(TimelineEntry::new(now, TimelineEvent::Unwatched, text));
         }

@@ -63,11 +63,16 @@ impl<'a> Ending<'a> {
     }
 
     /// Returns how much of the [`OBSERVATION`] remains. If no node was seen to finish, it began with the watch.
+    /// It begins anew after a gap, and after a closing survey that has failed.
     pub fn observation_left(&self, now: Stamp) -> Duration {
-        let coverage = &self.update.coverage;
-        let from =
-            self.fleet.last_completion().max(coverage.missed.map(|it| it.until)).max(self.update.began());
-        OBSERVATION.saturating_sub(coverage.gaps.observed_time(from.unwrap_or(now), now))
+        let WatchedUpdate { coverage, surveys, .. } = self.update;
+        let starts = [
+            self.update.began(),
+            self.fleet.last_completion(),
+            coverage.unbroken_since(!self.update.are_applications_unknown()),
+            surveys.rejection().map(|(at, _)| *at),
+        ];
+        OBSERVATION.saturating_sub(now.since(starts.into_iter().flatten().max().unwrap_or(now)))
     }
 
     /// Returns whether the tool has left the nodes in progress. A cordon outlasts the tool that set it.

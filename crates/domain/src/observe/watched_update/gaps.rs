@@ -37,6 +37,10 @@ impl ObservationGaps {
         self.blind.drain(..excess);
     }
 
+    pub(super) fn latest(&self) -> Option<(Stamp, Stamp)> {
+        self.blind.last().copied()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.blind.is_empty()
     }

@@ -367,9 +367,16 @@ impl WatchedUpdate {
         Some(RunId(format!("{UPDATE_ID_PREFIX}{}", began.strftime("-%Y%m%d-%H%M%S"))))
     }
 
-    /// Returns the time of the last observation.
+    /// Returns the time of the last observation. A restored update has none until it is observed again.
     pub fn last_observed(&self) -> Option<Stamp> {
-        self.coverage.seen
+        self.coverage.seen.filter(|_| !*self.coverage.is_restored)
+    }
+
+    /// Returns why the cluster is being observed for another minute, if a closing survey has failed.
+    pub fn closing_doubt(&self, now: Stamp) -> Option<&str> {
+        let (at, doubt) = self.surveys.rejection()?;
+        // This includes the next attempt.
+        (now.since(*at) < ending::OBSERVATION * 2).then_some(doubt)
     }
 
     /// Returns whether a copy from `saved`, when the timeline had that many `entries`, is outdated. A lasting

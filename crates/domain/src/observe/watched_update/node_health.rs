@@ -27,7 +27,7 @@ pub(super) struct NodeHealthLog {
     pub returns: NodeReturns,
     /// The nodes that are not Ready now, except those in progress.
     pub faults: Vec<Fault>,
-    /// What the Ready nodes report, such as DiskPressure.
+    /// What the Ready nodes report, such as DiskPressure, and repeated outages and reboots.
     pub problems: Vec<Fault>,
     #[serde(skip)]
     awaited_until: Unstored<Stamp>,
@@ -68,7 +68,7 @@ impl NodeHealthLog {
 
         // After the end, the result can only improve.
         if update.is_rolling() {
-            self.follow_returns(work);
+            self.follow_returns(work, now);
         }
         let found = [self.find_faults(update, now, cluster), self.find_problems(work, now)];
         for (known, found) in [&mut self.faults, &mut self.problems].into_iter().zip(found) {
@@ -102,13 +102,14 @@ impl NodeHealthLog {
         }
     }
 
-    fn follow_returns(&mut self, work: &UpdateWork<'_>) {
+    fn follow_returns(&mut self, work: &UpdateWork<'_>, now: Stamp) {
         let UpdateWork { update, cluster, .. } = *work;
-        self.returns.observe(&cluster.nodes, |node| update.track(node).is_none_or(is_announced));
+        self.returns.observe(&cluster.nodes, now, |node| update.track(node).is_none_or(is_announced));
         for row in cluster.nodes.values() {
             let in_service = update.track(&row.name).filter(|track| !track.phase.is_unfinished());
-            if in_service.is_some() && work.returned_at(&row.name).is_some() {
-                self.returns.add(row);
+            if let (Some(track), Some(_)) = (in_service, work.returned_at(&row.name)) {
+                self.returns
+                    .add(row, track.start.uid == track.now.uid && track.start.boot_id != track.now.boot_id);
             }
         }
     }
@@ -154,7 +155,8 @@ impl NodeHealthLog {
         let UpdateWork { update, cluster, .. } = *work;
         let before =
             self.problems_before.get_or_insert_with(|| ProblemsBefore::record(old_nodes(update, cluster)));
-        before.compare(cluster.nodes.values().filter(|row| row.is_ready()).filter_map(|row| {
+        let ready = cluster.nodes.values().filter(|row| row.is_ready());
+        let problems = before.compare(ready.filter_map(|row| {
             let track = update.track(&row.name)?;
             let standing = match work.returned_at(&row.name) {
                 // A node sets up its network and its agents after it becomes Ready.
@@ -168,7 +170,8 @@ impl NodeHealthLog {
                 None => NodeStanding::Untouched,
             };
             Some((row, standing))
-        }))
+        }));
+        self.returns.faults().chain(problems).collect()
     }
 }
 

@@ -36,16 +36,15 @@ impl WatchedUpdate {
         }
 
         let is_first = self.coverage.seen.is_none();
+        let is_restored = std::mem::take(&mut *self.coverage.is_restored);
         let last = self.coverage.seen.unwrap_or(Stamp(0));
         let now = now.max(last);
         let mut entries = Vec::new();
-        self.coverage.observe(now, cluster, &mut entries);
+        self.coverage.observe(now, cluster, self.is_rolling(), &mut entries);
         if is_first {
             self.initialize(now, cluster);
             self.coverage.missed = MissedPeriod::find(&self.fleet.tracks, &self.args, now, cluster);
-        } else if let (UpdateStage::Rolling { began }, true) =
-            (self.stage, std::mem::take(&mut *self.coverage.is_restored))
-        {
+        } else if let (UpdateStage::Rolling { began }, true) = (self.stage, is_restored) {
             // Which pods an earlier process saw moving is not stored.
             let from = self.coverage.missed.map_or(began, |missed| missed.from);
             self.coverage.missed = Some(MissedPeriod { from, until: now });
@@ -199,7 +198,9 @@ impl WatchedUpdate {
         match self.stage {
             UpdateStage::Rolling { began } => {
                 let Some(how) = Ending::new(self).due_end(began, now) else { return self.surveys.reopen() };
-                if !self.surveys.close(now, cluster) {
+                // Any other result stands, even if it lacks the latest changes.
+                let is_unproven = how == UpdateEnd::Complete && self.surveys.reject_doubtful(now);
+                if is_unproven || !self.surveys.close(now, cluster) {
                     return;
                 }
 
@@ -225,7 +226,7 @@ impl WatchedUpdate {
         let args = std::mem::take(&mut self.args);
         let components = std::mem::take(&mut self.components);
         *self = Self { components, ..saved };
-        *self.coverage.is_restored = true;
+        self.coverage.resume();
         if args.is_explicit() {
             self.args = args;
         }
@@ -418,7 +419,9 @@ impl WatchedUpdate {
                 let changes = track.baseline.describe_changes(&track.now);
                 let took = track.took.map(format_duration).unwrap_or_default();
                 let name = &track.name;
+                let has_crashed = is_met && track.updates > 1 && track.has_crashed();
                 let text = match (is_met, changes.is_empty()) {
+                    _ if has_crashed => format!("{name} is back after an unplanned reboot"),
                     (true, true) if !track.midway && !track.now.boot_id.is_empty() => {
                         format!("{name} done in {took}: drained, not rebooted")
                     }
@@ -432,7 +435,11 @@ impl WatchedUpdate {
                         format!("{name} is back after {took} ({changes}) but does not match the target yet")
                     }
                 };
-                let event = if is_met { TimelineEvent::Done } else { TimelineEvent::GivenUp };
+                let event = match (has_crashed, is_met) {
+                    (true, _) => TimelineEvent::Flapped,
+                    (false, true) => TimelineEvent::Done,
+                    (false, false) => TimelineEvent::GivenUp,
+                };
                 entries.push(track.timeline_entry(track.done_at.unwrap_or(now), event, text));
             }
 

@@ -11,7 +11,7 @@ use crate::base::time::Stamp;
 use crate::cluster::apps::{AppPods, Application, group_by_app, unready_since};
 use crate::cluster::node::NodeRow;
 use crate::cluster::pod::{PodPhase, PodRow};
-use crate::health::closing::{Fault, Workload, WorkloadCheck};
+use crate::health::closing::{Fault, Link, Workload, WorkloadCheck};
 use crate::health::record::Trend;
 use crate::observe::impact::{AppOutage, AppRecord, ImpactTracker, pods_of};
 use crate::observe::timing::POD_MOVE;
@@ -61,6 +61,16 @@ impl<'a> Comparison<'a> {
                 _ => {}
             }
             faults.extend(self.workload(&app, pods).and_then(|workload| self.judge(&check, workload)));
+        }
+
+        for (since, fault) in
+            self.record.stopped_jobs.iter().filter_map(|job| job.unstarted(cluster, self.now))
+        {
+            let has_lasted = self.now.since(since) >= POD_MOVE;
+            self.is_settling |= !has_lasted || fault.link != Link::Update;
+            if has_lasted || !self.may_wait {
+                faults.push(fault);
+            }
         }
 
         // A DaemonSet rightly lacks a pod while a node is replaced, or until a terminating one is gone.

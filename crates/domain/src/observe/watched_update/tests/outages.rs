@@ -121,3 +121,29 @@ fn reboots_while_nothing_was_watching_are_not_called_unexpected() {
     sim.advance(5);
     assert_eq!(sim.rolling_update.headline(sim.now), None);
 }
+
+#[test]
+fn sleep_does_not_count_toward_the_closing_observation() {
+    let mut sim = Simulation::new(0, 2);
+    sim.reboot("worker-1", "ann");
+    sim.reboot("worker-2", "ann");
+    sim.advance(5);
+    sim.now = sim.now.plus(Duration::from_secs(70));
+    sim.advance(58);
+    assert_eq!(sim.outcome(), None);
+    sim.advance(5);
+    assert_eq!(sim.outcome(), Some(UpdateEnd::Complete));
+}
+
+#[test]
+fn restored_update_waits_for_the_first_list_of_pods() {
+    let mut sim = Simulation::new(0, 3);
+    sim.reboot("worker-1", "ann");
+    let mut update = WatchedUpdate::default();
+    update.restore(sim.rolling_update.clone());
+
+    update.observe(sim.now, &ClusterState::from_nodes(sim.cluster.nodes.values().cloned()));
+    assert!(update.last_observed().is_none() && !update.are_applications_unknown());
+    update.observe(sim.now, &sim.cluster);
+    assert_eq!(update.last_observed(), Some(sim.now));
+}

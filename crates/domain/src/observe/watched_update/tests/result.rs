@@ -40,8 +40,8 @@ fn update_that_is_abandoned_with_a_cordon_ends() {
     let mut sim = Simulation::new(0, 3);
     sim.reboot("worker-1", "kubectl");
     sim.cordon("worker-2", "kubectl");
-    for _ in 0..100 {
-        sim.now = sim.now.plus(Duration::from_mins(1));
+    for _ in 0..200 {
+        sim.now = sim.now.plus(Duration::from_secs(30));
         sim.observe();
     }
     assert_eq!(sim.outcome(), Some(UpdateEnd::Stopped));
