@@ -37,6 +37,7 @@ mod spreading;
 mod surges;
 mod twin;
 mod update_course;
+mod update_judge;
 mod update_nodes;
 mod updates;
 mod world;
@@ -233,6 +234,16 @@ fn watched_outages_match_the_history() {
     let seeds: Vec<u64> = (first..first + option("SEEDS").unwrap_or(WATCHED_UPDATES)).collect();
     let violations =
         in_parallel(&seeds, |seed| updates::play(*seed, option("HISTORY") == Some(true))).concat();
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+#[test]
+fn watched_outages_are_judged_as_in_a_roll() {
+    let first = option("SEED").unwrap_or(0);
+    let count = option("SEEDS").unwrap_or(update_judge::Mishap::ALL.len() as u64);
+    let seeds: Vec<u64> = (first..first + count).collect();
+    let violations: Vec<_> =
+        in_parallel(&seeds, |seed| update_judge::play(*seed)).into_iter().flatten().collect();
     assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 

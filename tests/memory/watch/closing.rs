@@ -17,7 +17,7 @@ fn db_on(node: &str) -> String {
 fn crash_after_the_last_node_is_judged_by_its_time_and_its_node() {
     for (node, at, exit, faults) in [
         ("worker-2", 92, Exit::Findings, &["service quoted"][..]),
-        ("worker-2", 130, Exit::Error, &["workload unexplained", "service quoted"]),
+        ("worker-2", 130, Exit::Findings, &["service quoted"]),
         ("worker-3", 92, Exit::Done, &["workload unrelated", "service quoted"]),
         ("worker-2", 900, Exit::Done, &[]),
     ] {

@@ -126,8 +126,15 @@ impl Cluster {
     /// Reads what the record of impact needs to know about an application. What cannot be read is left out.
     pub async fn read_app(&self, query: AppQuery) -> AppReading {
         let event = async { self.explain_unready(query.pod.as_ref()?).await };
-        let (size, event) =
-            futures::join!(self.fetch_app_size(&query.app, query.api_version.as_deref()), event);
+        let own_restart = async {
+            if query.wants_own_restart {
+                Box::pin(self.fetch_own_restart(&query.app)).await.ok()
+            } else {
+                None
+            }
+        };
+        let (size, event, own_restart) =
+            futures::join!(self.fetch_app_size(&query.app, query.api_version.as_deref()), event, own_restart);
 
         let size = size.ok().flatten();
         AppReading {
@@ -135,6 +142,7 @@ impl Cluster {
             desired: size.as_ref().map(|size| size.desired),
             failure: size.and_then(|size| size.failure),
             event,
+            own_restart: own_restart.unwrap_or_default(),
         }
     }
 

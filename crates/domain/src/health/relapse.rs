@@ -1,4 +1,5 @@
-//! Decides whether an application that a run has touched, and that may have recovered once, fails because of it.
+//! Decides whether an application that a run or a watched update has touched, and that may have recovered once,
+//! fails because of it.
 
 use crate::base::ids::{NodeName, Text};
 use crate::base::offender::Offender;
@@ -53,7 +54,7 @@ impl AppBefore {
 
     fn note_pods(&mut self, pods: &AppPods<'_>, now: Stamp, is_suspect: impl Fn(&PodRow) -> bool) {
         for pod in &pods.ready {
-            self.origin.revisions.insert(revision_of(pod).into(), true);
+            self.trust_revision_of(pod);
         }
 
         // A revision whose pods are only starting stays unknown, and so counts as a release in progress.
@@ -70,14 +71,24 @@ impl AppBefore {
         pod.is_in_crash_loop(now) || has_failed(pod, self.usual_startup(), now)
     }
 
-    /// Returns the pods whose template the run has not seen.
-    fn unknown_revisions<'a>(&self, pods: &AppPods<'a>) -> impl Iterator<Item = &'a PodRow> {
-        pods.all().filter(|pod| !self.origin.revisions.contains_key(revision_of(pod)))
+    /// Returns whether the pod has a template that the maintenance has not seen.
+    pub fn is_release(&self, pod: &PodRow) -> bool {
+        !self.origin.revisions.contains_key(revision_of(pod))
     }
 
-    /// Returns whether only a changed template keeps a failure from counting.
-    pub fn fails_after_release(&self, pods: &AppPods<'_>, now: Stamp) -> bool {
-        self.unknown_revisions(pods).next().is_some()
+    /// Takes the pod's template for one that has worked.
+    pub fn trust_revision_of(&mut self, pod: &PodRow) {
+        self.origin.revisions.insert(revision_of(pod).into(), true);
+    }
+
+    fn unknown_revisions<'a>(&self, pods: &AppPods<'a>) -> impl Iterator<Item = &'a PodRow> {
+        pods.all().filter(|pod| self.is_release(pod))
+    }
+
+    /// Returns whether only a changed template keeps a failure from counting, and a restart may explain it.
+    pub fn may_fail_after_own_restart(&self, pods: &AppPods<'_>, now: Stamp) -> bool {
+        self.app.kind == "Deployment"
+            && self.unknown_revisions(pods).next().is_some()
             && pods.all().any(|pod| has_failed(pod, self.usual_startup(), now))
     }
 

@@ -1,10 +1,11 @@
 //! The closing check of a watched update: what is worse at its end than at its start.
 //!
-//! It infers no cause. The watch supplies the nodes that were updated, and a [`Link`] states only whether a fault
-//! concerns one of them.
+//! Only [`Origins`] names the update as the cause of a failing pod, by the rule of a roll. Otherwise, the watch
+//! supplies the nodes that were updated, and a [`Link`] states only whether a fault concerns one of them.
 
 mod fault;
 mod nodes;
+mod origins;
 mod returns;
 mod survey;
 mod surveys;
@@ -14,6 +15,7 @@ mod workloads;
 
 pub use fault::{Fault, FaultKind, Link};
 pub use nodes::{NodeStanding, ProblemsBefore};
+pub use origins::Origins;
 pub use returns::NodeReturns;
 pub use survey::{ServiceEndpoints, Survey, SurveyRequest, is_outdated};
 pub use surveys::Surveys;

@@ -73,7 +73,13 @@ impl Inquiry {
     pub fn query(&mut self, app: Application, api_version: Option<Text>, now: Stamp) -> AppQuery {
         self.queried_at = Some(now);
         let is_overdue = now.since(self.vacated_at) >= READ_INTERVAL || self.is_failing;
-        AppQuery { app, api_version, pod: self.suspect.clone().filter(|_| is_overdue), at: now }
+        AppQuery {
+            app,
+            api_version,
+            pod: self.suspect.clone().filter(|_| is_overdue),
+            at: now,
+            wants_own_restart: false,
+        }
     }
 
     /// Stores an answer, unless a later one has overtaken it. Returns whether it was stored.

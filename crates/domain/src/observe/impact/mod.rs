@@ -77,11 +77,6 @@ pub trait Maintenance {
         false
     }
 
-    /// Returns whether a moved pod counts against the work however late it fails.
-    fn owns_late_failures(&self) -> bool {
-        true
-    }
-
     /// Returns the nodes and volumes, if they are known.
     fn cluster(&self) -> Option<&ClusterState> {
         None
@@ -97,6 +92,8 @@ pub struct AppQuery {
     /// The pod whose latest warning is wanted.
     pub pod: Option<PodKey>,
     pub at: Stamp,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub wants_own_restart: bool,
 }
 
 /// The answer to an [`AppQuery`].
@@ -107,6 +104,9 @@ pub struct AppReading {
     /// Why the application's pods cannot be created.
     pub failure: Option<String>,
     pub event: Option<String>,
+    /// The revisions that differ only by a restart of pitstop's own.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub own_restart: BTreeSet<Text>,
 }
 
 /// A node as the API server reported it at the end of a run.

@@ -42,11 +42,6 @@ impl Maintenance for RunWork {
         self.apps.contains(app)
     }
 
-    /// A run does not follow the nodes, so the pod's new node may be what has failed.
-    fn owns_late_failures(&self) -> bool {
-        false
-    }
-
     fn explains(&self, node: &NodeName, loss: Loss, at: Stamp) -> bool {
         match loss {
             Loss::Removed => self.nodes.contains(node),

@@ -56,6 +56,7 @@ impl Case {
             self.seconds += 1;
             for query in self.tracker.take_queries(self.now()) {
                 self.tracker.apply_reading(&AppReading {
+                    own_restart: std::collections::BTreeSet::new(),
                     query,
                     desired: self.has_size.then_some(self.desired),
                     failure: None,
@@ -193,41 +194,6 @@ fn run_is_blamed_only_for_a_successor_that_fails_soon() {
 
         assert_eq!(case.impact.apps.current().len(), caused);
         assert_eq!(case.impact.apps.current_unrelated().len(), 1 - caused);
-    }
-}
-
-#[test]
-fn update_is_blamed_for_a_successor_that_fails_late_unless_its_template_has_changed() {
-    struct Update;
-
-    impl Maintenance for Update {
-        fn follows(&self, _: &Application) -> bool {
-            true
-        }
-
-        fn explains(&self, node: &NodeName, _: Loss, _: Stamp) -> bool {
-            node.as_str() == "worker-1"
-        }
-    }
-
-    let mut released = PodRow { created: Some(Stamp(600_000)), ..unready("web-3") };
-    released.labels.insert("pod-template-hash".into(), "new".into());
-
-    for (last, caused) in [(vec![unready("web-2")], 1), (vec![unready("web-2"), released], 0)] {
-        let history = [
-            (0, vec![pod("web-1", "worker-1")]),
-            (10, vec![unready("web-2")]),
-            (20, vec![pod("web-2", "worker-2")]),
-            (600, vec![pod("web-2", "worker-2")]),
-            (601, last),
-        ];
-
-        let mut tracker = ImpactTracker::default();
-        let mut record = AppRecord::default();
-        for (seconds, pods) in history {
-            tracker.observe(&pods.into_iter().collect(), Stamp(seconds * 1000), &Update, &mut record);
-        }
-        assert_eq!(record.current().len(), caused);
     }
 }
 

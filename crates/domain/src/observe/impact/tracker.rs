@@ -38,8 +38,6 @@ pub fn workload_of(pod: &PodRow) -> Option<Application> {
 enum History<'a> {
     /// It had only just recovered, so the earlier loss continues.
     Relapsed(&'a Recovery),
-    /// It came from this node, however long ago, and has failed with the same template.
-    Moved(&'a NodeName),
     /// It has failed, and dates from a time in which the maintenance was not observed.
     Unobserved,
     /// It was Ready only between two crashes.
@@ -185,7 +183,6 @@ impl ImpactTracker {
                 replica.relapses = recovery.relapses + u32::from(loss == Loss::Failed);
                 recovery.blame.clone()
             }
-            History::Moved(node) => Blame::Node(sample.cause_of(&replica).unwrap_or_else(|| node.clone())),
             // The pod of a DaemonSet is expected to go down with its node, and to be replaced in a release.
             History::Unobserved | History::Flapping | History::Steady
                 if old.is_daemon() && (loss != Loss::Failed || is_out_of_service(&replica, sample)) =>
@@ -233,12 +230,6 @@ impl ImpactTracker {
             && !is_repaired(recovery)
         {
             History::Relapsed(recovery)
-        } else if let Some(node) = self.moved.get(&pod.key.uid)
-            && fails_by_itself
-            && sample.maintenance.owns_late_failures()
-            && !has_newer_revision(pod, sample)
-        {
-            History::Moved(node)
         } else if fails_by_itself && sample.maintenance.may_have_moved(pod) {
             History::Unobserved
         } else if is_flapping {
@@ -262,8 +253,8 @@ impl ImpactTracker {
         }
     }
 
-    /// Records that `pod` has been unable to start on `node` since `since`, because of its maintenance.
-    pub fn add_unstarted(&mut self, pod: &PodRow, node: &NodeName, since: Stamp) {
+    /// Records that `pod` has not been Ready since `since`, because of the maintenance of `node`.
+    pub fn add_failure(&mut self, pod: &PodRow, node: &NodeName, since: Stamp) {
         let Some(app) = workload_of(pod) else { return };
         let shortfall = self.apps.entry(app.clone()).or_insert_with(|| Shortfall::new(app, Some(pod)));
         let blame = Blame::Node(node.clone());
@@ -407,12 +398,6 @@ fn is_out_of_service(replica: &LostReplica, sample: &Sample<'_>) -> bool {
 /// Returns all pods of the workload of `pod`.
 pub fn pods_of<'p>(pod: &PodRow, all: &'p Table<PodRow>) -> Vec<&'p PodRow> {
     workload_of(pod).map(|app| Shortfall::new(app, Some(pod)).pods(all)).unwrap_or_default()
-}
-
-fn has_newer_revision(pod: &PodRow, sample: &Sample<'_>) -> bool {
-    pods_of(pod, sample.pods)
-        .iter()
-        .any(|other| other.created > pod.created && other.template_hash() != pod.template_hash())
 }
 
 /// Returns when the deletion of a terminating pod was requested.

@@ -19,7 +19,7 @@ use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::health::closing::Fault;
 use crate::health::record::HealthRecord;
-use crate::observe::impact::{AppRecord, ImpactTracker};
+use crate::observe::impact::{AppQuery, AppReading, AppRecord, ImpactTracker};
 use crate::observe::timing::{BLIP, NODE_PHASE, POD_MOVE};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -32,6 +32,8 @@ struct Working {
     tracker: ImpactTracker,
     placements: Placements,
     restarts: RestartCounter,
+    /// The pods at the previous observation.
+    earlier: Table<PodRow>,
     /// The pods at two recent times while no update is in progress, oldest first.
     recent: Vec<(Stamp, Table<PodRow>)>,
     /// When a node was last in progress.
@@ -100,8 +102,18 @@ impl Applications {
         }
     }
 
-    pub fn tracker(&mut self) -> &mut ImpactTracker {
-        &mut self.working.tracker
+    pub fn take_queries(&mut self, now: Stamp) -> Vec<AppQuery> {
+        let released = self.baseline.iter_mut().flat_map(|baseline| baseline.origins.take_queries(now));
+        let query = |app| AppQuery { app, api_version: None, pod: None, at: now, wants_own_restart: true };
+        released.map(query).chain(self.working.tracker.take_queries(now)).collect()
+    }
+
+    pub fn apply_reading(&mut self, reading: &AppReading) {
+        if !reading.query.wants_own_restart {
+            self.working.tracker.apply_reading(reading);
+        } else if let Some(baseline) = &mut self.baseline {
+            baseline.origins.equate_revisions(&reading.query.app, reading.own_restart.clone());
+        }
     }
 
     /// Returns whether it is too early to judge the applications.
@@ -171,9 +183,11 @@ impl Applications {
 
         self.working.tracker.observe(&pods, now, work, &mut self.record);
         if let Some(baseline) = &mut self.baseline {
-            let Working { restarts, tracker, .. } = &mut *self.working;
+            let Working { restarts, tracker, earlier, .. } = &mut *self.working;
             let unstable = &mut self.record.unstable;
-            restarts.observe(&pods, &mut restarts::Round { work, tracker, baseline, unstable, now });
+            baseline.note_removals(earlier, &pods, work, now);
+            restarts.observe(earlier, &pods, &mut restarts::Round { work, tracker, baseline, unstable, now });
+            earlier.clone_from(&pods);
         }
 
         if self.is_comparison_due(work, now) {
@@ -194,6 +208,11 @@ impl Applications {
             self.baseline = Some(Baseline::record(before, work, now));
             self.components_before = Some(components(work).record());
         }
+        // An older release has stored no origins.
+        if let Some(baseline) = self.baseline.as_mut().filter(|baseline| baseline.origins.is_empty()) {
+            baseline.origins = Baseline::record(before, work, now).origins;
+        }
+        self.working.earlier = before.clone();
         if let Some((at, before)) = recent.first() {
             self.working.tracker.observe(before, *at, work, &mut self.record);
         }
@@ -212,7 +231,7 @@ impl Applications {
     }
 
     fn compare(&mut self, work: &UpdateWork<'_>, pods: &Table<PodRow>, now: Stamp) {
-        let (Some(baseline), Some(components_before)) = (&self.baseline, &self.components_before) else {
+        let (Some(baseline), Some(components_before)) = (&mut self.baseline, &self.components_before) else {
             return;
         };
         let update = work.update;

@@ -8,7 +8,9 @@ use crate::cluster::apps::{AppPods, Application, group_by_app, under_replicated,
 use crate::cluster::outlook::{PodOutlook, Surroundings};
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::health::closing::Origins;
 use crate::health::record::{HealthRecord, Reading, Readings, Trend, WorkloadHealth, trend};
+use crate::observe::impact::{Loss, Maintenance, pods_of};
 use crate::observe::timing::{NODE_UPDATE, POD_MOVE, TOOL_PERIOD, WATCH_LAG};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -16,7 +18,10 @@ use std::collections::BTreeSet;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Baseline {
     health: HealthRecord,
-    /// The hashes of the pod templates. A pod with another one belongs to a later release.
+    #[serde(default, skip_serializing_if = "Origins::is_empty")]
+    pub origins: Origins,
+    /// Older releases stored the hashes of all pod templates in place of `origins`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     revisions: BTreeSet<Text>,
     /// The workloads with a system priority class.
     #[serde(default)]
@@ -30,12 +35,12 @@ impl Baseline {
             .values()
             .filter(|pod| !pod.is_daemon() || pod.ready || is_earlier_failure(pod, work, founded, now));
 
-        let mut revisions = BTreeSet::new();
+        let apps = group_by_app(counted);
+        let origins = Origins::record(&apps, |pod| work.may_have_moved(pod), now);
         let mut critical = BTreeSet::new();
         let mut workloads = Vec::new();
-        for (app, pods) in group_by_app(counted) {
+        for (app, pods) in apps {
             let pods = pods.demote(|pod| pod.is_in_crash_loop(now));
-            revisions.extend(pods.all().filter_map(|pod| pod.template_hash()).map(Text::from));
             if pods.all().any(|pod| pod.priority_class.starts_with("system-")) {
                 critical.insert(app.clone());
             }
@@ -48,8 +53,28 @@ impl Baseline {
         }
         Self {
             health: HealthRecord { workloads: Readings::complete(workloads), ..HealthRecord::default() },
-            revisions,
+            origins,
+            revisions: BTreeSet::new(),
             critical,
+        }
+    }
+
+    /// Renews the origins of the applications from which the update has removed a pod since `earlier`.
+    pub fn note_removals(
+        &mut self,
+        earlier: &Table<PodRow>,
+        pods: &Table<PodRow>,
+        work: &UpdateWork<'_>,
+        now: Stamp,
+    ) {
+        for (old, new) in pods.changes_since(earlier) {
+            if let Some(old) = old.filter(|pod| pod.is_active() && !pod.is_daemon())
+                && new.is_none_or(|pod| pod.deleting.is_some())
+                && let Some(node) = old.node.as_ref().filter(|node| work.explains(node, Loss::Removed, now))
+                && let Some((app, before)) = group_by_app(pods_of(old, earlier)).pop_first()
+            {
+                self.origins.note_drain(&app, &before, node, &work.nodes_of(&before, now), now);
+            }
         }
     }
 
@@ -63,11 +88,6 @@ impl Baseline {
 
     pub fn daemon_sets(&self) -> impl Iterator<Item = &Application> {
         self.health.workloads.keys().filter(|app| app.kind == "DaemonSet")
-    }
-
-    /// Returns whether the pod has a template that did not exist before the update.
-    pub fn is_new_release(&self, pod: &PodRow) -> bool {
-        pod.template_hash().is_some_and(|hash| !self.revisions.contains(hash))
     }
 
     /// Records that a pod which the update has not touched has restarted that often.

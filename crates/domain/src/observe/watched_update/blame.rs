@@ -4,12 +4,13 @@ use super::deleted_nodes::DeletedNodes;
 use super::{NodePhase, NodeTracker, WatchedUpdate};
 use crate::base::ids::NodeName;
 use crate::base::time::Stamp;
-use crate::cluster::apps::Application;
+use crate::cluster::apps::{AppPods, Application};
 use crate::cluster::node::Readiness;
 use crate::cluster::pod::PodRow;
 use crate::cluster::scheduling::pinned_host;
 use crate::cluster::state::ClusterState;
 use crate::health::closing::{UpdatedNode, UpdatedNodes};
+use crate::health::relapse::RunNodes;
 use crate::observe::impact::{Loss, Maintenance};
 use crate::observe::timing::{QUIET, WATCH_LAG};
 use std::time::Duration;
@@ -78,6 +79,17 @@ impl<'a> UpdateWork<'a> {
             None => (false, None),
         };
         !is_updating && row.ready_since.max(returned).is_none_or(|at| now.since(at) >= QUIET)
+    }
+
+    /// Returns what the update has done to the nodes of `pods`.
+    pub fn nodes_of(&self, pods: &AppPods<'_>, now: Stamp) -> RunNodes {
+        let of = |is_wanted: &dyn Fn(&PodRow) -> bool| {
+            pods.all().filter(|pod| is_wanted(pod)).filter_map(|pod| pod.node.clone()).collect()
+        };
+        RunNodes {
+            updated: of(&|pod| pod.node.as_ref().is_some_and(|node| self.returned_at(node).is_some())),
+            unavailable: of(&|pod| !self.is_node_steady(pod, now)),
+        }
     }
 }
 

@@ -27,11 +27,11 @@ impl WatchedUpdate {
 
     /// Returns the applications that should be read now. Pass each answer to [`Self::apply_reading`].
     pub fn take_queries(&mut self, now: Stamp) -> Vec<AppQuery> {
-        self.apps.tracker().take_queries(now)
+        self.apps.take_queries(now)
     }
 
     pub fn apply_reading(&mut self, reading: &AppReading) {
-        self.apps.tracker().apply_reading(reading);
+        self.apps.apply_reading(reading);
     }
 
     /// Returns the survey to read, if one is due. Pass the answer to [`Self::apply_survey`].

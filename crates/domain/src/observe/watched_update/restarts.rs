@@ -27,7 +27,6 @@ struct Suspect {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct RestartCounter {
-    earlier: Option<Table<PodRow>>,
     /// By UID.
     suspects: BTreeMap<Text, Suspect>,
 }
@@ -42,9 +41,8 @@ pub(super) struct Round<'a> {
 }
 
 impl RestartCounter {
-    pub fn observe(&mut self, pods: &Table<PodRow>, round: &mut Round<'_>) {
-        let Some(earlier) = self.earlier.replace(pods.clone()) else { return };
-        for change in pods.changes_since(&earlier) {
+    pub fn observe(&mut self, earlier: &Table<PodRow>, pods: &Table<PodRow>, round: &mut Round<'_>) {
+        for change in pods.changes_since(earlier) {
             match change {
                 (Some(old), Some(new)) if new.is_active() && round.work.update.is_rolling() => {
                     self.follow(old, new, round);
@@ -104,7 +102,7 @@ fn origin_of(pod: &PodRow, round: &Round<'_>) -> Option<NodeName> {
     }
 
     let node = pod.node.as_ref()?;
-    let is_linked = round.work.returned_at(node).is_some() && !round.baseline.is_new_release(pod);
+    let is_linked = round.work.returned_at(node).is_some() && !round.baseline.origins.is_release(pod);
     is_linked.then(|| node.clone())
 }
 

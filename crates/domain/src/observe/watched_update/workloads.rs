@@ -1,7 +1,7 @@
 //! Compares the workloads with their baseline.
 //!
 //! The [`ImpactTracker`] sees only pods that were Ready and are lost, so this hands it the pods that cannot start
-//! on an updated node. The closing check judges every other workload that is worse.
+//! on an updated node, and those whose failure a roll would answer for. The closing check judges the rest.
 
 use super::baseline::{Baseline, health_of};
 use super::blame::UpdateWork;
@@ -13,6 +13,7 @@ use crate::cluster::node::NodeRow;
 use crate::cluster::pod::{PodPhase, PodRow};
 use crate::health::closing::{Fault, Link, Workload, WorkloadCheck};
 use crate::health::record::Trend;
+use crate::health::relapse::Relapse;
 use crate::observe::impact::{AppOutage, AppRecord, ImpactTracker, pods_of};
 use crate::observe::timing::POD_MOVE;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +26,7 @@ pub(super) type Placements = BTreeMap<Application, BTreeSet<NodeName>>;
 
 pub(super) struct Comparison<'a> {
     pub work: &'a UpdateWork<'a>,
-    pub baseline: &'a Baseline,
+    pub baseline: &'a mut Baseline,
     pub placements: &'a Placements,
     pub pods: &'a Table<PodRow>,
     pub record: &'a AppRecord,
@@ -58,11 +59,13 @@ impl<'a> Comparison<'a> {
                 // This DaemonSet was already broken. Its pods on an old node and on the new one add up for a
                 // while, for which the tracker must not blame the update.
                 Trend::NoWorse { earlier_fault: Some(_) } if health.is_per_node => self.tracker.excuse(&app),
+                _ if update.is_rolling() => self.follow_relapse(&app, &pods, &check),
                 _ => {}
             }
             faults.extend(self.workload(&app, pods).and_then(|workload| self.judge(&check, workload)));
         }
 
+        self.is_settling |= self.baseline.origins.awaits_answer(self.now);
         for (since, fault) in
             self.record.stopped_jobs.iter().filter_map(|job| job.unstarted(cluster, self.now))
         {
@@ -101,6 +104,21 @@ impl<'a> Comparison<'a> {
         suspects.into_iter().map(grouped).collect()
     }
 
+    /// Hands the tracker a failing pod that the update answers for.
+    fn follow_relapse(&mut self, app: &Application, pods: &AppPods<'_>, check: &WorkloadCheck<'_>) {
+        let origins = &mut self.baseline.origins;
+        let relapse = origins.find_relapse(app, pods, &self.work.nodes_of(pods, self.now), self.now);
+        let Some(Relapse { pod, is_on_updated_node }) = relapse.filter(|it| !it.pod.ready) else { return };
+
+        let drained = origins.drained_from(app);
+        let mut earlier_nodes = self.placements.get(app).into_iter().flatten();
+        let is_touched = drained.is_some() || earlier_nodes.any(|node| check.updated.contains_key(node));
+        let updated = pod.node.as_ref().filter(|_| is_on_updated_node && is_touched);
+        if let Some(node) = self.tracker.origin_of(pod).or(updated).or(drained).cloned() {
+            self.tracker.add_failure(pod, &node, unready_since(pod).unwrap_or(self.now).min(self.now));
+        }
+    }
+
     /// Returns whether any pod has not started on a node of the update. Hands those to the tracker that have had
     /// time to start.
     fn follow_unstarted(&mut self, pods: &AppPods<'_>) -> bool {
@@ -113,7 +131,7 @@ impl<'a> Comparison<'a> {
             // a crash or two while the node's network comes up.
             let grace = if pod.container_error().is_some() { POD_MOVE / 2 } else { POD_MOVE };
             if self.now.since(since) >= grace {
-                self.tracker.add_unstarted(pod, node, since);
+                self.tracker.add_failure(pod, node, since);
             } else {
                 self.is_settling = true;
             }
@@ -130,7 +148,7 @@ impl<'a> Comparison<'a> {
         // A crash long after the node's return can have any cause.
         let is_daemon_unready_since_return = pod.is_daemon() && since <= returned.plus(POD_MOVE);
         // A new release that does not start may be at fault itself.
-        let has_never_started = pod.phase == PodPhase::Pending && !self.baseline.is_new_release(pod);
+        let has_never_started = pod.phase == PodPhase::Pending && !self.baseline.origins.is_release(pod);
         (is_daemon_unready_since_return || has_never_started)
             .then_some((node, since.max(returned).min(self.now)))
     }
@@ -139,7 +157,7 @@ impl<'a> Comparison<'a> {
     where
         'a: 'w,
     {
-        let is_released = pods.all().any(|pod| self.baseline.is_new_release(pod));
+        let is_released = pods.all().any(|pod| self.baseline.origins.is_release(pod));
         Some(Workload {
             app,
             before: *self.baseline.get(app)?,

@@ -76,7 +76,7 @@ impl Judge {
 
         let now = ctx.server_now().await;
         let mut before = before.clone();
-        if before.app.kind == "Deployment" && before.fails_after_release(pods, now) {
+        if before.may_fail_after_own_restart(pods, now) {
             // Without this evidence, the changed template is a release.
             before.equate_revisions(ctx.cluster().fetch_own_restart(&before.app).await.unwrap_or_default());
         }

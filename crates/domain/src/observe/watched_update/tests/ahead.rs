@@ -51,7 +51,7 @@ fn exhausted_pdb_is_forecast_only_while_a_pod_is_failing() {
     let crashing =
         PodRow { ready: false, waiting: Some("CrashLoopBackOff".to_owned()), ..web_pod("worker-1", 0) };
     sim.cluster.observe(Observation::Pods(vec![Delta::Upsert(crashing.into())]));
-    sim.advance(1);
+    sim.advance(15);
     assert_eq!(blocked_nodes(&sim), ["worker-3", "worker-4", "worker-5"]);
 
     // Once the PDB holds the current node, it is too late to prevent the block.

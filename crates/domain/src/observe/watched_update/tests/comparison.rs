@@ -387,3 +387,34 @@ fn result_states_the_periods_that_were_not_observed() {
         assert_eq!(sim.report_json()["unobserved"].as_array().map(Vec::len), Some(1), "{table:?}");
     }
 }
+
+#[test]
+fn late_failure_of_a_moved_pod_counts_unless_it_belongs_to_a_later_release() {
+    let of = |revision: &str, name: &str, node: &str| {
+        let mut pod = pod_of("StatefulSet", "jvm", name, node);
+        pod.labels.insert("controller-revision-hash".into(), revision.into());
+        pod
+    };
+    // The revision that is evicted, and the one that fails later.
+    for (evicted, failing, is_harmed) in [("a", "a", true), ("a", "b", false), ("b", "b", true)] {
+        let mut sim = Simulation::new(0, 3);
+        sim.sizes.insert("jvm", 1);
+        sim.put(of("a", "jvm-0", "worker-2"));
+        sim.advance(5);
+        sim.reboot("worker-1", "kubectl");
+        sim.put(of(evicted, "jvm-0", "worker-2"));
+        sim.reboot("worker-2", "kubectl");
+
+        sim.put(of(failing, "jvm-0", "worker-1"));
+        sim.advance(120);
+        let waiting = Some("CrashLoopBackOff".to_owned());
+        sim.put(PodRow {
+            ready: false,
+            ready_changed: Some(sim.now),
+            waiting,
+            ..of(failing, "jvm-0", "worker-1")
+        });
+        sim.advance(5);
+        assert_eq!(sim.harmed().contains(&"data/jvm".to_owned()), is_harmed, "{evicted} {failing}");
+    }
+}

@@ -21,7 +21,7 @@ use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::health::closing::Survey;
 use crate::observe::impact::AppReading;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const START: Stamp = Stamp(1_795_144_364_000);
 pub(super) const OLD_VERSION: &str = "v1.34.2";
@@ -124,7 +124,13 @@ impl Simulation {
                 })
                 .count();
             let desired = self.sizes.get(query.app.name.as_str()).copied().or(self.desired).or(Some(active));
-            self.rolling_update.apply_reading(&AppReading { query, desired, failure: None, event: None });
+            self.rolling_update.apply_reading(&AppReading {
+                query,
+                desired,
+                failure: None,
+                event: None,
+                own_restart: BTreeSet::new(),
+            });
         }
 
         self.rolling_update.observe(self.now, &self.cluster);
