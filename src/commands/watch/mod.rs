@@ -338,7 +338,7 @@ impl Watcher {
             selection.require_match(&self.cluster.nodes)?;
         }
         if let Some(saved) = self.saved_update.take()
-            && saved.is_same_cluster(&self.cluster.nodes)
+            && saved.may_be_restored(&self.cluster.nodes, now())
         {
             self.rolling_update.restore(saved);
         }

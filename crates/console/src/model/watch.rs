@@ -104,7 +104,7 @@ impl UpdateWatch {
     /// Advances the update to the current state of the cluster.
     pub fn evaluate(&mut self, cluster: &ClusterState, now: Stamp) {
         if let Some(saved) = self.to_restore.take()
-            && saved.is_same_cluster(&cluster.nodes)
+            && saved.may_be_restored(&cluster.nodes, now)
         {
             // The earlier process has logged and saved these entries.
             self.logged_entries = saved.timeline.next_index();

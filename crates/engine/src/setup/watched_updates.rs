@@ -181,8 +181,9 @@ pub async fn observe_once(backends: &Backends) -> Result<WatchedUpdate, Failure>
     });
 
     let saved = load(&settings.state_dir, &settings.context, now());
-    let mut update =
-        saved.filter(|saved| saved.is_rolling() && saved.is_same_cluster(&state.nodes)).unwrap_or_default();
+    let mut update = saved
+        .filter(|saved| saved.is_rolling() && saved.may_be_restored(&state.nodes, now()))
+        .unwrap_or_default();
     update.observe(now(), &state);
     Ok(update)
 }

@@ -205,6 +205,9 @@ impl WatchedUpdate {
                 loss.to_string()
             }
             NodePhase::Waiting => describe_waiting(track),
+            NodePhase::Draining if self.fleet.awaits_removal(track) => {
+                "drained, waiting for removal".to_owned()
+            }
             NodePhase::Cordoned | NodePhase::Draining => describe_drain(track, now),
             NodePhase::Down | NodePhase::Failed => self.describe_down(track, now),
             NodePhase::Back | NodePhase::Ready if track.lapses > 0 => describe_flapping(track),

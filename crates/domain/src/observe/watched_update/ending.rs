@@ -3,8 +3,10 @@
 use super::change::count_changes;
 use super::configs::ConfigState;
 use super::fleet::Fleet;
-use super::{NodeChange, NodeTracker, UpdateEnd, WatchedUpdate};
+use super::{NodeChange, NodeTracker, UpdateEnd, UpdateMarkers, WatchedUpdate};
+use crate::base::table::Table;
 use crate::base::time::Stamp;
+use crate::cluster::node::NodeRow;
 use crate::health::closing::Link;
 use crate::observe::timing::{NODE_PHASE, NODE_UPDATE, POD_MOVE, TOOL_PERIOD};
 use std::time::Duration;
@@ -73,6 +75,25 @@ impl<'a> Ending<'a> {
             surveys.rejection().map(|(at, _)| *at),
         ];
         OBSERVATION.saturating_sub(now.since(starts.into_iter().flatten().max().unwrap_or(now)))
+    }
+
+    /// Returns whether an update that was saved while in progress has nothing left to report.
+    pub fn has_ended_unobserved(&self, nodes: &Table<NodeRow>, now: Stamp) -> bool {
+        // A run has its own result.
+        if self.fleet.has_only_single_node_runs() {
+            return true;
+        }
+
+        let is_long_ago = self.update.coverage.seen.is_none_or(|seen| now.since(seen) > NODE_PHASE);
+        let has_work_left = if self.fleet.is_listed {
+            // A pitstop roll keeps its taint on a node until that is done.
+            nodes.values().any(|row| UpdateMarkers::of(row).is_listed)
+        } else {
+            self.fleet.totals().pending() > 0
+                || !self.fleet.active().is_empty()
+                || self.result() != UpdateEnd::Complete
+        };
+        is_long_ago && !has_work_left
     }
 
     /// Returns whether the tool has left the nodes in progress. A cordon outlasts the tool that set it.

@@ -76,6 +76,22 @@ impl Fleet {
         all
     }
 
+    /// Returns whether pitstop's runs on single nodes are all that has happened.
+    pub fn has_only_single_node_runs(&self) -> bool {
+        let totals = self.totals();
+        totals.touched > 0 && !totals.has_marked && self.touched().all(|track| track.is_single_node_run)
+    }
+
+    /// Returns whether a drained node has evidently been replaced, so that only its removal remains.
+    pub fn awaits_removal(&self, track: &NodeTracker) -> bool {
+        let is_successor = |new: &NodeTracker| {
+            new.role == track.role && !new.was_unready && !new.now.has_same_software(&track.now)
+        };
+        let is_drained = track.phase == NodePhase::Draining && track.load.is_known && track.load.left == 0;
+        // A tool that marks its nodes either removes or restarts them itself.
+        is_drained && track.marks.tool().is_none() && self.surge_nodes().any(is_successor)
+    }
+
     /// Returns whether the nodes run different kubelet versions.
     pub fn has_mixed_versions(&self) -> bool {
         let versions = self.tracks.values().map(|track| track.now.version.as_str());

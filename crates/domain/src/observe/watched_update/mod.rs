@@ -393,6 +393,13 @@ impl WatchedUpdate {
         known.any(|(row, track)| track.now.uid == row.uid && track.created == row.created)
     }
 
+    /// Returns whether a later process should adopt this saved state. Work that has since finished must not be
+    /// continued by whatever follows it.
+    pub fn may_be_restored(&self, nodes: &Table<NodeRow>, now: Stamp) -> bool {
+        self.is_same_cluster(nodes)
+            && !(self.is_rolling() && Ending::new(self).has_ended_unobserved(nodes, now))
+    }
+
     pub fn has_succeeded(&self) -> bool {
         matches!(self.stage, UpdateStage::Ended { how: UpdateEnd::Complete, .. })
     }

@@ -52,11 +52,12 @@ impl WatchedUpdate {
 
         self.separate_earlier_cordons(now, cluster);
         let before = self.fleet.updating_node_names();
+        let follows_runs = self.is_rolling() && before.is_empty() && self.fleet.has_only_single_node_runs();
         self.observe_nodes(last, now, cluster, &mut entries);
 
         let has_activity = self.has_update_activity(&before);
         let mut is_new_update = false;
-        if !self.is_rolling() && has_activity {
+        if has_activity && (!self.is_rolling() || follows_runs && self.has_other_work_begun()) {
             let began = entries.iter().map(|entry| entry.at).min().unwrap_or(now);
             is_new_update = self.begin(began.min(now), is_first, &before);
         }
@@ -281,6 +282,16 @@ impl WatchedUpdate {
         self.fleet.tracks.values().any(began)
             || is_marked
             || (is_explicit && (has_pending_nodes() || is_unjudged()))
+    }
+
+    /// Returns whether more is in progress than pitstop's runs on single nodes and failures of nodes.
+    fn has_other_work_begun(&self) -> bool {
+        let is_serviced = |track: &NodeTracker| {
+            let has_begun = (track.phase.is_unfinished() && track.had_cordon)
+                || (track.just_ended && !track.has_crashed());
+            track.is_marked() || (has_begun && !track.is_single_node_run)
+        };
+        !self.args.is_explicit() && self.fleet.tracks.values().any(is_serviced)
     }
 
     /// Starts tracking an update. Returns `false` if a stopped update resumes instead.

@@ -3,7 +3,7 @@
 use super::{NodePhase, NodeTracker, Stall, WatchedUpdate};
 use crate::base::text::pluralize;
 use crate::base::time::{Stamp, format_duration};
-use crate::observe::timing::{NODE_PHASE, POD_MOVE, QUIET};
+use crate::observe::timing::{NODE_PHASE, NODE_UPDATE, POD_MOVE, QUIET};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -60,6 +60,7 @@ pub(super) fn pace(update: &WatchedUpdate, now: Stamp) -> UpdatePace {
 /// Returns for how long a node may show no progress in its phase.
 fn usual_silence(update: &WatchedUpdate, track: &NodeTracker) -> Duration {
     match (&*track.standstill, update.timings.phase_duration(track.phase), track.phase) {
+        _ if update.fleet.awaits_removal(track) => NODE_UPDATE,
         (Some(standstill), ..) if standstill.is_blocked || track.phase == NodePhase::Draining => QUIET,
         (_, Some((_, p90)), _) => (p90 * 2).max(POD_MOVE),
         (_, None, NodePhase::Down | NodePhase::Back) => NODE_PHASE,

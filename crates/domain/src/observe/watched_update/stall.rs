@@ -11,7 +11,7 @@ use crate::base::ids::{BudgetKey, NodeName};
 use crate::base::text::{abbreviate, prefixed};
 use crate::base::time::{Stamp, format_duration};
 use crate::observe::impact::Prospect;
-use crate::observe::timing::{NODE_PHASE, POD_MOVE, QUIET};
+use crate::observe::timing::{NODE_PHASE, NODE_UPDATE, POD_MOVE, QUIET};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -154,7 +154,9 @@ impl<'a> StallFinder<'a> {
         } else {
             track.since
         };
-        if self.observed_time_since(since, now) <= self.stall_timeout(track.phase) {
+        // By default, Cluster Autoscaler removes an empty node after 10m.
+        let removal_time = if self.fleet.awaits_removal(track) { NODE_UPDATE } else { Duration::ZERO };
+        if self.observed_time_since(since, now) <= self.stall_timeout(track.phase).max(removal_time) {
             return None;
         }
 

@@ -5,6 +5,7 @@ mod applications;
 mod comparison;
 mod drivers;
 mod earlier;
+mod finished;
 mod late;
 mod managed;
 mod outages;
