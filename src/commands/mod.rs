@@ -139,9 +139,16 @@ async fn run_command(global: &GlobalFlags, command: CliCommand) -> Result<Exit, 
     }
 }
 
+/// Builds the backends of a command, whose clock then follows the API server's.
+async fn open_backends(environment: &Environment) -> Result<Backends, Failure> {
+    let backends = build_backends(environment).await?;
+    backends.cluster.set_clock();
+    Ok(backends)
+}
+
 /// Builds the backends, and warns about unused settings whose context name nearly matches this one.
 async fn connect(environment: &Environment) -> Result<Backends, Failure> {
-    let backends = build_backends(environment).await?;
+    let backends = open_backends(environment).await?;
     let context = backends.cluster.context();
     if matches!(environment.config.table_name(context), None | Some("*"))
         && backends.settings.service.defects.is_empty()

@@ -1,6 +1,7 @@
-//! A wall clock that also follows tokio's clock when a test pauses and advances it.
+//! A wall clock that follows the API server's, and also tokio's clock when a test pauses and advances it.
 
 use pitstop_domain::Stamp;
+use pitstop_domain::base::clock_offset::ClockOffset;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering};
 use tokio::time::Instant;
@@ -38,11 +39,28 @@ type StdInstant = std::time::Instant;
 
 static ORIGIN: OnceLock<ClockOrigin> = OnceLock::new();
 
-/// Returns the current time in milliseconds since the Unix epoch.
+/// What [`now`] adds to the system time, in milliseconds.
+static SERVER_OFFSET: AtomicI64 = AtomicI64::new(0);
+
+/// Returns the current time in milliseconds since the Unix epoch, by the clock of the API server that
+/// [`crate::Cluster::set_clock`] has chosen, if any.
+pub fn now() -> Stamp {
+    crate::entropy::seeded_time()
+        .unwrap_or_else(|| Stamp(local_now().0.saturating_add(SERVER_OFFSET.load(Ordering::Relaxed))))
+}
+
+/// Corrects [`now`] by the date of a response that has just arrived.
+pub(crate) fn follow_server(date: Stamp) {
+    static OFFSET: parking_lot::Mutex<ClockOffset> = parking_lot::Mutex::new(ClockOffset::UNKNOWN);
+    let mut offset = OFFSET.lock();
+    SERVER_OFFSET.store(offset.observe(date, local_now()), Ordering::Relaxed);
+}
+
+/// Returns the time by this machine's clock.
 ///
 /// This is the system time, so it stays correct across a suspend. If tokio's clock is paused and advanced,
 /// the difference is added so that timestamps move with the timers.
-pub fn now() -> Stamp {
+pub fn local_now() -> Stamp {
     if let Some(time) = crate::entropy::seeded_time() {
         return time;
     }

@@ -12,12 +12,13 @@ pub mod takeover;
 
 use super::run::{self, detach, run_options};
 use crate::cli::{DecisionArgs, DetachFlags, EarlierRunArgs, GlobalFlags, PatchFlags, Runs};
+use crate::commands::open_backends;
 use crate::config;
 use crate::domain::{Exit, Failure, FailureKind, LeftoverChange, RunCommand, RunState};
 use crate::engine::report::{Detail, is_update_id};
 use crate::engine::{Backends, Record, attach, change_status, journal, remote_runs, spec};
 use crate::output::print_notice;
-use crate::setup::{Environment, build_backends};
+use crate::setup::Environment;
 use futures::future::BoxFuture;
 use std::time::Duration;
 
@@ -59,13 +60,13 @@ pub(super) async fn execute(global: &GlobalFlags, command: Runs) -> Result<Exit,
             let record = find_run(global, Some(&id)).await?;
             let context = Some(record.header.context.clone());
             let environment = Environment::new(&GlobalFlags { context, ..global.clone() })?;
-            let backends = build_backends(&environment).await?;
+            let backends = open_backends(&environment).await?;
             let policy = environment.policy(&backends.cluster);
             handover::hand_over(&backends, &policy, &record, output.into()).await
         }
         Runs::Unlock { yes, output } => {
             let environment = Environment::new(global)?;
-            let backends = build_backends(&environment).await?;
+            let backends = open_backends(&environment).await?;
             let policy = environment.policy(&backends.cluster);
             let options = run_options(global, &environment, yes, false, output)?;
             Box::pin(run::unlock(backends, &policy, &options)).await
@@ -109,7 +110,7 @@ async fn watch_holder(global: &GlobalFlags, record: &mut Record) {
         return;
     }
     let global = GlobalFlags { context: Some(record.header.context.clone()), ..global.clone() };
-    match async { build_backends(&Environment::new(&global)?).await }.await {
+    match async { open_backends(&Environment::new(&global)?).await }.await {
         Ok(backends) => remote_runs::watch_holder(&backends, record, |text| print_notice(&text)).await,
         Err(failure) => print_notice(&format!("could not watch the lock: {}", failure.to_line())),
     }
@@ -126,7 +127,7 @@ async fn query_cluster<T>(
     global: &GlobalFlags,
     query: impl AsyncFnOnce(&Backends) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let future = async { query(&build_backends(&Environment::new(global)?).await?).await };
+    let future = async { query(&open_backends(&Environment::new(global)?).await?).await };
     let timed_out = |_| Err(Failure::new(FailureKind::Timeout, "timed out waiting for the cluster"));
     tokio::time::timeout(CLUSTER_TIMEOUT, future).await.unwrap_or_else(timed_out)
 }
@@ -174,7 +175,7 @@ async fn find_run(global: &GlobalFlags, id: Option<&str>) -> Result<Record, Fail
 async fn verify_leftovers(global: &GlobalFlags, record: Record) -> Vec<LeftoverChange> {
     let run_global = GlobalFlags { context: Some(record.header.context.clone()), ..global.clone() };
     let verification = async {
-        let backends = build_backends(&Environment::new(&run_global)?).await?;
+        let backends = open_backends(&Environment::new(&run_global)?).await?;
         Ok::<_, Failure>(crate::engine::leftovers::verify(&backends, &record).await)
     };
     match tokio::time::timeout(CLUSTER_TIMEOUT, verification).await {
@@ -206,7 +207,7 @@ async fn take_over(
     crate::setup::set_command_target(&run_global);
 
     let environment = Environment { patch, ..Environment::new(&run_global)? };
-    let backends = build_backends(&environment).await?;
+    let backends = open_backends(&environment).await?;
     let policy = environment.policy(&backends.cluster);
     let options = run_options(global, &environment, args.yes, false, args.output)?;
     if let Some(view) = Box::pin(attach::reach(&backends, &id, |text| print_notice(&text))).await {

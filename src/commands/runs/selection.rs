@@ -1,14 +1,15 @@
 //! Completes a missing or partial run ID from the unfinished runs of the cluster in use.
 
 use crate::cli::GlobalFlags;
+use crate::commands::open_backends;
 use crate::config;
 use crate::domain::{Failure, FailureKind, RunId};
 use crate::engine::journal;
 use crate::engine::store::unfinished;
-use crate::setup::{Environment, build_backends};
+use crate::setup::Environment;
 
 async fn unfinished_ids(global: &GlobalFlags) -> Result<Vec<RunId>, Failure> {
-    let backends = build_backends(&Environment::new(global)?).await?;
+    let backends = open_backends(&Environment::new(global)?).await?;
     let runs = Box::pin(unfinished::list(&backends, unfinished::Reach::All)).await;
     Ok(runs.into_iter().map(|run| run.record.header.run).collect())
 }

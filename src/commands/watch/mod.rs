@@ -74,6 +74,11 @@ pub(super) async fn execute(
 ) -> Result<Exit, Failure> {
     let selection = NodeSelection::parse(selector)?;
     let environment = Environment::new(global)?;
+    let backends = connect(&environment).await?;
+    if matches!(since, Some(StartTime::Ago(_))) {
+        // The first response corrects the clock. The watch reports an API server that is unreachable.
+        let _ = backends.cluster.server_time().await;
+    }
     let since = since.map(|since| match since {
         StartTime::At(at) => at,
         StartTime::Ago(duration) => clock::ago(duration),
@@ -84,7 +89,7 @@ pub(super) async fn execute(
         Format::Text if global.verbose => Detail::Timeline,
         Format::Text => Detail::Status,
     };
-    watch(&connect(&environment).await?, watch_args, selection, baseline, detail).await
+    watch(&backends, watch_args, selection, baseline, detail).await
 }
 
 /// What a watch prints.

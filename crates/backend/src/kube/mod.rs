@@ -125,6 +125,7 @@ use request::{core_path, node_path};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -197,6 +198,8 @@ struct ClusterInner {
     cache: cache::ListCache,
     auth_errors: hedge::AuthErrorState,
     outages: outage_memory::OutageMemory,
+    /// Whether its responses correct the process's clock.
+    sets_clock: AtomicBool,
 }
 
 impl ClusterInner {
@@ -206,8 +209,17 @@ impl ClusterInner {
         timeout: Option<Duration>,
         read_only: bool,
     ) -> Arc<Self> {
-        let (cache, auth_errors, outages) = Default::default();
-        Arc::new(Self { routes, identity, request_timeout: timeout, read_only, cache, auth_errors, outages })
+        let (cache, auth_errors, outages, sets_clock) = Default::default();
+        Arc::new(Self {
+            routes,
+            identity,
+            request_timeout: timeout,
+            read_only,
+            cache,
+            auth_errors,
+            outages,
+            sets_clock,
+        })
     }
 }
 
@@ -296,10 +308,15 @@ impl Cluster {
     #[must_use]
     pub fn read_only(&self) -> Self {
         let ClusterInner { routes, identity, request_timeout, .. } = &*self.inner;
-        Self {
-            inner: ClusterInner::new(Routes::fork(routes), identity.clone(), *request_timeout, true),
-            ..self.clone()
-        }
+        let inner = ClusterInner::new(Routes::fork(routes), identity.clone(), *request_timeout, true);
+        inner.sets_clock.store(self.inner.sets_clock.load(Ordering::Relaxed), Ordering::Relaxed);
+        Self { inner, ..self.clone() }
+    }
+
+    /// Makes [`crate::clock::now`] follow this cluster's API server from its first response on, so that the whole
+    /// process measures the cluster's timestamps by the cluster's clock.
+    pub fn set_clock(&self) {
+        self.inner.sets_clock.store(true, Ordering::Relaxed);
     }
 
     /// Returns whether this handle rejects all writes.

@@ -2,6 +2,7 @@
 //! and failures.
 
 pub mod answer;
+pub mod clock_offset;
 pub mod command;
 pub mod decode;
 pub mod document;

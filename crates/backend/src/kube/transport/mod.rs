@@ -202,6 +202,9 @@ impl ClusterInner {
             return Err(self.read_error(request, response).await);
         }
         let date = crate::http::parse_date_header(response.headers());
+        if let Some(date) = date.filter(|_| self.sets_clock.load(std::sync::atomic::Ordering::Relaxed)) {
+            crate::clock::follow_server(date);
+        }
         Ok(ApiResponse { body: self.read_body(request, response).await?, date })
     }
 

@@ -8,7 +8,7 @@ use crate::setup::service::missing_program_error;
 use crate::setup::settings::Backends;
 use crate::step;
 use pitstop_backend::Etcd;
-use pitstop_backend::clock::now;
+use pitstop_backend::clock::{local_now, now};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::health::owners::OwnerSurvey;
 use pitstop_domain::run::access;
@@ -67,7 +67,7 @@ pub(super) async fn admit(
     let service = &backends.settings.service;
     prepared.warnings.extend(service.warnings.iter().cloned());
 
-    let mut clocks = vec![now()];
+    let mut clocks = vec![local_now()];
     // A broken configuration must not keep anyone from uncordoning a node or taking a snapshot.
     if prepared.request.kind.rules().respects_windows {
         prepared.refusals.extend(service.defects.iter().cloned());
@@ -211,12 +211,13 @@ async fn differing_cluster_time(backends: &Backends) -> Option<Stamp> {
         return None;
     }
     let time = backends.cluster.server_time().await.ok()?;
-    (time.since(now()).max(now().since(time)) > TOLERANCE).then_some(time)
+    (time.since(local_now()).max(local_now().since(time)) > TOLERANCE).then_some(time)
 }
 
 fn describe_clock_offset(cluster_time: Stamp) -> String {
-    let offset = format_duration(cluster_time.since(now()).max(now().since(cluster_time)));
-    let direction = if cluster_time < now() { "ahead of" } else { "behind" };
+    let local = local_now();
+    let offset = format_duration(cluster_time.since(local).max(local.since(cluster_time)));
+    let direction = if cluster_time < local { "ahead of" } else { "behind" };
     format!(
         "this machine's clock is {offset} {direction} the API server's, which shifts windows and silences; correct the clock"
     )
