@@ -5,8 +5,8 @@
 //!
 //! A step is planned in `plan::kinds`, and `run::dispatch` calls it.
 
-mod autoscaler_guard;
 mod api_backends;
+mod autoscaler_guard;
 pub(crate) mod backup;
 pub(crate) mod boot_id;
 mod boot_trace;

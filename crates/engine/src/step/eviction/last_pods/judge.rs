@@ -154,6 +154,9 @@ impl LastPods<'_> {
         };
         let is_surged = self.plan_of(app, entry).is_some_and(|planned| planned.surged.contains(app));
         let is_node_awaited = sight.new_nodes.has_open_wait() || self.placements.is_waiting();
+        // Such a platform reports nothing while it starts that node.
+        let gets_own_node =
+            sight.drains.iter().any(|drain| drain.host.ends_with_pod && drain.pods.contains_key(&last.pod));
         match last.ruling() {
             None | Some(Ruling::AwaitsReplica | Ruling::StrandsLater) => {
                 Decision::Wait("until another replica is Ready".to_owned())
@@ -164,7 +167,9 @@ impl LastPods<'_> {
                 unplanned("it can no longer be surged")
             }
 
-            Some(Ruling::Moves) if last.replacement == Replacement::Elsewhere => Decision::Replace,
+            Some(Ruling::Moves) if last.replacement == Replacement::Elsewhere && !gets_own_node => {
+                Decision::Replace
+            }
             Some(Ruling::Moves) => Decision::All,
 
             Some(Ruling::Strands) if self.plan_of(app, entry).is_none_or(|it| it.stranded.contains(app)) => {
