@@ -239,3 +239,20 @@ async fn timeout_is_a_finding_while_a_last_pod_is_at_stake() {
         assert_eq!(observe(&env, request).await.exit, exit, "{workload}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn scarce_room_goes_to_a_single_replica_or_its_successor() {
+    for surge in [false, true] {
+        let env = TestEnv::new(
+            "size = { control_planes = 1, workers = 2 }\nworkload = [\n\
+             { kind = 'Deployment', namespace = 'jobs', name = 'queue', replicas = 4, cpu = '2500m' },\n\
+             { kind = 'Deployment', namespace = 'shop', name = 'auth', cpu = '2', port = 80 }]",
+        );
+        let mut request = drain();
+        request.drain.surge = surge;
+        let seen = observe(&env, request).await;
+        sleep(Duration::from_mins(1)).await;
+        let is_served = count_ready(&env)["auth"] == 1;
+        assert_eq!((seen.exit, seen.fewest_ready["auth"], is_served), (Exit::Done, usize::from(surge), true));
+    }
+}

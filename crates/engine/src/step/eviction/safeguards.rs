@@ -170,11 +170,16 @@ impl<'a> Safeguards<'a> {
         let mut unsent = Vec::new();
         // The pods that a surge keeps for last, which wait for their own replicas to leave.
         let mut reserved = Vec::new();
+        let mut surged = Vec::new();
         let entries = active.iter().flat_map(|index| drains[*index].pods.values());
         for entry in entries.filter(|entry| entry.is_evictable() && entry.wait().is_some()) {
             let row = &entry.row;
             if let Some(hold) = holds.get(&row.key) {
-                reserved.extend((!hold.precedes_budget).then_some(row));
+                if !hold.precedes_budget {
+                    reserved.push(row);
+                } else if hold.obstacle.is_none() {
+                    surged.push(entry);
+                }
                 // Its successor changes the result, as for the last backend of a webhook.
                 self.inspected.remove(&row.key);
                 continue;
@@ -186,7 +191,7 @@ impl<'a> Safeguards<'a> {
             holds.extend(self.hazard_hold(entry, now).map(|hold| (row.key.clone(), hold)));
         }
 
-        for (pod, mut hold) in self.last_pod_holds(&unsent, drains, ledger, now) {
+        for (pod, mut hold) in self.last_pod_holds(&unsent, &surged, drains, ledger, now) {
             match holds.get(&pod) {
                 Some(other) if !other.awaits_inspection => continue,
                 // The inspection and the forecast run at the same time.
@@ -227,6 +232,7 @@ impl<'a> Safeguards<'a> {
     fn last_pod_holds(
         &mut self,
         unsent: &[&PodDrain],
+        surged: &[&PodDrain],
         drains: &[NodeDrain],
         ledger: &Ledger,
         now: Instant,
@@ -263,7 +269,7 @@ impl<'a> Safeguards<'a> {
                 .collect(),
             now,
         };
-        let holds = self.last_pods.holds(unsent, &serving, &sight);
+        let holds = self.last_pods.holds(unsent, &serving, surged, &sight);
         for app in std::mem::take(&mut self.last_pods.unsized_apps) {
             self.poll_size(&app, now);
         }

@@ -165,10 +165,12 @@ impl<'a> LastPods<'a> {
     }
 
     /// Returns the holds of the `unsent` pods. `serving` are those of them whose eviction can cause an outage.
+    /// `surged` are the pods that wait for a successor.
     pub(super) fn holds(
         &mut self,
         unsent: &[&PodDrain],
         serving: &[&PodDrain],
+        surged: &[&PodDrain],
         sight: &Sight<'_>,
     ) -> BTreeMap<PodKey, Hold> {
         self.follow_evictions(sight);
@@ -183,6 +185,12 @@ impl<'a> LastPods<'a> {
         let mut kept = Vec::new();
         // The pods that get room first, or may, by their wave.
         let mut first_in_line: BTreeMap<PodKey, (Wave, Application)> = BTreeMap::new();
+        for entry in surged {
+            let Some(app) = protected_app(&entry.row) else { continue };
+            if sight.count(&app).is_none_or(|replicas| replicas.placed == 0 && !replicas.is_unschedulable()) {
+                first_in_line.insert(entry.row.key.clone(), (entry.wave, app));
+            }
+        }
         for (app, mut pods) in apps {
             // Nothing is evicted while the number of replicas is unknown.
             let Some(replicas) = sight.count(&app) else {
