@@ -1,7 +1,6 @@
 //! The forecast counts on an autoscaler's headroom, and the drain tests that assumption.
 
 use super::*;
-use pitstop::domain::forecast::drain::digest;
 use pitstop::domain::{DrainVerdict, GateId, Replacement};
 use pitstop::sim::store::resources::{CONFIG_MAPS, NODES};
 use serde_json::json;
@@ -40,9 +39,8 @@ async fn roles_can_read_the_headroom() {
         use_older_role(&env);
         let forecast = plan(&env, &drain()).await.forecast.expect("a forecast");
         assert!(forecast.verdict().is_blocked(), "{kind}");
-        let rows = digest(&forecast.nodes, &forecast.cluster, &[]);
-        let unread = if kind == KINDS[0] { "cluster-autoscaler-status" } else { "NodePools" };
-        assert!(rows.iter().any(|(_, text)| text.contains(unread)), "{rows:?}");
+        let unread = if kind == KINDS[0] { "Cluster Autoscaler" } else { "Karpenter" };
+        assert!(forecast.notes().iter().any(|note| note.contains(unread)), "{:?}", forecast.notes());
     }
 }
 

@@ -57,9 +57,14 @@ async fn unattended_roll_postpones_a_node_whose_work_does_not_finish() {
         Request { roll, ..Request::new(Kind::Roll, vec!["worker-1".into(), "worker-2".into()]) };
     request.drain.wait = Some(PodWait { selectors: Vec::new(), timeout: Duration::from_mins(2) });
 
-    assert_eq!(with_yes(&env.backends, request).await, Exit::Findings);
+    let meanwhile = async {
+        while env.reboots("worker-2") == 0 {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        env.sim.store().get(&NODES, "", "worker-1").unwrap()["spec"]["unschedulable"] == true
+    };
+    assert_eq!(tokio::join!(with_yes(&env.backends, request), meanwhile), (Exit::Findings, false));
     assert_eq!((env.reboots("worker-1"), env.reboots("worker-2"), count_evictions_in_shop(&env)), (0, 1, 0));
-    assert_ne!(env.sim.store().get(&NODES, "", "worker-1").unwrap()["spec"]["unschedulable"], true);
 }
 
 async fn with_host_path(replicas: usize, path: &str, is_read_only: bool, is_pinned: bool) -> TestEnv {
