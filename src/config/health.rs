@@ -102,9 +102,15 @@ impl Config {
 }
 
 /// Prometheus and Alertmanager settings (`[cluster.X.monitoring]`).
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "RawMonitoring")]
 pub struct MonitoringConfig(pub Monitoring);
+
+impl Default for MonitoringConfig {
+    fn default() -> Self {
+        Self(Monitoring { timeout: DEFAULT_TIMEOUT, ..Monitoring::default() })
+    }
+}
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
