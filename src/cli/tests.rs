@@ -88,7 +88,7 @@ fn reports_invalid_flags_in_one_line() {
         ("--parallel 0", "invalid --parallel 0: must be at least 1"),
         ("--pod-selector a=b,,", "invalid --pod-selector \"a=b,,\""),
         ("--wait-for-pods a=b,,", "invalid --wait-for-pods \"a=b,,\""),
-        ("--wait-for-pods=", "must be a label selector or auto"),
+        ("--wait-for-pods=", "must be a label selector, auto or none"),
         ("--dry-run=maybe", "invalid value 'maybe' for '--dry-run"),
         ("--no-such-flag", "unexpected argument '--no-such-flag'"),
     ] {
