@@ -137,7 +137,7 @@ mod tests {
         assert_eq!(sample.cluster("any"), default.cluster("any"));
 
         let (cluster, written, path) = (sample.cluster.clone(), sample.written.clone(), sample.path.clone());
-        assert_eq!(sample, Config { cluster, written, path, ..default });
+        assert_eq!(sample, Config { cluster, path, written, ..default });
     }
 
     #[test]

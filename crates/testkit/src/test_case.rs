@@ -72,6 +72,7 @@ pub struct DrainSpec {
 /// An action that a test case applies to the cluster or the run.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "do", deny_unknown_fields)]
+#[expect(clippy::large_enum_variant, reason = "a case has only a few actions")]
 pub enum TestAction {
     Abort,
     Interrupt,

@@ -213,7 +213,7 @@ async fn inconsistent_copies_are_refused_and_not_installed() {
         write_copy(&stage, &id, &lines);
         for aborts in [false, true] {
             let taken = async { take_over(&colleague, &find_record(&colleague, &id).await?, aborts).await };
-            let refused = taken.await.err().unwrap_or_else(|| panic!("{reason}: accepted"));
+            let refused = Box::pin(taken).await.err().unwrap_or_else(|| panic!("{reason}: accepted"));
             assert!(refused.message.contains(reason), "{reason}: {refused}");
         }
         assert!(journal::History::open(&colleague.settings.state_dir).read_all().is_empty(), "{reason}");

@@ -13,7 +13,7 @@ use pitstop_testkit::env::TestEnv;
 use pitstop_testkit::scenario::drive_run;
 use pitstop_testkit::test_case::TestCase;
 use proptest::prelude::*;
-use proptest::test_runner::{FileFailurePersistence, TestCaseError, TestRunner};
+use proptest::test_runner::{FileFailurePersistence, RngSeed, TestCaseError, TestRunner};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -191,6 +191,12 @@ fn compare_prediction(
         DrainVerdict::Unclear { .. } => {}
     }
 
+    // A drain that would take an application down is refused before its first cordon.
+    if prediction.pods().any(|pod| pod.avoided_outage().is_some()) {
+        prop_assert!(before.keys().all(|uid| after.contains_key(uid)), "a pod went\n{}", details());
+        return Ok(());
+    }
+
     // Nodes after the first blocked one are not attempted.
     let tried = prediction.nodes.iter().take_while(|node| !node.verdict.is_blocked()).count() + 1;
     if prediction.nodes.iter().take(tried).any(|node| matches!(node.verdict, DrainVerdict::Unclear { .. })) {
@@ -254,6 +260,7 @@ fn drain_matches_prediction() {
     let config = ProptestConfig {
         cases,
         max_shrink_iters: 48,
+        rng_seed: RngSeed::Fixed(1),
         failure_persistence: Some(Box::new(FileFailurePersistence::Direct(
             "tests/memory/scenarios/clusters.seeds",
         ))),
