@@ -80,7 +80,8 @@ impl NodeReturns {
             let Returned { outages, reboots, why, .. } = node;
             let reboots = (*reboots > 1).then(|| format!("was rebooted {reboots} times"));
             if *outages <= MAX_OUTAGES {
-                return Some(Fault::of_node(name, Link::Quoted, format!("{name} {}", reboots?)));
+                return reboots
+                    .map(|reboots| Fault::of_node(name, Link::Quoted, format!("{name} {reboots}")));
             }
 
             let (reboots, why) = (prefixed(", and ", reboots), prefixed(": ", why.as_ref()));

@@ -176,7 +176,7 @@ fn remove_copies_step(restore: &Restore<'_>) -> Option<RestoreStep> {
     }
     if let (Distribution::OpenShift, Some(first), false) = (distribution, peers.first(), may_be_original) {
         let staged = cmd!("sudo rm -f /home/core/backup/snapshot_{}.db", source.stamp);
-        lines.push(ssh_script(&format!("core@{}", host(first)), &staged));
+        lines.push(ssh_script(format!("core@{}", host(first)), &staged));
     }
     if source.encrypted.is_some() {
         lines.push(cmd!("rm -f {}", source.file));
