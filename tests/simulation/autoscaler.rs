@@ -48,7 +48,7 @@ pub enum Behavior {
 pub const LARGE: &str = "6500Mi";
 
 impl Autoscaler {
-    /// Returns whether the large pods can leave their node. If the run `surges`, each needs room for a successor.
+    /// Returns whether the large pods can leave their node. If the run `surges`, each needs capacity for a successor.
     pub fn lets_drain_finish(&self, surges: bool) -> bool {
         match self.behavior {
             Behavior::Grows | Behavior::Shrinks => true,

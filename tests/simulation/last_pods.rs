@@ -183,7 +183,7 @@ impl LastPods {
     }
 }
 
-/// Checks that no run has stopped for a last pod, if the cluster is healthy and has room or a single worker.
+/// Checks that no run has stopped for a last pod, if the cluster is healthy and has capacity or a single worker.
 fn check_stops(case: &Case, history: &[Entry], reached: &mut BTreeSet<String>) -> Option<Violation> {
     let cluster = &case.cluster;
     let has_room = match &cluster.autoscaler {
@@ -192,7 +192,7 @@ fn check_stops(case: &Case, history: &[Entry], reached: &mut BTreeSet<String>) -
     };
     let harms = ["NodeFails", "OwnNodeFails", "Cordon", "Recordon", "BadUpdate"];
     let is_healthy = harms.iter().all(|fault| !reached.contains(&format!("fault {fault}")));
-    // A second run, or all workers at once, would take the room.
+    // A second run, or all workers at once, would take the capacity.
     let is_alone = history.iter().all(|entry| !matches!(entry.fact, Fact::Confirmed { run: 1.., .. }));
     let spares_a_worker = !case.processes[0].command.contains("--max-unavailable") || cluster.workers > 3;
     if !(has_room && is_healthy && is_alone && spares_a_worker && reached.contains("step Drain")) {

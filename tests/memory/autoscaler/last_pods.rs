@@ -35,7 +35,7 @@ async fn planned_downtime(env: &TestEnv) -> Vec<String> {
     down.map(|pod| pod.pod.name.split('-').next().unwrap().to_owned()).collect()
 }
 
-/// Takes all room on `worker-2`.
+/// Takes all capacity on `worker-2`.
 fn fill_other_node(env: &TestEnv) {
     let container = json!({"name": "main", "image": "i", "resources": {"requests": {"memory": "5Gi"}}});
     let pod = json!({
@@ -73,7 +73,7 @@ async fn acceptance_releases_only_its_application() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn single_replicas_need_room_for_all_of_them() {
+async fn single_replicas_need_capacity_for_all_of_them() {
     for (memory, exit) in [("2Gi", Exit::Done), ("4Gi", Exit::Findings)] {
         let env = with_empty_node(&(app("web", "") + &app("cart", "")).replace("7Gi", memory)).await;
         assert_eq!(observe(&env, drain()).await.exit, exit, "{memory}");
@@ -82,7 +82,7 @@ async fn single_replicas_need_room_for_all_of_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn room_that_is_lost_after_the_plan_keeps_the_pod() {
+async fn capacity_that_is_lost_after_the_plan_keeps_the_pod() {
     for replicas in [1, 2] {
         let env = with_empty_node(&app("web", &format!("replicas = {replicas}")).replace("7Gi", "2Gi")).await;
         let resource = Some("nodes".into());
@@ -118,7 +118,7 @@ async fn cordoned_node_counts_as_another_node() {
 async fn preemption_is_progress() {
     let env = cluster(None, &app("web", "replicas = 2")).await;
     let store = env.sim.store();
-    // The plan must find room, which is gone when the replacement is scheduled.
+    // The plan must find capacity, which is gone when the replacement is scheduled.
     let resize = |memory: &'static str| {
         let resize = |node: &mut Value| node["status"]["allocatable"]["memory"] = memory.into();
         store.modify(&NODES, "", "worker-2", resize).unwrap();
@@ -241,7 +241,7 @@ async fn timeout_is_a_finding_while_a_last_pod_is_at_stake() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn scarce_room_goes_to_a_single_replica_or_its_successor() {
+async fn scarce_capacity_goes_to_a_single_replica_or_its_successor() {
     for surge in [false, true] {
         let env = TestEnv::new(
             "size = { control_planes = 1, workers = 2 }\nworkload = [\n\

@@ -131,7 +131,7 @@ async fn workload_that_cannot_be_restarted_either_is_drained_as_without_the_opti
 }
 
 #[tokio::test(start_paused = true)]
-async fn restart_that_has_no_room_stops_the_drain() {
+async fn restart_that_has_no_capacity_stops_the_drain() {
     let env = cluster_as(None, &app("web", &format!("{SYNCED}\ncpu = '1500m'"))).await;
     let shrink = |node: &mut Value| node["status"]["allocatable"]["cpu"] = json!("1");
     env.sim.store().modify(&NODES, "", "worker-2", shrink).unwrap();

@@ -95,7 +95,7 @@ pub struct PodRow {
     /// Whether the scheduler is removing the pod in favor of one with a higher priority.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_preempted: bool,
-    /// Whether the pod has no node yet, and the scheduler is making room for it on one.
+    /// Whether the pod has no node yet, and the scheduler is making space for it on one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_nominated: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -72,7 +72,7 @@ pub enum Place {
     Existing,
     /// It needs a node that an autoscaler with headroom is assumed to add.
     NewNode,
-    /// No other node could run it, however much room that had.
+    /// No other node could run it, however much capacity that had.
     OnlyHere,
     /// Other nodes could run it, but none does now.
     Lacking,

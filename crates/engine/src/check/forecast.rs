@@ -147,7 +147,8 @@ pub(crate) struct InProgress {
 }
 
 impl InProgress {
-    /// Adds the `siblings` that are cordoned to `own`, because their pods compete for the same room. Each drain gets
+    /// Adds the `siblings` that are cordoned to `own`, because their pods compete for the same capacity. Each drain
+    /// gets
     /// the same order.
     fn with_siblings(&self, own: &[NodeName], state: &ClusterState) -> Vec<NodeName> {
         let is_cordoned = |node: &&NodeName| state.nodes.get(*node).is_some_and(|row| row.cordoned);
@@ -267,7 +268,7 @@ pub(crate) async fn forecast_inspecting(
         Some(drain) => simulate(&input, &[drain.with_siblings(&targets, &state)], options),
         None => simulate(&input, waves, options),
     };
-    if nodes.iter().flat_map(|node| &node.pods).any(Forecast::may_lack_room) {
+    if nodes.iter().flat_map(|node| &node.pods).any(Forecast::may_lack_capacity) {
         notes.extend_from_slice(state.unread_limits());
     }
     let inspection = input.inspection;

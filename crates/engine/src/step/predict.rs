@@ -101,7 +101,7 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
             continue;
         }
 
-        // Other nodes of the roll use up allowed disruptions and room only temporarily.
+        // Other nodes of the roll use up allowed disruptions and capacity only temporarily.
         let waiting_helps = match prediction.verdict() {
             DrainVerdict::Blocked { by: blocks } => blocks.iter().any(|block| block.helps.is_some()),
             _ => false,

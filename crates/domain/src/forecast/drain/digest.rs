@@ -210,9 +210,11 @@ fn describe_growth(pods: &[&Forecast], cluster: &ClusterState) -> Option<String>
     Some(format!("no node fits {subject}; that {} adds one is an assumption", Growth::of(cluster)?))
 }
 
-/// Says why no node is added for the pods that lack room, unless the block of a last pod does.
+/// Says why no node is added for the pods that lack capacity, unless the block of a last pod does.
 pub fn describe_limit(pods: &[&Forecast], cluster: &ClusterState) -> Option<String> {
-    if pods.iter().all(|pod| !pod.may_lack_room()) || pods.iter().any(|pod| pod.avoided_outage().is_some()) {
+    if pods.iter().all(|pod| !pod.may_lack_capacity())
+        || pods.iter().any(|pod| pod.avoided_outage().is_some())
+    {
         return None;
     }
     let denial = cluster.explain_no_growth()?;

@@ -220,15 +220,15 @@ impl Forecast {
     }
 
     /// Returns whether the drain leaves the pod's application without a Ready pod. A pod that its PDB or the
-    /// drain keeps goes on serving.
+    /// drain keeps still serves.
     pub fn causes_downtime(&self) -> bool {
         self.warning(WarningKind::Outage).is_some()
             && !matches!(self.expectation, Expectation::Blocked { budget: Some(_), .. })
             && self.avoided_outage().is_none()
     }
 
-    /// Returns whether its replacement may find no room, although other nodes could run it.
-    pub fn may_lack_room(&self) -> bool {
+    /// Returns whether its replacement may find no capacity, although other nodes could run it.
+    pub fn may_lack_capacity(&self) -> bool {
         let is_unplaced = matches!(
             self.replacement,
             Replacement::Nowhere { tied_to: None, .. } | Replacement::Unclear { .. }

@@ -267,8 +267,8 @@ impl<'a> DrainSimulation<'a> {
         })
     }
 
-    /// Sets aside the room for the pods that have no node yet, and for the replacements of the `evicted` ones.
-    pub(super) fn reserve_room(&mut self, evicted: &'a [PodRow]) {
+    /// Sets aside the capacity for the pods that have no node yet, and for the replacements of the `evicted` ones.
+    pub(super) fn reserve_capacity(&mut self, evicted: &'a [PodRow]) {
         let unbound = self.input.cluster.pods().unbound().iter().map(|pod| &**pod);
         let queued = unbound.filter(|pod| pod.is_active() && (pod.waiting.is_none() || pod.is_nominated));
         for row in queued.chain(evicted) {

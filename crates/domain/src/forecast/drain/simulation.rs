@@ -127,7 +127,7 @@ pub(super) fn simulate<'a>(
             simulation.cordon(node);
         }
         if let (0, Some(evicted)) = (index, &input.just_evicted) {
-            simulation.reserve_room(evicted);
+            simulation.reserve_capacity(evicted);
         }
         drains.extend(wave.iter().map(|node| simulation.drain(node)).collect::<Vec<_>>());
     }

@@ -148,7 +148,7 @@ fn untolerated_taints<'n>(pod: &PodRow, node: &'n NodeRow) -> impl Iterator<Item
     found.map(|taint| taint.split([':', '=']).next().unwrap_or(taint))
 }
 
-/// Returns whether `node` could run `pod` once it is in service and has room. `own` is the pod's node.
+/// Returns whether `node` could run `pod` once it is in service and has capacity. `own` is the pod's node.
 pub(super) fn could_host(pod: &PodRow, node: &NodeRow, own: Option<&NodeRow>) -> bool {
     // These taints show that a node is down, starting or being removed, and not what it is for.
     let is_of_state = |key: &str| {
@@ -158,7 +158,7 @@ pub(super) fn could_host(pod: &PodRow, node: &NodeRow, own: Option<&NodeRow>) ->
             || is_removal_taint(key)
     };
 
-    // A smaller node lacks room, but one without the pod's device is of another kind.
+    // A smaller node lacks capacity, but one without the pod's device is of another kind.
     let lists = |node: &NodeRow, name: &str| node.allocatable.as_ref().is_none_or(|it| it.other(name) > 0);
     let mut devices = pod.requests.others.iter().flat_map(|others| others.keys());
     let lacks_device = devices.any(|name| own.is_some_and(|own| lists(own, name)) && !lists(node, name));

@@ -46,7 +46,7 @@ impl Origins {
         now: Stamp,
     ) -> Self {
         let origin = |(app, pods): (&Application, &AppPods<'_>)| {
-            let mut before = first_look(app, pods, now);
+            let mut before = first_baseline(app, pods, now);
             // If all pods are starting, they would count as a release.
             if before.origin.revisions.is_empty() {
                 pods.all().filter(|pod| may_have_moved(pod)).for_each(|pod| before.trust_revision_of(pod));
@@ -80,7 +80,7 @@ impl Origins {
         nodes: &RunNodes,
         now: Stamp,
     ) {
-        let first = || Origin { before: first_look(app, pods, now), drained_from: Some(node.clone()) };
+        let first = || Origin { before: first_baseline(app, pods, now), drained_from: Some(node.clone()) };
         let index = match self.position(app) {
             Ok(index) => index,
             Err(index) => return self.apps.insert(index, first()),
@@ -152,7 +152,7 @@ impl Origins {
     }
 }
 
-fn first_look(app: &Application, pods: &AppPods<'_>, now: Stamp) -> AppBefore {
+fn first_baseline(app: &Application, pods: &AppPods<'_>, now: Stamp) -> AppBefore {
     let pods = pods.clone().demote(|pod| pod.is_in_crash_loop(now));
     AppBefore::of(app, &pods).first(&pods, now)
 }

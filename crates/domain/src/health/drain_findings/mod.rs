@@ -57,7 +57,7 @@ pub fn app_findings(nodes: &[NodeForecast]) -> Vec<AppFinding<'_>> {
 }
 
 impl AppFinding<'_> {
-    /// Returns the narrowest ways out. `surgeable` names the applications that `--surge` would move.
+    /// Returns the narrowest alternatives. `surgeable` names the applications that `--surge` would move.
     pub fn hint(&self, surgeable: &BTreeSet<String>) -> String {
         Self::hint_for_all(std::slice::from_ref(self), surgeable)
     }

@@ -216,7 +216,7 @@ fn stake_of(track: &NodeTracker, row: &NodeRow, update: &WatchedUpdate) -> Stake
     }
 }
 
-/// Returns whether a cordon or a mark has announced that the node goes down, for an update or for good.
+/// Returns whether a cordon or a mark has announced that the node goes down, for an update or permanently.
 fn is_announced(track: &NodeTracker) -> bool {
     let marks = &track.marks;
     track.had_cordon

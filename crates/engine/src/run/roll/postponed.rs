@@ -125,7 +125,7 @@ impl Roll<'_> {
             let mut prediction = forecast_later(cluster, &node_run.node, &self.shared.plan.drain).await;
             if let Ok(prediction) = &mut prediction {
                 prediction.release_last_pods(&self.shared.accepted);
-                // Room can appear without a change to any PDB.
+                // Capacity can appear without a change to any PDB.
                 is_cacheable &= prediction.pods().all(|pod| pod.avoided_outage().is_none());
             }
             let failing_owner = match &prediction {

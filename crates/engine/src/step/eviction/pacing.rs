@@ -29,7 +29,7 @@ pub(super) struct Replicas {
     pub(super) ready: usize,
     /// The Ready pods that are not on a node being drained.
     pub(super) safe: usize,
-    /// The pods that have room on another node, whether or not they are Ready.
+    /// The pods that have capacity on another node, whether or not they are Ready.
     pub(super) placed: usize,
     starting: usize,
     /// For how long the newest of those has been starting.

@@ -192,7 +192,7 @@ impl<'a> SchedulingModel<'a> {
         self.register(row, node)
     }
 
-    /// Takes the room of a pod on a node, without tracking the pod.
+    /// Takes the capacity of a pod on a node, without tracking the pod.
     pub(crate) fn occupy(&mut self, row: &'a PodRow, node: usize) {
         let volumes = self.volumes_of(row);
         self.update_node(node, |node| {
@@ -380,7 +380,7 @@ impl<'a> SchedulingModel<'a> {
         (fits.next().is_none() && self.nodes.len() > 1).then_some(&first.row.name)
     }
 
-    /// Returns whether a node other than its own could run `pod`, if it were in service and had room.
+    /// Returns whether a node other than its own could run `pod`, if it were in service and had capacity.
     pub(crate) fn has_other_node(&self, pod: &PodRow) -> bool {
         let own = pod.node.as_ref().and_then(|node| self.node(self.node_index(node)?));
         let volumes = self.bound_volumes(pod);

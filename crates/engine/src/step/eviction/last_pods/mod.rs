@@ -1,7 +1,7 @@
 //! Keeps an application's last Ready pod until it has somewhere to go.
 //!
 //! `outlook` gets the rulings on last pods from a fresh forecast, and `promise` limits them to what the plan has
-//! shown. `pacing` spaces out the evictions of several replicas. If room is short, the applications that have no
+//! shown. `pacing` spaces out the evictions of several replicas. If capacity is short, the applications that have no
 //! Ready pod elsewhere get it first, and `placement` follows their replacements.
 
 mod judge;
@@ -70,7 +70,7 @@ impl Sight<'_> {
     }
 }
 
-/// A pod that may leave now, and whose replacement has room or is to request it.
+/// A pod that may leave now, and whose replacement has capacity or is to request it.
 struct Release {
     app: Application,
     wave: Wave,
@@ -91,7 +91,7 @@ pub(super) struct LastPods<'a> {
     /// The last pods that wait for another pod to request a node.
     passive: BTreeSet<PodKey>,
     released: BTreeMap<PodKey, Release>,
-    /// The pods that the forecast has given room first.
+    /// The pods that the forecast has given capacity first.
     leaders: BTreeSet<PodKey>,
     placements: Placements,
     needs_node: bool,
@@ -183,7 +183,7 @@ impl<'a> LastPods<'a> {
 
         let mut holds = BTreeMap::new();
         let mut kept = Vec::new();
-        // The pods that get room first, or may, by their wave.
+        // The pods that get capacity first, or may, by their wave.
         let mut first_in_line: BTreeMap<PodKey, (Wave, Application)> = BTreeMap::new();
         for entry in surged {
             let Some(app) = protected_app(&entry.row) else { continue };
@@ -201,8 +201,9 @@ impl<'a> LastPods<'a> {
             };
 
             // A pod whose eviction is refused must not keep the others waiting.
-            let lacks_room = |key| self.outlooks.latest().is_some_and(|outlook| !outlook.has_room_for(key));
-            pods.sort_by_key(|entry| (entry.tries, lacks_room(&entry.row.key), entry.wave));
+            let lacks_capacity =
+                |key| self.outlooks.latest().is_some_and(|outlook| !outlook.has_capacity_for(key));
+            pods.sort_by_key(|entry| (entry.tries, lacks_capacity(&entry.row.key), entry.wave));
             if !self.is_left_to_budget(&pods[0].row, sight) {
                 let (allowed, hold) = self.judge(&app, &pods, &replicas, sight);
                 kept.extend((allowed == 0 && replicas.safe == 0).then(|| app.path()));
@@ -276,16 +277,16 @@ impl<'a> LastPods<'a> {
         })
     }
 
-    /// Returns whether the first pod of an application that has none elsewhere is about to take room.
+    /// Returns whether the first pod of an application that has none elsewhere is about to take capacity.
     fn is_first_in_line(&self, entry: &PodDrain, hold: Option<&Hold>) -> bool {
         let is_delayed = entry.tries > 0
             || entry.is_bypassed
             || entry.wait().is_some_and(|wait| wait.budget.is_some())
             || hold.is_some_and(|hold| !hold.awaits_forecast);
-        !is_delayed && self.outlooks.latest().is_none_or(|outlook| outlook.has_room_for(&entry.row.key))
+        !is_delayed && self.outlooks.latest().is_none_or(|outlook| outlook.has_capacity_for(&entry.row.key))
     }
 
-    /// Keeps a pod from taking the room of an application that has no other pod to serve it.
+    /// Keeps a pod from taking the capacity of an application that has no other pod to serve it.
     fn order_hold(
         &self,
         entry: &PodDrain,
@@ -299,7 +300,7 @@ impl<'a> LastPods<'a> {
         match self.outlooks.latest() {
             None => Some(self.forecast_hold()),
             Some(outlook) if outlook.is_tight => {
-                Some(Hold::waiting(format!("letting {first} take its room first")))
+                Some(Hold::waiting(format!("letting {first} be scheduled first")))
             }
             Some(_) => None,
         }

@@ -21,7 +21,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// What one forecast has found.
 pub(in crate::step::eviction) struct Outlook {
     pub(super) pods: BTreeMap<PodKey, Forecast>,
-    /// Whether the replacements compete for room, so that their order matters.
+    /// Whether the replacements compete for capacity, so that their order matters.
     pub(super) is_tight: bool,
     pub(super) needs_node: bool,
     /// Whether the autoscaler is getting a node for any pod of the cluster.
@@ -35,13 +35,13 @@ impl Outlook {
             forecast.cluster.pods().unbound().iter().any(|pod| prospects.of(pod).is_awaited());
         let needs_node = forecast.needs_node();
         let is_tight =
-            needs_node || forecast.pods().any(|pod| pod.may_lack_room() || !pod.preempts.is_empty());
+            needs_node || forecast.pods().any(|pod| pod.may_lack_capacity() || !pod.preempts.is_empty());
         let pods = forecast.nodes.into_iter().flat_map(|node| node.pods);
         Self { pods: pods.map(|pod| (pod.pod.clone(), pod)).collect(), is_tight, needs_node, is_node_coming }
     }
 
-    /// Returns whether the replacement of `pod` gets room on a node that exists.
-    pub(super) fn has_room_for(&self, pod: &PodKey) -> bool {
+    /// Returns whether the replacement of `pod` gets capacity on a node that exists.
+    pub(super) fn has_capacity_for(&self, pod: &PodKey) -> bool {
         self.pods.get(pod).is_some_and(|pod| pod.replacement == Replacement::Elsewhere)
     }
 }
@@ -95,7 +95,7 @@ impl Outlooks {
         self.latest.as_ref().map(|(outlook, ..)| outlook)
     }
 
-    /// Returns the latest forecast if it is recent, and no later eviction can have taken room that it counts on.
+    /// Returns the latest forecast if it is recent, and no later eviction can have taken capacity that it counts on.
     /// `is_foreseen` selects the pods whose replacements it has placed first.
     pub(super) fn current(&self, now: Instant, is_foreseen: impl Fn(&PodKey) -> bool) -> Option<&Outlook> {
         let (outlook, request, valid_until) = self.latest.as_ref()?;

@@ -1,4 +1,4 @@
-//! Follows the evicted pods that were to get room first, until their replacements have a node.
+//! Follows the evicted pods that were to get capacity first, until their replacements have a node.
 
 use super::outlook::SETTLING_TIME;
 use super::{Sight, UNSCHEDULABLE_TIMEOUT};
@@ -43,7 +43,7 @@ impl Placements {
         self.0.retain(|app, awaited| awaited.update(app, sight));
     }
 
-    /// Returns an application of `wave` or an earlier one whose room another replacement could still take.
+    /// Returns an application of `wave` or an earlier one whose capacity another replacement could still take.
     pub(super) fn find_queued(&self, wave: Wave) -> Option<&Application> {
         let mut queued = self.0.iter().filter(|(_, it)| matches!(it.state, State::Queued) && it.wave <= wave);
         queued.next().map(|(app, _)| app)
