@@ -125,10 +125,19 @@ impl<'a> Drain<'a> {
 
     /// Runs the drain until it finishes, fails or is cancelled.
     pub(super) async fn run(mut self, surges: Option<Surges<'a>>) -> StepResult {
+        let mut in_flight = PendingEvictions::new();
+        let result = self.evict(surges, &mut in_flight).await;
+        // However the drain fails, its journal must show which of its last requests have removed a pod.
+        if result.is_err() && (self.ctx.cancel.is_cancelled() || !in_flight.is_empty()) {
+            self.await_responses(in_flight).await;
+        }
+        result
+    }
+
+    async fn evict(&mut self, surges: Option<Surges<'a>>, in_flight: &mut PendingEvictions) -> StepResult {
         let cluster = self.ctx.cluster().clone();
         let mut reservations = self.ctx.backends().reserved.subscribe();
         let mut feeds = Feeds::open(&cluster, &self.nodes);
-        let mut in_flight = PendingEvictions::new();
         let mut freshness = PodFreshness::default();
         let mut safeguards = Safeguards::new(self.ctx, surges);
 
@@ -143,7 +152,7 @@ impl<'a> Drain<'a> {
             tokio::select! {
                 biased;
                 () = self.ctx.cancel.cancelled() => {
-                    return self.stop(in_flight).await;
+                    return Err(failure!(Cancelled, "drain stopped; no more pods will be evicted"));
                 }
                 Some(response) = in_flight.next(), if !in_flight.is_empty() => {
                     self.handle_response(response)?;
@@ -185,7 +194,7 @@ impl<'a> Drain<'a> {
 
             self.validate_once()?;
             self.update_node_states();
-            self.send_evictions(&mut in_flight, &mut safeguards).await?;
+            self.send_evictions(in_flight, &mut safeguards).await?;
             self.update_node_states();
             self.flush_events().await;
             self.report_progress();
@@ -207,7 +216,7 @@ impl<'a> Drain<'a> {
     }
 
     /// Stops sending evictions and waits briefly for the outstanding responses.
-    async fn stop(mut self, mut in_flight: PendingEvictions) -> StepResult {
+    async fn await_responses(&mut self, mut in_flight: PendingEvictions) {
         let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
         while let Ok(Some(response)) = tokio::time::timeout_at(deadline, in_flight.next()).await {
             // The drain is ending, so the resulting action does not matter.
@@ -224,7 +233,6 @@ impl<'a> Drain<'a> {
             self.ctx.warn(format!("eviction requested, no response received: {}", sent.join(", "))).await;
         }
         self.flush_events().await;
-        Err(failure!(Cancelled, "drain stopped; no more pods will be evicted"))
     }
 
     /// Applies the user's requests to skip pods, saving each to the checkpoint before it takes effect.
