@@ -12,12 +12,13 @@ mod webhook_cycles;
 mod webhooks;
 
 use crate::captured::capture_to_string;
+use crate::repeated::with_yes;
 use pitstop::domain::run::config::Policy;
 use pitstop::domain::run::guard::Request;
 use pitstop::domain::run::kinds::Kind;
 use pitstop::domain::run::plan::StepKind;
 use pitstop::domain::run::progress::{Outcome, RunChange, RunState};
-use pitstop::domain::{ClusterState, GateId};
+use pitstop::domain::{ClusterState, Exit, GateId};
 use pitstop::engine::gate::{GateInput, evaluate_checks};
 use pitstop::engine::prepare;
 use pitstop::engine::prepare::Readiness;
@@ -95,6 +96,11 @@ fn drain() -> Request {
 
 fn accepting(finding: &str) -> Request {
     Request { accept: [(finding.to_owned(), "test".to_owned())].into(), ..drain() }
+}
+
+/// An edit of the template also gives the replacement a revision that no pod has run.
+fn with_new_revision() -> Request {
+    accepting("last-replica")
 }
 
 async fn plan(env: &TestEnv, caller: &Caller) -> Prepared {
@@ -252,7 +258,7 @@ async fn raises_no_false_alarms() {
     for (index, change) in cases.into_iter().enumerate() {
         let env = ledger_as(None).await;
         change(&env);
-        assert_eq!(run(&env, &drain()).await, Ok(()), "case {index}");
+        assert_eq!(run(&env, &with_new_revision()).await, Ok(()), "case {index}");
     }
 }
 
@@ -279,7 +285,7 @@ async fn reports_missing_permissions_in_one_line() {
         matches!(&notes[..], [note] if note.contains("admission, secrets (no RBAC permission")),
         "{notes:?}"
     );
-    assert_eq!(run(&env, &drain()).await, Ok(()));
+    assert_eq!(run(&env, &with_new_revision()).await, Ok(()));
     assert!(env.sim.request_counts().iter().all(|count| count.resource != "secrets"));
 }
 
@@ -304,7 +310,7 @@ async fn capture_raises_no_alarm_for_what_it_omits() {
     need_secret(&env, false);
     let capture = capture_to_string(&env, false).await;
     let copy = TestEnv::new(&capture);
-    assert_eq!(run(&copy, &drain()).await, Ok(()));
+    assert_eq!(run(&copy, &with_new_revision()).await, Ok(()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -377,4 +383,19 @@ async fn accepted_failure_to_start_does_not_cover_a_later_loss_of_data() {
     env.sim.faults().add(Rule::always(cordon, Effect::DelayMs(100)));
     assert!(run_with(&env, &accepting("cannot-start"), || delete_claim(&env)).await.is_err());
     assert_eq!(pods_on(&env, "data", "worker-1"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn last_pod_of_the_only_working_revision_stays_unless_that_is_accepted() {
+    let env = TestEnv { auditor: None, ..ledger_as(None).await };
+    let uids = || -> Vec<Value> {
+        env.sim.store().list(&PODS, Some("data")).iter().map(|pod| pod["metadata"]["uid"].clone()).collect()
+    };
+    let original = uids();
+    edit_set(&env, |set| set["template"]["spec"]["containers"][0]["image"] = json!("ledger:2"));
+    tokio::time::sleep(Duration::from_secs(5)).await;
+
+    assert_eq!((with_yes(&env.backends, drain()).await, uids()), (Exit::Findings, original.clone()));
+    assert_eq!(with_yes(&env.backends, accepting("last-replica:data/ledger")).await, Exit::Done);
+    assert_ne!(uids(), original);
 }

@@ -85,6 +85,8 @@ pub struct LastPod {
     /// Whether it is the autoscaler itself, which adds no node while it is down.
     pub is_autoscaler: bool,
     pub place: Place,
+    /// Whether its replacement would have a revision that no Ready pod runs.
+    pub is_untested: bool,
     /// Whether another replica is starting, or is about to get a node.
     pub is_replica_coming: bool,
     /// Whether another pod has made the autoscaler add a node that this one could use.
@@ -119,6 +121,8 @@ impl LastPod {
     /// The first arm that fits applies.
     pub fn ruling(self) -> Ruling {
         match self.place {
+            // Nothing would bring the working revision back, not even an uncordon.
+            _ if self.is_untested && !self.is_replica_coming => Ruling::Stays,
             Place::Existing if self.is_single => Ruling::Moves,
             Place::NewNode | Place::Lacking if self.is_single && self.is_node_coming => Ruling::AwaitsNode,
             Place::NewNode if self.is_single && !self.is_autoscaler => Ruling::RequestsNode,
@@ -192,6 +196,7 @@ mod tests {
                 is_single: true,
                 is_autoscaler: false,
                 place,
+                is_untested: false,
                 is_replica_coming: false,
                 is_node_coming: false,
             };
@@ -204,6 +209,7 @@ mod tests {
                 LastPod { is_replica_coming: true, ..several },
             ];
             assert_eq!(pods.map(LastPod::ruling), expected, "{place:?}");
+            assert_eq!(LastPod { is_untested: true, ..single }.ruling(), Stays);
         }
     }
 

@@ -46,7 +46,7 @@ impl<'a> DrainSimulation<'a> {
         exposed.map(|(app, positions)| ExposedApp { app, positions }).collect()
     }
 
-    /// Gives the free room to one pod of each exposed application first, as the drain does.
+    /// Gives the free capacity to one pod of each exposed application first, as the drain does.
     pub(super) fn put_first_in_line(&mut self, exposed: &[ExposedApp], targets: &[DrainedPod<'a>]) {
         for app in exposed {
             let mut pods = app.positions.iter().map(|position| &targets[*position]);
@@ -132,7 +132,20 @@ impl<'a> DrainSimulation<'a> {
             }
             Place::Existing | Place::OnlyHere => false,
         };
-        LastPod { is_single, is_autoscaler: is_autoscaler(row), place, is_replica_coming, is_node_coming }
+        LastPod {
+            is_single,
+            is_autoscaler: is_autoscaler(row),
+            place,
+            is_untested: replicas.len() == 1 && self.untested_revision(row).is_some(),
+            is_replica_coming,
+            is_node_coming,
+        }
+    }
+
+    /// Returns the revision that the replacement of `row` would have, if no Ready pod runs it.
+    pub(super) fn untested_revision(&self, row: &PodRow) -> Option<&'a str> {
+        let revision = self.input.inspection.new_pods.get(&row.key)?.revision.as_ref()?;
+        (!revision.has_ready_pod).then_some(revision.name.as_str())
     }
 
     fn find_place(&self, pod: &SimulatedPod<'a>) -> Place {
@@ -233,6 +246,16 @@ impl<'a> DrainSimulation<'a> {
             advice: advice.to_owned(),
         };
 
+        if let Some(revision) = self.untested_revision(pod.row)
+            && last.is_untested
+        {
+            let cause = format!(
+                "{} would return with revision {revision}, which no Ready pod runs",
+                pod.row.key.name
+            );
+            let advice = "finish or undo that rollout first";
+            return harm("would lose the last pod that is known to work".to_owned(), cause, advice);
+        }
         if last.is_single && last.place == Place::NewNode {
             let cause = "it is the autoscaler, and needs a new node itself".to_owned();
             return harm(format!("would be down{until}"), cause, "add a node");

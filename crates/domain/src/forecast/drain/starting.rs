@@ -24,9 +24,8 @@ impl<'a> DrainSimulation<'a> {
         self.replacements.insert(id, origin);
         self.ready.insert(id, false);
         let mut health = self.expected_health(pending);
-        let revision = self.input.inspection.new_pods.get(&row.key).and_then(|new| new.revision.as_ref());
-        if let Some(revision) = revision.filter(|revision| !revision.has_ready_pod) {
-            let why = format!("it returns with revision {}, which no Ready pod runs", revision.name);
+        if let Some(revision) = self.untested_revision(row) {
+            let why = format!("it returns with revision {revision}, which no Ready pod runs");
             health = Health::Uncertain(why.clone());
             outcome = Replacement::Untested { why };
         }
