@@ -157,6 +157,7 @@ impl LastPods<'_> {
         // Such a platform reports nothing while it starts that node.
         let gets_own_node =
             sight.drains.iter().any(|drain| drain.host.ends_with_pod && drain.pods.contains_key(&last.pod));
+        let is_replica_starting = replicas.is_starting() && !self.has_waited_for_start(app, replicas);
         match last.ruling() {
             None | Some(Ruling::AwaitsReplica | Ruling::StrandsLater) => {
                 Decision::Wait("until another replica is Ready".to_owned())
@@ -197,8 +198,11 @@ impl LastPods<'_> {
             }
             Some(Ruling::RequestsNode) => self.request_node(app, entry, sight),
 
-            Some(Ruling::MayStay) if replicas.is_starting() && !self.has_waited_for_start(app, replicas) => {
-                Decision::Wait("until another replica is Ready".to_owned())
+            Some(Ruling::MayStay) if !is_accepted && is_replica_starting => {
+                let finding = self.finding_for(app, entry);
+                Decision::Wait(format!(
+                    "until another replica is Ready; if that is a standby, accept {finding}"
+                ))
             }
             Some(Ruling::MayStay | Ruling::Stays) if !is_accepted && !self.outlooks.is_at_rest() => {
                 Decision::Wait("until the other replacements have their nodes".to_owned())
