@@ -8,6 +8,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Longer than any test.
+pub const FOREVER: &str = "1000h";
+
 /// What happens to the pods that arrive on a node after its reboot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -15,6 +18,10 @@ pub enum BadUpdate {
     NoPulls,
     /// They crash permanently at this age, in seconds.
     CrashesAfter(u64),
+    /// They stay in `ContainerCreating`, as without a mount or an address.
+    NeverStarts,
+    /// They run, and fail every readiness probe.
+    NeverReady,
 }
 
 impl BadUpdate {
@@ -37,12 +44,14 @@ impl BadUpdate {
             }
 
             match self {
-                Self::NoPulls => annotate(&sim, pod, "unpullable"),
+                Self::NoPulls => annotate(&sim, pod, "unpullable", "true"),
+                Self::NeverStarts => annotate(&sim, pod, "unmountable", "true"),
+                Self::NeverReady => annotate(&sim, pod, "ready", FOREVER),
                 Self::CrashesAfter(seconds) => {
                     let (sim, pod) = (sim.clone(), pod.clone());
                     timers.spawn(async move {
                         tokio::time::sleep(Duration::from_secs(seconds)).await;
-                        annotate(&sim, &pod, "crash");
+                        annotate(&sim, &pod, "crash", "true");
                     });
                 }
             }
@@ -55,11 +64,11 @@ pub fn is_on_rebooted_node(sim: &sim::Cluster, pod: &Value) -> bool {
     machine.is_some_and(|machine| machine.reboots() > 0)
 }
 
-fn annotate(sim: &sim::Cluster, pod: &Value, behavior: &str) {
+fn annotate(sim: &sim::Cluster, pod: &Value, behavior: &str, value: &str) {
     let text = |field: &str| pod["metadata"][field].as_str().expect("a name and a namespace");
     let key = format!("sim.pitstop.dev/{behavior}");
     // The pod may be gone.
     let _ = sim.store().modify(&PODS, text("namespace"), text("name"), |pod| {
-        pod["metadata"]["annotations"][&key] = "true".into();
+        pod["metadata"]["annotations"][&key] = value.into();
     });
 }

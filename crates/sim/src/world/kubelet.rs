@@ -195,6 +195,13 @@ fn start_pod(context: &mut Context, key: &Key, pod: &Object, state: &mut PodStat
         context.modify(&PODS, key, pods::set_pull_failed);
         return;
     }
+    if pods::is_unmountable(pod) {
+        if !std::mem::replace(&mut state.awaits_volume, true) {
+            let message = "MountVolume.SetUp failed for volume \"data\" : mount failed: exit status 32";
+            context.record_warning(pod, "FailedMount", message, COMPONENT);
+        }
+        return;
+    }
 
     state.is_interrupted = false;
     context.modify(&PODS, key, |pod| run_containers(context, pod));

@@ -10,7 +10,7 @@ use crate::store::resources::{PRIORITY_CLASSES, Resource};
 use crate::{JsonExt, Span};
 
 /// The prefix of the annotations that control a pod's simulated behavior: `start`, `ready`, `stop` and `runs`
-/// (durations), `crash` and `unpullable` (`true`), and `restarts` (the initial count).
+/// (durations), `crash`, `unpullable` and `unmountable` (`true`), and `restarts` (the initial count).
 pub const BEHAVIOUR: &str = "sim.pitstop.dev/";
 
 /// The annotation that requests a move by the pod's operator. Its value is one of the strategies in
@@ -171,6 +171,11 @@ pub fn set_interrupted(pod: &mut Value, now: &str) {
 /// Returns whether the pod is annotated to fail its image pull.
 pub fn is_unpullable(pod: &Value) -> bool {
     annotation(pod, &format!("{BEHAVIOUR}unpullable")) == "true"
+}
+
+/// Returns whether the pod is annotated to stay in `ContainerCreating`.
+pub fn is_unmountable(pod: &Value) -> bool {
+    annotation(pod, &format!("{BEHAVIOUR}unmountable")) == "true"
 }
 
 /// Puts the containers in `ImagePullBackOff`.
