@@ -1,5 +1,5 @@
 //! Decides whether an application that a run or a watched update has touched, and that may have recovered once,
-//! fails because of it.
+//! fails because of it, or has yet to show that it works on an updated node.
 
 use crate::base::ids::{NodeName, Text};
 use crate::base::offender::Offender;
@@ -9,6 +9,10 @@ use crate::cluster::apps::{AppBefore, AppPods, Application, under_replicated};
 use crate::cluster::outlook::has_failed;
 use crate::cluster::pod::PodRow;
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long a pod may take to get a node, if the scheduler has not refused it.
+const PLACEMENT_TIME: Duration = Duration::from_mins(1);
 
 /// What a run has done to the nodes.
 #[derive(Debug, Clone, Default)]
@@ -46,10 +50,11 @@ impl AppBefore {
     /// normal state, but a release and other people's failures do.
     pub fn refresh(&mut self, pods: &AppPods<'_>, nodes: &RunNodes, now: Stamp) {
         let has_broken_release = self.unknown_revisions(pods).any(|pod| self.is_broken(pod, now));
-        self.ready = if has_broken_release { pods.ready.len() } else { self.ready.max(pods.ready.len()) };
-
-        let newest = self.origin.newest;
+        let (newest, known_failures) = (self.origin.newest, self.origin.failing.len());
         self.note_pods(pods, now, |pod| is_on(&nodes.updated, pod) || is_newer(pod, newest));
+
+        let expected = self.ready.saturating_sub(self.origin.failing.len() - known_failures);
+        self.ready = if has_broken_release { pods.ready.len() } else { expected.max(pods.ready.len()) };
     }
 
     fn note_pods(&mut self, pods: &AppPods<'_>, now: Stamp, is_suspect: impl Fn(&PodRow) -> bool) {
@@ -102,33 +107,80 @@ impl AppBefore {
 
     /// Returns a failing pod that the run answers for, preferably one on an updated node.
     pub fn find_relapse<'a>(&self, pods: &AppPods<'a>, nodes: &RunNodes, now: Stamp) -> Option<Relapse<'a>> {
-        let origin = &self.origin;
-        if self.unknown_revisions(pods).next().is_some() {
+        let mut failing = self.unexcused(pods, nodes, |pod| has_failed(pod, self.usual_startup(), now));
+        failing.sort_by_key(|pod| pod.ready);
+        if let Some(pod) = failing.iter().find(|pod| is_on(&nodes.updated, pod)) {
+            return Some(Relapse { pod, is_on_updated_node: true });
+        }
+
+        // A newer pod is a replacement, unless the application has merely grown.
+        let moved = failing.into_iter().find(|pod| self.is_short(pods) && is_newer(pod, self.origin.newest));
+        moved.map(|pod| Relapse { pod, is_on_updated_node: false })
+    }
+
+    /// Returns a moved pod that is starting on an updated node, or may be about to, while the application has no
+    /// Ready pod on one.
+    pub fn find_unproved<'a>(&self, pods: &AppPods<'a>, nodes: &RunNodes, now: Stamp) -> Option<Relapse<'a>> {
+        if nodes.has_proof(pods) {
             return None;
         }
 
-        let has_worked = |pod: &PodRow| origin.revisions.get(revision_of(pod)) == Some(&true);
-        let mut failing: Vec<&PodRow> = pods.all().filter(|pod| has_worked(pod)).collect();
-        failing.retain(|pod| !is_on(&nodes.unavailable, pod) && has_failed(pod, self.usual_startup(), now));
+        let is_being_placed = |pod: &PodRow| {
+            let is_recent = pod.created.is_some_and(|created| now.since(created) < PLACEMENT_TIME);
+            pod.node.is_none() && pod.unschedulable_reason().is_none() && is_recent
+        };
+        let is_on_trial = |pod: &PodRow| {
+            let may_prove = is_on(&nodes.updated, pod) || is_being_placed(pod);
+            !pod.ready && is_newer(pod, self.origin.newest) && may_prove
+        };
+        let pod =
+            self.unexcused(pods, nodes, is_on_trial).into_iter().max_by_key(|pod| pod.node.is_some())?;
+        Some(Relapse { pod, is_on_updated_node: pod.node.is_some() })
+    }
 
-        failing.retain(|pod| !origin.failing.contains(&pod.key.name));
+    /// Returns whether a displaced pod has no node, and no other pod can replace it.
+    pub fn has_stranded_pod(&self, pods: &AppPods<'_>) -> bool {
+        pods.unready.iter().any(|pod| {
+            let is_displaced = pod.unschedulable_reason().is_some() && is_newer(pod, self.origin.newest);
+            is_displaced && (pod.may_hold_data() || pods.ready.is_empty())
+        })
+    }
+
+    pub fn is_short(&self, pods: &AppPods<'_>) -> bool {
+        pods.ready.len() < self.ready
+    }
+
+    /// Returns the pods for which `is_bad` holds, unless a release or an earlier failure explains them.
+    fn unexcused<'a>(
+        &self,
+        pods: &AppPods<'a>,
+        nodes: &RunNodes,
+        is_bad: impl Fn(&PodRow) -> bool,
+    ) -> Vec<&'a PodRow> {
+        let origin = &self.origin;
+        if self.unknown_revisions(pods).next().is_some() {
+            return Vec::new();
+        }
+
+        let has_worked = |pod: &PodRow| origin.revisions.get(revision_of(pod)) == Some(&true);
+        let mut bad: Vec<&PodRow> = pods.all().filter(|pod| has_worked(pod)).collect();
+        bad.retain(|pod| !is_on(&nodes.unavailable, pod) && is_bad(pod));
+        bad.retain(|pod| !origin.failing.contains(&pod.key.name));
 
         // The replacement of a pod that was failing has another name, so the numbers decide. One that still
         // exists, as on a node that was down, excuses no other.
         let remaining = pods.all().filter(|pod| origin.failing.contains(&pod.key.name)).count();
         let replaced = origin.failing.len().saturating_sub(remaining);
-        let is_short = pods.ready.len() < self.ready;
-        if !origin.failing.is_empty() && (failing.len() <= replaced || !is_short) {
-            return None;
-        }
-        failing.sort_by_key(|pod| pod.ready);
+        let had_failures = !origin.failing.is_empty();
+        let is_only_replacing = bad.len() <= replaced;
+        if had_failures && (is_only_replacing || !self.is_short(pods)) { Vec::new() } else { bad }
+    }
+}
 
-        if let Some(pod) = failing.iter().find(|pod| is_on(&nodes.updated, pod)) {
-            return Some(Relapse { pod, is_on_updated_node: true });
-        }
-        // A newer pod is a replacement, unless the application has merely grown.
-        let moved = failing.into_iter().find(|pod| is_short && is_newer(pod, origin.newest));
-        moved.map(|pod| Relapse { pod, is_on_updated_node: false })
+impl RunNodes {
+    /// Returns whether the application is Ready on an updated node.
+    pub fn has_proof(&self, pods: &AppPods<'_>) -> bool {
+        pods.ready.iter().any(|pod| is_on(&self.updated, pod))
     }
 }
 
@@ -201,6 +253,13 @@ mod tests {
 
     /// Plays the baselines of a roll that has updated `u`, and returns the relapse in the last state.
     fn relapse(states: &[&str]) -> Option<String> {
+        judge(states, AppBefore::find_relapse)
+    }
+
+    fn judge(
+        states: &[&str],
+        find: impl for<'a> Fn(&AppBefore, &AppPods<'a>, &RunNodes, Stamp) -> Option<Relapse<'a>>,
+    ) -> Option<String> {
         let nodes = RunNodes { updated: ["u".into()].into(), unavailable: ["d".into()].into() };
         let states: Vec<Vec<PodRow>> = states.iter().map(|state| pods(state)).collect();
         let mut groups = states.iter().map(|rows| group_by_app(rows).pop_first().unwrap());
@@ -211,7 +270,20 @@ mod tests {
         for (_, later) in groups {
             before.refresh(&later, &nodes, NOW);
         }
-        before.find_relapse(&last, &nodes, NOW).map(|relapse| relapse.pod.key.name.to_string())
+        find(&before, &last, &nodes, NOW).map(|relapse| relapse.pod.key.name.to_string())
+    }
+
+    #[test]
+    fn starting_pod_counts_until_one_is_ready_on_an_updated_node() {
+        let unproved = |states: &[&str]| judge(states, AppBefore::find_unproved);
+        assert_eq!(unproved(&["a1+x", "a2~u"]).as_deref(), Some("a2"));
+        assert_eq!(unproved(&["a1+x a2+x", "a1+x a3~u"]).as_deref(), Some("a3"));
+        assert_eq!(unproved(&["a1+x a2-x", "a2-x a3~u"]).as_deref(), Some("a3"));
+
+        assert_eq!(unproved(&["a1+x a2+x", "a3+u a4~u"]), None);
+        assert_eq!(unproved(&["a1+x", "a2~x"]), None);
+        assert_eq!(unproved(&["a1+x", "b2~u"]), None);
+        assert_eq!(unproved(&["a1+x a2-x", "a1+x a3~u"]), None);
     }
 
     #[test]

@@ -247,6 +247,11 @@ impl RollState {
         others.filter_map(|(_, pods)| pods.get(app)).sum()
     }
 
+    /// Returns the applications that had pods on the active nodes.
+    pub(crate) fn displaced_apps(&self) -> BTreeSet<Application> {
+        self.apps.lock().displaced.values().flat_map(BTreeMap::keys).cloned().collect()
+    }
+
     /// Returns the nodes whose runs are in progress.
     pub fn active_nodes(&self) -> BTreeSet<NodeName> {
         self.active_nodes.lock().clone()

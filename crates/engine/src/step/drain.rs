@@ -70,6 +70,8 @@ pub(crate) async fn drain(ctx: &StepContext) -> StepResult {
         outcome => outcome,
     };
     *ctx.timeout_finding.lock() = None;
+    Box::pin(super::workload_recovery::relapse::after_drain(ctx)).await?;
+
     // A reboot waits for the volumes in a step of its own.
     if ctx.shared.plan.kind != Kind::Drain {
         return Ok(outcome);

@@ -71,6 +71,9 @@ pub struct PlannedHarm {
     /// Those that get a successor.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub surged: BTreeSet<Application>,
+    /// Those with a pod that cannot move, and that no other pod can replace.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub pinned: BTreeSet<Application>,
     /// Whether the drain counts on a new node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_node: bool,

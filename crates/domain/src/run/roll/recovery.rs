@@ -47,8 +47,8 @@ impl RunView {
     pub fn relapse(&self) -> Option<&Gate> {
         let step = self.steps.get(self.current()?)?;
         let has_failed = matches!(step.state, StepState::Ended(Outcome::Failed(_), _));
-        // These steps report the applications of the run's own node.
-        let is_own = matches!(step.step.kind, StepKind::Drain | StepKind::WorkloadRecovery);
+        // This step reports the applications of the run's own node.
+        let is_own = step.step.kind == StepKind::WorkloadRecovery;
         if has_failed && !is_own { step.open_applications_check() } else { None }
     }
 }

@@ -9,8 +9,8 @@
 //! `nodes` holds the main loop and `feeds` its watches. `node_drain` and `pod_drain` track a node's pods,
 //! `ledger` tracks the PDBs, and `response` interprets refusals. `replacement` finds the pods that replace
 //! evicted ones. `safeguards` holds back harmful evictions, `last_pods` those that would take an application down, and
-//! `surge` those that wait for a successor. `new_nodes` follows the autoscaler. `estimate` and `progress` report
-//! progress.
+//! `surge` those that wait for a successor. `pinned` keeps the pods that cannot move for last. `new_nodes` follows the
+//! autoscaler. `estimate` and `progress` report progress.
 
 mod block_times;
 mod estimate;
@@ -24,6 +24,7 @@ mod new_nodes;
 mod node_drain;
 mod nodes;
 mod pacing;
+mod pinned;
 mod pod_drain;
 mod progress;
 mod replacement;

@@ -373,7 +373,7 @@ impl NodeDrain {
         let current_wave = self.wave.map(|(wave, _)| wave);
 
         // Webhook and DNS pods that also run elsewhere need not wait for earlier waves to terminate.
-        let unsent = self.targets().filter(|(_, entry)| !entry.is_bypassed && !entry.is_terminating());
+        let unsent = self.targets().filter(|(_, entry)| entry.holds_its_wave() && !entry.is_terminating());
         let first_unsent = unsent.map(|(_, entry)| entry.wave).min();
         let mut ready = Vec::new();
         for (key, entry) in &mut self.pods {
@@ -461,7 +461,7 @@ impl NodeDrain {
 
         let timestamp = wall();
         let mut bypassed = Vec::new();
-        for (key, entry) in self.pods.iter_mut().filter(|(_, pod)| pod.is_target() && !pod.is_bypassed) {
+        for (key, entry) in self.pods.iter_mut().filter(|(_, pod)| pod.holds_its_wave()) {
             let is_active = current_wave.is_some_and(|current_wave| entry.wave <= current_wave);
             let reason = match entry.wait() {
                 Some(wait) => (wait.is_blocked() || timed_out && is_active).then(|| wait.reason.clone()),
@@ -474,7 +474,7 @@ impl NodeDrain {
             }
         }
 
-        let next = self.targets().filter(|(_, entry)| !entry.is_bypassed).map(|(_, entry)| entry.wave).min();
+        let next = self.pods.values().filter(|entry| entry.holds_its_wave()).map(|entry| entry.wave).min();
         if next != current_wave {
             self.wave = next.map(|wave| (wave, now));
         }

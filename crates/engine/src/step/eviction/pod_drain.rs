@@ -71,6 +71,8 @@ pub(super) struct Hold {
     pub(super) keeps_last_pod: bool,
     /// Whether it applies even while the PDB refuses the eviction, because the hold is what unblocks that.
     pub(super) precedes_budget: bool,
+    /// Whether the pod lets all others go first, whatever its wave.
+    pub(super) defers_pod: bool,
 }
 
 impl Hold {
@@ -82,7 +84,13 @@ impl Hold {
             awaits_forecast: false,
             keeps_last_pod: false,
             precedes_budget: false,
+            defers_pod: false,
         }
+    }
+
+    /// Returns whether it lasts until another pod has started, which can take any time.
+    pub(super) fn awaits_other_pod(&self) -> bool {
+        self.keeps_last_pod || self.precedes_budget || self.defers_pod
     }
 
     /// Creates a hold that ends the drain, unless it clears while other pods leave or `finding` is accepted.
@@ -161,6 +169,12 @@ impl PodDrain {
     /// Returns whether the pod has to leave the node.
     pub(super) fn is_target(&self) -> bool {
         !matches!(self.class, PodClass::Skip(_))
+    }
+
+    /// Returns whether the pods of later waves wait for this one.
+    pub(super) fn holds_its_wave(&self) -> bool {
+        let is_deferred = self.hold.as_ref().is_some_and(|hold| hold.defers_pod);
+        self.is_target() && !self.is_bypassed && !is_deferred
     }
 
     /// Returns whether the pod is unfinished and has no owner to recreate it.

@@ -6,6 +6,7 @@ use super::last_pods::{LastPods, Outlook, Sight};
 use super::ledger::{Ledger, Wait};
 use super::new_nodes::NewNodes;
 use super::node_drain::NodeDrain;
+use super::pinned::PinnedPods;
 use super::pod_drain::{Hold, PodDrain};
 use super::surge::Surges;
 use crate::check::autoscaling::{is_unschedulable, read_prospects};
@@ -46,6 +47,8 @@ pub(super) enum Fetched {
     Outlook(Result<Outlook, Error>),
     /// A surge has reached another stage.
     Surge,
+    /// The wait of the pinned pods has ended.
+    Proof(Result<(), Failure>),
 }
 
 /// The pods of a namespace, for a cluster that is too large to watch all pods.
@@ -78,6 +81,7 @@ pub(super) struct Safeguards<'a> {
     /// When each application's desired size was last requested.
     sized_at: BTreeMap<Application, Instant>,
     surges: Option<Surges<'a>>,
+    pinned: PinnedPods<'a>,
     pub(super) new_nodes: NewNodes,
     pub(super) last_pods: LastPods<'a>,
 }
@@ -95,6 +99,7 @@ impl<'a> Safeguards<'a> {
             polled: BTreeMap::new(),
             sized_at: BTreeMap::new(),
             surges,
+            pinned: PinnedPods::new(ctx),
             new_nodes: NewNodes::default(),
             last_pods: LastPods::new(ctx),
         }
@@ -107,7 +112,7 @@ impl<'a> Safeguards<'a> {
             biased;
             Some(fetched) = self.requests.next() => fetched,
             Some(()) = OptionFuture::from(changed) => Fetched::Surge,
-            else => std::future::pending().await,
+            result = self.pinned.release() => Fetched::Proof(result),
         }
     }
 
@@ -139,6 +144,7 @@ impl<'a> Safeguards<'a> {
                     self.inspected.insert(pod.key, (now, hazard));
                 }
             }
+            Fetched::Proof(result) => result?,
             Fetched::Prospects(prospects) => self.new_nodes.store(prospects, now),
             Fetched::Outlook(outlook) => self.last_pods.store_forecast(outlook, now),
             Fetched::Size(app, Some(desired)) => self.last_pods.store_size(&app, desired),
@@ -167,6 +173,7 @@ impl<'a> Safeguards<'a> {
         }
 
         let mut holds = self.surge_holds(drains, active, ledger, now);
+        let deferred = self.pinned.holds(drains);
         let mut unsent = Vec::new();
         // The pods that a surge keeps for last, which wait for their own replicas to leave.
         let mut reserved = Vec::new();
@@ -174,6 +181,10 @@ impl<'a> Safeguards<'a> {
         let entries = active.iter().flat_map(|index| drains[*index].pods.values());
         for entry in entries.filter(|entry| entry.is_evictable() && entry.wait().is_some()) {
             let row = &entry.row;
+            if let Some(hold) = deferred.get(&row.key) {
+                holds.entry(row.key.clone()).or_insert_with(|| hold.clone());
+                continue;
+            }
             if let Some(hold) = holds.get(&row.key) {
                 if !hold.precedes_budget {
                     reserved.push(row);

@@ -6,6 +6,7 @@
 mod baseline;
 mod endpoints;
 mod node_waits;
+mod proof;
 mod recovery;
 pub(crate) mod relapse;
 

@@ -4,8 +4,9 @@ use crate::check::forecast::DrainForecast;
 use crate::context::StepContext;
 use crate::store::checkpoint::PlannedHarm;
 use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::forecast::last_pod::protected_app;
 use pitstop_domain::forecast::surge::Surge;
-use pitstop_domain::{Failure, NodeName};
+use pitstop_domain::{Failure, NodeName, Replacement};
 
 /// Saves the harm that `forecast` shows for `node`.
 pub(crate) fn record_planned_harm(
@@ -19,10 +20,14 @@ pub(crate) fn record_planned_harm(
             planned.stranded.extend(last.ruling.strands().then(|| last.app.clone()));
             planned.requesting.extend(last.ruling.may_request_node().then(|| last.app.clone()));
         }
+
+        let Some(row) = forecast.cluster.pods().rows().get(&pod.pod) else { continue };
         if pod.surge.as_ref().is_some_and(Surge::protects_pod) {
-            planned
-                .surged
-                .extend(forecast.cluster.pods().rows().get(&pod.pod).and_then(Application::from_pod));
+            planned.surged.extend(Application::from_pod(row));
+        } else if matches!(pod.replacement, Replacement::Nowhere { .. })
+            && (row.may_hold_data() || pod.last_pod.is_some())
+        {
+            planned.pinned.extend(protected_app(row));
         }
     }
 
