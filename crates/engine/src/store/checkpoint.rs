@@ -167,6 +167,9 @@ pub struct Checkpoint {
     /// The host's values at the last check before the reboot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_before: Option<pitstop_domain::cluster::next_boot::BootFacts>,
+    /// The applications beside a database that the reboot takes down.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dependents: Vec<AppBefore>,
     /// The mounts that held the node's volumes before the reboot.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volume_mounts: Vec<pitstop_domain::cluster::host_volume::VolumeMount>,

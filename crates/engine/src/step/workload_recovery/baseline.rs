@@ -1,7 +1,7 @@
 //! Records the applications on a node before the run disrupts it.
 
-use super::endpoints;
 use super::relapse::{self, Judge};
+use super::{dependents, endpoints};
 use crate::context::StepContext;
 use pitstop_domain::base::selector;
 use pitstop_domain::base::text::join;
@@ -90,7 +90,15 @@ pub(crate) async fn record_app_baseline<'a>(
     if !degraded.is_empty() {
         ctx.note(format!("ignoring applications that are already under-replicated: {degraded}")).await;
     }
-    ctx.save(|checkpoint| (checkpoint.apps, checkpoint.services) = (baseline, services))
+
+    // A repeated forecast may come after the database has left.
+    let mut dependents = ctx.checkpoint().dependents;
+    if dependents.is_empty() && ctx.shared.plan.kind == Kind::Reboot {
+        dependents = dependents::find(&local_apps, &all, now);
+    }
+    ctx.save(|checkpoint| {
+        (checkpoint.apps, checkpoint.services, checkpoint.dependents) = (baseline, services, dependents);
+    })
 }
 
 /// Groups pods by application. One that is Ready only between two crashes counts as unready.

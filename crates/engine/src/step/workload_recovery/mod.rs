@@ -4,6 +4,7 @@
 //! that predate the run are logged up front and ignored.
 
 mod baseline;
+mod dependents;
 mod endpoints;
 mod node_waits;
 mod proof;

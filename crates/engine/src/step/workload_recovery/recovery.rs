@@ -133,7 +133,9 @@ impl Recovery {
     pub async fn read(ctx: &StepContext, apps: &[AppBefore], waits: &mut NodeWaits) -> Result<Self, Failure> {
         let mut recovery = Self::default();
         let mut judge = Judge::new(ctx);
-        let services = ctx.checkpoint().services;
+        let Checkpoint { services, mut dependents, .. } = ctx.checkpoint();
+        // Their database may stay down with the cordon.
+        dependents.retain(|before| !stays_cordoned(ctx) && !judge.accepted.contains(&before.app));
         let mut namespaces: BTreeSet<&Text> = apps.iter().map(|entry| &entry.app.namespace).collect();
         namespaces.extend(services.iter().map(|before| &before.service.namespace));
 
@@ -153,6 +155,16 @@ impl Recovery {
                     recovered.lost += entry.ready.saturating_sub(reduction.remaining());
                     recovered.reductions.insert(entry.app.clone(), reduction);
                 }
+            }
+
+            for before in dependents.iter().filter(|before| before.app.namespace == *namespace) {
+                let pods = pods_by_app.get(&before.app).cloned().unwrap_or_default();
+                recovery.offenders.extend(super::dependents::judge(
+                    ctx,
+                    before,
+                    pods,
+                    ctx.server_now().await,
+                ));
             }
 
             // Endpoints follow the pods, so they add nothing while an application here lacks some.
