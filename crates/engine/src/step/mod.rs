@@ -51,6 +51,7 @@ mod return_evidence;
 pub(crate) mod settle;
 mod stable_peers;
 pub(crate) mod stale_marks;
+mod stranded_agents;
 pub(crate) mod taint;
 pub(crate) mod upgrade;
 pub(crate) mod verify;

@@ -61,6 +61,7 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
             CheckPurpose::Return { checkpoint, steady: steady.clone(), concurrent: concurrent_nodes(ctx) };
         let began = Instant::now();
         let (input, mut gates) = evaluate_checks(ctx, purpose, &mut details).await?;
+        Box::pin(super::stranded_agents::defer(ctx, &mut gates)).await;
         ensure_node_exists(ctx, &input)?;
         timer.observe(input.target());
 
