@@ -2,6 +2,7 @@
 
 mod decisions;
 mod exemptions;
+mod proof;
 
 use crate::repeated::with_yes;
 use pitstop::domain::{Exit, Kind, Request, RollOptions};
