@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const RARE_SEEDS: [u64; 3] = [186, 266, 332];
 
 /// In how many cases each invariant must have had something to compare.
-const COMPARISONS: [(&str, usize); 26] = [
+const COMPARISONS: [(&str, usize); 27] = [
     ("configuration/check", 3),
     ("configuration/command", 2),
     ("forgotten", 1),
@@ -31,6 +31,7 @@ const COMPARISONS: [(&str, usize); 26] = [
     ("result/application", 5),
     ("result/node", 3),
     ("screen/all-clear", 3),
+    ("proof", 2),
     ("spreading", 2),
     ("stable-peers", 4),
     ("summary/outage", 2),
