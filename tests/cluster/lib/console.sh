@@ -33,19 +33,6 @@ finish_reboot() {
   press q 'reboot done in'
 }
 
-at_next_boot() { # at_next_boot NODE COMMAND: runs COMMAND once, before the container runtime starts
-  on "$1" tee /etc/systemd/system/mistake.service >/dev/null <<UNIT
-[Unit]
-Before=containerd.service kubelet.service
-[Service]
-Type=oneshot
-ExecStart=/bin/sh -c '$2; rm /etc/systemd/system/multi-user.target.wants/mistake.service'
-[Install]
-WantedBy=multi-user.target
-UNIT
-  on "$1" systemctl -q enable mistake
-}
-
 finds_cause() { # finds_cause NODE BANNER CAUSE: within 60s of the host's response, the banner matches and `!` shows the cause
   local answered
   await 120 eval "! reachable $1"

@@ -27,6 +27,18 @@ start_balancer() { # start_balancer FILE: sends requests to shop/web, records ea
 }
 
 boots() { on "$1" journalctl --list-boots | grep -c ' ....'; }
+at_next_boot() { # at_next_boot NODE COMMAND: runs COMMAND once, before the container runtime starts
+  on "$1" tee /etc/systemd/system/mistake.service >/dev/null <<UNIT
+[Unit]
+Before=containerd.service kubelet.service
+[Service]
+Type=oneshot
+ExecStart=/bin/sh -c '$2; rm /etc/systemd/system/multi-user.target.wants/mistake.service'
+[Install]
+WantedBy=multi-user.target
+UNIT
+  on "$1" systemctl -q enable mistake
+}
 etcd() { # etcd NODE ARGUMENTS...: runs etcdctl in that node's etcd pod
   kube -n kube-system exec "etcd-$1" -- etcdctl --cacert=/etc/kubernetes/pki/etcd/ca.crt \
     --cert=/etc/kubernetes/pki/etcd/healthcheck-client.crt --key=/etc/kubernetes/pki/etcd/healthcheck-client.key "${@:2}"
