@@ -1,14 +1,14 @@
-//! A plan names what the hosts show about a reboot, although that stops nothing.
+//! A plan names what the hosts show about a reboot.
 
 use super::{forget_host_key, plan, request};
-use pitstop::domain::{Kind, Policy};
+use crate::repeated::with_yes;
+use pitstop::domain::{Exit, Kind, Request};
 use pitstop::engine::prepare::Readiness;
-use pitstop::engine::{Caller, prepare};
 use pitstop_testkit::env::TestEnv;
 
 #[tokio::test(start_paused = true)]
-async fn kubelet_that_depends_on_the_target_alone_is_a_warning() {
-    let env = TestEnv::new("[size]\nworkers = 3\n");
+async fn kubelet_that_depends_on_the_target_alone_stops_its_reboot() {
+    let env = TestEnv { auditor: None, ..TestEnv::new("[size]\nworkers = 3\n") };
     let address = env.sim.machine("cp-1").unwrap().address().to_string();
     for node in ["worker-1", "cp-1"] {
         env.sim.host(node).unwrap().update_faults(|faults| faults.api_server = Some(address.as_str().into()));
@@ -16,20 +16,18 @@ async fn kubelet_that_depends_on_the_target_alone_is_a_warning() {
     forget_host_key(&env, "worker-3");
 
     let prepared = plan(&env.backends, &request(Kind::Reboot, &["cp-1"])).await;
-    assert_eq!(prepared.readiness(), Readiness::Ready);
-    assert!(
-        matches!(&prepared.warnings[..], [only] if only.starts_with("worker-1 will")),
-        "{:?}",
-        prepared.warnings
-    );
+    assert_eq!(prepared.readiness(), Readiness::Stops);
+    assert!(matches!(&prepared.stops[..], [only] if only.message.starts_with("worker-1 would")));
     assert!(prepared.gaps.concat().contains("worker-3"));
+    assert_eq!(plan(&env.backends, &request(Kind::Reboot, &["cp-2"])).await.readiness(), Readiness::Ready);
 
-    let reboot = request(Kind::Reboot, &["cp-1"]);
-    let unattended = prepare(&env.backends, &Policy::default(), &reboot, &Caller::Unattended).await.unwrap();
-    assert_eq!(unattended.warnings, prepared.warnings);
-
-    let other = plan(&env.backends, &request(Kind::Reboot, &["cp-2"])).await;
-    assert_eq!(other.warnings, [""; 0]);
+    for kind in [Kind::Reboot, Kind::Roll] {
+        let exit = with_yes(&env.backends, Request::new(kind, vec!["cp-1".into()])).await;
+        assert_eq!((exit, env.reboots("cp-1")), (Exit::Findings, 0));
+    }
+    let accept = [("kubelet-server".to_owned(), "planned".to_owned())].into();
+    let accepted = Request { accept, ..Request::new(Kind::Reboot, vec!["cp-1".into()]) };
+    assert_eq!((with_yes(&env.backends, accepted).await, env.reboots("cp-1")), (Exit::Done, 1));
 }
 
 #[tokio::test(start_paused = true)]

@@ -39,8 +39,12 @@ pub fn sample(cluster: &ClusterState) -> Vec<&NodeRow> {
     sample
 }
 
-/// Returns a warning if another node's kubelet depends on `target`.
-pub fn warning(target: &NodeRow, servers: &[(&NodeName, KubeletServer)], has_unread: bool) -> Option<String> {
+/// Describes the other nodes whose kubelets depend on `target`, if there are any.
+pub fn describe(
+    target: &NodeRow,
+    servers: &[(&NodeName, KubeletServer)],
+    has_unread: bool,
+) -> Option<String> {
     let dependents: Vec<_> =
         servers.iter().filter(|(node, server)| **node != target.name && server.is_only(target)).collect();
     let (_, server) = dependents.first()?;
@@ -48,8 +52,7 @@ pub fn warning(target: &NodeRow, servers: &[(&NodeName, KubeletServer)], has_unr
     let nodes = abbreviate(dependents.iter().map(|(node, _)| node), MAX_NAMED);
     let others = if has_unread { "; other nodes were not read, and may be alike" } else { "" };
     Some(format!(
-        "{nodes} will be NotReady while {} is down, because the kubelet's server is {}; first point its \
-         kubeconfig at the load balancer{others}",
+        "{nodes} would be NotReady while {} is down, because the kubelet's server is {}{others}",
         target.name, server.host
     ))
 }

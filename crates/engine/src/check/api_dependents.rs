@@ -4,8 +4,8 @@ use crate::setup::settings::Backends;
 use futures::FutureExt;
 use futures::future::join_all;
 use pitstop_domain::base::text::abbreviate;
-use pitstop_domain::health::api_dependents::{KubeletServer, sample, warning};
-use pitstop_domain::{ClusterState, NodeRow, Plan};
+use pitstop_domain::health::api_dependents::{KubeletServer, describe, sample};
+use pitstop_domain::{ClusterState, GateId, NodeRow, Plan};
 use std::time::Duration;
 
 /// An unreachable host must not delay a plan for long.
@@ -13,9 +13,17 @@ const HOST_TIMEOUT: Duration = Duration::from_secs(6);
 
 #[derive(Debug, Default)]
 pub(crate) struct ApiDependents {
-    pub warnings: Vec<String>,
+    /// Describes the nodes that would lose their only API server.
+    pub evidence: Option<String>,
     /// Which hosts could not be read.
     pub gap: Option<String>,
+}
+
+pub(crate) fn hint() -> String {
+    format!(
+        "point the kubelets' kubeconfigs at the load balancer, or add --accept {}=\"REASON\"",
+        GateId::KubeletServer
+    )
 }
 
 /// Uses only SSH, because this is not worth a host pod.
@@ -41,9 +49,12 @@ pub(crate) async fn find(backends: &Backends, plan: &Plan, cluster: &ClusterStat
     }
 
     let has_unread = servers.len() + 1 < cluster.nodes.len();
-    let warnings = targets.iter().filter_map(|target| warning(target, &servers, has_unread)).collect();
+    let found: Vec<_> = targets.iter().filter_map(|target| describe(target, &servers, has_unread)).collect();
     let gap = format!("not checked: which API server the kubelet uses on {}", abbreviate(&unread, 3));
-    ApiDependents { warnings, gap: (!unread.is_empty()).then_some(gap) }
+    ApiDependents {
+        evidence: (!found.is_empty()).then(|| found.join("; ")),
+        gap: (!unread.is_empty()).then_some(gap),
+    }
 }
 
 async fn read(backends: &Backends, row: &NodeRow) -> Option<KubeletServer> {

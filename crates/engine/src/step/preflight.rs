@@ -4,6 +4,7 @@
 use super::gates::{POST_CHANGE_GRACE, checks, checks_failure, summarize_passed, wait_until_passing};
 use super::recheck::Patience;
 use super::stable_peers;
+use crate::check::api_dependents;
 use crate::check::checklist;
 use crate::check::gate::{
     DetailCache, GateInput, GatePhase, build_baseline, gate_names, manifest_hashes, preexisting_problems,
@@ -54,6 +55,7 @@ pub(crate) async fn run_preflight(ctx: &StepContext) -> StepResult {
             gates.push(gate);
         }
         checks_failure(&gates).map_or(Ok(()), Err)?;
+        Box::pin(ensure_no_dependents(ctx, &input)).await?;
     }
 
     let address = |node: &NodeName| input.cluster.nodes.get(node)?.address.clone();
@@ -78,6 +80,20 @@ pub(crate) async fn run_preflight(ctx: &StepContext) -> StepResult {
 
     let message = format!("{passed}; already NotReady: {}", unready.join(", "));
     Ok(ctx.finding_outcome(&GateId::NodesAway, message).await)
+}
+
+/// Fails if the run would take down the only API server that another node's kubelet uses.
+async fn ensure_no_dependents(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
+    // A roll has checked all its nodes.
+    if ctx.shared.plan.parent.is_some() {
+        return Ok(());
+    }
+    let dependents = api_dependents::find(ctx.backends(), &ctx.shared.plan, &input.cluster).await;
+    let Some(evidence) = dependents.evidence else { return Ok(()) };
+    if ctx.is_finding_accepted(&GateId::KubeletServer, &evidence).await {
+        return Ok(());
+    }
+    Err(failure!(Denied, "{}: {evidence}", GateId::KubeletServer).with_hint(api_dependents::hint()))
 }
 
 /// Waits until the checks pass. A member in a crash loop then stops the run before its node is drained.

@@ -86,6 +86,7 @@ gate_ids! {
     Api = "api", Check, StopsUnlessAccepted, Always, Transient: "every API server is ready (/readyz)";
     ApiEndpoints = "api-endpoints", Check, Stops, AfterReboot(Unacceptable::ControlPlane), Transient: "the kubernetes Service has one endpoint per control-plane node";
     ApiBackends = "api-backends", Check, StopsUnlessAccepted, Always, Transient: "the node is not the last of the API endpoint's backends";
+    KubeletServer = "kubelet-server", Check, StopsUnlessAccepted, Always, Lasting: "no other node's kubelet uses only this node's API server";
     Leaders = "leaders", Check, Stops, AfterReboot(Unacceptable::ControlPlane), Transient: "the controller manager and scheduler leaders are renewing their leases";
     Permissions = "permissions", Check, StopsUnlessAccepted, Always, Lasting: "the user has all RBAC permissions required for the run";
     Safeguards = "safeguards", Check, Stops, Never(Unacceptable::Unlisted), Lasting: "every configured safeguard and command can take effect";

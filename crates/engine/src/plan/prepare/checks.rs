@@ -65,7 +65,10 @@ pub(super) async fn evaluate(
         dependents.boxed()
     );
     prepared.load_balancers = load_balancers;
-    prepared.warnings.extend(warnings.into_iter().chain(dependents.warnings));
+    prepared.warnings.extend(warnings);
+    if let Some(evidence) = dependents.evidence {
+        record_stop(prepared, &GateId::KubeletServer, evidence, Some(api_dependents::hint()), &accepted);
+    }
     prepared.gaps.extend(dependents.gap);
 
     if is_live && plan.kind.rules().drains && !plan.drain.skip {

@@ -19,7 +19,6 @@ pub use detached::find_later_obstacles;
 
 use super::estimate::RollEstimate;
 use super::roll_forecast::estimate_plan;
-use crate::check::api_dependents;
 use crate::check::forecast::DrainForecast;
 use crate::setup::plan_input::PlanInput;
 use crate::setup::settings::Backends;
@@ -188,11 +187,6 @@ pub async fn prepare(
     if !matches!(caller, Caller::Unattended) && !is_query {
         checks::evaluate(backends, &mut prepared, caller).boxed().await?;
         note_unsteady_quorum(&mut prepared);
-    } else if !is_query && prepared.refusals.is_empty() {
-        // The run's own steps repeat every other check.
-        let dependents =
-            api_dependents::find(backends, &prepared.plan, &prepared.facts.cluster).boxed().await;
-        prepared.warnings.extend(dependents.warnings);
     }
 
     if prepared.confirmation.is_some() {
