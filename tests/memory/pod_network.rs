@@ -61,6 +61,21 @@ async fn regression_is_found_through_host_pods() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn host_port_that_closes_at_the_boot_stops_a_roll() {
+    for (is_closed, expected) in [(true, (false, [1, 0])), (false, (true, [1, 1]))] {
+        let env = cluster("kind = 'DaemonSet', host_network = true", "works");
+        for node in ["worker-1", "worker-2"] {
+            // This closes every port but the kubelet's.
+            env.sim
+                .host(node)
+                .expect("a host")
+                .update_faults(|faults| faults.closes_api_port_at_boot = is_closed);
+        }
+        assert_eq!(play(&env, &roll()).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn regression_can_be_accepted() {
     let request = Request { accept: [(CHECK.to_owned(), "known".to_owned())].into(), ..roll() };
     assert_eq!(play(&cluster(AGENT, "drops-after-boot"), &request).await, (true, [1, 1]));

@@ -13,15 +13,17 @@ const UNUSED_PORT: u16 = 65_530;
 const DNS_PORT: u16 = 53;
 
 impl Cluster {
-    /// Lists one Ready pod of each workload on `node`, starting with the DaemonSets.
+    /// Lists one Ready pod of each workload on `node`, starting with the DaemonSets. One of those that has a port on
+    /// the host is listed with that too.
     pub async fn list_pod_addresses(&self, node: &NodeName) -> Result<Vec<PodAddress>> {
         let request = ApiRequest::list("list pods", "/api/v1/pods".into())
             .query("fieldSelector", &format!("spec.nodeName={node}"));
         let objects: Vec<Value> = self.fetch_items(&request).await?;
 
         let mut pods: Vec<PodAddress> = objects.iter().filter_map(pod_address).collect();
-        pods.sort_by_cached_key(|pod| (!pod.is_daemon, pod.workload.clone()));
-        pods.dedup_by(|first, second| first.workload == second.workload);
+        pods.extend(objects.iter().filter_map(host_port_address));
+        pods.sort_by_cached_key(|pod| (!pod.is_daemon, pod.workload.clone(), pod.is_host_port));
+        pods.dedup_by_key(|pod| (pod.workload.clone(), pod.is_host_port));
         Ok(pods)
     }
 
@@ -72,21 +74,40 @@ fn addresses(first: &Value, second: &Value, port: u16) -> Option<Vec<SocketAddr>
 }
 
 fn pod_address(object: &Value) -> Option<PodAddress> {
-    let row = super::pod_row(object)?;
-    let stays = row.is_active() && !row.runs_to_completion() && !row.is_pitstop();
-    if !row.ready || !stays || object["spec"]["hostNetwork"] == true {
+    if object["spec"]["hostNetwork"] == true {
         return None;
     }
-
-    let containers = object["spec"]["containers"].as_array()?;
-    let port = containers.iter().find_map(|container| tcp_ports(container, "containerPort").next());
+    let port = first_port(object, "containerPort").unwrap_or(UNUSED_PORT);
     let status = &object["status"];
+    address_of(object, addresses(&status["podIP"], &status["podIPs"][1]["ip"], port)?)
+}
+
+/// Only the pod of a DaemonSet is certain to return to its node. The kubelet probes it locally, so it stays Ready if a
+/// firewall closes its port.
+fn host_port_address(object: &Value) -> Option<PodAddress> {
+    let field = if object["spec"]["hostNetwork"] == true { "containerPort" } else { "hostPort" };
+    let on_host = addresses(&object["status"]["hostIP"], &Value::Null, first_port(object, field)?)?;
+    let pod = address_of(object, on_host).filter(|pod| pod.is_daemon)?;
+    Some(PodAddress { is_host_port: true, ..pod })
+}
+
+fn address_of(object: &Value, addresses: Vec<SocketAddr>) -> Option<PodAddress> {
+    let row = super::pod_row(object)?;
+    let stays = row.is_active() && !row.runs_to_completion() && !row.is_pitstop();
+    if !row.ready || !stays {
+        return None;
+    }
     Some(PodAddress {
         node: row.node.clone()?,
         workload: format!("{}/{}", row.key.namespace, row.application()),
         is_daemon: row.is_daemon(),
-        addresses: addresses(&status["podIP"], &status["podIPs"][1]["ip"], port.unwrap_or(UNUSED_PORT))?,
+        is_host_port: false,
+        addresses,
     })
+}
+
+fn first_port(pod: &Value, field: &str) -> Option<u16> {
+    pod["spec"]["containers"].as_array()?.iter().find_map(|container| tcp_ports(container, field).next())
 }
 
 fn parse_ip(value: &Value) -> Option<IpAddr> {

@@ -7,13 +7,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-/// A Ready pod with an address in the pod network.
+/// A Ready pod with an address in the pod network, or with a port of its host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PodAddress {
     pub node: NodeName,
     /// As `namespace/name`.
     pub workload: String,
     pub is_daemon: bool,
+    pub is_host_port: bool,
     /// One for each IP family, starting with the cluster's first.
     pub addresses: Vec<SocketAddr>,
 }
@@ -39,6 +40,9 @@ pub struct PodPath {
     /// Whether it leads to the API server on that node, or to their Service. The other Service is cluster DNS.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_api: bool,
+    /// Whether it leads to a port that the workload has on its host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_host_port: bool,
     /// Whether it uses the second IP family of a dual-stack cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_second_family: bool,
@@ -60,12 +64,13 @@ impl PodPath {
             workload: workload.to_owned(),
             is_kubelet: false,
             is_api: false,
+            is_host_port: false,
             is_second_family: false,
         }
     }
 
     pub fn to_pod(from: &NodeName, pod: &PodAddress) -> Self {
-        Self::new(from, Some(&pod.node), &pod.workload)
+        Self { is_host_port: pod.is_host_port, ..Self::new(from, Some(&pod.node), &pod.workload) }
     }
 
     pub fn to_dns(from: &NodeName) -> Self {
@@ -92,12 +97,18 @@ impl PodPath {
         self.to.is_some() && (self.is_kubelet || self.is_api)
     }
 
+    /// Returns whether it leads to the same kind of address as that of `pod`, on any node.
+    pub fn leads_to_workload_of(&self, pod: &PodAddress) -> bool {
+        self.workload == pod.workload && self.is_host_port == pod.is_host_port
+    }
+
     pub fn direction(&self, node: &NodeName) -> Direction {
         match &self.to {
             None if self.is_api => Direction::Services,
             None => Direction::Dns,
             Some(_) if self.is_kubelet => Direction::Kubelet,
             Some(_) if self.is_api => Direction::ApiServer,
+            Some(_) if self.is_host_port => Direction::HostPorts,
             Some(to) if to == node => Direction::Inbound,
             Some(_) => Direction::Outbound,
         }
@@ -106,7 +117,7 @@ impl PodPath {
     /// Returns whether it leads to a pod on another node. A host reaches its own pods without the network, and
     /// despite any policy.
     pub fn crosses_pod_network(&self) -> bool {
-        !self.leads_to_host() && self.to.as_ref().is_some_and(|to| *to != self.from)
+        !self.leads_to_host() && !self.is_host_port && self.to.as_ref().is_some_and(|to| *to != self.from)
     }
 
     /// Selects the address of this path's IP family.
@@ -125,11 +136,19 @@ pub enum Direction {
     Services,
     Kubelet,
     ApiServer,
+    HostPorts,
 }
 
 impl Direction {
-    pub const ALL: [Self; 6] =
-        [Self::Inbound, Self::Outbound, Self::Dns, Self::Services, Self::Kubelet, Self::ApiServer];
+    pub const ALL: [Self; 7] = [
+        Self::Inbound,
+        Self::Outbound,
+        Self::Dns,
+        Self::Services,
+        Self::Kubelet,
+        Self::ApiServer,
+        Self::HostPorts,
+    ];
 
     pub fn destination(self) -> &'static str {
         match self {
@@ -139,6 +158,7 @@ impl Direction {
             Self::Services => "Services",
             Self::Kubelet => "its kubelet",
             Self::ApiServer => "its API server",
+            Self::HostPorts => "its host ports",
         }
     }
 }

@@ -105,7 +105,13 @@ mod tests {
     /// Returns a connection from `peer`.
     fn probe(workload: &str, node: &str, reach: Option<Reach>) -> Probe {
         let addresses = vec!["127.0.0.1:80".parse().unwrap()];
-        let pod = PodAddress { node: node.into(), workload: workload.to_owned(), is_daemon: true, addresses };
+        let pod = PodAddress {
+            node: node.into(),
+            workload: workload.to_owned(),
+            is_daemon: true,
+            is_host_port: false,
+            addresses,
+        };
         Probe { reach, ..Probe::to_pod(&"peer".into(), &pod).remove(0) }
     }
 

@@ -8,13 +8,15 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
-use pitstop_domain::cluster::pod_network::{Direction, NetworkBaseline, PodAddress, PodPath, Probe};
+use pitstop_domain::cluster::pod_network::{Direction, NetworkBaseline, PodAddress, PodPath, Probe, Reach};
 use pitstop_domain::{Failure, Kind, NodeName, StepKind};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// How many of a node's DaemonSets are tested, and how many of its other workloads. Each result is journaled.
 const MAX_WORKLOADS: usize = 3;
+/// Each port can have a firewall rule of its own, so more of them are tested.
+const MAX_HOST_PORTS: usize = 8;
 /// How long a transient error of the API is retried.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// What a test with its retries adds to the timeout of its step.
@@ -75,9 +77,9 @@ async fn measure(mut prober: Prober<'_>, node: &NodeName) -> NetworkBaseline {
         read(|| cluster.fetch_api_service().boxed()),
         read(|| prober.api_server_address(node).boxed()),
     );
-    let was_empty = own.as_ref().is_some_and(Vec::is_empty);
+    let was_empty = own.as_ref().is_some_and(|pods| pods.iter().all(|pod| pod.is_host_port));
 
-    let mut probes = probes_of_node(&prober, node, &own.unwrap_or_default(), &elsewhere.unwrap_or_default());
+    let mut probes = probes_of_node(&prober, node, own.unwrap_or_default(), elsewhere.unwrap_or_default());
     let mut had_own_dns = false;
     if let Some(dns) = dns.flatten() {
         had_own_dns = read(|| cluster.has_endpoint_on(&dns, node).boxed()).await.unwrap_or(true);
@@ -99,6 +101,8 @@ async fn measure(mut prober: Prober<'_>, node: &NodeName) -> NetworkBaseline {
         probes.into_iter().partition(|probe| first.has_tested(node, probe.path.direction(node)));
     prober.run(&mut missed).await;
     probes.append(&mut missed);
+    // Many agents listen only on the loopback address.
+    probes.retain(|probe| !probe.path.is_host_port || probe.reach == Some(Reach::Accepted));
     prober.release().await;
 
     NetworkBaseline { was_empty, had_own_dns, taken: Some(now()), ..NetworkBaseline::of(node, &probes) }
@@ -108,9 +112,12 @@ async fn measure(mut prober: Prober<'_>, node: &NodeName) -> NetworkBaseline {
 fn probes_of_node(
     prober: &Prober<'_>,
     node: &NodeName,
-    own: &[PodAddress],
-    elsewhere: &[PodAddress],
+    own: Vec<PodAddress>,
+    mut elsewhere: Vec<PodAddress>,
 ) -> Vec<Probe> {
+    let (on_host, own): (Vec<_>, Vec<_>) = own.into_iter().partition(|pod| pod.is_host_port);
+    elsewhere.retain(|pod| !pod.is_host_port);
+
     let mut probes = Vec::new();
     for pods in elsewhere.chunk_by(|first, second| first.node == second.node) {
         probes.extend(pods.iter().take(2).flat_map(|pod| Probe::to_pod(node, pod)));
@@ -120,6 +127,7 @@ fn probes_of_node(
         for pods in own.chunk_by(|first, second| first.is_daemon == second.is_daemon) {
             probes.extend(pods.iter().take(MAX_WORKLOADS).flat_map(|pod| Probe::to_pod(&peer, pod)));
         }
+        probes.extend(on_host.iter().take(MAX_HOST_PORTS).flat_map(|pod| Probe::to_pod(&peer, pod)));
         let kubelet = prober.kubelet_address(node);
         probes.extend(kubelet.map(|address| Probe::new(PodPath::to_kubelet(&peer, node), address)));
     }

@@ -9,6 +9,7 @@ use pitstop_domain::cluster::pod_network::{
 };
 use pitstop_domain::health::network_loss::{PathsNow, SecondTest};
 use pitstop_domain::{Gate, GateId, NodeName, NodeRow, Offender, Verdict};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 /// How many pods of each other node show whether the pod network works at all.
@@ -29,7 +30,7 @@ enum Finding {
 }
 
 impl Finding {
-    /// Of the findings for two IP families, the one with the higher rank counts.
+    /// Of the findings for one direction, the one with the higher rank counts.
     fn rank(&self) -> u8 {
         match self {
             Self::NotTested | Self::FailedBefore => 0,
@@ -67,15 +68,22 @@ impl Retest {
             }
             let has_failed = baseline.failing.contains(&direction);
             let paths = baseline.paths(node, direction);
+            if direction == Direction::HostPorts && paths.is_empty() {
+                continue;
+            }
             let mut finding =
                 if paths.is_empty() && has_failed { Finding::FailedBefore } else { Finding::NotTested };
 
-            let (second, first): (Vec<_>, Vec<_>) =
-                paths.into_iter().partition(|it| it.path.is_second_family);
-            for family in [first, second] {
-                let of_family = judge(prober, node, &test, &family).await;
-                if of_family.rank() > finding.rank() {
-                    finding = of_family;
+            // One path proves a direction of the pod network, but not another IP family or another port of the host.
+            let mut groups: BTreeMap<_, Vec<WorkingPath>> = BTreeMap::new();
+            for working in paths {
+                let owner = working.path.is_host_port.then(|| working.path.workload.clone());
+                groups.entry((working.path.is_second_family, owner)).or_default().push(working);
+            }
+            for group in groups.into_values() {
+                let of_group = judge(prober, node, &test, &group).await;
+                if of_group.rank() > finding.rank() {
+                    finding = of_group;
                 }
             }
             findings.push((direction, finding));
@@ -167,7 +175,7 @@ async fn resolve(prober: &Prober<'_>, paths: &[WorkingPath], has_dns: bool) -> S
                 Ok(None) | Err(_) => continue,
             },
             (Some(to), Ok(pods)) => {
-                let pod = pods.iter().find(|pod| pod.node == *to && pod.workload == path.workload);
+                let pod = pods.iter().find(|pod| pod.node == *to && path.leads_to_workload_of(pod));
                 pod.and_then(|pod| path.select(&pod.addresses))
             }
             // A path without a probe is unknown.
@@ -252,13 +260,14 @@ async fn controls_for(prober: &Prober<'_>, node: &NodeName, failed: &[Probe]) ->
             let peers = prober.peers_except(node, &updated).into_iter();
             controls.extend(peers.map(|from| Probe::new(PodPath { from, ..path.clone() }, *address)));
         } else {
-            let siblings = elsewhere.iter().filter(|pod| pod.workload == path.workload);
+            let siblings = elsewhere.iter().filter(|pod| path.leads_to_workload_of(pod));
             controls.extend(siblings.flat_map(|pod| Probe::to_pod(&path.from, pod)));
         }
     }
 
     // A witness must not be taken for one of the connections above.
-    let is_other = |pod: &&PodAddress| failed.iter().all(|loss| loss.path.workload != pod.workload);
+    let is_other =
+        |pod: &&PodAddress| !pod.is_host_port && failed.iter().all(|loss| loss.path.workload != pod.workload);
     for pods in elsewhere.chunk_by(|first, second| first.node == second.node) {
         let witnesses = pods.iter().filter(is_other).take(MAX_WITNESSES);
         controls.extend(witnesses.flat_map(|pod| Probe::to_pod(node, pod)));
@@ -285,6 +294,7 @@ fn offender(node: &NodeName, Probe { path, address, reach }: &Probe) -> Offender
         Direction::ApiServer => format!(
             "the load balancer and the pods need this port; check the firewall of {node}: iptables-save; nft list ruleset"
         ),
+        Direction::HostPorts => format!("check the firewall of {node}: iptables-save; nft list ruleset"),
         Direction::Inbound | Direction::Outbound => format!(
             "read the log of the network agent on {node}, and compare with another node: ip route; \
              sysctl net.ipv4.ip_forward; iptables-save; nft list ruleset"
