@@ -1,8 +1,10 @@
 //! The disk of a local volume must come back with its node.
 
 use pitstop::domain::{GateId, Kind, Request, RunState, RunView, Verdict};
+use pitstop::sim::store::resources::PODS;
 use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
+use serde_json::{Value, json};
 
 const BY_HAND: &str = "disk = '/var/lib/volumes'";
 const IN_FSTAB: &str = "disk = '/var/lib/volumes', fstab = '/dev/sdb /var/lib/volumes ext4 nofail 0 2'";
@@ -41,6 +43,33 @@ async fn disk_that_was_mounted_by_hand_prevents_the_reboot() {
 async fn disk_that_returns_or_holds_no_volume_stops_nothing() {
     for (node, host) in [("worker-1", IN_FSTAB), ("worker-1", ""), ("worker-2", BY_HAND)] {
         assert_eq!(reboot(&cluster(node, host), &[]).await.state, RunState::Done, "{node} {host}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn disk_below_the_host_path_of_a_pod_must_return_too() {
+    for (path, propagation, reboots) in [
+        ("/var/lib/volumes/share", "None", 0),
+        ("/var/lib/volumes-2", "None", 1),
+        ("/var/lib", "None", 1),
+        ("/var/lib/volumes", "Bidirectional", 1),
+    ] {
+        let env = cluster("worker-2", BY_HAND);
+        let pods = env.sim.store().list(&PODS, Some("kube-system"));
+        let is_agent = |pod: &Value| pod["metadata"]["ownerReferences"][0]["kind"] == "DaemonSet";
+        let agent = pods.iter().find(|pod| pod["spec"]["nodeName"] == "worker-1" && is_agent(pod)).unwrap();
+        let add_volume = |pod: &mut Value| {
+            pod["spec"]["volumes"] = json!([{"name": "share", "hostPath": {"path": path}}]);
+            pod["spec"]["containers"][0]["volumeMounts"] =
+                json!([{"name": "share", "mountPropagation": propagation}]);
+        };
+        env.sim
+            .store()
+            .modify(&PODS, "kube-system", agent["metadata"]["name"].as_str().unwrap(), add_volume)
+            .unwrap();
+
+        reboot(&env, &[]).await;
+        assert_eq!(env.reboots("worker-1"), reboots, "{path}");
     }
 }
 

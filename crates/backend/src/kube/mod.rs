@@ -42,6 +42,7 @@ pub mod extract;
 mod hazards;
 mod health;
 mod hedge;
+mod host_paths;
 mod host_pod;
 mod identity;
 mod inspect;

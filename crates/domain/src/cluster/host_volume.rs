@@ -4,6 +4,7 @@ use super::node::NodeRow;
 use super::scheduling::VolumeRow;
 use crate::base::table::Row;
 use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
 
 /// A `local` or `hostPath` PersistentVolume.
 #[derive(Debug, Clone)]
@@ -28,6 +29,26 @@ impl HostVolume {
             volumes.iter().filter(|it| it.row.is_accessible_from(node)).cloned().collect();
         own.sort_by_key(|it| (it.row.claim.is_none(), it.row.terms.is_empty()));
         own
+    }
+}
+
+/// A pod's `hostPath` volume.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HostPathUse {
+    /// As `namespace/name`.
+    pub pod: String,
+    pub path: PathBuf,
+    /// Whether the pod may itself mount something there for the host.
+    pub propagates_mounts: bool,
+}
+
+impl HostPathUse {
+    /// Returns a pod that needs the mount at `point`, unless a pod may make that again.
+    pub fn find_user<'a>(all: &'a [Self], point: &Path) -> Option<&'a str> {
+        if all.iter().any(|it| it.propagates_mounts && point.starts_with(&it.path)) {
+            return None;
+        }
+        all.iter().find(|it| it.path.starts_with(point)).map(|it| it.pod.as_str())
     }
 }
 

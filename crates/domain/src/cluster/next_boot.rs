@@ -123,6 +123,9 @@ pub struct NextBoot {
     pub next_kubelet: Option<Version>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volume_mounts: Vec<VolumeMount>,
+    /// The mounts that nothing makes again. Only the cluster shows whether a pod uses them.
+    #[serde(skip)]
+    pub manual_mounts: Vec<String>,
     pub facts: BootFacts,
 }
 

@@ -111,6 +111,10 @@ impl<'a> BootComparison<'a> {
         merge_mounts(&mut self.result.volume_mounts, &[mount]);
     }
 
+    pub(super) fn note_manual_mount(&mut self, point: &str) {
+        self.result.manual_mounts.push(sanitize(point));
+    }
+
     /// Reports a prediction. `text` follows `subject` in a sentence.
     pub(super) fn predict(&mut self, outlook: Outlook, topic: Topic, subject: &str, text: &str, hint: &str) {
         let is_fatal = match outlook {

@@ -13,6 +13,7 @@ mod kernel;
 mod kubelet;
 mod kubelet_server;
 mod last_boot;
+mod manual_mounts;
 mod mounts;
 mod reading;
 mod runtime;
@@ -46,7 +47,7 @@ pub(super) use units::{ETCD_UNITS, RUNTIME_UNITS};
 const DEADLINE: Duration = Duration::from_secs(45);
 
 /// What is compared. Each row records the current values, and reports where the next boot will differ.
-const FACTS: [fn(&mut BootComparison<'_>); 16] = [
+const FACTS: [fn(&mut BootComparison<'_>); 17] = [
     services::compare,
     services::compare_sshd,
     runtime::compare,
@@ -58,6 +59,7 @@ const FACTS: [fn(&mut BootComparison<'_>); 16] = [
     kubelet::compare_swap,
     mounts::compare,
     volumes::compare,
+    manual_mounts::compare,
     space::compare,
     kernel::compare_selinux,
     kernel::compare_modules,

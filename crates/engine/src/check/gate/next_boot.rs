@@ -4,7 +4,7 @@ use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
 use pitstop_backend::{Cluster, Hosts};
 use pitstop_domain::base::text::abbreviate;
 use pitstop_domain::cluster::host::HostReadiness;
-use pitstop_domain::cluster::host_volume::HostVolume;
+use pitstop_domain::cluster::host_volume::{HostPathUse, HostVolume};
 use pitstop_domain::cluster::next_boot::{Difference, NextBoot, Topic};
 use pitstop_domain::health::upgrade::kubelet_skew;
 use pitstop_domain::{
@@ -50,6 +50,13 @@ pub(super) async fn read_readiness(
         Err(failure) => return Ok(HostReadiness { next_boot: Err(failure), ..readiness }),
     }
 
+    if !next_boot.manual_mounts.is_empty() {
+        match Box::pin(cluster.list_host_paths(&row.name)).await {
+            Ok(uses) => stop_for_used_mounts(next_boot, &uses),
+            Err(error) => return Ok(HostReadiness { next_boot: Err(error.into()), ..readiness }),
+        }
+    }
+
     let current = Version::parse_lenient(&row.version).map(|version| version.minor);
     let Some(next) = next_boot.next_kubelet.filter(|next| Some(next.minor) != current) else {
         return Ok(readiness);
@@ -67,6 +74,20 @@ pub(super) async fn read_readiness(
         Err(error) => readiness.next_boot = Err(error.into()),
     }
     Ok(readiness)
+}
+
+/// Turns the warning about a mount that does not return into a stop, if a pod uses that mount.
+fn stop_for_used_mounts(next_boot: &mut NextBoot, uses: &[HostPathUse]) {
+    for difference in &mut next_boot.differences {
+        if !difference.is_fatal
+            && next_boot.manual_mounts.contains(&difference.subject)
+            && let Some(pod) = HostPathUse::find_user(uses, difference.subject.as_ref())
+        {
+            difference.text += &format!("; {pod} uses it");
+            difference.is_fatal = true;
+        }
+    }
+    next_boot.differences.sort_by_key(|difference| !difference.is_fatal);
 }
 
 fn offenders(node: &NodeName, next_boot: &NextBoot) -> Vec<Offender> {
