@@ -82,6 +82,7 @@ async fn launch(
     let reserved = Reservations::default();
     // Pin the first context so that `kubectl config use-context` cannot redirect a reconnect.
     let first_context = Arc::new(OnceLock::new());
+    let is_demo = demo.is_some();
     let connect: ConnectBackends = Arc::new(move |context| {
         let mut environment = Environment::clone(&environment);
         let reserved = reserved.clone();
@@ -103,6 +104,10 @@ async fn launch(
         Box::pin(async move {
             let backends = build_backends(&environment).await?;
             backends.cluster.command_target().set_default();
+            // The demo's clock can run faster than time does.
+            if !is_demo {
+                backends.cluster.set_clock();
+            }
             if is_first {
                 first_context.get_or_init(|| backends.settings.context.clone());
             }

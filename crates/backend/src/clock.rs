@@ -41,6 +41,7 @@ static ORIGIN: OnceLock<ClockOrigin> = OnceLock::new();
 
 /// What [`now`] adds to the system time, in milliseconds.
 static SERVER_OFFSET: AtomicI64 = AtomicI64::new(0);
+static MEASURED_OFFSET: parking_lot::Mutex<ClockOffset> = parking_lot::Mutex::new(ClockOffset::UNKNOWN);
 
 /// Returns the current time in milliseconds since the Unix epoch, by the clock of the API server that
 /// [`crate::Cluster::set_clock`] has chosen, if any.
@@ -51,9 +52,13 @@ pub fn now() -> Stamp {
 
 /// Corrects [`now`] by the date of a response that has just arrived.
 pub(crate) fn follow_server(date: Stamp) {
-    static OFFSET: parking_lot::Mutex<ClockOffset> = parking_lot::Mutex::new(ClockOffset::UNKNOWN);
-    let mut offset = OFFSET.lock();
+    let mut offset = MEASURED_OFFSET.lock();
     SERVER_OFFSET.store(offset.observe(date, local_now()), Ordering::Relaxed);
+}
+
+/// Lets the next response set the offset at once, because it comes from another cluster.
+pub(crate) fn change_server() {
+    *MEASURED_OFFSET.lock() = ClockOffset::UNKNOWN;
 }
 
 /// Returns the time by this machine's clock.

@@ -317,6 +317,7 @@ impl Cluster {
     /// Makes [`crate::clock::now`] follow this cluster's API server from its first response on, so that the whole
     /// process measures the cluster's timestamps by the cluster's clock.
     pub fn set_clock(&self) {
+        crate::clock::change_server();
         self.inner.sets_clock.store(true, Ordering::Relaxed);
     }
 
