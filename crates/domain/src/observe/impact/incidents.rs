@@ -16,9 +16,6 @@ pub struct UnstableApp {
     /// The reason of its last termination.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<Text>,
-    /// The hash of the pod's template. A release that replaces it ends the finding.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub revision: Option<Text>,
 }
 
 impl UnstableApp {

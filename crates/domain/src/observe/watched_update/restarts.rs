@@ -9,6 +9,7 @@ use crate::base::table::Table;
 use crate::base::time::Stamp;
 use crate::cluster::apps::Application;
 use crate::cluster::pod::PodRow;
+use crate::health::closing::Origins;
 use crate::health::record::{Trend, WorkloadHealth};
 use crate::observe::impact::{ImpactTracker, Maintenance, UnstableApp, pods_of};
 use crate::observe::timing::{BLIP, NODE_PHASE};
@@ -52,7 +53,8 @@ impl RestartCounter {
             }
 
             if let (Some(old), None) = change {
-                round.unstable.retain(|unstable| !is_released(unstable, old, pods));
+                let origins = &round.baseline.origins;
+                round.unstable.retain(|it| !is_replaced_by_release(&it.app, old, pods, origins));
             }
         }
     }
@@ -126,7 +128,6 @@ fn judge(suspect: &mut Suspect, app: Application, pod: &PodRow, round: &mut Roun
         pod: pod.key.clone(),
         restarts,
         why: pod.last_termination.clone(),
-        revision: pod.template_hash().map(Text::from),
         app,
     };
     match round.unstable.iter_mut().find(|known| known.app == found.app) {
@@ -138,11 +139,16 @@ fn judge(suspect: &mut Suspect, app: Application, pod: &PodRow, round: &mut Roun
     }
 }
 
-/// Returns whether `removed` was the last pod of the unstable revision, and another revision has followed.
-fn is_released(unstable: &UnstableApp, removed: &PodRow, pods: &Table<PodRow>) -> bool {
-    if Application::from_pod(removed).as_ref() != Some(&unstable.app) {
+/// Returns whether `removed` was the last pod of `app` from before a release.
+fn is_replaced_by_release(
+    app: &Application,
+    removed: &PodRow,
+    pods: &Table<PodRow>,
+    origins: &Origins,
+) -> bool {
+    if Application::from_pod(removed).as_ref() != Some(app) {
         return false;
     }
     let remaining = pods_of(removed, pods);
-    !remaining.is_empty() && remaining.iter().all(|pod| pod.template_hash() != unstable.revision.as_deref())
+    !remaining.is_empty() && remaining.iter().all(|pod| origins.is_release(pod))
 }
