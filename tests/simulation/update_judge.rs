@@ -33,15 +33,15 @@ pub enum Mishap {
 }
 
 impl Mishap {
-    /// Each with whether the maintenance answers for it. An agent that crashes on an untouched node is missing,
-    /// because the roll's recovery wait holds for that whatever the cause, so that its exit code shows no blame.
-    pub const ALL: [(Self, bool); 7] = [
+    /// Each with whether the maintenance answers for it.
+    pub const ALL: [(Self, bool); 8] = [
         (Self::MovedPodCrashes, true),
         (Self::CrashAfterRestartBy("pitstop"), true),
         (Self::CrashAfterRestartBy("kubectl-rollout"), false),
         (Self::ReleaseCrashes, false),
         (Self::SuccessorCrashes, true),
         (Self::AgentCrashesOn("worker-1"), true),
+        (Self::AgentCrashesOn("worker-3"), false),
         (Self::UntouchedPodCrashes, false),
     ];
 
