@@ -131,3 +131,38 @@ fn application_that_serves_is_ok_while_a_moved_pod_restarts() {
         assert_eq!(!watched.lines_with("failing").is_empty(), is_failing, "{:#?}", watched.lines);
     }
 }
+
+#[test]
+fn verdict_stays_while_the_pods_of_removed_nodes_have_no_place() {
+    let scenario = "size = { control_planes = 1, workers = 3 }\n\
+        workload = [{ kind = 'Deployment', namespace = 'shop', name = 'api', replicas = 6, cpu = '3' }]";
+    let watched = Watched::run(scenario, WatchArgs::default(), Detail::Status, HOUR / 6, async |env| {
+        let store = env.sim.store();
+        after(20).await;
+        let taint = json!([{"key": "karpenter.sh/disrupted", "effect": "NoSchedule"}]);
+        store.modify(&NODES, "", "worker-1", |node| node["spec"]["taints"] = taint).expect("a node");
+        after(2).await;
+        for pod in store.list(&PODS, Some("shop")).iter().filter(|pod| pod["spec"]["nodeName"] == "worker-1")
+        {
+            let name = pod["metadata"]["name"].as_str().expect("a name");
+            store.delete(&PODS, "shop", name, &DeleteOptions::default()).expect("a pod");
+        }
+        after(15).await;
+        store.delete(&NODES, "", "worker-1", &DeleteOptions::default()).expect("a node");
+    });
+    let last = watched.lines.last().expect("a line");
+    assert!(last.contains("failing") && last.contains("shop/api"), "{:#?}", watched.lines);
+}
+
+#[test]
+fn block_that_has_passed_quickly_is_not_stuck_again() {
+    let scenario = "size = { control_planes = 1, workers = 3 }\n\
+        actor = [{ kind = 'hand', at = '20s', work = 'upgrade', version = 'v1.35.1', pause = '6s', interval = '12s' }]\n\
+        workload = [{ kind = 'StatefulSet', namespace = 'data', name = 'log', replicas = 3, ready = '12s', \
+            labels = { moved = 'yes' }, budget = { max_unavailable = 0 } }]\n\
+        webhook = [{ name = 'mover.example', labels = { moved = 'yes' }, message = 'it will be moved', code = 500, \
+            moves = 'restart', takes = '20s' }]";
+    let watched = Watched::run(scenario, WatchArgs::default(), Detail::Status, HOUR, async |_| ());
+    let stuck = watched.lines.iter().filter(|line| line.contains("Z stuck "));
+    assert_eq!((watched.exit, stuck.count()), (Some(Exit::Done), 1), "{:#?}", watched.lines);
+}

@@ -6,18 +6,24 @@ use super::NodeTracker;
 use super::stall::Stall;
 use crate::base::text::prefixed;
 use crate::base::time::{Stamp, format_duration};
+use crate::observe::block_log::BlockLog;
 use crate::observe::timing::{POD_MOVE, QUIET};
 
-pub(super) fn drain_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
-    budget_stall(track, now)
+pub(super) fn drain_stall(track: &NodeTracker, earlier: &BlockLog, now: Stamp) -> Option<Stall> {
+    budget_stall(track, earlier, now)
         .or_else(|| tool_pod_stall(track, now))
         .or_else(|| terminating_stall(track, now))
         .or_else(|| holdout_stall(track, now))
 }
 
-fn budget_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
+fn budget_stall(track: &NodeTracker, earlier: &BlockLog, now: Stamp) -> Option<Stall> {
     let block = track.load.blocking()?;
-    if block.awaits_node || block.permanent_reason.is_none() && now.since(block.since) <= POD_MOVE {
+    // A PDB can look permanent although an unknown operator moves its pods.
+    let has_passed_soon = earlier.blocks().iter().any(|other| {
+        other.budget == block.budget && other.until < block.since && other.until.since(other.since) <= QUIET
+    });
+    let may_pass = block.permanent_reason.is_none() || has_passed_soon;
+    if block.awaits_node || may_pass && now.since(block.since) <= POD_MOVE {
         return None;
     }
 

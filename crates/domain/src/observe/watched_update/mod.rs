@@ -333,9 +333,12 @@ impl WatchedUpdate {
         self.facts().is_recognized(&self.fleet)
     }
 
-    /// Returns whether nothing but cordons and pitstop's own runs on single nodes has been observed.
+    /// Returns whether nothing but cordons, harmless removals and pitstop's own runs on single nodes has been
+    /// observed.
     pub fn is_incidental(&self) -> bool {
-        self.facts().is_incidental(&self.fleet)
+        let has_run = self.fleet.touched().any(|track| track.is_single_node_run);
+        let has_lasting_harm = self.apps.record.caused().any(|outage| !outage.is_over && outage.is_overdue);
+        self.facts().is_incidental(&self.fleet) && (has_run || !has_lasting_harm)
     }
 
     /// Returns whether the pending nodes are known, either from the target or because the driving tool marked

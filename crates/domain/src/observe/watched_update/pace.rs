@@ -1,7 +1,7 @@
 //! Determines whether a rolling update is progressing, quiet or stuck.
 
 use super::{NodePhase, NodeTracker, Stall, WatchedUpdate};
-use crate::base::text::pluralize;
+use crate::base::text::{abbreviate, pluralize};
 use crate::base::time::{Stamp, format_duration};
 use crate::observe::timing::{NODE_PHASE, NODE_UPDATE, POD_MOVE, QUIET};
 use serde::{Deserialize, Serialize};
@@ -68,8 +68,15 @@ fn usual_silence(update: &WatchedUpdate, track: &NodeTracker) -> Duration {
     }
 }
 
-/// Formats a suffix that lists the unready critical pods, or returns an empty string if there are none.
+/// Formats a suffix with what may keep the next node from starting, if anything shows that.
 fn delay_suffix(update: &WatchedUpdate) -> String {
+    let pending: Vec<&NodeTracker> = update.fleet.counted().filter(|track| track.is_pending()).collect();
+    if pending.iter().all(|track| track.was_cordoned) {
+        return format!(
+            "; cordoned before the update: {}",
+            abbreviate(pending.iter().map(|track| &track.name), 3)
+        );
+    }
     match update.census.unready_critical.as_slice() {
         [] => String::new(),
         pods => format!("; the next node may be waiting for {}", pods.join(", ")),

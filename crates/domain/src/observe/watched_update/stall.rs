@@ -114,7 +114,7 @@ impl<'a> StallFinder<'a> {
         }
 
         if is_in_drain_phase(track)
-            && let Some(stall) = drain_stall(track, now)
+            && let Some(stall) = drain_stall(track, &self.update.blocks, now)
         {
             return Some(stall);
         }
