@@ -22,6 +22,12 @@ pub(crate) struct PodAnnotations {
     safe_to_evict: Option<Text>,
     #[serde(rename = "batch.kubernetes.io/job-index-failure-count")]
     pub index_failures: Option<Text>,
+    #[serde(rename = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes")]
+    pub disposable_volumes: Option<String>,
+    #[serde(rename = "sidecar.istio.io/status")]
+    pub istio_status: Option<String>,
+    #[serde(rename = "linkerd.io/proxy-version")]
+    pub linkerd_version: Option<IgnoredAny>,
 }
 
 impl PodAnnotations {

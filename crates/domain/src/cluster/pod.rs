@@ -62,6 +62,9 @@ impl DisruptionMarker {
 /// The waiting reason of a pod whose containers are ready but whose readiness gates are not.
 pub const READINESS_GATES_NOT_READY: &str = "ReadinessGatesNotReady";
 
+/// The annotation in which a pod lists the `emptyDir` volumes that may be lost.
+pub const DISPOSABLE_VOLUMES: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
+
 /// The fields of a Pod that pitstop uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodRow {
@@ -122,7 +125,7 @@ pub struct PodSpecRow {
     pub grace_secs: i64,
     /// The hash of a static pod's manifest (annotation `kubernetes.io/config.hash`), if present.
     pub manifest: Option<String>,
-    /// Names of `emptyDir` volumes.
+    /// Names of the `emptyDir` volumes that are not declared disposable.
     pub empty_dirs: Vec<String>,
     /// `spec.priority`.
     pub priority: i32,

@@ -1,6 +1,7 @@
 //! Converts Pods to rows.
 
 mod crash;
+mod disposable;
 mod host_path;
 
 use crate::page::{ParsedPage, parse_page};
@@ -218,6 +219,8 @@ impl Wire for PodWire {
 
         let owner = metadata.owner_references.into_iter().find(|owner| owner.controller == Some(true));
         let empty_dirs = spec.volumes.iter().filter(|volume| volume.empty_dir.is_some());
+        let mut empty_dirs = sanitize_all(empty_dirs.map(|volume| volume.name.clone()));
+        disposable::remove(&mut empty_dirs, &metadata.annotations);
         Some(PodRow {
             node: spec.node_name.take().filter(|node| !node.is_empty()).map(sanitize_owned),
             phase: parse_phase(&status.phase),
@@ -257,7 +260,7 @@ impl Wire for PodWire {
                 priority: spec.priority.unwrap_or(0),
                 never_preempts: spec.preemption_policy.as_deref() == Some("Never"),
                 priority_class: sanitize_owned(spec.priority_class_name),
-                empty_dirs: sanitize_all(empty_dirs.map(|volume| volume.name.clone())),
+                empty_dirs,
                 finalizers: sanitize_all(metadata.finalizers),
                 node_selector: sanitize_labels(spec.node_selector).into(),
             }

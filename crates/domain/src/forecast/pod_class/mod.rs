@@ -3,7 +3,7 @@
 use super::options::DrainOptions;
 use crate::base::selector;
 use crate::base::time::{Stamp, format_duration};
-use crate::cluster::pod::PodRow;
+use crate::cluster::pod::{DISPOSABLE_VOLUMES, PodRow};
 use serde::{Deserialize, Serialize};
 
 /// How a drain treats a pod on the node.
@@ -95,7 +95,11 @@ fn refusal_reasons(pod: &PodRow, options: &DrainOptions) -> Vec<String> {
         return refused;
     }
     if !pod.empty_dirs.is_empty() && !options.delete_emptydir_data {
-        refused.push("has local data in emptyDir (use --delete-emptydir-data to evict)".to_owned());
+        refused.push(format!(
+            "has local data in emptyDir (use --delete-emptydir-data to evict, or annotate the pod with \
+             {DISPOSABLE_VOLUMES}={})",
+            pod.empty_dirs.join(",")
+        ));
     }
     if pod.owner.is_none() && !options.force {
         let fate = if pod.is_guard() { ", but OpenShift recreates it" } else { " and will not be recreated" };
