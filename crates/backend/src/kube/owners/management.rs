@@ -1,7 +1,7 @@
 //! Extracts who controls an object, and which tools have set the fields that pitstop may edit.
 
 use super::super::rows::sanitize_owned;
-use super::super::temporary::{LAST_APPLIED, field_state};
+use super::super::temporary::{LAST_APPLIED, field_state, last_applied};
 use super::string_or_empty;
 use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::cluster::temporary_change::{FieldState, RESTARTED_AT};
@@ -9,10 +9,12 @@ use pitstop_domain::remedy::managers::{DeployTool, Ownership};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
+const RESTART_PATH: &[&str] = &["spec", "template", "metadata", "annotations", RESTARTED_AT];
+
 /// The fields that remedies may change, each with its display name.
 const MANAGED_FIELDS: &[(&str, &[&str])] = &[
     ("spec.replicas", &["spec", "replicas"]),
-    ("spec.template", &["spec", "template", "metadata", "annotations", RESTARTED_AT]),
+    ("spec.template", RESTART_PATH),
     ("spec.minAvailable", &["spec", "minAvailable"]),
     ("spec.maxUnavailable", &["spec", "maxUnavailable"]),
     ("spec.unhealthyPodEvictionPolicy", &["spec", "unhealthyPodEvictionPolicy"]),
@@ -28,6 +30,13 @@ const TRACKING_KEYS: &[(&str, &str, DeployTool)] = &[
     ("labels", "helm.toolkit.fluxcd.io/name", DeployTool::Flux),
     ("annotations", "meta.helm.sh/release-name", DeployTool::Helm),
 ];
+
+/// Returns whether the manifest of the last client-side apply has `annotations:` without a value in its pod template.
+/// Each apply then removes all of them.
+fn erases_template_annotations(object: &Value) -> bool {
+    last_applied(object)
+        .is_some_and(|it| it.pointer("/spec/template/metadata/annotations") == Some(&Value::Null))
+}
 
 /// Extracts an object's controller, field managers and deployment tools.
 pub(in crate::kube) fn parse_management(object: &Value) -> Ownership {
@@ -48,6 +57,13 @@ pub(in crate::kube) fn parse_management(object: &Value) -> Ownership {
             } else if !is_owner && declared.is_some() && declared == value {
                 // Someone has changed the value and changed it back. The tool still declares it.
                 owners.push(client.clone());
+            }
+        }
+        if *path == RESTART_PATH && declared.is_none() {
+            // Whoever has restarted the rollout once will not object to another restart.
+            owners.retain(|owner| owner.is_applier() || owner.is_pitstop());
+            if erases_template_annotations(object) {
+                owners.extend(client.clone());
             }
         }
         if !owners.is_empty() {

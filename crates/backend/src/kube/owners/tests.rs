@@ -40,9 +40,30 @@ fn parses_field_managers_and_trackers() {
 
     let parsed = parse_management(&object);
     assert_eq!(parsed.managers["spec.replicas"], ["argocd-controller"]);
-    assert_eq!(parsed.managers["spec.template"], ["kubectl-rollout"], "only whoever writes the annotation");
+    assert!(!parsed.managers.contains_key("spec.template"));
     assert_eq!(parsed.trackers[&DeployTool::ArgoCd], "shop");
     assert_eq!(parsed.operator().unwrap().kind, "App");
+}
+
+#[test]
+fn only_a_declaration_reverts_a_restart() {
+    let is_reverted = |restarter: Option<&str>, template: Value| {
+        let manifest = json!({"spec": {"template": {"metadata": template}}}).to_string();
+        let applied = "kubectl.kubernetes.io/last-applied-configuration";
+        let mut entries = vec![json!({"manager": "argocd-controller", "operation": "Update",
+            "fieldsV1": {"f:metadata": {"f:annotations": {format!("f:{applied}"): {}}}}})];
+        entries.extend(restarter.map(|operation| {
+            json!({"manager": "argocd-server", "operation": operation, "fieldsV1": {"f:spec": {"f:template":
+                {"f:metadata": {"f:annotations": {"f:kubectl.kubernetes.io/restartedAt": {}}}}}}})
+        }));
+        let object = json!({"metadata": {"annotations": {applied: manifest}, "managedFields": entries}});
+        parse_management(&object).reverter_of("spec.template").is_some()
+    };
+
+    assert!(!is_reverted(Some("Update"), json!({})));
+    assert!(is_reverted(Some("Apply"), json!({})));
+    assert!(is_reverted(None, json!({"annotations": null})));
+    assert!(!is_reverted(None, json!({"annotations": {}})));
 }
 
 #[test]

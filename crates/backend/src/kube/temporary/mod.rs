@@ -6,7 +6,7 @@
 mod ownership;
 mod records;
 
-pub(super) use ownership::{LAST_APPLIED, field_state};
+pub(super) use ownership::{LAST_APPLIED, field_state, last_applied};
 
 use super::Cluster;
 use super::owners::{BudgetDetail, as_i32, budget_path, object_path, parse_budget_detail};

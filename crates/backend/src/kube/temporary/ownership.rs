@@ -103,7 +103,7 @@ pub(in crate::kube) fn field_state(object: &Value, path: &[&str]) -> FieldState 
     }
 }
 
-fn last_applied(object: &Value) -> Option<Value> {
+pub(in crate::kube) fn last_applied(object: &Value) -> Option<Value> {
     serde_json::from_str(object["metadata"]["annotations"][LAST_APPLIED].as_str()?).ok()
 }
 
