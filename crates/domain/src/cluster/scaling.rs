@@ -53,6 +53,8 @@ pub struct Scaling {
     pub is_restarting: bool,
     /// Whether a container has no readiness probe.
     pub lacks_probe: bool,
+    /// Whether Helm declares the count that a surge would raise.
+    pub is_helm_count: bool,
 }
 
 impl Scaling {

@@ -46,6 +46,8 @@ pub enum SurgeDetail {
     NoProbe,
     /// The pod that the controller creates between the eviction and the restore can preempt another.
     ThirdPod,
+    /// Helm declares the count, so a release meanwhile can conflict with the surge.
+    HelmCount,
 }
 
 impl Surge {

@@ -2,6 +2,7 @@
 //! take their conditions from here.
 
 use super::facts::{Autoscaler, Strategy, Workload};
+use super::managers::{DeployTool, Ownership};
 use crate::cluster::budget::Amount;
 use crate::cluster::scaling::{CountOwner, Scaling, SurgeMethod};
 
@@ -56,6 +57,7 @@ impl Workload {
             obstacle = Some(format!("an operator manages {}", self.key));
         }
 
+        let (edited, field) = self.count_field(autoscaler);
         let template_keeper = self.ownership.reverter_of("spec.template");
         Scaling {
             desired: self.replicas.unwrap_or(0),
@@ -67,6 +69,9 @@ impl Workload {
                 .or(template_keeper.map(|tool| format!("{} would revert that too", tool.name()))),
             is_restarting: self.is_rolling_out() && self.ownership.is_restarted_by_pitstop(),
             lacks_probe: !self.has_probe,
+            is_helm_count: edited
+                .manager_of(&[field])
+                .is_some_and(|manager| manager.tool == DeployTool::Helm),
         }
     }
 
@@ -179,13 +184,17 @@ impl Workload {
         Requirement { what, fit: Fit::Impossible, evidence: format!("its rollout is incomplete: {counts}") }
     }
 
-    /// Returns who else decides the count that a surge would raise.
-    pub(super) fn count_owner(&self, autoscaler: Option<&Autoscaler>) -> CountOwner {
-        let (edited, field) = match autoscaler {
+    /// Returns the field that a surge would raise, with the ownership of its object.
+    fn count_field<'a>(&'a self, autoscaler: Option<&'a Autoscaler>) -> (&'a Ownership, &'static str) {
+        match autoscaler {
             Some(autoscaler) => (&autoscaler.ownership, "spec.minReplicas"),
             None => (&self.ownership, "spec.replicas"),
-        };
+        }
+    }
 
+    /// Returns who else decides the count that a surge would raise.
+    pub(super) fn count_owner(&self, autoscaler: Option<&Autoscaler>) -> CountOwner {
+        let (edited, field) = self.count_field(autoscaler);
         if let Some(owner) = autoscaler.and_then(|autoscaler| autoscaler.ownership.operator()) {
             return CountOwner::Tool(format!("{} {} manages its autoscaler", owner.kind, owner.name));
         }
@@ -212,7 +221,6 @@ mod tests {
     use super::*;
     use crate::cluster::budget::Amount::{Percent, Pods};
     use crate::remedy::fixtures::{autoscaler, deployment, key};
-    use crate::remedy::managers::Ownership;
 
     type Edit = fn(&mut Workload);
 
@@ -276,6 +284,12 @@ mod tests {
                 |name| Autoscaler { ownership: managed("spec.minReplicas", name), ..autoscaler(None, 3) };
             workload.count_owner(of_minimum.map(with_owner).as_ref())
         };
+        let is_helm_count = |manager| {
+            Workload { ownership: managed("spec.replicas", manager), ..deployment(1) }
+                .scaling(None)
+                .is_helm_count
+        };
+        assert_eq!(["helm", "kubectl"].map(is_helm_count), [true, false]);
         assert_eq!(owner("helm", None), CountOwner::None);
         assert_eq!(owner("helm", Some("helm")), CountOwner::None);
         assert_eq!(owner("db-operator", Some("helm")), CountOwner::None);

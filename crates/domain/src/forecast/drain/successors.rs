@@ -131,11 +131,15 @@ impl<'a> DrainSimulation<'a> {
     }
 
     fn judge(&mut self, owner: &Text, row: &'a PodRow, intent: Decision) -> Surge {
+        let scaling = self.input.inspection.scaling.get(owner);
         let mut surge = match intent {
             Decision::Exclude(why) => return Surge::Excluded { why, is_foreseen: false },
             Decision::Await => self.judge_starting_replicas(row),
             Decision::Add(extra) => {
-                let surge = self.judge_successors(owner, row, extra);
+                let mut surge = self.judge_successors(owner, row, extra);
+                if scaling.is_some_and(|scaling| scaling.is_helm_count) {
+                    surge.add(SurgeDetail::HelmCount);
+                }
                 if matches!(surge, Surge::Planned { .. }) {
                     self.budgets.record_surge(row, extra);
                 }
@@ -148,7 +152,7 @@ impl<'a> DrainSimulation<'a> {
             }
         };
 
-        if self.input.inspection.scaling.get(owner).is_some_and(|scaling| scaling.lacks_probe) {
+        if scaling.is_some_and(|scaling| scaling.lacks_probe) {
             surge.add(SurgeDetail::NoProbe);
         }
 

@@ -19,6 +19,8 @@ pub struct SurgeSummary {
     pub unprobed: BTreeSet<String>,
     /// Those of them whose third pod can preempt another.
     pub preempting: BTreeSet<String>,
+    /// Those of them whose count Helm declares.
+    pub of_helm: BTreeSet<String>,
     /// Those that are drained as without the option, each with the reason.
     pub excluded: BTreeMap<String, String>,
     /// What a drain has left different from before, one clause each.
@@ -54,6 +56,9 @@ impl SurgeSummary {
         if surge.has(SurgeDetail::ThirdPod) {
             self.preempting.insert(name.clone());
         }
+        if surge.has(SurgeDetail::HelmCount) {
+            self.of_helm.insert(name.clone());
+        }
         self.covered.insert(name);
     }
 
@@ -66,6 +71,8 @@ impl SurgeSummary {
         lines.extend(name(&self.restarted).map(restart));
         let third_pod = |names| format!("briefly creates a third pod of {names}, which can preempt one more");
         lines.extend(name(&self.preempting).map(third_pod));
+        let release = |names| format!("a Helm 4 release of {names} can fail while its count is raised");
+        lines.extend(name(&self.of_helm).map(release));
         lines
     }
 
