@@ -147,9 +147,8 @@ pub(crate) struct InProgress {
 }
 
 impl InProgress {
-    /// Adds the `siblings` that are cordoned to `own`, because their pods compete for the same capacity. Each drain
-    /// gets
-    /// the same order.
+    /// Adds the `siblings` that are cordoned to `own`, because their pods compete for the same capacity.
+    /// Each drain gets the same order.
     fn with_siblings(&self, own: &[NodeName], state: &ClusterState) -> Vec<NodeName> {
         let is_cordoned = |node: &&NodeName| state.nodes.get(*node).is_some_and(|row| row.cordoned);
         let mut nodes: Vec<NodeName> =
