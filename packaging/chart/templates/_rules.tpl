@@ -80,6 +80,10 @@
   - apiGroups: ["admissionregistration.k8s.io"]
     resources: ["validatingwebhookconfigurations", "mutatingwebhookconfigurations"]
     verbs: ["get", "list"]
+  # whether a policy judges the edit of a PDB, so that a remedy without one is safer
+  - apiGroups: ["admissionregistration.k8s.io"]
+    resources: ["validatingadmissionpolicies", "validatingadmissionpolicybindings"]
+    verbs: ["list"]
   # detects other node maintenance tools, if they are installed
   - apiGroups: ["upgrade.cattle.io"]
     resources: ["plans"]

@@ -193,7 +193,7 @@ impl ApiRequest {
     pub(super) fn is_write(&self) -> bool {
         self.method != Method::GET
             && !self.path.starts_with("/apis/auth")
-            && !self.path.ends_with("?dryRun=All")
+            && !self.path.ends_with("dryRun=All")
     }
 
     /// Describes the RBAC permission that an eviction or pod deletion needs.

@@ -300,8 +300,9 @@ fn status_code(result: &Result<Response, Rejection>) -> u16 {
 }
 
 fn record_audit(api: &Api, call: &Call, result: &Result<Response, Rejection>, code: u16) {
-    // A dry run that tests a pod's admission is a read in all but its verb.
-    if !call.is_mutating() || (call.path.ends_with("/pods") && call.param("dryRun").is_some()) {
+    // A dry run that tests the admission of a pod or an edit is a read in all but its verb.
+    let tests_admission = call.path.ends_with("/pods") || call.verb == "patch";
+    if !call.is_mutating() || (tests_admission && call.param("dryRun").is_some()) {
         return;
     }
 

@@ -3,7 +3,9 @@
 //! Patches are conditional on the UID and `resourceVersion` that were read, and their responses are checked
 //! to confirm the change.
 
+mod dry_run;
 mod ownership;
+mod policies;
 mod records;
 
 pub(super) use ownership::{LAST_APPLIED, field_state, last_applied};
