@@ -6,6 +6,7 @@ use super::{budgets_on_dead_nodes, summary};
 use crate::base::ids::{BudgetKey, NodeName, PodKey};
 use crate::base::text::natural_cmp;
 use crate::base::time::Stamp;
+use crate::cluster::budget::BudgetRow;
 use crate::cluster::node::Readiness;
 use crate::cluster::state::ClusterState;
 use crate::forecast::eviction;
@@ -67,6 +68,25 @@ pub struct Block {
     pub is_node_down: bool,
 }
 
+impl Block {
+    fn new(cluster: &ClusterState, budget: &BudgetRow, node: &NodeName, now: Stamp) -> Self {
+        let mut facts = BudgetFacts::from_state(budget, cluster, now);
+        facts.evictions = cluster.inspection.evictions.clone();
+        facts.select(&Targets::OnNode(node.clone()));
+        // Whether a selector is too broad depends on the PDB's owner, which a list does not read.
+        let mut findings = detect(&facts);
+        if findings.len() > 1 {
+            findings.retain(|finding| finding.class != super::BlockClass::WideSelector);
+        }
+        Self {
+            budget: budget.key.clone(),
+            node: node.clone(),
+            is_node_down: cluster.nodes.get(node).is_some_and(|row| row.readiness == Readiness::Unknown),
+            summary: summary(&facts, &findings),
+        }
+    }
+}
+
 /// Returns the blocks of `node`, or else those of every cordoned or dead node.
 pub fn find_blocks(cluster: &ClusterState, node: Option<&NodeName>, now: Stamp) -> Vec<Block> {
     let mut blocks = Vec::new();
@@ -76,22 +96,8 @@ pub fn find_blocks(cluster: &ClusterState, node: Option<&NodeName>, now: Stamp) 
             keys.extend(budgets_blocking(cluster, &row.name));
         }
 
-        for budget in keys.iter().filter_map(|key| cluster.budgets().get(key)) {
-            let mut facts = BudgetFacts::from_state(budget, cluster, now);
-            facts.evictions = cluster.inspection.evictions.clone();
-            facts.select(&Targets::OnNode(row.name.clone()));
-            // Whether a selector is too broad depends on the PDB's owner, which a list does not read.
-            let mut findings = detect(&facts);
-            if findings.len() > 1 {
-                findings.retain(|finding| finding.class != super::BlockClass::WideSelector);
-            }
-            blocks.push(Block {
-                budget: budget.key.clone(),
-                node: row.name.clone(),
-                is_node_down: row.readiness == Readiness::Unknown,
-                summary: summary(&facts, &findings),
-            });
-        }
+        let budgets = keys.iter().filter_map(|key| cluster.budgets().get(key));
+        blocks.extend(budgets.map(|budget| Block::new(cluster, budget, &row.name, now)));
 
         for pod in cluster.pods().on_node(&row.name) {
             let answer = cluster.inspection.evictions.pods.get(&pod.key);
@@ -102,6 +108,20 @@ pub fn find_blocks(cluster: &ClusterState, node: Option<&NodeName>, now: Stamp) 
                 blocks.push(Block { budget, node: row.name.clone(), summary, is_node_down: false });
             }
         }
+    }
+    blocks
+}
+
+/// Returns the PDBs that would block a drain of `node`, or else of any node. Needs only pods and PDBs.
+pub fn find_possible_blocks(cluster: &ClusterState, node: Option<&NodeName>, now: Stamp) -> Vec<Block> {
+    let mut nodes: BTreeSet<&NodeName> = cluster.pods().all().filter_map(|pod| pod.node.as_ref()).collect();
+    nodes.retain(|name| node.is_none_or(|node| *name == node));
+
+    let mut blocks = Vec::new();
+    for node in nodes {
+        let keys = budgets_blocking(cluster, node);
+        let budgets = keys.iter().filter_map(|key| cluster.budgets().get(key));
+        blocks.extend(budgets.map(|budget| Block::new(cluster, budget, node, now)));
     }
     blocks
 }
@@ -145,8 +165,11 @@ impl BudgetFacts {
     fn infer_node(&mut self) {
         // A dead node comes second, because its pods are often why the drain of a live one is blocked.
         let is_dead = |pod: &CoveredPod| self.dead_node_of(&pod.row).is_some();
-        let is_cordoned = |pod: &CoveredPod| self.node_of(&pod.row).is_some_and(|node| node.cordoned);
-        let mut nodes = self.blocked_nodes(|pod| is_cordoned(pod) && !is_dead(pod));
+        let may_be_cordoned = |pod: &CoveredPod| match self.node_of(&pod.row) {
+            Some(node) => node.cordoned,
+            None => self.is_confined && pod.row.deleting.is_none(),
+        };
+        let mut nodes = self.blocked_nodes(|pod| may_be_cordoned(pod) && !is_dead(pod));
         if nodes.is_empty() {
             nodes = self.blocked_nodes(is_dead);
         }

@@ -14,7 +14,7 @@ use crate::cluster::apps::AppPods;
 use crate::cluster::autoscaler::{NodeProspect, Prospects};
 use crate::cluster::budget::{Amount, BudgetConstraint, BudgetRow};
 use crate::cluster::feed::TableKind;
-use crate::cluster::inspection::{EvictionAnswer, EvictionAnswers};
+use crate::cluster::inspection::{EvictionAnswer, EvictionAnswers, Inspection};
 use crate::cluster::member::Membership;
 use crate::cluster::node::{NodeRow, Readiness};
 use crate::cluster::operators::Operator;
@@ -210,6 +210,10 @@ pub struct BudgetFacts {
     pub server_minor: Fetched<u32>,
     /// The whole cluster, in which remedies are played.
     pub cluster: Fetched<Shared<ClusterState>>,
+    /// Whether the user may not list the nodes, or the pods of other namespaces.
+    pub is_confined: bool,
+    /// What was read about the replacements, if there is no `cluster` to hold it.
+    pub lone_inspection: Shared<Inspection>,
     /// The pods of the namespace if a known operator manages a covered pod, which may have standbys under
     /// another PDB.
     pub peers: Vec<Shared<PodRow>>,
@@ -263,8 +267,14 @@ impl BudgetFacts {
             is_namespace_terminating: Err(unread()),
             server_minor: Err(unread()),
             cluster: Err(unread()),
+            is_confined: false,
+            lone_inspection: Shared::default(),
             peers: peers.cloned().collect(),
         }
+    }
+
+    pub(super) fn inspection(&self) -> &Inspection {
+        self.cluster.as_ref().map_or(&self.lone_inspection, |cluster| &cluster.inspection)
     }
 
     /// Returns whether the PDB's status is unreliable because it is outdated, was not computed, or the

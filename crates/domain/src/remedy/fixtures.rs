@@ -105,6 +105,8 @@ pub fn facts(demand: BudgetConstraint, replicas: i32) -> BudgetFacts {
         is_namespace_terminating: Ok(false),
         server_minor: Ok(34),
         cluster: Err("not built".into()),
+        is_confined: false,
+        lone_inspection: crate::base::shared::Shared::default(),
         peers: Vec::new(),
         prospects: std::collections::BTreeMap::new(),
         budget,

@@ -61,3 +61,10 @@ pub fn rollout_status(workload: &Workload) -> String {
 pub fn watch(facts: &BudgetFacts) -> String {
     crate::cmd!("kubectl -n {} get pdb {} -w", facts.budget.key.namespace, facts.budget.key.name)
 }
+
+/// Formats a command that ends once the PDB allows one disruption.
+pub fn wait_for_disruption(facts: &BudgetFacts) -> String {
+    let key = &facts.budget.key;
+    let condition = "--for=jsonpath={.status.disruptionsAllowed}=1";
+    crate::cmd!("kubectl -n {} wait pdb {} {}", key.namespace, key.name, condition)
+}

@@ -25,7 +25,7 @@ pub mod reconciler;
 pub mod scaling;
 
 pub use ahead::PendingNodes;
-pub use block::{Block, NodeChoice, Targets, budgets_blocking, find_blocks};
+pub use block::{Block, NodeChoice, Targets, budgets_blocking, find_blocks, find_possible_blocks};
 pub use class::{BlockClass, BlockFinding, Waiting};
 pub use consent::{Consent, Risk};
 pub use detect::{detect, is_blocking};
@@ -250,6 +250,9 @@ pub struct Analysis {
     /// Whether a new pod could start on the node itself, because it is not cordoned yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_node_schedulable: bool,
+    /// Whether the user cannot see the rest of the cluster, so that every remedy is only printed as commands.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_confined: bool,
     /// The pods that `out-of-service` releases, if they are on another node than the targets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stranded: Vec<PodToMove>,
@@ -421,6 +424,7 @@ pub fn analyze(facts: &BudgetFacts) -> Analysis {
             .targets()
             .filter_map(|pod| facts.node_of(&pod.row))
             .any(|node| !node.cordoned && node.is_ready()),
+        is_confined: facts.is_confined,
         stranded: others.filter(|pod| Some(&pod.node) == dead_node).collect(),
         offers,
         notes,

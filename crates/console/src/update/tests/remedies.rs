@@ -42,6 +42,7 @@ fn send_diagnosis(model: &mut Model, budget: &BudgetKey, remedy: Remedy) {
         "commands": [], "traps": [], "restores": "the budget",
     });
     let analysis = Analysis {
+        is_confined: false,
         pending: pitstop_domain::remedy::PendingNodes::default(),
         budget: budget.clone(),
         at: model.now,

@@ -5,7 +5,9 @@ use crate::base::text::{abbreviate, join};
 use crate::cluster::inspection::Hazard;
 use crate::cluster::operators::Operator;
 use crate::cluster::pod::PodRow;
-use crate::forecast::drain::{ForecastInput, RemedyForecast, RemedyStep, Replacement, data_warnings, play};
+use crate::forecast::drain::{
+    ForecastInput, RemedyForecast, RemedyStep, Replacement, data_warnings, play, quota_shortage,
+};
 use crate::health::gate::GateId;
 use crate::remedy::Remedy;
 use crate::remedy::facts::Fetched;
@@ -26,6 +28,16 @@ impl Diagnosis<'_> {
         let mut victims =
             forecast.preempts.iter().filter_map(|victim| cluster.pods().rows().get(&victim.pod));
         forecast.replacement == Replacement::Elsewhere && victims.any(|victim| repels(victim) || repels(pod))
+    }
+
+    /// Returns why no extra pod like `pod` could start, as far as its namespace shows.
+    fn why_no_extra_pod(&self, pod: &PodRow) -> Option<String> {
+        let inspection = self.facts.inspection();
+        let mut quotas = inspection.quotas.iter().flatten();
+        match quotas.find(|quota| !quota_shortage(inspection, quota, pod, 1).is_empty()) {
+            Some(quota) => Some(format!("it exceeds ResourceQuota {}", quota.name)),
+            None => inspection.start_failure(&pod.key).cloned(),
+        }
     }
 
     pub(super) fn play(&self, steps: &[RemedyStep<'_>]) -> Fetched<RemedyForecast> {
@@ -51,6 +63,9 @@ impl Offer {
 
         let has_claims = moved.iter().any(|pod| !pod.claims.is_empty());
         self.conditions.push(match &forecast {
+            Err(_) if let Some(why) = moved.iter().find_map(|pod| diagnosis.why_no_extra_pod(pod)) => {
+                Condition::new(COMPLETES, Met::No, format!("a new pod could not start: {why}"))
+            }
             Err(why) if has_claims => {
                 Condition::new(COMPLETES, Met::No, format!("could not check its volumes: {why}"))
             }
@@ -127,7 +142,11 @@ impl Offer {
             }
         }
 
+        let start_failure = pods.iter().find_map(|pod| diagnosis.facts.inspection().start_failure(&pod.key));
         match &forecast {
+            Err(_) if let Some(why) = start_failure => {
+                self.needs.add(GateId::CannotStart, format!("its replacement would not start: {why}"));
+            }
             Err(why) => self.conditions.push(Condition::new("the pod can run again", Met::Unknown, why)),
             Ok(RemedyForecast { replacement, .. }) => match loss_finding(replacement) {
                 Some(finding) => self.needs.add(finding, replacement.warning().unwrap_or_default()),
@@ -150,9 +169,7 @@ impl Offer {
             self.needs.delete_emptydir_data = moved.iter().any(|pod| !pod.empty_dirs.is_empty());
         }
         for pod in moved {
-            if let Ok(cluster) = &diagnosis.facts.cluster
-                && let Some(Hazard::DataLoss(why)) = cluster.inspection.hazards.get(&pod.key)
-            {
+            if let Some(Hazard::DataLoss(why)) = diagnosis.facts.inspection().hazards.get(&pod.key) {
                 self = self.require("no data is destroyed", false, why);
             }
         }
