@@ -49,6 +49,10 @@ pub struct Scaling {
     pub count: CountOwner,
     /// Why its rollout must not be restarted.
     pub no_restart: Option<String>,
+    /// What the API server has denied in a dry run of a higher count and its undo.
+    pub raise_denial: Option<String>,
+    /// The same for a restart.
+    pub restart_denial: Option<String>,
     /// Whether it is in a rollout that a restart by pitstop may have begun.
     pub is_restarting: bool,
     /// Whether a container has no readiness probe.
@@ -65,12 +69,9 @@ impl Scaling {
             return Err(why.clone());
         }
 
-        let mut no_restart = self.no_restart.as_deref();
+        let mut no_restart = self.why_not_restarted();
         if !may_replace_all {
             no_restart = no_restart.or(Some("some of its pods stay where they are"));
-        }
-        if matches!(self.count, CountOwner::Controller(_)) {
-            no_restart = Some("that controller may revert it too");
         }
 
         match (self.why_not_raised(extra), no_restart) {
@@ -83,15 +84,33 @@ impl Scaling {
         }
     }
 
-    /// Returns why a count that is higher by `extra` would not last.
+    /// Returns why a count that is higher by `extra` would not last, or could not be restored.
     pub fn why_not_raised(&self, extra: i32) -> Option<String> {
-        match (&self.count, self.max) {
-            (CountOwner::Tool(why) | CountOwner::Controller(why), _) => Some(why.clone()),
-            (_, Some(max)) if self.desired + extra > max => {
-                Some(format!("its autoscaler allows at most {max}"))
+        match &self.count {
+            CountOwner::Tool(why) | CountOwner::Controller(why) => Some(why.clone()),
+            CountOwner::None | CountOwner::Contested if extra == 0 => self.why_over_maximum(0),
+            CountOwner::None | CountOwner::Contested => {
+                self.why_over_maximum(extra).or(self.raise_denial.clone())
             }
-            _ => None,
         }
+    }
+
+    pub(crate) fn why_over_maximum(&self, extra: i32) -> Option<String> {
+        let max = self.max.filter(|max| self.desired + extra > *max)?;
+        Some(format!("its autoscaler allows at most {max}"))
+    }
+
+    fn why_not_restarted(&self) -> Option<&str> {
+        if matches!(self.count, CountOwner::Controller(_)) {
+            return Some("that controller may revert it too");
+        }
+        self.no_restart.as_deref().or(self.restart_denial.as_deref())
+    }
+
+    /// Returns whether [`Self::choose`] would find a way if the API server denied nothing.
+    pub fn has_way_without_denials(&self, extra: i32, may_replace_all: bool) -> bool {
+        let allowed = Self { raise_denial: None, restart_denial: None, ..self.clone() };
+        allowed.choose(extra, may_replace_all).is_ok()
     }
 
     /// Returns whether [`Self::choose`] can choose a restart, so that the permission for one matters.

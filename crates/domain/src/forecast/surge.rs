@@ -120,6 +120,8 @@ pub enum Decision {
     /// Waits for a replica that the workload already lacks. Another would only fail alike.
     Await,
     Exclude(String),
+    /// Keeps the pod, because the API server denies the edit that would start its successor.
+    Fail(String),
 }
 
 impl Need {
@@ -184,6 +186,7 @@ impl Need {
         }
 
         match way {
+            Err(why) if scaling.has_way_without_denials(extra, self.is_whole) => Decision::Fail(why),
             Err(why) => Decision::Exclude(why),
             _ if self.ready < desired => {
                 Decision::Exclude(format!("only {} of its {desired} replicas are Ready", self.ready))
@@ -211,7 +214,7 @@ fn pods_for_budget(pod: &PodRow, neighbors: &[Neighbor<'_>], cluster: &ClusterSt
 }
 
 /// Returns why a second copy of `pod` must not run, or would not run elsewhere, as far as the pod shows.
-fn overlap_reason(pod: &PodRow, names_node: bool) -> Option<&'static str> {
+pub(crate) fn overlap_reason(pod: &PodRow, names_node: bool) -> Option<&'static str> {
     if pod.owner_kind() == "StatefulSet" {
         Some("it is a StatefulSet")
     } else if !matches!(pod.owner_kind(), "ReplicaSet" | "ReplicationController")

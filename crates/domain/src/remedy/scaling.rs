@@ -5,6 +5,7 @@ use super::facts::{Autoscaler, Strategy, Workload};
 use super::managers::{DeployTool, Ownership};
 use crate::cluster::budget::Amount;
 use crate::cluster::scaling::{CountOwner, Scaling, SurgeMethod};
+use crate::cluster::temporary_change::{EditTrace, TemporaryChange};
 
 /// The annotation by which a workload asks never to run a second copy.
 pub const NO_SURGE: &str = "pitstop.dev/no-surge";
@@ -44,26 +45,29 @@ impl Workload {
         rollout.observed < rollout.generation || rollout.replicas > self.replicas.unwrap_or(0) || has_old_pods
     }
 
-    /// Judges the workload for a move that no user reviews, so whatever a remedy only warns about is an obstacle.
+    /// Judges the workload for a move that no user reviews.
     pub fn scaling(&self, autoscaler: Option<&Autoscaler>) -> Scaling {
+        let mut scaling = self.reviewed_scaling(autoscaler);
+        // The strategy of a custom kind is unknown.
+        if scaling.obstacle.is_none() && !self.key.as_owner().is_builtin() {
+            scaling.obstacle = Some(format!("an operator manages {}", self.key));
+        }
+        scaling
+    }
+
+    /// Judges the workload for a recommendation.
+    pub(super) fn reviewed_scaling(&self, autoscaler: Option<&Autoscaler>) -> Scaling {
         let first_unmet = |way| {
             let unmet = self.requirements(way).into_iter().find(|requirement| requirement.fit != Fit::Met);
             unmet.map(|requirement| requirement.evidence)
         };
-
-        let mut obstacle = first_unmet(SurgeMethod::Raise);
-        // The strategy of a custom kind is unknown.
-        if obstacle.is_none() && !self.key.as_owner().is_builtin() {
-            obstacle = Some(format!("an operator manages {}", self.key));
-        }
 
         let (edited, field) = self.count_field(autoscaler);
         let template_keeper = self.ownership.reverter_of("spec.template");
         Scaling {
             desired: self.replicas.unwrap_or(0),
             max: autoscaler.map(|autoscaler| autoscaler.max),
-            obstacle,
-            denial: None,
+            obstacle: first_unmet(SurgeMethod::Raise),
             count: self.count_owner(autoscaler),
             no_restart: first_unmet(SurgeMethod::Restart)
                 .or(template_keeper.map(|tool| format!("{} would revert that too", tool.name()))),
@@ -72,6 +76,29 @@ impl Workload {
             is_helm_count: edited
                 .manager_of(&[field])
                 .is_some_and(|manager| manager.tool == DeployTool::Helm),
+            ..Scaling::default()
+        }
+    }
+
+    /// Returns the edit that would give the workload `extra` pods.
+    pub fn surge_change(&self, extra: i32) -> TemporaryChange {
+        let before = self.replicas.unwrap_or(0);
+        let (ours, trace) = (before + extra, Box::default());
+        match &self.autoscaler {
+            Ok(Some(it)) => {
+                TemporaryChange::HpaRaised { autoscaler: it.key.clone(), before: it.min, ours, trace }
+            }
+            _ => TemporaryChange::OwnerScaled { owner: self.key.clone(), before, ours, trace },
+        }
+    }
+
+    /// Returns the edit that would restart its rollout at the time `stamp`.
+    pub fn restart_change(&self, stamp: String) -> TemporaryChange {
+        TemporaryChange::Restarting {
+            owner: self.key.clone(),
+            before: self.restarted_at.clone(),
+            ours: stamp,
+            trace: Box::new(EditTrace { release: self.release.clone(), ..EditTrace::default() }),
         }
     }
 
@@ -185,7 +212,10 @@ impl Workload {
     }
 
     /// Returns the field that a surge would raise, with the ownership of its object.
-    fn count_field<'a>(&'a self, autoscaler: Option<&'a Autoscaler>) -> (&'a Ownership, &'static str) {
+    pub(super) fn count_field<'a>(
+        &'a self,
+        autoscaler: Option<&'a Autoscaler>,
+    ) -> (&'a Ownership, &'static str) {
         match autoscaler {
             Some(autoscaler) => (&autoscaler.ownership, "spec.minReplicas"),
             None => (&self.ownership, "spec.replicas"),

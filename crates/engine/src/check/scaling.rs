@@ -2,6 +2,7 @@
 
 use super::forecast::DrainForecast;
 use futures::{StreamExt, TryStreamExt};
+use pitstop_backend::clock::{now, rfc3339};
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::cluster::inspection::Scaling;
 use pitstop_domain::cluster::pod::Owner;
@@ -75,14 +76,17 @@ pub(crate) async fn read_one(
     if scaling.choose(0, false).is_ok() {
         scaling.denial = find_denial(cluster, &workload).await?;
     }
+    // A dry run that fails is no denial. The surge repeats it just before its edit.
+    if scaling.denial.is_none() && scaling.choose(1, false).is_ok() {
+        scaling.raise_denial = cluster.try_change(&workload.surge_change(1)).await.unwrap_or_default();
+    }
     if scaling.may_restart() {
-        let key = &workload.key;
-        if cluster
-            .review_object_access(("patch", "apps", "deployments"), namespace, &key.name)
-            .await?
-            .is_some()
-        {
+        let rule = ("patch", "apps", "deployments");
+        if cluster.review_object_access(rule, namespace, &workload.key.name).await?.is_some() {
             scaling.no_restart = Some("your role may not patch Deployments".to_owned());
+        } else {
+            let restart = workload.restart_change(rfc3339(now()));
+            scaling.restart_denial = cluster.try_change(&restart).await.unwrap_or_default();
         }
     }
     Ok((Some(workload), scaling))

@@ -134,6 +134,7 @@ impl<'a> DrainSimulation<'a> {
         let scaling = self.input.inspection.scaling.get(owner);
         let mut surge = match intent {
             Decision::Exclude(why) => return Surge::Excluded { why, is_foreseen: false },
+            Decision::Fail(why) => Surge::Fails { why },
             Decision::Await => self.judge_starting_replicas(row),
             Decision::Add(extra) => {
                 let mut surge = self.judge_successors(owner, row, extra);

@@ -2,13 +2,13 @@
 //! rolled back.
 
 use super::surge::target_workload;
-use super::temporary::{RevertOutcome, overwritten};
+use super::temporary::{self, RevertOutcome, overwritten};
 use super::wait::{self, Wait};
 use super::{WAIT_TIMEOUT, fetch_facts, ownership, planned_resolution};
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::Error;
 use pitstop_backend::clock::{now, rfc3339};
-use pitstop_domain::cluster::temporary_change::{EditTrace, ObjectKey};
+use pitstop_domain::cluster::temporary_change::ObjectKey;
 use pitstop_domain::remedy::facts::Workload;
 use pitstop_domain::{Change, Failure, Outcome, TemporaryChange};
 use std::time::Duration;
@@ -41,13 +41,7 @@ pub(super) async fn restart_rollout(ctx: &StepContext) -> StepResult {
 /// Restarts the rollout of `workload`, as a temporary change.
 pub(crate) async fn start(ctx: &StepContext, workload: &Workload) -> Result<TemporaryChange, Failure> {
     let (key, stamp) = (&workload.key, rfc3339(now()));
-    let temporary = TemporaryChange::Restarting {
-        owner: key.clone(),
-        before: workload.restarted_at.clone(),
-        ours: stamp.clone(),
-        trace: Box::new(EditTrace { release: workload.release.clone(), ..EditTrace::default() }),
-    };
-    let temporary = ownership::trace(ctx, temporary).await?;
+    let temporary = temporary::prepare(ctx, workload.restart_change(stamp.clone())).await?;
 
     let change = Change::Borrow(temporary.clone());
     ctx.retry("restarting the rollout", || async {

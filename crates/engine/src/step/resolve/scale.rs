@@ -1,7 +1,7 @@
 //! Raises a workload's replica count, or its autoscaler's minimum, as a temporary change.
 
-use super::temporary::{find_overwrite, overwritten};
-use super::{ownership, record};
+use super::record;
+use super::temporary::{find_overwrite, overwritten, prepare};
 use crate::context::StepContext;
 use pitstop_backend::Error;
 use pitstop_domain::cluster::temporary_change::{EditTrace, RecordSite};
@@ -53,7 +53,7 @@ async fn scale_up(
     let original = ctx.retry("reading the replica count", || cluster.fetch_scale(owner)).await?;
     let (before, surged) = (original.replicas, original.replicas + delta);
     let change = TemporaryChange::OwnerScaled { owner: owner.clone(), before, ours: surged, trace };
-    let change = ownership::trace(ctx, change).await?;
+    let change = prepare(ctx, change).await?;
 
     let mutation = Change::Borrow(change.clone());
     ctx.retry("scaling up", || async {
@@ -89,7 +89,7 @@ async fn raise_min_replicas(
     trace.target = Some((workload.key.clone(), replicas));
     let change =
         TemporaryChange::HpaRaised { autoscaler: key.clone(), before: original.min, ours: surged, trace };
-    let change = ownership::trace(ctx, change).await?;
+    let change = prepare(ctx, change).await?;
 
     let mutation = Change::Borrow(change.clone());
     ctx.retry("raising the autoscaler's minReplicas", || async {

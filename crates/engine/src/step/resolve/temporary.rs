@@ -10,6 +10,7 @@ use pitstop_domain::{BudgetSpec, Change, Failure, FailureKind, Outcome, Temporar
 use std::time::Duration;
 
 const REVERT_TIMEOUT: Duration = Duration::from_mins(1);
+const DRY_RUN_ATTEMPTS: u32 = 3;
 
 /// The result of reverting a temporary change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +23,24 @@ pub(super) enum RevertOutcome {
     Superseded(String),
     /// Someone has since chosen or built on the value that the run set, so it stays. Holds the explanation.
     Claimed(String),
+}
+
+/// Completes a change that is about to be made. Fails if the API server would deny it or its undo.
+pub(super) async fn prepare(ctx: &StepContext, change: TemporaryChange) -> Result<TemporaryChange, Failure> {
+    for attempt in 1..=DRY_RUN_ATTEMPTS {
+        match Box::pin(ctx.cluster().try_change(&change)).await {
+            Ok(None) => break,
+            Ok(Some(denial)) => {
+                let hint = "choose a remedy without that edit, or ask the policy's owner for an exception";
+                return Err(Failure::new(FailureKind::Denied, denial).with_hint(hint));
+            }
+            // The edit itself reports these.
+            Err(error) if matches!(error.kind, FailureKind::Forbidden | FailureKind::NotFound) => break,
+            Err(_) if attempt < DRY_RUN_ATTEMPTS => ctx.sleep_poll_interval().await,
+            Err(error) => ctx.warn(format!("not checked: whether the edit can be undone ({error})")).await,
+        }
+    }
+    ownership::trace(ctx, change).await
 }
 
 /// Temporarily changes a PDB's spec.
@@ -43,7 +62,7 @@ pub(super) async fn change_budget(
         trace: Box::default(),
     };
 
-    let change = Change::Borrow(ownership::trace(ctx, temporary).await?);
+    let change = Change::Borrow(prepare(ctx, temporary).await?);
     let cluster = ctx.cluster();
     ctx.retry("updating the PDB", || async {
         let current = cluster.fetch_budget(&original.row.key).await?;
@@ -119,7 +138,10 @@ pub(super) async fn revert_all(ctx: &StepContext, result: StepResult) -> StepRes
     for change in ctx.checkpoint().pending_reverts.into_iter().rev() {
         match tokio::time::timeout(REVERT_TIMEOUT, revert(ctx, &change)).await {
             Ok(Ok(text)) => messages.push(text),
-            Ok(Err(failure)) => return Err(revert_failure(result, &change, &failure.to_string())),
+            Ok(Err(failure)) => {
+                let hint = revert_hint(&change, &failure);
+                return Err(revert_failure(result, &change, &failure.to_string()).with_hint(hint));
+            }
             Err(_) => return Err(revert_failure(result, &change, "no response within 1m")),
         }
     }
@@ -144,6 +166,14 @@ fn revert_failure(result: StepResult, change: &TemporaryChange, reason: &str) ->
     };
     let cause = format!("{}: not reverted yet ({reason})", change.describe());
     failure.with_cause(cause).with_hint(change.revert_command())
+}
+
+fn revert_hint(change: &TemporaryChange, failure: &Failure) -> String {
+    // The rollback of a restart also fails in this way if it does not complete.
+    if failure.kind == FailureKind::Refused && !matches!(change, TemporaryChange::Restarting { .. }) {
+        return format!("ask the policy's owner for an exception, then run {}", change.revert_command());
+    }
+    change.revert_command()
 }
 
 /// Reverts one temporary change, retrying transient errors, and returns a description of what was done.
@@ -177,7 +207,10 @@ pub async fn revert(ctx: &StepContext, change: &TemporaryChange) -> Result<Strin
         Err(failure) if failure.kind == FailureKind::NotFound => {
             (format!("{}: no longer exists", change.summary()), false)
         }
-        Err(failure) => return Err(failure.with_hint(change.revert_command())),
+        Err(failure) => {
+            let hint = revert_hint(change, &failure);
+            return Err(failure.with_hint(hint));
+        }
     };
 
     // The change stays pending until here, so that a resume or an abort returns the field after a kill.

@@ -15,7 +15,7 @@ use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::forecast::surge::{Decision, Need};
 use pitstop_domain::remedy::facts::Workload;
 use pitstop_domain::run::progress::note::NoteTopic;
-use pitstop_domain::{BudgetKey, Failure, GateId, NodeName, PodRow, TemporaryChange, Text};
+use pitstop_domain::{BudgetKey, Failure, FailureKind, GateId, NodeName, PodRow, TemporaryChange, Text};
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -248,6 +248,7 @@ impl Task<'_> {
         let Decided { decision, node, workload, ready_elsewhere } = decided;
         match (decision, workload) {
             (Decision::Exclude(why), _) => Ok(Attempt::Excluded(why)),
+            (Decision::Fail(why), _) => Err(Failure::new(FailureKind::Denied, why)),
             (_, None) => bail!(Unexpected, "its workload could not be read"),
             (Decision::Await, Some(workload)) => {
                 self.await_successors(&Goal::any_ready_replica(&workload)).await.map(|()| Attempt::NotNeeded)
@@ -400,9 +401,11 @@ impl Task<'_> {
             return Ok(false);
         }
 
-        let read = || scaling::read_one(self.ctx.cluster(), &pod.key.namespace, owner);
-        let (_, scaling) = self.ctx.retry("reading the workload", read).await?;
-        Ok(scaling.desired <= need.ready)
+        let read = || self.ctx.cluster().fetch_workload(&pod.key.namespace, owner);
+        match self.ctx.retry("reading the workload", read).await {
+            Err(failure) if failure.kind == FailureKind::NotFound => Ok(true),
+            workload => Ok(workload?.replicas.unwrap_or(0) <= need.ready),
+        }
     }
 
     async fn why_not_serving(&self, sighting: &Sighting, goal: &Goal<'_>) -> Result<Option<String>, Failure> {
