@@ -242,6 +242,7 @@ async fn remedy_that_starts_a_second_copy_is_recommended_only_if_surge_would() {
         ("", false, Remedy::Surge),
         ("max_surge = 0\nmax_unavailable = 1", false, Remedy::Relax),
         ("", true, Remedy::Relax),
+        ("tolerates = ['*']", false, Remedy::Relax),
     ] {
         let env = cluster_as(None, &app("web", &format!("budget = {{ min_available = 1 }}\n{extra}"))).await;
         let annotations = json!({"pitstop.dev/no-surge": is_opted_out.to_string()});

@@ -223,7 +223,7 @@ impl Workload {
     }
 
     /// Returns who else decides the count that a surge would raise.
-    pub(super) fn count_owner(&self, autoscaler: Option<&Autoscaler>) -> CountOwner {
+    fn count_owner(&self, autoscaler: Option<&Autoscaler>) -> CountOwner {
         let (edited, field) = self.count_field(autoscaler);
         if let Some(owner) = autoscaler.and_then(|autoscaler| autoscaler.ownership.operator()) {
             return CountOwner::Tool(format!("{} {} manages its autoscaler", owner.kind, owner.name));

@@ -1,10 +1,12 @@
-//! Remedies that start replacement pods first: scaling up the workload, or restarting its rollout.
+//! Remedies that start replacement pods first: scaling up the workload, or restarting its rollout. One is
+//! recommended only if `--surge` could choose it, or once the tool that would revert it is suspended.
 
 use super::{Condition, Diagnosis, Met, Offer, surge_size};
 use crate::base::text::pluralize;
 use crate::cluster::pod::PodRow;
 use crate::cluster::scaling::{CountOwner, SurgeMethod};
 use crate::forecast::drain::RemedyStep;
+use crate::forecast::surge::overlap_reason;
 use crate::remedy::class::BlockClass;
 use crate::remedy::facts::{Autoscaler, Workload};
 use crate::remedy::scaling::Fit;
@@ -24,7 +26,7 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
     offer.surge = Some(delta);
     let Ok(Some(workload)) = diagnosis.workload() else { return Some(offer) };
 
-    offer = offer.with_requirements(workload, SurgeMethod::Raise);
+    offer = offer.with_requirements(diagnosis, workload, SurgeMethod::Raise, delta);
     // Never write a replica count that was not read or that an operator manages.
     let can_scale = workload.is_scalable && workload.ownership.operator().is_none();
     if !can_scale {
@@ -43,7 +45,6 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
             format!("{} of {}", row.healthy, diagnosis.facts.expected()),
         )
         .adding_pods(diagnosis, &surge_steps(&targets, delta), &targets)
-        .with_condition(check_readiness_probe(workload))
         .with_warning(format!("the application must support running {count} at once (no singleton lock)"));
 
     let no_autoscaler = "no autoscaler removes the extra pods";
@@ -51,7 +52,6 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
         Err(reason) => offer.with_condition(Condition::new(no_autoscaler, Met::Unknown, reason)),
         Ok(None) => offer
             .require(no_autoscaler, true, "no autoscaler targets it")
-            .with_manager_check(&workload.ownership, "spec.replicas", &workload.key.namespace)
             .with_commands([kubectl::scale(workload, replicas, surged), kubectl::rollout_status(workload)]),
         Ok(Some(autoscaler)) => raise_min_replicas(offer, workload, autoscaler, surged),
     };
@@ -85,24 +85,11 @@ fn min_replicas_command(autoscaler: &Autoscaler, min: Option<i32>) -> String {
 
 /// Amends the offer to raise the autoscaler's minimum, because the autoscaler would undo manual scaling at
 /// its next sync (15s).
-fn raise_min_replicas(mut offer: Offer, workload: &Workload, autoscaler: &Autoscaler, desired: i32) -> Offer {
-    let reason = format!("{} allows at most {}", autoscaler.key.name, autoscaler.max);
-    let operator = autoscaler.ownership.operator();
-    if let Some(owner) = operator {
-        offer.reverted_by = Some(format!("{} {}", owner.kind, owner.name));
-        let message = format!("{} {} manages the autoscaler", owner.kind, owner.name);
-        offer.conditions.push(Condition::new("no operator reverts minReplicas", Met::Unknown, message));
-    }
-
-    if workload.count_owner(Some(autoscaler)) == CountOwner::Contested {
-        offer = offer.with_manager_check(&workload.ownership, "spec.replicas", &workload.key.namespace);
-    }
-
+fn raise_min_replicas(offer: Offer, workload: &Workload, autoscaler: &Autoscaler, desired: i32) -> Offer {
+    let has_operator = autoscaler.ownership.operator().is_some();
     offer
-        .require(&format!("the autoscaler allows scaling to {desired}"), desired <= autoscaler.max, reason)
-        .with_manager_check(&autoscaler.ownership, "spec.minReplicas", &autoscaler.key.namespace)
         .with_commands([min_replicas_command(autoscaler, Some(desired)), kubectl::rollout_status(workload)])
-        .warn_if(operator.is_some(), "with KEDA, raise minReplicaCount on the ScaledObject instead")
+        .warn_if(has_operator, "with KEDA, raise minReplicaCount on the ScaledObject instead")
         .with_warning(
             "the autoscaler would undo manual scaling, so minReplicas is raised temporarily instead; it removes the \
              extra pod in its own time",
@@ -121,29 +108,73 @@ fn check_single_workload(diagnosis: &Diagnosis<'_>) -> Condition {
 }
 
 impl Offer {
-    fn with_requirements(mut self, workload: &Workload, way: SurgeMethod) -> Self {
+    /// Adds what `--surge` requires of a workload that gets `extra` pods in this `way`.
+    fn with_requirements(
+        mut self,
+        diagnosis: &Diagnosis<'_>,
+        workload: &Workload,
+        way: SurgeMethod,
+        extra: i32,
+    ) -> Self {
         for requirement in workload.requirements(way) {
             let met = match requirement.fit {
                 Fit::Met => Met::Yes,
                 Fit::Impossible => Met::No,
-                Fit::Unwanted => {
-                    self.objection = Some(requirement.evidence.clone());
-                    Met::Unknown
-                }
+                Fit::Unwanted => Met::Unknown,
             };
             self.conditions.push(Condition::new(requirement.what, met, requirement.evidence));
         }
-        self
-    }
-}
 
-fn check_readiness_probe(workload: &Workload) -> Condition {
-    let (met, reason) = if workload.has_probe {
-        (Met::Yes, "")
-    } else {
-        (Met::Unknown, "a container has no readiness probe")
-    };
-    Condition::new("the new pod serves once it is Ready", met, reason)
+        let autoscaler = workload.autoscaler.as_ref().ok().and_then(Option::as_ref);
+        let scaling = workload.reviewed_scaling(autoscaler);
+        let names_node = |pod: &PodRow| diagnosis.facts.inspection().names_node(&pod.key);
+        let of_pod = diagnosis.targets().find_map(|pod| overlap_reason(&pod.row, names_node(&pod.row)));
+        if let (None, Some(why)) = (&scaling.obstacle, of_pod) {
+            self.conditions.push(Condition::new(
+                "a second copy may run, and runs elsewhere",
+                Met::Unknown,
+                why,
+            ));
+        }
+        self.objection = scaling.obstacle.clone().or(of_pod.map(str::to_owned));
+
+        let (met, reason) = if scaling.lacks_probe {
+            (Met::Unknown, "a container has no readiness probe")
+        } else {
+            (Met::Yes, "")
+        };
+        self.conditions.push(Condition::new("the new pod serves once it is Ready", met, reason));
+
+        let namespace = &workload.key.namespace;
+        let (edited, field) = workload.count_field(autoscaler);
+        match (way, &scaling.count) {
+            // Nothing shows which fields an unknown controller enforces.
+            (SurgeMethod::Restart, CountOwner::Controller(why)) => {
+                self.reverted_by = edited.reverter_of(field).map(|manager| manager.name().to_owned());
+                self.with_condition(Condition::new("no controller reverts the restart", Met::Unknown, why))
+            }
+            (SurgeMethod::Restart, _) => {
+                self.with_manager_check(&workload.ownership, "spec.template", namespace)
+            }
+            (SurgeMethod::Raise, count) => {
+                if let Some(why) = scaling.why_over_maximum(extra) {
+                    self = self.require("its autoscaler allows the extra pods", false, why);
+                }
+                if let (Some(owner), CountOwner::Tool(why)) = (edited.operator(), count) {
+                    self.reverted_by = Some(format!("{} {}", owner.kind, owner.name));
+                    self.conditions.push(Condition::new(
+                        "no operator reverts minReplicas",
+                        Met::Unknown,
+                        why,
+                    ));
+                }
+                if *count == CountOwner::Contested {
+                    self = self.with_manager_check(&workload.ownership, "spec.replicas", namespace);
+                }
+                self.with_manager_check(edited, field, namespace)
+            }
+        }
+    }
 }
 
 /// Offers a rollout restart, which replaces every pod without consulting the PDB. Availability is unaffected
@@ -162,30 +193,13 @@ pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let replaced: Vec<&PodRow> =
         diagnosis.facts.pods.iter().map(|pod| &*pod.row).filter(|pod| workload.owns(pod)).collect();
     let namespace = &workload.key.namespace;
-    let mut offer = diagnosis
+    let offer = diagnosis
         .eviction_offer(Remedy::Restart, "Rolling restart; no downtime if readiness probes work")
-        .with_requirements(workload, SurgeMethod::Restart)
+        .with_requirements(diagnosis, workload, SurgeMethod::Restart, 0)
         .adding_pods(diagnosis, steps.as_slice(), &replaced)
-        .with_condition(check_readiness_probe(workload))
         .with_command(crate::cmd!("kubectl -n {} rollout restart {}", namespace, workload.kubectl_name()))
         .with_command(kubectl::rollout_status(workload))
         .with_warning(format!("all replicas of {} are replaced, not only the one on this node", workload.key))
-        .with_warning("new pods pick up changed ConfigMaps and mutable image tags")
-        .with_manager_check(&workload.ownership, "spec.template", namespace);
-
-    let autoscaler = workload.autoscaler.as_ref().ok().and_then(Option::as_ref);
-    if let CountOwner::Controller(why) = workload.count_owner(autoscaler) {
-        offer = offer.with_warning(format!("{why}, and may revert the restart too"));
-    }
-
-    if let Some(operator) = workload.ownership.operator() {
-        let owner = format!("{} {}", operator.kind, operator.name);
-        offer.reverted_by = Some(owner.clone());
-        offer.conditions.push(Condition::new(
-            "its operator will accept the restart",
-            Met::Unknown,
-            format!("{owner} manages the workload"),
-        ));
-    }
+        .with_warning("new pods pick up changed ConfigMaps and mutable image tags");
     Some(offer.with_undo("a rollout that does not complete is rolled back"))
 }

@@ -147,16 +147,18 @@ fn bypass_is_recommended_only_if_the_owner_is_healthy() {
 
 #[test]
 fn any_controller_that_manages_the_replicas_may_revert_a_surge() {
-    for (manager, remedy) in [
-        ("fleetagent", Remedy::Restart),
-        ("shop-operator", Remedy::Restart),
-        ("kubectl-scale", Remedy::Surge),
-        ("kube-controller-manager", Remedy::Surge),
+    for (manager, expected) in [
+        ("argocd-controller", (Remedy::Restart, false)),
+        ("fleetagent", (Remedy::Surge, true)),
+        ("shop-operator", (Remedy::Surge, true)),
+        ("kubectl-scale", (Remedy::Surge, false)),
+        ("kube-controller-manager", (Remedy::Surge, false)),
     ] {
         let mut facts = facts(MinAvailable(Pods(1)), 1);
         let ownership = &mut facts.workloads.as_mut().unwrap()[0].ownership;
         ownership.managers.insert("spec.replicas".into(), vec![manager.into()]);
-        assert_recommends(&facts, remedy, "pitstop resolve");
+        let advice = analyze(&facts).recommendation().unwrap();
+        assert_eq!((advice.remedy, advice.reason.contains("suspend")), expected, "{manager}");
     }
 }
 
