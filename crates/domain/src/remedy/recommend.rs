@@ -1,6 +1,8 @@
 //! Selects the one remedy that every front end recommends.
 
-use super::{Analysis, BlockClass, Condition, Offer, Remedy};
+use super::{Analysis, BlockClass, Condition, NodeChoice, Offer, Remedy};
+use crate::base::ids::NodeName;
+use crate::base::time::format_duration;
 use crate::cluster::owner_status::{OwnerHealth, OwnerStatus};
 use crate::cmd;
 use crate::health::gate::GateId;
@@ -38,7 +40,8 @@ impl Offer {
         let is_narrow = self.remedy == Remedy::Restart
             || (self.remedy.moves_pods() && self.remedy != Remedy::DisableEviction);
         let needs_consent = !self.needs.risks.is_empty() || self.objection.is_some();
-        if !is_narrow || needs_consent || !(self.is_runnable() || self.is_forbidden) {
+        let may_work = self.failed_at.is_none() && (self.is_runnable() || self.is_forbidden);
+        if !is_narrow || needs_consent || !may_work {
             return None;
         }
 
@@ -121,7 +124,16 @@ impl Analysis {
     }
 
     fn available(&self) -> impl Iterator<Item = &Offer> {
-        self.offers.iter().filter(|offer| offer.first_unmet().is_none() && self.objection_to(offer).is_none())
+        let may_work = |offer: &&Offer| offer.first_unmet().is_none() && offer.failed_at.is_none();
+        self.offers.iter().filter(may_work).filter(|offer| self.objection_to(offer).is_none())
+    }
+
+    /// Returns the nodes among which the user must choose for `offer`, because pitstop cannot see the cordons.
+    pub fn open_choice(&self, offer: &Offer) -> Option<&[NodeName]> {
+        match &self.node_choice {
+            NodeChoice::FirstOf(nodes) if self.is_confined && offer.remedy.moves_pods() => Some(nodes),
+            _ => None,
+        }
     }
 
     /// Returns the owner's status if `offer` takes a member away from a system that is not known to be healthy.
@@ -177,7 +189,13 @@ impl Analysis {
         let (best, harm) = rated().min_by_key(|(offer, harm)| {
             let may_stall =
                 offer.forecast.as_ref().is_some_and(|it| it.doubt.is_some() && !it.preempts.is_empty());
-            (offer.is_forbidden, *harm, may_stall, offer.reverted_by.is_some(), offer.remedy)
+            let doubts = [
+                may_stall,
+                offer.reverted_by.is_some(),
+                offer.judged_by.is_some(),
+                self.open_choice(offer).is_some(),
+            ];
+            (offer.is_forbidden, *harm, doubts, offer.remedy)
         })?;
 
         let mut reason = vec![
@@ -206,6 +224,18 @@ impl Analysis {
             reason.extend(gentler.find_map(|(offer, _)| {
                 Some(format!("{} may revert {}", offer.reverted_by.as_ref()?, offer.remedy))
             }));
+        }
+
+        let mut judged = rated().filter(|(offer, _)| offer.remedy < best.remedy);
+        reason.extend(judged.find_map(|(offer, _)| {
+            Some(format!("{} may deny the undo of {}", offer.judged_by.as_ref()?, offer.remedy))
+        }));
+        for offer in &self.offers {
+            let Some(ago) = offer.failed_at.map(|at| format_duration(self.at.since(at))) else { continue };
+            reason.push(format!("{} failed {ago} ago, so repeat it only after a fix", offer.remedy));
+        }
+        if self.open_choice(best).is_some() {
+            reason.push("for the commands, select the node that is being drained".to_owned());
         }
 
         if let Some((better, _)) = rated().find(|(_, other)| *other < harm) {
@@ -246,7 +276,25 @@ impl Analysis {
             return offer.commands.clone();
         }
 
+        if let Some(nodes) = self.open_choice(offer) {
+            return nodes
+                .iter()
+                .map(|node| cmd!("pitstop resolve {} --node {}", self.budget, node))
+                .collect();
+        }
+
         let mut commands = Vec::from_iter(offer.suspend_command.clone());
+        if self.is_confined {
+            commands.extend(offer.commands.iter().cloned());
+        } else {
+            commands.extend(self.pitstop_commands(offer));
+        }
+        commands.extend(offer.reconciler.as_ref().map(super::reconciler::Reconciler::resume_command));
+        commands
+    }
+
+    fn pitstop_commands(&self, offer: &Offer) -> Vec<String> {
+        let mut commands = Vec::new();
         let apply = match self.choose(offer.remedy).targets.first() {
             _ if !self.pending.is_empty() => {
                 cmd!("pitstop resolve {} --remedy {} --ahead", self.budget, offer.remedy)
@@ -261,7 +309,6 @@ impl Analysis {
             None => cmd!("pitstop resolve {} --remedy {}", self.budget, offer.remedy),
         };
         commands.push(apply + &offer.needs.flags());
-        commands.extend(offer.reconciler.as_ref().map(super::reconciler::Reconciler::resume_command));
         commands
     }
 }

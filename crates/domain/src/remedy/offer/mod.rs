@@ -19,6 +19,7 @@ use super::reconciler::Reconciler;
 use super::{Consent, Remedy};
 use crate::base::ids::{NodeName, PodKey};
 use crate::base::text::{abbreviate, join, prefixed};
+use crate::base::time::Stamp;
 use crate::cluster::budget::BudgetConstraint;
 use crate::cluster::operators::{Operator, Release};
 use crate::cluster::outlook::{PodOutlook, Surroundings};
@@ -109,6 +110,12 @@ pub struct Offer {
     /// The tool or operator that may revert the remedy's change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reverted_by: Option<String>,
+    /// The webhook or admission policy that judges the remedy's edit of the PDB, and so may deny its undo.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub judged_by: Option<String>,
+    /// When it failed for this PDB, if that was recently. It is then not recommended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_at: Option<Stamp>,
     /// What shows that the workload must not run a second copy. The remedy is then never recommended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub objection: Option<String>,
@@ -246,6 +253,17 @@ impl Offer {
         self.is_forbidden = true;
     }
 
+    /// Makes the remedy unavailable because of the API server's `denial` in a dry run.
+    pub fn deny(&mut self, denial: String) {
+        self.conditions.push(Condition::new("its edit and undo are admitted", Met::No, denial));
+    }
+
+    /// Records that `policy` judges the remedy's edit of the PDB.
+    pub fn note_policy(&mut self, policy: &str) {
+        self.traps.push(format!("{policy} may deny the undo, although it has allowed a dry run"));
+        self.judged_by = Some(policy.to_owned());
+    }
+
     /// Describes what is reverted afterwards, or returns `None` if nothing is.
     pub fn undo(&self) -> Option<&str> {
         (self.restores != NO_UNDO).then_some(&self.restores)
@@ -335,7 +353,9 @@ pub(super) fn build_offers(facts: &BudgetFacts, findings: &[BlockFinding]) -> (V
     }
     notes
         .extend(facts.workloads.as_ref().err().map(|reason| format!("could not load pod owners ({reason})")));
-    notes.extend(facts.nodes.as_ref().err().map(|reason| format!("could not load nodes ({reason})")));
+    if let (Err(reason), false) = (&facts.nodes, facts.is_confined) {
+        notes.push(format!("could not load nodes ({reason})"));
+    }
     (offers, notes)
 }
 
