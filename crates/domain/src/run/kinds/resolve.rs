@@ -5,7 +5,6 @@ use super::{DEFAULT_RULES, KindRules, NodeScope};
 use crate::base::failure::{Failure, FailureKind};
 use crate::cluster::temporary_change::TemporaryChange;
 use crate::remedy::{Remedy, Resolution};
-use crate::run::access;
 use crate::run::change::Change;
 use crate::run::guard::{PermitPurpose, Request};
 
@@ -15,7 +14,8 @@ pub(super) static RULES: KindRules = KindRules {
     about: "Apply a remedy for a PodDisruptionBudget that blocks a drain",
     verb: "apply",
     nodes: NodeScope::FromPods,
-    access_rules: &[access::DRAIN],
+    // Each remedy has permissions of its own, in the namespace of its PDB.
+    access_rules: &[],
     denies: |request, _, permit_for| {
         if permit_for == PermitPurpose::Undo { Ok(()) } else { validate_remedy(request) }
     },

@@ -88,7 +88,13 @@ pub(crate) async fn announce_remedy(ctx: &StepContext) -> Result<(), Failure> {
         ctx.extend(LIFETIME);
         let reason = format!("{} for PDB {}", resolution.remedy, resolution.budget);
         let command = RunCommand::Unblock { node: node.clone(), reason };
-        send(ctx.backends(), &view.id, view.position(), command, ctx.permit()).await?;
+        if let Err(failure) = send(ctx.backends(), &view.id, view.position(), command, ctx.permit()).await {
+            // A tenant may not control the run, which has nothing to do once it has cordoned the node.
+            if failure.kind != FailureKind::Forbidden || !ctx.fetch_node(node).await?.cordoned {
+                return Err(failure);
+            }
+            ctx.note(format!("your role does not allow notifying run {}", view.id)).await;
+        }
         wait_for_cordon(ctx, node).await?;
     }
     Ok(())
