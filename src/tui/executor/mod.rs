@@ -405,11 +405,13 @@ impl Executor {
                 let is_ahead = detached.is_none() && !pending.is_empty();
                 let targets = node.or(detached).map_or(Targets::Inferred, Targets::OnNode);
                 let cluster = &backends.cluster;
-                if is_ahead {
-                    return Box::pin(engine::resolve::diagnose_ahead(cluster, &budget, &targets, pending))
-                        .await;
-                }
-                engine::resolve::diagnose_budget(cluster, &budget, &targets).await
+                let mut analysis = if is_ahead {
+                    Box::pin(engine::resolve::diagnose_ahead(cluster, &budget, &targets, pending)).await?
+                } else {
+                    engine::resolve::diagnose_budget(cluster, &budget, &targets).await?
+                };
+                engine::resolve::note_recent_failures(&mut analysis, &backends.settings);
+                Ok::<_, crate::domain::Failure>(analysis)
             };
             let diagnosis = catch_panic(backends.cluster.command_target().scope(work)).await;
             let _ = tx.send(Msg::Diagnosed(generation, budget, Box::new(diagnosis))).await;

@@ -8,6 +8,7 @@
 mod access;
 mod ahead;
 mod eviction;
+mod failures;
 mod later;
 mod out_of_service;
 mod ownership;
@@ -27,7 +28,8 @@ mod wait;
 mod waiting_drains;
 
 pub use ahead::diagnose_ahead;
-pub use read::{fetch_budget_facts, list_blocks};
+pub use failures::note_recent_failures;
+pub use read::{fetch_budget_facts, list_blocks, list_possible_blocks};
 pub(crate) use record::renewing;
 pub(crate) use recovery::await_recovery;
 pub use skip_node::restrict_skips;

@@ -11,7 +11,7 @@ use pitstop_domain::cluster::owner_status::OwnerReport;
 use pitstop_domain::remedy::facts::{BudgetFacts, CoveredPod, Fetched, Workload};
 use pitstop_domain::remedy::managers::Ownership;
 use pitstop_domain::remedy::placement::pinning_volumes;
-use pitstop_domain::remedy::{Block, Targets, find_blocks};
+use pitstop_domain::remedy::{Block, Targets, find_blocks, find_possible_blocks};
 use pitstop_domain::{
     Amount, BudgetConstraint, BudgetKey, BudgetRow, BudgetSpec, ClusterState, Delta, Failure, FailureKind,
     NodeName, Observation, Shared, TableKind, UnhealthyPolicy,
@@ -31,7 +31,7 @@ pub async fn fetch_budget_facts(
         detail => detail?,
     };
 
-    let (state, has_all_pods) = fetch_state(cluster, key).await?;
+    let (state, sight) = fetch_state(cluster, key).await?;
     let (version, controller, terminating) = futures::join!(
         cluster.version(),
         cluster.controller_lease_age(),
@@ -39,6 +39,7 @@ pub async fn fetch_budget_facts(
     );
 
     let mut facts = BudgetFacts {
+        is_confined: sight.as_ref().is_err_and(|error| error.kind == FailureKind::Forbidden),
         spec: detail.spec,
         ownership: detail.keepers,
         controller_lease_age: controller.map_err(error_message),
@@ -67,9 +68,11 @@ pub async fn fetch_budget_facts(
         pod.pins = pinning_volumes(&pod.row, &state);
     }
     facts.workloads = fetch_workloads(cluster, key, &facts.pods).await.map_err(error_message);
-    let has_full_state = facts.nodes.as_ref().map_err(Clone::clone).and(has_all_pods);
-
-    facts.cluster = has_full_state.map(|()| state.into());
+    facts.cluster = match sight {
+        Ok(()) => Ok(state.into()),
+        Err(_) if facts.is_confined => Err("other nodes are not visible".to_owned()),
+        Err(error) => Err(error.to_string()),
+    };
     fetch_resource_versions(cluster, &mut facts).await?;
     Ok(facts)
 }
@@ -113,6 +116,22 @@ pub async fn list_blocks(cluster: &Cluster, node: Option<&NodeName>) -> Result<V
         Box::pin(super::later::add_blocks(cluster, node, &mut blocks)).await?;
     }
     Ok(blocks)
+}
+
+/// Lists the PDBs of `namespace` that would block a drain, for a user who cannot see which nodes are cordoned.
+pub async fn list_possible_blocks(
+    cluster: &Cluster,
+    namespace: &str,
+    node: Option<&NodeName>,
+) -> Result<Vec<Block>, Failure> {
+    let (pods, budgets) = futures::try_join!(
+        cluster.list_pods_in_namespace(namespace),
+        cluster.list_budgets_in_namespace(namespace)
+    )?;
+    let mut state = ClusterState::default();
+    state.set_budgets(budgets);
+    state.set_pods(pods.into_iter().collect());
+    Ok(find_possible_blocks(&state, node, now()))
 }
 
 /// Reads the status of the custom resource behind the pods to move. Of several, the least healthy counts.
@@ -164,30 +183,38 @@ pub(super) async fn inspect_replacements(cluster: &Cluster, facts: &mut BudgetFa
                 Err(_) => {}
             }
         }
+    } else {
+        let own = pods.iter().cloned().collect();
+        facts.lone_inspection = cluster.inspect_for_forecast(&pods, &own).await?.into();
     }
     Ok(())
 }
 
-/// Fetches the cluster state and reports whether it includes the pods of all namespaces.
+/// Fetches the cluster state, and reports whether it includes the nodes and the pods of all namespaces.
 ///
-/// Falls back to the PDB's namespace if pods cannot be listed cluster-wide.
-async fn fetch_state(cluster: &Cluster, key: &BudgetKey) -> Result<(ClusterState, Fetched<()>), Error> {
+/// What cannot be listed in the whole cluster is listed in the PDB's namespace.
+async fn fetch_state(cluster: &Cluster, key: &BudgetKey) -> Result<(ClusterState, Result<(), Error>), Error> {
     let (nodes, pods, budgets) =
         futures::join!(cluster.list_nodes(), cluster.list_pods(), cluster.list_budgets());
     let (volumes, slots) = futures::join!(cluster.list_volumes(), cluster.list_csi_nodes());
+    let sight = nodes.as_ref().and(pods.as_ref()).map(drop).map_err(Clone::clone);
     let mut state = ClusterState::default();
     state.store_result(TableKind::Nodes, nodes, |state, rows| state.nodes = rows.into_iter().collect());
     state.store_result(TableKind::Volumes, volumes, |state, rows| state.volumes = rows.into_iter().collect());
     state.store_result(TableKind::Slots, slots, |state, rows| state.slots = rows.into_iter().collect());
-    state.set_budgets(budgets?);
+    state.set_budgets(match budgets {
+        Err(error) if error.kind == FailureKind::Forbidden => {
+            cluster.list_budgets_in_namespace(&key.namespace).await?
+        }
+        budgets => budgets?,
+    });
 
-    let has_all_pods = pods.as_ref().map(drop).map_err(ToString::to_string);
     state.set_pods(match pods {
         Ok(pods) => pods,
         Err(_) => cluster.list_pods_in_namespace(&key.namespace).await?.into_iter().collect(),
     });
     crate::check::autoscaling::add_limits_and_decisions(cluster, &mut state).await?;
-    Ok((state, has_all_pods))
+    Ok((state, sight))
 }
 
 /// Refreshes the unready targets and records their resource versions for use as deletion preconditions.
