@@ -3,6 +3,7 @@
 use super::text::{width, wrap_command, wrap_labeled};
 use super::{Format, print_json, print_line};
 use crate::cmd;
+use crate::domain::base::text::prefixed;
 use crate::domain::remedy::Block;
 use crate::domain::{Failure, NodeName};
 use serde::Serialize;
@@ -13,9 +14,10 @@ struct BlocksJson<'a> {
     blocks: &'a [Block],
 }
 
-/// Prints each block with the command that shows its remedies. `node` is the node that the user specified.
+/// Prints each block with the command that shows its remedies. The user has specified `namespace` and `node`.
 pub(crate) fn print(
     context: &str,
+    namespace: Option<&str>,
     node: Option<&NodeName>,
     blocks: &[Block],
     format: Format,
@@ -24,13 +26,14 @@ pub(crate) fn print(
         return print_json(&BlocksJson { context, blocks });
     }
     if blocks.is_empty() {
+        let scope = prefixed(" of namespace ", namespace);
         return print_line(&match node {
             Some(node) => format!(
-                "No PDB blocks {node} in context {context} now; to forecast the whole drain, run {}",
+                "No PDB{scope} blocks {node} in context {context} now; to forecast the whole drain, run {}",
                 cmd!("pitstop plan drain {}", node)
             ),
             None => format!(
-                "No PDB blocks a cordoned node in context {context}; to check another, add --node NODE"
+                "No PDB{scope} blocks a cordoned node in context {context}; to check another, add --node NODE"
             ),
         });
     }

@@ -3,6 +3,7 @@
 //! `plan` explains why a PDB blocks evictions and lists the remedies without changing anything. `run` applies
 //! one of them.
 
+mod list;
 mod text;
 
 use super::plan::{PreviewOptions, result_label, result_lines};
@@ -12,12 +13,12 @@ use crate::cli::flag_groups::{ACCEPT, EVICTION, Group};
 use crate::domain::remedy::{Consent, NodeChoice, Offer, PodToMove, Recommendation, Targets};
 use crate::domain::run::guard::required_level;
 use crate::domain::{
-    Analysis, BudgetKey, ConfirmLevel, DrainOptions, Exit, Failure, FailureKind, GuardInput, NodeName,
-    Policy, Remedy, Request, Resolution, RunId,
+    Analysis, BudgetKey, ClusterState, ConfirmLevel, DrainOptions, Exit, Failure, FailureKind, GuardInput,
+    NodeName, Policy, Remedy, Request, Resolution, RunId,
 };
 use crate::engine::prepare::Readiness;
 use crate::engine::resolve::{
-    WaitingDrains, diagnose_ahead, diagnose_budget, list_blocks, remote, restrict_skips,
+    WaitingDrains, diagnose_ahead, diagnose_budget, note_recent_failures, remote, restrict_skips,
 };
 use crate::engine::{Backends, Caller, PlanInput, prepare};
 use crate::output::{Format, print_json, print_line, print_notice};
@@ -27,11 +28,16 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The flags that the command takes.
 pub(crate) const FLAGS: &[Group] = &[ACCEPT, EVICTION, &["remedy", "node", "pod", "ahead"]];
 
+const CONFINED_NOTE: &str = "nodes and capacity are unknown to your role, so remedies are printed as commands; \
+    with the role pitstop-viewer too, pitstop applies them";
+
 /// The arguments of `plan resolve` and `run resolve`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResolveArgs {
     /// The PDB as `NAMESPACE/NAME`. Without one, the command lists what blocks.
     pub budgets: Vec<String>,
+    /// The value of `-n`, which limits that list.
+    pub namespace: Option<String>,
     /// The value of `--remedy`.
     pub remedy: Option<Remedy>,
     /// The value of `--node`.
@@ -100,7 +106,7 @@ impl ResolveArgs {
     async fn diagnose_for_remedy(&self, backends: &Backends) -> Result<Analysis, Failure> {
         let first = self.diagnose(backends).await?;
         let NodeChoice::FirstOf(nodes) = &first.node_choice else { return Ok(first) };
-        if self.is_ahead || self.remedy.is_none_or(Remedy::acts_on_node) {
+        if self.is_ahead || first.is_confined || self.remedy.is_none_or(Remedy::acts_on_node) {
             return Ok(first);
         }
 
@@ -209,11 +215,23 @@ pub async fn plan(
 ) -> Result<Exit, Failure> {
     Box::pin(stopped_remedy::report(backends, args)).await;
     if args.budgets.is_empty() && args.pods.is_empty() && !args.is_ahead {
-        let blocks = Box::pin(list_blocks(&backends.cluster, args.node.as_ref())).await?;
-        crate::output::blocks::print(&policy.context, args.node.as_ref(), &blocks, options.format)?;
-        return Ok(if blocks.is_empty() { Exit::Done } else { Exit::Findings });
+        return Box::pin(list::print(backends, policy, args, options)).await;
     }
     explain(backends, policy, args, options, None).await
+}
+
+/// Adds what the user must know before choosing a remedy.
+fn add_notes(analysis: &mut Analysis, args: &ResolveArgs) {
+    analysis.notes.extend(missing_node(analysis).map(|failure| failure.to_line()));
+    if let NodeChoice::FirstOf(nodes) = &analysis.node_choice
+        && !args.is_ahead
+    {
+        let verb = if analysis.is_confined { "would block" } else { "blocks" };
+        let nodes = NodeName::list(nodes);
+        analysis
+            .notes
+            .push(format!("{} {verb} several nodes ({nodes}); to select one, add --node", analysis.budget));
+    }
 }
 
 /// Prints the diagnosis. In a dry run of one remedy, `objections` are printed first and determine the exit
@@ -225,22 +243,31 @@ async fn explain(
     options: PreviewOptions,
     objections: Option<&Objections>,
 ) -> Result<Exit, Failure> {
+    let mut analysis = args.diagnose_for_remedy(backends).await?;
+    analysis.notes.extend(analysis.is_confined.then(|| CONFINED_NOTE.to_owned()));
+    Box::pin(print_analysis(backends, policy, args, options, objections, analysis)).await
+}
+
+async fn print_analysis(
+    backends: &Backends,
+    policy: &Policy,
+    args: &ResolveArgs,
+    options: PreviewOptions,
+    objections: Option<&Objections>,
+    mut analysis: Analysis,
+) -> Result<Exit, Failure> {
     let refusals = objections.map(|objections| &objections.refusals[..]);
     let limits = objections.map(|objections| &objections.limits[..]);
     let result = refusals.map(|list| if list.is_empty() { Readiness::Ready } else { Readiness::Refused });
-    let mut analysis = args.diagnose_for_remedy(backends).await?;
-    analysis.notes.extend(missing_node(&analysis).map(|failure| failure.to_line()));
-    if let NodeChoice::FirstOf(nodes) = &analysis.node_choice
-        && !args.is_ahead
-    {
-        let nodes = NodeName::list(nodes);
-        analysis
-            .notes
-            .push(format!("{} blocks several nodes ({nodes}); to select one, add --node", analysis.budget));
-    }
+    add_notes(&mut analysis, args);
+    note_recent_failures(&mut analysis, &backends.settings);
 
-    let input = PlanInput::fetch(backends).await?;
-    restrict_skips(&mut analysis, &input.cluster, &backends.settings);
+    let cluster = if analysis.is_confined {
+        ClusterState::default()
+    } else {
+        PlanInput::fetch(backends).await?.cluster
+    };
+    restrict_skips(&mut analysis, &cluster, &backends.settings);
 
     let lock = crate::engine::prepare::lock_holder(
         backends,
@@ -250,7 +277,7 @@ async fn explain(
     .await;
 
     let drains = Box::pin(WaitingDrains::find(backends, &analysis)).await;
-    let guard_input = GuardInput { cluster: Some(&input.cluster), lock: lock.as_deref() };
+    let guard_input = GuardInput { cluster: Some(&cluster), lock: lock.as_deref() };
     let offers: Vec<OfferJson<'_>> = analysis
         .offers
         .iter()
@@ -309,7 +336,7 @@ fn evaluate_offer<'a>(
     analysis: &Analysis,
     offer: &'a Offer,
 ) -> OfferJson<'a> {
-    let confirm_level = offer.is_runnable().then(|| {
+    let confirm_level = (offer.is_runnable() && !analysis.is_confined).then(|| {
         required_level(policy, &Request::from_resolution(analysis.choose(offer.remedy)), guard_input)
     });
     let (confirm, denied) = match confirm_level {
@@ -317,6 +344,9 @@ fn evaluate_offer<'a>(
             (Some(level), (!missing.is_empty()).then(|| format!("requires{}", missing.flags())))
         }
         Some(Err(failure)) => (None, Some(failure.to_line())),
+        None if offer.is_runnable() && analysis.open_choice(offer).is_some() => {
+            (None, Some("select the node that is being drained with --node".to_owned()))
+        }
         None => (None, offer.first_unmet().map(|condition| condition.unmet_reason().to_owned())),
     };
 
@@ -351,6 +381,13 @@ pub async fn run(
     // What the user wanted to wait for has already happened.
     if remedy == Remedy::Wait && !analysis.is_blocked && !options.is_dry_run {
         return plan(&backends, policy, args, options.preview()).await;
+    }
+
+    if analysis.is_confined {
+        let refusal =
+            Failure::new(FailureKind::Denied, format!("pitstop cannot apply {remedy} with your role"));
+        let objections = Objections { refusals: vec![refusal], limits: Vec::new() };
+        return explain(&backends, policy, args, options.preview(), Some(&objections)).await;
     }
 
     if matches!(remedy, Remedy::SkipPod | Remedy::SkipNode) {
@@ -419,7 +456,7 @@ fn permission_failure(analysis: &Analysis, remedy: Remedy) -> Option<Failure> {
 
 /// Returns why no remedy may be applied until the user specifies the node.
 fn missing_node(analysis: &Analysis) -> Option<Failure> {
-    if analysis.node_choice != NodeChoice::Preview || !analysis.pending.is_empty() {
+    if analysis.node_choice != NodeChoice::Preview || !analysis.pending.is_empty() || analysis.is_confined {
         return None;
     }
 

@@ -107,8 +107,9 @@ fn format_offer(evaluated: &OfferJson<'_>, is_verbose: bool) -> Vec<String> {
         let reason = if condition.why.is_empty() { String::new() } else { format!(": {}", condition.why) };
         lines.extend(row("requires", &format!("{} ({}){reason}", condition.what, condition.met)));
     }
-    for command in offer.commands.iter().filter(|_| is_verbose || evaluated.confirm.is_none()) {
-        lines.extend(wrap_command("      $ ", command, width));
+    let is_manual = evaluated.confirm.is_none() && evaluated.denied.is_none();
+    if is_verbose || is_manual {
+        lines.extend(offer.commands.iter().flat_map(|command| wrap_command("      $ ", command, width)));
     }
     lines.extend(offer.traps.iter().flat_map(|warning| row("warning", warning)));
     lines.extend(offer.undo().into_iter().flat_map(|undo| row("after", undo)));

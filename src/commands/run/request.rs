@@ -56,6 +56,7 @@ impl RunFlags {
         let budgets = super::budget_name::qualify(&self.target.nodes, namespace, &backends.cluster).await?;
         Ok(ResolveArgs {
             budgets,
+            namespace: namespace.filter(|name| !name.is_empty()).map(str::to_owned),
             remedy,
             node: pods.node.as_deref().map(|node| strip_node_prefix(node).into()),
             pods: pods.pods,
