@@ -6,10 +6,12 @@ pub(crate) mod fixture;
 mod leftovers;
 mod members;
 mod outcomes;
+mod policies;
 mod protections;
 mod recheck;
 mod recommended;
 mod safety;
+mod tenants;
 mod webhooks;
 
 use fixture::{Fixture, assert_done, outcome, run_to_end};
