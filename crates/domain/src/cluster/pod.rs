@@ -277,6 +277,12 @@ impl PodRow {
         volume.is_some_and(|volume| own.any(|own| own == volume))
     }
 
+    /// Returns whether one of its anti-affinity terms applies to another namespace.
+    pub(crate) fn repels_other_namespaces(&self) -> bool {
+        let mut terms = self.rules.iter().flat_map(|rules| &rules.apart);
+        terms.any(|term| term.everywhere || term.namespaces.iter().any(|name| *name != self.key.namespace))
+    }
+
     /// Returns how long the pod stays bound to an unreachable node.
     pub fn unreachable_toleration(&self) -> UnreachableToleration {
         self.rules.as_ref().and_then(|rules| rules.stays_for).unwrap_or(UnreachableToleration::DEFAULT)
@@ -289,6 +295,11 @@ impl PodRow {
         let hash = TEMPLATE_HASH_LABELS.iter().find_map(|label| self.labels.get(label));
         let base = hash.and_then(|hash| owner.strip_suffix(hash)?.strip_suffix('-'));
         Some(base.unwrap_or(owner))
+    }
+
+    /// Returns whether both pods, which are of one namespace, have workloads of the same name.
+    pub(crate) fn shares_workload(&self, other: &Self) -> bool {
+        self.owner.is_some() && self.workload() == other.workload()
     }
 
     /// Returns the container's waiting reason if it indicates an error, such as `CrashLoopBackOff`.

@@ -1,5 +1,6 @@
 //! Label selectors, evaluated with the API server's semantics.
 
+pub(crate) mod index;
 mod parser;
 
 pub use parser::parse;
@@ -8,7 +9,7 @@ use super::labels::Labels;
 use serde::{Deserialize, Serialize};
 
 /// The operator of a `matchExpressions` entry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SelectorOperator {
     In,
     /// The label is absent or has none of the values.
@@ -22,7 +23,7 @@ pub enum SelectorOperator {
 }
 
 /// One entry of `matchExpressions`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Requirement {
     pub key: String,
     pub operator: SelectorOperator,
@@ -33,7 +34,7 @@ pub struct Requirement {
 
 /// A Kubernetes `LabelSelector`. As in policy/v1, a missing selector matches nothing and an empty one matches
 /// everything.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Selector {
     /// Whether the selector is missing, in which case it matches nothing.
@@ -56,6 +57,12 @@ impl Selector {
 }
 
 impl Requirement {
+    /// Returns the labels of which an object must have one, if the requirement names them.
+    pub(crate) fn alternatives(&self) -> Option<Vec<(&str, &str)>> {
+        let pairs = self.values.iter().map(|value| (self.key.as_str(), value.as_str()));
+        (self.operator == SelectorOperator::In).then(|| pairs.collect())
+    }
+
     /// Returns whether `labels` satisfy the requirement.
     pub fn matches(&self, labels: &Labels) -> bool {
         let actual = labels.get(&self.key);

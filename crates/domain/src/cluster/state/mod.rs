@@ -4,6 +4,7 @@
 //! about a cluster is implemented once. Clones are cheap and unaffected by later updates, so long
 //! computations work on a clone.
 
+mod budgets;
 mod order;
 mod pods;
 mod roles;
@@ -37,7 +38,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct ClusterState {
     pub nodes: Table<NodeRow>,
     pods: Pods,
-    budgets: Table<BudgetRow>,
+    budgets: budgets::Budgets,
     pub volumes: Table<VolumeRow>,
     pub slots: Table<SlotRow>,
     pub jobs: Table<JobRow>,
@@ -80,9 +81,7 @@ impl ClusterState {
 
     /// Replaces all pods and indexes them by PDB.
     pub fn set_pods(&mut self, mut pods: Pods) {
-        for budget in self.budgets.values() {
-            pods.index_budget(budget);
-        }
+        pods.index_budgets(&self.budgets);
         self.pods = pods;
         self.infer_control_plane_roles();
         self.mark_listed(TableKind::Pods);
@@ -226,13 +225,21 @@ impl ClusterState {
         match delta {
             Delta::Reset(rows) => {
                 let fresh: BTreeSet<_> = rows.iter().map(|row| row.key.clone()).collect();
-                let previous = self.budgets.clone();
+                let previous = self.budgets().clone();
                 previous.keys().filter(|key| !fresh.contains(*key)).for_each(|key| self.remove_budget(key));
+                let mut has_new_selector = false;
                 for row in rows {
-                    self.upsert_budget(row);
+                    has_new_selector |= self.budgets.upsert(row);
+                }
+                if has_new_selector {
+                    self.pods.index_budgets(&self.budgets);
                 }
             }
-            Delta::Upsert(row) => self.upsert_budget(row),
+            Delta::Upsert(row) => {
+                if self.budgets.upsert(row.clone()) {
+                    self.pods.index_budget(&row);
+                }
+            }
             Delta::Remove(row) => self.remove_budget(&row.key),
         }
         self.mark_listed(TableKind::Budgets);
@@ -248,34 +255,34 @@ impl ClusterState {
         self.pods.remove_budget(key);
     }
 
-    fn upsert_budget(&mut self, row: BudgetRow) {
-        if self.budgets.get(&row.key).is_none_or(|old| old.selector != row.selector) {
-            self.pods.index_budget(&row);
-        }
-        self.budgets.insert(row);
-    }
-
     pub fn pods(&self) -> &Pods {
         &self.pods
     }
 
     pub fn budgets(&self) -> &Table<BudgetRow> {
-        &self.budgets
+        self.budgets.rows()
     }
 
     /// Returns the PDBs that cover `pod`. The API server refuses to evict a pod that has more than one.
-    pub fn budgets_covering<'s>(&'s self, pod: &PodRow) -> impl Iterator<Item = &'s BudgetRow> {
-        pods::budgets_in(&self.budgets, &pod.key.namespace).filter(|budget| budget.covers(pod))
+    pub fn budgets_covering<'s>(&'s self, pod: &PodRow) -> impl Iterator<Item = &'s BudgetRow> + use<'s> {
+        self.budgets.covering(pod).into_iter()
     }
 
     /// Returns the PDBs in `namespace`.
     pub fn budgets_in(&self, namespace: &Text) -> impl Iterator<Item = &BudgetRow> {
-        pods::budgets_in(&self.budgets, namespace)
+        self.budgets.in_namespace(namespace)
     }
 
     /// Returns the unfinished pods that `budget` covers.
     pub fn pods_covered_by(&self, budget: &BudgetRow) -> impl Iterator<Item = &PodRow> {
         self.pods.covered_by(&budget.key).iter().map(|pod| &**pod).filter(|pod| !pod.is_finished())
+    }
+
+    /// Returns the pods of the workload of `pod`, and then the others that its PDBs cover.
+    pub fn relatives<'s>(&'s self, pod: &'s PodRow) -> impl Iterator<Item = &'s PodRow> {
+        let covered = self.budgets_covering(pod).flat_map(|budget| self.pods.covered_by(&budget.key));
+        let others = covered.map(|other| &**other).filter(|other| !other.shares_workload(pod));
+        self.pods.of_workload(pod).chain(others)
     }
 
     /// Returns `true` if the table has been listed, so that a missing row means the object does not exist.
@@ -313,7 +320,7 @@ impl PartialEq for ClusterState {
     fn eq(&self, other: &Self) -> bool {
         self.nodes == other.nodes
             && self.pods.rows() == other.pods.rows()
-            && self.budgets == other.budgets
+            && self.budgets() == other.budgets()
             && self.volumes == other.volumes
             && (&self.slots, &self.jobs) == (&other.slots, &other.jobs)
             && self.etcd == other.etcd

@@ -1,5 +1,6 @@
 //! The pod table and the indexes that let queries avoid scanning every pod.
 
+use super::budgets::Budgets;
 use crate::base::ids::{BudgetKey, NodeName, PodKey, Text};
 use crate::base::shared::Shared;
 use crate::base::table::{Row, Table};
@@ -10,6 +11,9 @@ use crate::cluster::scheduling::Load;
 
 /// A shared pod row, as stored in the indexes.
 type IndexedPod = Shared<PodRow>;
+
+/// The namespace and name of a workload.
+type WorkloadKey = (Text, Text);
 
 /// The pods under one index key, sorted by pod key.
 #[derive(Debug, Clone)]
@@ -34,13 +38,14 @@ struct NodeLoad {
 
 impl_row!(NodeLoad, node, NodeName);
 
-/// All pods of a cluster, indexed by key, node and PDB.
+/// All pods of a cluster, indexed by key, node, workload and PDB.
 #[derive(Debug, Clone, Default)]
 pub struct Pods {
     rows: Table<PodRow>,
     /// Pods by node. Unscheduled pods are under `None`.
     by_node: Table<PodGroup<Option<NodeName>>>,
     by_budget: Table<PodGroup<BudgetKey>>,
+    by_workload: Table<PodGroup<WorkloadKey>>,
     loads: Table<NodeLoad>,
     /// Pods with anti-affinity terms that apply to other namespaces.
     cross_namespace_anti_affinity: Table<PodRow>,
@@ -80,6 +85,19 @@ impl Pods {
         self.by_budget.get(budget).map(|group| &group.pods[..]).unwrap_or_default()
     }
 
+    /// Returns the pods of every workload that has the namespace and the name of that of `pod`.
+    pub fn of_workload<'p>(&'p self, pod: &PodRow) -> impl Iterator<Item = &'p PodRow> + Clone + use<'p> {
+        let group = workload_key(pod).and_then(|key| self.by_workload.get(&key));
+        group.into_iter().flat_map(|group| &group.pods).map(|pod| &**pod)
+    }
+
+    /// Returns the pods of a name, of which a restored cluster can list several.
+    pub(crate) fn named(&self, namespace: &Text, name: &str) -> impl Iterator<Item = &PodRow> {
+        let first = PodKey { namespace: namespace.clone(), name: name.into(), uid: Text::new() };
+        let rows = self.rows.starting_at(&first).map(|pod| &**pod);
+        rows.take_while(move |pod| pod.key.namespace == first.namespace && pod.key.name == first.name)
+    }
+
     /// Returns the total resources that the pods on `node` use.
     pub fn load(&self, node: &NodeName) -> Load {
         self.loads.get(node).map(|entry| entry.load.clone()).unwrap_or_default()
@@ -116,7 +134,7 @@ impl Pods {
     }
 
     /// Applies one change to the table and its indexes. A reset completes the list in progress.
-    pub(super) fn apply_delta(&mut self, delta: Delta<IndexedPod>, budgets: &Table<BudgetRow>) {
+    pub(super) fn apply_delta(&mut self, delta: Delta<IndexedPod>, budgets: &Budgets) {
         match delta {
             Delta::Reset(rows) => {
                 self.add_list_page(rows, budgets);
@@ -129,7 +147,7 @@ impl Pods {
 
     /// Buffers one page of a new list. Existing rows stay visible until the list is complete, and unchanged
     /// rows are shared.
-    pub(super) fn add_list_page(&mut self, rows: Vec<IndexedPod>, budgets: &Table<BudgetRow>) {
+    pub(super) fn add_list_page(&mut self, rows: Vec<IndexedPod>, budgets: &Budgets) {
         let mut partial = self.partial_list.take().unwrap_or_default();
         for row in rows {
             let unchanged = self.rows.get_shared(row.key()).filter(|unchanged| ***unchanged == *row).cloned();
@@ -138,7 +156,7 @@ impl Pods {
         self.partial_list = Some(partial);
     }
 
-    fn upsert(&mut self, mut row: IndexedPod, budgets: &Table<BudgetRow>) {
+    fn upsert(&mut self, mut row: IndexedPod, budgets: &Budgets) {
         let old = self.rows.get_shared(row.key()).cloned();
         if let Some(old) = &old {
             if Shared::is_unique(&row) {
@@ -158,15 +176,26 @@ impl Pods {
         add_to_index(&mut self.by_node, &row.node, &row);
         self.update_derived(old.as_deref(), Some(&row));
 
-        let is_relabelled = old.is_some_and(|old| old.labels != row.labels);
-        for budget in budgets_in(budgets, &row.key.namespace) {
-            if budget.covers(&row) {
-                add_to_index(&mut self.by_budget, &budget.key, &row);
-            } else if is_relabelled {
-                remove_from_index(&mut self.by_budget, &budget.key, row.key());
-            }
+        if let Some(old) = old.filter(|old| old.labels != row.labels || old.owner != row.owner) {
+            self.remove_from_groups(&old, budgets);
+        }
+        for budget in budgets.covering(&row) {
+            add_to_index(&mut self.by_budget, &budget.key, &row);
+        }
+        if let Some(key) = workload_key(&row) {
+            add_to_index(&mut self.by_workload, &key, &row);
         }
         self.rows.insert(row);
+    }
+
+    /// Removes a pod from the indexes that depend on its labels and its owner.
+    fn remove_from_groups(&mut self, row: &PodRow, budgets: &Budgets) {
+        for budget in budgets.covering(row) {
+            remove_from_index(&mut self.by_budget, &budget.key, &row.key);
+        }
+        if let Some(key) = workload_key(row) {
+            remove_from_index(&mut self.by_workload, &key, &row.key);
+        }
     }
 
     /// Updates node loads and the anti-affinity and unready tables when `old` is replaced by `new`.
@@ -188,7 +217,7 @@ impl Pods {
         }
 
         let unready = new.filter(|pod| !pod.ready && pod.is_active());
-        let repelling = new.filter(|pod| has_cross_namespace_anti_affinity(pod));
+        let repelling = new.filter(|pod| pod.repels_other_namespaces());
         for (table, member) in
             [(&mut self.cross_namespace_anti_affinity, repelling), (&mut self.unready, unready)]
         {
@@ -199,12 +228,29 @@ impl Pods {
         }
     }
 
-    fn remove(&mut self, key: &PodKey, budgets: &Table<BudgetRow>) {
+    fn remove(&mut self, key: &PodKey, budgets: &Budgets) {
         let Some(row) = self.rows.remove(key) else { return };
         remove_from_index(&mut self.by_node, &row.node, key);
         self.update_derived(Some(&row), None);
-        for budget in budgets_in(budgets, &key.namespace) {
-            remove_from_index(&mut self.by_budget, &budget.key, key);
+        self.remove_from_groups(&row, budgets);
+    }
+
+    /// Rebuilds the index of the pods that each PDB covers.
+    pub(super) fn index_budgets(&mut self, budgets: &Budgets) {
+        self.by_budget = Table::default();
+        let pods: Vec<&IndexedPod> = self.rows.shared_values().collect();
+        let is_alike = |a: &&IndexedPod, b: &&IndexedPod| {
+            Shared::ptr_eq(&a.labels, &b.labels) && a.key.namespace == b.key.namespace
+        };
+        for alike in pods.chunk_by(is_alike) {
+            for budget in budgets.covering(alike[0]) {
+                for pod in alike {
+                    add_to_index(&mut self.by_budget, &budget.key, pod);
+                }
+            }
+        }
+        if let Some(partial) = &mut self.partial_list {
+            partial.index_budgets(budgets);
         }
     }
 
@@ -241,7 +287,7 @@ impl Pods {
 
 impl<P: Into<IndexedPod>> Extend<P> for Pods {
     fn extend<I: IntoIterator<Item = P>>(&mut self, rows: I) {
-        let no_budgets = Table::default();
+        let no_budgets = Budgets::default();
         for row in rows {
             self.upsert(row.into(), &no_budgets);
         }
@@ -256,19 +302,8 @@ impl<P: Into<IndexedPod>> FromIterator<P> for Pods {
     }
 }
 
-/// Returns the PDBs in `namespace`.
-pub(super) fn budgets_in<'b>(
-    budgets: &'b Table<BudgetRow>,
-    namespace: &Text,
-) -> impl Iterator<Item = &'b BudgetRow> + use<'b> {
-    let namespace = namespace.clone();
-    let first = BudgetKey { namespace: namespace.clone(), name: Text::new() };
-    budgets.starting_at(&first).map(|row| &**row).take_while(move |row| row.key.namespace == namespace)
-}
-
-fn has_cross_namespace_anti_affinity(pod: &PodRow) -> bool {
-    let mut terms = pod.rules.iter().flat_map(|rules| &rules.apart);
-    terms.any(|term| term.everywhere || term.namespaces.iter().any(|name| *name != pod.key.namespace))
+fn workload_key(pod: &PodRow) -> Option<WorkloadKey> {
+    Some((pod.key.namespace.clone(), pod.workload()?.into()))
 }
 
 fn search(pods: &[IndexedPod], key: &PodKey) -> Result<usize, usize> {

@@ -54,7 +54,7 @@ impl From<ClusterState> for StoredState {
             volumes: state.was_listed(TableKind::Volumes).then_some(state.volumes),
             pods: state.pods.rows().clone(),
             nodes: state.nodes,
-            budgets: state.budgets,
+            budgets: state.budgets.rows().clone(),
             etcd: state.etcd,
             etcd_hosts: state.etcd_hosts,
             lock: state.lock,
