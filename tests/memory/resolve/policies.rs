@@ -47,7 +47,10 @@ async fn denied_remedy_gives_way_to_the_next_best() {
         assert_done(&fixture.run_remedy(APP, next).await);
 
         for code in [409, 429, 500] {
-            assert_eq!(recommended(&denying(fields, &[resource], code)).await, denied, "{code}");
+            let fixture = denying(fields, &[resource], code);
+            fixture.cordon_node_of("shop", "app");
+            let analysis = fixture.diagnose(APP).await;
+            assert!(analysis.offer(denied).is_some_and(|offer| offer.is_runnable()), "{code}");
         }
     }
 }
