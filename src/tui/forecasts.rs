@@ -1,7 +1,7 @@
 //! Forecasts drains from the console's state on another thread, so that keys do not wait for them.
 
 use crate::console::{Model, Msg};
-use crate::domain::forecast::drain::{DrainObstacles, ForecastInput};
+use crate::domain::forecast::drain::{DrainObstacles, ForecastInput, Forecaster};
 use crate::domain::{CommandTarget, Kind, NodeName};
 use tokio::sync::mpsc;
 
@@ -17,8 +17,9 @@ pub(super) fn spawn(nodes: Vec<NodeName>, model: &Model, tx: mpsc::Sender<Msg>) 
     let compute = move || {
         let _target = target.enter();
         let input = ForecastInput::from_state(&cluster, now);
+        let mut forecaster = Forecaster::new(&input);
         let forecast = |node: NodeName| {
-            let obstacles = DrainObstacles::of(&input, &node, &options);
+            let obstacles = DrainObstacles::of(&mut forecaster, &node, &options);
             (node, Some(obstacles))
         };
         nodes.into_iter().map(forecast).collect()

@@ -35,7 +35,9 @@ pub fn send(model: &mut Model, msg: Msg) -> Vec<Effect> {
     for effect in &effects {
         let Effect::Forecast(nodes) = effect else { continue };
         let input = ForecastInput::from_state(&model.known.cluster, model.now);
-        let forecast = |node: &NodeName| Some(DrainObstacles::of(&input, node, &model.setup.drain));
+        let mut forecaster = pitstop::domain::forecast::drain::Forecaster::new(&input);
+        let mut forecast =
+            |node: &NodeName| Some(DrainObstacles::of(&mut forecaster, node, &model.setup.drain));
         let results = nodes.iter().map(|node| (node.clone(), forecast(node))).collect();
         send(model, Msg::Forecasts(model.known.generation, results));
     }

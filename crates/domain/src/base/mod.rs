@@ -10,6 +10,7 @@ pub mod failure;
 pub mod ids;
 pub(crate) mod labels;
 pub mod log;
+pub(crate) mod memo;
 pub mod offender;
 pub mod secret;
 pub mod selector;

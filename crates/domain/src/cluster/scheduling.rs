@@ -128,7 +128,7 @@ impl SchedulingRules {
 }
 
 /// A pod's toleration of a taint.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Toleration {
     /// The taint key. Empty matches all keys.
@@ -153,7 +153,7 @@ impl Toleration {
 }
 
 /// One term of a node affinity. All requirements must match, and an empty term matches no node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeTerm {
     pub expressions: Vec<Requirement>,
@@ -164,15 +164,15 @@ pub struct NodeTerm {
 impl NodeTerm {
     /// Returns `true` if a node with this name and these labels satisfies the term.
     pub fn matches(&self, name: &str, labels: &Labels) -> bool {
-        let name = Labels::from([("metadata.name", name)]);
+        let fields = || Labels::from([("metadata.name", name)]);
         !(self.expressions.is_empty() && self.fields.is_empty())
             && self.expressions.iter().all(|requirement| requirement.matches(labels))
-            && self.fields.iter().all(|requirement| requirement.matches(&name))
+            && self.fields.iter().all(|requirement| requirement.matches(&fields()))
     }
 }
 
 /// One term of a pod affinity or anti-affinity.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PodTerm {
     pub selector: Selector,

@@ -32,7 +32,7 @@ pub fn is_replica_of(other: &PodRow, pod: &PodRow) -> bool {
         && other.workload() == pod.workload()
 }
 
-/// Returns whether `pod` is the only replica of its application, among the `neighbors` of its namespace. The one
+/// Returns whether `pod` is the only replica of its application, among `neighbors` of its namespace. The one
 /// pod that a rollout has added is no second replica.
 pub fn is_single<'a>(pod: &PodRow, neighbors: impl Iterator<Item = &'a PodRow>) -> bool {
     // A StatefulSet creates the replacement only when the old pod is gone.
@@ -44,7 +44,7 @@ pub fn is_single<'a>(pod: &PodRow, neighbors: impl Iterator<Item = &'a PodRow>) 
 }
 
 /// Returns whether a PDB answers for the application of the Ready `pod`, so that the rule does not apply.
-/// `neighbors` returns the pods of its namespace, and `is_drained` selects the nodes whose pods do not stay.
+/// `neighbors` returns at least its replicas and its PDBs' pods, and `is_drained` selects the nodes whose pods do not stay.
 pub fn is_left_to_budget<'a, I: Iterator<Item = &'a PodRow>>(
     pod: &PodRow,
     neighbors: impl Fn() -> I,

@@ -81,7 +81,7 @@ impl Surge {
     }
 }
 
-/// A pod of the namespace that is neither finished nor on its way out.
+/// A pod of the same workload or PDB that is neither finished nor on its way out.
 #[derive(Debug, Clone, Copy)]
 pub struct Neighbor<'a> {
     pub row: &'a PodRow,
@@ -251,7 +251,7 @@ pub fn candidates<'a>(
             continue;
         }
 
-        let active = cluster.pods().in_namespace(&pod.key.namespace).filter(|row| row.is_active());
+        let active = cluster.relatives(pod).filter(|row| row.is_active());
         let neighbors: Vec<Neighbor<'_>> = active
             .map(|row| {
                 let is_leaving = row.node.as_ref().is_some_and(|node| drained.contains(node));

@@ -6,7 +6,9 @@ use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::cluster::feed::apply;
 use pitstop_domain::cluster::inspection::{EvictionAnswers, Inspection};
-use pitstop_domain::forecast::drain::{ForecastInput, NodeForecast, needs_inspection, uncounted_ready_pods};
+use pitstop_domain::forecast::drain::{
+    ForecastInput, Forecaster, NodeForecast, needs_inspection, uncounted_ready_pods,
+};
 use pitstop_domain::forecast::last_pod::Ruling;
 use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::forecast::surge::Surge;
@@ -286,8 +288,8 @@ fn simulate(input: &ForecastInput<'_>, waves: &[Vec<NodeName>], options: &DrainO
     let widest = waves.iter().map(Vec::len).max().unwrap_or(1).max(1);
     let is_large = waves.iter().map(Vec::len).sum::<usize>() > MAX_BATCH_NODES;
     let batch_size = if is_large { MAX_BATCH_NODES / widest } else { waves.len() };
-    let simulate = |batch| pitstop_domain::forecast::drain::forecast_in_waves(input, batch, options);
-    waves.chunks(batch_size.max(1)).flat_map(simulate).collect()
+    let mut forecaster = Forecaster::new(input);
+    waves.chunks(batch_size.max(1)).flat_map(|batch| forecaster.forecast_in_waves(batch, options)).collect()
 }
 
 /// Checks what evicting the pods on `nodes` would destroy, and whether their replacements could start.

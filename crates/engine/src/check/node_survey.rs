@@ -5,7 +5,7 @@ use futures::FutureExt;
 use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::base::selector::Selector;
-use pitstop_domain::forecast::drain::{DrainObstacles, ForecastInput, ObstacleKind};
+use pitstop_domain::forecast::drain::{DrainObstacles, ForecastInput, Forecaster, ObstacleKind};
 use pitstop_domain::{ClusterState, Delta, DrainOptions, NodeRow, Observation};
 
 #[derive(Debug, Clone, PartialEq)]
@@ -25,11 +25,12 @@ pub async fn survey(
     let mut gaps = Vec::new();
     let state = read(cluster, &mut gaps).boxed().await?;
     let input = ForecastInput::from_state(&state, now());
+    let mut forecaster = Forecaster::new(&input);
 
     let mut nodes = Vec::new();
     for row in state.sorted_nodes() {
         if selector.is_none_or(|selector| selector.matches(&row.labels)) {
-            nodes.push((row.clone(), DrainObstacles::of(&input, &row.name, options)));
+            nodes.push((row.clone(), DrainObstacles::of(&mut forecaster, &row.name, options)));
         }
     }
     if nodes.iter().any(|(_, obstacles)| obstacles.has(ObstacleKind::Capacity)) {

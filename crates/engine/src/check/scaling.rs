@@ -6,7 +6,7 @@ use pitstop_backend::clock::{now, rfc3339};
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::cluster::inspection::Scaling;
 use pitstop_domain::cluster::pod::Owner;
-use pitstop_domain::forecast::drain::{ForecastInput, SurgeSummary, forecast_in_waves};
+use pitstop_domain::forecast::drain::{ForecastInput, Forecaster, SurgeSummary};
 use pitstop_domain::forecast::surge::{Surge, candidates};
 use pitstop_domain::remedy::facts::Workload;
 use pitstop_domain::{ClusterState, DrainOptions, Failure, FailureKind, NodeName, Text};
@@ -145,7 +145,8 @@ pub(crate) async fn preview(
     }
 
     input.inspection.scaling = scaling;
-    let forecast = forecast_in_waves(&input, waves, &DrainOptions { surge: true, ..options.clone() });
+    let forecast =
+        Forecaster::new(&input).forecast_in_waves(waves, &DrainOptions { surge: true, ..options.clone() });
     let pods = forecast.iter().flat_map(|node| &node.pods);
     let scaled_up = pods.filter(|pod| matches!(pod.surge, Some(Surge::Planned { extra: 1.., .. })));
     let summary = SurgeSummary::of(scaled_up, input.cluster);

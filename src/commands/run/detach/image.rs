@@ -36,7 +36,7 @@ fn eligible_nodes(template: &Template, state: &ClusterState) -> BTreeSet<NodeNam
     let Some(pod) = pod_row(&json!({"metadata": metadata, "spec": template.pod_spec()})) else {
         return state.nodes.values().map(|row| row.name.clone()).collect();
     };
-    let model = SchedulingModel::for_pods(state, [&pod]);
+    let mut model = SchedulingModel::for_pods(state, [&pod]);
     let (feasible, _) = model.feasible_nodes(&pod);
     feasible.into_iter().filter_map(|index| model.node(index)).map(|row| row.name.clone()).collect()
 }

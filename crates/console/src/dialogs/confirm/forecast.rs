@@ -7,7 +7,9 @@ use super::Toggle;
 use crate::model::Model;
 use crate::widgets::fact::{Fact, FactTone, IMPACT, VERDICT, labeled_list};
 use pitstop_domain::base::text::pluralize;
-use pitstop_domain::forecast::drain::{DigestTopic, ForecastInput, NodeForecast, digest, forecast};
+use pitstop_domain::forecast::drain::{
+    DigestTopic, ForecastInput, Forecaster, NodeForecast, digest, forecast,
+};
 use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::forecast::pod_wait::PodWait;
 use pitstop_domain::health::drain_findings::blocking_findings;
@@ -204,7 +206,8 @@ pub fn summarize_roll(
         summarize_drain(model, first, options)
     } else {
         summarize(model, options, |input| {
-            first.chunks(1).flat_map(|node| forecast(input, node, options)).collect()
+            let mut forecaster = Forecaster::new(input);
+            first.chunks(1).flat_map(|node| forecaster.forecast(node, options)).collect()
         })
     };
 

@@ -1,14 +1,15 @@
 //! Models PDBs during a simulated drain: how the API server responds to evictions, and how allowed
 //! disruptions are used and regained.
 
+use super::facts::ClusterFacts;
 use super::simulation::Assumption;
 use crate::base::ids::BudgetKey;
+use crate::base::memo::address;
 use crate::cluster::budget::BudgetRow;
 use crate::cluster::operators::Operator;
 use crate::cluster::pod::PodRow;
-use crate::cluster::state::ClusterState;
 use crate::forecast::eviction::{self, BudgetCounts, Refusal, is_subject_to_budgets};
-use std::collections::BTreeMap;
+use foldhash::HashMap;
 
 /// The reason why an eviction is currently refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,62 +48,74 @@ struct BudgetState<'a> {
 }
 
 /// The simulated status of the PDBs that cover the pods to be evicted.
-#[derive(Debug)]
-pub(super) struct BudgetModel<'a> {
-    states: BTreeMap<&'a BudgetKey, BudgetState<'a>>,
-    cluster: &'a ClusterState,
+pub(super) struct BudgetModel<'a, 's> {
+    /// By the address of the PDB's row.
+    states: HashMap<usize, BudgetState<'a>>,
+    /// The number of pods that each PDB expects but that do not exist.
+    pub missing: HashMap<&'a BudgetKey, i32>,
+    facts: &'s ClusterFacts<'a>,
     assumptions: Assumption,
     /// Whether any result depended on the recovery assumption.
     pub is_uncertain: bool,
 }
 
-impl<'a> BudgetModel<'a> {
+impl<'a, 's> BudgetModel<'a, 's> {
     /// Builds the model from the current status of the PDBs that cover `pods`.
-    pub(super) fn new(
-        cluster: &'a ClusterState,
-        pods: impl IntoIterator<Item = &'a PodRow>,
-        assumptions: Assumption,
-    ) -> Self {
-        let rows = pods.into_iter().flat_map(|pod| cluster.budgets_covering(pod));
-        let states = rows.map(|row| (&row.key, BudgetState::new(row)));
-        Self { states: states.collect(), cluster, assumptions, is_uncertain: false }
+    pub(super) fn new(facts: &'s ClusterFacts<'a>, pods: &[&'a PodRow], assumptions: Assumption) -> Self {
+        let (states, missing) = Default::default();
+        let mut model = Self { states, missing, facts, assumptions, is_uncertain: false };
+        for pod in pods {
+            model.include(pod);
+        }
+        model
     }
 
     /// Also models the PDBs that cover `pod`.
-    pub(super) fn include(&mut self, pod: &PodRow) {
-        for row in self.cluster.budgets_covering(pod) {
-            self.states.entry(&row.key).or_insert_with(|| BudgetState::new(row));
+    pub(super) fn include(&mut self, pod: &'a PodRow) {
+        for row in self.facts.budgets_covering(pod).iter().copied() {
+            self.states.entry(address(row)).or_insert_with(|| BudgetState::new(row));
         }
+    }
+
+    pub(super) fn count_missing_pods(&mut self) {
+        let counts = self.rows().map(|row| (&row.key, self.facts.gaps(row).missing));
+        self.missing = counts.filter(|(_, count)| *count > 0).collect();
     }
 
     /// Returns the disruptions that `budget` allows at this point.
     pub(super) fn allowed(&self, budget: &BudgetRow) -> i32 {
-        self.states.get(&budget.key).map_or(budget.allowed, |state| state.counts.allowed)
+        self.states.get(&address(budget)).map_or(budget.allowed, |state| state.counts.allowed)
     }
 
-    /// Iterates over the modeled PDBs as they were observed.
+    /// Iterates over the modeled PDBs as they were observed, in no order.
     pub(super) fn rows(&self) -> impl Iterator<Item = &'a BudgetRow> {
         self.states.values().map(|state| state.row)
     }
 
-    fn covering(&mut self, pod: &PodRow) -> impl Iterator<Item = &mut BudgetState<'a>> {
-        let first = BudgetKey { namespace: pod.key.namespace.clone(), name: String::new().into() };
-        let candidates = self.states.range_mut::<BudgetKey, _>(&first..).map(|(_, state)| state);
-        candidates
-            .take_while(|state| state.row.key.namespace == pod.key.namespace)
-            .filter(|state| state.row.covers(pod))
+    /// Returns the modeled PDBs that cover `pod`, sorted by name.
+    fn covering(&self, pod: &'a PodRow) -> Vec<&'a BudgetRow> {
+        let rows = self.facts.budgets_covering(pod);
+        rows.iter().copied().filter(|row| self.states.contains_key(&address(*row))).collect()
+    }
+
+    fn update_covering(&mut self, pod: &'a PodRow, update: impl Fn(&mut BudgetState<'a>)) {
+        for row in self.facts.budgets_covering(pod).iter().copied() {
+            if let Some(state) = self.states.get_mut(&address(row)) {
+                update(state);
+            }
+        }
     }
 
     /// Returns `true` if any modeled PDB covers `pod`.
-    pub(super) fn covers(&mut self, pod: &PodRow) -> bool {
-        self.covering(pod).next().is_some()
+    pub(super) fn covers(&self, pod: &'a PodRow) -> bool {
+        !self.covering(pod).is_empty()
     }
 
     /// Simulates an eviction request, and updates the PDB's counts if it is allowed. `is_admitted` means
     /// that a dry run has passed the webhooks.
     pub(super) fn try_evict(
         &mut self,
-        pod: &PodRow,
+        pod: &'a PodRow,
         is_ready: bool,
         is_admitted: bool,
     ) -> Result<(), BlockReason> {
@@ -112,42 +125,39 @@ impl<'a> BudgetModel<'a> {
             return Ok(());
         }
 
-        let all = self.cluster.pods().rows().values();
+        let covering = self.covering(pod);
         if let Some(operator) = Operator::from_labels(&pod.labels)
-            .filter(|operator| !is_admitted && operator.intercepts_evictions(all))
+            .filter(|operator| !is_admitted && self.facts.intercepts_evictions(operator))
         {
             self.is_uncertain = true;
-            let budget = self.covering(pod).next().map(|state| state.row.key.clone());
+            let budget = covering.first().map(|row| row.key.clone());
             let blocked = BlockReason::Operator(budget, operator.describe());
             return if self.assumptions.recovers { Ok(()) } else { Err(blocked) };
         }
 
-        let assumptions = self.assumptions;
-        let mut covering: Vec<&mut BudgetState<'_>> = self.covering(pod).collect();
-        let (result, is_uncertain) = match covering.as_mut_slice() {
-            [] => (Ok(()), false),
-            [state] => state.try_evict(is_ready, assumptions),
-            several => {
-                let keys = several.iter().map(|state| state.row.key.clone()).collect();
-                (Err(BlockReason::MultipleBudgets(keys)), false)
-            }
+        if covering.len() > 1 {
+            return Err(BlockReason::MultipleBudgets(covering.iter().map(|row| row.key.clone()).collect()));
+        }
+        let Some(state) = covering.first().and_then(|row| self.states.get_mut(&address(*row))) else {
+            return Ok(());
         };
+        let (result, is_uncertain) = state.try_evict(is_ready, self.assumptions);
         self.is_uncertain |= is_uncertain;
         result
     }
 
     /// Records that a healthy pod was removed without an eviction.
-    pub(super) fn record_lost(&mut self, pod: &PodRow) {
-        self.covering(pod).for_each(BudgetState::lose);
+    pub(super) fn record_lost(&mut self, pod: &'a PodRow) {
+        self.update_covering(pod, BudgetState::lose);
     }
 
     /// Records that the workload of `pod` has `extra` more Ready pods. They allow one eviction together, because
     /// a PDB with a percentage demands more of a larger workload.
-    pub(super) fn record_surge(&mut self, pod: &PodRow, extra: i32) {
-        for state in self.covering(pod) {
+    pub(super) fn record_surge(&mut self, pod: &'a PodRow, extra: i32) {
+        self.update_covering(pod, |state| {
             state.is_surged = true;
             (1..extra).for_each(|_| state.lose());
-        }
+        });
     }
 
     /// Simulates the controller recomputing inconsistent statuses. Returns whether any changed.
@@ -164,16 +174,22 @@ impl<'a> BudgetModel<'a> {
         has_changed
     }
 
-    /// Adds `count` healthy pods to a PDB.
-    pub(super) fn add_healthy(&mut self, key: &BudgetKey, count: i32) {
-        if let Some(state) = self.states.get_mut(key) {
+    /// Counts pods that do not exist yet as healthy if recovery is assumed. Returns whether there were any.
+    pub(super) fn create_missing_pods(&mut self) -> bool {
+        self.is_uncertain |= !self.missing.is_empty();
+        if !self.assumptions.recovers || self.missing.is_empty() {
+            return false;
+        }
+        for state in self.states.values_mut() {
+            let count = self.missing.get(&state.row.key).copied().unwrap_or(0);
             (0..count).for_each(|_| state.regain());
         }
+        true
     }
 
     /// Counts `pod` as healthy again in the PDBs that cover it.
-    pub(super) fn record_ready(&mut self, pod: &PodRow) {
-        self.covering(pod).for_each(BudgetState::regain);
+    pub(super) fn record_ready(&mut self, pod: &'a PodRow) {
+        self.update_covering(pod, BudgetState::regain);
     }
 }
 

@@ -77,10 +77,10 @@ pub(super) fn reclassify(inspection: &Inspection, pod: &PodKey, class: PodClass)
 }
 
 /// Returns what a single replica loses if it starts on another node.
-pub(super) fn find_host_data(
-    input: &ForecastInput<'_>,
-    space: &SchedulingModel<'_>,
-    pod: &MergedPod<'_>,
+pub(super) fn find_host_data<'a>(
+    input: &'a ForecastInput<'a>,
+    space: &SchedulingModel<'a>,
+    pod: &MergedPod<'a>,
 ) -> Option<Harm> {
     let row = pod.row;
     let paths = &row.rules.as_ref()?.host_paths;
@@ -96,7 +96,7 @@ pub(super) fn find_host_data(
         }
         _ => space.has_other_node(input.inspection.successor(row)),
     };
-    let neighbors = input.cluster.pods().in_namespace(&row.key.namespace).map(|pod| &**pod);
+    let neighbors = input.cluster.pods().of_workload(row);
     (may_move && is_single(row, neighbors)).then(|| Harm {
         app,
         effect: "would start on another node without its data".to_owned(),

@@ -24,7 +24,7 @@ pub(super) struct ExposedApp {
     positions: Vec<usize>,
 }
 
-impl<'a> DrainSimulation<'a> {
+impl<'a> DrainSimulation<'a, '_> {
     pub(super) fn find_exposed_apps(&self, targets: &[DrainedPod<'a>]) -> Vec<ExposedApp> {
         let mut leaving: BTreeMap<Application, Vec<usize>> = BTreeMap::new();
         for (position, target) in targets.iter().enumerate() {
@@ -39,7 +39,7 @@ impl<'a> DrainSimulation<'a> {
         let keeps_ready_pod = |positions: &[usize]| {
             let row = targets[positions[0]].row;
             let is_leaving = |id: usize| positions.iter().any(|position| targets[*position].id == id);
-            let mut neighbors = self.space.pods_in(&row.key.namespace);
+            let mut neighbors = self.space.pods_of_workload(row);
             neighbors.any(|(id, other)| is_replica_of(other.row, row) && self.is_ready(id) && !is_leaving(id))
         };
         let exposed = leaving.into_iter().filter(|(_, positions)| !keeps_ready_pod(positions));
@@ -90,7 +90,7 @@ impl<'a> DrainSimulation<'a> {
     }
 
     fn neighbors_of(&self, row: &PodRow) -> impl Iterator<Item = &'a PodRow> + use<'a> {
-        self.input.cluster.pods().in_namespace(&row.key.namespace).map(|pod| &**pod)
+        self.input.cluster.pods().of_workload(row)
     }
 
     /// Returns whether a successor or a PDB answers for the application.
@@ -101,7 +101,13 @@ impl<'a> DrainSimulation<'a> {
         let is_drained =
             |node: &_| self.space.node_index(node).is_some_and(|index| self.targets.contains(&index));
         app.positions.iter().any(has_successor)
-            || is_left_to_budget(row, || self.neighbors_of(row), self.input.cluster, self.options, is_drained)
+            || is_left_to_budget(
+                row,
+                || self.input.cluster.relatives(row),
+                self.input.cluster,
+                self.options,
+                is_drained,
+            )
     }
 
     /// `replicas` are the application's Ready pods, and `pods` all pods of their node.
@@ -125,10 +131,10 @@ impl<'a> DrainSimulation<'a> {
 
         let place = if places.iter().all(|place| *place == places[0]) { places[0] } else { Place::Lacking };
         let is_node_coming = match place {
-            Place::NewNode => is_node_requested || self.is_node_awaited(),
+            Place::NewNode => is_node_requested || self.facts.is_node_awaited(),
             Place::Lacking => {
                 (is_node_requested && self.fits_new_node(row))
-                    || (self.is_node_awaited() && self.space.could_use_new_node(row))
+                    || (self.facts.is_node_awaited() && self.space.could_use_new_node(row))
             }
             Place::Existing | Place::OnlyHere => false,
         };
@@ -148,7 +154,7 @@ impl<'a> DrainSimulation<'a> {
         (!revision.has_ready_pod).then_some(revision.name.as_str())
     }
 
-    fn find_place(&self, pod: &SimulatedPod<'a>) -> Place {
+    fn find_place(&mut self, pod: &SimulatedPod<'a>) -> Place {
         let new = self.input.inspection.successor(pod.row);
         match &pod.replacement {
             Replacement::Elsewhere | Replacement::Untested { .. } => Place::Existing,
@@ -172,13 +178,13 @@ impl<'a> DrainSimulation<'a> {
             }
             Replacement::None | Replacement::Nowhere { .. } | Replacement::Behind { .. } => {
                 // A node that the autoscaler has failed to add is one that the application was to get.
-                let has_lost_node = |other: &PodRow| {
+                let has_lost_node = |other: &'a PodRow| {
                     is_replica_of(other, pod.row)
-                        && matches!(self.input.cluster.node_prospect(other), NodeProspect::Failed(_))
+                        && matches!(self.facts.prospect(other), NodeProspect::Failed(_))
                 };
                 if self.space.has_other_node(new)
-                    || self.fits_new_node(new)
                     || self.neighbors_of(pod.row).any(has_lost_node)
+                    || self.fits_new_node(new)
                 {
                     Place::Lacking
                 } else {
@@ -190,11 +196,6 @@ impl<'a> DrainSimulation<'a> {
             | Replacement::Lost
             | Replacement::FailsJob { .. } => Place::Lacking,
         }
-    }
-
-    /// Returns whether the autoscaler is getting a node for any pod that exists.
-    fn is_node_awaited(&self) -> bool {
-        self.input.cluster.pods().unbound().iter().any(|pod| !pod.is_placeholder() && self.awaits_node(pod))
     }
 
     fn unready_replicas(&self, row: &'a PodRow) -> impl Iterator<Item = &'a PodRow> + use<'a> {
@@ -285,10 +286,11 @@ impl<'a> DrainSimulation<'a> {
             prefixed(" ", why.map(|why| format!("({why})")))
         );
 
-        let own_denial = others.iter().find_map(|other| cluster.node_prospect(other).denial().cloned());
+        let own_denial = others.iter().find_map(|other| self.facts.prospect(other).denial().cloned());
         let mut denial = None;
         if self.space.could_use_new_node(pod.row) {
-            denial = own_denial.or_else(|| self.find_denial(pod.row)).or_else(|| cluster.explain_no_growth());
+            denial =
+                own_denial.or_else(|| self.find_denial(pod.row)).or_else(|| self.facts.explain_no_growth());
         }
         let mut advice = "add or uncordon a node, or free capacity".to_owned();
         if let Some(Denial { reason, advice: remedy, .. }) = denial {

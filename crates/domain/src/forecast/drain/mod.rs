@@ -5,8 +5,11 @@
 //! is scheduled and becomes Ready restores it. Unknowns, such as where the scheduler places a pod or whether
 //! a pod recovers, are simulated under both assumptions. If the outcomes differ, the forecast is unclear.
 
+mod awaited;
 mod budgets;
 mod digest;
+mod facts;
+mod forecaster;
 mod hazards;
 mod health;
 mod last_pods;
@@ -27,7 +30,7 @@ pub(crate) mod warnings;
 
 use super::last_pod::{Harm, LastPodForecast, Ruling};
 use super::options::DrainOptions;
-use super::placement::{Preference, SchedulingModel};
+use super::placement::Preference;
 use super::pod_class::PodClass;
 use super::surge::Surge;
 use super::wave::WebhookBackends;
@@ -39,6 +42,7 @@ use crate::cluster::inspection::Inspection;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 pub use digest::{DigestTopic, describe_limit, digest};
+pub use forecaster::Forecaster;
 pub use hazards::{ClaimRow, needs_inspection, needs_replacement, persistent_claims};
 pub use health::{Health, is_stranded, predict_health, running_job};
 pub use obstacles::{DrainObstacle, DrainObstacles, ObstacleKind};
@@ -46,7 +50,6 @@ pub use play::{RemedyForecast, RemedyStep, play};
 pub use preemption::Victim;
 pub(crate) use quota::quota_shortage;
 use serde::{Deserialize, Serialize};
-use simulation::{Assumption, SimulatedDrain, leaving_pods, simulate};
 use std::collections::BTreeSet;
 pub use surge_summary::SurgeSummary;
 pub use verdict::uncounted_ready_pods;
@@ -56,8 +59,6 @@ pub use warnings::{PodWarning, WarningKind};
 
 /// The typical scheduler comes first, and then its opposite.
 const PREFERENCES: [Preference; 3] = [Preference::Spread, Preference::LeastFreeCpu, Preference::MostFreeCpu];
-/// A forecast for more nodes omits the last preference. Each of them is forecast again before its drain.
-const MAX_THOROUGH_NODES: usize = 20;
 
 /// The cluster state that a forecast is based on.
 #[derive(Debug, Clone)]
@@ -87,17 +88,6 @@ impl<'a> ForecastInput<'a> {
             just_evicted: None,
             now,
         }
-    }
-
-    fn scheduling_model(&'a self, leaving: impl Iterator<Item = &'a PodRow>) -> SchedulingModel<'a> {
-        let mut model =
-            SchedulingModel::for_pods(self.cluster, leaving.map(|pod| self.inspection.successor(pod)));
-        // A webhook's backends matter to the others of its cycle, wherever they run.
-        for member in self.inspection.webhook_cycles.iter().flat_map(|cycle| &cycle.members) {
-            model.track_namespace(self.cluster, &member.namespace);
-        }
-        model.namespace_labels = Some(&self.inspection.namespace_labels);
-        model
     }
 
     /// Describes missing information about where `pod` can run or whether it will be recreated, if any.
@@ -317,63 +307,9 @@ impl Replacement {
     }
 }
 
-/// Predicts the result of cordoning all `nodes` and then draining them one at a time.
+/// Makes a single forecast, as [`Forecaster::forecast`] does.
 pub fn forecast(input: &ForecastInput<'_>, nodes: &[NodeName], options: &DrainOptions) -> Vec<NodeForecast> {
-    forecast_in_waves(input, &[nodes.to_vec()], options)
-}
-
-/// Predicts the result of draining nodes in waves.
-///
-/// The nodes of a wave are cordoned together and return before the next wave, which starts from the resulting
-/// pod placement and PDB status.
-pub fn forecast_in_waves(
-    input: &ForecastInput<'_>,
-    waves: &[Vec<NodeName>],
-    options: &DrainOptions,
-) -> Vec<NodeForecast> {
-    let nodes = waves.concat();
-    let mut simulations: Vec<Vec<SimulatedDrain>> = Vec::new();
-    let space = input.scheduling_model(leaving_pods(input.cluster, waves));
-    let preferences = if nodes.len() > MAX_THOROUGH_NODES { &PREFERENCES[..2] } else { &PREFERENCES };
-
-    // The pessimistic case with a typical scheduler comes first. The optimistic case differs only if
-    // something was uncertain.
-    for &preference in preferences {
-        let run =
-            |recovers| simulate(input, space.clone(), waves, options, Assumption { recovers, preference });
-        let (drains, is_uncertain) = run(false);
-        simulations.push(drains);
-        simulations.extend(is_uncertain.then(|| run(true).0));
-    }
-
-    let final_replacements = verdict::stranded_replacements(&simulations);
-    let to_forecast = |merged: verdict::MergedPod<'_>| {
-        let mut pod = Forecast {
-            warnings: warnings::for_pod(input, options, &merged),
-            host_data: hazards::find_host_data(input, &space, &merged),
-            pod: merged.row.key.clone(),
-            class: merged.class,
-            expectation: merged.expectation,
-            replacement: merged.replacement,
-            preempts: merged.victims,
-            surge: merged.surge,
-            last_pod: merged.last_pod,
-        };
-        replicas::keep_last_pod(&mut pod);
-        pod
-    };
-
-    let forecast_node = |(index, node): (usize, &NodeName)| {
-        let scenarios: Vec<&SimulatedDrain> = simulations.iter().filter_map(|all| all.get(index)).collect();
-        let merged = verdict::merge(input, options, &scenarios, &final_replacements);
-        let pods: Vec<Forecast> = merged.into_iter().map(to_forecast).collect();
-        let verdict = verdict::node_verdict(input.cluster, node, &pods, &scenarios);
-        NodeForecast { node: node.clone(), verdict, pods }
-    };
-
-    let mut forecasts: Vec<NodeForecast> = nodes.iter().enumerate().map(forecast_node).collect();
-    replicas::warn_about_last_replicas(input, waves, options, &mut forecasts);
-    forecasts
+    Forecaster::new(input).forecast(nodes, options)
 }
 
 /// Returns `false` only if `pod` belongs to a DaemonSet that no longer exists, which `kubectl drain` also

@@ -1,8 +1,8 @@
 //! Lists what stands in the way of one node's drain, in a form that is small enough to keep for every node.
 
 use super::one_per_node::runs_once_per_node;
-use super::{Expectation, Forecast, ForecastInput, Replacement, WarningKind, forecast, has_daemonset};
-use crate::base::ids::{BudgetKey, NodeName, PodKey};
+use super::{Expectation, Forecast, ForecastInput, Forecaster, Replacement, WarningKind, has_daemonset};
+use crate::base::ids::{BudgetKey, NodeName, PodKey, Text};
 use crate::base::text::pluralize;
 use crate::cluster::inspection::Scaling;
 use crate::cluster::pod::PodRow;
@@ -10,8 +10,7 @@ use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::{PodClass, classify};
 use crate::forecast::surge::{self, Surge};
 use serde::{Deserialize, Serialize};
-use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 enum_table! {
     /// A kind of obstacle. Those that would stop the drain come first.
@@ -102,16 +101,20 @@ pub struct DrainObstacles {
 
 impl DrainObstacles {
     /// Forecasts the drain of `node` alone.
-    pub fn of(input: &ForecastInput<'_>, node: &NodeName, options: &DrainOptions) -> Self {
+    pub fn of(forecaster: &mut Forecaster<'_>, node: &NodeName, options: &DrainOptions) -> Self {
         // A refused pod is never evicted, so a missing flag would hide the PDB that blocks it next.
         let with_flags = DrainOptions { force: true, delete_emptydir_data: true, ..options.clone() };
-        let input = assume_scalable(input, node, &with_flags);
+        let input = forecaster.input;
+        forecaster.assumed_scaling = assume_scalable(input, node, &with_flags);
+        let forecast = forecaster.forecast(std::slice::from_ref(node), &with_flags);
+        forecaster.assumed_scaling.clear();
+        forecaster.space.start([]);
 
         let mut obstacles = Self::default();
-        for node in forecast(&input, std::slice::from_ref(node), &with_flags) {
+        for node in forecast {
             for pod in &node.pods {
                 let Some(row) = input.cluster.pods().rows().get(&pod.pod) else { continue };
-                obstacles.add_pod(&input, options, row, pod);
+                obstacles.add_pod(forecaster, options, row, pod);
             }
         }
         obstacles.found.sort_by(|a, b| (a.kind, &a.subject).cmp(&(b.kind, &b.subject)));
@@ -160,7 +163,14 @@ impl DrainObstacles {
         }
     }
 
-    fn add_pod(&mut self, input: &ForecastInput<'_>, options: &DrainOptions, row: &PodRow, pod: &Forecast) {
+    fn add_pod<'a>(
+        &mut self,
+        forecaster: &Forecaster<'a>,
+        options: &DrainOptions,
+        row: &'a PodRow,
+        pod: &Forecast,
+    ) {
+        let input = forecaster.input;
         self.add_eviction(pod);
         self.add_effects(row, pod);
 
@@ -174,7 +184,7 @@ impl DrainObstacles {
 
         let is_unplaced =
             matches!(pod.replacement, Replacement::Nowhere { tied_to: None, returns: true, .. });
-        if is_unplaced && runs_once_per_node(row, input.cluster) {
+        if is_unplaced && runs_once_per_node(row, &forecaster.space) {
             self.moving.retain(|key| *key != pod.pod);
             self.add(ObstacleKind::OnePerNode, &pod.pod, "runs once per node, and the others have theirs");
         } else {
@@ -262,23 +272,23 @@ impl DrainObstacles {
 
 /// A table does not read workloads. If surges are configured, this assumes that each workload on `node` may be
 /// scaled up from the pods that it has.
-fn assume_scalable<'i, 'a>(
-    input: &'i ForecastInput<'a>,
+fn assume_scalable<'a>(
+    input: &ForecastInput<'a>,
     node: &NodeName,
     options: &DrainOptions,
-) -> Cow<'i, ForecastInput<'a>> {
-    let mut input = Cow::Borrowed(input);
+) -> BTreeMap<&'a Text, Scaling> {
+    let mut assumed = BTreeMap::new();
     if !options.surge {
-        return input;
+        return assumed;
     }
 
     let cluster = input.cluster;
     for pod in surge::candidates(cluster, std::slice::from_ref(node), options) {
         let Some(owner) = &pod.owner else { continue };
-        let neighbors = cluster.pods().in_namespace(&pod.key.namespace);
-        let replicas = neighbors.filter(|other| other.owner == pod.owner && other.is_active()).count();
-        let assumed = Scaling { desired: i32::try_from(replicas).unwrap_or(i32::MAX), ..Scaling::default() };
-        input.to_mut().inspection.scaling.entry(owner.uid.clone()).or_insert(assumed);
+        let replicas =
+            cluster.pods().of_workload(pod).filter(|other| other.owner == pod.owner && other.is_active());
+        let desired = i32::try_from(replicas.count()).unwrap_or(i32::MAX);
+        assumed.insert(&owner.uid, Scaling { desired, ..Scaling::default() });
     }
-    input
+    assumed
 }

@@ -2,7 +2,7 @@
 
 use super::scheduling::PendingPod;
 use super::simulation::{Assumption, DrainSimulation};
-use super::{ForecastInput, PREFERENCES, Replacement, Victim, verdict};
+use super::{ForecastInput, Forecaster, PREFERENCES, Replacement, Victim, verdict};
 use crate::base::labels::Labels;
 use crate::cluster::budget::BudgetRow;
 use crate::cluster::pod::{PodRow, TEMPLATE_HASH_LABELS};
@@ -61,7 +61,7 @@ pub fn play(input: &ForecastInput<'_>, budget: &BudgetRow, steps: &[RemedyStep<'
         }
     }
 
-    let space = input.scheduling_model(pods.iter().copied());
+    let mut forecaster = Forecaster::new(input);
     let options = DrainOptions::default();
     let before =
         count(input.cluster.pods_covered_by(budget).filter(|pod| pod.ready && pod.deleting.is_none()));
@@ -80,8 +80,7 @@ pub fn play(input: &ForecastInput<'_>, budget: &BudgetRow, steps: &[RemedyStep<'
         PREFERENCES.map(|preference| [false, true].map(|recovers| Assumption { recovers, preference }));
     for assumption in assumptions.into_iter().flatten() {
         for order in 0..orders {
-            let mut simulation =
-                DrainSimulation::new(input, space.clone(), pods.iter().copied(), &options, assumption);
+            let mut simulation = DrainSimulation::new(&mut forecaster, &pods, &options, assumption);
             pods.iter().filter_map(|pod| pod.node.as_ref()).for_each(|node| simulation.cordon(node));
             // A remedy that adds first can be undone if no node comes. One that removes first cannot.
             if !assumption.recovers && steps.iter().any(|step| matches!(step, RemedyStep::Remove(_))) {
@@ -117,8 +116,8 @@ pub fn play(input: &ForecastInput<'_>, budget: &BudgetRow, steps: &[RemedyStep<'
 }
 
 /// One simulation of a remedy.
-struct Play<'a> {
-    simulation: DrainSimulation<'a>,
+struct Play<'a, 's> {
+    simulation: DrainSimulation<'a, 's>,
     budget: &'a BudgetRow,
     /// The pod that a rollout creates.
     restarted: Option<&'a PodRow>,
@@ -130,7 +129,7 @@ struct Play<'a> {
     created: Vec<(usize, &'a PodRow)>,
 }
 
-impl<'a> Play<'a> {
+impl<'a> Play<'a, '_> {
     /// Plays one step, or returns why it would wait forever.
     fn apply(&mut self, step: &RemedyStep<'a>) -> Result<(), String> {
         match step {
@@ -178,8 +177,10 @@ impl<'a> Play<'a> {
 
     fn ready(&self) -> i32 {
         let simulation = &self.simulation;
-        let placed =
-            simulation.space.pods_in(&self.budget.key.namespace).filter(|(id, _)| simulation.is_ready(*id));
+        let placed = simulation
+            .space
+            .pods_selected(&self.budget.key.namespace, &self.budget.selector)
+            .filter(|(id, _)| simulation.is_ready(*id));
         count(
             placed
                 .map(|(_, pod)| pod.row)
@@ -213,11 +214,7 @@ impl<'a> Play<'a> {
 
     fn remove(&mut self, row: &'a PodRow) {
         let simulation = &mut self.simulation;
-        let Some((id, _)) =
-            simulation.space.pods_in(&row.key.namespace).find(|(_, pod)| pod.row.key == row.key)
-        else {
-            return;
-        };
+        let Some(id) = simulation.space.find(row).filter(|_| !row.is_finished()) else { return };
 
         let is_ready = simulation.is_ready(id);
         if is_ready {
@@ -233,7 +230,7 @@ impl<'a> Play<'a> {
 
     fn roll(&mut self, pod: &'a PodRow, surge: usize) -> Result<(), String> {
         let new = self.restarted.unwrap_or(pod);
-        let neighbors = self.simulation.space.pods_in(&pod.key.namespace);
+        let neighbors = self.simulation.space.pods_of_workload(pod);
         let mut old: VecDeque<_> =
             neighbors.filter(|(_, other)| other.row.owner == pod.owner && other.row.is_active()).collect();
         // Starting with the cordoned node is the worst order for capacity, because it frees none.

@@ -64,10 +64,10 @@ impl Candidate<'_> {
     }
 }
 
-impl<'a> DrainSimulation<'a> {
+impl<'a> DrainSimulation<'a, '_> {
     /// Removes the pods that `pod` would preempt, and returns their node. `cause` is the ID of the evicted
     /// pod to blame.
-    pub(super) fn preempt(&mut self, pod: &PodRow, cause: usize) -> Option<usize> {
+    pub(super) fn preempt(&mut self, pod: &'a PodRow, cause: usize) -> Option<usize> {
         let best = self.record_possible_victims(pod, cause)?;
         for Resident { id, placed, .. } in best.victims {
             if self.is_ready(id) {
@@ -85,7 +85,7 @@ impl<'a> DrainSimulation<'a> {
     }
 
     /// Records every pod that `pod` could preempt, and returns the most likely choice.
-    pub(super) fn record_possible_victims(&mut self, pod: &PodRow, cause: usize) -> Option<Candidate<'a>> {
+    pub(super) fn record_possible_victims(&mut self, pod: &'a PodRow, cause: usize) -> Option<Candidate<'a>> {
         let candidates = self.find_candidates(pod);
         let must_violate = candidates.iter().all(|candidate| candidate.violations() > 0);
         let likely = candidates.iter().filter(|candidate| must_violate || candidate.violations() == 0);
@@ -108,18 +108,14 @@ impl<'a> DrainSimulation<'a> {
         candidates.into_iter().min_by_key(Candidate::cost)
     }
 
-    fn find_candidates(&mut self, pod: &PodRow) -> Vec<Candidate<'a>> {
-        let cluster = self.input.cluster;
-        let lowest = self
-            .lowest_priority
-            .get_or_init(|| cluster.pods().all().map(|row| row.priority).min().unwrap_or(0));
-        if pod.never_preempts || pod.priority <= *lowest {
+    fn find_candidates(&mut self, pod: &'a PodRow) -> Vec<Candidate<'a>> {
+        if pod.never_preempts || pod.priority <= self.facts.lowest_priority() {
             return Vec::new();
         }
 
         let mut candidates = Vec::new();
         let mut examined = 0;
-        for node_index in self.space.crowded_nodes(pod) {
+        for node_index in self.space.crowded_nodes(pod).ones() {
             let residents = self.residents_below(pod.priority, node_index);
             if residents.is_empty() {
                 continue;
@@ -141,18 +137,18 @@ impl<'a> DrainSimulation<'a> {
         };
 
         for row in cluster.pods().on_node(&node.name).iter().filter(|row| row.priority < priority) {
-            self.space.track_namespace(cluster, &row.key.namespace);
+            self.space.track_namespace(&row.key.namespace);
             self.budgets.include(row);
         }
 
         let mut allowed: BTreeMap<&BudgetKey, i32> = BTreeMap::new();
         let mut residents = Vec::new();
-        for (id, placed) in self.space.pods_on(node_index) {
-            if placed.row.priority >= priority || placed.row.is_finished() {
-                continue;
-            }
+        let mut lower: Vec<_> = self.space.pods_on(node_index).collect();
+        lower.retain(|(_, placed)| placed.row.priority < priority && !placed.row.is_finished());
+        lower.sort_by_cached_key(|(id, placed)| self.space.rank(*id, placed.row));
+        for (id, placed) in lower {
             let mut violates = None;
-            for budget in cluster.budgets_covering(placed.row).filter(|_| self.is_ready(id)) {
+            for budget in self.facts.budgets_covering(placed.row).iter().filter(|_| self.is_ready(id)) {
                 let left = allowed.entry(&budget.key).or_insert_with(|| self.budgets.allowed(budget));
                 *left -= 1;
                 if *left < 0 {
@@ -166,7 +162,7 @@ impl<'a> DrainSimulation<'a> {
 
     fn examine(
         &mut self,
-        pod: &PodRow,
+        pod: &'a PodRow,
         node_index: usize,
         mut residents: Vec<Resident<'a>>,
     ) -> Option<Candidate<'a>> {
@@ -182,7 +178,7 @@ impl<'a> DrainSimulation<'a> {
     /// Takes all `residents` away, then spares as many as possible: protected ones first, then by priority.
     fn select_victims(
         &mut self,
-        pod: &PodRow,
+        pod: &'a PodRow,
         node_index: usize,
         residents: &mut [Resident<'a>],
     ) -> Option<Vec<Resident<'a>>> {
@@ -197,7 +193,7 @@ impl<'a> DrainSimulation<'a> {
         let can_fit = self.space.fits_any(pod, &node);
         let mut victims = Vec::new();
         for resident in &*residents {
-            self.space.put_back(resident.id, resident.placed);
+            self.space.put_back(resident.id);
             if can_fit && !self.space.fits_any(pod, &node) {
                 self.space.lift(resident.id);
                 victims.push(*resident);
@@ -205,7 +201,7 @@ impl<'a> DrainSimulation<'a> {
         }
 
         for victim in &victims {
-            self.space.put_back(victim.id, victim.placed);
+            self.space.put_back(victim.id);
         }
         can_fit.then_some(victims)
     }

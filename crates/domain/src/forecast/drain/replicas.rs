@@ -1,11 +1,11 @@
 //! States what becomes of the applications that have all their Ready replicas on the nodes being drained.
 
-use super::{Expectation, Forecast, ForecastInput, NodeForecast, PodWarning, Replacement, WarningKind};
-use crate::base::ids::{NodeName, PodKey, Text};
+use super::facts::ClusterFacts;
+use super::{Expectation, Forecast, Forecaster, NodeForecast, PodWarning, Replacement, WarningKind};
+use crate::base::ids::{NodeName, PodKey};
 use crate::base::text::abbreviate;
-use crate::cluster::apps::{AppPods, Application, group_by_app};
+use crate::cluster::apps::{AppPods, Application};
 use crate::cluster::pod::PodRow;
-use crate::cluster::state::ClusterState;
 use crate::forecast::last_pod::{Ruling, is_single};
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::PodClass;
@@ -19,8 +19,8 @@ pub(super) fn is_replicated(pod: &PodRow) -> bool {
 }
 
 /// Returns whether a PDB keeps some of the pods that it covers.
-fn is_protected(cluster: &ClusterState, pod: &PodRow) -> bool {
-    cluster.budgets_covering(pod).any(|budget| budget.desired > 0)
+fn is_protected<'a>(facts: &ClusterFacts<'a>, pod: &'a PodRow) -> bool {
+    facts.budgets_covering(pod).iter().any(|budget| budget.desired > 0)
 }
 
 /// Warns if a StatefulSet is already short of members, and has no majority without the `leaving` ones. Whether
@@ -70,12 +70,11 @@ pub(super) fn keep_last_pod(pod: &mut Forecast) {
 ///
 /// A single replica has its own warning, and so has a last pod that may leave without a Ready replacement.
 pub(super) fn warn_about_last_replicas(
-    input: &ForecastInput<'_>,
+    Forecaster { input, facts, .. }: &Forecaster<'_>,
     waves: &[Vec<NodeName>],
     options: &DrainOptions,
     forecasts: &mut [NodeForecast],
 ) {
-    let cluster = input.cluster;
     let wave_of_node = waves.iter().enumerate().flat_map(|(index, wave)| wave.iter().map(move |_| index));
     let mut evicted: BTreeMap<&PodKey, (usize, bool)> = BTreeMap::new();
     for (node, wave) in forecasts.iter().zip(wave_of_node) {
@@ -88,14 +87,24 @@ pub(super) fn warn_about_last_replicas(
     let last_pods = forecasts.iter().flat_map(|node| &node.pods).filter_map(|pod| pod.last_pod.as_ref());
     let ruled: BTreeMap<&Application, Ruling> = last_pods.map(|last| (&last.app, last.ruling)).collect();
 
-    let namespaces: BTreeSet<&Text> = evicted.keys().map(|key| &key.namespace).collect();
-    let rows = namespaces.into_iter().flat_map(|namespace| cluster.pods().in_namespace(namespace));
+    let mut by_app: BTreeMap<Application, Vec<(&PodRow, usize)>> = BTreeMap::new();
+    for (key, (wave, _)) in &evicted {
+        let Some(row) = input.cluster.pods().rows().get(key).filter(|row| row.ready && row.is_active())
+        else {
+            continue;
+        };
+        if let Some(app) = Application::from_pod(row) {
+            by_app.entry(app).or_default().push((row, *wave));
+        }
+    }
+
     let mut warnings: BTreeMap<PodKey, PodWarning> = BTreeMap::new();
-    for (app, pods) in group_by_app(rows.map(|row| &**row)) {
+    for (app, evicted_pods) in by_app {
+        let pods = facts.pods_of(&app, evicted_pods[0].0);
         let mut leaving_by_wave: BTreeMap<usize, Vec<&PodRow>> = BTreeMap::new();
-        for pod in pods.ready.iter().filter(|pod| options.disable_eviction || !is_protected(cluster, pod)) {
-            if let Some((wave, _)) = evicted.get(&pod.key) {
-                leaving_by_wave.entry(*wave).or_default().push(pod);
+        for (pod, wave) in evicted_pods {
+            if options.disable_eviction || !is_protected(facts, pod) {
+                leaving_by_wave.entry(wave).or_default().push(pod);
             }
         }
         for leaving in leaving_by_wave.values() {
@@ -116,7 +125,7 @@ pub(super) fn warn_about_last_replicas(
             || is_single(first, pods.all())
             || fates.iter().any(|(wave, _)| *wave != fates[0].0)
             || !is_replicated(first)
-            || (!options.disable_eviction && is_protected(cluster, first))
+            || (!options.disable_eviction && is_protected(facts, first))
         {
             continue;
         }

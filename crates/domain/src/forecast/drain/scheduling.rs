@@ -10,7 +10,8 @@ use crate::cluster::node::NodeRow;
 use crate::cluster::node::platform::Platform;
 use crate::cluster::pod::PodRow;
 use crate::forecast::placement::{Obstacle, is_meant_for};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use foldhash::HashMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A replacement pod that has not been scheduled yet.
 pub(super) struct PendingPod<'a> {
@@ -116,7 +117,7 @@ pub(super) struct UnschedulableCache<'a> {
     full_at: HashMap<&'a str, u64>,
 }
 
-impl<'a> DrainSimulation<'a> {
+impl<'a> DrainSimulation<'a, '_> {
     /// Schedules a replacement, or returns the reason why it cannot be scheduled.
     pub(super) fn schedule(&mut self, pending: &mut PendingPod<'a>) -> Result<(), Unscheduled> {
         let row = pending.row;
@@ -224,8 +225,8 @@ impl<'a> DrainSimulation<'a> {
     }
 
     /// Adds a node for a pod that fits none, if an autoscaler is expected to do so.
-    fn add_node_for(&mut self, row: &PodRow) -> Option<usize> {
-        let growth = self.growth.as_ref().filter(|growth| growth.admits(&row.requests))?;
+    fn add_node_for(&mut self, row: &'a PodRow) -> Option<usize> {
+        let growth = self.growth.filter(|growth| growth.admits(&row.requests))?;
         if self.find_denial(row).is_some() {
             return None;
         }
@@ -244,7 +245,6 @@ impl<'a> DrainSimulation<'a> {
 
     /// Returns what the autoscaler has answered for a pod like `row`, which is better evidence than its headroom.
     pub(super) fn find_denial(&self, row: &PodRow) -> Option<Denial> {
-        let cluster = self.input.cluster;
         let own = row.node.as_ref().and_then(|node| self.space.node_index(node));
         // Such a pod lacks only a node like the cordoned one. One with a claim may lack its volume instead.
         let is_displaced = |other: &PodRow| {
@@ -255,14 +255,14 @@ impl<'a> DrainSimulation<'a> {
             other.priority >= 0 && other.claims.is_empty() && own.is_some_and(fits)
         };
 
-        let unbound = cluster.pods().unbound().iter();
-        let mut alike = unbound.filter(|other| other.owner == row.owner || is_displaced(other));
-        alike.find_map(|other| cluster.node_prospect(other).denial().cloned())
+        let alike =
+            self.facts.denied().iter().find(|(other, _)| other.owner == row.owner || is_displaced(other));
+        alike.map(|(_, denial)| denial.clone())
     }
 
     /// Returns whether an autoscaler's headroom may be enough for a node that takes `row`.
-    pub(super) fn fits_new_node(&self, row: &PodRow) -> bool {
-        self.growth.as_ref().is_some_and(|growth| {
+    pub(super) fn fits_new_node(&mut self, row: &'a PodRow) -> bool {
+        self.growth.is_some_and(|growth| {
             growth.admits(&row.requests) && self.space.find_template(row, growth, &BTreeSet::new()).is_some()
         })
     }
@@ -279,8 +279,8 @@ impl<'a> DrainSimulation<'a> {
     }
 
     /// Returns whether an existing pod is unschedulable only until its node has come.
-    pub(super) fn awaits_node(&self, row: &PodRow) -> bool {
-        self.input.cluster.node_prospect(row).is_awaited()
+    pub(super) fn awaits_node(&self, row: &'a PodRow) -> bool {
+        self.facts.prospect(row).is_awaited()
     }
 
     fn return_to_node(&mut self, pending: &PendingPod<'a>, outcome: Replacement) {
@@ -292,17 +292,17 @@ impl<'a> DrainSimulation<'a> {
 
     /// Describes an earlier pod of the same StatefulSet that is stuck. Most StatefulSets create pods in order
     /// and would wait for it.
-    fn stuck_predecessor(&self, row: &PodRow) -> Option<String> {
+    fn stuck_predecessor(&self, row: &'a PodRow) -> Option<String> {
         let is_earlier = predecessor_test(row)?;
-        let mut unbound = self.input.cluster.pods().unbound().iter();
-        let is_stuck = |other: &PodRow| other.unschedulable_reason().is_some() && !self.awaits_node(other);
-        if let Some(other) = unbound.find(|other| is_earlier(other) && is_stuck(other)) {
+        let mut members = self.input.cluster.pods().of_workload(row);
+        let is_stuck = |other: &'a PodRow| other.unschedulable_reason().is_some() && !self.awaits_node(other);
+        if let Some(other) = members.find(|other| is_stuck(other) && is_earlier(other)) {
             return Some(format!("earlier pod {} is unschedulable", other.key.name));
         }
 
-        let mut residents = self.space.pods_in(&row.key.namespace);
+        let mut residents = self.space.pods_of_workload(row);
         residents.find_map(|(id, other)| {
-            if !is_earlier(other.row) || self.is_ready(id) || self.replacements.contains_key(&id) {
+            if self.is_ready(id) || !is_earlier(other.row) || self.replacements.contains_key(&id) {
                 return None;
             }
             match predict_health(other.row, self.space.node(other.node_index), self.input.now) {
@@ -314,12 +314,12 @@ impl<'a> DrainSimulation<'a> {
 
     /// Returns `true` if a pod of the same StatefulSet with a lower ordinal is not Ready, which delays
     /// ordered creation.
-    fn has_unready_predecessor(&self, row: &PodRow) -> bool {
+    fn has_unready_predecessor(&self, row: &'a PodRow) -> bool {
         let Some(is_lower) = predecessor_test(row) else { return false };
-        let mut residents = self.space.pods_in(&row.key.namespace);
+        let mut residents = self.space.pods_of_workload(row);
         self.pending.iter().any(|pending| is_lower(pending.row))
             || self.parked.in_namespace(&row.key.namespace).any(|(_, other)| is_lower(other))
-            || residents.any(|(id, other)| is_lower(other.row) && !self.is_ready(id))
+            || residents.any(|(id, other)| !self.is_ready(id) && is_lower(other.row))
     }
 
     /// Explains why the replacement of the pod `origin` has not been scheduled.

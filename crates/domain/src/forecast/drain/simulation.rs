@@ -1,18 +1,19 @@
 //! Simulates a drain in rounds until nothing changes.
 
 use super::budgets::{BlockReason, BudgetModel};
-use super::health::{Health, is_stranded, predict_health};
+use super::facts::ClusterFacts;
+use super::health::Health;
 use super::quota::QuotaModel;
-use super::recovery::count_missing_pods;
 use super::scheduling::{ParkedPods, PendingPod, UnschedulableCache, Unscheduled};
 use super::starting::StartingPod;
 use super::successors::Successors;
-use super::{ForecastInput, Replacement, Victim, has_daemonset};
-use crate::base::ids::{BudgetKey, NodeName, Text};
+use super::{ForecastInput, Forecaster, Replacement, Victim, has_daemonset};
+use crate::base::ids::{NodeName, Text};
+use crate::base::selector::Selector;
 use crate::cluster::autoscaler::Growth;
+use crate::cluster::inspection::Scaling;
 use crate::cluster::job::JobDisruption;
 use crate::cluster::pod::PodRow;
-use crate::cluster::state::ClusterState;
 use crate::cluster::webhook_cycle::CycleMember;
 use crate::forecast::last_pod::LastPodForecast;
 use crate::forecast::options::DrainOptions;
@@ -21,8 +22,8 @@ use crate::forecast::pod_class::PodClass;
 use crate::forecast::pod_wait::classify_before_wait;
 use crate::forecast::surge::{Surge, SurgeDetail};
 use crate::forecast::wave::Wave;
-use std::cell::OnceCell;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use foldhash::HashMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The assumed outcomes of things that cannot be predicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,17 +62,21 @@ pub(super) struct SimulatedPod<'a> {
 pub(super) type SimulatedDrain<'a> = Vec<SimulatedPod<'a>>;
 
 /// The state of a drain simulation. Pods and nodes are identified by their index in `space`.
-pub(super) struct DrainSimulation<'a> {
+pub(super) struct DrainSimulation<'a, 's> {
     pub(super) input: &'a ForecastInput<'a>,
-    pub(super) options: &'a DrainOptions,
+    pub(super) facts: &'s ClusterFacts<'a>,
+    pub(super) assumed_scaling: &'s BTreeMap<&'a Text, Scaling>,
+    pub(super) options: &'s DrainOptions,
     pub(super) assumptions: Assumption,
-    pub(super) space: SchedulingModel<'a>,
-    pub(super) budgets: BudgetModel<'a>,
+    pub(super) space: &'s mut SchedulingModel<'a>,
+    pub(super) budgets: BudgetModel<'a, 's>,
     pub(super) quotas: QuotaModel<'a>,
     /// The readiness of the pods that the simulation has created or changed.
     pub(super) ready: HashMap<usize, bool>,
     /// The reason why each stuck pod will not become Ready, by pod ID.
     pub(super) stuck: BTreeMap<usize, String>,
+    /// The IDs of the replacements that have returned to a node that is down.
+    pub(super) stranded: Vec<usize>,
     pub(super) pending: Vec<PendingPod<'a>>,
     /// The IDs of the pods whose replacements are scheduled before the others.
     pub(super) first_in_line: BTreeSet<usize>,
@@ -81,7 +86,6 @@ pub(super) struct DrainSimulation<'a> {
     pub(super) on_new_nodes: Vec<&'a PodRow>,
     /// The pods that could be preempted, by the ID of the pod whose eviction leads to that.
     pub(super) victims: BTreeMap<usize, BTreeSet<Victim>>,
-    pub(super) lowest_priority: OnceCell<i32>,
     pub(super) parked: ParkedPods<'a>,
     pub(super) replacement_outcomes: BTreeMap<usize, Replacement>,
     /// The nodes of the current wave.
@@ -92,8 +96,6 @@ pub(super) struct DrainSimulation<'a> {
     pub(super) replacements: BTreeMap<usize, usize>,
     /// The number of pods stopped so far, by Job UID and by the UID of the original pod.
     stopped: BTreeMap<&'a Text, u32>,
-    /// The number of pods that each PDB expects but that do not exist.
-    pub(super) missing: BTreeMap<&'a BudgetKey, i32>,
     has_settled: bool,
     /// Whether a remedy has added pods before it removes any.
     pub(super) has_extra_pods: bool,
@@ -101,47 +103,7 @@ pub(super) struct DrainSimulation<'a> {
     pub(super) is_uncertain: bool,
     pub(super) unschedulable: UnschedulableCache<'a>,
     /// Set if a pod that lacks room gets a new node.
-    pub(super) growth: Option<Growth>,
-}
-
-/// Simulates draining nodes wave by wave.
-///
-/// The nodes of a wave are cordoned together, drained one at a time and uncordoned before the next wave,
-/// which starts from the resulting placement. Also returns whether the result depended on the recovery
-/// assumption.
-pub(super) fn simulate<'a>(
-    input: &'a ForecastInput<'a>,
-    space: SchedulingModel<'a>,
-    waves: &[Vec<NodeName>],
-    options: &'a DrainOptions,
-    assumptions: Assumption,
-) -> (Vec<SimulatedDrain<'a>>, bool) {
-    let mut simulation =
-        DrainSimulation::new(input, space, leaving_pods(input.cluster, waves), options, assumptions);
-    let mut drains = Vec::new();
-    for (index, wave) in waves.iter().enumerate() {
-        if index > 0 {
-            simulation.uncordon_wave();
-        }
-        for node in wave {
-            simulation.cordon(node);
-        }
-        if let (0, Some(evicted)) = (index, &input.just_evicted) {
-            simulation.reserve_capacity(evicted);
-        }
-        drains.extend(wave.iter().map(|node| simulation.drain(node)).collect::<Vec<_>>());
-    }
-
-    let is_uncertain = simulation.is_uncertain || simulation.budgets.is_uncertain;
-    (drains, is_uncertain)
-}
-
-/// Returns the pods on the nodes of all waves.
-pub(super) fn leaving_pods<'a>(
-    cluster: &'a ClusterState,
-    waves: &[Vec<NodeName>],
-) -> impl Iterator<Item = &'a PodRow> {
-    waves.iter().flatten().flat_map(|node| cluster.pods().on_node(node)).map(|pod| &**pod)
+    pub(super) growth: Option<&'s Growth>,
 }
 
 /// A pod on the node being drained.
@@ -154,33 +116,42 @@ pub(super) struct DrainedPod<'a> {
     pub surge: Option<Surge>,
 }
 
-impl<'a> DrainSimulation<'a> {
+impl<'a, 's> DrainSimulation<'a, 's> {
     /// Starts from the observed state. `leaving` are the pods that may be removed.
     pub(super) fn new(
-        input: &'a ForecastInput<'a>,
-        space: SchedulingModel<'a>,
-        leaving: impl IntoIterator<Item = &'a PodRow>,
-        options: &'a DrainOptions,
+        forecaster: &'s mut Forecaster<'a>,
+        leaving: &[&'a PodRow],
+        options: &'s DrainOptions,
         assumptions: Assumption,
     ) -> Self {
-        let budgets = BudgetModel::new(input.cluster, leaving, assumptions);
+        let Forecaster { input, space, facts, assumed_scaling } = forecaster;
+        let input = *input;
+        space.start(leaving.iter().map(|pod| input.inspection.successor(pod)));
+        // A webhook's backends matter to the others of its cycle, wherever they run.
+        for member in input.inspection.webhook_cycles.iter().flat_map(|cycle| &cycle.members) {
+            space.track_namespace(&member.namespace);
+        }
+
+        let mut budgets = BudgetModel::new(facts, leaving, assumptions);
+        budgets.count_missing_pods();
         Self {
-            ready: HashMap::new(),
-            missing: count_missing_pods(input.cluster, &budgets),
+            ready: HashMap::default(),
             budgets,
+            facts,
+            assumed_scaling,
             quotas: QuotaModel::new(&input.inspection),
             input,
             options,
             assumptions,
             space,
             stuck: BTreeMap::new(),
+            stranded: Vec::new(),
             pending: Vec::new(),
             first_in_line: BTreeSet::new(),
             starting: Vec::new(),
             successors: Successors::default(),
             on_new_nodes: Vec::new(),
             victims: BTreeMap::new(),
-            lowest_priority: OnceCell::new(),
             parked: ParkedPods::default(),
             replacement_outcomes: BTreeMap::new(),
             targets: BTreeSet::new(),
@@ -191,8 +162,30 @@ impl<'a> DrainSimulation<'a> {
             has_extra_pods: false,
             is_uncertain: false,
             unschedulable: UnschedulableCache::default(),
-            growth: Growth::of(input.cluster),
+            growth: facts.growth(),
         }
+    }
+
+    /// Simulates draining nodes wave by wave.
+    ///
+    /// The nodes of a wave are cordoned together, drained one at a time and uncordoned before the next wave,
+    /// which starts from the resulting placement. Also returns whether the result depended on the recovery
+    /// assumption.
+    pub(super) fn run(mut self, waves: &[Vec<NodeName>]) -> (Vec<SimulatedDrain<'a>>, bool) {
+        let mut drains = Vec::new();
+        for (index, wave) in waves.iter().enumerate() {
+            if index > 0 {
+                self.uncordon_wave();
+            }
+            for node in wave {
+                self.cordon(node);
+            }
+            if let (0, Some(evicted)) = (index, &self.input.just_evicted) {
+                self.reserve_capacity(evicted);
+            }
+            drains.extend(wave.iter().map(|node| self.drain(node)));
+        }
+        (drains, self.is_uncertain || self.budgets.is_uncertain)
     }
 
     pub(super) fn cordon(&mut self, node: &NodeName) {
@@ -323,7 +316,8 @@ impl<'a> DrainSimulation<'a> {
         }
 
         let other_backends = |member: &CycleMember| {
-            let placed = self.space.pods_in(&member.namespace);
+            let backends = Selector { labels: member.backends.clone(), ..Selector::default() };
+            let placed = self.space.pods_selected(&member.namespace, &backends);
             let ready =
                 placed.filter(|(id, _)| *id != target.id && self.is_ready(*id)).map(|(_, pod)| pod.row);
             ready.chain(self.on_new_nodes.iter().copied()).filter(|row| member.is_served_by(row)).count()
@@ -447,7 +441,7 @@ impl<'a> DrainSimulation<'a> {
     }
 
     /// Marks a pod as Ready or stuck according to `health`. Returns whether it became Ready.
-    pub(super) fn apply_health(&mut self, id: usize, row: &PodRow, health: Health) -> bool {
+    pub(super) fn apply_health(&mut self, id: usize, row: &'a PodRow, health: Health) -> bool {
         self.is_uncertain |= matches!(health, Health::Uncertain(_));
         match health {
             Health::Ready => {}
@@ -497,45 +491,5 @@ impl<'a> DrainSimulation<'a> {
             tied_to: self.space.pinned_node(row).cloned(),
             returns: self.space.can_return_to_node(row) || self.unexplained_node(row).is_some(),
         }
-    }
-
-    /// Describes each pod that must become Ready before the blocking PDB allows another disruption.
-    fn awaited_pods(&mut self, block: &BlockReason, blocked_pod: &PodRow) -> Vec<String> {
-        let BlockReason::Exhausted(key, ..) = block else { return Vec::new() };
-        let Some(budget) = self.input.cluster.budgets().get(key) else { return Vec::new() };
-        let mut awaited = Vec::new();
-        for (id, resident) in self.space.pods_in(&key.namespace) {
-            if resident.row.key == blocked_pod.key || !budget.covers(resident.row) {
-                continue;
-            }
-            let node = self.space.node(resident.node_index);
-            if let Some(node) = node.filter(|node| is_stranded(resident.row, node)) {
-                awaited.push(format!("{} (stranded on {}, which is down)", resident.row.key, node.name));
-            } else if let Some(why) = self.stuck.get(&id) {
-                awaited.push(format!("{} ({why})", resident.row.key));
-            }
-        }
-
-        for pod in self.input.cluster.pods_covered_by(budget).filter(|pod| pod.node.is_none()) {
-            if let Health::Stuck(why) | Health::Uncertain(why) = predict_health(pod, None, self.input.now) {
-                awaited.push(format!("{} ({why})", pod.key));
-            }
-        }
-
-        let pending = self.pending.iter().map(|pending| (pending.origin, pending.row));
-        let unscheduled = pending.chain(self.parked.in_namespace(&key.namespace));
-        let unscheduled =
-            unscheduled.filter(|(_, row)| budget.covers(row)).map(|(origin, row)| (origin, &row.key));
-        for (origin, key) in unscheduled.collect::<Vec<_>>() {
-            awaited.push(format!("the replacement of {key} ({})", self.unschedulable_reason(origin)));
-        }
-
-        if let Some(count) = self.missing.get(key) {
-            awaited.push(format!("{count} of the desired replicas (not created)"));
-        }
-        for row in self.lost.iter().filter(|row| budget.covers(row)) {
-            awaited.push(format!("{} (will not be recreated)", row.key));
-        }
-        awaited
     }
 }

@@ -1,9 +1,9 @@
 //! Predicts whether a replacement becomes Ready once it has a node.
 
-use super::health::{Health, predict_health};
+use super::Replacement;
+use super::health::{Health, is_stranded, predict_health};
 use super::scheduling::PendingPod;
 use super::simulation::DrainSimulation;
-use super::{Replacement, persistent_claims};
 use crate::cluster::pod::PodRow;
 
 /// A replacement that has a node, and starts once its volumes are free.
@@ -16,13 +16,16 @@ pub(super) struct StartingPod<'a> {
     outcome: Replacement,
 }
 
-impl<'a> DrainSimulation<'a> {
+impl<'a> DrainSimulation<'a, '_> {
     /// Places a replacement on a node. `outcome` applies if nothing keeps it from starting there.
     pub(super) fn bind(&mut self, pending: &PendingPod<'a>, node_index: usize, mut outcome: Replacement) {
         let PendingPod { origin, row, is_extra, .. } = *pending;
         let id = self.space.add(row, node_index);
         self.replacements.insert(id, origin);
         self.ready.insert(id, false);
+        if self.space.node(node_index).is_some_and(|node| is_stranded(row, node)) {
+            self.stranded.push(id);
+        }
         let mut health = self.expected_health(pending);
         if let Some(revision) = self.untested_revision(row) {
             let why = format!("it returns with revision {revision}, which no Ready pod runs");
@@ -57,19 +60,16 @@ impl<'a> DrainSimulation<'a> {
 
     /// Describes a single-node volume of `pod` that another node is using.
     fn volume_conflict(&self, pod: &StartingPod<'a>, node_index: usize) -> Option<String> {
-        for key in persistent_claims(pod.row) {
+        for claim in pod.row.claims.iter().filter(|claim| !pod.row.is_ephemeral(claim)) {
+            let key = (pod.row.key.namespace.clone(), claim.as_str().into());
             let known = self.input.inspection.single_node_claims.get(&key).copied();
             // A remedy starts a second pod only on a volume that is known to allow it.
             if !known.unwrap_or(pod.is_extra) {
                 continue;
             }
 
-            let claim = key.1.to_string();
-            let users: Vec<_> = self
-                .space
-                .pods_in(&key.0)
-                .filter(|(id, other)| *id != pod.id && other.row.claims.contains(&claim))
-                .collect();
+            let users: Vec<_> =
+                self.space.pods_with_claim(pod.row, claim).filter(|(id, _)| *id != pod.id).collect();
 
             // Some drivers do not enforce the access mode, which pods that run on several nodes prove.
             let mut serving = users.iter().filter(|(_, other)| other.row.ready);
@@ -107,13 +107,13 @@ impl<'a> DrainSimulation<'a> {
 
     /// Returns `true` if another pod of the same owner is Ready, which suggests that a replacement may not
     /// share this pod's problem.
-    fn has_ready_sibling(&self, row: &PodRow) -> bool {
+    fn has_ready_sibling(&self, row: &'a PodRow) -> bool {
         let Some(owner) = &row.owner else { return false };
         let is_sibling = |other: &PodRow| {
             other.key != row.key
                 && other.owner.as_ref().is_some_and(|other_owner| other_owner.uid == owner.uid)
         };
-        let mut residents = self.space.pods_in(&row.key.namespace);
+        let mut residents = self.space.pods_of_workload(row);
         residents.any(|(id, other)| self.is_ready(id) && is_sibling(other.row))
     }
 }

@@ -12,6 +12,7 @@ use super::health::{Health, predict_health};
 use super::scheduling::PendingPod;
 use super::simulation::{DrainSimulation, DrainedPod};
 use crate::base::ids::Text;
+use crate::cluster::inspection::Scaling;
 use crate::cluster::pod::PodRow;
 use crate::forecast::pod_class::PodClass;
 use crate::forecast::surge::{Decision, Need, Neighbor, Surge, SurgeDetail};
@@ -49,7 +50,11 @@ fn owner_of(row: &PodRow) -> Option<&Text> {
     row.owner.as_ref().map(|owner| &owner.uid)
 }
 
-impl<'a> DrainSimulation<'a> {
+impl<'a: 's, 's> DrainSimulation<'a, 's> {
+    fn scaling_of(&self, owner: &Text) -> Option<&'s Scaling> {
+        self.input.inspection.scaling.get(owner).or_else(|| self.assumed_scaling.get(owner))
+    }
+
     /// Returns what the drain does before it evicts `target`, or `None` if there is nothing to decide.
     fn decide_surge(&self, target: &DrainedPod<'a>) -> Option<Decision> {
         // An exclusion can end, as when the workload's other replicas become Ready.
@@ -61,7 +66,10 @@ impl<'a> DrainSimulation<'a> {
         }
 
         let row = target.row;
-        let placed = self.space.pods_in(&row.key.namespace).filter(|(_, pod)| pod.row.is_active());
+        let budgets = self.facts.budgets_covering(row);
+        let covered = budgets.iter().flat_map(|it| self.space.pods_selected(&it.key.namespace, &it.selector));
+        let others = covered.filter(|(_, other)| !other.row.shares_workload(row));
+        let placed = self.space.pods_of_workload(row).chain(others).filter(|(_, pod)| pod.row.is_active());
         let neighbors: Vec<Neighbor<'_>> = placed
             .map(|(id, pod)| Neighbor {
                 row: pod.row,
@@ -73,7 +81,7 @@ impl<'a> DrainSimulation<'a> {
         let inspection = &self.input.inspection;
         let need =
             Need::of(row, inspection.names_node(&row.key), &neighbors, self.input.cluster, self.options)?;
-        match (inspection.scaling.get(owner_of(row)?), &need.extra) {
+        match (self.scaling_of(owner_of(row)?), &need.extra) {
             (Some(scaling), _) => Some(need.decide(scaling)),
             (None, Err(why)) => Some(Decision::Exclude(why.clone())),
             // The workload was not read, so the forecast promises no successor.
@@ -131,7 +139,7 @@ impl<'a> DrainSimulation<'a> {
     }
 
     fn judge(&mut self, owner: &Text, row: &'a PodRow, intent: Decision) -> Surge {
-        let scaling = self.input.inspection.scaling.get(owner);
+        let scaling = self.scaling_of(owner);
         let mut surge = match intent {
             Decision::Exclude(why) => return Surge::Excluded { why, is_foreseen: false },
             Decision::Fail(why) => Surge::Fails { why },
@@ -232,7 +240,7 @@ impl<'a> DrainSimulation<'a> {
         // During a rollout, it has another owner.
         let is_replica =
             |other: &PodRow| other.workload() == row.workload() && other.owner_kind() == row.owner_kind();
-        let others = cluster.pods().in_namespace(&row.key.namespace);
+        let others = cluster.pods().of_workload(row);
         let unready = others.filter(|other| is_replica(other) && other.is_active() && !other.ready);
 
         let mut why = "its other replicas do not become Ready".to_owned();

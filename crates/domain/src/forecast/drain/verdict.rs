@@ -378,7 +378,8 @@ fn data_safety_expectation(scenarios: &[SimulatedPod<'_>], is_evicted: bool) -> 
 /// simulation, so it is cheap enough for every pod of a cluster.
 pub fn permanent_block(cluster: &ClusterState, pod: &PodRow) -> Option<(BudgetKey, String)> {
     let assumption = super::simulation::Assumption { recovers: true, preference: super::PREFERENCES[0] };
-    let block = super::budgets::BudgetModel::new(cluster, [pod], assumption)
+    let facts = super::facts::ClusterFacts::new(cluster);
+    let block = super::budgets::BudgetModel::new(&facts, &[pod], assumption)
         .try_evict(pod, pod.ready, false)
         .err()?;
     let is_permanent = match block {

@@ -178,7 +178,7 @@ fn owner_warning(input: &ForecastInput<'_>, row: &PodRow) -> Option<PodWarning> 
     }
 
     let is_broken = !row.ready && row.container_error().is_some();
-    let neighbors = input.cluster.pods().in_namespace(&row.key.namespace).map(|pod| &**pod);
+    let neighbors = input.cluster.pods().of_workload(row);
     (is_replicated(row) && !is_broken && is_single(row, neighbors))
         .then(|| WarningKind::Outage.with("single replica, so it is down until its replacement is Ready"))
 }

@@ -105,8 +105,7 @@ pub(super) fn offer_out_of_service(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
 fn lacks_node(facts: &BudgetFacts, pod: &PodRow) -> bool {
     let Ok(cluster) = &facts.cluster else { return false };
     let mut model = SchedulingModel::for_pods(cluster, [pod]);
-    let own = model.pods_in(&pod.key.namespace).find(|(_, other)| other.row.key == pod.key);
-    if let Some((id, _)) = own {
+    if let Some(id) = model.find(pod) {
         model.remove(id);
     }
     model.feasible_nodes(pod).0.is_empty()

@@ -515,11 +515,8 @@ fn later_wave_starts_from_earlier_results() {
     let predict = |pods: &[PodRow], options: &DrainOptions| {
         // Each node has capacity only for its own pod.
         let nodes = [node_with_cpu("worker-1", 100), node_with_cpu("worker-2", 100)];
-        forecast_in_waves(
-            &forecast_input(&cluster(&nodes, pods, &[budget("web", 1, 2, 1, 2)])),
-            &waves,
-            options,
-        )
+        let cluster = cluster(&nodes, pods, &[budget("web", 1, 2, 1, 2)]);
+        Forecaster::new(&forecast_input(&cluster)).forecast_in_waves(&waves, options)
     };
 
     // The first node returns and runs its pod again before the second is drained.

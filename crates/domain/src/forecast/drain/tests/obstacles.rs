@@ -4,7 +4,11 @@ use super::*;
 
 fn obstacles_on(nodes: &[NodeRow], pods: &[PodRow], budgets: &[BudgetRow]) -> DrainObstacles {
     let cluster = cluster(nodes, pods, budgets);
-    DrainObstacles::of(&forecast_input(&cluster), &"worker-1".into(), &DrainOptions::default())
+    DrainObstacles::of(
+        &mut Forecaster::new(&forecast_input(&cluster)),
+        &"worker-1".into(),
+        &DrainOptions::default(),
+    )
 }
 
 fn kinds(obstacles: &DrainObstacles) -> Vec<ObstacleKind> {
@@ -91,7 +95,7 @@ fn configured_surge_replaces_a_block_only_where_it_can_work() {
     let with_surge = |nodes: &[NodeRow], pod: PodRow| {
         let cluster = cluster(nodes, &[pod], &[budget("web", 0, 1, 1, 1)]);
         let options = DrainOptions { surge: true, ..DrainOptions::default() };
-        DrainObstacles::of(&forecast_input(&cluster), &"worker-1".into(), &options)
+        DrainObstacles::of(&mut Forecaster::new(&forecast_input(&cluster)), &"worker-1".into(), &options)
     };
     let nodes = ["worker-1", "worker-2"].map(node);
     assert_eq!(kinds(&with_surge(&nodes, pod("a", "web"))), [ObstacleKind::Surge]);

@@ -1,18 +1,19 @@
 //! Nodes that do not exist yet. Each takes one pod, and has the labels of an existing node.
 
-use super::super::filters::{NodeCapacity, find_rule_obstacle};
+use super::super::sieve::Sieve;
 use super::SchedulingModel;
+use super::search::Hosts;
 use crate::cluster::autoscaler::Growth;
 use crate::cluster::pod::PodRow;
-use crate::cluster::scheduling::{Load, is_host_key, needs_existing_node};
+use crate::cluster::scheduling::needs_existing_node;
 use std::collections::BTreeSet;
 
-impl SchedulingModel<'_> {
-    /// Returns a node, other than the `excluded` ones, of which an empty copy would accept `pod`. The pod's own node shows that a large enough
-    /// one can exist.
+impl<'a> SchedulingModel<'a> {
+    /// Returns a node, other than the `excluded` ones, of which an empty copy would accept `pod`. The pod's own node
+    /// shows that a large enough one can exist.
     pub(crate) fn find_template(
-        &self,
-        pod: &PodRow,
+        &mut self,
+        pod: &'a PodRow,
         growth: &Growth,
         excluded: &BTreeSet<usize>,
     ) -> Option<usize> {
@@ -20,38 +21,23 @@ impl SchedulingModel<'_> {
             return None;
         }
 
-        // A new node is a host of its own, on which no other pod runs.
-        let mut state = self.filter_state(pod);
-        if state.affinity.iter().any(|(key, found)| is_host_key(key) && found.is_some()) {
-            return None;
-        }
-        state.anti_affinity.retain(|(key, _)| !is_host_key(key));
-        state.repelled.retain(|(key, _)| !is_host_key(key));
-        state.spread.retain(|(spread, _)| !is_host_key(&spread.topology));
+        let mut sieve = Sieve { left: self.nodes.all.clone(), rejections: None };
+        self.nodes.sift(pod, &self.bound_volumes(pod), &mut sieve);
+        self.sift_by_other_pods(pod, Hosts::New, &mut sieve);
 
-        let own = pod.node.as_ref().and_then(|node| self.node_index(node));
-        own.into_iter().chain(0..self.nodes.len()).find(|index| {
-            let row = self.nodes[*index].row;
-            let empty = NodeCapacity { is_cordoned: false, ..NodeCapacity::new(row, Load::default()) };
-            !excluded.contains(index)
-                && growth.may_copy(row)
-                && find_rule_obstacle(pod, &empty, &state).is_none()
-        })
+        let own = self.own_node(pod).filter(|own| sieve.left.contains(*own));
+        let mut nodes = own.into_iter().chain(sieve.left.ones());
+        nodes.find(|node| !excluded.contains(node) && growth.may_copy(self.nodes.rows[*node]))
     }
 
     /// Returns whether nothing ties `pod` to hosts that exist.
-    pub(crate) fn could_use_new_node(&self, pod: &PodRow) -> bool {
+    pub(crate) fn could_use_new_node(&self, pod: &'a PodRow) -> bool {
         !needs_existing_node(pod, self.bound_volumes(pod).into_iter())
     }
 
     /// Adds a copy of the node `template`, and returns its index. The scheduler never selects it.
     pub(crate) fn add_node_like(&mut self, template: usize) -> usize {
-        self.templates.push(template);
-        self.nodes.len() + self.templates.len() - 1
-    }
-
-    /// Returns the existing node that has the labels of the node `index`.
-    pub(super) fn template_of(&self, index: usize) -> usize {
-        index.checked_sub(self.nodes.len()).map_or(index, |added| self.templates[added])
+        self.pods.copies.push(template);
+        self.nodes.rows.len() + self.pods.copies.len() - 1
     }
 }

@@ -5,6 +5,9 @@ use crate::base::labels::Labels;
 use crate::base::selector::{Requirement, Selector, SelectorOperator};
 use crate::cluster::node::{Readiness, sample as node_sample};
 use crate::cluster::scheduling::{NodeTerm, ResourceAmounts, SchedulingRules, Toleration};
+use crate::cluster::scheduling::{PodTerm, Spread};
+use crate::forecast::placement::Obstacle;
+use std::collections::BTreeMap;
 
 fn node(name: &str, zone: &str) -> NodeRow {
     let labels = [("kubernetes.io/hostname", name), ("zone", zone)];
@@ -223,11 +226,12 @@ fn affinity_or_volume_pins_pod_to_node() {
     let term = |values| NodeTerm { expressions: Vec::new(), fields: vec![named(values)] };
 
     let state = cluster(&nodes, &[], &[]);
-    let model = SchedulingModel::for_pods(&state, []);
     let rules =
         |values| SchedulingRules { node_terms: Some(vec![term(values)]), ..SchedulingRules::default() };
-    assert_eq!(model.pinned_node(&pod_with(rules(&["b"]))).map(NodeName::as_str), Some("b"));
-    assert_eq!(model.pinned_node(&pod_with(rules(&["a", "b"]))), None);
+    let (pinned, free) = (pod_with(rules(&["b"])), pod_with(rules(&["a", "b"])));
+    let model = SchedulingModel::for_pods(&state, []);
+    assert_eq!(model.pinned_node(&pinned).map(NodeName::as_str), Some("b"));
+    assert_eq!(model.pinned_node(&free), None);
 
     let volume = VolumeRow {
         name: "pv".into(),
@@ -237,8 +241,8 @@ fn affinity_or_volume_pins_pod_to_node() {
     };
 
     let state = cluster(&nodes, &[], std::slice::from_ref(&volume));
-    let model = SchedulingModel::for_pods(&state, []);
     let bound = PodRow { claims: vec!["data".into()], ..pod("new", "", "db") };
+    let mut model = SchedulingModel::for_pods(&state, []);
     assert_eq!(model.pinned_node(&bound).map(NodeName::as_str), Some("a"));
     assert_eq!(model.feasible_nodes(&bound).1, BTreeMap::from([(Obstacle::Volume, 1)]));
 
@@ -246,7 +250,7 @@ fn affinity_or_volume_pins_pod_to_node() {
     let scratch = PodRow { claims: vec!["new-scratch".into()], ..pod_with(rules) };
     let volume = VolumeRow { claim: Some(("shop".into(), "new-scratch".into())), ..volume };
     let state = cluster(&nodes, &[], &[volume]);
-    let model = SchedulingModel::for_pods(&state, []);
+    let mut model = SchedulingModel::for_pods(&state, []);
     assert_eq!(
         (model.pinned_node(&scratch), model.feasible_nodes(&scratch).0.len()),
         (None, 2),

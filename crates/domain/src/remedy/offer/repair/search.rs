@@ -209,7 +209,7 @@ pub(in crate::remedy::offer) fn fitting_drained_node(facts: &BudgetFacts) -> BTr
     }
 
     let returned = uncordoned(cluster, [node]);
-    let model = SchedulingModel::for_pods(&returned, pending.iter().copied());
+    let mut model = SchedulingModel::for_pods(&returned, pending.iter().copied());
     let Some(index) = model.node_index(&node.name) else { return BTreeSet::new() };
     pending.retain(|pod| model.feasible_nodes(pod).0.contains(&index));
     pending.into_iter().map(|pod| pod.key.clone()).collect()

@@ -1,0 +1,97 @@
+//! Runs the simulations of a forecast, on one model that serves all forecasts of a cluster state.
+
+use super::facts::ClusterFacts;
+use super::simulation::{Assumption, DrainSimulation, SimulatedDrain};
+use super::{Forecast, ForecastInput, NodeForecast, PREFERENCES, hazards, replicas, verdict, warnings};
+use crate::base::ids::{NodeName, Text};
+use crate::cluster::inspection::Scaling;
+use crate::cluster::pod::PodRow;
+use crate::forecast::options::DrainOptions;
+use crate::forecast::placement::SchedulingModel;
+use std::collections::BTreeMap;
+
+/// A forecast for more nodes omits the last preference. Each of them is forecast again before its drain.
+const MAX_THOROUGH_NODES: usize = 20;
+
+/// Makes any number of forecasts. Each starts from the observed state.
+pub struct Forecaster<'a> {
+    pub(super) input: &'a ForecastInput<'a>,
+    pub(super) space: SchedulingModel<'a>,
+    pub(super) facts: ClusterFacts<'a>,
+    /// What is assumed about the workloads that were not read, by their UID.
+    pub(super) assumed_scaling: BTreeMap<&'a Text, Scaling>,
+}
+
+impl<'a> Forecaster<'a> {
+    pub fn new(input: &'a ForecastInput<'a>) -> Self {
+        Self {
+            input,
+            space: SchedulingModel::new(input.cluster, Some(&input.inspection.namespace_labels)),
+            facts: ClusterFacts::new(input.cluster),
+            assumed_scaling: BTreeMap::new(),
+        }
+    }
+
+    /// Predicts the result of cordoning all `nodes` and then draining them one at a time.
+    pub fn forecast(&mut self, nodes: &[NodeName], options: &DrainOptions) -> Vec<NodeForecast> {
+        self.forecast_in_waves(&[nodes.to_vec()], options)
+    }
+
+    /// Predicts the result of draining nodes in waves.
+    ///
+    /// The nodes of a wave are cordoned together and return before the next wave, which starts from the resulting
+    /// pod placement and PDB status.
+    pub fn forecast_in_waves(
+        &mut self,
+        waves: &[Vec<NodeName>],
+        options: &DrainOptions,
+    ) -> Vec<NodeForecast> {
+        let input = self.input;
+        let nodes = waves.concat();
+        let leaving = nodes.iter().flat_map(|node| input.cluster.pods().on_node(node));
+        let leaving: Vec<&PodRow> = leaving.map(|pod| &**pod).collect();
+        let preferences = if nodes.len() > MAX_THOROUGH_NODES { &PREFERENCES[..2] } else { &PREFERENCES };
+
+        // The pessimistic case with a typical scheduler comes first. The optimistic case differs only if
+        // something was uncertain.
+        let mut simulations: Vec<Vec<SimulatedDrain>> = Vec::new();
+        for &preference in preferences {
+            let mut run = |recovers| {
+                DrainSimulation::new(self, &leaving, options, Assumption { recovers, preference }).run(waves)
+            };
+            let (drains, is_uncertain) = run(false);
+            simulations.push(drains);
+            simulations.extend(is_uncertain.then(|| run(true).0));
+        }
+
+        let final_replacements = verdict::stranded_replacements(&simulations);
+        let to_forecast = |merged: verdict::MergedPod<'a>| {
+            let mut pod = Forecast {
+                warnings: warnings::for_pod(input, options, &merged),
+                host_data: hazards::find_host_data(input, &self.space, &merged),
+                pod: merged.row.key.clone(),
+                class: merged.class,
+                expectation: merged.expectation,
+                replacement: merged.replacement,
+                preempts: merged.victims,
+                surge: merged.surge,
+                last_pod: merged.last_pod,
+            };
+            replicas::keep_last_pod(&mut pod);
+            pod
+        };
+
+        let forecast_node = |(index, node): (usize, &NodeName)| {
+            let scenarios: Vec<&SimulatedDrain> =
+                simulations.iter().filter_map(|all| all.get(index)).collect();
+            let merged = verdict::merge(input, options, &scenarios, &final_replacements);
+            let pods: Vec<Forecast> = merged.into_iter().map(to_forecast).collect();
+            let verdict = verdict::node_verdict(input.cluster, node, &pods, &scenarios);
+            NodeForecast { node: node.clone(), verdict, pods }
+        };
+
+        let mut forecasts: Vec<NodeForecast> = nodes.iter().enumerate().map(forecast_node).collect();
+        replicas::warn_about_last_replicas(self, waves, options, &mut forecasts);
+        forecasts
+    }
+}
