@@ -198,7 +198,7 @@ pub fn estimate_roll(
     let others = group_size(RollGroup::Workers);
     let concurrency = options.max_unavailable.resolve(canaries + others);
     let groups = [
-        (RollGroup::ControlPlane, control_plane.each, options.control_plane_interval),
+        (RollGroup::ControlPlane, control_plane.each, options.interval(PauseRole::ControlPlane)),
         (RollGroup::Canary, worker.each, options.canary_pause.max(options.node_interval)),
         (RollGroup::Workers, worker.each, options.node_interval),
     ];

@@ -14,6 +14,7 @@ use crate::store::spec::{RunSpec, invalid_copy, legacy, request_of};
 use pitstop_backend::host::Via;
 use pitstop_domain::base::shell;
 use pitstop_domain::base::text::pluralize;
+use pitstop_domain::run::roll::PauseRole;
 use pitstop_domain::{
     ClusterState, Failure, Kind, LockChoice, NodeName, NodeRow, Plan, Request, RollGroup, Step, StepKind,
 };
@@ -130,7 +131,8 @@ pub(crate) fn replan(record: &Record, plan: &Plan, backends: &Backends) -> Plan 
 fn check_bounds(spec: &RunSpec) -> Result<(), String> {
     let drain = &spec.request.drain;
     let roll = spec.request.roll.iter();
-    let pauses = roll.flat_map(|roll| [roll.control_plane_interval, roll.node_interval, roll.canary_pause]);
+    let pauses =
+        roll.flat_map(|roll| [roll.interval(PauseRole::ControlPlane), roll.node_interval, roll.canary_pause]);
     let mut durations = [spec.settle, spec.settle_control_plane, drain.timeout, drain.skip_wait_for_delete]
         .into_iter()
         .chain(pauses)

@@ -60,11 +60,8 @@ pub(super) fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> V
 
     let mut facts = Vec::new();
     if !control_planes.is_empty() {
-        let text = format!(
-            "{}: one at a time, {} pause",
-            format_names(&control_planes),
-            format_duration(options.control_plane_interval)
-        );
+        let pause = options.control_plane_interval.map(|pause| format!(", {} pause", format_duration(pause)));
+        let text = format!("{}: one at a time{}", format_names(&control_planes), pause.unwrap_or_default());
         facts.push(Fact::plain("first", text));
     }
 

@@ -142,13 +142,16 @@ enum_table! {
 
 impl_display!(PauseRole, |role| "{}", role.label());
 
+const DEFAULT_PAUSE: Duration = Duration::from_secs(15);
+
 /// The user-configurable settings of a roll.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RollOptions {
     pub action: RollAction,
     pub max_unavailable: MaxUnavailable,
-    #[serde(rename = "control_plane_interval_seconds", with = "crate::base::time::seconds")]
-    pub control_plane_interval: Duration,
+    /// `None` until the roll is planned, unless the user has set it.
+    #[serde(rename = "control_plane_interval_seconds", with = "crate::base::time::optional_seconds")]
+    pub control_plane_interval: Option<Duration>,
     #[serde(rename = "node_interval_seconds", with = "crate::base::time::seconds")]
     pub node_interval: Duration,
     /// Whether the first worker is serviced alone and verified before the others start.
@@ -173,8 +176,8 @@ impl Default for RollOptions {
         Self {
             action: RollAction::Reboot,
             max_unavailable: MaxUnavailable::default(),
-            control_plane_interval: Duration::from_secs(15),
-            node_interval: Duration::from_secs(15),
+            control_plane_interval: None,
+            node_interval: DEFAULT_PAUSE,
             canary: true,
             canary_pause: Duration::from_mins(1),
             keep_going: false,
@@ -189,15 +192,20 @@ impl RollOptions {
     /// Returns the pause after each node of `role`.
     pub fn interval(&self, role: PauseRole) -> Duration {
         match role {
-            PauseRole::ControlPlane => self.control_plane_interval,
+            PauseRole::ControlPlane => self.control_plane_interval.unwrap_or(DEFAULT_PAUSE),
             PauseRole::Worker => self.node_interval,
         }
+    }
+
+    /// Counts the time for which each control-plane node must be `stable` toward the default pause after it.
+    pub fn count_stable_time(&mut self, stable: Duration) {
+        self.control_plane_interval.get_or_insert(DEFAULT_PAUSE.saturating_sub(stable));
     }
 
     /// Sets the pause after each node of `role`.
     pub fn set_interval(&mut self, role: PauseRole, interval: Duration) {
         match role {
-            PauseRole::ControlPlane => self.control_plane_interval = interval,
+            PauseRole::ControlPlane => self.control_plane_interval = Some(interval),
             PauseRole::Worker => self.node_interval = interval,
         }
     }

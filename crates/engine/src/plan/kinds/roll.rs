@@ -2,6 +2,7 @@
 
 use super::PlanInput;
 use crate::check::step_checks::HOST_BUDGET;
+use crate::setup::settings::Settings;
 use crate::step::{self, needed};
 use pitstop_backend::host::Via;
 use pitstop_domain::base::secret::redact;
@@ -13,10 +14,12 @@ use pitstop_domain::{
     GateId, Kind, LockChoice, NodeName, Plan, Request, Roll, RollAction, RollGroup, RunId, Step, StepKind,
     Upgrade, cmd,
 };
+use std::time::Duration;
 
 /// Builds the plan of a roll, ordering its nodes and excluding those that the action does not apply to.
 pub(super) fn plan(request: &Request, input: &PlanInput) -> Plan {
-    let options = request.roll.as_deref().cloned().unwrap_or_default();
+    let mut options = request.roll.as_deref().cloned().unwrap_or_default();
+    options.count_stable_time(stable_time(&options.action, &input.settings));
     let excluded = crate::setup::platform::excluded_nodes(&options.action, &request.nodes, input);
     let mut nodes = request.nodes.clone();
     nodes.retain(|node| !excluded.iter().any(|entry| entry.node == *node));
@@ -26,6 +29,17 @@ pub(super) fn plan(request: &Request, input: &PlanInput) -> Plan {
     let roll = Roll { options, nodes: roll_nodes, left_alone: excluded, place: None };
     let plan = super::with_options(request, input, steps(request, input, &roll, &nodes));
     Plan { nodes, roll: Some(Box::new(roll)), ..plan }
+}
+
+/// Returns how long each node is observed to be stable after `action`, at least.
+fn stable_time(action: &RollAction, settings: &Settings) -> Duration {
+    let reboots = match action {
+        RollAction::Reboot => true,
+        RollAction::DrainOnly => false,
+        RollAction::Command(name) => settings.service.rebooting_commands.contains(name),
+        RollAction::Upgrade(upgrade) => upgrade.reboots,
+    };
+    if reboots { settings.timing.ready_window() } else { Duration::ZERO }
 }
 
 fn steps(request: &Request, input: &PlanInput, roll: &Roll, nodes: &[NodeName]) -> Vec<Step> {

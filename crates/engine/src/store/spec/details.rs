@@ -3,6 +3,7 @@
 use super::RunSpec;
 use crate::store::journal::{self, Record};
 use pitstop_domain::base::time::format_duration;
+use pitstop_domain::run::roll::PauseRole;
 use pitstop_domain::{
     DrainOptions, Kind, LockChoice, NodeName, Outcome, Plan, RunChange, RunCommand, RunState, StepState,
     StepView,
@@ -53,7 +54,7 @@ fn options(plan: &Plan, spec: &RunSpec) -> Vec<String> {
     let mut options: Vec<String> =
         flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)).collect();
     options.extend(roll.map(|roll| {
-        let control_plane = format_duration(roll.control_plane_interval);
+        let control_plane = format_duration(roll.interval(PauseRole::ControlPlane));
         let node = format_duration(roll.node_interval);
         format!("--max-unavailable {}, pauses of {control_plane} and {node}", roll.max_unavailable)
     }));

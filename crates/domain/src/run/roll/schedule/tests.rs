@@ -25,7 +25,7 @@ impl Situation {
         let options = RollOptions {
             max_unavailable: limit.parse::<MaxUnavailable>().unwrap(),
             node_interval: Duration::from_millis(5),
-            control_plane_interval: Duration::from_millis(20),
+            control_plane_interval: Some(Duration::from_millis(20)),
             canary_pause: Duration::from_millis(30),
             ..RollOptions::default()
         };
