@@ -14,7 +14,7 @@ use crate::engine::probe::{ContextConnector, ProbeRunner};
 use crate::engine::service::ServiceOptions;
 use crate::engine::settings::BackupOptions;
 use crate::engine::setup::health_options::HealthOptions;
-use crate::engine::{Backends, CommandSpec, RebootMethod, Reservations, Settings, Timing};
+use crate::engine::{Backends, CommandSpec, EarlyReading, RebootMethod, Reservations, Settings, Timing};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -281,7 +281,8 @@ fn assemble_backends(
     let probes =
         ProbeRunner::new(probes, &cluster, &Dialer::tcp())?.with_connector(connector(&environment.kube));
     let reserved = Reservations::default();
-    let mut backends = Backends { cluster, etcd, hosts, reserved, probes, settings };
+    let early_reading = EarlyReading::default();
+    let mut backends = Backends { cluster, etcd, hosts, reserved, early_reading, probes, settings };
     backends.apply_host_access();
     crate::engine::node_cache::seed_failover(&backends);
     Ok(backends)

@@ -39,6 +39,7 @@ pub use plan::kinds::plan;
 pub use plan::prepare::{self, Caller, Prepared, prepare};
 pub use plan::{brakes, safeguards};
 pub use run::driver::{Run, verified_plan};
+pub use setup::early_reading::EarlyReading;
 pub use setup::locate::locate_etcd;
 pub use setup::plan_input::PlanInput;
 pub use setup::reservations::{self, Reservations};

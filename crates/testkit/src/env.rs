@@ -169,6 +169,7 @@ pub fn build_backends(sim: &Arc<sim::Cluster>, dir: &Path, user: Option<&str>, d
         etcd: Some(Etcd::new(etcd, dialer, Some(hosts.clone()))),
         hosts: Some(hosts),
         reserved: Reservations::default(),
+        early_reading: pitstop::engine::EarlyReading::default(),
         probes: pitstop::engine::probe::ProbeRunner::default(),
         settings,
     }

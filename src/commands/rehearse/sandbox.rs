@@ -7,7 +7,7 @@ use crate::backend::{Cluster, Dialer, Etcd, Hosts, Stream};
 use crate::domain::cluster::node::platform::Platform;
 use crate::domain::{Failure, FailureKind};
 use crate::engine::probe::ProbeRunner;
-use crate::engine::{Backends, Reservations, Settings};
+use crate::engine::{Backends, EarlyReading, Reservations, Settings};
 use crate::sim::{self, Pace, Scenario};
 use serde_json::Value;
 use std::fs;
@@ -131,6 +131,7 @@ fn connect_backends(
         etcd: Some(Etcd::new(etcd, dialer, Some(hosts.clone()))),
         hosts: Some(hosts),
         reserved: Reservations::default(),
+        early_reading: EarlyReading::default(),
         probes: ProbeRunner::default(),
         settings,
     })

@@ -5,6 +5,7 @@ mod crowding;
 mod first_node;
 mod interrupted;
 mod node_runs;
+mod pauses;
 mod upgrade;
 mod watch;
 

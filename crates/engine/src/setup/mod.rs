@@ -3,6 +3,7 @@
 pub(crate) mod backoff;
 pub(crate) mod cancel;
 pub mod datastore;
+pub(crate) mod early_reading;
 pub mod health_options;
 pub mod hosts;
 mod known_cluster;

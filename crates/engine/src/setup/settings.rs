@@ -1,5 +1,6 @@
 //! The backends and settings that the engine runs with.
 
+use super::early_reading::EarlyReading;
 use super::probe::ProbeRunner;
 use super::reservations::Reservations;
 use super::runner_identity::RunnerIdentity;
@@ -24,6 +25,7 @@ pub struct Backends {
     pub hosts: Option<Hosts>,
     /// PDB reservations, shared by all drains and remedies in this process.
     pub reserved: Reservations,
+    pub early_reading: EarlyReading,
     pub probes: ProbeRunner,
     pub settings: Settings,
 }

@@ -517,8 +517,17 @@ async fn fetch_host_readiness(
     backends: &Backends,
     target: Option<&NodeRow>,
 ) -> Option<Result<HostReadiness, Failure>> {
-    let hosts = backends.hosts_of(target?)?;
-    let row = target?;
+    match backends.early_reading.take(target?, backends.settings.timing.verify_interval) {
+        Some(readiness) => Some(Ok(readiness)),
+        None => inspect_host(backends, target?).await,
+    }
+}
+
+pub(super) async fn inspect_host(
+    backends: &Backends,
+    row: &NodeRow,
+) -> Option<Result<HostReadiness, Failure>> {
+    let hosts = backends.hosts_of(row)?;
     let volumes = super::next_boot::list_volumes(&backends.cluster).await;
     let mut readiness =
         match super::next_boot::read_readiness(&backends.cluster, hosts, row, volumes).boxed().await {

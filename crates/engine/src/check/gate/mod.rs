@@ -30,6 +30,7 @@ pub(crate) mod patch_access;
 mod peers;
 mod pods;
 mod polled;
+pub(crate) mod read_ahead;
 mod repair;
 mod table;
 mod watched;

@@ -13,6 +13,7 @@ mod postponed;
 mod recheck;
 mod relapse;
 mod remaining;
+mod rest;
 mod resume;
 mod schedule;
 mod state;
@@ -71,9 +72,8 @@ impl<'a> Roll<'a> {
             }
 
             self.publish_state().await;
-            let is_resting =
-                self.runs.wait_status.as_ref().is_some_and(|status| status.wait.until().is_some())
-                    && self.runs.active.is_empty();
+            let pause_end = self.runs.wait_status.as_ref().and_then(|status| status.wait.until());
+            let is_resting = pause_end.is_some() && self.runs.active.is_empty();
             tokio::select! {
                 biased;
                 () = self.shared.stop.cancelled() => return self.interrupt_node_runs().await,
@@ -96,7 +96,7 @@ impl<'a> Roll<'a> {
                     self.driver.handle_alarm(index, reason).await;
                     self.runs.needs_scheduling = true;
                 }
-                () = Box::pin(brakes::await_pause(&self.shared.backends)), if is_resting => self.runs.needs_scheduling = true,
+                () = Box::pin(rest::rest(&self.shared, pause_end)), if is_resting => self.runs.needs_scheduling = true,
                 () = sleep_until_wake(wake) => self.runs.needs_scheduling = true,
             }
         }

@@ -1,0 +1,45 @@
+//! Tests that a roll overlaps its waits, and shortens none that protects something.
+
+use super::*;
+use pitstop::backend::clock::now;
+
+#[tokio::test(start_paused = true)]
+async fn stable_time_counts_only_toward_the_default_pause_after_a_reboot() {
+    let pause = Duration::from_secs(15);
+    for (action, interval, expected) in [
+        (RollAction::Reboot, None, Duration::ZERO),
+        (RollAction::Reboot, Some(pause), pause),
+        (RollAction::DrainOnly, None, pause),
+    ] {
+        let env = TestEnv::new("default");
+        let options = RollOptions { action, control_plane_interval: interval, ..no_canary_options() };
+        let roll = WatchedRoll::start(&env, &["cp-2", "worker-1"], options, flag_confirmation()).await;
+        let (view, _) = roll.finish().await;
+        assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
+
+        let runs = &view.roll.as_ref().unwrap().node_runs;
+        let gap = runs[1].began.unwrap().since(runs[0].ended.unwrap());
+        assert!(gap.abs_diff(expected) < Duration::from_secs(2), "{gap:?} for {interval:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn host_is_read_at_the_end_of_the_pause_and_again_before_its_reboot() {
+    for (seconds_left, stopped_in) in [(8, StepKind::Preflight), (1, StepKind::Recheck)] {
+        let env = TestEnv::new("size = { control_planes = 1, workers = 3 }");
+        let nodes = ["worker-1", "worker-2"];
+        let mut roll = WatchedRoll::start(&env, &nodes, no_canary_options(), flag_confirmation()).await;
+        let paced = roll.wait_until(|change| matches!(change, RunChange::Paced { until: Some(_), .. })).await;
+        let RunChange::Paced { until: Some(until), .. } = paced.change else { panic!("{paced:?}") };
+
+        tokio::time::sleep(until.since(now()).saturating_sub(Duration::from_secs(seconds_left))).await;
+        let host = env.sim.host("worker-2").unwrap();
+        host.update_faults(|faults| faults.half_configured = Some("grub-pc".to_owned()));
+
+        let (view, _) = roll.finish().await;
+        let run = view.roll.as_ref().unwrap().node_runs[1].child.as_ref().expect("an unfinished run");
+        let failed = run.steps.iter().find(|it| matches!(it.state, StepState::Ended(Outcome::Failed(_), ..)));
+        assert_eq!(failed.map(|it| it.step.kind), Some(stopped_in), "{}", describe_run(run));
+        assert!(!run.has_completed(StepKind::Reboot));
+    }
+}
