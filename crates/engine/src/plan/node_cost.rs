@@ -4,7 +4,8 @@ use crate::check::forecast::DrainForecast;
 use crate::setup::settings::{Settings, Timing};
 use crate::step::operator_wait::STEADY_FOR;
 use pitstop_domain::cluster::apps::{Application, group_by_app};
-use pitstop_domain::forecast::drain::{NodeForecast, Replacement};
+use pitstop_domain::forecast::drain::{Forecast, NodeForecast, Replacement};
+use pitstop_domain::forecast::surge::Surge;
 use pitstop_domain::health::owners::OwnerSurvey;
 use pitstop_domain::run::progress::TypicalDurations;
 use pitstop_domain::{
@@ -188,8 +189,13 @@ pub(crate) fn pod_delays(roll: &Roll, forecast: &DrainForecast) -> BTreeMap<Node
         }
 
         if node.pods.iter().any(|pod| pod.replacement == Replacement::NewNode) {
-            // Without a PDB to wait for, the drain ends before the node has come.
-            let delay = if queues.is_empty() { &mut delays.elsewhere } else { &mut delays.drain };
+            // Without a PDB, a last pod or a successor to wait for, the drain ends before the node has come.
+            let is_kept = |pod: &Forecast| {
+                pod.last_pod.is_some() || pod.surge.as_ref().is_some_and(Surge::protects_pod)
+            };
+            let waits = !queues.is_empty()
+                || node.pods.iter().any(|pod| pod.replacement == Replacement::NewNode && is_kept(pod));
+            let delay = if waits { &mut delays.drain } else { &mut delays.elsewhere };
             *delay += NODE_START;
         }
         PodDelays { passed_on: moved.into_values().max().unwrap_or_default(), ..delays }
