@@ -109,6 +109,7 @@ pub fn dispatch(cli: Cli, session: &ProcessSession) -> Result<Exit, Failure> {
 
 async fn run_command(global: &GlobalFlags, command: CliCommand) -> Result<Exit, Failure> {
     set_command_target(global);
+    crate::output::progress::start();
     match command {
         CliCommand::Demo(demo_options) => Box::pin(demo::execute(global, &demo_options)).await,
         CliCommand::Sim { dir, replace: Some(node), .. } => sim::replace_node(&dir, &node).await,

@@ -13,6 +13,7 @@ pub(crate) mod no_drain;
 pub(crate) mod notifications;
 pub(crate) mod preview;
 pub(crate) mod probes;
+pub(crate) mod progress;
 pub(crate) mod prompt;
 pub(crate) mod roll;
 pub mod status;

@@ -49,6 +49,7 @@ impl LinePrompt {
         let to_failure = |error: std::io::Error| {
             Failure::new(FailureKind::Local, format!("could not read from the terminal: {error}"))
         };
+        super::progress::stop();
         super::status::clear();
         {
             let mut out = std::io::stderr().lock();
@@ -63,6 +64,7 @@ impl LinePrompt {
         let to_failure = |error: std::io::Error| {
             Failure::new(FailureKind::Local, format!("could not read from the terminal: {error}"))
         };
+        super::progress::stop();
         // Catch SIGINT from here on so that an interrupt cannot leave echo disabled.
         let mut interrupt = signal(SignalKind::interrupt()).map_err(to_failure)?;
 

@@ -35,8 +35,14 @@ pub fn show_login(event: LoginEvent<'_>) {
     }
 }
 
+/// Returns whether live rows or a credential plugin are using the terminal.
+pub(super) fn is_terminal_in_use() -> bool {
+    LIVE_ROWS.load(Ordering::Relaxed) + RUNNING_PLUGINS.load(Ordering::Relaxed) > 0
+}
+
 /// Erases the live rows. Must be called before anything else is written to the terminal.
 pub(crate) fn clear() {
+    super::progress::erase();
     let erase = erase_sequence(LIVE_ROWS.swap(0, Ordering::Relaxed));
     if !erase.is_empty() {
         write_raw(&erase);
@@ -141,6 +147,7 @@ impl Painter {
             return;
         }
 
+        super::progress::stop();
         let width = width();
         let mut rows = Vec::new();
         for line in lines {

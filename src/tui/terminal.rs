@@ -43,6 +43,7 @@ impl TerminalGuard {
             return Err(io::Error::other("TERM=dumb is not supported"));
         }
 
+        crate::output::progress::stop();
         // Create the guard first, so that it restores the terminal if a later step fails.
         let guard = Self(());
         *DRAWING_THREAD.lock() = Some(thread::current().id());

@@ -19,6 +19,7 @@ mod pipe;
 pub mod power;
 pub mod probe;
 mod process;
+pub mod progress;
 mod proxy;
 pub mod state_file;
 pub mod store;

@@ -5,6 +5,7 @@ use super::namespace_pods_scope;
 use super::rows::SharedPodWire;
 use super::{Cluster, pods_scope};
 use crate::Result;
+use crate::progress::{Meter, Progress};
 use futures::future::{BoxFuture, Shared};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use pitstop_domain::{PodRow, Pods, Table};
@@ -13,6 +14,20 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 const MAX_CONCURRENT_LISTS: usize = 4;
+
+/// Collects the pages of a list, and reports how far it has come.
+#[derive(Default)]
+struct MeteredPods {
+    pods: Pods,
+    meter: Meter,
+}
+
+impl Extend<pitstop_domain::Shared<PodRow>> for MeteredPods {
+    fn extend<I: IntoIterator<Item = pitstop_domain::Shared<PodRow>>>(&mut self, page: I) {
+        self.pods.extend(page);
+        self.meter.report(Progress::Pods(self.pods.rows().len()));
+    }
+}
 
 impl Cluster {
     /// Watches the pods of a namespace, or all pods, without using up the cached list that a drain starts
@@ -77,7 +92,8 @@ impl Cluster {
 
     async fn download_all_pods(&self) -> Result<Pods> {
         let started = Instant::now();
-        let (pods, version) = self.inner.list_into::<SharedPodWire, Pods>(&pods_scope()).await?;
+        let (MeteredPods { pods, .. }, version) =
+            self.inner.list_into::<SharedPodWire, _>(&pods_scope()).await?;
         self.inner.cache.store_pods(started, pods.rows(), version);
         Ok(pods)
     }

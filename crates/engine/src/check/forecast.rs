@@ -3,6 +3,7 @@
 use crate::setup::overrides::Overrides;
 use futures::{FutureExt, StreamExt};
 use pitstop_backend::clock::now;
+use pitstop_backend::progress::{Meter, Progress};
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::cluster::feed::apply;
 use pitstop_domain::cluster::inspection::{EvictionAnswers, Inspection};
@@ -286,10 +287,17 @@ pub(crate) async fn forecast_inspecting(
 
 fn simulate(input: &ForecastInput<'_>, waves: &[Vec<NodeName>], options: &DrainOptions) -> Vec<NodeForecast> {
     let widest = waves.iter().map(Vec::len).max().unwrap_or(1).max(1);
-    let is_large = waves.iter().map(Vec::len).sum::<usize>() > MAX_BATCH_NODES;
+    let total = waves.iter().map(Vec::len).sum();
+    let is_large = total > MAX_BATCH_NODES;
     let batch_size = if is_large { MAX_BATCH_NODES / widest } else { waves.len() };
     let mut forecaster = Forecaster::new(input);
-    waves.chunks(batch_size.max(1)).flat_map(|batch| forecaster.forecast_in_waves(batch, options)).collect()
+    let meter = Meter::default();
+    let mut nodes = Vec::new();
+    for batch in waves.chunks(batch_size.max(1)) {
+        meter.report(Progress::Forecasts { done: nodes.len(), total });
+        nodes.extend(forecaster.forecast_in_waves(batch, options));
+    }
+    nodes
 }
 
 /// Checks what evicting the pods on `nodes` would destroy, and whether their replacements could start.

@@ -3,6 +3,7 @@
 use super::forecast::fetch_optional;
 use futures::FutureExt;
 use pitstop_backend::clock::now;
+use pitstop_backend::progress::{Meter, Progress};
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::base::selector::Selector;
 use pitstop_domain::forecast::drain::{DrainObstacles, ForecastInput, Forecaster, ObstacleKind};
@@ -27,11 +28,13 @@ pub async fn survey(
     let input = ForecastInput::from_state(&state, now());
     let mut forecaster = Forecaster::new(&input);
 
+    let mut selected = state.sorted_nodes();
+    selected.retain(|row| selector.is_none_or(|selector| selector.matches(&row.labels)));
+    let meter = Meter::default();
     let mut nodes = Vec::new();
-    for row in state.sorted_nodes() {
-        if selector.is_none_or(|selector| selector.matches(&row.labels)) {
-            nodes.push((row.clone(), DrainObstacles::of(&mut forecaster, &row.name, options)));
-        }
+    for row in &selected {
+        meter.report(Progress::Forecasts { done: nodes.len(), total: selected.len() });
+        nodes.push((NodeRow::clone(row), DrainObstacles::of(&mut forecaster, &row.name, options)));
     }
     if nodes.iter().any(|(_, obstacles)| obstacles.has(ObstacleKind::Capacity)) {
         gaps.extend_from_slice(state.unread_limits());
