@@ -225,6 +225,15 @@ impl Scenario {
             return Err(format!("an event refers to unknown node {node:?}"));
         }
 
+        let periods = [
+            ("autoscaler.scan", self.autoscaler.as_ref().map(|autoscaler| autoscaler.scan)),
+            ("timings.autoscale", Some(self.timings.autoscale)),
+            ("timings.lease_renew", Some(self.timings.lease_renew)),
+        ];
+        if let Some((name, _)) = periods.iter().find(|(_, period)| period.is_some_and(|it| it.0.is_zero())) {
+            return Err(format!("{name} must be longer than 0s"));
+        }
+
         self.validate_actors(&nodes)?;
         self.objects.iter().try_for_each(CustomObject::validate)?;
         if self.workloads.iter().any(|workload| workload.name.is_empty() || workload.namespace.is_empty()) {
@@ -280,6 +289,9 @@ mod tests {
     fn rejects_unknown_keys_names_and_files() {
         for text in [
             "colour = 1",
+            "autoscaler = { scan = '0s' }",
+            "timings = { lease_renew = '0s' }",
+            "timings = { autoscale = '0s' }",
             "[size]\nworker = 3",
             "[[workload]]\nkind = \"Deployment\"\nname = \"a\"\nnamespace = \"b\"\nreplica = 1",
             "[[event]]\nat = \"1s\"\naction = { do = \"explode\" }",
