@@ -102,7 +102,7 @@ fn warn_multiple_budgets(context: &mut Context, pod: &Object, budgets: &[Object]
 fn sync_budget(context: &mut Context, key: &Key, budget: &Object) {
     let selector = &budget["spec"]["selector"];
     let pods: Vec<Object> =
-        context.index.pods_in(&key.namespace).filter(|pod| matches(selector, labels(pod))).cloned().collect();
+        context.index.pods_matching(&key.namespace, selector).into_iter().cloned().collect();
     if pods.is_empty() {
         context.record_normal(budget, "NoPods", "No matching pods found", COMPONENT);
     }

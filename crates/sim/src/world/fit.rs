@@ -6,9 +6,11 @@ use serde_json::{Value, json};
 
 use super::attachments::DRIVER;
 use super::context::Context;
+use super::node_cache::NodeCache;
 use super::read::{Key, int, is_active, is_terminal, items, name, namespace, node_of, text};
 use super::select::{labels, matches, matches_node};
 use crate::Object;
+use crate::scenario::ZONE_LABEL;
 use crate::store::resources::{CSI_NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
 
 pub const AFFINITY_TERMS: &str = "/spec/affinity/podAffinity/requiredDuringSchedulingIgnoredDuringExecution";
@@ -171,9 +173,14 @@ fn matches_node_affinity(volume: &Value, node: &Value) -> bool {
     required.is_null() || matches_node(&as_pod, node)
 }
 
-/// Returns the namespaces that the pod's anti-affinity terms apply to.
-pub fn anti_affinity_namespaces(pod: &Value) -> BTreeSet<String> {
-    items(pod, ANTI_AFFINITY_TERMS).iter().flat_map(|term| term_namespaces(term, pod)).collect()
+/// Returns each namespace that the pod's anti-affinity terms apply to, with the `app` label that they require
+/// there, which may be empty.
+pub fn anti_affinity_targets(pod: &Value) -> BTreeSet<Key> {
+    let targets = |term| {
+        let app = text(term, "/labelSelector/matchLabels/app");
+        term_namespaces(term, pod).into_iter().map(move |namespace| Key::new(&namespace, app))
+    };
+    items(pod, ANTI_AFFINITY_TERMS).iter().flat_map(targets).collect()
 }
 
 fn term_namespaces(term: &Value, pod: &Value) -> Vec<String> {
@@ -227,12 +234,12 @@ pub fn required_domains(
 /// Returns the topology domains that anti-affinity rules out for `pod`, as node label keys and values.
 ///
 /// This covers the pod's own terms and the terms of other pods that select it. `anti_affinity_pods` lists the
-/// pods whose terms apply to the pod's namespace.
+/// pods whose terms may select it.
 pub fn forbidden_domains(
     pod: &Value,
     context: &Context,
     nodes: &BTreeMap<String, Object>,
-    anti_affinity_pods: [Option<&BTreeSet<Key>>; 2],
+    anti_affinity_pods: &[&BTreeSet<Key>],
 ) -> BTreeSet<(String, String)> {
     let mut domains = BTreeSet::new();
     let mut add = |term: &Value, other: &Value| {
@@ -243,8 +250,8 @@ pub fn forbidden_domains(
 
     for term in items(pod, ANTI_AFFINITY_TERMS) {
         for term_namespace in resolve_namespaces(term, pod, context) {
-            for other in context.index.pods_in(&term_namespace) {
-                if !is_terminal(other) && matches(&term["labelSelector"], labels(other)) {
+            for other in context.index.pods_matching(&term_namespace, &term["labelSelector"]) {
+                if !is_terminal(other) {
                     add(term, other);
                 }
             }
@@ -252,7 +259,7 @@ pub fn forbidden_domains(
     }
 
     let anti_affinity_pods =
-        anti_affinity_pods.into_iter().flatten().flatten().filter_map(|key| context.index.pod(key));
+        anti_affinity_pods.iter().copied().flatten().filter_map(|key| context.index.pod(key));
     for other in anti_affinity_pods.filter(|other| !is_terminal(other)) {
         for term in items(other, ANTI_AFFINITY_TERMS) {
             let is_in_scope = resolve_namespaces(term, other, context)
@@ -277,13 +284,14 @@ pub struct SpreadConstraint {
 
 impl SpreadConstraint {
     /// Returns the pod's `DoNotSchedule` constraints.
-    pub fn for_pod(pod: &Value, context: &Context, nodes: &BTreeMap<String, Object>) -> Vec<Self> {
+    pub fn for_pod(pod: &Value, context: &Context, nodes: &NodeCache) -> Vec<Self> {
         let rules = items(pod, "/spec/topologySpreadConstraints").iter();
         let hard = rules.filter(|rule| rule["whenUnsatisfiable"] == "DoNotSchedule");
         hard.map(|rule| Self::new(rule, pod, context, nodes)).collect()
     }
 
-    fn new(rule: &Value, pod: &Value, context: &Context, nodes: &BTreeMap<String, Object>) -> Self {
+    fn new(rule: &Value, pod: &Value, context: &Context, cache: &NodeCache) -> Self {
+        let nodes = cache.nodes();
         let key = text(rule, "/topologyKey");
         let is_eligible = |node: &&Object| {
             let is_tainted = || super::select::find_untolerated_taint(&pod["spec"], node).is_some();
@@ -291,15 +299,26 @@ impl SpreadConstraint {
                 && !(rule["nodeTaintsPolicy"] == "Honor" && is_tainted())
         };
 
-        let eligible = nodes.values().filter(is_eligible);
-        let domains: BTreeSet<&str> = eligible.filter_map(|node| labels(node)[key].as_str()).collect();
+        let domains: BTreeSet<&str> = if key == ZONE_LABEL {
+            // One node of each zone is enough, which keeps a large cluster from taking quadratic time.
+            let has_eligible = |names: &BTreeSet<String>| {
+                names.iter().filter_map(|it| nodes.get(it)).any(|it| is_eligible(&it))
+            };
+            cache
+                .zones()
+                .iter()
+                .filter(|(_, names)| has_eligible(names))
+                .map(|(zone, _)| zone.as_str())
+                .collect()
+        } else {
+            nodes.values().filter(is_eligible).filter_map(|node| labels(node)[key].as_str()).collect()
+        };
         let mut counts: BTreeMap<String, i64> =
             domains.into_iter().map(|domain| (domain.to_owned(), 0)).collect();
-        for other in context.index.pods_in(namespace(pod)) {
+        for other in context.index.pods_matching(namespace(pod), &rule["labelSelector"]) {
             let domain =
                 nodes.get(node_of(other)).filter(is_eligible).and_then(|node| labels(node)[key].as_str());
             if is_active(other)
-                && matches(&rule["labelSelector"], labels(other))
                 && let Some(count) = domain.and_then(|domain| counts.get_mut(domain))
             {
                 *count += 1;

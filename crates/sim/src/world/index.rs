@@ -1,4 +1,4 @@
-//! Lookup tables for the controllers: nodes, pods by namespace, node and owner, and objects of any kind by
+//! Lookup tables for the controllers: nodes, pods by namespace, node, application and owner, and objects of any kind by
 //! owner.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use serde_json::Value;
 
 use super::node_cache::NodeCache;
-use super::read::{Key, controller_uid, is_active, is_terminal, items, name, node_of, text};
+use super::read::{Key, controller_uid, is_active, is_terminal, items, name, namespace, node_of, text};
+use super::select::{labels, matches};
 use crate::store::resources::Resource;
 use crate::store::{Change, resources};
 use crate::{ChangeKind, Object};
@@ -17,6 +18,8 @@ pub struct Index {
     pub node_cache: NodeCache,
     pods: BTreeMap<Key, Object>,
     by_node: HashMap<String, BTreeSet<Key>>,
+    /// By namespace and the value of the label `app`.
+    by_app: HashMap<Key, BTreeSet<Key>>,
     by_owner: HashMap<String, BTreeSet<(&'static str, Key)>>,
     pod_counts: HashMap<String, usize>,
     by_pod_count: BTreeSet<(usize, String)>,
@@ -58,6 +61,9 @@ impl Index {
                     self.addresses.entry(node_of(object).to_owned()).or_default().insert(octet);
                 }
             }
+            if let Some(app) = app_of(object) {
+                self.by_app.entry(app).or_default().insert(key.clone());
+            }
             self.pods.insert(key, object.clone());
         } else if *resource == resources::VOLUME_ATTACHMENTS {
             let (node, volume) = parse_attachment(object);
@@ -78,6 +84,9 @@ impl Index {
             }
         }
 
+        if let Some(pods) = indexed.as_deref().and_then(app_of).and_then(|app| self.by_app.get_mut(&app)) {
+            pods.remove(&key);
+        }
         let node = node_of(object);
         if indexed.is_some() && !node.is_empty() {
             if let Some(pods) = self.by_node.get_mut(node) {
@@ -162,6 +171,16 @@ impl Index {
         from_start.take_while(move |(key, _)| key.namespace == start.namespace).map(|(_, pod)| pod)
     }
 
+    /// Returns the pods in `namespace` that a label selector matches, sorted by name.
+    pub fn pods_matching(&self, namespace: &str, selector: &Value) -> Vec<&Object> {
+        let is_match = |pod: &&Object| matches(selector, labels(pod));
+        let Some(app) = selector["matchLabels"]["app"].as_str() else {
+            return self.pods_in(namespace).filter(is_match).collect();
+        };
+        let keys = self.by_app.get(&Key::new(namespace, app)).into_iter().flatten();
+        keys.filter_map(|key| self.pods.get(key)).filter(is_match).collect()
+    }
+
     /// Iterates over the pods bound to `node`.
     pub fn pods_on(&self, node: &str) -> impl Iterator<Item = &Object> {
         self.by_node.get(node).into_iter().flatten().filter_map(|key| self.pods.get(key))
@@ -176,6 +195,10 @@ impl Index {
     pub fn owned_by(&self, owner: &str) -> impl Iterator<Item = &(&'static str, Key)> {
         self.by_owner.get(owner).into_iter().flatten()
     }
+}
+
+fn app_of(pod: &Value) -> Option<Key> {
+    Some(Key::new(namespace(pod), labels(pod)["app"].as_str()?))
 }
 
 fn owner_uids(object: &Value) -> impl Iterator<Item = String> {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::context::Context;
 use super::fit::{
-    SpreadConstraint, Volumes, anti_affinity_namespaces, forbidden_domains, insufficient_resource,
+    SpreadConstraint, Volumes, anti_affinity_targets, forbidden_domains, insufficient_resource,
 };
 use super::node_status::pod_capacity;
 use super::read::{Key, controller_uid, items, name, text};
@@ -30,10 +30,10 @@ pub type Reasons = BTreeMap<String, usize>;
 #[derive(Default)]
 pub struct NodeCache {
     nodes: BTreeMap<String, Object>,
-    /// The number of nodes in each zone.
-    zones: HashMap<String, usize>,
-    /// Bound pods with required anti-affinity, by the namespaces that their terms apply to.
-    anti_affinity_pods: HashMap<String, BTreeSet<Key>>,
+    /// The nodes of each zone.
+    zones: HashMap<String, BTreeSet<String>>,
+    /// Bound pods with required anti-affinity, by what their terms apply to.
+    anti_affinity_pods: HashMap<Key, BTreeSet<Key>>,
 }
 
 /// A pod's scheduling constraints, computed once and checked against each node.
@@ -52,10 +52,14 @@ impl NodeCache {
         &self.nodes
     }
 
+    pub fn zones(&self) -> &HashMap<String, BTreeSet<String>> {
+        &self.zones
+    }
+
     /// Adds a node to the cache.
     pub fn insert_node(&mut self, node: &Object) {
         if let Some(zone) = zone(node) {
-            *self.zones.entry(zone.to_owned()).or_default() += 1;
+            self.zones.entry(zone.to_owned()).or_default().insert(name(node).to_owned());
         }
         self.nodes.insert(name(node).to_owned(), node.clone());
     }
@@ -65,9 +69,9 @@ impl NodeCache {
         let Some(zone) = self.nodes.remove(node).and_then(|node| zone(&node).map(str::to_owned)) else {
             return;
         };
-        if let Some(count) = self.zones.get_mut(&zone) {
-            *count -= 1;
-            if *count == 0 {
+        if let Some(names) = self.zones.get_mut(&zone) {
+            names.remove(node);
+            if names.is_empty() {
                 self.zones.remove(&zone);
             }
         }
@@ -75,15 +79,15 @@ impl NodeCache {
 
     /// Records a bound pod if it has required anti-affinity.
     pub fn insert_pod(&mut self, pod: &Object) {
-        for namespace in anti_affinity_namespaces(pod) {
-            self.anti_affinity_pods.entry(namespace).or_default().insert(Key::of(pod));
+        for target in anti_affinity_targets(pod) {
+            self.anti_affinity_pods.entry(target).or_default().insert(Key::of(pod));
         }
     }
 
     /// Removes a pod recorded by `insert_pod`.
     pub fn remove_pod(&mut self, pod: &Object) {
-        for namespace in anti_affinity_namespaces(pod) {
-            self.anti_affinity_pods.entry(namespace).or_default().remove(&Key::of(pod));
+        for target in anti_affinity_targets(pod) {
+            self.anti_affinity_pods.entry(target).or_default().remove(&Key::of(pod));
         }
     }
 
@@ -115,8 +119,8 @@ impl NodeCache {
 
     /// Returns why `pod` could not run on `node`, which has not joined yet.
     pub fn rejection_by_new_node(&self, pod: &Value, node: &Object, context: &Context) -> Option<String> {
-        let mut nodes = self.nodes.clone();
-        nodes.insert(name(node).to_owned(), node.clone());
+        let mut nodes = Self { nodes: self.nodes.clone(), zones: self.zones.clone(), ..Self::default() };
+        nodes.insert_node(node);
         let spreads = SpreadConstraint::for_pod(pod, context, &nodes);
         Constraints { spreads, ..Constraints::for_pod(pod, context, self) }.rejection_reason(node, 0, context)
     }
@@ -176,16 +180,18 @@ impl<'a> Constraints<'a> {
     fn for_pod(pod: &'a Value, context: &Context, cache: &NodeCache) -> Self {
         static CORDON: LazyLock<Value> =
             LazyLock::new(|| json!({ "key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule" }));
-        let anti_affinity_pods = [text(pod, "/metadata/namespace"), SELECTED_NAMESPACES]
-            .map(|name| cache.anti_affinity_pods.get(name));
+        let targets = [text(pod, "/metadata/namespace"), SELECTED_NAMESPACES]
+            .map(|namespace| [text(pod, "/metadata/labels/app"), ""].map(|app| Key::new(namespace, app)));
+        let repelling: Vec<_> =
+            targets.iter().flatten().filter_map(|it| cache.anti_affinity_pods.get(it)).collect();
         Self {
             pod,
             tolerates_cordon: tolerates(items(pod, "/spec/tolerations"), &CORDON),
-            forbidden_domains: forbidden_domains(pod, context, &cache.nodes, anti_affinity_pods),
+            forbidden_domains: forbidden_domains(pod, context, &cache.nodes, &repelling),
             required_domains: required_domains(pod, context, &cache.nodes),
             ports: host_ports(pod).collect(),
             volumes: Volumes::for_pod(pod, context),
-            spreads: SpreadConstraint::for_pod(pod, context, &cache.nodes),
+            spreads: SpreadConstraint::for_pod(pod, context, cache),
         }
     }
 
