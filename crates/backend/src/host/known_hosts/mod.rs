@@ -316,7 +316,10 @@ fn matches_patterns(patterns: &str, name: &str) -> bool {
     let mut matched = false;
     for pattern in patterns.split(',') {
         let (negated, pattern) = pattern.strip_prefix('!').map_or((false, pattern), |rest| (true, rest));
-        if !pattern.is_empty() && matches_glob(&pattern.to_ascii_lowercase(), name) {
+        // Most lines name another host, and a file can have thousands.
+        let may_match =
+            pattern.eq_ignore_ascii_case(name) || pattern.bytes().any(|byte| b"*?".contains(&byte));
+        if may_match && !pattern.is_empty() && matches_glob(&pattern.to_ascii_lowercase(), name) {
             if negated {
                 return false;
             }
