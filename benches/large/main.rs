@@ -7,6 +7,7 @@
 //! cargo bench --bench large -- outage                        # only the console, with one zone of three down
 //! cargo bench --bench large -- link loopback                 # only over 50 Mbit/s, and without a limit
 //! cargo bench --bench large -- runner                        # only a roll in a Job
+//! cargo bench --bench large -- shapes                        # only the CPU time on four shapes of three sizes
 //! cargo bench --bench large -- update                        # only the console during another tool's update
 //! cargo bench --bench large -- big:workers=1000,pods=30000
 //! ```
@@ -14,6 +15,7 @@
 //! | Variable | Overrides |
 //! | --- | --- |
 //! | `PITSTOP_BENCH_SCENARIO` | The default scenario |
+//! | `PITSTOP_BENCH_SHAPES`, `PITSTOP_BENCH_SIZES` | The shapes and their numbers of nodes, separated by spaces |
 //! | `PITSTOP_BENCH_BINARY` | The pitstop binary to measure |
 //! | `PITSTOP_BENCH_SIMULATOR` | The binary that serves the cluster, which defaults to the measured one |
 
@@ -21,6 +23,7 @@
 
 mod link;
 mod runner;
+mod shapes;
 mod slow_link;
 
 use kube::config::{KubeConfigOptions, Kubeconfig};
@@ -32,7 +35,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const DEFAULT_SCENARIO: &str = "big:workers=5000,pods=150000,zones=3";
-const SECTIONS: [&str; 6] = ["console", "link", "loopback", "outage", "runner", "update"];
+const SECTIONS: [&str; 7] = ["console", "link", "loopback", "outage", "runner", "shapes", "update"];
 /// The node whose drain is planned.
 const NODE: &str = "worker-2";
 const KEY_TARGET: Duration = Duration::from_millis(16);
@@ -115,10 +118,15 @@ fn memory_mb(pid: u32, field: &str) -> u64 {
 
 /// Returns the CPU time that a process has used so far.
 fn cpu_time(pid: u32) -> Duration {
+    stat_time(pid, 11)
+}
+
+/// Returns the sum of the user time at `index` among the fields of `/proc/PID/stat` and of the system time after it.
+fn stat_time(pid: u32, index: usize) -> Duration {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
     let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').collect();
     let ticks = |index: usize| fields[index].parse::<u64>().expect("ticks");
-    Duration::from_millis((ticks(11) + ticks(12)) * 10)
+    Duration::from_millis((ticks(index) + ticks(index + 1)) * 10)
 }
 
 struct Measurement {
@@ -398,6 +406,9 @@ fn main() {
         bench_update();
     }
 
+    if is_selected("shapes") {
+        shapes::bench();
+    }
     if is_selected("outage") {
         bench_outage();
     }
