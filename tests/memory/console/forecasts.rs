@@ -127,6 +127,21 @@ fn dialog_knows_that_a_replacement_would_not_be_admitted() {
 }
 
 #[test]
+fn dialog_knows_that_a_denied_replacement_exhausts_the_pdb() {
+    let scenario = "size = { control_planes = 1, workers = 2 }\n\
+        [[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'web'\nreplicas = 4\nbudget = { max_unavailable = 1 }\n\
+        [[webhook]]\nname = 'registries'\npolicy = true\ncode = 403\nmessage = 'unknown registry'\n\
+        matching = { verbs = ['create'], resource = 'pods' }\n";
+    with_console_sized((120, 40), scenario, async |console, _| {
+        console.wait_for("2 pods move").await;
+        console.type_line(":drain worker-1").await;
+        let screen = console.wait_for("would not start again").await;
+        assert!(screen.contains("This drain will not finish"), "{screen}");
+        console.hang_up();
+    });
+}
+
+#[test]
 fn forecast_stays_during_a_run_whose_pods_show_their_pdb() {
     let slow = "[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'slow'\nstop = '25s'\n\
         affinity = { 'kubernetes.io/hostname' = ['worker-1'] }\nbudget = { max_unavailable = 1 }\n";

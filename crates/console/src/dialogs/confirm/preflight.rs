@@ -208,7 +208,9 @@ pub fn record_report(model: &mut Model, request: &Request, report: CheckReport) 
     let Some(preflight) = model.preflight.as_mut().filter(|preflight| preflight.request == *request) else {
         return;
     };
-    let is_news = preflight.report.as_ref().is_none_or(|known| known.scaling != report.scaling);
+    let known = preflight.report.take();
+    let has_new_scaling = known.as_ref().is_none_or(|known| known.scaling != report.scaling);
+    let has_new_findings = known.unwrap_or_default().pods != report.pods;
     let helps = report.surge_would_help.is_some();
     preflight.report = Some(report);
 
@@ -216,8 +218,8 @@ pub fn record_report(model: &mut Model, request: &Request, report: CheckReport) 
     let Some(index) = model.dialogs.iter().rposition(is_open) else { return };
     let Dialog::Confirm(shown) = &model.dialogs[index] else { return };
     let mut updated = ConfirmDialog::clone(shown);
-    if request.drain.surge && is_news {
-        updated = with_surges_forecast(model, shown).unwrap_or(updated);
+    if has_new_findings || (request.drain.surge && has_new_scaling) {
+        updated = forecast_again(model, shown).unwrap_or(updated);
     }
     for choice in updated.choices.iter_mut().filter(|choice| choice.toggle == Toggle::Surge) {
         choice.helps = helps;
@@ -225,8 +227,8 @@ pub fn record_report(model: &mut Model, request: &Request, report: CheckReport) 
     model.dialogs[index] = Dialog::Confirm(Box::new(updated));
 }
 
-/// Rebuilds a dialog that opened before it knew which workloads may be scaled up.
-fn with_surges_forecast(model: &Model, shown: &ConfirmDialog) -> Option<ConfirmDialog> {
+/// Rebuilds a dialog that opened before it knew which replacements can start, or which workloads may be scaled up.
+fn forecast_again(model: &Model, shown: &ConfirmDialog) -> Option<ConfirmDialog> {
     let request = super::submit::rebuild_request(model, shown).ok()?;
     let fresh = super::content::build(model, request).ok()?;
     let prompt = if fresh.level == shown.level { shown.prompt.clone() } else { fresh.prompt.clone() };
