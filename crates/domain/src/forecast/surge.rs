@@ -188,9 +188,10 @@ impl Need {
         match way {
             Err(why) if scaling.has_way_without_denials(extra, self.is_whole) => Decision::Fail(why),
             Err(why) => Decision::Exclude(why),
-            _ if self.ready < desired => {
-                Decision::Exclude(format!("only {} of its {desired} replicas are Ready", self.ready))
-            }
+            _ if self.ready < desired => Decision::Exclude(format!(
+                "only {} of its {desired} replicas are Ready when it leaves",
+                self.ready
+            )),
             Ok(SurgeMethod::Restart) => Decision::Restart(desired),
             Ok(SurgeMethod::Raise) => Decision::Add(extra),
         }

@@ -47,7 +47,7 @@ impl DrainSimulation<'_, '_> {
             awaited.push(format!("{count} of the desired replicas (not created)"));
         }
         for row in self.lost.iter().filter(|row| budget.covers(row)) {
-            awaited.push(format!("{} (will not be recreated)", row.key));
+            awaited.push(format!("the replacement of {} (would not start)", row.key));
         }
         awaited
     }
