@@ -29,7 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) const FLAGS: &[Group] = &[ACCEPT, EVICTION, &["remedy", "node", "pod", "ahead"]];
 
 const CONFINED_NOTE: &str = "nodes and capacity are unknown to your role, so remedies are printed as commands; \
-    with the role pitstop-viewer too, pitstop applies them";
+    run them only while a drain waits for the pod; with the role pitstop-viewer too, pitstop applies them";
 
 /// The arguments of `plan resolve` and `run resolve`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
