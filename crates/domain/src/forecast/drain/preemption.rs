@@ -3,12 +3,13 @@
 
 use super::simulation::DrainSimulation;
 use crate::base::ids::{BudgetKey, NodeName, PodKey};
+use crate::base::memo::address;
 use crate::base::text::prefixed;
 use crate::cluster::pod::PodRow;
 use crate::forecast::placement::PlacedPod;
+use foldhash::HashMap;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The scheduler, too, examines only a sample of a large cluster.
 const MAX_EXAMINED_NODES: usize = 200;
@@ -141,7 +142,7 @@ impl<'a> DrainSimulation<'a, '_> {
             self.budgets.include(row);
         }
 
-        let mut allowed: BTreeMap<&BudgetKey, i32> = BTreeMap::new();
+        let mut allowed: HashMap<usize, i32> = HashMap::default();
         let mut residents = Vec::new();
         let mut lower: Vec<_> = self.space.pods_on(node_index).collect();
         lower.retain(|(_, placed)| placed.row.priority < priority && !placed.row.is_finished());
@@ -149,7 +150,7 @@ impl<'a> DrainSimulation<'a, '_> {
         for (id, placed) in lower {
             let mut violates = None;
             for budget in self.facts.budgets_covering(placed.row).iter().filter(|_| self.is_ready(id)) {
-                let left = allowed.entry(&budget.key).or_insert_with(|| self.budgets.allowed(budget));
+                let left = allowed.entry(address(*budget)).or_insert_with(|| self.budgets.allowed(budget));
                 *left -= 1;
                 if *left < 0 {
                     violates = Some(&budget.key);
@@ -185,24 +186,8 @@ impl<'a> DrainSimulation<'a, '_> {
         residents
             .sort_by_key(|resident| (resident.violates.is_none(), Reverse(resident.placed.row.priority)));
 
-        let node = BTreeSet::from([node_index]);
-        for resident in &*residents {
-            self.space.lift(resident.id);
-        }
-
-        let can_fit = self.space.fits_any(pod, &node);
-        let mut victims = Vec::new();
-        for resident in &*residents {
-            self.space.put_back(resident.id);
-            if can_fit && !self.space.fits_any(pod, &node) {
-                self.space.lift(resident.id);
-                victims.push(*resident);
-            }
-        }
-
-        for victim in &victims {
-            self.space.put_back(victim.id);
-        }
-        can_fit.then_some(victims)
+        let ids: Vec<usize> = residents.iter().map(|resident| resident.id).collect();
+        let positions = self.space.find_victims(pod, node_index, &ids)?;
+        Some(positions.into_iter().map(|position| residents[position]).collect())
     }
 }

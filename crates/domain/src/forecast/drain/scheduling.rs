@@ -218,10 +218,12 @@ impl<'a> DrainSimulation<'a, '_> {
     /// Returns the node of the pod that `row` replaces, if the model cannot explain why that pod fits there. A
     /// device from a DRA driver, for example, is in no node's allocatable resources.
     pub(super) fn unexplained_node(&self, row: &PodRow) -> Option<usize> {
+        let own = self.space.node_index(row.node.as_ref()?)?;
+        if self.space.is_large_enough(row, own) {
+            return None;
+        }
         let running = self.input.cluster.pods().rows().get(&row.key)?;
-        let own = self.space.node_index(running.node.as_ref()?)?;
-        (running.ready && running.requests == row.requests && !self.space.is_large_enough(running, own))
-            .then_some(own)
+        (running.ready && running.requests == row.requests).then_some(own)
     }
 
     /// Adds a node for a pod that fits none, if an autoscaler is expected to do so.

@@ -1,16 +1,16 @@
 //! Tracks what is free on each node: resources, host ports and volume slots.
 
-use super::Obstacle;
 use super::filters::ports_conflict;
 use super::gauge::Gauge;
 use super::nodes::NodeIndex;
 use super::sieve::Sieve;
+use super::{NodeSet, Obstacle};
 use crate::cluster::node::NodeRow;
 use crate::cluster::pod::PodRow;
 use crate::cluster::scheduling::{Load, SlotRow, VolumeRow, ports};
 use crate::cluster::state::ClusterState;
 use foldhash::HashMap;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Something of which each node has an amount.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub(super) enum Measure<'a> {
 }
 
 #[derive(Debug, Clone)]
-struct NodeUse<'a> {
+pub(super) struct NodeUse<'a> {
     row: &'a NodeRow,
     load: Load,
     slots: Option<&'a SlotRow>,
@@ -55,15 +55,41 @@ impl<'a> NodeUse<'a> {
             }
             Measure::FreeVolumes(driver) => {
                 let limit = self.slots.and_then(|slots| slots.most.get(driver)).map(|most| *most as u64);
-                free(limit, self.volumes_of(driver).len() as u64)
+                free(limit, names_of(&self.attached, driver).len() as u64)
             }
         }
     }
 
-    fn volumes_of(&self, driver: &str) -> BTreeSet<&'a str> {
-        let own = self.attached.iter().filter(|volume| volume.driver.as_deref() == Some(driver));
-        own.map(|volume| volume.name.as_str()).collect()
+    pub(super) fn adjust(&mut self, row: &PodRow, volumes: &[&'a VolumeRow], is_taken: bool) {
+        if is_taken {
+            self.load.add(row);
+            self.attached.extend(volumes);
+            return;
+        }
+        self.load.subtract(row);
+        for volume in volumes {
+            if let Some(position) = self.attached.iter().position(|other| other.name == volume.name) {
+                self.attached.swap_remove(position);
+            }
+        }
     }
+
+    pub(super) fn has_resources(&self, pod: &PodRow) -> bool {
+        demands(pod).all(|(measure, amount)| self.measure(measure) >= amount)
+    }
+
+    /// A volume that is attached already needs no further slot.
+    pub(super) fn has_slots(&self, volumes: &[&VolumeRow]) -> bool {
+        volumes.iter().filter_map(|volume| volume.driver.as_deref()).all(|driver| {
+            let further = names_of(volumes, driver).difference(&names_of(&self.attached, driver)).count();
+            further as u64 <= self.measure(Measure::FreeVolumes(driver))
+        })
+    }
+}
+
+fn names_of<'v>(volumes: &[&'v VolumeRow], driver: &str) -> BTreeSet<&'v str> {
+    let own = volumes.iter().filter(|volume| volume.driver.as_deref() == Some(driver));
+    own.map(|volume| volume.name.as_str()).collect()
 }
 
 /// Returns what `pod` needs of a node, in the order of the scheduler's filters.
@@ -94,8 +120,7 @@ impl Measure<'_> {
 
 /// Returns whether `node` would have the resources for `pod` if it were empty.
 pub(super) fn is_large_enough(pod: &PodRow, node: &NodeRow) -> bool {
-    let empty = NodeUse::new(node, Load::default());
-    demands(pod).all(|(measure, amount)| empty.measure(measure) >= amount)
+    NodeUse::new(node, Load::default()).has_resources(pod)
 }
 
 pub(super) struct Capacity<'a> {
@@ -138,9 +163,14 @@ impl<'a> Capacity<'a> {
         }
         for row in cluster.pods().all().filter(|row| !row.claims.is_empty() && !row.is_finished()) {
             if let Some(node) = row.node.as_ref().and_then(|node| index.index(node)) {
-                self.attach(row, node);
+                let volumes = self.note_attachments(row, node);
+                self.nodes[node].attached.extend(volumes);
             }
         }
+    }
+
+    pub(super) fn usage(&self, node: usize) -> NodeUse<'a> {
+        self.nodes[node].clone()
     }
 
     pub(super) fn volumes_of(&self, pod: &'a PodRow) -> Vec<&'a VolumeRow> {
@@ -148,33 +178,25 @@ impl<'a> Capacity<'a> {
         keys.filter_map(|key| self.volumes.get(&key)).flatten().copied().collect()
     }
 
-    fn attach(&mut self, row: &'a PodRow, node: usize) {
-        for volume in self.volumes_of(row) {
-            let Some(attachments) = &mut self.attachments else { return };
+    /// Records that `node` has had the volumes of `row`, and returns them if they are counted.
+    fn note_attachments(&mut self, row: &'a PodRow, node: usize) -> Vec<&'a VolumeRow> {
+        let volumes = self.volumes_of(row);
+        let Some(attachments) = &mut self.attachments else { return Vec::new() };
+        for volume in &volumes {
             let nodes = attachments.entry(&volume.name).or_default();
             if !nodes.contains(&node) {
                 nodes.push(node);
             }
-            self.nodes[node].attached.push(volume);
         }
+        volumes
     }
 
     /// Takes the capacity for `row`, or gives it back. A new node has no capacity to track.
     pub(super) fn adjust(&mut self, row: &'a PodRow, node: usize, is_taken: bool) {
-        let Some(usage) = self.nodes.get_mut(node) else { return };
+        let Some(usage) = self.nodes.get(node) else { return };
         self.originals.entry(node).or_insert_with(|| usage.clone());
-        if is_taken {
-            usage.load.add(row);
-            self.attach(row, node);
-        } else {
-            usage.load.subtract(row);
-            for volume in self.volumes_of(row) {
-                let attached = &mut self.nodes[node].attached;
-                if let Some(position) = attached.iter().position(|other| other.name == volume.name) {
-                    attached.swap_remove(position);
-                }
-            }
-        }
+        let volumes = self.note_attachments(row, node);
+        self.nodes[node].adjust(row, &volumes, is_taken);
         self.measure_again(node);
     }
 
@@ -215,25 +237,21 @@ impl<'a> Capacity<'a> {
 
     /// Rejects the nodes that cannot attach the volumes of `pod`.
     pub(super) fn sift_by_volumes(&mut self, pod: &'a PodRow, sieve: &mut Sieve) {
-        let mut by_driver: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-        for volume in self.volumes_of(pod) {
-            if let Some(driver) = &volume.driver {
-                by_driver.entry(driver).or_default().insert(&volume.name);
-            }
+        let volumes = self.volumes_of(pod);
+        let mut short = NodeSet::with_capacity(self.nodes.len());
+        for driver in volumes.iter().filter_map(|volume| volume.driver.as_deref()) {
+            let needed = names_of(&volumes, driver).len() as u64;
+            short.union_with(&self.gauge(Measure::FreeVolumes(driver)).below(needed, &sieve.left));
         }
 
-        for (driver, volumes) in by_driver {
-            let measure = Measure::FreeVolumes(driver);
-            let mut short = self.gauge(measure).below(volumes.len() as u64, &sieve.left);
-            // A volume that is attached already needs no further slot.
-            let holders = volumes.iter().filter_map(|name| self.attachments.as_ref()?.get(name));
-            for node in holders.flatten() {
-                let further = volumes.difference(&self.nodes[*node].volumes_of(driver)).count();
-                if further as u64 <= self.nodes[*node].measure(measure) {
-                    short.remove(*node);
-                }
+        // Only a node that may have one of the volumes can do with fewer free slots.
+        let holders =
+            volumes.iter().filter_map(|volume| self.attachments.as_ref()?.get(volume.name.as_str()));
+        for node in holders.flatten() {
+            if short.contains(*node) && self.nodes[*node].has_slots(&volumes) {
+                short.remove(*node);
             }
-            sieve.reject(&short, || measure.shortage());
         }
+        sieve.reject(&short, || Obstacle::VolumeLimit);
     }
 }

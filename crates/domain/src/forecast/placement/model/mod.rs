@@ -6,6 +6,7 @@
 mod new_node;
 mod scope;
 mod search;
+mod victims;
 
 use super::capacity::{Capacity, is_large_enough};
 use super::filters::{could_host, is_meant_for};
@@ -99,23 +100,11 @@ impl<'a> SchedulingModel<'a> {
 
     /// Removes a pod and frees its resources.
     pub fn remove(&mut self, id: usize) {
-        let Some(PlacedPod { node_index, .. }) = self.lift(id) else { return };
+        let removed = self.pods.set_present(id, false).filter(|placed| !placed.row.is_finished());
+        let Some(PlacedPod { row, node_index }) = removed else { return };
+        self.capacity.adjust(row, node_index, false);
         let is_ready = self.node(node_index).is_some_and(NodeRow::is_ready);
         self.capacity_generation += u64::from(is_ready && !self.pods.cordoned.contains(node_index));
-    }
-
-    /// Removes a pod on trial. Returns it if it used any resources.
-    pub(crate) fn lift(&mut self, id: usize) -> Option<PlacedPod<'a>> {
-        let placed = self.pods.set_present(id, false).filter(|placed| !placed.row.is_finished())?;
-        self.capacity.adjust(placed.row, placed.node_index, false);
-        Some(placed)
-    }
-
-    /// Undoes [`Self::lift`].
-    pub(crate) fn put_back(&mut self, id: usize) {
-        if let Some(placed) = self.pods.set_present(id, true) {
-            self.occupy(placed.row, placed.node_index);
-        }
     }
 
     /// Returns a pod, unless it was removed.
