@@ -68,16 +68,17 @@ impl<'a> Forecaster<'a> {
         let to_forecast = |merged: verdict::MergedPod<'a>| {
             let mut pod = Forecast {
                 warnings: warnings::for_pod(input, options, &merged),
-                host_data: hazards::find_host_data(input, &self.space, &merged),
+                host_data: hazards::find_host_data(input, &self.space, &merged).map(Box::new),
                 pod: merged.row.key.clone(),
                 class: merged.class,
                 expectation: merged.expectation,
                 replacement: merged.replacement,
                 preempts: merged.victims,
                 surge: merged.surge,
-                last_pod: merged.last_pod,
+                last_pod: merged.last_pod.map(Box::new),
             };
             replicas::keep_last_pod(&mut pod);
+            pod.warnings.shrink_to_fit();
             pod
         };
 
@@ -85,7 +86,9 @@ impl<'a> Forecaster<'a> {
             let scenarios: Vec<&SimulatedDrain> =
                 simulations.iter().filter_map(|all| all.get(index)).collect();
             let merged = verdict::merge(input, options, &scenarios, &final_replacements);
-            let pods: Vec<Forecast> = merged.into_iter().map(to_forecast).collect();
+            let mut pods: Vec<Forecast> = merged.into_iter().map(to_forecast).collect();
+            // A roll keeps the forecast of every pod.
+            pods.shrink_to_fit();
             let verdict = verdict::node_verdict(input.cluster, node, &pods, &scenarios);
             NodeForecast { node: node.clone(), verdict, pods }
         };

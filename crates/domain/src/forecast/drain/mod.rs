@@ -185,10 +185,10 @@ pub struct Forecast {
     pub surge: Option<Surge>,
     /// Set for the last Ready pod of an application, unless a successor or a PDB protects it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_pod: Option<LastPodForecast>,
+    pub last_pod: Option<Box<LastPodForecast>>,
     /// Set for a single replica that would start on another node without its `hostPath` data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub host_data: Option<Harm>,
+    pub host_data: Option<Box<Harm>>,
 }
 
 impl Forecast {

@@ -48,7 +48,7 @@ pub fn app_findings(nodes: &[NodeForecast]) -> Vec<AppFinding<'_>> {
     let mut found = BTreeMap::new();
     for pod in nodes.iter().flat_map(|node| &node.pods) {
         for (check, harm) in
-            [(GateId::LastReplica, pod.avoided_outage()), (GateId::HostData, pod.host_data.as_ref())]
+            [(GateId::LastReplica, pod.avoided_outage()), (GateId::HostData, pod.host_data.as_deref())]
         {
             found.extend(harm.map(|harm| (check.for_app(&harm.app), harm)));
         }

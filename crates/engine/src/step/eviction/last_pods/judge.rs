@@ -219,7 +219,7 @@ impl LastPods<'_> {
     /// If another finding decides about the last pod, returns its hold, or no hold if that one is accepted.
     #[expect(clippy::option_option, reason = "the inner option is the hold")]
     fn other_finding(&self, last: &Forecast) -> Option<Option<Hold>> {
-        if let Some(harm) = &last.host_data {
+        if let Some(harm) = last.host_data.as_deref() {
             let finding = GateId::HostData.for_app(&harm.app);
             if !self.is_accepted(&finding) {
                 return Some(Some(Hold::blocked_with_hint(
