@@ -264,7 +264,7 @@ async fn first_estimate_of_a_roll_is_within_a_fifth() {
     let no_pauses = RollOptions {
         canary_pause: Duration::ZERO,
         node_interval: Duration::ZERO,
-        control_plane_interval: Duration::ZERO,
+        control_plane_interval: Some(Duration::ZERO),
         ..RollOptions::default()
     };
 

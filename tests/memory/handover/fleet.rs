@@ -23,7 +23,7 @@ async fn journal_copy_of_fifty_node_roll_stays_within_limits() {
 
     let options = RollOptions {
         max_unavailable: MaxUnavailable::Nodes(5),
-        control_plane_interval: Duration::ZERO,
+        control_plane_interval: Some(Duration::ZERO),
         node_interval: Duration::ZERO,
         canary_pause: Duration::ZERO,
         ..RollOptions::default()
