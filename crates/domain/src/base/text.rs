@@ -48,25 +48,7 @@ pub fn is_unprintable(ch: char) -> bool {
 /// Returns whether `text` matches `pattern`, in which `*` matches any number of characters and `?` exactly
 /// one.
 pub fn matches_glob(pattern: &str, text: &str) -> bool {
-    let pattern: Vec<char> = pattern.chars().collect();
-    let text: Vec<char> = text.chars().collect();
-    let mut p = 0;
-    let mut t = 0;
-    let mut star = None;
-    let mut backtrack = 0;
-    while t < text.len() {
-        match pattern.get(p) {
-            Some('*') => (star, backtrack, p) = (Some(p), t, p + 1),
-            Some(&c) if c == '?' || c == text[t] => (p, t) = (p + 1, t + 1),
-            _ => {
-                let Some(star_index) = star else { return false };
-                backtrack += 1;
-                p = star_index + 1;
-                t = backtrack;
-            }
-        }
-    }
-    pattern[p..].iter().all(|c| *c == '*')
+    wildmatch::WildMatch::new(pattern).matches(text)
 }
 
 /// Compares two names, treating runs of digits as numbers, so that `worker-2` precedes `worker-10`.

@@ -59,8 +59,9 @@ pub struct RequestFilter {
 impl RequestFilter {
     /// Returns `true` if the request matches every field that is set.
     pub(super) fn matches(&self, attributes: &Attributes) -> bool {
-        let field_matches =
-            |pattern: &Option<String>, text: &str| pattern.as_deref().is_none_or(|p| matches_glob(p, text));
+        let field_matches = |pattern: &Option<String>, text: &str| {
+            pattern.as_deref().is_none_or(|p| wildmatch::WildMatch::new(p).matches(text))
+        };
         (self.verbs.is_empty() || self.verbs.iter().any(|verb| verb == "*" || *verb == attributes.verb))
             && (self.resource.is_none() || attributes.path.is_empty())
             && field_matches(&self.resource, &attributes.resource())
@@ -359,19 +360,6 @@ fn status_for_code(code: u16, attributes: &Attributes) -> Status {
     }
 }
 
-/// Returns `true` if `text` matches `pattern`, in which `*` matches any sequence of characters.
-pub(super) fn matches_glob(pattern: &str, text: &str) -> bool {
-    let Some((first, rest)) = pattern.split_once('*') else { return pattern == text };
-    let Some(mut text) = text.strip_prefix(first) else { return false };
-    let parts: Vec<&str> = rest.split('*').collect();
-    let Some((last, middle)) = parts.split_last() else { return true };
-    for part in middle {
-        let Some((_, after)) = text.split_once(part) else { return false };
-        text = after;
-    }
-    text.ends_with(last)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -385,18 +373,6 @@ mod tests {
             name: "kafka-0".into(),
             user: "kubernetes-admin".into(),
             ..Attributes::default()
-        }
-    }
-
-    #[test]
-    fn glob_matches_wildcards() {
-        for (pattern, text) in
-            [("*", ""), ("a*c", "abc"), ("*prod*", "x-prod-y"), ("a", "a"), ("a*b*c", "a1b2c")]
-        {
-            assert!(matches_glob(pattern, text), "{pattern} {text}");
-        }
-        for (pattern, text) in [("a*c", "ab"), ("a", "ab"), ("ab*ba", "aba"), ("*x", "y")] {
-            assert!(!matches_glob(pattern, text), "{pattern} {text}");
         }
     }
 
