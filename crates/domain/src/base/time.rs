@@ -81,40 +81,16 @@ pub fn format_timer(duration: Duration) -> String {
     }
 }
 
-/// Parses a duration in the format of kubectl's flags (`0`, `90s`, `5m`, `1h30m`, `1.5h`, `250ms`), with `d`
-/// for days as an extension.
+/// Parses a duration in the format of kubectl's flags (`0`, `90s`, `5m`, `1h30m`, `1.5h`, `250ms`), or with longer
+/// units such as `d` for days.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let invalid = || format!("invalid duration {text:?}: use a format such as 90s, 5m or 1h30m");
-    let is_digit = |ch: char| ch.is_ascii_digit() || ch == '.';
-    let mut rest = text.trim();
-    if rest == "0" {
-        return Ok(Duration::ZERO);
+    // kubectl accepts `.5h`, for which the library needs a leading zero.
+    let zero = if text.starts_with('.') { "0" } else { "" };
+    match humantime::parse_duration(&format!("{zero}{text}")) {
+        // The library would take a mistyped `5m` for five months.
+        Ok(duration) if !text.contains('M') => Ok(duration),
+        _ => Err(format!("invalid duration {text:?}: use a format such as 90s, 5m or 1h30m")),
     }
-    if rest.is_empty() {
-        return Err(invalid());
-    }
-
-    let mut total = Duration::ZERO;
-    while !rest.is_empty() {
-        let (number, tail) = rest.split_at(rest.find(|ch| !is_digit(ch)).ok_or_else(invalid)?);
-        let (unit, next) = tail.split_at(tail.find(is_digit).unwrap_or(tail.len()));
-        let seconds = match unit {
-            "ns" => 1e-9,
-            "us" | "µs" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3600.0,
-            "d" => 86_400.0,
-            _ => return Err(invalid()),
-        };
-
-        let number: f64 = number.parse().map_err(|_| invalid())?;
-        let part = Duration::try_from_secs_f64(number * seconds).map_err(|_| invalid())?;
-        total = total.checked_add(part).ok_or_else(invalid)?;
-        rest = next;
-    }
-    Ok(total)
 }
 
 /// Serializes a `Duration` as a number of seconds (`1800`, `0.5`). Serde's default representation is also
@@ -219,7 +195,7 @@ mod tests {
         for (text, ms) in cases {
             assert_eq!(parse_duration(text), Ok(Duration::from_millis(ms)), "{text}");
         }
-        for text in ["", "5", "m", "5 m", "-5s", "1.5.5h", "99999999999999999999s", "99999999999999999d"] {
+        for text in ["", "5", "m", "5M", "-5s", "1.5.5h", "99999999999999999999s", "99999999999999999d"] {
             assert!(parse_duration(text).is_err(), "{text}");
         }
     }

@@ -111,7 +111,7 @@ pub struct Span(pub Duration);
 impl Span {
     /// Parses a duration. Returns `None` if it is malformed or negative.
     pub fn parse(text: &str) -> Option<Span> {
-        parse_duration(text).map(Span)
+        humantime::parse_duration(text).ok().map(Span)
     }
 }
 
@@ -125,27 +125,5 @@ impl<'de> Deserialize<'de> for Span {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         Span::parse(&text).ok_or_else(|| serde::de::Error::custom(format!("{text:?} is not a duration")))
-    }
-}
-
-fn parse_duration(text: &str) -> Option<Duration> {
-    if let Some(days) = text.strip_suffix('d') {
-        return days.trim().parse().ok().map(|days: u32| Duration::from_hours(u64::from(days) * 24));
-    }
-    let duration: jiff::SignedDuration = text.parse().ok()?;
-    duration.try_into().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_durations() {
-        assert_eq!(parse_duration("100ms"), Some(Duration::from_millis(100)));
-        assert_eq!(parse_duration("1h 30m"), Some(Duration::from_mins(90)));
-        assert_eq!(parse_duration("23d"), Some(Duration::from_hours(23 * 24)));
-        assert_eq!(parse_duration("-5s"), None);
-        assert_eq!(parse_duration("soon"), None);
     }
 }
