@@ -1,9 +1,10 @@
 //! Writes files and directories that only their owner can read. All functions block.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{DirBuilder, File};
 use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use tempfile::NamedTempFile;
 
 /// Creates a directory and its missing parents with mode 0700. Existing directories keep their mode.
 pub fn create_private_dir(path: &Path) -> io::Result<()> {
@@ -12,22 +13,17 @@ pub fn create_private_dir(path: &Path) -> io::Result<()> {
 
 /// Creates or replaces a file atomically, with mode 0600. Its directory must exist.
 ///
-/// `write` fills a temporary file, `PATH.PID`, which is synced to disk and then renamed. On an error the
-/// temporary file is removed and `path` is unchanged. Two threads must not write the same path at the same
-/// time.
+/// `write` fills a temporary file, which is synced to disk and then renamed. On an error the temporary file is
+/// removed and `path` is unchanged.
 pub fn write_atomic(path: &Path, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<()> {
-    let temporary = with_suffix(path, &format!(".{}", std::process::id()));
-    // a killed process with the same ID may have left one; `create_new` then refuses to follow a symlink
-    drop(fs::remove_file(&temporary));
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    let mut out = BufWriter::new(&file);
-    write(&mut out)
-        .and_then(|()| out.flush())
-        .and_then(|()| file.sync_all())
-        .and_then(|()| fs::rename(&temporary, path))
-        .inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+    let directory = path.with_file_name(".");
+    let mut out = BufWriter::new(NamedTempFile::new_in(&directory)?);
+    write(&mut out)?;
+    let file = out.into_inner()?;
+    file.as_file().sync_all()?;
+    file.persist(path)?;
     // makes the rename durable; not every file system can sync a directory
-    drop(File::open(path.with_file_name(".")).and_then(|directory| directory.sync_all()));
+    drop(File::open(directory).and_then(|directory| directory.sync_all()));
     Ok(())
 }
 
@@ -41,6 +37,7 @@ pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
     use std::os::unix::fs::PermissionsExt as _;
 
     #[test]
@@ -48,7 +45,6 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.json");
         fs::write(&path, "old").unwrap();
-        fs::write(with_suffix(&path, &format!(".{}", std::process::id())), "stale").unwrap();
 
         write_atomic(&path, |out| out.write_all(b"new")).unwrap();
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);

@@ -3,10 +3,10 @@
 
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::Write as _;
 use std::net::SocketAddr;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -90,12 +90,11 @@ impl Directory {
     /// Atomically replaces the file `name`, with mode 0600.
     fn write(&self, name: &str, text: &str) -> Result<PathBuf, Error> {
         let path = self.path.join(name);
-        let temp_path = path.with_added_extension("new");
         let write = || -> std::io::Result<()> {
-            let mut file =
-                OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
+            let mut file = tempfile::NamedTempFile::new_in(&self.path)?;
             file.write_all(text.as_bytes())?;
-            fs::rename(&temp_path, &path)
+            file.persist(&path)?;
+            Ok(())
         };
         write().map_err(|source| Error::File { path: path.display().to_string(), source })?;
         Ok(path)
