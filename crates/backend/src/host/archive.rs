@@ -85,15 +85,16 @@ impl Hosts {
         let stamp = format_file_timestamp(taken);
         let name = format!("{host}-{subject}-{stamp}.tar");
         let mut part = PartFile::create(dir, &name).await?;
+        let fail = |reason: String| Error::unexpected(OP, target.label(), reason);
         let mut check = TarValidator::default();
         for (name, text) in &contents.objects {
-            let entry = tar::encode_entry(name, text.as_bytes(), taken.0 / 1000);
+            let entry = tar::encode_entry(name, text.as_bytes(), taken.0 / 1000)
+                .map_err(|error| fail(error.to_string()))?;
             check.update(&entry);
             part.write(&entry).await?;
         }
         self.stream_tar(&target, &paths, (&mut part, &mut check), progress).await?;
 
-        let fail = |reason: String| Error::unexpected(OP, target.label(), reason);
         let (entries, files) = check.finish().map_err(fail)?;
         let objects = contents.objects.iter().map(|(name, _)| name.clone());
         let describe = |size, sha256| ArchiveMeta {

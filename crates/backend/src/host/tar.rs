@@ -1,11 +1,13 @@
 //! Validates a tar stream as it arrives and computes the digest of each file in it.
 //!
-//! Sources: the POSIX `pax` interchange format (`ustar` headers and type `x` records) and GNU tar's long
-//! names (type `L`).
+//! The library's own reader blocks, and accepts an archive that ends without its marker. So only the headers
+//! and the pax records are left to it.
 
 use crate::store::part::hex;
+use pitstop_domain::base::text::sanitize;
 use ring::digest::{Context, SHA256};
 use std::collections::BTreeMap;
+use tar::{EntryType, Header, PaxExtensions};
 
 const BLOCK_SIZE: usize = 512;
 /// The maximum size in bytes of a long name or pax header that is buffered.
@@ -28,26 +30,19 @@ pub(super) struct TarValidator {
 
 /// Encodes a root-owned regular file as a tar entry that can be prepended to an archive.
 ///
-/// `name` is truncated to 100 bytes, and `mtime` is in seconds since the Unix epoch.
-pub(super) fn encode_entry(name: &str, content: &[u8], mtime: i64) -> Vec<u8> {
-    let mut header = [0_u8; BLOCK_SIZE];
-    let mut put = |offset: usize, bytes: &[u8]| header[offset..offset + bytes.len()].copy_from_slice(bytes);
-    put(0, &name.as_bytes()[..name.len().min(100)]);
-    put(100, b"0000600\0");
-    put(108, b"0000000\0");
-    put(116, b"0000000\0");
-    put(124, format!("{:011o}\0", content.len()).as_bytes());
-    put(136, format!("{:011o}\0", mtime.max(0)).as_bytes());
+/// `mtime` is in seconds since the Unix epoch.
+pub(super) fn encode_entry(name: &str, content: &[u8], mtime: i64) -> std::io::Result<Vec<u8>> {
+    let mut header = Header::new_ustar();
+    header.set_mode(0o600);
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_size(content.len() as u64);
+    header.set_mtime(mtime.try_into().unwrap_or(0));
 
-    // The checksum is computed with its own field set to spaces. The trailing `0` is the type flag of a
-    // regular file.
-    put(148, b"        0");
-    put(257, b"ustar\x0000");
-
-    let checksum: u32 = header.iter().map(|byte| u32::from(*byte)).sum();
-    header[148..156].copy_from_slice(format!("{checksum:06o}\0 ").as_bytes());
-    let padding = content.len().next_multiple_of(BLOCK_SIZE) - content.len();
-    [&header[..], content, &[0; BLOCK_SIZE][..padding]].concat()
+    let mut archive = tar::Builder::new(Vec::new());
+    archive.append_data(&mut header, name, content)?;
+    // Finishing the archive would add its end marker.
+    Ok(archive.get_ref().clone())
 }
 
 /// The content of the entry being read.
@@ -87,25 +82,27 @@ impl TarValidator {
         } else if block.iter().all(|byte| *byte == 0) {
             self.zero_blocks += 1;
         } else if self.error.is_none() && self.zero_blocks == 0 {
-            match parse_size(block) {
-                Some(size) => self.begin_entry(block, size),
-                None => self.error = Some("not a tar archive".to_owned()),
+            let header = Header::from_byte_slice(block);
+            let has_magic = header.as_ustar().is_some() || header.as_gnu().is_some();
+            match header.entry_size() {
+                Ok(size) if has_magic => self.begin_entry(header, size),
+                _ => self.error = Some("not a tar archive".to_owned()),
             }
         }
     }
 
-    fn begin_entry(&mut self, header: &[u8], size: u64) {
-        let type_flag = header[156];
+    fn begin_entry(&mut self, header: &Header, size: u64) {
+        use EntryType::{Continuous, GNULongLink, GNULongName, Regular, XGlobalHeader, XHeader};
         // Long names (over 100 characters) and pax records have their own headers, but are not entries.
-        let is_entry = !matches!(type_flag, b'L' | b'K' | b'x' | b'g');
+        let is_entry = !matches!(header.entry_type(), GNULongName | GNULongLink | XHeader | XGlobalHeader);
         self.entries += u64::from(is_entry);
-        self.current = match type_flag {
-            b'0' | 0 | b'7' => {
-                let name = self.long_name.take().unwrap_or_else(|| parse_name(header));
+        self.current = match header.entry_type() {
+            Regular | Continuous => {
+                let name = self.long_name.take().unwrap_or_else(|| printable(&header.path_bytes()));
                 EntryContent::File(name, Box::new(Context::new(&SHA256)))
             }
-            b'L' if size <= MAX_METADATA_SIZE => EntryContent::LongName(Vec::new()),
-            b'x' if size <= MAX_METADATA_SIZE => EntryContent::PaxRecords(Vec::new()),
+            GNULongName if size <= MAX_METADATA_SIZE => EntryContent::LongName(Vec::new()),
+            XHeader if size <= MAX_METADATA_SIZE => EntryContent::PaxRecords(Vec::new()),
             _ => EntryContent::Other,
         };
 
@@ -131,9 +128,10 @@ impl TarValidator {
             EntryContent::File(name, hash) => {
                 self.digests.insert(name, hex(hash.finish().as_ref()));
             }
-            EntryContent::LongName(text) => self.long_name = Some(parse_nul_terminated(&text)),
+            EntryContent::LongName(text) => self.long_name = Some(printable(&text)),
             EntryContent::PaxRecords(text) => {
-                self.long_name = parse_pax_path(&text).or(self.long_name.take());
+                let path = PaxExtensions::new(&text).flatten().find(|record| record.key() == Ok("path"));
+                self.long_name = path.map(|path| printable(path.value_bytes())).or(self.long_name.take());
             }
             EntryContent::Other => {}
         }
@@ -156,38 +154,8 @@ impl TarValidator {
     }
 }
 
-fn parse_nul_terminated(bytes: &[u8]) -> String {
-    let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(bytes.len());
-    pitstop_domain::base::text::sanitize(&String::from_utf8_lossy(&bytes[..end]))
-}
-
-fn parse_name(header: &[u8]) -> String {
-    let name = parse_nul_terminated(&header[..100]);
-    let prefix = parse_nul_terminated(&header[345..500]);
-    // GNU headers store timestamps where POSIX headers store the prefix.
-    let is_posix = header.get(257..263) == Some(b"ustar\0".as_slice());
-    if prefix.is_empty() || !is_posix { name } else { format!("{prefix}/{name}") }
-}
-
-/// Extracts the path from pax records, where it is a line of the form `LENGTH path=NAME`.
-fn parse_pax_path(records: &[u8]) -> Option<String> {
-    let text = String::from_utf8_lossy(records);
-    let mut paths = text.lines().filter_map(|line| line.split_once(' ')?.1.strip_prefix("path="));
-    paths.next().map(pitstop_domain::base::text::sanitize)
-}
-
-/// Returns the content size from a header, or `None` if `block` is not a valid header.
-fn parse_size(block: &[u8]) -> Option<u64> {
-    if block.get(257..262) != Some(b"ustar") {
-        return None;
-    }
-    let field = block.get(124..136)?;
-    if field[0] & 0x80 != 0 {
-        // GNU tar uses a binary encoding for sizes of 8 GiB and above.
-        return Some(field[4..].iter().fold(0, |size, byte| size << 8 | u64::from(*byte)));
-    }
-    let text = std::str::from_utf8(field).ok()?;
-    u64::from_str_radix(text.trim_matches(['\0', ' ']), 8).ok()
+fn printable(name: &[u8]) -> String {
+    sanitize(String::from_utf8_lossy(name).trim_end_matches('\0'))
 }
 
 #[cfg(test)]
@@ -245,8 +213,11 @@ mod tests {
         std::fs::write(dir.path().join("a/file"), "x").expect("write");
 
         let name = "configmaps/kube-system/kubeadm-config.json";
-        let bytes =
-            [encode_entry(name, &[b'y'; 700], 1_790_000_000), create_archive(dir.path(), "gnu")].concat();
+        let bytes = [
+            encode_entry(name, &[b'y'; 700], 1_790_000_000).expect("an entry"),
+            create_archive(dir.path(), "gnu"),
+        ]
+        .concat();
         let (entries, files) = validate(&bytes, 512).expect("whole");
         assert_eq!((entries, files.len()), (3, 2));
 
