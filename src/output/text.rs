@@ -3,6 +3,8 @@
 use crate::domain::base::time::format_duration;
 use crate::domain::{Failure, Gate, GateId, Stamp, Step, StepKind, Verdict};
 use std::fmt::Write;
+use textwrap::core::Word;
+use textwrap::{Options, WordSeparator, WordSplitter};
 
 /// Formats a failure with its message, causes and hint on separate lines.
 pub fn format_error(failure: &Failure) -> String {
@@ -62,30 +64,26 @@ pub fn width() -> usize {
 /// Continuation lines align with the text, or are indented four columns if the label is long. Words are never
 /// split, and neither is the rest of a sentence that contains a command, so that the command can be pasted.
 pub fn wrap_labeled(label: &str, text: &str, width: usize) -> Vec<String> {
-    let indent = match label.chars().count() {
+    let indent = " ".repeat(match label.chars().count() {
         short @ 0..=24 => short,
         _ => 4,
-    };
-    let (prose, command) = text.split_at(find_command(text).unwrap_or(text.len()));
-    let words = prose.split_terminator(' ').chain(Some(command).filter(|command| !command.is_empty()));
-
-    let mut lines = Vec::new();
-    let mut line = label.to_owned();
-    let mut has_text = false;
-    for word in words {
-        if has_text && line.chars().count() + 1 + word.chars().count() > width {
-            lines.push(std::mem::replace(&mut line, " ".repeat(indent)));
-            has_text = false;
-        }
-        if has_text {
-            line.push(' ');
-        }
-        line.push_str(word);
-        has_text = true;
+    });
+    let options = Options::new(width)
+        .word_separator(WordSeparator::Custom(words_and_command))
+        .word_splitter(WordSplitter::NoHyphenation)
+        .break_words(false)
+        .initial_indent(label)
+        .subsequent_indent(&indent);
+    if text.is_empty() {
+        return vec![label.to_owned()];
     }
+    textwrap::wrap(text, options).into_iter().map(String::from).collect()
+}
 
-    lines.push(line);
-    lines
+fn words_and_command(text: &str) -> Box<dyn Iterator<Item = Word<'_>> + '_> {
+    let (prose, command) = text.split_at(find_command(text).unwrap_or(text.len()));
+    let command = (!command.is_empty()).then(|| Word::from(command));
+    Box::new(WordSeparator::AsciiSpace.find_words(prose).chain(command))
 }
 
 /// Splits a message into rows at its semicolons. A command is never split, and a short remark stays with the

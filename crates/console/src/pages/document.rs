@@ -1,7 +1,8 @@
 //! Lays out long texts: an object's YAML, and reports.
 
-use super::rows::{Rows, split_to_fit};
+use super::rows::Rows;
 use crate::widgets::cell::{Cell, Tone};
+use crate::widgets::text::wrap;
 use pitstop_domain::base::document::{Block, Document};
 use pitstop_domain::base::text::{join, sanitize};
 use unicode_width::UnicodeWidthStr;
@@ -62,14 +63,14 @@ fn table(out: &mut Rows, rows: &[Vec<String>]) {
 
     for (index, row) in rows.iter().enumerate() {
         let tone = if index == 0 { Tone::Muted } else { Tone::Text };
-        let mut cells: Vec<&str> = row.iter().map(String::as_str).collect();
-        while cells.iter().any(|rest| !rest.is_empty()) {
+        let cells: Vec<Vec<String>> =
+            row.iter().zip(&widths).map(|(cell, width)| wrap(cell, *width)).collect();
+        for number in 0..cells.iter().map(Vec::len).max().unwrap_or(0) {
             let mut line = Cell::new();
-            for (rest, width) in cells.iter_mut().zip(&widths) {
-                let (head, tail) = split_to_fit(rest, *width);
-                let padding = (width + COLUMN_GAP).saturating_sub(head.width());
-                line.push((tone, format!("{head}{:padding$}", "")));
-                *rest = tail;
+            for (cell, width) in cells.iter().zip(&widths) {
+                let part = cell.get(number).map_or("", String::as_str);
+                let padding = (width + COLUMN_GAP).saturating_sub(part.width());
+                line.push((tone, format!("{part}{:padding$}", "")));
             }
             if let Some((_, last)) = line.last_mut() {
                 last.truncate(last.trim_end().len());

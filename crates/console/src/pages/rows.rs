@@ -7,8 +7,9 @@ use super::{checks, document, facts, step};
 use crate::model::Model;
 use crate::widgets::cell::{Cell, Tone};
 use crate::widgets::fact::{Fact, FactTone, VERDICT};
+use crate::widgets::text::wrap_after;
 use std::borrow::Cow;
-use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
+use unicode_width::UnicodeWidthStr;
 
 /// The maximum width of a page that does not fill the screen.
 const MAX_BOX_WIDTH: u16 = 106;
@@ -94,20 +95,13 @@ impl Rows {
     /// Appends `prefix` followed by `text`. Wrapped rows are indented to the end of the prefix, unless it is
     /// long.
     pub fn hanging(&mut self, prefix: Cell, tone: Tone, text: &str) {
-        let mut used = row_text(&prefix).width();
+        let used = row_text(&prefix).width();
         let indent = used.min(self.width * 2 / 5);
         let mut row = prefix;
-        let mut rest = text;
-        loop {
-            let (head, tail) = split_to_fit(rest, self.width.saturating_sub(used));
-            row.push((tone, head.to_owned()));
+        for line in wrap_after(text, self.width, used, indent) {
+            row.push((tone, line));
             self.rows.push(row);
-            if tail.is_empty() {
-                return;
-            }
             row = vec![(Tone::Text, " ".repeat(indent))];
-            rest = tail;
-            used = indent;
         }
     }
 
@@ -137,17 +131,4 @@ impl Rows {
             }
         }
     }
-}
-
-/// Splits `text` at the last space that fits in `columns`, or inside a longer word. The first part has at
-/// least one character.
-pub(super) fn split_to_fit(text: &str, columns: usize) -> (&str, &str) {
-    let mut used = 0;
-    let overflow = text.char_indices().find(|(index, ch)| {
-        used += ch.width().unwrap_or(0);
-        used > columns && *index > 0
-    });
-    let Some((end, ch)) = overflow else { return (text, "") };
-    let space = if ch == ' ' { Some(end) } else { text[..end].rfind(' ').filter(|index| *index > 0) };
-    space.map_or(text.split_at(end), |index| (&text[..index], &text[index + 1..]))
 }

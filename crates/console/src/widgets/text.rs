@@ -4,6 +4,7 @@ use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
 use std::borrow::Cow;
+use textwrap::{Options, WordSplitter};
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 /// Returns the display width of `text` in terminal columns.
@@ -135,42 +136,19 @@ pub fn saturating_u16(count: usize) -> u16 {
 /// Wraps `text` at spaces into lines of at most `columns`, splitting longer words. Always returns at least
 /// one line.
 pub fn wrap(text: &str, columns: usize) -> Vec<String> {
-    let columns = columns.max(1);
-    let mut lines = vec![String::new()];
-    let mut used = 0;
-    for word in text.split(' ') {
-        let item_width = width(word);
-        let blank = usize::from(used > 0);
-        if used + blank + item_width <= columns {
-            if let Some(line) = lines.last_mut() {
-                line.extend(std::iter::repeat_n(' ', blank));
-                line.push_str(word);
-            }
-            used += blank + item_width;
-            continue;
-        }
+    wrap_after(text.trim_start(), columns.max(1), 0, 0)
+}
 
-        let mut rest = word;
-        loop {
-            let (front, front_width) = fitting_prefix(rest, columns);
-            // A character that is wider than the line cannot be shown.
-            if front.is_empty() {
-                break;
-            }
-
-            match lines.last_mut() {
-                Some(line) if line.is_empty() => line.push_str(front),
-                _ => lines.push(front.to_owned()),
-            }
-            used = front_width;
-            rest = &rest[front.len()..];
-
-            if rest.is_empty() {
-                break;
-            }
-        }
-    }
-    lines
+/// Like [`wrap`], if the first line begins at column `first` and the others at column `rest`.
+pub fn wrap_after(text: &str, columns: usize, first: usize, rest: usize) -> Vec<String> {
+    let indents = [first, rest].map(|width| " ".repeat(width));
+    let options = Options::new(columns)
+        .word_splitter(WordSplitter::NoHyphenation)
+        .initial_indent(&indents[0])
+        .subsequent_indent(&indents[1]);
+    let starts = std::iter::once(first).chain(std::iter::repeat(rest));
+    let lines = textwrap::wrap(text, options).into_iter().zip(starts);
+    lines.map(|(line, start)| line.get(start..).unwrap_or_default().to_owned()).collect()
 }
 
 /// Shortens each word that is a UUID, such as a boot ID, to its first eight characters. Names that only
