@@ -237,7 +237,7 @@ pub fn required_level_for(
         .with_hint("restart pitstop without --read-only"));
     }
 
-    if request.drain.skip && purpose == PermitPurpose::Begin {
+    if request.drain.skip && purpose.is_before_request() {
         check_no_drain_allowed(request, input)?;
     }
 

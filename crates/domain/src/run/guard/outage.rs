@@ -53,14 +53,20 @@ fn is_api_endpoint(node: &NodeName, cluster: &ClusterState) -> bool {
 }
 
 /// Denies rebooting the node through which the other nodes reach the API.
-pub(crate) fn deny_api_endpoint(node: &NodeName, input: GuardInput<'_>) -> Result<(), Failure> {
+pub(crate) fn deny_api_endpoint(
+    node: &NodeName,
+    input: GuardInput<'_>,
+    purpose: super::PermitPurpose,
+) -> Result<(), Failure> {
     if !input.cluster.is_some_and(|cluster| is_api_endpoint(node, cluster)) {
         return Ok(());
     }
     let message = format!("rebooting {node} is denied: it is the cluster's controlPlaneEndpoint");
-    let hint = format!(
-        "until {node} is back, the workers cannot reach the API server. Use {ACCEPT_OUTAGE_FLAG} to proceed"
-    );
+    let way_out = match purpose {
+        super::PermitPurpose::Begin => format!("Use {ACCEPT_OUTAGE_FLAG} to proceed"),
+        _ => format!("To proceed, abort this run and start it again with {ACCEPT_OUTAGE_FLAG}"),
+    };
+    let hint = format!("until {node} is back, the workers cannot reach the API server. {way_out}");
     Err(Failure::new(FailureKind::Denied, message).with_hint(hint))
 }
 
@@ -77,7 +83,9 @@ mod tests {
     use super::*;
     use crate::cluster::etcd::{MemberHealth, MemberRow};
     use crate::run::config::Policy;
-    use crate::run::guard::{ConfirmLevel, Confirmation, grant, required_level};
+    use crate::run::guard::{
+        ConfirmLevel, Confirmation, PermitPurpose, grant, required_level, required_level_for,
+    };
     use crate::run::kinds::Kind;
 
     /// Builds a cluster with one etcd member per element, healthy if the element is `true`.
@@ -135,6 +143,24 @@ mod tests {
             Ok(ConfirmLevel::TypeName("cp-1".into())),
             "there is no outage"
         );
+    }
+
+    #[test]
+    fn resume_gets_the_checks_of_a_new_run_until_its_request_is_sent() {
+        let mut endpoint = cluster(&[true; 3]);
+        endpoint.control_plane_endpoint = vec!["cp-1".to_owned()];
+        let reboot = Request::new(Kind::Reboot, vec!["cp-1".into()]);
+        let mut undrained = reboot.clone();
+        undrained.drain.skip = true;
+
+        for (cluster, request) in [(&endpoint, &reboot), (&cluster(&[true; 3]), &undrained)] {
+            let is_allowed = |request_sent| {
+                let purpose = PermitPurpose::Resume { request_sent };
+                required_level_for(purpose, &Policy::default(), request, GuardInput::from_cluster(cluster))
+                    .is_ok()
+            };
+            assert_eq!([false, true].map(is_allowed), [false, true], "{request:?}");
+        }
     }
 
     #[test]

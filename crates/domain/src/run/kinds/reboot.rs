@@ -75,9 +75,8 @@ pub(super) fn deny_unsafe_reboots(
             deny_without_machine(node, input)?;
         }
         deny_unsafe_reboot(node, input, request.outage)?;
-        // A resume cannot add the flag, so a run that an earlier version began could never finish.
-        if purpose == PermitPurpose::Begin && !only_drains && !request.outage {
-            crate::run::guard::deny_api_endpoint(node, input)?;
+        if !only_drains && !request.outage {
+            crate::run::guard::deny_api_endpoint(node, input, purpose)?;
         }
         Ok(())
     })
