@@ -150,7 +150,7 @@ impl<'a> RunLine<'a> {
             return unused(self.contradiction(flag)?.to_owned(), self.is_harmless(flag));
         }
 
-        // The guard denies this, and scripts rely on its exit code.
+        // That depends on the cluster, so the guard decides: its only node can be rolled without a drain.
         if flag == "no-drain" && self.action.is_roll() {
             return None;
         }

@@ -303,7 +303,7 @@ pub enum CliCommand {
         rehearsal: DemoOptions,
     },
     /// Show versions and file locations
-    #[command(alias = "version")]
+    #[command(visible_alias = "version")]
     Info {
         /// Print the sample configuration instead
         #[arg(long)]

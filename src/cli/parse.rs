@@ -5,7 +5,6 @@ use super::Cli;
 use super::applicability::{RunLine, SYNONYMS};
 use super::suggest::FailedLine;
 use crate::domain::Version;
-use crate::output::print_notice;
 use clap::error::ErrorKind;
 use clap::{ArgAction, Command, CommandFactory, FromArgMatches};
 use std::collections::BTreeSet;
@@ -72,8 +71,7 @@ fn boolean_flags(command: &Command) -> BTreeSet<&str> {
 /// Rewrites kubectl-style arguments into a form that clap accepts.
 ///
 /// `--flag=true` becomes `--flag`. `--flag=false` removes any earlier `--flag` and adds `--no-flag` if that
-/// exists. Deprecated flags are replaced with their current names. `-v` with a number is kubectl's log level,
-/// not `--verbose`.
+/// exists. `-v` with a number is kubectl's log level, not `--verbose`.
 fn normalize_args(args: &[OsString], command: &Command) -> Vec<OsString> {
     let booleans = boolean_flags(command);
     let mut out: Vec<OsString> = Vec::with_capacity(args.len());
@@ -110,14 +108,6 @@ fn normalize_args(args: &[OsString], command: &Command) -> Vec<OsString> {
 
         let long = arg.to_str().and_then(|arg| arg.strip_prefix("--")).unwrap_or_default();
         let (name, value) = long.split_once('=').map_or((long, None), |(name, value)| (name, Some(value)));
-        let name = match name {
-            "delete-local-data" => {
-                print_notice("--delete-local-data is deprecated; use --delete-emptydir-data");
-                "delete-emptydir-data"
-            }
-            name => name,
-        };
-
         let flag = OsString::from(format!("--{name}"));
         match (booleans.contains(name), value.map(match_bool)) {
             (true, None | Some(Some(true))) => out.push(flag),

@@ -170,9 +170,6 @@ pub struct PlanArgs {
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Output,
-    /// Accepted for compatibility with run; a plan is always a dry run
-    #[arg(long, value_enum, num_args = 0..=1, require_equals = true, default_missing_value = "client", hide = true)]
-    pub dry_run: Option<DryRun>,
     /// Also exit 2 if you could not start the run now, because of your permissions, your access to hosts or a
     /// closed window
     #[arg(long)]
@@ -255,9 +252,6 @@ pub struct RehearseArgs {
     /// Simulate N times with varied timings; shows the median and the 90th percentile
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub times: u16,
-    /// Accepted for compatibility with run; a simulation never prompts
-    #[arg(short, long, hide = true)]
-    pub yes: bool,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Output,

@@ -264,7 +264,6 @@ fn accepts_kubectl_flag_syntax() {
         assert_eq!((args.how.drain.force, args.start.yes), (force, yes), "{flags}");
     }
 
-    assert!(parse_run("pitstop drain w1 --delete-local-data").how.drain.delete_emptydir_data);
     assert!(parse_run("pitstop roll w1 --canary=false").how.roll.no_canary);
 
     let parsed = parse_run(
