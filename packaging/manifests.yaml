@@ -54,7 +54,7 @@ rules:
   - apiGroups: [""]
     resources: ["nodes", "pods", "events", "services", "persistentvolumes", "persistentvolumeclaims"]
     verbs: ["get", "list", "watch"]
-  # checks that the objects that a replacement pod references still exist
+  # the annotation that pauses rolls, and whether the objects that a replacement pod references still exist
   - apiGroups: [""]
     resources: ["namespaces", "serviceaccounts", "replicationcontrollers"]
     verbs: ["get"]
@@ -65,7 +65,7 @@ rules:
   - apiGroups: [""]
     resources: ["resourcequotas"]
     verbs: ["list"]
-  # the annotation that pauses rolls; also capture, rehearse, compare and the diagnosis of a blocking PDB
+  # capture, rehearse, compare, and affinity rules that select namespaces
   - apiGroups: [""]
     resources: ["namespaces"]
     verbs: ["list"]

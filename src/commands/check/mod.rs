@@ -272,7 +272,7 @@ fn format_healthy(context: &str, gates: &[Gate], input: &GateInput) -> String {
     let passed = gates.iter().filter(|gate| gate.verdict != Verdict::NotApplicable).count();
     let mut summary = format!("ok: {context}: {} passed", pluralize(passed, "check"));
 
-    // An older role may not list claims. That fails no check, but must not pass unnoticed.
+    // A custom role may not list claims. That fails no check, but must not pass unnoticed.
     if let Some(Err(failure)) = &input.claims {
         summary += &format!("; not checked: claims ({})", failure.to_line());
     }

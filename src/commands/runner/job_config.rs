@@ -44,8 +44,8 @@ pub async fn load_job_config(
     let deadline = Instant::now() + PATIENCE;
     loop {
         match fetch_or_store(cluster, identity, path).await {
-            // Roles that were written for an earlier version lack the permission, a quota may leave no room,
-            // and a pod may run in another cluster than the one that it services.
+            // A custom role may lack the permission, a quota may be used up, and a pod may run in another cluster
+            // than the one that it services.
             Err(failure) if matches!(failure.kind, Forbidden | Refused | NotFound) => {
                 print_notice(&format!(
                     "a change of the configuration may stop this Job's run: {}",

@@ -1,4 +1,4 @@
-//! Runs every kind of run as a user who has only the shipped RBAC roles, or only those of an earlier release.
+//! Runs every kind of run as a user who has only the shipped RBAC roles, or fewer rights.
 
 mod oncall;
 
@@ -21,7 +21,6 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-const RELEASED_ROLES: &str = include_str!("../../released/98f078c9/rbac.yaml");
 /// The requests that only an optional rule or role of `assets/rbac.yaml` allows.
 const OPT_IN: [&str; 6] = [
     "get pods/portforward",
@@ -39,7 +38,7 @@ const SMALL: &str = "[size]\nworkers = 2\n[[workload]]\nkind = 'StatefulSet'\nna
 #[derive(Default)]
 struct Audit {
     /// The manifest, or `None` for the shipped one.
-    roles: Option<&'static str>,
+    roles: Option<String>,
     /// Whether the user is bound to `pitstop-oncall` instead of `pitstop-operator`.
     is_oncall: bool,
     denied: BTreeSet<String>,
@@ -49,7 +48,9 @@ struct Audit {
 impl Audit {
     fn env(&self, scenario: &str) -> TestEnv {
         let env = TestEnv::with_user(scenario, Some(if self.is_oncall { "oncall" } else { "operator" }));
-        self.roles.inspect(|manifest| env.sim.faults().use_roles(manifest).expect("a manifest"));
+        if let Some(manifest) = &self.roles {
+            env.sim.faults().use_roles(manifest).expect("a manifest");
+        }
         env
     }
 
@@ -196,8 +197,10 @@ async fn plan_names_each_missing_permission_once() {
 }
 
 #[test]
-fn every_kind_of_run_works_under_the_released_roles() {
-    let mut audit = Audit { roles: Some(RELEASED_ROLES), ..Audit::default() };
+fn role_without_an_optional_permission_gets_one_message_for_it() {
+    let shipped = include_str!("../../../assets/rbac.yaml");
+    let roles = shipped.replace(r#"["/metrics"]"#, r#"["/none"]"#).replace(r#", "kubelet-config"]"#, "]");
+    let mut audit = Audit { roles: Some(roles), ..Audit::default() };
     audit.run_every_kind();
     for source in ["plan: ", "run: "] {
         for missing in

@@ -11,9 +11,7 @@ use serde_json::{Value, json};
 const WORKERS: [&str; 3] = ["worker-1", "worker-2", "worker-3"];
 
 fn new_env() -> TestEnv {
-    let env = TestEnv::with_user("[size]\ncontrol_planes = 3\nworkers = 3\n", Some("operator"));
-    env.sim.faults().use_roles(include_str!("../../released/98f078c9/rbac.yaml")).expect("a manifest");
-    env
+    TestEnv::with_user("[size]\ncontrol_planes = 3\nworkers = 3\n", Some("operator"))
 }
 
 fn set(metadata: &mut Value, field: &str, key: &str, value: Option<&str>) {

@@ -6,6 +6,7 @@ use super::rows::{Annotations, HandoverWire, LeaseWire, sanitize_owned};
 use super::shapes::KubeObject;
 use super::transport::retry_on_conflict;
 use super::{Cluster, watch};
+use crate::error::ignore_not_found;
 use crate::{Error, Result};
 use futures::StreamExt as _;
 use pitstop_domain::run::roll::brakes::{
@@ -77,11 +78,9 @@ impl Cluster {
     /// Fetches the pause annotation of `namespace` or of the maintenance Lease in it. Fails only if neither
     /// is known to be set and one could not be read.
     pub async fn fetch_pause(&self, namespace: &str) -> Result<Option<Pause>> {
-        // Roles from before 0.3.0 allow `list` on namespaces, but not `get`.
-        let request = ApiRequest::list("list namespaces", path(&["api", "v1", "namespaces"]))
-            .query("fieldSelector", &format!("metadata.name={namespace}"));
-        let (namespaces, lease) = futures::join!(
-            self.fetch_items::<KubeObject<IgnoredAny, IgnoredAny, Annotations>>(&request),
+        let url = path(&["api", "v1", "namespaces", namespace]);
+        let (object, lease) = futures::join!(
+            self.get::<KubeObject<IgnoredAny, IgnoredAny, Annotations>>("read namespace", namespace, url),
             self.fetch_lease_object(namespace)
         );
 
@@ -99,10 +98,8 @@ impl Cluster {
             })
         };
 
-        let on_namespace = namespaces.map(|found| {
-            found
-                .iter()
-                .find_map(|object| pause(&object.metadata.annotations, &object.metadata.labels, false))
+        let on_namespace = ignore_not_found(object).map(|found| {
+            found.and_then(|object| pause(&object.metadata.annotations, &object.metadata.labels, false))
         });
 
         let on_lease = lease.map(|found| {

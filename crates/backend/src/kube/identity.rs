@@ -2,7 +2,7 @@
 
 use super::Cluster;
 use super::address::ClusterAddress;
-use super::request::{ApiRequest, path};
+use super::request::path;
 use pitstop_domain::FailureKind;
 use pitstop_domain::base::text::sanitize;
 use pitstop_domain::cluster::identity::{ClusterIdentity, Kinship};
@@ -34,18 +34,18 @@ impl Cluster {
 
     /// Reads the UID of `kube-system`. Returns an empty string if that fails, so no role needs the permission.
     pub async fn read_uid(&self) -> String {
-        // Roles from before 0.3.0 allow `list` on namespaces, but not `get`.
-        let request = ApiRequest::list("list namespaces", path(&["api", "v1", "namespaces"]))
-            .query("fieldSelector", "metadata.name=kube-system");
-        let namespaces = match timeout(READ_TIMEOUT, Box::pin(self.fetch_items::<Value>(&request))).await {
-            Ok(Ok(namespaces)) => namespaces,
-            Ok(Err(error)) if error.kind == FailureKind::Forbidden => Vec::new(),
+        let read = self.get::<Value>(
+            "read namespace",
+            "kube-system",
+            path(&["api", "v1", "namespaces", "kube-system"]),
+        );
+        let uid = match timeout(READ_TIMEOUT, Box::pin(read)).await {
+            Ok(Ok(namespace)) => sanitize(namespace["metadata"]["uid"].as_str().unwrap_or_default()),
+            Ok(Err(error)) if matches!(error.kind, FailureKind::Forbidden | FailureKind::NotFound) => {
+                String::new()
+            }
             Ok(Err(_)) | Err(_) => return String::new(),
         };
-
-        // A proxy that filters namespaces may ignore the selector.
-        let system = namespaces.iter().find(|object| object["metadata"]["name"] == "kube-system");
-        let uid = sanitize(system.and_then(|object| object["metadata"]["uid"].as_str()).unwrap_or_default());
         *self.uid.lock() = Some(uid.clone());
         uid
     }

@@ -59,20 +59,16 @@ impl Cluster {
             return Ok(());
         };
 
-        let (scope, url) = if namespaces.len() == 1 {
-            (first.as_str(), core_path(first, &["resourcequotas"]))
+        let url = if namespaces.len() == 1 {
+            core_path(first, &["resourcequotas"])
         } else {
-            ("", "/api/v1/resourcequotas".to_owned())
+            "/api/v1/resourcequotas".to_owned()
         };
-
-        // The roles of earlier versions do not allow this, and a denied request would appear in audit logs.
-        if !matches!(self.review_access("list", "", "resourcequotas", "", scope).await, Ok(Some(_))) {
-            let objects =
-                ignore_permanent(self.fetch_items(&ApiRequest::list("list ResourceQuotas", url)).await)?;
-            inspection.quotas = objects.map(|all| {
-                all.into_iter().map(to_quota).filter(|quota| namespaces.contains(&quota.namespace)).collect()
-            });
-        }
+        let objects =
+            ignore_permanent(self.fetch_items(&ApiRequest::list("list ResourceQuotas", url)).await)?;
+        inspection.quotas = objects.map(|all| {
+            all.into_iter().map(to_quota).filter(|quota| namespaces.contains(&quota.namespace)).collect()
+        });
 
         let pods =
             inspection.new_pods.values().map(|new| &new.row).chain(all.with_cross_namespace_anti_affinity());

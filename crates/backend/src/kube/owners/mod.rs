@@ -163,11 +163,9 @@ impl Cluster {
 
     /// Returns whether the namespace is being deleted.
     pub async fn is_namespace_terminating(&self, namespace: &str) -> Result<bool> {
-        // Roles from before 0.3.0 allow `list` on namespaces, but not `get`.
-        let request = ApiRequest::list("list namespaces", path(&["api", "v1", "namespaces"]))
-            .query("fieldSelector", &format!("metadata.name={namespace}"));
-        let found: Vec<Value> = self.fetch_items(&request).await?;
-        Ok(found.iter().any(|object| object["status"]["phase"] == "Terminating"))
+        let url = path(&["api", "v1", "namespaces", namespace]);
+        let found = ignore_not_found(self.get::<Value>("read namespace", namespace, url).await)?;
+        Ok(found.is_some_and(|object| object["status"]["phase"] == "Terminating"))
     }
 }
 
