@@ -9,10 +9,9 @@
 {{- include "pitstop.fullname" . | trunc 43 | trimSuffix "-" }}-watchdog
 {{- end }}
 
-{{/* Prints "true" unless the watchdog is disabled or the image predates it. With --reuse-values, the values of an older release have no such key. */}}
+{{/* Prints "true" unless the watchdog is disabled. A value that was set to null must not disable it. */}}
 {{- define "pitstop.hasWatchdog" -}}
-{{- $isTooOld := and (not .Values.image.digest) (regexMatch `^v?0\.[0-3]\.\d+($|-)` (include "pitstop.tag" .)) -}}
-{{- if and (not $isTooOld) (ne (.Values.watchdog | default dict | dig "enabled" true | toString) "false") }}true{{ end -}}
+{{- if ne (.Values.watchdog | default dict | dig "enabled" true | toString) "false" }}true{{ end -}}
 {{- end }}
 
 {{- define "pitstop.serviceAccountName" -}}
