@@ -4,7 +4,7 @@ use super::{Ended, SMALL, Site, WORKER};
 use pitstop_testkit::require;
 use pitstop_testkit::terminal::Terminal;
 use std::fs::{self, Permissions};
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -122,10 +122,8 @@ fn no_credential_or_link_remains() {
     site.kubectl("config use-context other");
     set_hooks(&site, "echo {context}; ls -l \"$KUBECONFIG\" >seen", "true");
 
-    // What version 0.5.0 and a power loss have left.
+    // What a power loss has left.
     let state = site.served.home().join("state/pitstop");
-    fs::create_dir_all(state.join("kubeconfigs/0123:")).expect("a directory");
-    symlink(site.served.sim_dir(), state.join("kubeconfigs/0123:/sim")).expect("a link");
     fs::create_dir_all(site.path("tmp/pitstop-command-0")).expect("a directory");
     fs::write(site.path("tmp/pitstop-command-0/kubeconfig"), "old").expect("a file");
 

@@ -5,8 +5,6 @@ use super::run_kubeconfig::{KubeconfigFile, RunKubeconfig};
 use crate::kube::TokenRelay;
 use crate::{Error, Result};
 use pitstop_domain::base::command::CommandTarget;
-use std::fs;
-use std::path::Path;
 use std::sync::Arc;
 use tokio::process::Command;
 
@@ -33,10 +31,6 @@ impl CommandKubeconfig {
         target: &CommandTarget,
     ) -> Result<Self> {
         let Some(pinned) = &target.pinned_kubeconfig else { return Ok(Self::default()) };
-        if let Some(state_dir) = &target.state_dir {
-            remove_released_links(state_dir);
-        }
-
         let file = run.lend(pinned.as_ref(), target.state_dir.as_deref()).map_err(|error| {
             Error::local("write a command's kubeconfig for", &target.context, error)
                 .hint("free up disk space, or set XDG_RUNTIME_DIR to a writable directory")
@@ -57,18 +51,6 @@ impl CommandKubeconfig {
         }
         if let Some(file) = self.file.take() {
             self.run.take_back(*file);
-        }
-    }
-}
-
-/// Removes the links to the user's kubeconfig directory that version 0.5.0 left in the state directory.
-///
-/// The plain files beside them hold no credentials, and a running command of that version may need one.
-fn remove_released_links(state_dir: &Path) {
-    for entry in fs::read_dir(state_dir.join("kubeconfigs")).into_iter().flatten().flatten() {
-        if entry.file_name().to_string_lossy().ends_with(':') {
-            // This does not follow links.
-            drop(fs::remove_dir_all(entry.path()));
         }
     }
 }
