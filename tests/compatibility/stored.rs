@@ -15,6 +15,7 @@ use pitstop::console::update::update;
 use pitstop::domain::base::time::Stamp;
 use pitstop::domain::cluster::etcd::discovery::EtcdLocation;
 use pitstop::domain::cluster::node::NodeRow;
+use pitstop::domain::cluster::temporary_change::SurgeRecord;
 use pitstop::domain::run::rehearsal::Rehearsal;
 use pitstop::engine::journal::{History, JournalCopy, JournalLine};
 use pitstop::engine::probe::Baselines;
@@ -223,6 +224,23 @@ fn job_configurations() {
                 .is_empty()
         );
     }
+}
+
+#[test]
+fn surge_records() {
+    assert_preserved("surges", |sample| {
+        let node = json(&sample.text);
+        let annotations = node["metadata"]["annotations"].as_object().expect("annotations");
+        let records = annotations.iter().filter(|(key, _)| key.starts_with("pitstop.dev/surge-"));
+        let records: Vec<_> = records.map(|(key, value)| (key, value.as_str().expect("a string"))).collect();
+        assert!(!records.is_empty());
+
+        let read = |(key, value): (&String, &str)| {
+            let record = SurgeRecord::parse("worker-1", key, value).expect("a record");
+            lost("", &json(value), &json(&serde_json::to_string(&record).expect("serializable")))
+        };
+        records.into_iter().flat_map(read).collect()
+    });
 }
 
 #[test]
