@@ -282,13 +282,11 @@ impl RunContext {
     /// Applies `change` to the checkpoint and writes the result durably to the journal.
     pub fn save(&self, change: impl FnOnce(&mut Checkpoint)) -> Result<(), Failure> {
         let _in_order = self.saving.lock();
-        let changes = self.events.with_view(RunView::changes).unwrap_or_default();
         let checkpoint = {
             let mut checkpoint = self.checkpoint.lock();
             let recorded = checkpoint.found.as_ref().filter(|found| found.nodes.len() > LARGE_RUN);
             let recorded_at = recorded.map(|found| found.at);
             change(&mut checkpoint);
-            checkpoint.sync_cordons(&changes);
             // The initial state of a large run is journaled only once.
             let omitted = checkpoint.found.take_if(|found| Some(found.at) == recorded_at);
             let mut line = checkpoint.clone();

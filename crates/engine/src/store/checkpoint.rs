@@ -8,11 +8,8 @@ use pitstop_domain::cluster::pod_network::{NetworkBaseline, WorkingPath};
 use pitstop_domain::health::endpoints::ServiceBefore;
 use pitstop_domain::observe::block_log::BlockLog;
 use pitstop_domain::observe::impact::Impact;
-use pitstop_domain::run::change::RecordedChanges;
 use pitstop_domain::run::state_diff::StateSnapshot;
-use pitstop_domain::{
-    Baseline, Change, ExpectedComponent, NodeName, NodeRow, PodKey, RunId, Stamp, TemporaryChange,
-};
+use pitstop_domain::{Baseline, ExpectedComponent, NodeName, NodeRow, PodKey, RunId, Stamp, TemporaryChange};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -119,9 +116,6 @@ pub struct Checkpoint {
     /// When the process that wrote this checkpoint acquired the maintenance lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locked: Option<Stamp>,
-    pub(crate) has_cordoned: bool,
-    #[serde(default)]
-    pub(crate) cordoned: BTreeSet<NodeName>,
     /// The runner pod that handed the run over in order to leave the node, or because another pod had begun
     /// the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -315,16 +309,6 @@ impl Checkpoint {
     pub fn is_replacement(&self, row: &NodeRow) -> bool {
         let before = self.lost.as_ref().map(|lost| &lost.row).or(self.node.as_ref());
         before.is_some_and(|before| before.name == row.name && before.uid != row.uid)
-    }
-
-    /// Updates `cordoned` and `has_cordoned`, which older versions that read the same format use to track
-    /// cordons.
-    pub fn sync_cordons(&mut self, changes: &RecordedChanges) {
-        let confirmed = changes.in_undo_order().filter(|change| changes.is_confirmed(change));
-        let node =
-            |change: &Change| if let Change::Cordon(node) = change { Some(node.clone()) } else { None };
-        self.cordoned = confirmed.filter_map(node).collect();
-        self.has_cordoned = !self.cordoned.is_empty();
     }
 
     /// Records a temporary change. Only the first change to an object is kept, since it holds the original

@@ -53,6 +53,11 @@ impl RecordedChanges {
         self.0.iter().any(|recorded| recorded.change == *change && recorded.is_sure)
     }
 
+    /// Returns `true` if a node is known to be cordoned.
+    pub fn has_cordon(&self) -> bool {
+        self.0.iter().any(|recorded| recorded.is_sure && matches!(recorded.change, Change::Cordon(_)))
+    }
+
     /// Records that `change` is about to be requested. Any change that it would undo is no longer confirmed.
     pub fn record_announced(&mut self, change: &Change, attempt: u32) {
         self.set_confirmed(|recorded| recorded.is_undone_by(change), false);

@@ -16,8 +16,7 @@ pub enum Caveat {
 }
 
 impl Caveat {
-    /// Returns the caveat for a node that keeps someone else's cordon. It names the cordon's taint, because
-    /// released versions must be able to read the journal of a roll.
+    /// Returns the caveat for a node that keeps someone else's cordon. A cordon keeps pods away with a taint.
     pub fn for_cordoned(node: &NodeName) -> Self {
         Self::Tainted { node: node.clone(), taints: vec!["node.kubernetes.io/unschedulable".to_owned()] }
     }

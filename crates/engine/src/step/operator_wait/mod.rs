@@ -103,7 +103,7 @@ async fn try_claim(ctx: &StepContext, roll: &RollState) -> Result<Option<Awaited
 
 /// After the cordon, a failure may be the run's own doing, and stopping would only keep the node out of service.
 fn is_check_due(ctx: &StepContext) -> bool {
-    protects_members(&ctx.shared.plan) && !ctx.checkpoint().has_cordoned
+    protects_members(&ctx.shared.plan) && !ctx.changes().has_cordon()
 }
 
 async fn ensure_none_at_risk(ctx: &StepContext, survey: &OwnerSurvey) -> Result<(), Failure> {

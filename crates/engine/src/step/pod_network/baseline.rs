@@ -48,7 +48,7 @@ pub(crate) async fn refresh(ctx: &StepContext) -> Result<(), Failure> {
     let Some(earlier) = checkpoint.pod_network else { return Ok(()) };
     let has_started = |kind| ctx.shared.events.any_step(kind, |step| step.attempts > 0);
     let later_steps = [StepKind::Drain, StepKind::Patch, StepKind::Recheck];
-    let is_disturbed = checkpoint.has_cordoned || later_steps.into_iter().any(has_started);
+    let is_disturbed = ctx.changes().has_cordon() || later_steps.into_iter().any(has_started);
     if !is_tested(ctx) || is_disturbed || earlier.taken.is_none_or(|taken| now().since(taken) < MAX_AGE) {
         return Ok(());
     }

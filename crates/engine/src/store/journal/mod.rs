@@ -52,9 +52,9 @@ use std::path::{Path, PathBuf};
 /// - 1: `header`, `event`, `intent`, `result` and `memory` lines.
 /// - 2: additional headers, and the events `decided`, `resumed` and `compared`.
 /// - 3: rolls with a run per node (`parent` in the header, events `turn_began` and `queued`).
-///
-/// Version 3 also adds the events `measured` and `counted`, for probes and components.
-pub const VERSION: u32 = 3;
+///   Also the events `measured` and `counted`, for probes and components.
+/// - 4: a checkpoint no longer repeats the cordons, which the changes show.
+pub const VERSION: u32 = 4;
 
 /// Identifies a run and the process that started or resumed it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
