@@ -199,9 +199,6 @@ pub struct Checkpoint {
     /// The Services of `apps`. A roll keeps those that have lost endpoints.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub services: Vec<ServiceBefore>,
-    /// What releases up to 0.8 stored instead: the ready endpoints of each Service, keyed by `namespace/name`.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub endpoints: BTreeMap<String, usize>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub excused: BTreeSet<PodKey>,
     /// The step that last waited for pods to finish, and when its timeout expires.

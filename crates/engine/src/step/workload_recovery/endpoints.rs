@@ -7,7 +7,7 @@ use pitstop_backend::Error;
 use pitstop_backend::kube::ReadyEndpoint;
 use pitstop_domain::cluster::apps::{AppPods, Application};
 use pitstop_domain::health::endpoints::{Reduction, ServiceBefore, selects_removed_member};
-use pitstop_domain::health::record::{Health, ServiceHealth, ServiceKey, Trend};
+use pitstop_domain::health::record::{ServiceKey, Trend};
 use pitstop_domain::{FailureKind, NodeName, Offender, Text, cmd};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -86,8 +86,6 @@ pub(super) struct Recovered<'a> {
     pub namespace: &'a Text,
     pub apps: &'a Apps<'a>,
     pub reductions: BTreeMap<Application, Reduction>,
-    /// How many Ready pods the reductions have cost.
-    pub lost: usize,
 }
 
 pub(super) enum Compared {
@@ -98,16 +96,11 @@ pub(super) enum Compared {
 
 impl Recovered<'_> {
     pub async fn compare_services(&self, ctx: &StepContext) -> Compared {
-        let checkpoint = ctx.checkpoint();
-        let mut services = checkpoint.services;
+        let mut services = ctx.checkpoint().services;
         services.retain(|before| before.service.namespace == *self.namespace);
-        let totals = checkpoint.endpoints.iter();
-        let mut totals: Vec<(ServiceKey, usize)> =
-            totals.filter_map(|(path, count)| Some((ServiceKey::parse(path)?, *count))).collect();
-        totals.retain(|(key, _)| key.namespace == *self.namespace);
 
         // Other node runs take endpoints away, so nothing is compared while one is active.
-        if services.is_empty() && totals.is_empty() || !ctx.shared.siblings().is_empty() {
+        if services.is_empty() || !ctx.shared.siblings().is_empty() {
             return Compared::Offenders(Vec::new());
         }
 
@@ -118,7 +111,7 @@ impl Recovered<'_> {
                 return Compared::NotChecked("the role may not list EndpointSlices".to_owned());
             }
             Err(error) => {
-                let keys = services.iter().map(|it| &it.service).chain(totals.iter().map(|(key, _)| key));
+                let keys = services.iter().map(|it| &it.service);
                 let problem = format!("has endpoints that could not be read ({error})");
                 return Compared::Offenders(keys.map(|key| offender(key, problem.clone())).collect());
             }
@@ -134,12 +127,6 @@ impl Recovered<'_> {
                 roll.expect_endpoints(before);
             }
             offenders.push(offender);
-        }
-        for (key, total) in &totals {
-            // These are from an earlier release, which did not record the workloads. Any of them may have shrunk.
-            let before = ServiceHealth { endpoints: total.saturating_sub(self.lost) };
-            let trend = ServiceHealth { endpoints: ready(key).len() }.trend_since(&before);
-            offenders.extend(self.judge(ctx, key, trend).await);
         }
         Compared::Offenders(offenders)
     }

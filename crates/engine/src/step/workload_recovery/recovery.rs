@@ -143,8 +143,7 @@ impl Recovery {
             let pods = list_pods(ctx, namespace).await?;
             let pods_by_app = group_by_app(&pods);
             let offender_count_before = recovery.offenders.len();
-            let mut recovered =
-                Recovered { namespace, apps: &pods_by_app, reductions: BTreeMap::new(), lost: 0 };
+            let mut recovered = Recovered { namespace, apps: &pods_by_app, reductions: BTreeMap::new() };
             for entry in apps.iter().filter(|entry| entry.app.namespace == *namespace) {
                 let pods = pods_by_app.get(&entry.app).cloned().unwrap_or_default();
                 let state = AppState::read(ctx, entry, pods, waits).await;
@@ -152,7 +151,6 @@ impl Recovery {
                     recovery.offenders.push(relapse.offender);
                     recovery.suspects.extend(relapse.suspect);
                 } else if let Some(reduction) = recovery.add_app(ctx, &state, &judge.accepted) {
-                    recovered.lost += entry.ready.saturating_sub(reduction.remaining());
                     recovered.reductions.insert(entry.app.clone(), reduction);
                 }
             }

@@ -1,7 +1,7 @@
 //! Turns the compressed bytes of an in-cluster copy into journal lines that are safe to use, within a memory
 //! limit.
 
-use super::{JournalHeader, JournalLine, Origin, is_run_id, record};
+use super::{JournalHeader, JournalLine, Origin, is_run_id, legacy, record};
 use crate::store::untrusted::{BYTE_COST, Footprint, Rejection, sanitize_value};
 use flate2::read::MultiGzDecoder;
 use pitstop_domain::RunId;
@@ -54,7 +54,7 @@ impl ImportedLine {
             return Err(Rejection::Damaged("not a JSON object".to_owned()));
         }
 
-        let line = serde_json::from_slice(json).map_err(|error| {
+        let line = legacy::parse_line(json).map_err(|error| {
             record::newer_format_reason(json).map_or_else(|| error.into(), Rejection::Unsupported)
         })?;
         let (header_of, line) = match line {

@@ -1,7 +1,52 @@
-//! Converts journals from older versions, which record changes only as text, into the current structured
-//! form.
+//! Converts what the journals of format 3 and older have stored into today's types, as they are read.
 
+use super::JournalLine;
+use crate::store::checkpoint::Checkpoint;
+use pitstop_domain::cluster::apps::{AppBefore, Application};
+use pitstop_domain::health::endpoints::{ServiceBefore, WorkloadEndpoints};
+use pitstop_domain::health::record::ServiceKey;
 use pitstop_domain::{Change, NodeName, PodKey, RunView, TemporaryChange};
+use std::collections::BTreeMap;
+
+/// The last format that needs a conversion.
+pub(super) const LAST_FORMAT: u32 = 3;
+
+/// Parses a line, including the fields that today's types lack.
+pub(super) fn parse_line(json: &[u8]) -> serde_json::Result<JournalLine> {
+    #[derive(serde::Deserialize)]
+    struct OldLine {
+        memory: OldCheckpoint,
+    }
+    #[derive(serde::Deserialize)]
+    struct OldCheckpoint {
+        /// Up to 0.8.0, the ready endpoints of each Service, keyed by `namespace/name`.
+        #[serde(default)]
+        endpoints: BTreeMap<String, usize>,
+    }
+
+    let mut line = serde_json::from_slice(json)?;
+    if let JournalLine::Checkpoint { checkpoint, .. } = &mut line {
+        let totals = serde_json::from_slice::<OldLine>(json)?.memory.endpoints;
+        let Checkpoint { apps, services, .. } = &mut **checkpoint;
+        for (path, total) in totals {
+            services.extend(ServiceKey::parse(&path).map(|key| service_from_total(key, total, apps)));
+        }
+    }
+    Ok(line)
+}
+
+/// The workloads behind the Service were not recorded. Its endpoints are credited to the application of the same
+/// name, or else to the Service itself. The pods of any other workload count as having taken over.
+fn service_from_total(service: ServiceKey, endpoints: usize, apps: &[AppBefore]) -> ServiceBefore {
+    let ServiceKey { namespace, name } = service.clone();
+    let namesake = apps.iter().find(|before| before.app.namespace == namespace && before.app.name == name);
+    let (app, ready) = match namesake.filter(|before| before.ready >= endpoints) {
+        Some(before) => (before.app.clone(), before.ready),
+        None => (Application { namespace, kind: "Service".into(), name }, endpoints),
+    };
+    let workload = WorkloadEndpoints { app, endpoints, outside: ready - endpoints, is_touched: true };
+    ServiceBefore { service, workloads: vec![workload] }
+}
 
 /// Parses the description of a change, falling back to a variant that keeps the text.
 pub(super) fn parse_change(text: &str) -> Change {
@@ -82,6 +127,7 @@ pub(super) fn subject(text: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn round_trips_change_descriptions() {
@@ -108,5 +154,20 @@ mod tests {
         for expected in changes {
             assert_eq!(parse_change(&expected.journal_key()), expected);
         }
+    }
+
+    #[test]
+    fn total_of_a_service_becomes_the_endpoints_of_a_workload() {
+        let mut memory = serde_json::to_value(Checkpoint::default()).unwrap();
+        memory["endpoints"] = json!({"shop/web": 2, "shop/front": 3});
+        memory["apps"] = json!([{"namespace": "shop", "kind": "Deployment", "name": "web", "ready": 3, "starts_in_seconds": 1}]);
+        let line = json!({"line": "memory", "at": 0, "memory": memory}).to_string();
+
+        let Ok(JournalLine::Checkpoint { checkpoint, .. }) = parse_line(line.as_bytes()) else {
+            panic!("{line}")
+        };
+        let workloads = checkpoint.services.iter().flat_map(|service| &service.workloads);
+        let found: Vec<_> = workloads.map(|it| (it.app.kind.as_str(), it.endpoints, it.outside)).collect();
+        assert_eq!(found, [("Service", 3, 0), ("Deployment", 2, 1)]);
     }
 }

@@ -317,7 +317,9 @@ pub(super) fn parse(path: &Path, text: &[u8], is_alive: bool) -> Result<Record, 
     let mut record = Record::new(path, header, complete_len);
     record.is_alive = is_alive;
     while let Some((number, line)) = lines.next() {
-        match serde_json::from_slice(line) {
+        // A process of this version may have continued an older journal.
+        let is_old = record.last_header().version <= legacy::LAST_FORMAT;
+        match if is_old { legacy::parse_line(line) } else { serde_json::from_slice(line) } {
             Ok(JournalLine::Header(header)) => {
                 version_error(&header).map_or(Ok(()), |reason| Err(malformed(number + 1, &reason)))?;
                 record.later_headers.push(header);
