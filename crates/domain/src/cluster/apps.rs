@@ -170,15 +170,6 @@ impl AppBefore {
     }
 }
 
-/// Adds the applications of an earlier baseline that are missing from `baseline`. Older releases dropped an
-/// application from the journal once they had reported it as under-replicated.
-pub fn merge_baseline(baseline: &mut Vec<AppBefore>, earlier: &[AppBefore]) {
-    let app_pods: BTreeSet<&Application> = baseline.iter().map(|one| &one.app).collect();
-    let missing: Vec<AppBefore> =
-        earlier.iter().filter(|one| !app_pods.contains(&one.app)).cloned().collect();
-    baseline.extend(missing);
-}
-
 /// Groups pods by application, skipping finished and terminating pods.
 pub fn group_by_app<'a>(pods: impl IntoIterator<Item = &'a PodRow>) -> BTreeMap<Application, AppPods<'a>> {
     let mut apps: BTreeMap<Application, AppPods<'_>> = BTreeMap::new();

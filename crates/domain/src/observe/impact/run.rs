@@ -69,17 +69,8 @@ pub struct RunImpactTracker {
 
 impl RunImpactTracker {
     /// Creates a tracker that continues `earlier`.
-    pub fn new(scope: RunScope, earlier: &mut Impact) -> Self {
+    pub fn new(scope: RunScope, earlier: &Impact) -> Self {
         let RunScope { nodes, is_remedy, source, has_bystanders } = scope;
-
-        // Older releases kept the bystanders of a roll in this list.
-        if nodes.is_empty() {
-            earlier.bystanders.append(&mut earlier.apps.unrelated);
-        }
-        // Older releases did not record the cause.
-        for outage in earlier.apps.outages.iter_mut().filter(|outage| outage.node.is_none()) {
-            outage.node = nodes.first().cloned();
-        }
 
         let apps =
             earlier.apps.caused().chain(&earlier.apps.unrelated).map(|outage| outage.app.clone()).collect();

@@ -31,11 +31,11 @@ impl Case {
         Self::resume(Impact::default(), 0, pods)
     }
 
-    fn resume(mut impact: Impact, seconds: i64, pods: &[PodRow]) -> Self {
+    fn resume(impact: Impact, seconds: i64, pods: &[PodRow]) -> Self {
         let nodes = vec!["worker-1".into()];
         let scope =
             super::RunScope { nodes, is_remedy: false, source: super::Source::Pods, has_bystanders: false };
-        let tracker = RunImpactTracker::new(scope, &mut impact);
+        let tracker = RunImpactTracker::new(scope, &impact);
         let mut case = Self { tracker, impact, seconds, desired: pods.len(), has_size: true };
         case.apply(Delta::Reset(pods.to_vec()));
         case.wait(10);

@@ -65,7 +65,7 @@ impl PatchHistory {
     }
 
     /// Updates the execution in flight, or begins a new one.
-    pub(crate) fn update(&mut self, state: PatchState) {
+    pub fn update(&mut self, state: PatchState) {
         if self.is_in_flight() {
             self.executions.pop();
         } else if !state.is_in_flight() {

@@ -3,7 +3,6 @@
 use super::absence::{Absence, AbsenceTracker};
 use super::step_view::{StepState, StepView};
 use super::{HoldReason, Monitoring, Outcome, RunChange, RunCommand, RunEvent, RunState, Unanswered};
-use crate::base::failure::FailureKind;
 use crate::base::ids::{NodeName, OpId, RunId};
 use crate::base::shared::Unstored;
 use crate::base::time::Stamp;
@@ -420,15 +419,6 @@ impl RunView {
         view.state = StepState::Ended(outcome.clone(), Duration::from_millis(took_ms));
         if let Some(changes) = &mut self.recorded {
             changes.record_step_outcome(view);
-        }
-        // Earlier versions journaled a failed patch command only as the outcome of its step.
-        let is_legacy_patch = view.step.kind == StepKind::Patch && !view.request_sent && !view.is_undo;
-        let has_failed = matches!(outcome, Outcome::Failed(report) if report.kind == FailureKind::Refused);
-        if let Some(history) = self.patch.as_mut()
-            && is_legacy_patch
-            && has_failed
-        {
-            history.update(PatchState::Failed);
         }
     }
 

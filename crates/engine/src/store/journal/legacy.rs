@@ -1,12 +1,15 @@
 //! Converts what the journals of format 3 and older have stored into today's types, as they are read.
 
-use super::JournalLine;
+use super::{JournalLine, Record};
 use crate::store::checkpoint::Checkpoint;
 use pitstop_domain::cluster::apps::{AppBefore, Application};
 use pitstop_domain::health::endpoints::{ServiceBefore, WorkloadEndpoints};
 use pitstop_domain::health::record::ServiceKey;
-use pitstop_domain::{Change, NodeName, PodKey, RunView, TemporaryChange};
-use std::collections::BTreeMap;
+use pitstop_domain::run::change::PatchState;
+use pitstop_domain::{
+    Change, FailureKind, NodeName, Outcome, PodKey, RunChange, RunView, StepKind, TemporaryChange,
+};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The last format that needs a conversion.
 pub(super) const LAST_FORMAT: u32 = 3;
@@ -46,6 +49,47 @@ fn service_from_total(service: ServiceKey, endpoints: usize, apps: &[AppBefore])
     };
     let workload = WorkloadEndpoints { app, endpoints, outside: ready - endpoints, is_touched: true };
     ServiceBefore { service, workloads: vec![workload] }
+}
+
+/// Adds to `line`, or to the `record` of the lines before it, what its release has left out.
+pub(super) fn complete(line: &mut JournalLine, record: &mut Record) {
+    let Some(view) = &mut record.view else { return };
+    match line {
+        JournalLine::Checkpoint { checkpoint, .. } => {
+            restore_dropped_apps(&mut checkpoint.apps, &record.checkpoint.apps);
+            let impact = &mut checkpoint.impact;
+            if view.steps.iter().any(|step| step.step.kind == StepKind::NodeRun) {
+                // A roll has no applications of its own, and kept its bystanders in their list.
+                impact.bystanders.append(&mut impact.apps.unrelated);
+            } else {
+                // The cause of an outage was not recorded.
+                for outage in impact.apps.outages.iter_mut().filter(|outage| outage.node.is_none()) {
+                    outage.node = view.nodes.first().cloned();
+                }
+            }
+        }
+        // A failed patch command was journaled only as the outcome of its step.
+        JournalLine::Event { event } => {
+            if let RunChange::StepEnded { step, outcome: Outcome::Failed(failure), .. } = &event.change
+                && failure.kind == FailureKind::Refused
+                && let Some((step, history)) = view.steps.get(*step).zip(view.patch.as_mut())
+                && step.step.kind == StepKind::Patch
+                && !step.request_sent
+                && !step.is_undo
+            {
+                history.update(PatchState::Failed);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// An application was dropped from the checkpoint once it had been reported as under-replicated.
+fn restore_dropped_apps(apps: &mut Vec<AppBefore>, earlier: &[AppBefore]) {
+    let kept: BTreeSet<&Application> = apps.iter().map(|before| &before.app).collect();
+    let dropped: Vec<AppBefore> =
+        earlier.iter().filter(|before| !kept.contains(&before.app)).cloned().collect();
+    apps.extend(dropped);
 }
 
 /// Parses the description of a change, falling back to a variant that keeps the text.

@@ -324,7 +324,12 @@ pub(super) fn parse(path: &Path, text: &[u8], is_alive: bool) -> Result<Record, 
                 version_error(&header).map_or(Ok(()), |reason| Err(malformed(number + 1, &reason)))?;
                 record.later_headers.push(header);
             }
-            Ok(line) => apply_line(&mut record, line),
+            Ok(mut line) => {
+                if is_old {
+                    legacy::complete(&mut line, &mut record);
+                }
+                apply_line(&mut record, line);
+            }
             // After a power loss, the newline may be on disk while the line itself is not.
             Err(_) if lines.peek().is_none() && !is_torn => {
                 is_torn = true;
@@ -427,7 +432,6 @@ fn apply_line(record: &mut Record, line: JournalLine) {
             record.unanswered.retain(|pending| pending.journal_key() != change);
         }
         JournalLine::Checkpoint { mut checkpoint, .. } => {
-            pitstop_domain::cluster::apps::merge_baseline(&mut checkpoint.apps, &record.checkpoint.apps);
             checkpoint.found = checkpoint.found.take().or(record.checkpoint.found.take());
             let moved = std::mem::take(&mut record.checkpoint.moved);
             record.checkpoint = Checkpoint { moved, ..*checkpoint };
