@@ -1,7 +1,6 @@
 //! The health of the workloads before the update.
 
 use super::blame::UpdateWork;
-use crate::base::ids::Text;
 use crate::base::table::Table;
 use crate::base::time::Stamp;
 use crate::cluster::apps::{AppPods, Application, group_by_app, under_replicated, unready_since};
@@ -20,9 +19,6 @@ pub(super) struct Baseline {
     health: HealthRecord,
     #[serde(default, skip_serializing_if = "Origins::is_empty")]
     pub origins: Origins,
-    /// Older releases stored the hashes of all pod templates in place of `origins`.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    revisions: BTreeSet<Text>,
     /// The workloads with a system priority class.
     #[serde(default)]
     critical: BTreeSet<Application>,
@@ -54,7 +50,6 @@ impl Baseline {
         Self {
             health: HealthRecord { workloads: Readings::complete(workloads), ..HealthRecord::default() },
             origins,
-            revisions: BTreeSet::new(),
             critical,
         }
     }

@@ -22,33 +22,54 @@ pub(super) fn describe_holder(holder: &str) -> &str {
 
 /// Who drives the update.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredDriver")]
 pub(super) struct Driver {
     /// The tools or users, for display.
     #[serde(rename = "driver")]
     pub name: Option<String>,
-    /// The known tools among them. Older releases stored only `name`.
-    #[serde(default)]
-    pub tools: Option<BTreeSet<UpdateTool>>,
+    /// The known tools among them.
+    pub tools: BTreeSet<UpdateTool>,
     /// Whether a pitstop roll holds the maintenance lock.
     #[serde(rename = "is_led")]
     pub is_own_roll: bool,
     /// Whether pitstop or another update tool is known to be active.
     pub has_actor: bool,
     /// Whether `name` is that of a tool, rather than of whoever cordoned a node.
-    #[serde(default, rename = "is_driver_a_tool", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(rename = "is_driver_a_tool", skip_serializing_if = "std::ops::Not::not")]
     pub is_tool: bool,
     /// A tool's claim on a node that no longer exists.
     #[serde(skip)]
     pub orphaned_claim: Unstored<Option<Box<Actor>>>,
 }
 
+#[derive(Deserialize)]
+struct StoredDriver {
+    driver: Option<String>,
+    /// Older releases stored only the names.
+    tools: Option<BTreeSet<UpdateTool>>,
+    is_led: bool,
+    has_actor: bool,
+    #[serde(default)]
+    is_driver_a_tool: bool,
+}
+
+impl From<StoredDriver> for Driver {
+    fn from(stored: StoredDriver) -> Self {
+        let named = stored.driver.iter().flat_map(|name| name.split(", ")).filter_map(UpdateTool::from_id);
+        Self {
+            tools: stored.tools.unwrap_or_else(|| named.collect()),
+            name: stored.driver,
+            is_own_roll: stored.is_led,
+            has_actor: stored.has_actor,
+            is_tool: stored.is_driver_a_tool,
+            orphaned_claim: Unstored::default(),
+        }
+    }
+}
+
 impl Driver {
     pub fn has_tool(&self, is_wanted: impl Fn(UpdateTool) -> bool) -> bool {
-        match (&self.tools, &self.name) {
-            (_, None) => false,
-            (Some(tools), _) => tools.iter().copied().any(is_wanted),
-            (None, Some(name)) => name.split(", ").filter_map(UpdateTool::from_id).any(is_wanted),
-        }
+        self.name.is_some() && self.tools.iter().copied().any(is_wanted)
     }
 
     pub fn is_kured(&self) -> bool {
@@ -122,7 +143,7 @@ impl Driver {
             let entry = TimelineEntry::new(now, TimelineEvent::Driver, format!("run by {name}"));
             entries.extend((!is_reported).then_some(entry));
             self.name = Some(name);
-            self.tools = Some(tools);
+            self.tools = tools;
         }
     }
 }
