@@ -32,6 +32,9 @@ fn local_failure(context: &str, error: &dyn Error) -> Failure {
     failure
 }
 
+/// The most tables and lists in a scenario. Each takes up to 4 KiB to parse.
+const MAX_BRACKETS: usize = 110_000;
+
 /// Loads a built-in scenario by name, or a scenario or capture from a file.
 pub fn load_scenario(name: &str) -> Result<Scenario, Failure> {
     let to_failure = |reason: String| Failure::new(FailureKind::Local, reason);
@@ -41,8 +44,10 @@ pub fn load_scenario(name: &str) -> Result<Scenario, Failure> {
     let unusable = |reason: String| to_failure(format!("could not load scenario {name:?}: {reason}"));
     let bytes = input_file::read_cluster(path).map_err(|error| unusable(error.to_string()))?;
     let text = decode(&bytes).map_err(unusable)?;
-    if !is_capture(&text) {
-        input_file::check_memory_to_parse(&text).map_err(unusable)?;
+    if !is_capture(&text) && text.matches(['[', '{']).count() > MAX_BRACKETS {
+        return Err(unusable(format!(
+            "it exceeds the limit of {MAX_BRACKETS} opening brackets; use fewer workloads"
+        )));
     }
 
     Scenario::from_file_content(name, &text).map_err(|error| {

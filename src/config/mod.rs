@@ -58,7 +58,6 @@ pub fn read(path: &Path) -> Result<String, Failure> {
     })?;
 
     let text = decode(&bytes).map_err(read_error)?;
-    input_file::check_memory_to_parse(&text).map_err(read_error)?;
     Ok(text)
 }
 

@@ -1,6 +1,7 @@
 //! Reads whole files, and refuses an oversized one before it can exhaust the memory.
 
 use pitstop_domain::base::decode::decode;
+use pitstop_domain::base::text::format_bytes;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::fs::FileTypeExt as _;
@@ -11,36 +12,40 @@ use zeroize::Zeroizing;
 #[derive(Debug, Clone, Copy)]
 pub struct Limit {
     kind: &'static str,
-    mebibytes: u64,
+    kibibytes: u64,
 }
 
 impl Limit {
     fn bytes(self) -> u64 {
-        self.mebibytes << 20
+        self.kibibytes << 10
     }
 
     fn check(self, size: u64) -> io::Result<()> {
         if size <= self.bytes() {
             return Ok(());
         }
-        let Self { kind, mebibytes } = self;
+        let (limit, kind) = (format_bytes(self.bytes()), self.kind);
         let message =
-            format!("it exceeds the limit of {mebibytes} MiB for a {kind}; check that it is the right file");
+            format!("it exceeds the limit of {limit} for a {kind}; check that it is the right file");
         Err(io::Error::new(io::ErrorKind::FileTooLarge, message))
     }
 }
 
-pub const CONFIGURATION: Limit = Limit { kind: "configuration", mebibytes: 8 };
-pub const KUBECONFIG: Limit = Limit { kind: "kubeconfig", mebibytes: 32 };
-pub const RECORDING: Limit = Limit { kind: "recording", mebibytes: 256 };
-const SECRET: Limit = Limit { kind: "token or password", mebibytes: 1 };
-pub(crate) const CREDENTIALS: Limit = Limit { kind: "key, certificate or credentials file", mebibytes: 8 };
-pub(crate) const HOST_KEYS: Limit = Limit { kind: "list of host keys", mebibytes: 128 };
-pub(crate) const SIDECAR: Limit = Limit { kind: "backup's metadata file", mebibytes: 8 };
-pub const STATE: Limit = Limit { kind: "state file", mebibytes: 256 };
-pub const JOURNAL: Limit = Limit { kind: "journal", mebibytes: 1024 };
-const SCENARIO: Limit = Limit { kind: "scenario", mebibytes: 8 };
-const CAPTURE: Limit = Limit { kind: "capture", mebibytes: 256 };
+const MIB: u64 = 1024;
+
+/// Parsing TOML can take 550 times the size of the text.
+pub const CONFIGURATION: Limit = Limit { kind: "configuration", kibibytes: 768 };
+pub const KUBECONFIG: Limit = Limit { kind: "kubeconfig", kibibytes: 32 * MIB };
+pub const RECORDING: Limit = Limit { kind: "recording", kibibytes: 256 * MIB };
+const SECRET: Limit = Limit { kind: "token or password", kibibytes: MIB };
+pub(crate) const CREDENTIALS: Limit =
+    Limit { kind: "key, certificate or credentials file", kibibytes: 8 * MIB };
+pub(crate) const HOST_KEYS: Limit = Limit { kind: "list of host keys", kibibytes: 128 * MIB };
+pub(crate) const SIDECAR: Limit = Limit { kind: "backup's metadata file", kibibytes: 8 * MIB };
+pub const STATE: Limit = Limit { kind: "state file", kibibytes: 256 * MIB };
+pub const JOURNAL: Limit = Limit { kind: "journal", kibibytes: 1024 * MIB };
+const SCENARIO: Limit = Limit { kind: "scenario", kibibytes: 8 * MIB };
+const CAPTURE: Limit = Limit { kind: "capture", kibibytes: 256 * MIB };
 
 /// Reads a whole file.
 pub fn read(path: &Path, limit: Limit) -> io::Result<Vec<u8>> {
@@ -71,32 +76,6 @@ pub(crate) fn check_size(path: &Path, limit: Limit) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Err(error),
         _ => Ok(()),
     }
-}
-
-/// Fails if the process cannot allocate what parsing this TOML or YAML may need, which would abort it.
-///
-/// The size of the file does not bound that well: a table takes 20 bytes to write, and 4 KiB to parse.
-pub fn check_memory_to_parse(text: &str) -> Result<(), String> {
-    let cost = |byte| match byte {
-        b'[' | b'{' => 3072,
-        b'.' | b'=' => 1024,
-        b',' | b':' => 256,
-        b' ' | b'\n' => 64,
-        _ => 0,
-    };
-    let lines = text.split_inclusive('\n').filter(|line| !line.trim_start().starts_with('#'));
-    let needed = lines.flat_map(str::bytes).map(cost).fold(text.len() * 8, usize::saturating_add);
-
-    // The pages are never touched, so this costs no memory.
-    let mut probe = Vec::<u8>::new();
-    let reserved = probe.try_reserve_exact(needed);
-    std::hint::black_box(&probe);
-    reserved.map_err(|_| {
-        format!(
-            "parsing it may need {} MiB of memory; remove unused entries, or raise the memory limit",
-            needed >> 20
-        )
-    })
 }
 
 /// Reads a token or a password as text. A byte order mark must not become a part of it.

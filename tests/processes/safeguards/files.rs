@@ -59,14 +59,27 @@ fn endless_input_is_refused_with_little_memory() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn file_that_cannot_be_parsed_with_little_memory_is_refused() {
+fn file_is_parsed_with_little_memory_or_refused_for_its_size() {
     let home = tempfile::tempdir().expect("a directory");
-    let tables: String = (0..400_000).map(|index| format!("[cluster.c{index}]\n")).collect();
-    fs::write(home.path().join("large.toml"), tables).expect("a file");
+    let tables = |count| (0..count).map(|index| format!("[cluster.c{index}]\n")).collect::<String>();
+    let users = |count| format!("users: [{}]", "{},".repeat(count));
 
-    for args in ["check --config ./large.toml", "sim --dir sim --scenario ./large.toml"] {
-        let ended = run_with_little_memory(home.path(), args);
-        assert!(ended.code == 1 && ended.mentions("memory limit"), "{args}: {ended:?}");
+    for (args, text, is_too_large) in [
+        ("check --config", tables(45_000), false),
+        ("check --config", tables(50_000), true),
+        ("sim --dir sim --scenario", tables(110_000), false),
+        ("sim --dir sim --scenario", tables(110_001), true),
+        ("check --kubeconfig", users(199_000), false),
+        ("check --kubeconfig", users(201_000), true),
+    ] {
+        fs::write(home.path().join("large.toml"), text).expect("a file");
+        let ended = run_with_little_memory(home.path(), &format!("{args} ./large.toml"));
+        assert_eq!(
+            (ended.code, ended.mentions("exceeds the limit")),
+            (1, is_too_large),
+            "{args}: {:.300}",
+            ended.stderr
+        );
     }
 }
 

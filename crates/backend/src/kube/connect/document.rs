@@ -43,8 +43,6 @@ pub(crate) fn read_kubeconfig_document(path: &Path) -> Option<Value> {
 
 /// Parses and merges all YAML documents in `text`. Earlier documents take precedence.
 pub(super) fn parse(text: &str) -> Result<Kubeconfig, String> {
-    input_file::check_memory_to_parse(text)?;
-
     let strict = serde_saphyr::from_multiple_with_options(text, yaml_options(DuplicateKeyPolicy::Error));
     let documents: Vec<Kubeconfig> = strict.or_else(|_| parse_lenient(text))?;
     if let Some(message) = documents.iter().find_map(find_duplicate_name) {
@@ -65,9 +63,11 @@ fn find_duplicate_name(config: &Kubeconfig) -> Option<String> {
     Some(format!("two {section} are named \"{name}\"; rename or remove one"))
 }
 
+/// Enough for about 5,000 contexts. A value takes up to 2.3 KiB to parse.
+const MAX_VALUES: usize = 200_000;
+
 pub(super) fn yaml_options(duplicate_keys: DuplicateKeyPolicy) -> serde_saphyr::Options {
-    const MAX_NODES: usize = 100_000_000;
-    let budget = serde_saphyr::budget! { max_events: MAX_NODES, max_nodes: MAX_NODES, max_total_scalar_bytes: MAX_NODES * 10 };
+    let budget = serde_saphyr::budget! { max_events: 2 * MAX_VALUES, max_nodes: MAX_VALUES, max_total_scalar_bytes: 64 << 20 };
     serde_saphyr::options! { duplicate_keys: duplicate_keys, budget: budget }
 }
 
@@ -75,6 +75,11 @@ pub(super) fn yaml_options(duplicate_keys: DuplicateKeyPolicy) -> serde_saphyr::
 fn parse_lenient(text: &str) -> Result<Vec<Kubeconfig>, String> {
     let options = yaml_options(DuplicateKeyPolicy::LastWins);
     let documents: Vec<Value> = serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
+        if matches!(error.without_snippet(), serde_saphyr::Error::Budget { .. }) {
+            return format!(
+                "it exceeds the limit of {MAX_VALUES} keys and values, or is nested too deeply; split it"
+            );
+        }
         let line = error.location().map(|location| usize::try_from(location.line()).unwrap_or(usize::MAX));
         line.map_or_else(|| "invalid YAML".to_owned(), |line| describe_syntax_error(text, line))
     })?;
