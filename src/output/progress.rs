@@ -4,7 +4,8 @@ use super::status::is_terminal_in_use;
 use crate::backend::progress::Progress;
 use parking_lot::Mutex;
 use std::io::{IsTerminal, Write};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 const DELAY: Duration = Duration::from_secs(1);
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);

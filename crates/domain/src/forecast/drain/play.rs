@@ -214,7 +214,10 @@ impl<'a> Play<'a, '_> {
 
     fn remove(&mut self, row: &'a PodRow) {
         let simulation = &mut self.simulation;
-        let Some(id) = simulation.space.find(row).filter(|_| !row.is_finished()) else { return };
+        if row.is_finished() {
+            return;
+        }
+        let Some(id) = simulation.space.find(row) else { return };
 
         let is_ready = simulation.is_ready(id);
         if is_ready {

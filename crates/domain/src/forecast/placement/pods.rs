@@ -181,9 +181,13 @@ impl<'a> PodIndex<'a> {
         let ids = sites.flat_map(|site| self.members(Group::Node(site))).map(|(id, _)| id);
         let entries: Vec<Entry<'a>> = ids.filter_map(|id| self.entry(id).copied()).collect();
 
-        entries.iter().for_each(|entry| self.count(*entry, false));
+        for entry in &entries {
+            self.count(*entry, false);
+        }
         self.cordoned.set(node, is_cordoned);
-        entries.iter().for_each(|entry| self.count(*entry, true));
+        for entry in entries {
+            self.count(entry, true);
+        }
         self.toggled_nodes.push(node);
     }
 
@@ -245,7 +249,9 @@ impl<'a> PodIndex<'a> {
             }
             let pods = self.members(Group::Template(template));
             let sites: Vec<Site> = pods.map(|(_, pod)| self.site(pod.node_index)).collect();
-            sites.into_iter().for_each(|site| self.templates.census_mut(census).adjust(site, true));
+            for site in sites {
+                self.templates.census_mut(census).adjust(site, true);
+            }
         }
         census
     }

@@ -50,7 +50,7 @@ struct Namespace {
 #[derive(Default)]
 pub(super) struct Templates<'a> {
     pub namespace_labels: Option<&'a NamespaceLabels>,
-    templates: Vec<Template<'a>>,
+    all: Vec<Template<'a>>,
     ids: HashMap<TemplateKey<'a>, usize>,
     namespaces: HashMap<&'a Text, Namespace>,
     /// By namespace and the UID of their owner.
@@ -70,8 +70,8 @@ impl<'a> Templates<'a> {
         let owner = row.owner.as_deref().map_or(0, address);
         let parts = [address(&*row.labels), address(&*row.spec), owner];
         let key = TemplateKey { namespace, parts, is_deleting: row.deleting.is_some() };
-        let id = *self.ids.entry(key).or_insert(self.templates.len());
-        if id < self.templates.len() {
+        let id = *self.ids.entry(key).or_insert(self.all.len());
+        if id < self.all.len() {
             return id;
         }
 
@@ -86,7 +86,7 @@ impl<'a> Templates<'a> {
             let query = (namespace, Subject::Holders(term));
             censuses.push(self.find(query).unwrap_or_else(|| self.create(query, None, nodes)));
         }
-        self.templates.push(Template { row, censuses });
+        self.all.push(Template { row, censuses });
 
         let namespace = self.namespaces.entry(namespace).or_default();
         namespace.templates.push(id);
@@ -103,7 +103,7 @@ impl<'a> Templates<'a> {
     /// Returns the templates in `namespace` that `selector` matches.
     pub(super) fn matching(&self, namespace: &Text, selector: &Selector) -> Vec<usize> {
         let Some(namespace) = self.namespaces.get(namespace) else { return Vec::new() };
-        let labels = |id: &usize| &*self.templates[*id].row.labels;
+        let labels = |id: &usize| &*self.all[*id].row.labels;
         let by_label = namespace.by_label.get_or_init(|| {
             let mut index = LabelIndex::default();
             namespace.templates.iter().for_each(|id| index.insert(labels(id), *id));
@@ -165,9 +165,9 @@ impl<'a> Templates<'a> {
 
     /// Makes a new census count the pods of `template` from now on, if it selects them. Returns whether it does.
     pub(super) fn join(&mut self, template: usize, census: usize) -> bool {
-        let is_selected = self.selects(self.censuses[census].0, self.templates[template].row);
+        let is_selected = self.selects(self.censuses[census].0, self.all[template].row);
         if is_selected {
-            self.templates[template].censuses.push(census);
+            self.all[template].censuses.push(census);
         }
         is_selected
     }
@@ -182,7 +182,7 @@ impl<'a> Templates<'a> {
 
     /// Counts one pod more of `template`, or one less.
     pub(super) fn adjust(&mut self, template: usize, site: Site, is_added: bool) {
-        for census in &self.templates[template].censuses {
+        for census in &self.all[template].censuses {
             self.censuses[*census].1.adjust(site, is_added);
         }
     }

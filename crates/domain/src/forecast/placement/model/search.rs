@@ -80,7 +80,10 @@ impl<'a> SchedulingModel<'a> {
     }
 
     fn with_fewest_siblings(&mut self, pod: &'a PodRow, mut nodes: NodeSet) -> NodeSet {
-        let Some(owner) = pod.owner.as_ref().filter(|_| !nodes.is_clear()) else { return nodes };
+        let Some(owner) = &pod.owner else { return nodes };
+        if nodes.is_clear() {
+            return nodes;
+        }
         let census = self.pods.census(pod, Subject::Siblings(&owner.uid), None);
         let census = self.pods.templates.census(census);
 
