@@ -113,6 +113,7 @@ fn dispatch(ctx: &StepContext) -> BoxFuture<'_, StepResult> {
         }),
         StepKind::WaitForPods => pod_wait::wait_for_pods(ctx).boxed(),
         StepKind::MoveLeader => leader::move_leader(ctx).boxed(),
+        StepKind::Drain if ctx.shared.plan.resolve.is_some() => resolve::drain(ctx).boxed(),
         StepKind::Drain => drain::drain(ctx).boxed(),
         StepKind::Residual => residual::wait_until_empty(ctx).boxed(),
         StepKind::Patch => patch::run_patch(ctx).boxed(),

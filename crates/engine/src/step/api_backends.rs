@@ -1,9 +1,9 @@
 //! Keeps a run from taking down the last API server behind the kubeconfig's endpoint.
 
 use super::gates::checks_failure;
-use super::recheck::Patience;
 use crate::check::gate::GateInput;
 use crate::context::StepContext;
+use crate::step::patience::Patience;
 use pitstop_domain::health::api_backends::judge_backends;
 use pitstop_domain::{Failure, Kind};
 

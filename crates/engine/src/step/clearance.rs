@@ -3,8 +3,9 @@
 //! A step calls [`check`], journals its request, and calls [`Checked::confirm`] last. Journaling can take
 //! long, so `confirm` repeats whatever has become stale since.
 
+use super::patience::Patience;
 use super::workload_recovery::relapse;
-use super::{defragment, gates, node_check, power_check, recheck, residual, stable_peers};
+use super::{defrag_checks, gates, node_check, power_check, recheck, residual, stable_peers};
 use crate::check::gate::GateInput;
 use crate::context::host_access::reach_etcd;
 use crate::context::{BeforeSend, StepContext};
@@ -138,7 +139,7 @@ async fn check_once(ctx: &StepContext, disruption: Disruption<'_>) -> Result<Rou
         }
         Disruption::Defragmentation { node, cluster } => {
             stable_peers::wait_and_check(ctx, node, || {
-                defragment::ensure_expendable(ctx, node, cluster).boxed()
+                defrag_checks::ensure_expendable(ctx, node, cluster).boxed()
             })
             .await?;
         }
@@ -151,7 +152,7 @@ async fn wait_for_peers(
     disruption: Disruption<'_>,
     grace: Duration,
 ) -> Result<Round, Failure> {
-    let mut patience = recheck::Patience::new(ctx, grace);
+    let mut patience = Patience::new(ctx, grace);
     loop {
         let mut started = now();
         if matches!(disruption, Disruption::Service | Disruption::Removal) {

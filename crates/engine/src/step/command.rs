@@ -1,28 +1,23 @@
 //! Runs a roll's user-defined command locally for one node, instead of rebooting the node.
 
 use super::clearance::{self, Checked, Disruption};
-use super::patch::run_logged;
+use super::local_command::fill_position;
+use super::local_command::run_guard;
 use super::reboot_record;
 use super::return_evidence::{Missing, ReturnEvidence};
-use crate::context::output::excerpt;
 use crate::context::{StepContext, StepResult};
 use crate::setup::plan_input::PlanInput;
 use crate::setup::service::CommandSpec;
-use crate::setup::settings::{Backends, Timing};
+use crate::setup::settings::Timing;
+use crate::step::local_command::run_logged;
 use crate::store::checkpoint::Checkpoint;
 use pitstop_backend::clock::now;
-use pitstop_backend::local::{self, LocalCommand};
-use pitstop_domain::base::secret::redact;
-use pitstop_domain::base::shell;
-use pitstop_domain::base::text::join;
+use pitstop_backend::local::LocalCommand;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::observe::watched_update::NodeIdentity;
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::run::roll::RollPosition;
-use pitstop_domain::{
-    Change, Failure, FailureKind, NodeName, NodeRow, Outcome, Plan, RollAction, Step, StepKind,
-};
-use std::collections::BTreeMap;
+use pitstop_domain::{Change, Failure, FailureKind, NodeName, NodeRow, Outcome, RollAction, Step, StepKind};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -157,54 +152,6 @@ fn check_command(ctx: &StepContext, name: &str, row: &NodeRow) -> Result<Option<
 
 const CHECK_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// Runs the guard program that must exit 0 before a roll's command may run.
-///
-/// It runs for the node of a node run, or for the first node of each role in a whole roll. Returns its
-/// output, or `None` if no guard is configured.
-pub async fn run_guard(
-    backends: &Backends,
-    plan: &Plan,
-    address: impl Fn(&NodeName) -> Option<String>,
-) -> Result<Option<String>, Failure> {
-    let Some(roll) = &plan.roll else { return Ok(None) };
-    let RollAction::Command(name) = &roll.options.action else { return Ok(None) };
-    let service = &backends.settings.service;
-    let (Some(guard), Some(command)) = (service.guards.get(name), service.commands.get(name)) else {
-        return Ok(None);
-    };
-
-    let mut outputs = BTreeMap::new();
-    for node in &plan.nodes {
-        let position = roll.position_of(node);
-        if position.as_ref().is_some_and(|position| !position.is_first) {
-            continue;
-        }
-
-        let argv = fill_position(guard, position.as_ref().or(roll.place.as_ref()));
-        let guard = backends.command(&argv, node, address(node).as_deref())?;
-        let argv = guard.argv().to_vec();
-        if outputs.contains_key(&argv) {
-            continue;
-        }
-
-        let (status, lines) = local::run_check(&guard, command.timeout).await?;
-        let command_line = redact(&shell::join(&argv));
-        let lines = excerpt(&lines, " | ");
-        if status != 0 {
-            return Err(failure!(
-                Denied,
-                "precondition of {name} failed for {node}: {command_line} exited with status {status}"
-            )
-            .with_cause(lines)
-            .with_hint(format!("it must exit with status 0; see [cluster.CONTEXT.command.{name}] before")));
-        }
-
-        let message = format!("{command_line} succeeded{}{lines}", if lines.is_empty() { "" } else { ": " });
-        outputs.insert(argv, message);
-    }
-    Ok(Some(join(outputs.values(), "; ")))
-}
-
 /// Runs the command's read-only check, which must confirm that nothing is left to change. Its output goes to
 /// the log.
 async fn run_post_check(ctx: &StepContext, name: &str, check: &LocalCommand) -> Result<(), Failure> {
@@ -214,11 +161,6 @@ async fn run_post_check(ctx: &StepContext, name: &str, check: &LocalCommand) -> 
     }
     Err(failure!(Refused, "{name} succeeded, but its check exited with status {status}: {last_line}")
         .with_hint("the check reports pending changes (see the log); a retry reruns the command"))
-}
-
-/// Substitutes the placeholders for the node's position in the roll.
-fn fill_position(argv: &[String], position: Option<&RollPosition>) -> Vec<String> {
-    position.map_or_else(|| argv.to_vec(), |position| position.expand_placeholders(argv))
 }
 
 /// Fails once if an earlier process exited while running a command for the node, because only the user can

@@ -1,5 +1,6 @@
 //! Cordons a node, and uncordons it again if this run was the one that cordoned it.
 
+use super::cordon_owner::{describe_cordon_owner, has_cordoned, owns_cordon};
 use super::inherited_cordon::{is_inherited, record_replaced_run};
 use super::own_node;
 use crate::context::{StepContext, StepResult};
@@ -8,8 +9,7 @@ use pitstop_backend::clock::now;
 use pitstop_domain::cluster::node::CordonNote;
 use pitstop_domain::cluster::node::annotation::AUTOSCALER_GUARDS;
 use pitstop_domain::{
-    Caveat, Change, Failure, FailureKind, Kind, NodeName, NodeRow, Outcome, RollView, RunId, Step, StepKind,
-    cmd,
+    Caveat, Change, Failure, FailureKind, Kind, NodeName, NodeRow, Outcome, Step, StepKind, cmd,
 };
 
 /// Plans the step that cordons `node`.
@@ -45,31 +45,6 @@ pub(crate) fn plan_revert(node: &NodeName) -> Step {
 pub(crate) fn plan_uncordon(node: &NodeName) -> Step {
     let what = format!("uncordon {node}, regardless of who cordoned it");
     Step::for_node(StepKind::Uncordon, node, what, cmd!("kubectl uncordon {}", node))
-}
-
-/// Returns whether this run cordoned this Node object and has not requested an uncordon since.
-pub(super) fn has_cordoned(ctx: &StepContext, row: &NodeRow) -> bool {
-    ctx.changes().is_confirmed(&Change::Cordon(row.name.clone())) && !ctx.checkpoint().is_replacement(row)
-}
-
-/// Returns whether the node's annotation shows that this run or one of its node runs cordoned it while it was
-/// schedulable.
-pub(super) fn owns_cordon(ctx: &StepContext, row: &NodeRow) -> bool {
-    let is_of_run = |run: &RunId| *run == ctx.shared.run || is_own_node_run(ctx, run);
-    let note = row.cordon.as_ref().filter(|note| note.prior_cordoned != Some(true));
-    note.and_then(|note| note.run.as_ref()).is_some_and(is_of_run)
-}
-
-fn is_own_node_run(ctx: &StepContext, run: &RunId) -> bool {
-    let has_run = |roll: &RollView| Some(roll.node_runs.iter().any(|node| node.run.as_ref() == Some(run)));
-    ctx.shared.events.with_roll(has_run) == Some(true)
-}
-
-/// Describes who cordoned the node and why, as a phrase starting with "by".
-pub(super) fn describe_cordon_owner(row: &NodeRow) -> String {
-    let Some(note) = &row.cordon else { return "by an unknown user or tool".to_owned() };
-    let reason = note.reason.as_deref().map_or_else(String::new, |why| format!(" ({why})"));
-    format!("by {}{reason}", note.holder)
 }
 
 /// Cordons the node and, if the run stops its pods, excludes it from load balancers.

@@ -51,10 +51,6 @@ fn describe_surge(options: &DrainOptions) -> &'static str {
 
 /// Runs the drain and reports any pods or volumes left on the node as findings.
 pub(crate) async fn drain(ctx: &StepContext) -> StepResult {
-    if let Some(outcome) = Box::pin(crate::step::resolve::check_before_deletions(ctx)).await? {
-        return Ok(outcome);
-    }
-
     if let Some(roll) = &ctx.shared.roll {
         roll.may_have_drained.store(true, std::sync::atomic::Ordering::Relaxed);
     }

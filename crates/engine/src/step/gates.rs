@@ -138,7 +138,7 @@ pub(super) async fn wait_until_passing(ctx: &StepContext) -> Result<(Stamp, Gate
             None => return Ok((started, input, gates)),
             // Keep waiting during an upgrade: kubeadm may have continued while the run was interrupted, and
             // its new pods may still be starting.
-            Some(failure) if should_fail && !super::upgrade::has_kubeadm_started(ctx) => return Err(failure),
+            Some(failure) if should_fail && !has_kubeadm_started(ctx) => return Err(failure),
             Some(failure) => {
                 report_failing(ctx, &failing);
                 report_hold(ctx, &failure).await;
@@ -215,4 +215,9 @@ pub(super) fn concurrent_nodes(ctx: &StepContext) -> BTreeSet<NodeName> {
         nodes.remove(own);
     }
     nodes
+}
+
+/// Returns whether the run's kubeadm step has been attempted.
+fn has_kubeadm_started(ctx: &StepContext) -> bool {
+    ctx.shared.events.any_step(pitstop_domain::StepKind::Kubeadm, |step| step.attempts > 0)
 }

@@ -1,9 +1,9 @@
 //! Runs user-defined local commands before and after a run, for example to silence alerts and re-enable them.
 
-use super::patch::run_logged;
 use crate::context::{StepContext, StepResult};
 use crate::setup::plan_input::PlanInput;
 use crate::setup::service::{CommandSpec, ServiceOptions, format_command_line};
+use crate::step::local_command::run_logged;
 use futures::FutureExt;
 use pitstop_domain::base::shell;
 use pitstop_domain::run::plan::SHORT_TIMEOUT;

@@ -1,8 +1,8 @@
 //! Detects external changes to a node between its cordon and uncordon, such as deletion, replacement or a
 //! removed cordon.
 
-use super::cordon::{describe_cordon_owner, has_cordoned, owns_cordon};
 use crate::context::StepContext;
+use crate::step::cordon_owner::{describe_cordon_owner, has_cordoned, owns_cordon};
 use pitstop_domain::{Failure, FailureKind, GateId, NodeName, NodeRow, Outcome};
 
 /// Returns the failure for a Node object that was deleted during the run.

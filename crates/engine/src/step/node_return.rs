@@ -4,9 +4,9 @@
 use super::boot_id::{BootPace, fetch_boot_id_after_request, has_ssh};
 use super::boot_trace::BootTrace;
 use super::power;
-use super::reboot::last_known_node;
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Timing;
+use crate::step::lookup::last_known_node;
 use crate::store::checkpoint::Checkpoint;
 use pitstop_backend::clock::{ago, now};
 use pitstop_domain::base::answer::Answer;

@@ -2,7 +2,6 @@
 //! with.
 
 use super::gates::{POST_CHANGE_GRACE, checks, checks_failure, summarize_passed, wait_until_passing};
-use super::recheck::Patience;
 use super::stable_peers;
 use crate::check::api_dependents;
 use crate::check::checklist;
@@ -11,6 +10,7 @@ use crate::check::gate::{
 };
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Timing;
+use crate::step::patience::Patience;
 use crate::store::checkpoint::{LostNode, MemberBefore};
 use pitstop_domain::cluster::node::baseline::NodeBaseline;
 use pitstop_domain::health::checklist::summary;
@@ -59,7 +59,8 @@ pub(crate) async fn run_preflight(ctx: &StepContext) -> StepResult {
     }
 
     let address = |node: &NodeName| input.cluster.nodes.get(node)?.address.clone();
-    let guard_output = super::command::run_guard(ctx.backends(), &ctx.shared.plan, address).await?;
+    let guard_output =
+        crate::step::local_command::run_guard(ctx.backends(), &ctx.shared.plan, address).await?;
     if ctx.checkpoint().node_uid.is_none() && ctx.shared.plan.parent.is_none() {
         Box::pin(crate::step::own_node::plan_departure(ctx)).await?;
         report_existing_problems(ctx, &input).await;
@@ -137,7 +138,7 @@ fn ensure_not_patched_elsewhere(ctx: &StepContext, input: &GateInput) -> Result<
     // A process that had serviced the node would also have uncordoned it.
     if !has_rebooted
         || !ctx.shared.events.any_step(StepKind::Patch, is_due)
-        || super::cordon::owns_cordon(ctx, row)
+        || crate::step::cordon_owner::owns_cordon(ctx, row)
     {
         return Ok(());
     }

@@ -2,7 +2,8 @@
 
 use super::boot_id::{BootPace, fetch_boot_id, fetch_boot_id_after_request, has_ssh};
 use super::clearance::{self, Checked, Disruption};
-use super::patch::run_logged;
+use super::local_command::{run_guard, run_logged};
+use super::lookup::{fetch_node, last_known_node, require_hosts};
 use super::{command, reboot_check, reboot_record};
 use crate::context::{StepContext, StepResult};
 use crate::setup::plan_input::PlanInput;
@@ -10,10 +11,9 @@ use crate::setup::service::RebootMethod;
 use crate::setup::settings::Settings;
 use pitstop_backend::clock::now;
 use pitstop_backend::host::RebootResponse;
-use pitstop_backend::{Clearance, Error, Hosts};
+use pitstop_backend::{Clearance, Error};
 use pitstop_domain::base::text::short_boot_id;
 use pitstop_domain::base::time::{format_duration, format_timer};
-use pitstop_domain::cluster::host::suggest_host_pod;
 use pitstop_domain::run::guard::{OUTAGE_IMPACT, causes_outage};
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{Change, Failure, FailureKind, NodeName, NodeRow, Outcome, Stamp, Step, StepKind, cmd};
@@ -70,14 +70,6 @@ pub(crate) fn plan_shutdown(node: &NodeName, settings: &Settings) -> Step {
     Step { timeout, may_skip: true, ..Step::for_node(StepKind::Down, node, what, command) }
 }
 
-/// Returns the host client, or fails if there is none.
-pub(super) fn require_hosts(ctx: &StepContext) -> Result<&Hosts, Failure> {
-    ctx.backends().hosts.as_ref().ok_or_else(|| {
-        failure!(Local, "cannot connect to the host: SSH is not configured")
-            .with_hint(suggest_host_pod(Some("set [cluster.CONTEXT.ssh] in the configuration")))
-    })
-}
-
 /// Requests the reboot.
 ///
 /// The boot ID is read immediately beforehand, and stale checks are rerun. If an earlier request was sent and
@@ -112,7 +104,7 @@ pub(crate) async fn request_reboot(ctx: &StepContext) -> StepResult {
     }
 
     command::ensure_no_interrupted_command(ctx, "the roll's command")?;
-    Box::pin(command::run_guard(ctx.backends(), &ctx.shared.plan, |_| row.address.clone())).await?;
+    Box::pin(run_guard(ctx.backends(), &ctx.shared.plan, |_| row.address.clone())).await?;
     loop {
         if method == RebootMethod::Ssh {
             crate::context::host_access::hold(ctx, &row.name).await?;
@@ -282,11 +274,6 @@ async fn send_reboot_request(
     }
 }
 
-/// Fetches the step's node, retrying transient errors.
-pub(super) async fn fetch_node(ctx: &StepContext) -> Result<NodeRow, Failure> {
-    ctx.fetch_node(ctx.node()?).await
-}
-
 /// Polls until the host stops responding or reports a new boot ID.
 pub(crate) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
     let checkpoint = ctx.checkpoint();
@@ -374,14 +361,5 @@ async fn detect_shutdown_via_api(ctx: &StepContext, row: &NodeRow, started: Stam
             Some(Outcome::not_needed(message))
         }
         _ => None,
-    }
-}
-
-/// Returns the node as recorded before the reboot, since the API may now be unavailable. Fetches it if none
-/// was recorded.
-pub(super) async fn last_known_node(ctx: &StepContext) -> Result<NodeRow, Failure> {
-    match ctx.checkpoint().node {
-        Some(row) => Ok(row),
-        None => fetch_node(ctx).await,
     }
 }

@@ -2,9 +2,9 @@
 //! since the run started.
 
 use super::boot_id::{BootEvidence, has_ssh};
-use super::reboot::last_known_node;
 use crate::context::StepContext;
 use crate::setup::service::RebootMethod;
+use crate::step::lookup::last_known_node;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::short_boot_id;
 use pitstop_domain::base::time::format_duration;

@@ -46,7 +46,7 @@ pub(super) async fn close(ctx: &StepContext, row: &NodeRow) {
     if row.is_reboot_pending {
         // The Node reports no boot ID, so the record would never expire.
         withdraw(ctx, row).await;
-    } else if !super::cordon::owns_cordon(ctx, row)
+    } else if !crate::step::cordon_owner::owns_cordon(ctx, row)
         && let Err(reason) = clear(ctx, row).await
     {
         tracing::warn!("could not remove the expired annotation {REBOOT_REQUESTED}: {reason}");

@@ -2,6 +2,7 @@
 
 use super::api_backends::BalancerWait;
 use super::gates::{POST_CHANGE_GRACE, concurrent_nodes, summarize_passed, wait_until_passing};
+use super::patience::Patience;
 use crate::check::gate::GateInput;
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Timing;
@@ -12,7 +13,6 @@ use pitstop_domain::cluster::host_volume::merge_mounts;
 use pitstop_domain::run::progress::note::NoteTopic;
 use pitstop_domain::{Failure, Kind, NodeName, Outcome, Stamp, Step, StepKind};
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// Plans the recheck step for `node`.
 pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> Step {
@@ -89,41 +89,6 @@ async fn report_new_differences(ctx: &StepContext, input: &GateInput) {
         if !known.contains(&difference.subject) {
             ctx.warn(format!("next boot of {node}: {}", difference.with_hint())).await;
         }
-    }
-}
-
-/// Limits how long a step waits until the cluster can spare its node.
-pub(super) struct Patience<'a> {
-    ctx: &'a StepContext,
-    deadline: Instant,
-    has_waited: bool,
-}
-
-impl<'a> Patience<'a> {
-    /// Allows `grace` for a problem to clear, and the stability window after that.
-    pub(super) fn new(ctx: &'a StepContext, grace: Duration) -> Self {
-        Self {
-            ctx,
-            deadline: Instant::now() + grace + ctx.settings().timing.ready_window(),
-            has_waited: false,
-        }
-    }
-
-    /// Sleeps until the next reading, or returns `failure` if the time is up.
-    pub(super) async fn wait(&mut self, failure: Failure) -> Result<(), Failure> {
-        let ctx = self.ctx;
-        let remaining = self.deadline.saturating_duration_since(Instant::now());
-        if remaining.is_zero() {
-            return Err(failure);
-        }
-        if !self.has_waited {
-            self.has_waited = true;
-            ctx.extend(remaining);
-        }
-        super::gates::report_hold(ctx, &failure).await;
-        ctx.set_status(failure.message);
-        ctx.sleep_poll_interval().await;
-        Ok(())
     }
 }
 

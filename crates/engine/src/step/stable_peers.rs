@@ -1,9 +1,9 @@
 //! Keeps an etcd member up until the others have been healthy for the stability window.
 
 use super::gates::POST_CHANGE_GRACE;
-use super::recheck::Patience;
 use crate::check::gate::GateInput;
 use crate::context::StepContext;
+use crate::step::patience::Patience;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{EtcdView, Failure, NodeName};
 

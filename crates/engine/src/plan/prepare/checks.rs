@@ -15,7 +15,7 @@ use crate::setup::overrides::Overrides;
 use crate::setup::settings::Backends;
 use crate::step::gates::checks_failure;
 use crate::step::upgrade::check_upgrade;
-use crate::step::{command, defragment, health, load_balancer, predict};
+use crate::step::{defragment, health, load_balancer, local_command, predict};
 use futures::FutureExt;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::join;
@@ -182,7 +182,7 @@ async fn run_checks(
                 }
 
                 let address = |node: &NodeName| input.cluster.nodes.get(node)?.address.clone();
-                match command::run_guard(backends, plan, address).await {
+                match local_command::run_guard(backends, plan, address).await {
                     Ok(output) => prepared.guard_output = output,
                     Err(failure) => refuse(prepared, failure),
                 }

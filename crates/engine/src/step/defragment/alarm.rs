@@ -1,9 +1,11 @@
 //! Clears a NOSPACE alarm: compacts the history, disarms the alarm and verifies that etcd accepts writes.
 
-use super::checks::{DefragTarget, checks, does_not_fit_hint, member_name, not_selected_hint};
 use super::member::defragment_node;
-use super::{refresh, require};
 use crate::context::{StepContext, StepResult};
+use crate::step::defrag_checks::checks::{
+    DefragTarget, checks, does_not_fit_hint, member_name, not_selected_hint,
+};
+use crate::step::defrag_checks::{refresh, require};
 use futures::FutureExt as _;
 use pitstop_backend::clock::now;
 use pitstop_backend::etcd::EtcdCluster;

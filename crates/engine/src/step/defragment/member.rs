@@ -1,10 +1,9 @@
 //! Defragments the etcd members on one node.
 
-use super::checks::{DefragTarget, before_member, list_rebooting};
-use super::{blocks_api_writes, control_plane, refresh, require};
 use crate::context::{StepContext, StepResult};
 use crate::step::clearance::{self, Disruption};
-use crate::store::checkpoint::ControlPlanePart;
+use crate::step::defrag_checks::checks::DefragTarget;
+use crate::step::defrag_checks::{control_plane, refresh};
 use futures::FutureExt as _;
 use pitstop_domain::base::text::format_bytes;
 use pitstop_domain::{Change, Failure, FailureKind, NodeName, Outcome};
@@ -73,29 +72,6 @@ pub(super) async fn defragment_node(
     control_plane::wait(ctx).boxed().await?;
     tokio::time::sleep(blocked.min(BALANCER_DELAY)).await;
     Ok(Outcome::Done(results.join("; ")))
-}
-
-/// Reads etcd and the nodes again, and fails unless the member of `cluster` on `node` can be blocked.
-pub(crate) async fn ensure_expendable(
-    ctx: &StepContext,
-    node: &NodeName,
-    cluster: &str,
-) -> Result<(), Failure> {
-    let clusters = refresh(ctx).await?;
-    // A full etcd can take the API down, and then only a defragmentation brings it back.
-    let needs_api =
-        !blocks_api_writes(&clusters) && control_plane::baseline(ctx).await?.contains(&ControlPlanePart::Api);
-    let rebooting = if needs_api {
-        ctx.retry("listing nodes", || list_rebooting(ctx.backends())).await?
-    } else {
-        list_rebooting(ctx.backends()).await.unwrap_or_default()
-    };
-
-    let targets = DefragTarget::on(&clusters, std::slice::from_ref(node));
-    let Some(target) = targets.into_iter().find(|target| target.cluster.view.name == cluster) else {
-        bail!(NotFound, "{node} no longer hosts a voting etcd member");
-    };
-    require(ctx, &before_member(target, &rebooting).boxed().await).await
 }
 
 /// Adds the member's current state and any temporary file on its disk to the report of a failed

@@ -4,26 +4,20 @@
 //! is in progress or interrupted, so each step decides at run time whether it has anything to do.
 
 mod alarm;
-mod checks;
-mod control_plane;
 mod member;
 
+pub(crate) use super::defrag_checks::checks::checks;
 pub(crate) use alarm::{compact, disarm};
-pub(crate) use checks::checks;
-pub(crate) use member::{defragment, ensure_expendable};
+pub(crate) use member::defragment;
 
-use super::gates::{checks_failure, summarize_passed};
+use super::defrag_checks::checks::{DefragTarget, NAMES};
+use super::defrag_checks::{blocks_api_writes, control_plane, read, require};
+use super::gates::summarize_passed;
 use crate::context::{StepContext, StepResult};
 use crate::setup::plan_input::PlanInput;
-use crate::setup::settings::Backends;
 use futures::FutureExt as _;
-use pitstop_backend::etcd::EtcdCluster;
-use pitstop_backend::{Error, Etcd};
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
-use pitstop_domain::{
-    EtcdView, Failure, FailureKind, Gate, GateId, LockChoice, NodeName, Outcome, Request, Step, StepKind,
-    Verdict,
-};
+use pitstop_domain::{EtcdView, Failure, GateId, LockChoice, NodeName, Outcome, Request, Step, StepKind};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -41,7 +35,7 @@ pub(crate) fn plan_steps(request: &Request, input: &PlanInput) -> Vec<Step> {
 
     let what = "check quorum, and each member's quota and free disk space";
     let preflight = Step {
-        gates: checks::NAMES.to_vec(),
+        gates: NAMES.to_vec(),
         timeout: SHORT_TIMEOUT,
         ..Step::new(StepKind::Preflight, what, "etcdctl endpoint status --cluster -w table")
     };
@@ -101,7 +95,7 @@ pub(crate) async fn preflight(ctx: &StepContext) -> StepResult {
 async fn ensure_all_planned(ctx: &StepContext) -> Result<(), Failure> {
     let plan = &ctx.shared.plan;
     let clusters = ctx.retry("querying etcd status", || read(ctx.backends())).await?;
-    let members = checks::DefragTarget::on(&clusters, &plan.nodes);
+    let members = DefragTarget::on(&clusters, &plan.nodes);
     let has_step = |node: &&NodeName| {
         plan.steps.iter().any(|step| step.kind == StepKind::Defragment && step.node.as_ref() == Some(*node))
     };
@@ -126,46 +120,4 @@ pub(crate) async fn lock(ctx: &StepContext) -> StepResult {
         }
     }
     Ok(Outcome::not_needed("etcd is full and cannot store the lock"))
-}
-
-/// Reports `gates`, those that could not be checked as warnings, and fails unless all of them are open.
-async fn require(ctx: &StepContext, gates: &[Gate]) -> Result<(), Failure> {
-    for gate in gates {
-        if gate.verdict == Verdict::NotApplicable {
-            ctx.warn(gate.evidence.clone()).await;
-        } else {
-            ctx.emit_gate(gate.clone()).await;
-        }
-    }
-    checks_failure(gates).map_or(Ok(()), Err)
-}
-
-async fn read(backends: &Backends) -> Result<Vec<EtcdCluster>, Error> {
-    let etcd: &Etcd = backends.etcd.as_ref().ok_or_else(|| {
-        Error::new(FailureKind::Local, "connect to", "etcd", "not configured")
-            .hint("set [cluster.CONTEXT.etcd] in the configuration")
-    })?;
-    etcd.clusters().boxed().await
-}
-
-/// Reads all etcd clusters before a change.
-///
-/// If etcd filled up after the run took the lock, this stops renewing the lock, because failed renewals would
-/// block the changes that clear the alarm. No other run can take the lock meanwhile, and the last step still
-/// releases it.
-async fn refresh(ctx: &StepContext) -> Result<Vec<EtcdCluster>, Failure> {
-    let clusters = ctx.retry("querying etcd status", || read(ctx.backends())).await?;
-    if blocks_api_writes(&clusters)
-        && ctx.shared.renewer().is_some_and(|renewer| renewer.permanent_loss_reason().is_none())
-    {
-        ctx.shared.replace_renewer(None);
-        ctx.warn("etcd became full during this run; the maintenance lock cannot be renewed until the alarm is disarmed")
-            .await;
-    }
-    Ok(clusters)
-}
-
-/// Whether the main cluster, which stores the leases, is full.
-fn blocks_api_writes(clusters: &[EtcdCluster]) -> bool {
-    clusters.first().is_some_and(|main| main.view.is_full())
 }

@@ -8,9 +8,9 @@ mod probes;
 pub(crate) use probes::follow_traffic;
 pub(crate) use probes::measure_probes;
 
-use super::patch::run_logged;
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Settings;
+use crate::step::local_command::run_logged;
 use pitstop_backend::local::{LocalCommand, Subject};
 use pitstop_domain::base::secret::redact;
 use pitstop_domain::base::shell::{self, split};

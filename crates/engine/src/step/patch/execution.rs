@@ -4,7 +4,7 @@
 use crate::context::StepContext;
 use crate::context::output::excerpt;
 use crate::step::clearance::{self, Disruption};
-use crate::step::reboot::require_hosts;
+use crate::step::lookup::require_hosts;
 use crate::step::recheck;
 use futures::FutureExt as _;
 use pitstop_backend::host::{

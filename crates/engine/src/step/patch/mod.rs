@@ -3,12 +3,10 @@
 mod execution;
 
 use super::boot_id::fetch_boot_id;
-use super::reboot::fetch_node;
-use crate::context::output::excerpt;
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Settings;
+use crate::step::lookup::fetch_node;
 use execution::PatchExecution;
-use pitstop_backend::{Error, local};
 use pitstop_domain::base::secret::redact;
 use pitstop_domain::base::shell;
 use pitstop_domain::base::text::pluralize;
@@ -17,8 +15,6 @@ use pitstop_domain::run::change::PatchState;
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::run::undo::patch_blocks_uncordon;
 use pitstop_domain::{Failure, NodeName, NodeRow, Outcome, Step, StepKind, cmd};
-use std::time::Duration;
-use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 /// Plans the patch step, or returns `None` if no patch command is configured.
@@ -36,26 +32,6 @@ pub(crate) fn plan(node: &NodeName, settings: &Settings) -> Option<Step> {
     })
 }
 
-/// Runs a local program with its output in the log. Returns its exit status and an excerpt of its last line.
-pub(crate) async fn run_logged(
-    ctx: &StepContext,
-    command: &local::LocalCommand,
-    timeout: impl Fn() -> Duration + Send + Sync,
-) -> Result<(i32, String), Error> {
-    let (sender, mut receiver) = mpsc::channel::<String>(64);
-    let log_output = async {
-        let mut log = ctx.output_log("");
-        let mut last_line = String::new();
-        while let Some(line) = receiver.recv().await {
-            log.push(&line).await;
-            last_line = line;
-        }
-        log.finish().await;
-        excerpt(&[last_line], "")
-    };
-    let (status, last_line) = futures::join!(Box::pin(local::run(command, timeout, sender)), log_output);
-    Ok((status?, last_line))
-}
 /// Runs the patch command, or follows one that is already running. Only a retry after a reported failure runs
 /// it again.
 pub(crate) async fn run_patch(ctx: &StepContext) -> StepResult {
@@ -105,7 +81,7 @@ async fn record_boot(ctx: &StepContext, row: &NodeRow, is_continued: bool) -> Re
         }
         // An uncordon removes the record of the request, so its absence is evidence only under this run's
         // cordon.
-        if is_continued && !super::cordon::owns_cordon(ctx, &fetch_node(ctx).await?) {
+        if is_continued && !crate::step::cordon_owner::owns_cordon(ctx, &fetch_node(ctx).await?) {
             return Err(super::reboot_check::serviced_elsewhere_failure(&row.name));
         }
     }

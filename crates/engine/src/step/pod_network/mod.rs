@@ -9,9 +9,9 @@ mod retest;
 pub(crate) use baseline::{record, refresh};
 
 use super::gates::{POST_CHANGE_GRACE, checks_failure};
-use super::recheck::Patience;
 use crate::check::gate::GateInput;
 use crate::context::StepContext;
+use crate::step::patience::Patience;
 use pitstop_backend::clock::now;
 use pitstop_domain::cluster::pod_network::{Direction, NetworkBaseline};
 use pitstop_domain::{Failure, Gate, GateId, Kind, NodeName, Table, Verdict};

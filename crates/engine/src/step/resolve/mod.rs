@@ -19,7 +19,8 @@ mod record;
 mod recovery;
 mod relax;
 pub mod remote;
-pub(crate) mod restart;
+mod restart;
+pub(crate) mod rollout;
 pub(crate) mod scale;
 mod skip_node;
 mod surge;
@@ -286,10 +287,18 @@ async fn finish_if_unblocked(ctx: &StepContext) -> Result<Option<Outcome>, Failu
     eviction::remove_all(ctx, Removal::Evict).await.map(Some)
 }
 
+/// Runs the drain step of a remedy.
+pub(crate) async fn drain(ctx: &StepContext) -> StepResult {
+    match check_before_deletions(ctx).boxed().await? {
+        Some(outcome) => Ok(outcome),
+        None => super::drain::drain(ctx).boxed().await,
+    }
+}
+
 /// Checks that bypassing PDBs is still justified before a node's pods are deleted.
 ///
 /// Returns an outcome if the PDB no longer blocks, in which case nothing must be deleted.
-pub(crate) async fn check_before_deletions(ctx: &StepContext) -> Result<Option<Outcome>, Failure> {
+async fn check_before_deletions(ctx: &StepContext) -> Result<Option<Outcome>, Failure> {
     let Some(resolution) = &ctx.shared.plan.resolve else { return Ok(None) };
     // Deletions that have already started are completed.
     if resolution.remedy != Remedy::DisableEviction || ctx.checkpoint().moved.contains_key(&ctx.index) {

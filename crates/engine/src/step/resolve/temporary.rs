@@ -235,7 +235,7 @@ async fn try_revert(ctx: &StepContext, change: &TemporaryChange) -> Result<Rever
         TemporaryChange::BudgetChanged { .. } => revert_budget(ctx, change).await,
         TemporaryChange::OwnerScaled { .. } => revert_scale(ctx, change).await,
         TemporaryChange::HpaRaised { .. } => revert_autoscaler(ctx, change).await,
-        TemporaryChange::Restarting { .. } => Box::pin(super::restart::roll_back(ctx, change)).await,
+        TemporaryChange::Restarting { .. } => Box::pin(super::rollout::roll_back(ctx, change)).await,
         // Remedies never make these changes.
         TemporaryChange::NodesMarked { .. } | TemporaryChange::HostPod { .. } => Ok(nothing_to_revert()),
     }

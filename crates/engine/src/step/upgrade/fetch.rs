@@ -41,7 +41,7 @@ pub(super) async fn install_kubeadm(
     row: &NodeRow,
     target: Version,
 ) -> Result<HostSoftware, Failure> {
-    let hosts = crate::step::reboot::require_hosts(ctx)?;
+    let hosts = crate::step::lookup::require_hosts(ctx)?;
     let software = ctx.retry("querying installed software", || hosts.fetch_software(row)).await?;
     let mut output = Vec::new();
     for task in software.kubeadm_tasks(target) {

@@ -17,12 +17,7 @@ pub use versions::{UpgradePlan, check_version_skew, plan_upgrade};
 pub(crate) use versions::{check_upgrade, check_versions, plan as plan_versions};
 
 use crate::context::StepContext;
-use pitstop_domain::{Failure, RollAction, StepKind, Upgrade};
-
-/// Returns whether the run's kubeadm step has been attempted.
-pub(super) fn has_kubeadm_started(ctx: &StepContext) -> bool {
-    ctx.shared.events.any_step(StepKind::Kubeadm, |step| step.attempts > 0)
-}
+use pitstop_domain::{Failure, RollAction, Upgrade};
 
 fn planned_upgrade(ctx: &StepContext) -> Result<Upgrade, Failure> {
     match ctx.shared.plan.roll_action() {

@@ -3,7 +3,7 @@
 use super::{fetch, unit};
 use crate::context::{StepContext, StepResult};
 use crate::step::clearance::Disruption;
-use crate::step::{command, node_check, reboot, recheck};
+use crate::step::{command, lookup, node_check, recheck};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::health::upgrade::{Component, KUBERNETES_COMPONENTS, Task, Versions};
@@ -52,7 +52,7 @@ pub(crate) fn plan_kubelet(node: &NodeName, target: Version, ready_timeout: Dura
 
 /// Runs `kubeadm upgrade` and waits until the upgraded components are running.
 pub(crate) async fn run_kubeadm(ctx: &StepContext) -> StepResult {
-    let row = reboot::fetch_node(ctx).await?;
+    let row = lookup::fetch_node(ctx).await?;
     if ctx.shared.events.with_step(ctx.index, |step| step.is_undo) {
         return await_running_kubeadm(ctx, &row).await;
     }
@@ -213,8 +213,8 @@ async fn wait_for_control_plane(ctx: &StepContext, row: &NodeRow, target: Versio
 /// Upgrades and restarts the kubelet, then waits for the node and its control plane to be Ready.
 pub(crate) async fn upgrade_kubelet(ctx: &StepContext) -> StepResult {
     let target = super::planned_upgrade(ctx)?.to;
-    let hosts = reboot::require_hosts(ctx)?;
-    let row = reboot::fetch_node(ctx).await?;
+    let hosts = lookup::require_hosts(ctx)?;
+    let row = lookup::fetch_node(ctx).await?;
     check_upgrade_order(ctx, &row, target).await?;
 
     let software = ctx.retry("querying installed software", || hosts.fetch_software(&row)).await?;
@@ -273,7 +273,7 @@ async fn wait_for_kubelet(
     let timing = &ctx.settings().timing;
     let deadline = Instant::now() + timing.ready_timeout + SHORT_TIMEOUT;
     loop {
-        let row = reboot::fetch_node(ctx).await?;
+        let row = lookup::fetch_node(ctx).await?;
         let has_reported = row.heartbeat >= since;
         if Version::parse_lenient(&row.version) == Some(target) && row.is_ready() && has_reported {
             return Ok(row);
@@ -285,7 +285,7 @@ async fn wait_for_kubelet(
             row.name, row.version
         );
         if Instant::now() >= deadline {
-            let host_log = reboot::require_hosts(ctx)?.kubelet_errors(&row).await.ok().map(Box::new);
+            let host_log = lookup::require_hosts(ctx)?.kubelet_errors(&row).await.ok().map(Box::new);
             ctx.progress(Progress { text: text.clone(), host_log, ..Progress::default() });
             return Err(Failure::new(FailureKind::Timeout, text)
                 .with_hint("read the kubelet log on the node, fix the cause, then retry"));

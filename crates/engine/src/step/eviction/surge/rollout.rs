@@ -4,7 +4,7 @@
 use super::restore::restore;
 use super::task::{Attempt, Stage, TICK, Task, describe_maturing};
 use super::wait::{Patience, ensure_in_effect};
-use crate::step::resolve::restart;
+use crate::step::resolve::rollout;
 use pitstop_domain::remedy::facts::Workload;
 use pitstop_domain::run::progress::note::NoteTopic;
 use pitstop_domain::{Failure, TemporaryChange};
@@ -22,7 +22,7 @@ impl Restart<'_, '_> {
     pub(super) async fn run(mut self) -> Result<Attempt, Failure> {
         let (ctx, app) = (self.task.ctx, self.task.app.clone());
         self.task.set(Stage::Waiting(format!("restarting {app}")));
-        let change = restart::start(ctx, &self.workload).await?;
+        let change = rollout::start(ctx, &self.workload).await?;
         let note = format!("restarted {}; to roll that back: {}", self.workload.key, change.revert_command());
         ctx.shared.events.note_about(ctx.index, NoteTopic::Surge, note).await;
 
@@ -80,7 +80,7 @@ impl Restart<'_, '_> {
     async fn await_status(&self) -> bool {
         let ctx = self.task.ctx;
         for _ in 0..STATUS_READS {
-            if let Ok(current) = restart::fetch(ctx, &self.workload.key).await
+            if let Ok(current) = rollout::fetch(ctx, &self.workload.key).await
                 && current.has_replaced_pods()
             {
                 return current.rollout.available >= current.replicas.unwrap_or(0);

@@ -40,7 +40,7 @@ async fn healthy_parts(cluster: &Cluster) -> BTreeSet<ControlPlanePart> {
 }
 
 /// Returns the parts that were healthy when the run started. The first call records them in the journal.
-pub(super) async fn baseline(ctx: &StepContext) -> Result<BTreeSet<ControlPlanePart>, Failure> {
+pub(crate) async fn baseline(ctx: &StepContext) -> Result<BTreeSet<ControlPlanePart>, Failure> {
     if let Some(parts) = ctx.checkpoint().healthy_before_defrag {
         return Ok(parts);
     }
@@ -51,7 +51,7 @@ pub(super) async fn baseline(ctx: &StepContext) -> Result<BTreeSet<ControlPlaneP
 
 /// Waits until every part of the [`baseline`] is healthy. While etcd is full, it ignores leases and gives up
 /// with a warning instead of failing.
-pub(super) async fn wait(ctx: &StepContext) -> Result<(), Failure> {
+pub(crate) async fn wait(ctx: &StepContext) -> Result<(), Failure> {
     let baseline = baseline(ctx).await?;
     let started = Instant::now();
     loop {

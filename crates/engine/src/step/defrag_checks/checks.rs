@@ -13,7 +13,7 @@ use pitstop_domain::{
 };
 use std::time::Duration;
 
-pub(super) const NAMES: [GateId; 4] =
+pub(crate) const NAMES: [GateId; 4] =
     [GateId::EtcdQuorum, GateId::EtcdQuota, GateId::EtcdDisk, GateId::EtcdPause];
 
 const QUORUM_CONDITION: &str = "etcd keeps quorum while each member is blocked";
@@ -29,30 +29,30 @@ enum CheckResult {
 
 /// A voting member that the run is to defragment.
 #[derive(Clone, Copy)]
-pub(super) struct DefragTarget<'a> {
-    pub(super) cluster: &'a EtcdCluster,
-    pub(super) member: &'a MemberRow,
+pub(crate) struct DefragTarget<'a> {
+    pub(crate) cluster: &'a EtcdCluster,
+    pub(crate) member: &'a MemberRow,
 }
 
 impl<'a> DefragTarget<'a> {
     /// Returns the voting members on `nodes`, or on any node if `nodes` is empty.
-    pub(super) fn on(clusters: &'a [EtcdCluster], nodes: &[NodeName]) -> Vec<Self> {
+    pub(crate) fn on(clusters: &'a [EtcdCluster], nodes: &[NodeName]) -> Vec<Self> {
         Self::all(clusters).filter(|target| is_selected(target.member, nodes)).collect()
     }
 
     /// Returns the members of all clusters, including learners.
-    pub(super) fn all(clusters: &'a [EtcdCluster]) -> impl Iterator<Item = Self> {
+    pub(crate) fn all(clusters: &'a [EtcdCluster]) -> impl Iterator<Item = Self> {
         clusters
             .iter()
             .flat_map(|cluster| cluster.view.members.iter().map(move |member| Self { cluster, member }))
     }
 
-    pub(super) fn name(self) -> String {
+    pub(crate) fn name(self) -> String {
         member_name(&self.cluster.view, self.member)
     }
 
     /// Returns why the run skips this member. It never skips one that the user named.
-    pub(super) fn skip_reason(self, is_named: bool) -> Option<String> {
+    pub(crate) fn skip_reason(self, is_named: bool) -> Option<String> {
         let view = &self.cluster.view;
         match self.member.current_status() {
             _ if is_named => None,
@@ -70,12 +70,12 @@ fn is_selected(member: &MemberRow, nodes: &[NodeName]) -> bool {
 }
 
 /// Returns `cp-1`, or `cp-1 (events)` if there are several etcd clusters.
-pub(super) fn member_name(view: &EtcdView, member: &MemberRow) -> String {
+pub(crate) fn member_name(view: &EtcdView, member: &MemberRow) -> String {
     if view.name.is_empty() { member.label() } else { format!("{} ({})", member.label(), view.name) }
 }
 
 /// Returns the remedy for a member whose live data exceeds its quota.
-pub(super) fn does_not_fit_hint() -> String {
+pub(crate) fn does_not_fit_hint() -> String {
     format!(
         "delete objects (with etcdctl del if the API server rejects the deletion) or raise \
          --quota-backend-bytes on every member, then run {} again",
@@ -168,13 +168,13 @@ pub(crate) async fn checks(backends: &Backends, nodes: &[NodeName]) -> Vec<Gate>
 }
 
 /// Checks one member immediately before it is defragmented, after any compaction.
-pub(super) async fn before_member(target: DefragTarget<'_>, rebooting: &[NodeName]) -> [Gate; 2] {
+pub(crate) async fn before_member(target: DefragTarget<'_>, rebooting: &[NodeName]) -> [Gate; 2] {
     let results = std::iter::once(quorum(target)).chain(pending_reboots(target, rebooting));
     [gate(GateId::EtcdQuorum, results), gate(GateId::EtcdDisk, [disk(target, true).await])]
 }
 
 /// Returns the nodes that have accepted a reboot and have not booted since.
-pub(super) async fn list_rebooting(backends: &Backends) -> Result<Vec<NodeName>, Error> {
+pub(crate) async fn list_rebooting(backends: &Backends) -> Result<Vec<NodeName>, Error> {
     let rows = backends.cluster.list_node_objects().await?;
     Ok(rows.into_iter().filter(|row| row.is_reboot_pending).map(|row| row.name).collect())
 }
@@ -232,7 +232,7 @@ async fn quota(cluster: &EtcdCluster, nodes: &[NodeName]) -> Vec<CheckResult> {
 }
 
 /// Returns the remedy for a member over its quota that the run does not defragment.
-pub(super) fn not_selected_hint(member: &MemberRow) -> String {
+pub(crate) fn not_selected_hint(member: &MemberRow) -> String {
     let id = member.id;
     if member.learner {
         format!("a learner cannot be defragmented; remove it with etcdctl member remove {id:x}, then retry")
