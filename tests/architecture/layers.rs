@@ -55,7 +55,7 @@ const BANS: [Ban; 8] = [
     Ban { within: &["src/output"], except: &[], paths: &["crate::commands"] },
     Ban {
         within: &["src", "crates"],
-        except: &["crates/engine/src/step/clearance.rs"],
+        except: &["crates/engine/src/step/guard/clearance.rs"],
         paths: &["Clearance::issue"],
     },
     // A host's log is only for the operator's screen.

@@ -3,7 +3,7 @@
 use super::rebuild::replan;
 use crate::check::goal::{self, RecordedRun};
 use crate::setup::settings::Backends;
-use crate::step::earlier_reboot;
+use crate::step::boot::earlier_reboot;
 use crate::store::journal::{self, Record};
 use crate::store::observed_state::fetch_nodes;
 use crate::store::spec::RunSpec;

@@ -8,8 +8,10 @@ use crate::context::{StepContext, StepResult};
 use crate::plan::estimate::{RollEstimate, estimate_roll};
 use crate::setup::pending::pending_nodes;
 use crate::setup::settings::Backends;
-use crate::step::load_balancer::delayed_nodes;
-use crate::step::predict::{StatusLag, emit_forecast, ensure_pods_movable, findings_outcome, log_notes};
+use crate::step::drain::predict::{
+    StatusLag, emit_forecast, ensure_pods_movable, findings_outcome, log_notes,
+};
+use crate::step::node::load_balancer::delayed_nodes;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::and_more;

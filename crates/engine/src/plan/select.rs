@@ -4,8 +4,8 @@
 use super::prepare::{Caller, Prepared, prepare};
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Backends;
-use crate::step::backup::nodes_without_destination;
-use crate::step::needed::{CONCURRENCY, query_host};
+use crate::step::boot::needed::{CONCURRENCY, query_host};
+use crate::step::etcd::backup::nodes_without_destination;
 use futures::{FutureExt as _, StreamExt as _};
 use pitstop_backend::Hosts;
 use pitstop_domain::base::text::pluralize;

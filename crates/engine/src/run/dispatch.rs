@@ -3,13 +3,19 @@
 use crate::check::gate::etcd_samples::keep_sampling;
 use crate::context::{StepContext, StepResult};
 use crate::run::roll;
-use crate::step::operator_wait::head_start;
-use crate::step::{
-    backup, cluster_check, command, cordon, defragment, drain, hooks, leader, lock, migration, node_return,
-    patch, pod_wait, power, predict, preflight, reboot, recheck, replace, residual, restore, settle,
-    stale_marks, taint, upgrade, verify, workload_recovery,
-};
-use crate::step::{endpoint_outage, health, needed, operator_wait, pod_network, resolve};
+use crate::step::boot::{endpoint_outage, needed};
+use crate::step::checks::operator_wait::head_start;
+use crate::step::checks::{cluster_check, hooks, settle, workload_recovery};
+use crate::step::checks::{health, operator_wait, pod_network};
+use crate::step::drain;
+use crate::step::drain::{cordon, pod_wait, predict};
+use crate::step::edit::restore;
+use crate::step::etcd::{backup, leader};
+use crate::step::guard::{preflight, recheck, residual};
+use crate::step::node::{lock, stale_marks, taint};
+use crate::step::repair::{defragment, migration, replace};
+use crate::step::resolve;
+use crate::step::service::{command, node_return, patch, power, reboot, upgrade, verify};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pitstop_domain::{GateId, Kind, StepKind};

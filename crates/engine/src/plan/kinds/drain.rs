@@ -11,8 +11,8 @@ use pitstop_domain::{LockChoice, NodeName, Request, Step};
 pub(super) fn steps(request: &Request, input: &PlanInput) -> Vec<Step> {
     let nodes = &request.nodes;
     let drain = &request.drain;
-    let mut steps: Vec<Step> = nodes.iter().map(|node| step::predict::plan(node, drain)).collect();
-    steps.extend(nodes.iter().map(step::cordon::plan));
+    let mut steps: Vec<Step> = nodes.iter().map(|node| step::drain::predict::plan(node, drain)).collect();
+    steps.extend(nodes.iter().map(step::drain::cordon::plan));
 
     // Never drain two control-plane nodes at once: workloads that run only there (metrics, webhooks) would
     // all go down together.
@@ -20,16 +20,16 @@ pub(super) fn steps(request: &Request, input: &PlanInput) -> Vec<Step> {
         nodes.iter().cloned().partition(|node| input.cluster.hosts_control_plane_or_etcd(node));
     let is_parallel = drain.parallel > 1 && workers.len() > 1;
     for node in if is_parallel { &control_planes } else { nodes } {
-        steps.extend(step::pod_wait::plan(std::slice::from_ref(node), drain));
+        steps.extend(step::drain::pod_wait::plan(std::slice::from_ref(node), drain));
         steps.push(step::drain::plan(node, drain));
-        steps.push(step::workload_recovery::plan(node));
+        steps.push(step::checks::workload_recovery::plan(node));
     }
 
     if is_parallel {
-        steps.extend(step::pod_wait::plan(&workers, drain));
+        steps.extend(step::drain::pod_wait::plan(&workers, drain));
         steps.extend([
             step::drain::plan_for_nodes(&workers, drain),
-            step::workload_recovery::plan_for_nodes(&workers),
+            step::checks::workload_recovery::plan_for_nodes(&workers),
         ]);
     }
 
@@ -44,8 +44,8 @@ pub(super) fn steps(request: &Request, input: &PlanInput) -> Vec<Step> {
     if let Some(node) =
         control_plane.filter(|_| !matches!(request.lock, LockChoice::Without | LockChoice::Parent))
     {
-        steps.insert(0, step::lock::plan(node, &input.settings));
-        steps.push(step::lock::plan_release(node, &input.settings));
+        steps.insert(0, step::node::lock::plan(node, &input.settings));
+        steps.push(step::node::lock::plan_release(node, &input.settings));
     }
     steps
 }

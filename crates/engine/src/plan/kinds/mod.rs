@@ -38,29 +38,29 @@ pub fn plan(request: &Request, input: &PlanInput) -> Plan {
         step.command = expand_etcdctl(&step.command, etcdctl.as_deref());
     }
 
-    let mut plan = crate::step::health::insert_steps(plan, input);
+    let mut plan = crate::step::checks::health::insert_steps(plan, input);
     crate::context::host_access::adapt_commands(&mut plan, input);
-    if request.lock == LockChoice::Parent { plan } else { step::hooks::insert_hooks(plan, input) }
+    if request.lock == LockChoice::Parent { plan } else { step::checks::hooks::insert_hooks(plan, input) }
 }
 
 fn base_plan(request: &Request, input: &PlanInput) -> Plan {
     let steps = match request.kind {
-        Kind::Cordon => request.nodes.iter().map(step::cordon::plan).collect(),
-        Kind::Uncordon => request.nodes.iter().map(step::cordon::plan_uncordon).collect(),
+        Kind::Cordon => request.nodes.iter().map(step::drain::cordon::plan).collect(),
+        Kind::Uncordon => request.nodes.iter().map(step::drain::cordon::plan_uncordon).collect(),
         Kind::Drain => drain::steps(request, input),
         Kind::Reboot => request.nodes.iter().flat_map(|node| reboot::steps(node, request, input)).collect(),
         Kind::PowerCycle | Kind::PowerOff => {
             request.nodes.iter().flat_map(|node| power::steps(node, request, input)).collect()
         }
         Kind::Replace => request.nodes.iter().flat_map(|node| replace::steps(node, request, input)).collect(),
-        Kind::Snapshot => vec![step::backup::plan(None, input, false)],
-        Kind::Defrag => step::defragment::plan_steps(request, input),
-        Kind::Unlock => vec![step::lock::plan_clear(request.nodes.first(), &input.settings)],
+        Kind::Snapshot => vec![step::etcd::backup::plan(None, input, false)],
+        Kind::Defrag => step::repair::defragment::plan_steps(request, input),
+        Kind::Unlock => vec![step::node::lock::plan_clear(request.nodes.first(), &input.settings)],
         Kind::Resolve => {
             request.resolve.iter().flat_map(|resolution| resolve::steps(resolution, &request.drain)).collect()
         }
-        Kind::Move => step::migration::plan(&input.settings, request),
-        Kind::Query => vec![crate::step::needed::plan_query(&request.nodes)],
+        Kind::Move => step::repair::migration::plan(&input.settings, request),
+        Kind::Query => vec![crate::step::boot::needed::plan_query(&request.nodes)],
         Kind::Roll => return roll::plan(request, input),
     };
 

@@ -17,18 +17,18 @@ pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Ve
     };
 
     let mut steps = vec![
-        step::preflight::plan(node, is_control_plane, timing),
-        if_locked(step::lock::plan(node, &input.settings)),
-        if_control_plane(step::backup::plan(Some(node), input, true)),
-        if_draining(step::predict::plan(node, drain)),
-        step::cordon::plan_for_service(node),
-        if_control_plane(step::leader::plan(node, input)),
+        step::guard::preflight::plan(node, is_control_plane, timing),
+        if_locked(step::node::lock::plan(node, &input.settings)),
+        if_control_plane(step::etcd::backup::plan(Some(node), input, true)),
+        if_draining(step::drain::predict::plan(node, drain)),
+        step::drain::cordon::plan_for_service(node),
+        if_control_plane(step::etcd::leader::plan(node, input)),
         if_draining(step::drain::plan(node, drain)),
-        if_draining(step::residual::plan(node)),
+        if_draining(step::guard::residual::plan(node)),
     ];
 
     let cordon = steps.iter().position(|step| step.kind == StepKind::Cordon);
-    if let Some((cordon, wait)) = cordon.zip(step::pod_wait::plan(std::slice::from_ref(node), drain)) {
+    if let Some((cordon, wait)) = cordon.zip(step::drain::pod_wait::plan(std::slice::from_ref(node), drain)) {
         steps.insert(cordon + 1, wait);
     }
 
@@ -37,20 +37,20 @@ pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Ve
         group.map(|group| format!("whether the provider replaces {node} (in {group}) during the reboot")),
     );
 
-    let mut verify = step::verify::plan(node, is_control_plane, timing);
+    let mut verify = step::service::verify::plan(node, is_control_plane, timing);
     verify.gates.push(GateId::PodNetwork);
 
-    steps.extend(step::patch::plan(node, &input.settings));
+    steps.extend(step::service::patch::plan(node, &input.settings));
     steps.extend([
-        step::recheck::plan(node, is_control_plane, timing),
-        step::reboot::plan(node, input),
-        step::reboot::plan_shutdown(node, &input.settings),
-        step::node_return::plan(node, timing),
+        step::guard::recheck::plan(node, is_control_plane, timing),
+        step::service::reboot::plan(node, input),
+        step::service::reboot::plan_shutdown(node, &input.settings),
+        step::service::node_return::plan(node, timing),
         verify,
-        step::cordon::plan_revert(node),
-        step::settle::plan(node, is_control_plane, timing),
-        step::workload_recovery::plan(node),
-        if_locked(step::lock::plan_release(node, &input.settings)),
+        step::drain::cordon::plan_revert(node),
+        step::checks::settle::plan(node, is_control_plane, timing),
+        step::checks::workload_recovery::plan(node),
+        if_locked(step::node::lock::plan_release(node, &input.settings)),
     ]);
     steps
 }

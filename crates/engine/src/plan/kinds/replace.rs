@@ -12,16 +12,16 @@ pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Ve
     let if_control_plane = |step| control_plane_only(node, is_control_plane, step);
     let is_member = input.cluster.etcd.as_ref().is_none_or(|etcd| etcd.has_member_on(node));
     vec![
-        step::replace::plan_preflight(node, is_control_plane, settings),
-        if_locking(request.lock, step::lock::plan(node, settings)),
-        if_control_plane(step::backup::plan(Some(node), input, false)),
-        step::replace::plan_recheck(node, is_control_plane, settings),
-        if_control_plane(step::replace::member::plan(node, settings)),
-        step::replace::object::plan(node, settings),
-        step::replace::machine::plan(node, input),
-        step::replace::join::plan(node, is_control_plane && is_member, settings),
-        step::verify::plan(node, is_control_plane, timing),
-        step::settle::plan(node, is_control_plane, timing),
-        if_locking(request.lock, step::lock::plan_release(node, settings)),
+        step::repair::replace::plan_preflight(node, is_control_plane, settings),
+        if_locking(request.lock, step::node::lock::plan(node, settings)),
+        if_control_plane(step::etcd::backup::plan(Some(node), input, false)),
+        step::repair::replace::plan_recheck(node, is_control_plane, settings),
+        if_control_plane(step::repair::replace::member::plan(node, settings)),
+        step::repair::replace::object::plan(node, settings),
+        step::repair::replace::machine::plan(node, input),
+        step::repair::replace::join::plan(node, is_control_plane && is_member, settings),
+        step::service::verify::plan(node, is_control_plane, timing),
+        step::checks::settle::plan(node, is_control_plane, timing),
+        if_locking(request.lock, step::node::lock::plan_release(node, settings)),
     ]
 }

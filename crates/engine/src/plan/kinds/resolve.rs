@@ -1,6 +1,6 @@
 //! Plans the steps for resolving a blocking PodDisruptionBudget.
 
-use crate::step::workload_recovery::step_timeout;
+use crate::step::checks::workload_recovery::step_timeout;
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{DrainOptions, Remedy, Resolution, Step, StepKind, cmd};
 use std::time::Duration;

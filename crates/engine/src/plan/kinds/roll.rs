@@ -3,7 +3,8 @@
 use super::PlanInput;
 use crate::check::step_checks::HOST_BUDGET;
 use crate::setup::settings::Settings;
-use crate::step::{self, needed};
+use crate::step;
+use crate::step::boot::needed;
 use pitstop_backend::host::Via;
 use pitstop_domain::base::secret::redact;
 use pitstop_domain::base::shell;
@@ -24,7 +25,7 @@ pub(super) fn plan(request: &Request, input: &PlanInput) -> Plan {
     let mut nodes = request.nodes.clone();
     nodes.retain(|node| !excluded.iter().any(|entry| entry.node == *node));
     let mut roll_nodes = order(&options, &nodes, &input.cluster);
-    crate::step::own_node::order_own_node_last(&mut roll_nodes, &input.settings);
+    crate::step::node::own_node::order_own_node_last(&mut roll_nodes, &input.settings);
     let nodes: Vec<NodeName> = roll_nodes.iter().map(|roll_node| roll_node.node.clone()).collect();
     let roll = Roll { options, nodes: roll_nodes, left_alone: excluded, place: None };
     let plan = super::with_options(request, input, steps(request, input, &roll, &nodes));
@@ -50,16 +51,19 @@ fn steps(request: &Request, input: &PlanInput, roll: &Roll, nodes: &[NodeName]) 
         let mut steps = vec![needed::plan_query(nodes)];
         // The lock comes with the in-cluster journal, through which another machine finds the pods.
         if let Some(first) = nodes.first().filter(|_| settings.service.hosts.via == Via::Pod) {
-            steps.insert(0, lock_step(step::lock::plan(first, settings)));
-            steps.push(lock_step(step::lock::plan_release(first, settings)));
+            steps.insert(0, lock_step(step::node::lock::plan(first, settings)));
+            steps.push(lock_step(step::node::lock::plan_release(first, settings)));
         }
         steps.push(needed::plan_select());
         return steps;
     }
 
     let Some(first) = nodes.first() else { return Vec::new() };
-    let preflight =
-        step::preflight::plan(first, input.cluster.hosts_control_plane_or_etcd(first), &settings.timing);
+    let preflight = step::guard::preflight::plan(
+        first,
+        input.cluster.hosts_control_plane_or_etcd(first),
+        &settings.timing,
+    );
     let mut preflight = Step { timeout: preflight.timeout + HOST_BUDGET * 2, ..preflight };
     if nodes.len() > 1 && roll.options.action != RollAction::DrainOnly && input.has_ssh {
         preflight.gates.push(GateId::HostAccess);
@@ -69,36 +73,40 @@ fn steps(request: &Request, input: &PlanInput, roll: &Roll, nodes: &[NodeName]) 
     let skipped = up_to_date(&roll.options.action, nodes, &input.cluster);
     let pending: Vec<NodeName> = nodes.iter().filter(|node| !skipped.contains(*node)).cloned().collect();
     if let RollAction::Upgrade(upgrade) = &roll.options.action {
-        steps.push(step::upgrade::plan_versions(&pending, upgrade.to));
+        steps.push(step::service::upgrade::plan_versions(&pending, upgrade.to));
     }
 
-    let mut backup = step::backup::plan_for_roll(input);
+    let mut backup = step::etcd::backup::plan_for_roll(input);
     if !roll.nodes.iter().any(|roll_node| roll_node.group == RollGroup::ControlPlane) {
         backup.not_applicable = Some("no control-plane or etcd nodes are selected".to_owned());
     }
 
     steps.extend([
-        lock_step(step::lock::plan(first, settings)),
+        lock_step(step::node::lock::plan(first, settings)),
         backup,
-        step::predict::plan_for_roll(&pending, roll, &request.drain),
+        step::drain::predict::plan_for_roll(&pending, roll, &request.drain),
     ]);
 
     if let RollAction::Upgrade(upgrade) = &roll.options.action {
-        steps.push(step::upgrade::plan_fetch(&pending, upgrade.to));
+        steps.push(step::service::upgrade::plan_fetch(&pending, upgrade.to));
     }
-    steps.push(step::taint::plan(&pending));
+    steps.push(step::node::taint::plan(&pending));
     steps.extend((0..roll.nodes.len()).map(|index| node_run_step(roll, index, nodes.len(), input)));
-    steps.push(step::cluster_check::plan(&settings.timing, roll.options.action == RollAction::DrainOnly));
-    steps.push(step::taint::plan_untaint(&pending));
-    steps.push(lock_step(step::lock::plan_release(first, settings)));
+    steps.push(step::checks::cluster_check::plan(
+        &settings.timing,
+        roll.options.action == RollAction::DrainOnly,
+    ));
+    steps.push(step::node::taint::plan_untaint(&pending));
+    steps.push(lock_step(step::node::lock::plan_release(first, settings)));
     steps
 }
 
 /// Plans the steps of a roll whose node order is already fixed. The result has no options besides the steps.
 pub(crate) fn roll_in_order(request: &Request, input: &PlanInput, roll: &Roll) -> Plan {
     let steps = steps(request, input, roll, &request.nodes);
-    let plan = crate::step::health::insert_steps(Plan::new(Kind::Roll, request.nodes.clone(), steps), input);
-    step::hooks::insert_hooks(plan, input)
+    let plan =
+        crate::step::checks::health::insert_steps(Plan::new(Kind::Roll, request.nodes.clone(), steps), input);
+    step::checks::hooks::insert_hooks(plan, input)
 }
 
 fn node_run_step(roll: &Roll, index: usize, total: usize, input: &PlanInput) -> Step {
@@ -175,8 +183,8 @@ pub(crate) fn plan_node_run(parent: &Plan, roll: &RunId, node: &NodeName, input:
     match &options.action {
         RollAction::Reboot => {}
         RollAction::DrainOnly => {
-            plan.steps.push(step::cluster_check::plan_after_drain(node, &input.settings.timing));
-            plan.steps.push(step::workload_recovery::plan(node));
+            plan.steps.push(step::checks::cluster_check::plan_after_drain(node, &input.settings.timing));
+            plan.steps.push(step::checks::workload_recovery::plan(node));
             // The health checks stay last.
             plan.steps.sort_by_key(|step| step.kind == StepKind::HealthAfter);
         }
@@ -185,7 +193,7 @@ pub(crate) fn plan_node_run(parent: &Plan, roll: &RunId, node: &NodeName, input:
             let replaced = |step: Step| match step.kind {
                 StepKind::Patch => None,
                 StepKind::Reboot => {
-                    Some(step::command::plan_as_reboot(step, node, name, position.as_ref(), input))
+                    Some(step::service::command::plan_as_reboot(step, node, name, position.as_ref(), input))
                 }
                 StepKind::Preflight => Some(with_guard(step, &options.action, input)),
                 _ => Some(step),
@@ -196,7 +204,7 @@ pub(crate) fn plan_node_run(parent: &Plan, roll: &RunId, node: &NodeName, input:
         RollAction::Command(name) => {
             let replaced = |step: Step| match step.kind {
                 StepKind::Patch | StepKind::Down | StepKind::Back => None,
-                StepKind::Reboot => Some(step::command::plan(node, name, position.as_ref(), input)),
+                StepKind::Reboot => Some(step::service::command::plan(node, name, position.as_ref(), input)),
                 StepKind::Preflight => Some(with_guard(step, &options.action, input)),
                 _ => Some(step),
             };
@@ -226,8 +234,12 @@ fn with_upgrade(steps: Vec<Step>, node: &NodeName, upgrade: Upgrade, input: &Pla
             matches!(step.kind, StepKind::Patch | StepKind::Reboot | StepKind::Down | StepKind::Back);
         if step.kind == StepKind::Reboot {
             let is_control_plane = input.cluster.hosts_control_plane_or_etcd(node);
-            result.push(step::upgrade::plan_kubeadm(node, is_control_plane, upgrade.to));
-            result.push(step::upgrade::plan_kubelet(node, upgrade.to, input.settings.timing.ready_timeout));
+            result.push(step::service::upgrade::plan_kubeadm(node, is_control_plane, upgrade.to));
+            result.push(step::service::upgrade::plan_kubelet(
+                node,
+                upgrade.to,
+                input.settings.timing.ready_timeout,
+            ));
         }
         if upgrade.reboots || !is_reboot {
             result.push(step);

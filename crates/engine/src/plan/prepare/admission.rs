@@ -338,9 +338,9 @@ fn check_setup(backends: &Backends, plan: &Plan, step: &Step, facts: &PlanInput)
     let service = &backends.settings.service;
     let (program, table) = match (step.kind, &step.node, plan.roll_action()) {
         (StepKind::Backup, node, _) => {
-            return step::backup::check_destination(backends, plan, node.as_ref(), &facts.cluster);
+            return step::etcd::backup::check_destination(backends, plan, node.as_ref(), &facts.cluster);
         }
-        (StepKind::Power, Some(node), _) => return step::power::check_setup(service, node),
+        (StepKind::Power, Some(node), _) => return step::service::power::check_setup(service, node),
         (StepKind::Before, ..) => (service.before.as_ref(), "around"),
         (StepKind::After, ..) => (service.after.as_ref(), "around"),
         (StepKind::BeforeNode | StepKind::AfterNode | StepKind::NodeRun, _, action)

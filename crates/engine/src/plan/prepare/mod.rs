@@ -22,7 +22,7 @@ use super::roll_forecast::estimate_plan;
 use crate::check::forecast::DrainForecast;
 use crate::setup::plan_input::PlanInput;
 use crate::setup::settings::Backends;
-use crate::step::upgrade::UpgradePlan;
+use crate::step::service::upgrade::UpgradePlan;
 use futures::FutureExt;
 use pitstop_domain::cluster::node::unknown::unknown_node;
 use pitstop_domain::health::owners::OwnerSurvey;
@@ -182,7 +182,7 @@ pub async fn prepare(
     let is_query = prepared.plan.is_query();
     prepared
         .selection
-        .extend(prepared.plan.awaits_selection().then(|| crate::step::needed::UNDETERMINED.to_owned()));
+        .extend(prepared.plan.awaits_selection().then(|| crate::step::boot::needed::UNDETERMINED.to_owned()));
 
     if !matches!(caller, Caller::Unattended) && !is_query {
         checks::evaluate(backends, &mut prepared, caller).boxed().await?;

@@ -4,8 +4,8 @@
 use super::{Driver, handover, probes};
 use crate::check::gate::describe_gates;
 use crate::context::{StepContext, StepResult};
-use crate::step::eviction::REMEDY_HINT;
-use crate::step::health;
+use crate::step::checks::health;
+use crate::step::drain::eviction::REMEDY_HINT;
 use futures::FutureExt;
 use pitstop_domain::base::time::{format_duration, millis};
 use pitstop_domain::{Failure, FailureKind, Gate, Outcome, RunChange, RunCommand, RunState, StepKind};

@@ -119,7 +119,7 @@ impl Driver {
         let Some(ctx) = index.and_then(|index| shared.step_context(index)) else { return };
         let limit = if self.cancel.is_cancelled() { LOCK_RELEASE_TIMEOUT } else { POD_RELEASE_TIMEOUT };
         if let Ok(Err(failure)) =
-            tokio::time::timeout(limit, crate::step::eviction::restore_counts(&ctx)).await
+            tokio::time::timeout(limit, crate::step::drain::eviction::restore_counts(&ctx)).await
         {
             ctx.warn(failure.to_line()).await;
         }

@@ -37,7 +37,7 @@ impl Driver {
         let step = self.shared.events.with_view(RunView::current).flatten();
         if let Some(step) = step
             && !self.control.is_undoing()
-            && let Err(failure) = crate::step::migration::follow_traffic(&self.shared, step).await
+            && let Err(failure) = crate::step::repair::migration::follow_traffic(&self.shared, step).await
         {
             self.shared.events.warn(step, failure.to_line()).await;
         }

@@ -10,7 +10,7 @@ use crate::context::roll_context::RollContext;
 use crate::setup::backoff::backoff_delay;
 use crate::setup::cancel::unless_cancelled;
 use crate::setup::settings::{Backends, Settings};
-use crate::step::lock::fetch_holder_for_run;
+use crate::step::node::lock::fetch_holder_for_run;
 use crate::store::event_log::EventLog;
 use crate::store::journal::{self, Journal, JournalHeader, JournalLine, Origin, Record};
 use futures::FutureExt;

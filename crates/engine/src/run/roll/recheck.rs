@@ -11,7 +11,7 @@ use crate::check::gate::{
     CheckPurpose, GateInput, GatePhase, describe_gates, evaluate_checks, gate_names, node_regressions,
 };
 use crate::context::StepContext;
-use crate::step::workload_recovery;
+use crate::step::checks::workload_recovery;
 use pitstop_backend::clock::now;
 use pitstop_domain::health::checklist::regressions;
 use pitstop_domain::health::gate::GateGroup;

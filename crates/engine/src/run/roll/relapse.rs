@@ -7,7 +7,7 @@ use super::Roll;
 use super::recheck::{POLL_INTERVAL, READ_TIMEOUT, ResumeCheck, read_applications};
 use super::schedule::Scheduling;
 use crate::check::gate::DetailCache;
-use crate::step::workload_recovery::relapse::{Reach, Relapses, is_accepted};
+use crate::step::checks::workload_recovery::relapse::{Reach, Relapses, is_accepted};
 use pitstop_backend::clock::now;
 use pitstop_domain::cluster::apps::Application;
 use pitstop_domain::run::policy::{Attendance, Trigger};

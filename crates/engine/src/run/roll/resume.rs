@@ -141,7 +141,7 @@ pub(super) fn node_run_outcome(view: &RunView, message: String) -> Outcome {
     // A roll shows no step of a node, and must still state what was not tested.
     let verification = view.steps.iter().filter(|step| step.step.kind == StepKind::Verify);
     let network = verification.flat_map(|step| &step.gates).find(|gate| gate.name == GateId::PodNetwork);
-    let message = message + &prefixed("; ", network.map(crate::step::pod_network::describe));
+    let message = message + &prefixed("; ", network.map(crate::step::checks::pod_network::describe));
 
     let is_service = |step: &StepView| {
         matches!(step.step.kind, StepKind::Reboot | StepKind::Command | StepKind::Kubeadm) && !step.is_undo

@@ -4,7 +4,7 @@ use super::postponed::describe_postponed;
 use super::{Ending, Pod};
 use crate::run::driver::Run;
 use crate::session::Attendant;
-use crate::step::own_node::has_vacated;
+use crate::step::node::own_node::has_vacated;
 use crate::store::remote_runs;
 use pitstop_domain::run::policy::StopCause;
 use pitstop_domain::run::result::Departure;

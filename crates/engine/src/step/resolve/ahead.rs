@@ -2,9 +2,9 @@
 //! pods.
 
 use super::access::analyze_for_user;
-use super::temporary::ensure_intact;
 use super::{load_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
+use crate::step::edit::temporary::ensure_intact;
 use pitstop_backend::Cluster;
 use pitstop_domain::base::text::abbreviate;
 use pitstop_domain::base::time::format_duration;

@@ -3,7 +3,7 @@
 use super::wait::{PodState, Wait};
 use super::{WAIT_TIMEOUT, planned_resolution};
 use crate::context::{StepContext, StepResult};
-use crate::step::eviction::{self, Removal, Selection};
+use crate::step::drain::eviction::{self, Removal, Selection};
 use pitstop_domain::remedy::PodToMove;
 use pitstop_domain::{Failure, Outcome};
 use std::time::Duration;

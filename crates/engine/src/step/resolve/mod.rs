@@ -11,35 +11,30 @@ mod eviction;
 mod failures;
 mod later;
 mod out_of_service;
-mod ownership;
 mod queue;
 mod read;
 mod recheck;
-mod record;
 mod recovery;
 mod relax;
 pub mod remote;
 mod restart;
-pub(crate) mod rollout;
-pub(crate) mod scale;
 mod skip_node;
 mod surge;
-mod temporary;
 mod wait;
 mod waiting_drains;
 
+pub use crate::step::edit::temporary::revert;
 pub use ahead::diagnose_ahead;
 pub use failures::note_recent_failures;
 pub use read::{fetch_budget_facts, list_blocks, list_possible_blocks};
-pub(crate) use record::renewing;
 pub(crate) use recovery::await_recovery;
 pub use skip_node::restrict_skips;
 pub(crate) use skip_node::skip_node;
-pub use temporary::revert;
 pub use waiting_drains::WaitingDrains;
 
+use super::edit::record::renewing;
 use crate::context::{StepContext, StepResult};
-use crate::step::eviction::Removal;
+use crate::step::drain::eviction::Removal;
 use access::analyze_for_user;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -115,7 +110,7 @@ pub(crate) async fn diagnose(ctx: &StepContext) -> StepResult {
     recovery::record_baseline(ctx, &facts).await?;
     if remedy == Remedy::DisableEviction {
         // It removes the pods of other applications too.
-        super::workload_recovery::record_service_baseline(ctx, ctx.node()?).boxed().await?;
+        super::checks::workload_recovery::record_service_baseline(ctx, ctx.node()?).boxed().await?;
     }
     if !analysis.is_blocked {
         return Ok(Outcome::Done(analysis.summary));
@@ -181,16 +176,16 @@ async fn apply_and_revert(ctx: &StepContext) -> StepResult {
     let resolution = planned_resolution(ctx)?;
     if let Some(change) = surge::find_active(ctx).boxed().await {
         let result = with_remedy_timeout(ctx, surge::resume(ctx, &change).boxed()).await;
-        return temporary::revert_all(ctx, result).await;
+        return crate::step::edit::temporary::revert_all(ctx, result).await;
     }
     if let Some(change) = restart::find_active(ctx).boxed().await? {
         let result = with_remedy_timeout(ctx, restart::finish(ctx, &change).boxed()).await;
-        return temporary::revert_all(ctx, result).await;
+        return crate::step::edit::temporary::revert_all(ctx, result).await;
     }
 
     // Revert the changes of an earlier attempt first. Each change records the original value, so a second one
     // stacked on top could not be reverted.
-    temporary::revert_all(ctx, Ok(Outcome::Done(String::new()))).await?;
+    crate::step::edit::temporary::revert_all(ctx, Ok(Outcome::Done(String::new()))).await?;
     crate::step::resolve::remote::announce_remedy(ctx).boxed().await?;
     queue::wait_for_earlier_remedies(ctx).boxed().await?;
 
@@ -200,7 +195,7 @@ async fn apply_and_revert(ctx: &StepContext) -> StepResult {
         if changes_budget { Some(ctx.backends().reserved.reserve(&resolution.budget).await) } else { None };
     let result = with_remedy_timeout(ctx, apply_remedy(ctx, resolution.remedy).boxed()).await;
     // Revert temporary changes regardless of the result.
-    temporary::revert_all(ctx, result).await
+    crate::step::edit::temporary::revert_all(ctx, result).await
 }
 
 async fn apply_remedy(ctx: &StepContext, remedy: Remedy) -> StepResult {

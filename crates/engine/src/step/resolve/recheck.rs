@@ -37,7 +37,7 @@ pub(super) async fn ensure_consent(ctx: &StepContext, analysis: &Analysis) -> Re
 pub(super) async fn before_change(ctx: &StepContext, targets: &[PodToMove]) -> Result<Analysis, Failure> {
     let resolution = planned_resolution(ctx)?;
     if resolution.needs_health_checks() {
-        crate::step::health::ensure_recent_pass(ctx).boxed().await?;
+        crate::step::checks::health::ensure_recent_pass(ctx).boxed().await?;
     }
 
     let mut facts = inspect(ctx, targets).await?;

@@ -3,7 +3,7 @@
 use super::wait::{Wait, until_gone};
 use super::{fetch_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
-use crate::step::workload_recovery;
+use crate::step::checks::workload_recovery;
 use futures::FutureExt;
 use pitstop_domain::base::text::{abbreviate, prefixed};
 use pitstop_domain::cluster::apps::{AppBefore, Application, group_by_app, recovery_timeout};

@@ -1,9 +1,10 @@
 //! Remedies that temporarily relax a PDB, either for a single eviction or for pods that are not Ready. The
 //! original spec is restored right afterwards.
 
-use super::{eviction, fetch_facts, planned_resolution, recheck, temporary};
+use super::{eviction, fetch_facts, planned_resolution, recheck};
 use crate::context::{StepContext, StepResult};
-use crate::step::eviction::Removal;
+use crate::step::drain::eviction::Removal;
+use crate::step::edit::temporary;
 use pitstop_backend::kube::BudgetDetail;
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::remedy::PodToMove;

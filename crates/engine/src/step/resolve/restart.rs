@@ -1,11 +1,12 @@
 //! The restart remedy, which has a Deployment replace all of its pods. A rollout that does not complete is
 //! rolled back.
 
-use super::rollout::{fetch, start};
 use super::surge::target_workload;
 use super::wait::{self, Wait};
-use super::{WAIT_TIMEOUT, fetch_facts, ownership, planned_resolution};
+use super::{WAIT_TIMEOUT, fetch_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
+use crate::step::edit::ownership;
+use crate::step::edit::rollout::{fetch, start};
 use pitstop_domain::cluster::temporary_change::ObjectKey;
 use pitstop_domain::remedy::facts::Workload;
 use pitstop_domain::{Failure, Outcome, TemporaryChange};

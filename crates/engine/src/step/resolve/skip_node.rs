@@ -3,7 +3,7 @@
 
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Settings;
-use crate::step::cordon;
+use crate::step::drain::cordon;
 use crate::store::journal;
 use pitstop_domain::remedy::ownership::foreign_cordon;
 use pitstop_domain::remedy::{Condition, Met};

@@ -1,11 +1,11 @@
 //! The surge remedy, which scales the owner up or raises its autoscaler's minimum, evicts the targets and
 //! scales back down.
 
-use super::temporary::ensure_intact;
 use super::wait::{self, Wait};
 use super::{WAIT_TIMEOUT, ahead, eviction, fetch_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
-use crate::step::eviction::Removal;
+use crate::step::drain::eviction::Removal;
+use crate::step::edit::temporary::ensure_intact;
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::remedy::facts::{CoveredPod, Workload};
@@ -31,7 +31,7 @@ pub(super) async fn surge(ctx: &StepContext) -> StepResult {
     let delta = analyze(&facts).offer(Remedy::Surge).and_then(|offer| offer.surge);
     let delta = delta.ok_or_else(|| failure!(Denied, "scaling up would no longer help"))?;
     let node = facts.targets().find_map(|pod| pod.row.node.clone());
-    let temporary = Box::pin(super::scale::raise(ctx, &workload, delta, node)).await?;
+    let temporary = Box::pin(crate::step::edit::scale::raise(ctx, &workload, delta, node)).await?;
     move_targets(ctx, &facts, &temporary).await
 }
 

@@ -1,9 +1,10 @@
 //! The wait that all remedies share. It follows the pod, and fails if the remedy's temporary change is
 //! reverted.
 
-use super::{WAIT_TIMEOUT, fetch_facts, planned_resolution, temporary};
+use super::{WAIT_TIMEOUT, fetch_facts, planned_resolution};
 use crate::check::autoscaling::{is_unschedulable, read_prospects};
 use crate::context::{StepContext, StepResult};
+use crate::step::edit::temporary;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::autoscaler::{NodeWait, NodeWaitState};

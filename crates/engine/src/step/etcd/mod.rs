@@ -1,0 +1,4 @@
+//! What protects etcd before a member goes down.
+
+pub(crate) mod backup;
+pub(crate) mod leader;
