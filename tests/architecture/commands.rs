@@ -23,7 +23,7 @@ const EXEMPT: [(&str, &str); 16] = [
     ("crates/domain/src/run/kinds/reboot.rs", "with pitstop roll NODE..."),
     ("crates/domain/src/health/upgrade/failures.rs", "(pitstop plan replace)"),
     ("crates/domain/src/health/upgrade/failures.rs", "run pitstop check to diagnose"),
-    ("crates/backend/src/kube/api_error.rs", "pitstop runs the plugin without"),
+    ("crates/backend/src/kube/client/api_error.rs", "pitstop runs the plugin without"),
     ("crates/backend/src/host/ssh_config.rs", "ssh -G "),
     ("src/commands/compare/mod.rs", "written by pitstop capture"),
     ("src/config/diagnostics.rs", "pitstop info --sample-config"),

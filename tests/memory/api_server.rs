@@ -1,6 +1,7 @@
 //! Tests for an API server that hangs or has just started, behind a load balancer that only checks the port.
 
-use pitstop::backend::kube::{Cluster, LeaseClaim, observe};
+use pitstop::backend::kube::observe;
+use pitstop::backend::kube::{Cluster, LeaseClaim};
 use pitstop::domain::base::ids::Generation;
 use pitstop::domain::cluster::feed::{Delta, Observation};
 use pitstop::domain::run::config::Policy;

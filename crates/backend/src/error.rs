@@ -1,6 +1,6 @@
 //! The error type shared by all backends. Callers branch on its kind, and its text is only for display.
 
-pub use super::kube::refusal::RefusalClass;
+pub use crate::kube::write::refusal::RefusalClass;
 use pitstop_domain::base::text::sanitize;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, LoginFailure};

@@ -7,7 +7,7 @@ mod pack;
 mod timing;
 
 use super::connect;
-use crate::backend::kube::extract::{EVENT_SOURCE, Extracted, ListSource, POD_SOURCE, SOURCES};
+use crate::backend::kube::read::extract::{EVENT_SOURCE, Extracted, ListSource, POD_SOURCE, SOURCES};
 use crate::backend::state_file::write_atomic;
 use crate::backend::{Cluster, clock};
 use crate::cli::GlobalFlags;

@@ -3,7 +3,8 @@
 
 use super::fixture::{WAIT_TIMEOUT, report_unchecked, with_fixture};
 use futures::StreamExt as _;
-use pitstop::backend::kube::{Eviction, observe};
+use pitstop::backend::kube::Eviction;
+use pitstop::backend::kube::observe;
 use pitstop::domain::base::ids::Generation;
 use pitstop::domain::cluster::feed::{Delta, Liveness, Observation};
 use pitstop::domain::run::kinds::Kind;

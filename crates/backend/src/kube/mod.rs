@@ -3,116 +3,42 @@
 //! `Cluster` is a cheap handle to one cluster. Every method that modifies it takes a `Permit` and checks it.
 //! A write is only resent if that is harmless: it has a UID or resource version precondition, or it failed
 //! with a conflict (409) and is still valid after reading the object again.
-//!
-//! The main modules are:
-//!
-//! - `connect`: loading the kubeconfig
-//! - `endpoints`: choosing an API server
-//! - `request` and `api_error`: requests and their errors
-//! - `rows`: converting objects to rows
-//! - `watch` and `observe`: following changes
-//! - `cordon`, `evict` and `refusal`: draining
-//! - `owners` and `temporary`: diagnosing and remedying blocked evictions
-//! - `lease`: the maintenance lock
-//! - `access`: permission checks
 
-mod access;
-mod address;
-mod admission;
-mod api_error;
-mod autoscalers;
-mod backups;
-mod balancer;
-mod body;
-mod brakes;
-mod cache;
-mod connect;
-mod control_plane;
-mod cordon;
-mod custom;
-mod daemonsets;
-mod denial;
-mod describe;
-mod diagnostics;
-mod endpoints;
-mod events;
-mod evict;
-mod exec;
-pub mod extract;
-mod hazards;
-mod health;
-mod hedge;
-mod host_paths;
-mod host_pod;
-mod identity;
-mod inspect;
-mod job_config;
-mod jobs;
-mod journal_copies;
-mod kured;
-mod lease;
-mod list;
-mod load_balancers;
-mod manifest;
-mod node_status;
-mod observe;
-mod other_tools;
-mod outage_memory;
-mod owners;
-mod pod_addresses;
-mod pods;
-mod port_forward;
-mod probe;
-mod reboot_need;
-mod reboot_request;
-pub mod refusal;
-mod removal;
-mod request;
-mod restarts;
-mod run_status;
-mod service;
-mod shapes;
-mod sizes;
-mod splitter;
-mod survey;
-mod taint;
-mod temporary;
-mod transport;
-mod usage;
-mod versions;
-mod watch;
-mod watchdog;
+mod client;
+mod display;
+mod own;
+pub mod read;
+pub mod write;
 
-#[cfg(test)]
-mod testing;
-
-pub use connect::{
+pub use client::connect::{
     KubeconfigNames, KubeconfigOverrides, LoginEvent, UNNAMED_CONTEXT, capture_plugin_output, command_target,
     kubeconfig_names, observe_logins,
 };
-pub(crate) use connect::{TokenRelay, read_kubeconfig_document};
-pub use endpoints::ServerReadiness;
-pub use evict::SentDryRuns;
-pub(crate) use exec::{ExecFrame, ExecStream};
-pub use hazards::MAX_INSPECTED_OWNERS;
-pub use host_pod::{HostPodIdentity, HostPodOptions, HostPodStatus};
-pub use inspect::LogRequest;
-pub use jobs::{JobKey, NodeImage};
-pub use journal_copies::JournalCopies;
-pub use node_status::{MaintenanceState, NodeEvent};
-pub use observe::observe;
-pub use owners::BudgetDetail;
+pub(crate) use client::connect::{TokenRelay, read_kubeconfig_document};
+pub use client::endpoints::ServerReadiness;
+pub(crate) use client::exec::{ExecFrame, ExecStream};
+pub(crate) use client::service::MAX_SERVICE_BYTES;
+pub use display::inspect::LogRequest;
+pub use display::observe::observe;
+pub use own::host_pod::{HostPodIdentity, HostPodOptions, HostPodStatus};
+pub use own::jobs::{JobKey, NodeImage};
+pub use own::journal_copies::JournalCopies;
+pub use own::run_status::StatusObject;
 pub use pitstop_rows::Attachment;
-pub use refusal::RefusalClass;
-pub use run_status::StatusObject;
-pub(crate) use service::MAX_SERVICE_BYTES;
-pub use survey::{NotReadyCount, ReadyEndpoint};
-pub use temporary::{AutoscalerMinimum, ScaleObject};
+pub use read::hazards::MAX_INSPECTED_OWNERS;
+pub use read::owners::BudgetDetail;
+pub use read::survey::{NotReadyCount, ReadyEndpoint};
+pub use write::evict::SentDryRuns;
+pub use write::node_status::{MaintenanceState, NodeEvent};
+pub use write::refusal::RefusalClass;
+pub use write::temporary::{AutoscalerMinimum, ScaleObject};
 
 use crate::local::{LocalCommand, RunKubeconfig, Subject};
 use crate::{Error, Result};
-use api_error::ClientIdentity;
-use endpoints::{Route, Routes};
+use client::api_error::ClientIdentity;
+use client::endpoints::{Route, Routes};
+use client::request::{core_path, node_path};
+use client::watch::ListScope;
 use futures::stream::BoxStream;
 use pitstop_domain::cluster::job::JobRow;
 use pitstop_domain::cluster::scheduling::SlotRow;
@@ -122,7 +48,6 @@ use pitstop_domain::{
 };
 use pitstop_rows as rows;
 use pitstop_rows::{BudgetWire, HeartbeatWire, NodeWire, PodWire, Wire as _};
-use request::{core_path, node_path};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -130,7 +55,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
-use watch::ListScope;
 
 /// Converts a Node object to a row. Returns `None` if it is malformed.
 pub fn node_row(object: &serde_json::Value) -> Option<NodeRow> {
@@ -186,7 +110,7 @@ pub struct Cluster {
     /// Weak, so that a handle that outlives its run keeps no credentials on disk.
     run_kubeconfig: Weak<RunKubeconfig>,
     sent_dry_runs: Option<SentDryRuns>,
-    address: Arc<address::ClusterAddress>,
+    address: Arc<client::address::ClusterAddress>,
     /// The UID of `kube-system` as it was last read, or empty if that is not permitted.
     uid: Arc<parking_lot::Mutex<Option<String>>>,
 }
@@ -196,9 +120,9 @@ struct ClusterInner {
     identity: ClientIdentity,
     request_timeout: Option<Duration>,
     read_only: bool,
-    cache: cache::ListCache,
-    auth_errors: hedge::AuthErrorState,
-    outages: outage_memory::OutageMemory,
+    cache: client::cache::ListCache,
+    auth_errors: client::hedge::AuthErrorState,
+    outages: client::outage_memory::OutageMemory,
     /// Whether its responses correct the process's clock.
     sets_clock: AtomicBool,
 }
@@ -457,7 +381,7 @@ impl Cluster {
 
     /// Fetches a node, with the later of its status and Lease heartbeats.
     pub async fn fetch_node(&self, name: &NodeName) -> Result<NodeRow> {
-        let lease = format!("{}/{name}", lease::leases_path(lease::NODE_LEASE_NAMESPACE));
+        let lease = format!("{}/{name}", own::lease::leases_path(own::lease::NODE_LEASE_NAMESPACE));
         let heartbeat = self.get::<HeartbeatWire>("read the Lease of node", name, lease);
         let (row, heartbeat) = futures::join!(self.fetch_node_object(name), heartbeat);
         let mut row = row?;
@@ -480,13 +404,14 @@ impl Cluster {
     pub async fn list_budgets(&self) -> Result<Vec<BudgetRow>> {
         let started = Instant::now();
         let (rows, version) = self.inner.list::<BudgetWire>(&budgets_scope()).await?;
-        self.inner.cache.budgets.set(started, cache::cacheable(&rows).map(|rows| (rows, version)));
+        self.inner.cache.budgets.set(started, client::cache::cacheable(&rows).map(|rows| (rows, version)));
         Ok(rows)
     }
 
     /// Lists the PDBs in a namespace.
     pub async fn list_budgets_in_namespace(&self, namespace: &str) -> Result<Vec<BudgetRow>> {
-        let path = request::path(&["apis", "policy", "v1", "namespaces", namespace, "poddisruptionbudgets"]);
+        let path =
+            client::request::path(&["apis", "policy", "v1", "namespaces", namespace, "poddisruptionbudgets"]);
         Ok(self.inner.list::<BudgetWire>(&ListScope { path, ..budgets_scope() }).await?.0)
     }
 
@@ -528,28 +453,28 @@ impl Cluster {
     /// Watches the pods bound to a node. A dead connection is detected within 25 seconds.
     pub fn watch_node_pods(&self, node: &NodeName) -> WatchStream<PodRow> {
         let scope = pods_scope().with_short_timeouts().fields(format!("spec.nodeName={node}"));
-        watch::spawn_watcher::<PodWire>(&self.inner, scope, None)
+        client::watch::spawn_watcher::<PodWire>(&self.inner, scope, None)
     }
 
     /// Watches all pods, resuming from a recently cached list if there is one. A dead connection is detected
     /// within 25 seconds.
     pub fn watch_pods(&self) -> WatchStream<PodRow> {
         let start = self.inner.cache.take_pods();
-        watch::spawn_watcher::<PodWire>(&self.inner, pods_scope().with_short_timeouts(), start)
+        client::watch::spawn_watcher::<PodWire>(&self.inner, pods_scope().with_short_timeouts(), start)
     }
 
     /// Watches all PDBs, resuming from a recently cached list if there is one. A dead connection is detected
     /// within 25 seconds.
     pub fn watch_budgets(&self) -> WatchStream<BudgetRow> {
         let start = self.inner.cache.budgets.take();
-        watch::spawn_watcher::<BudgetWire>(&self.inner, budgets_scope().with_short_timeouts(), start)
+        client::watch::spawn_watcher::<BudgetWire>(&self.inner, budgets_scope().with_short_timeouts(), start)
     }
 
     /// Watches one node, resuming from the result of a cordon that just completed. A dead connection is
     /// detected within 25 seconds.
     pub fn watch_node(&self, node: &NodeName) -> WatchStream<NodeRow> {
         let scope = nodes_scope().with_short_timeouts().fields(format!("metadata.name={node}"));
-        watch::spawn_watcher::<NodeWire>(&self.inner, scope, self.inner.cache.take_node(node))
+        client::watch::spawn_watcher::<NodeWire>(&self.inner, scope, self.inner.cache.take_node(node))
     }
 }
 
@@ -558,7 +483,11 @@ fn nodes_scope() -> ListScope {
 }
 
 fn node_leases_scope() -> ListScope {
-    ListScope::new("list node leases", "watch node leases", lease::leases_path(lease::NODE_LEASE_NAMESPACE))
+    ListScope::new(
+        "list node leases",
+        "watch node leases",
+        own::lease::leases_path(own::lease::NODE_LEASE_NAMESPACE),
+    )
 }
 
 fn pods_scope() -> ListScope {
