@@ -24,7 +24,7 @@ const EXEMPT: [(&str, &str); 16] = [
     ("crates/domain/src/health/upgrade/failures.rs", "(pitstop plan replace)"),
     ("crates/domain/src/health/upgrade/failures.rs", "run pitstop check to diagnose"),
     ("crates/backend/src/kube/client/api_error.rs", "pitstop runs the plugin without"),
-    ("crates/backend/src/host/ssh_config.rs", "ssh -G "),
+    ("crates/backend/src/host/ssh/ssh_config.rs", "ssh -G "),
     ("src/commands/compare/mod.rs", "written by pitstop capture"),
     ("src/config/diagnostics.rs", "pitstop info --sample-config"),
     ("crates/console/src", "kubectl debug"),
