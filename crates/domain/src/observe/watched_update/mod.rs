@@ -28,85 +28,42 @@
 //!
 //! `observe` advances the parts. `StallFinder`, `Estimator` and `Ending` judge them without changing them.
 
-mod ahead;
-mod announcements;
-mod applications;
-mod baseline;
+mod account;
 mod batching;
-mod blame;
-mod change;
-mod components;
-mod configs;
 mod coverage;
-mod deleted_nodes;
-mod describe;
-mod differences;
-mod drain;
-mod drain_stall;
-mod driver;
-mod earlier_cordons;
-mod ending;
-mod estimate;
-mod evidence;
-mod facts;
-mod fleet;
-mod future_cluster;
+mod delays;
+mod extent;
 mod gaps;
-mod homeless;
-mod identity;
-mod markers;
-mod missed;
-mod node_forecasts;
-mod node_health;
+mod harm;
+mod nodes;
 mod observe;
-mod outcome;
-mod pace;
-mod phase;
-mod pod_counts;
-mod queue;
-mod quotes;
-mod replacement;
-mod report;
+mod prediction;
 mod requests;
-mod restarts;
-mod scope;
-mod stall;
-mod stall_log;
-mod standstill;
-mod surge;
-mod target;
-mod timeline;
-mod timings;
-mod tool_pod;
-mod totals;
-mod tracker;
-mod trackers;
-mod workloads;
 
-pub use ahead::ExpectedBlock;
-pub use baseline::describe_down_applications;
+pub use account::describe::format_hour_minute;
+pub use account::outcome::LEADING_FINDINGS;
+pub use account::report::{NodeReport, RoleCount, WatchReport, WatchStatus};
+pub use account::timeline::{Timeline, TimelineEntry, TimelineEvent};
 pub use batching::Batching;
-pub use change::NodeChange;
 pub use coverage::{UnobservedPeriod, Unseen};
-pub use describe::format_hour_minute;
-pub use drain::{BlockingBudget, DrainProgress};
-pub use estimate::Estimate;
-pub use homeless::ExpectedLoss;
-pub use identity::{IdentityChange, NodeIdentity};
-pub use markers::UpdateMarkers;
-pub use outcome::LEADING_FINDINGS;
-pub use pace::UpdatePace;
-pub use phase::{NodePhase, Role};
-pub use pod_counts::{PodCensus, PodCounts};
-pub use queue::Turn;
-pub use quotes::Quote;
-pub use report::{NodeReport, RoleCount, WatchReport, WatchStatus};
-pub use stall::Stall;
-pub use target::{UpdateTarget, WatchArgs};
-pub use timeline::{Timeline, TimelineEntry, TimelineEvent};
-pub use timings::{Timings, UpdateSample};
-pub use tool_pod::FailingToolPod;
-pub use tracker::NodeTracker;
+pub use delays::drain::{BlockingBudget, DrainProgress};
+pub use delays::pace::UpdatePace;
+pub use delays::quotes::Quote;
+pub use delays::stall::Stall;
+pub use delays::tool_pod::FailingToolPod;
+pub use extent::queue::Turn;
+pub use extent::target::{UpdateTarget, WatchArgs};
+pub use harm::baseline::describe_down_applications;
+pub use harm::pod_counts::{PodCensus, PodCounts};
+pub use nodes::change::NodeChange;
+pub use nodes::identity::{IdentityChange, NodeIdentity};
+pub use nodes::markers::UpdateMarkers;
+pub use nodes::phase::{NodePhase, Role};
+pub use nodes::tracker::NodeTracker;
+pub use prediction::ahead::ExpectedBlock;
+pub use prediction::estimate::Estimate;
+pub use prediction::homeless::ExpectedLoss;
+pub use prediction::timings::{Timings, UpdateSample};
 
 use super::block_log::BlockLog;
 use crate::base::ids::{BudgetKey, NodeName, RunId};
@@ -120,21 +77,21 @@ use crate::health::checklist::ComponentSpec;
 use crate::health::closing::{Fault, Surveys};
 use crate::observe::impact::{AppOutage, AppRecord, NodeOutage};
 use crate::remedy::PendingNodes;
-use ahead::Outlook;
-use applications::Applications;
+use account::ending::Ending;
 use coverage::Coverage;
-use deleted_nodes::DeletedNodes;
-use driver::Driver;
-use ending::Ending;
-use estimate::Estimator;
-use facts::Facts;
-use fleet::Fleet;
-use node_health::NodeHealthLog;
-use quotes::Quotes;
-use scope::Scope;
+use delays::quotes::Quotes;
+use delays::stall::StallFinder;
+use delays::stall_log::ReportedStall;
+use extent::driver::Driver;
+use extent::facts::Facts;
+use extent::fleet::Fleet;
+use extent::scope::Scope;
+use harm::applications::Applications;
+use nodes::deleted_nodes::DeletedNodes;
+use nodes::node_health::NodeHealthLog;
+use prediction::ahead::Outlook;
+use prediction::estimate::Estimator;
 use serde::{Deserialize, Serialize};
-use stall::StallFinder;
-use stall_log::ReportedStall;
 use std::time::Duration;
 
 /// The start of the ID of every watched update. No kind of run has this name.
@@ -292,7 +249,7 @@ impl WatchedUpdate {
 
     /// Returns the pending nodes, next first.
     pub fn queue(&self, now: Stamp) -> Vec<Turn<'_>> {
-        queue::pending_nodes(&self.fleet, &self.timings, now)
+        extent::queue::pending_nodes(&self.fleet, &self.timings, now)
     }
 
     /// Returns the completed and total node counts for each role that has nodes.
@@ -379,7 +336,7 @@ impl WatchedUpdate {
     pub fn closing_doubt(&self, now: Stamp) -> Option<&str> {
         let (at, doubt) = self.surveys.rejection()?;
         // This includes the next attempt.
-        (now.since(*at) < ending::OBSERVATION * 2).then_some(doubt)
+        (now.since(*at) < account::ending::OBSERVATION * 2).then_some(doubt)
     }
 
     /// Returns whether a copy from `saved`, when the timeline had that many `entries`, is outdated. A lasting
@@ -419,12 +376,12 @@ impl WatchedUpdate {
 
     /// Returns the pace of the update at `now`.
     pub fn pace(&self, now: Stamp) -> UpdatePace {
-        pace::pace(self, now)
+        delays::pace::pace(self, now)
     }
 
     /// Returns for how long nodes have been pending with none in progress, if that is more than a short pause.
     pub fn idle_for(&self, now: Stamp) -> Option<Duration> {
-        pace::idle_for(self, now)
+        delays::pace::idle_for(self, now)
     }
 
     /// Returns all stalls, worst first.

@@ -1,20 +1,20 @@
 //! Advances the state of a rolling update by comparing each observation of the cluster with the previous one.
 
-use super::blame::UpdateWork;
-use super::configs::ConfigState;
-use super::ending::Ending;
-use super::facts::Facts;
-use super::missed::MissedPeriod;
-use super::phase::NodePhase;
-use super::replacement::NodeSync;
-use super::stall_log::{self, ReportedStall};
-use super::timeline::{Entries, TimelineEntry, TimelineEvent};
-use super::timings::Timings;
-use super::tracker::NodeTracker;
-use super::{
-    ObserveContext, UpdateEnd, UpdateStage, UpdateTarget, WatchedUpdate, earlier_cordons, scope, standstill,
-    surge,
-};
+use super::account::ending::Ending;
+use super::account::timeline::{Entries, TimelineEntry, TimelineEvent};
+use super::delays::stall_log::{self, ReportedStall};
+use super::delays::standstill;
+use super::extent::facts::Facts;
+use super::extent::missed::MissedPeriod;
+use super::extent::scope;
+use super::harm::blame::UpdateWork;
+use super::nodes::configs::ConfigState;
+use super::nodes::phase::NodePhase;
+use super::nodes::replacement::NodeSync;
+use super::nodes::tracker::NodeTracker;
+use super::nodes::{earlier_cordons, surge};
+use super::prediction::timings::Timings;
+use super::{ObserveContext, UpdateEnd, UpdateStage, UpdateTarget, WatchedUpdate};
 use crate::base::ids::NodeName;
 use crate::base::text::pluralize;
 use crate::base::time::{Stamp, format_duration};
@@ -317,7 +317,7 @@ impl WatchedUpdate {
 
         self.timings = Timings::default();
         self.reported_stall = ReportedStall::default();
-        *self.quotes = super::quotes::Quotes::default();
+        *self.quotes = super::delays::quotes::Quotes::default();
         self.fleet.has_surge_evidence = false;
         self.fleet.tracks.retain(|_, track| !track.is_retired);
 

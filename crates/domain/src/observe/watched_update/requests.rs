@@ -1,6 +1,6 @@
 //! What a front end reads for a watched update besides the cluster's tables, and when.
 
-use super::quotes::Quotes;
+use super::delays::quotes::Quotes;
 use super::{Batching, WatchedUpdate};
 use crate::base::ids::NodeName;
 use crate::base::time::Stamp;
