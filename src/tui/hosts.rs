@@ -3,7 +3,7 @@
 
 use crate::backend::{Bmc, Cluster, Hosts};
 use crate::console::Msg;
-use crate::domain::cluster::power::PowerReading;
+use crate::domain::cluster::host::power::PowerReading;
 use crate::domain::{Failure, FailureKind, Generation, NodeName, NodeRow, SshPrompt, UnknownHost};
 use crate::engine::needed::query_host;
 use futures::{StreamExt, stream};

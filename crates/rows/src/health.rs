@@ -2,7 +2,7 @@
 
 use crate::{Meta, NodeWire, Wire, sanitize_owned};
 use pitstop_domain::Text;
-use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::health::record::WorkloadHealth;
 use pitstop_domain::observe::impact::{NodeReadiness, WorkloadStatus};
 use serde::Deserialize;

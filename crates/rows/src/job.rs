@@ -1,7 +1,7 @@
 //! Converts Jobs to rows.
 
 use crate::{Meta, Wire, WireCondition, nullable, sanitize_owned};
-use pitstop_domain::cluster::job::{CronRun, FailureAction, FailureMatch, FailureRule, JobRow};
+use pitstop_domain::cluster::workload::job::{CronRun, FailureAction, FailureMatch, FailureRule, JobRow};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 

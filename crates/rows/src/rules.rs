@@ -7,10 +7,10 @@ use pitstop_domain::Labels;
 use pitstop_domain::base::ids::Text;
 use pitstop_domain::base::selector::Selector;
 use pitstop_domain::base::shared::Shared;
-use pitstop_domain::cluster::daemon_set::DaemonPlacement;
 use pitstop_domain::cluster::scheduling::{
     NodeTerm, PodTerm, SchedulingRules, Spread, Toleration, UnreachableToleration,
 };
+use pitstop_domain::cluster::workload::daemon_set::DaemonPlacement;
 use serde::Deserialize;
 
 /// Tolerations that admission adds to every pod. They do not affect where it can be scheduled.

@@ -2,7 +2,7 @@
 
 use crate::rules::TermsWire;
 use crate::{Meta, Wire, nullable, sanitize_owned};
-use pitstop_domain::cluster::host_volume::HostVolume;
+use pitstop_domain::cluster::host::volume::HostVolume;
 use pitstop_domain::cluster::scheduling::VolumeRow;
 use serde::Deserialize;
 use serde::de::IgnoredAny;

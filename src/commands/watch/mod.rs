@@ -31,7 +31,7 @@ use crate::backend::clock::{self, now};
 use crate::backend::kube::observe;
 use crate::cli::{GlobalFlags, Output, StartTime};
 use crate::domain::base::text::join;
-use crate::domain::cluster::workload_rollout::WorkloadRollouts;
+use crate::domain::cluster::workload::rollout::WorkloadRollouts;
 use crate::domain::health::closing::FaultKind;
 use crate::domain::health::probe::suggest_longer_interval;
 use crate::domain::observe::timing::WATCH_LAG;

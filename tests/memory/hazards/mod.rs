@@ -24,7 +24,7 @@ use pitstop::engine::prepare;
 use pitstop::engine::prepare::Readiness;
 use pitstop::engine::{Caller, Prepared};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
-use pitstop::sim::api::webhook::Webhook;
+use pitstop::sim::api::writes::webhook::Webhook;
 use pitstop::sim::store::resources::{
     NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, SECRETS, STATEFUL_SETS,
 };

@@ -12,7 +12,7 @@ use pitstop::domain::base::failure::FailureKind;
 use pitstop::domain::cluster::etcd::HashAgreement;
 use pitstop::domain::cluster::etcd::{EtcdView, MemberHealth};
 use pitstop::domain::cluster::host::Privilege;
-use pitstop::domain::cluster::next_boot::Topic;
+use pitstop::domain::cluster::host::next_boot::Topic;
 use pitstop::domain::cluster::node::NodeRow;
 use pitstop::domain::health::startup::NodeReports;
 use pitstop::domain::run::kinds::Kind;

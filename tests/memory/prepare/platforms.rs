@@ -6,8 +6,8 @@ use futures::FutureExt as _;
 use pitstop::backend::etcd::EtcdOptions;
 use pitstop::backend::{Dialer, Etcd, Stream};
 use pitstop::domain::base::selector;
-use pitstop::domain::cluster::daemon_set::DaemonPlacement;
 use pitstop::domain::cluster::scheduling::Toleration;
+use pitstop::domain::cluster::workload::daemon_set::DaemonPlacement;
 use pitstop::domain::health::checklist::{ComponentSpec, ExpectedCount};
 use pitstop::domain::{
     Gate, GateId, Kind, Outcome, Policy, Request, RollAction, RunChange, RunState, RunView, StepKind,

@@ -9,7 +9,7 @@ use pitstop::backend::error::Error;
 use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
 use pitstop::domain::base::failure::FailureKind;
 use pitstop::domain::base::ids::NodeName;
-use pitstop::domain::cluster::power::{NextBoot, PowerState};
+use pitstop::domain::cluster::host::power::{NextBoot, PowerState};
 use pitstop::domain::run::guard::{Confirmation, GuardInput, Permit, Request, grant};
 use pitstop::domain::run::kinds::Kind;
 use pitstop_testkit::rows;

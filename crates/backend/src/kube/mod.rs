@@ -40,9 +40,9 @@ use client::endpoints::{Route, Routes};
 use client::request::{core_path, node_path};
 use client::watch::ListScope;
 use futures::stream::BoxStream;
-use pitstop_domain::cluster::job::JobRow;
 use pitstop_domain::cluster::scheduling::SlotRow;
 use pitstop_domain::cluster::state::infer_control_plane_roles;
+use pitstop_domain::cluster::workload::job::JobRow;
 use pitstop_domain::{
     BudgetRow, CommandTarget, Delta, LeaseRow, NodeName, NodeRow, PodRow, RunId, Stamp, VolumeRow,
 };
@@ -431,7 +431,7 @@ impl Cluster {
     }
 
     /// Lists the `local` and `hostPath` PersistentVolumes.
-    pub async fn list_host_volumes(&self) -> Result<Vec<pitstop_domain::cluster::host_volume::HostVolume>> {
+    pub async fn list_host_volumes(&self) -> Result<Vec<pitstop_domain::cluster::host::volume::HostVolume>> {
         Ok(self.inner.list::<rows::HostVolumeWire>(&volumes_scope()).await?.0)
     }
 

@@ -5,7 +5,7 @@ use super::{Machine, PowerAction, Protocol};
 use crate::process::{self, ProcessError};
 use crate::{Error, Result};
 use pitstop_domain::base::text::sanitize;
-use pitstop_domain::cluster::power::PowerState;
+use pitstop_domain::cluster::host::power::PowerState;
 use pitstop_domain::{FailureKind, NextBoot};
 use std::process::Output;
 use std::time::Duration;

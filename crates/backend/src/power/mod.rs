@@ -10,7 +10,7 @@ mod tls;
 
 use crate::{Clearance, Error, Result, local};
 use pitstop_domain::base::command::CommandTarget;
-use pitstop_domain::cluster::power::PowerState;
+use pitstop_domain::cluster::host::power::PowerState;
 use pitstop_domain::{Change, FailureKind, NextBoot, NodeName, Permit};
 use std::fmt::{self, Display};
 use std::path::{Path, PathBuf};

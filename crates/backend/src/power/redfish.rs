@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::{Method, Request, StatusCode, header};
 use hyper::body::Bytes;
-use pitstop_domain::cluster::power::PowerState;
+use pitstop_domain::cluster::host::power::PowerState;
 use pitstop_domain::{FailureKind, NextBoot};
 use rustls::pki_types::ServerName;
 use serde_json::{Value, json};

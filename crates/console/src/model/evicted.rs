@@ -3,7 +3,7 @@
 
 use super::Model;
 use pitstop_domain::base::shared::Unstored;
-use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::observe::impact::{AppRecord, ImpactTracker, Loss, Maintenance};
 use pitstop_domain::{ClusterState, NodeName, PodClass, PodKey, PodRow, RunView, Stamp, Text};

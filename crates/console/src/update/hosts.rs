@@ -7,7 +7,7 @@ use crate::dialogs::host_key::host_key_dialog;
 use crate::dialogs::passphrase::PassphraseDialog;
 use crate::model::{Model, UnreachableHost};
 use crate::panes::{self, navigation};
-use pitstop_domain::cluster::power::PowerReading;
+use pitstop_domain::cluster::host::power::PowerReading;
 use pitstop_domain::{Failure, HostFacts, Level, NodeName, RunCommand, SshPrompt};
 use std::time::Duration;
 

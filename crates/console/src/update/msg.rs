@@ -9,7 +9,7 @@ use crate::pages::fetch::{Content, FetchRequest};
 use pitstop_domain::base::text::{capitalize, join};
 use pitstop_domain::cluster::detail::PodDetail;
 use pitstop_domain::cluster::host::RebootNeed;
-use pitstop_domain::cluster::power::PowerReading;
+use pitstop_domain::cluster::host::power::PowerReading;
 use pitstop_domain::cluster::usage::UsageReading;
 use pitstop_domain::forecast::drain::DrainObstacles;
 use pitstop_domain::health::finding::Finding;

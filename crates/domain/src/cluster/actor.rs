@@ -1,7 +1,7 @@
 //! Other tools and components that act on the cluster, as seen through their API objects.
 
-use super::daemon_set::DaemonPlacement;
 use super::pod::PodRow;
+use super::workload::daemon_set::DaemonPlacement;
 use crate::base::ids::NodeName;
 use crate::base::time::Stamp;
 use serde::{Deserialize, Serialize};

@@ -2,11 +2,11 @@
 
 use super::autoscaler::Autoscaling;
 use super::budget::BudgetRow;
-use super::job::JobRow;
 use super::lock::LeaseRow;
 use super::node::NodeRow;
 use super::pod::PodRow;
 use super::scheduling::{SlotRow, VolumeRow};
+use super::workload::job::JobRow;
 use crate::base::failure::Failure;
 use crate::base::ids::NodeName;
 use crate::base::log::LogLine;

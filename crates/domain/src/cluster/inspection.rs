@@ -1,9 +1,9 @@
 //! What the API server reports about pods' owners, references, quotas and admission.
 
 use super::pod::PodRow;
-pub use super::scaling::Scaling;
 use super::scheduling::{NamespaceLabels, ResourceAmounts};
 use super::webhook_cycle::{AwaitedWebhook, WebhookCycle};
+pub use super::workload::scaling::Scaling;
 use crate::base::ids::{PodKey, Text};
 use crate::base::selector::Selector;
 use crate::base::table::Table;

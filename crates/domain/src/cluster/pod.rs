@@ -1,7 +1,7 @@
 //! The compact representation of a pod used for counting, classification and forecasts.
 
-use super::crash::Crash;
 use super::scheduling::{ResourceAmounts, SchedulingRules, UnreachableToleration};
+use super::workload::crash::Crash;
 use crate::base::ids::{NodeName, PodKey, Text};
 use crate::base::labels::Labels;
 use crate::base::shared::Shared;

@@ -4,9 +4,9 @@
 //! follows its rulings. A pod that `--surge` protects never gets here.
 
 use crate::base::ids::NodeName;
-use crate::cluster::apps::Application;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::cluster::workload::apps::Application;
 use crate::forecast::options::DrainOptions;
 use serde::{Deserialize, Serialize};
 

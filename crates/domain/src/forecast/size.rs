@@ -1,7 +1,7 @@
 //! Computes the smallest surge, or the smallest PDB change, that allows one eviction.
 
 use crate::cluster::budget::{Amount, BudgetConstraint};
-use crate::cluster::scaling::MAX_SURGE;
+use crate::cluster::workload::scaling::MAX_SURGE;
 
 /// Computes `desiredHealthy` for `pods` replicas as `disruption.go` does. Percentages round up for both
 /// fields.

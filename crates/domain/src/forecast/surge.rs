@@ -6,10 +6,10 @@ use super::drain::persistent_claims;
 use super::options::DrainOptions;
 use super::size::extra_pods;
 use crate::base::ids::NodeName;
-use crate::cluster::apps::Application;
 use crate::cluster::pod::PodRow;
-use crate::cluster::scaling::{Scaling, SurgeMethod};
 use crate::cluster::state::ClusterState;
+use crate::cluster::workload::apps::Application;
+use crate::cluster::workload::scaling::{Scaling, SurgeMethod};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

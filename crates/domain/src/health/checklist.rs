@@ -311,7 +311,7 @@ mod tests {
             priority_class: String::new(),
             app: String::new(),
             desired: Some(desired),
-            placement: crate::cluster::daemon_set::DaemonPlacement::default(),
+            placement: crate::cluster::workload::daemon_set::DaemonPlacement::default(),
         }
     }
 

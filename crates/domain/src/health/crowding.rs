@@ -2,10 +2,10 @@
 //! a roll, so the loss of that node would take them down.
 
 use crate::base::text::{abbreviate, join};
-use crate::cluster::apps::{AppPods, Application, group_by_app};
 use crate::cluster::node::NodeRow;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::cluster::workload::apps::{AppPods, Application, group_by_app};
 use crate::cmd;
 use crate::forecast::placement::is_meant_for;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,7 @@
 use super::record::{Health, ServiceHealth, ServiceKey, Trend};
 use crate::base::ids::Text;
 use crate::base::labels::Labels;
-use crate::cluster::apps::{AppPods, Application};
+use crate::cluster::workload::apps::{AppPods, Application};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -138,8 +138,8 @@ mod tests {
 
     #[test]
     fn only_a_new_workload_makes_up_for_the_endpoints_of_another() {
-        use crate::cluster::apps::group_by_app;
         use crate::cluster::pod::{PodRow, sample_of};
+        use crate::cluster::workload::apps::group_by_app;
 
         // A pod's letter is its workload. All pods are endpoints, and the run has touched `a` and `b`.
         let pods = |names: &str| -> Vec<PodRow> {

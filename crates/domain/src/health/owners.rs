@@ -8,8 +8,8 @@ use crate::base::offender::Offender;
 use crate::base::shell;
 use crate::base::text::abbreviate;
 use crate::base::time::Stamp;
-use crate::cluster::apps::Application;
 use crate::cluster::owner_status::{Level, OwnerContent, OwnerHealth, OwnerReport, OwnerStatus, Scope};
+use crate::cluster::workload::apps::Application;
 use std::collections::BTreeSet;
 
 const MAX_NAMED: usize = 3;

@@ -5,9 +5,9 @@ use crate::base::ids::{NodeName, Text};
 use crate::base::offender::Offender;
 use crate::base::text::prefixed;
 use crate::base::time::Stamp;
-use crate::cluster::apps::{AppBefore, AppPods, Application, under_replicated};
-use crate::cluster::outlook::has_failed;
 use crate::cluster::pod::PodRow;
+use crate::cluster::workload::apps::{AppBefore, AppPods, Application, under_replicated};
+use crate::cluster::workload::outlook::has_failed;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -228,8 +228,8 @@ impl Suspect {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::apps::group_by_app;
     use crate::cluster::pod::sample;
+    use crate::cluster::workload::apps::group_by_app;
 
     const NOW: Stamp = Stamp(10_000_000);
 

@@ -97,7 +97,7 @@ pub fn facts(demand: BudgetConstraint, replicas: i32) -> BudgetFacts {
         other_budgets: Vec::new(),
         workloads: Ok(vec![deployment(replicas)]),
         owner: None,
-        membership: crate::cluster::member::Membership::default(),
+        membership: crate::cluster::workload::member::Membership::default(),
         evictions: crate::cluster::inspection::EvictionAnswers::default(),
         unready_report: None,
         nodes: Ok(nodes),

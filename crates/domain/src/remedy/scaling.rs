@@ -4,8 +4,8 @@
 use super::facts::{Autoscaler, Strategy, Workload};
 use super::managers::{DeployTool, Ownership};
 use crate::cluster::budget::Amount;
-use crate::cluster::scaling::{CountOwner, Scaling, SurgeMethod};
 use crate::cluster::temporary_change::{EditTrace, TemporaryChange};
+use crate::cluster::workload::scaling::{CountOwner, Scaling, SurgeMethod};
 
 /// The annotation by which a workload asks never to run a second copy.
 pub const NO_SURGE: &str = "pitstop.dev/no-surge";

@@ -1,8 +1,9 @@
 //! Evaluates the checks of one step, both for a run and before it starts.
 
+use super::gate::hosts::patch_access;
 use super::gate::{
     CheckPurpose, DetailCache, GateInput, NextBoots, check_hosts, evaluate_checks, failed_gates,
-    ignore_transient, patch_access,
+    ignore_transient,
 };
 use crate::context::StepContext;
 use crate::context::host_access::{hold_if_ready, reach_etcd};

@@ -3,7 +3,7 @@
 use crate::check::forecast::DrainForecast;
 use crate::setup::settings::{Settings, Timing};
 use crate::step::checks::operator_wait::STEADY_FOR;
-use pitstop_domain::cluster::apps::{Application, group_by_app};
+use pitstop_domain::cluster::workload::apps::{Application, group_by_app};
 use pitstop_domain::forecast::drain::{Forecast, NodeForecast, Replacement};
 use pitstop_domain::forecast::surge::Surge;
 use pitstop_domain::health::owners::OwnerSurvey;

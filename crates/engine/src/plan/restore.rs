@@ -11,7 +11,7 @@ use crate::store::spec::{RunSpec, StoredProbe, details, escape, invalid_copy, wi
 use pitstop_backend::host::Via;
 use pitstop_backend::kube::HostPodOptions;
 use pitstop_domain::base::text::join;
-use pitstop_domain::cluster::scaling::is_surge;
+use pitstop_domain::cluster::workload::scaling::is_surge;
 use pitstop_domain::health::probe::ProbePace;
 use pitstop_domain::run::resume::OnResume;
 use pitstop_domain::run::review::TakeoverReview;

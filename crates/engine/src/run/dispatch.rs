@@ -1,6 +1,6 @@
 //! Calls the implementation of each kind of step.
 
-use crate::check::gate::etcd_samples::keep_sampling;
+use crate::check::gate::etcd::etcd_samples::keep_sampling;
 use crate::context::{StepContext, StepResult};
 use crate::run::roll;
 use crate::step::boot::{endpoint_outage, needed};

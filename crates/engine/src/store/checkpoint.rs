@@ -1,10 +1,10 @@
 //! State that a run carries from one step to the next. Every update is written to the journal.
 
 use super::journal::LARGE_RUN;
-use pitstop_domain::cluster::apps::{AppBefore, Application};
 use pitstop_domain::cluster::node::baseline::NodeBaseline;
 use pitstop_domain::cluster::owner_status::OwnerStatements;
 use pitstop_domain::cluster::pod_network::{NetworkBaseline, WorkingPath};
+use pitstop_domain::cluster::workload::apps::{AppBefore, Application};
 use pitstop_domain::health::endpoints::ServiceBefore;
 use pitstop_domain::observe::block_log::BlockLog;
 use pitstop_domain::observe::impact::Impact;
@@ -157,16 +157,16 @@ pub struct Checkpoint {
     pub back_at: Option<Stamp>,
     /// When the containers on the node started, as read before the reboot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub containers_before: Option<pitstop_domain::cluster::boot::ContainerStarts>,
+    pub containers_before: Option<pitstop_domain::cluster::host::boot::ContainerStarts>,
     /// The host's values at the last check before the reboot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub host_before: Option<pitstop_domain::cluster::next_boot::BootFacts>,
+    pub host_before: Option<pitstop_domain::cluster::host::next_boot::BootFacts>,
     /// The applications beside a database that the reboot takes down.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dependents: Vec<AppBefore>,
     /// The mounts that held the node's volumes before the reboot.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub volume_mounts: Vec<pitstop_domain::cluster::host_volume::VolumeMount>,
+    pub volume_mounts: Vec<pitstop_domain::cluster::host::volume::VolumeMount>,
     /// The subjects of the differences from the next boot that have been reported.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub boot_differences: Vec<String>,

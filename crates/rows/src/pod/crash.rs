@@ -1,7 +1,7 @@
 //! Finds the crashes in the statuses of a pod's containers.
 
 use super::{ContainerStatusWire, PodWireStatus};
-use pitstop_domain::cluster::crash::{Crash, STABLE_RUN};
+use pitstop_domain::cluster::workload::crash::{Crash, STABLE_RUN};
 
 impl PodWireStatus {
     /// Returns the crash that matters most. With `may_exit`, the pod's own containers may end with a success.

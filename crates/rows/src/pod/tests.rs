@@ -173,6 +173,6 @@ fn startup_time_ignores_the_time_without_a_node() {
         {"type": "PodScheduled", "status": "True", "lastTransitionTime": "2026-01-02T03:12:05Z"},
         {"type": "Ready", "status": "True", "lastTransitionTime": "2026-01-02T03:12:25Z"}]});
     let row = parse_row(pod);
-    let pods = pitstop_domain::cluster::apps::AppPods { ready: vec![&row], unready: Vec::new() };
+    let pods = pitstop_domain::cluster::workload::apps::AppPods { ready: vec![&row], unready: Vec::new() };
     assert_eq!(pods.startup_time().as_secs(), 20);
 }

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::faults::{Connection, Effect, RequestFilter, Rule};
 use super::request::{Call, parse_json};
-use super::webhook::Webhook;
+use super::writes::webhook::Webhook;
 use super::{Api, response};
 use crate::Status;
 

@@ -118,7 +118,7 @@ where
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let request = request.map(Body::new);
         if request.headers().contains_key(http::header::UPGRADE) {
-            return Box::pin(super::upgrade::send_in_memory(self.clone(), request));
+            return Box::pin(super::subresources::upgrade::send_in_memory(self.clone(), request));
         }
         self.respond(request)
     }

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::access::Attributes;
 use super::request::Call;
 use super::roles::Roles;
-use super::webhook::Webhook;
+use super::writes::webhook::Webhook;
 use super::{Rejection, response};
 use crate::Status;
 use crate::store::meta;

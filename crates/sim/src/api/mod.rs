@@ -5,47 +5,30 @@
 //! messages. Mutating requests are recorded in the store's audit log.
 
 mod access;
-mod admission;
-mod apply;
 mod compression;
 mod control;
-mod create;
-mod deletion;
 mod discovery;
 mod endpoint;
 mod events;
-mod eviction;
-mod exec;
 pub mod faults;
-mod fields;
-mod forward;
 mod health;
 mod list_cache;
-mod logs;
 mod metrics;
 mod openapi;
 mod paging;
-mod patch;
-pub mod pod_admission;
 mod protobuf;
-mod proxy;
 mod read;
 mod request;
 mod request_counter;
 mod response;
 mod roles;
-mod scale;
 pub mod selector;
-mod strategic;
+mod subresources;
 mod table;
 #[cfg(test)]
 mod tests;
-mod typed;
-mod upgrade;
-mod validation;
 mod watch;
-pub mod webhook;
-mod write;
+pub mod writes;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,11 +43,11 @@ use crate::{Status, Store};
 pub use control::Provisioner;
 pub use endpoint::Endpoint;
 pub use faults::Faults;
-pub use forward::{ConnectionGuard, Loopbacks};
-pub use proxy::Network;
 use request::{Call, Route};
 pub use request::{Server, UserInfo};
 pub use request_counter::RequestCount;
+pub use subresources::forward::{ConnectionGuard, Loopbacks};
+pub use subresources::proxy::Network;
 
 /// The `/metrics` output, which reports requests to deprecated APIs. Any `kubectl get endpoints` produces
 /// this series.
@@ -251,7 +234,7 @@ async fn respond(api: &Api, call: &Call) -> Result<Response, Rejection> {
         Route::NoResource => return Err(Status::no_such_path().into()),
         Route::Proxy(target_service) => {
             api.faults.authorize(call)?;
-            return proxy::handle(api, call, target_service).await.map_err(Rejection::from);
+            return subresources::proxy::handle(api, call, target_service).await.map_err(Rejection::from);
         }
         Route::Objects(_) | Route::Control(_) => {}
     }
@@ -269,19 +252,19 @@ async fn respond(api: &Api, call: &Call) -> Result<Response, Rejection> {
     }
 
     let result = match (call.verb, target.subresource.as_deref()) {
-        ("get" | "create", Some("portforward")) => forward::handle(api, call, target),
-        ("get" | "create", Some("exec")) => exec::handle(api, call, target),
-        ("create", Some("eviction")) => eviction::create(api, call, target).await,
-        ("get" | "update" | "patch", Some("scale")) => scale::handle(api, call, target),
-        ("get", Some("log")) => logs::handle(api, call, target),
+        ("get" | "create", Some("portforward")) => subresources::forward::handle(api, call, target),
+        ("get" | "create", Some("exec")) => subresources::exec::handle(api, call, target),
+        ("create", Some("eviction")) => subresources::eviction::create(api, call, target).await,
+        ("get" | "update" | "patch", Some("scale")) => subresources::scale::handle(api, call, target),
+        ("get", Some("log")) => subresources::logs::handle(api, call, target),
         ("get", None | Some("status")) => read::get(api, call, target),
         ("list", None) => read::list(api, call, target),
         ("watch", None) => watch::watch(api, call, target),
-        ("create", None) => create::create(api, call, target),
-        ("update", None | Some("status")) => write::update(api, call, target),
-        ("patch", None | Some("status")) => write::patch(api, call, target),
-        ("delete", None) => deletion::delete(api, call, target),
-        ("deletecollection", None) => deletion::delete_collection(api, call, target),
+        ("create", None) => writes::create::create(api, call, target),
+        ("update", None | Some("status")) => writes::write::update(api, call, target),
+        ("patch", None | Some("status")) => writes::write::patch(api, call, target),
+        ("delete", None) => writes::deletion::delete(api, call, target),
+        ("deletecollection", None) => writes::deletion::delete_collection(api, call, target),
         _ => Err(method_not_allowed()),
     };
     result.map_err(Rejection::from)

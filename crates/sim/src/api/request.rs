@@ -7,9 +7,9 @@ use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use super::forward::ConnectionGuard;
 use super::protobuf;
-use super::proxy::ProxyTarget;
+use super::subresources::forward::ConnectionGuard;
+use super::subresources::proxy::ProxyTarget;
 use crate::store::Kinds;
 use crate::store::resources::{self, EVENTS, EVENTS_V1};
 use crate::{FieldError, Resource, Status};

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::api::webhook::Webhook;
+use crate::api::writes::webhook::Webhook;
 use crate::store::resources::{VALIDATING_POLICIES, VALIDATING_POLICY_BINDINGS, VALIDATING_WEBHOOKS};
 use crate::world::context::Context;
 

@@ -11,9 +11,10 @@ use crate::store::resources::{
 };
 use crate::store::{DeleteOptions, clock};
 use crate::world::context::Context;
+use crate::world::controllers::attachments;
 use crate::world::pods::{self, BEHAVIOUR};
 use crate::world::releases::RELEASE;
-use crate::world::{attachments, nodes, settle};
+use crate::world::{nodes, settle};
 use crate::{JsonExt, Machine, Store};
 
 const PODS_PER_DEPLOYMENT: u32 = 10;

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use super::settings::Span;
 use crate::MemberFaults;
 use crate::api::faults::{Effect, RequestFilter};
-use crate::api::webhook::Webhook;
+use crate::api::writes::webhook::Webhook;
 use crate::host::HostFaults;
 
 /// An action scheduled for a fixed time after the start.

@@ -23,9 +23,9 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 
-use super::api::webhook::Webhook;
 use super::etcd::EtcdSpec;
 use super::machine::MachineSpec;
+use crate::api::writes::webhook::Webhook;
 pub use actor::{ActorKind, ActorSpec, Relief, Work};
 pub use autoscaler::{AutoscalerKind, AutoscalerSpec, StatusFormat};
 pub(crate) use build::create_workload;

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use super::build::{create_workload, ensure_namespace};
 use super::workload::{Amount, Budget, Kind, Workload};
 use crate::store::resources::{CONFIG_MAPS, DAEMON_SETS, PRIORITY_CLASSES, SERVICES, STORAGE_CLASSES};
-use crate::world::attachments::DRIVER;
 use crate::world::context::Context;
+use crate::world::controllers::attachments::DRIVER;
 
 /// The namespaces that exist in every cluster.
 pub const SYSTEM_NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];

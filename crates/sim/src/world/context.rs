@@ -226,7 +226,7 @@ impl Context {
         }
         let mut created = Vec::new();
         for pod in std::iter::repeat_n(pod, count) {
-            if let Err(denial) = crate::api::pod_admission::admit(&self.store, &pod) {
+            if let Err(denial) = crate::api::writes::pod_admission::admit(&self.store, &pod) {
                 self.report_denied_pod(&pod, &denial.message);
                 break;
             }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use super::attachments::DRIVER;
 use super::context::Context;
+use super::controllers::attachments::DRIVER;
 use super::node_cache::NodeCache;
 use super::read::{Key, int, is_active, is_terminal, items, name, namespace, node_of, text};
 use super::select::{labels, matches, matches_node};

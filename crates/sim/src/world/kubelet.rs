@@ -178,7 +178,7 @@ fn stage_duration(context: &Context, pod: &Value, stage: &str, default: Duration
 }
 
 fn start_pod(context: &mut Context, key: &Key, pod: &Object, state: &mut PodState) {
-    if let Some((volume, holder)) = super::attachments::blocked_claim(context, pod) {
+    if let Some((volume, holder)) = super::controllers::attachments::blocked_claim(context, pod) {
         let message =
             format!("Multi-Attach error for volume {volume:?} Volume is already used by pod(s) {holder}");
         if !std::mem::replace(&mut state.awaits_volume, true) {

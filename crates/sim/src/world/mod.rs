@@ -8,20 +8,13 @@
 //!
 //! While the control plane is down (no quorum or no API server), queued work waits until it recovers.
 
-pub mod attachments;
-mod autoscaler;
 pub mod context;
-pub mod daemonset;
-mod deployment;
-mod disruption;
-mod endpoints;
+pub mod controllers;
 mod events;
 mod fit;
 mod index;
-mod job;
 mod kubelet;
 mod leadership;
-mod lifecycle;
 mod moves;
 pub mod node_autoscaler;
 mod node_cache;
@@ -29,17 +22,12 @@ mod node_status;
 pub mod nodes;
 pub mod operated;
 pub mod pods;
-pub mod quotas;
 pub mod read;
 pub mod releases;
-mod replicaset;
-mod rollout;
-mod scale;
 mod scheduler;
 mod script;
 pub mod select;
 mod settle;
-pub mod statefulset;
 mod static_pods;
 #[cfg(test)]
 mod tests;
@@ -153,21 +141,21 @@ impl Engine {
         let mut controllers: Vec<Box<dyn Controller>> = vec![
             Box::<static_pods::StaticPods>::default(),
             Box::new(kubelet::Kubelets::default()),
-            Box::new(lifecycle::Lifecycle::default()),
-            Box::new(deployment::Deployments),
-            Box::new(replicaset::ReplicaSets),
-            Box::new(statefulset::StatefulSets),
-            Box::new(daemonset::DaemonSets),
-            Box::new(job::Jobs),
+            Box::new(controllers::lifecycle::Lifecycle::default()),
+            Box::new(controllers::deployment::Deployments),
+            Box::new(controllers::replicaset::ReplicaSets),
+            Box::new(controllers::statefulset::StatefulSets),
+            Box::new(controllers::daemonset::DaemonSets),
+            Box::new(controllers::job::Jobs),
             Box::new(scheduler::Scheduler::default()),
-            Box::new(disruption::Disruption::default()),
-            Box::new(endpoints::Endpoints),
-            Box::new(attachments::Attachments::default()),
-            Box::new(autoscaler::Autoscaler),
+            Box::new(controllers::disruption::Disruption::default()),
+            Box::new(controllers::endpoints::Endpoints),
+            Box::new(controllers::attachments::Attachments::default()),
+            Box::new(controllers::autoscaler::Autoscaler),
             Box::new(leadership::Leadership::default()),
             Box::new(moves::Moves::default()),
             Box::new(releases::Releases::default()),
-            Box::new(quotas::Quotas::default()),
+            Box::new(controllers::quotas::Quotas::default()),
             Box::new(operated::Operated::default()),
         ];
         if let Some(spec) = context.autoscaler.clone().filter(|_| !context.is_settling()) {

@@ -10,7 +10,7 @@ use super::context::Context;
 use super::pods::{self, MOVE, MOVE_DURATION};
 use super::read::{Key, annotation, controller_uid, is_active, is_ready, name, text, uid};
 use super::{Change, Controller};
-use crate::api::webhook::MoveStrategy;
+use crate::api::writes::webhook::MoveStrategy;
 use crate::store::resources::PODS;
 use crate::{ChangeKind, JsonExt, Object};
 

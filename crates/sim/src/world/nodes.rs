@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::attachments::DRIVER;
+use super::controllers::attachments::DRIVER;
 use crate::scenario::ClusterSpec;
 use crate::store::Change;
 use crate::{ChangeKind, Machine, NodeSpec};

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::attachments;
 use super::context::Context;
+use super::controllers::attachments;
 use super::node_cache::Reasons;
 use super::nodes::affects_scheduling;
 use super::read::{Key, is_deleting, is_terminal, node_of, set_condition};

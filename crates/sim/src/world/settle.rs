@@ -9,9 +9,10 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::context::Context;
+use super::controllers::attachments;
 use super::read::node_of;
 use super::script::Script;
-use super::{Engine, attachments, kubelet, pods, scheduler};
+use super::{Engine, kubelet, pods, scheduler};
 use crate::store::resources::PODS;
 use crate::{JsonExt, Machine, Pace, Scenario, Store};
 

@@ -2,7 +2,7 @@
 
 use crate::host::Hosts;
 use parking_lot::Mutex;
-use pitstop_domain::cluster::next_boot::{BootFacts, NextBoot};
+use pitstop_domain::cluster::host::next_boot::{BootFacts, NextBoot};
 use pitstop_domain::{NodeName, NodeRow};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,7 +4,7 @@ use crate::Result;
 use crate::kube::Cluster;
 use crate::kube::client::request::ApiRequest;
 use pitstop_domain::NodeName;
-use pitstop_domain::cluster::host_volume::HostPathUse;
+use pitstop_domain::cluster::host::volume::HostPathUse;
 use serde_json::Value;
 
 impl Cluster {

@@ -5,7 +5,7 @@ use crate::Result;
 use crate::kube::Cluster;
 use crate::kube::client::request::{ApiRequest, path};
 use pitstop_domain::Text;
-use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::cluster::workload::apps::Application;
 use serde_json::Value;
 use std::collections::BTreeSet;
 

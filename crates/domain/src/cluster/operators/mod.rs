@@ -5,8 +5,8 @@
 
 mod table;
 
-use super::member::Membership;
 use super::pod::PodRow;
+use super::workload::member::Membership;
 use crate::base::command::{self, Argument};
 use crate::base::labels::Labels;
 

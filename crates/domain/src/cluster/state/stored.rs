@@ -10,11 +10,11 @@ use crate::cluster::autoscaler::Autoscaling;
 use crate::cluster::budget::BudgetRow;
 use crate::cluster::etcd::EtcdView;
 use crate::cluster::feed::{Delta, TableKind};
-use crate::cluster::job::JobRow;
 use crate::cluster::lock::LeaseRow;
 use crate::cluster::node::NodeRow;
 use crate::cluster::pod::PodRow;
 use crate::cluster::scheduling::{SlotRow, VolumeRow};
+use crate::cluster::workload::job::JobRow;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,8 +6,8 @@ use super::{ObjectKey, TemporaryChange};
 use crate::base::ids::{NodeName, RunId};
 use crate::base::text::sanitize;
 use crate::base::time::Stamp;
-use crate::cluster::apps::Application;
-use crate::cluster::scaling::is_surge;
+use crate::cluster::workload::apps::Application;
+use crate::cluster::workload::scaling::is_surge;
 use serde::{Deserialize, Serialize};
 
 /// The start of the annotation's key. Each edit has its own annotation, so that concurrent ones do not conflict.

@@ -3,12 +3,12 @@
 
 use super::{DrainBlock, DrainVerdict, Forecast, NodeForecast, Replacement, SurgeSummary, WarningKind};
 use crate::base::text::{abbreviate, pluralize};
-use crate::cluster::apps::Application;
 use crate::cluster::autoscaler::Growth;
 use crate::cluster::budget::BudgetRow;
 use crate::cluster::node::load_balancer::BalancedService;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::cluster::workload::apps::Application;
 use crate::forecast::last_pod::Ruling;
 use crate::forecast::pod_class::PodClass;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,13 +3,13 @@
 use super::health::is_stranded;
 use crate::base::ids::{BudgetKey, Text};
 use crate::base::memo::{Memo, address};
-use crate::cluster::apps::{AppPods, Application, group_by_app};
 use crate::cluster::autoscaler::{Denial, Growth, NodeProspect, Prospects};
 use crate::cluster::budget::{Amount, BudgetConstraint, BudgetRow};
 use crate::cluster::node::NodeRow;
 use crate::cluster::operators::Operator;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::cluster::workload::apps::{AppPods, Application, group_by_app};
 use std::cell::OnceCell;
 use std::rc::Rc;
 

@@ -3,8 +3,8 @@
 use crate::base::text::pluralize;
 use crate::base::time::{Stamp, format_duration};
 use crate::cluster::node::{NodeRow, Readiness};
-use crate::cluster::outlook::{PodOutlook, Surroundings, is_start_in_doubt};
 use crate::cluster::pod::PodRow;
+use crate::cluster::workload::outlook::{PodOutlook, Surroundings, is_start_in_doubt};
 
 /// The expected readiness of a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,10 +5,10 @@ use super::Replacement;
 use super::health::{Health, predict_health};
 use super::simulation::{DrainSimulation, DrainedPod, PodOutcome, SimulatedPod};
 use crate::base::text::prefixed;
-use crate::cluster::apps::Application;
 use crate::cluster::autoscaler::{Denial, NodeProspect, is_autoscaler};
-use crate::cluster::outlook::{PodOutlook, Surroundings};
 use crate::cluster::pod::PodRow;
+use crate::cluster::workload::apps::Application;
+use crate::cluster::workload::outlook::{PodOutlook, Surroundings};
 use crate::forecast::last_pod::{
     Harm, LastPod, LastPodForecast, Place, Ruling, is_left_to_budget, is_replica_of, is_single, protected_app,
 };

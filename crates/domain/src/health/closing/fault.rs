@@ -1,7 +1,7 @@
 //! What the comparison of the cluster before and after has found, besides the outages of applications.
 
 use crate::base::ids::NodeName;
-use crate::cluster::apps::Application;
+use crate::cluster::workload::apps::Application;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

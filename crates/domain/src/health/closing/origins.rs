@@ -3,8 +3,8 @@
 use crate::base::ids::{NodeName, Text};
 use crate::base::shared::Unstored;
 use crate::base::time::Stamp;
-use crate::cluster::apps::{AppBefore, AppPods, Application};
 use crate::cluster::pod::PodRow;
+use crate::cluster::workload::apps::{AppBefore, AppPods, Application};
 use crate::health::relapse::{Relapse, RunNodes};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

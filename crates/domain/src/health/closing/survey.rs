@@ -5,12 +5,12 @@
 use crate::base::ids::Text;
 use crate::base::time::Stamp;
 use crate::cluster::actor::DaemonRow;
-use crate::cluster::apps::Application;
-use crate::cluster::daemon_set::DaemonPlacement;
 use crate::cluster::node::NodeRow;
 use crate::cluster::owner_status::OwnerStatus;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::{ClusterState, Pods};
+use crate::cluster::workload::apps::Application;
+use crate::cluster::workload::daemon_set::DaemonPlacement;
 use crate::health::record::ServiceKey;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,12 +4,12 @@ use super::*;
 use crate::base::ids::NodeName;
 use crate::base::time::Stamp;
 use crate::cluster::actor::DaemonRow;
-use crate::cluster::apps::{Application, group_by_app};
-use crate::cluster::crash::Crash;
-use crate::cluster::daemon_set::DaemonPlacement;
 use crate::cluster::node::{self, NodeRow, Readiness};
 use crate::cluster::pod::{PodRow, sample};
 use crate::cluster::state::ClusterState;
+use crate::cluster::workload::apps::{Application, group_by_app};
+use crate::cluster::workload::crash::Crash;
+use crate::cluster::workload::daemon_set::DaemonPlacement;
 use crate::health::record::{ServiceKey, WorkloadHealth};
 use std::time::Duration;
 

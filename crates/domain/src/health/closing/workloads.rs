@@ -5,10 +5,10 @@ use super::surveys::Surveys;
 use crate::base::ids::NodeName;
 use crate::base::text::{abbreviate, pluralize};
 use crate::base::time::Stamp;
-use crate::cluster::apps::{AppPods, Application, under_replicated, unready_since};
-use crate::cluster::outlook::has_failed;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::cluster::workload::apps::{AppPods, Application, under_replicated, unready_since};
+use crate::cluster::workload::outlook::has_failed;
 use crate::health::record::{Health, WorkloadHealth};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,9 +2,9 @@
 
 use super::{blocking_findings, findings};
 use crate::cluster::feed::{Delta, Observation};
-use crate::cluster::job::JobRow;
 use crate::cluster::pod::{Owner, PodRow};
 use crate::cluster::state::ClusterState;
+use crate::cluster::workload::job::JobRow;
 use crate::forecast::drain::tests::{cluster, forecast_for, forecast_input, node, pod, replicas_on, single};
 use crate::forecast::drain::verdict::DrainVerdict;
 use crate::forecast::drain::warnings::WarningKind;

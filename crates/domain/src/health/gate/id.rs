@@ -3,7 +3,7 @@
 use super::{Gate, Unacceptable, Verdict};
 use crate::base::offender::Offender;
 use crate::base::time::Stamp;
-use crate::cluster::apps::Application;
+use crate::cluster::workload::apps::Application;
 use crate::health::finding::Severity;
 use Acceptance::{AfterReboot, Always, BeforeReboot, Never};
 use serde::{Deserialize, Serialize};

@@ -24,10 +24,10 @@ pub use service::{ServiceHealth, ServiceKey};
 pub use workload::WorkloadHealth;
 
 use crate::base::ids::NodeName;
-use crate::cluster::apps::Application;
 use crate::cluster::owner_status::OwnerStatements;
 use crate::cluster::pod_network::{Connection, PodPath};
 use crate::cluster::temporary_change::ObjectKey;
+use crate::cluster::workload::apps::Application;
 use serde::{Deserialize, Serialize};
 
 /// What was read about a cluster. A record may cover only the part that some work concerns.

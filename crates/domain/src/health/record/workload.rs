@@ -1,7 +1,7 @@
 //! The health of a workload.
 
 use super::{Health, Trend};
-use crate::cluster::apps::{AppPods, Application, required_ready};
+use crate::cluster::workload::apps::{AppPods, Application, required_ready};
 use serde::{Deserialize, Serialize};
 
 /// A reboot restarts a container once, so only this many further restarts are a fault.

@@ -3,7 +3,7 @@
 use super::{HostLog, Link, StartupChain, Symptom};
 use crate::base::failure::{Failure, LoginFailure};
 use crate::base::ids::NodeName;
-use crate::cluster::next_boot::{Difference, NextBoot, Topic};
+use crate::cluster::host::next_boot::{Difference, NextBoot, Topic};
 
 const MAX_FAULTS: usize = 3;
 

@@ -14,7 +14,7 @@ use crate::base::answer::Answer;
 use crate::base::failure::{Failure, LoginFailure};
 use crate::base::time::Stamp;
 use crate::cluster::etcd::{EtcdView, MemberRow};
-use crate::cluster::next_boot::Difference;
+use crate::cluster::host::next_boot::Difference;
 use crate::cluster::node::NodeRow;
 use crate::cluster::state::ClusterState;
 use serde::{Deserialize, Serialize};

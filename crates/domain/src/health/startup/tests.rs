@@ -253,7 +253,7 @@ fn after_exit_of_etcd(line: &str) -> StartupChain {
 
 #[test]
 fn fault_of_the_host_leads_only_if_the_error_names_it() {
-    use crate::cluster::next_boot::{NextBoot, Topic};
+    use crate::cluster::host::next_boot::{NextBoot, Topic};
 
     let full = Difference::new(Topic::Space, "the file system /boot", "is full", "free some space");
     let next_boot =

@@ -5,9 +5,9 @@ use super::{AppOutage, AppQuery, AppReading, AppRecord, ImpactTracker, Loss, Mai
 use crate::base::ids::{NodeName, PodKey};
 use crate::base::table::Table;
 use crate::base::time::Stamp;
-use crate::cluster::apps::Application;
 use crate::cluster::feed::Delta;
 use crate::cluster::pod::PodRow;
+use crate::cluster::workload::apps::Application;
 use std::collections::BTreeSet;
 
 /// Every checkpoint repeats the outages, so the shortest finished ones are dropped beyond this number.

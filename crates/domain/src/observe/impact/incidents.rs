@@ -2,7 +2,7 @@
 
 use crate::base::ids::{BudgetKey, NodeName, PodKey, Text};
 use crate::base::text::{abbreviate, pluralize, prefixed};
-use crate::cluster::apps::Application;
+use crate::cluster::workload::apps::Application;
 use serde::{Deserialize, Serialize};
 
 /// An application with a pod that keeps restarting since the maintenance, although it may be Ready now.

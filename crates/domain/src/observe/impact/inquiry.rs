@@ -4,7 +4,7 @@ use super::replica::PROBATION;
 use super::{AppQuery, AppReading};
 use crate::base::ids::{PodKey, Text};
 use crate::base::time::Stamp;
-use crate::cluster::apps::Application;
+use crate::cluster::workload::apps::Application;
 use crate::observe::timing::BLIP;
 use std::time::Duration;
 

@@ -4,11 +4,11 @@ use super::tracker::workload_of;
 use super::{AppRecord, Prospect, reason};
 use crate::base::ids::{NodeName, Text};
 use crate::base::time::Stamp;
-use crate::cluster::apps::Application;
 use crate::cluster::feed::TableKind;
-use crate::cluster::job::CronRun;
 use crate::cluster::pod::{PodPhase, PodRow};
 use crate::cluster::state::ClusterState;
+use crate::cluster::workload::apps::Application;
+use crate::cluster::workload::job::CronRun;
 use crate::health::closing::{Fault, Link};
 use serde::{Deserialize, Serialize};
 

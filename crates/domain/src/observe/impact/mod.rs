@@ -37,10 +37,10 @@ pub use tracker::{ImpactTracker, pods_of, workload_of};
 
 use crate::base::ids::{NodeName, PodKey, Text};
 use crate::base::time::Stamp;
-use crate::cluster::apps::Application;
 use crate::cluster::node::Readiness;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::cluster::workload::apps::Application;
 use crate::observe::timing::WATCH_LAG;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

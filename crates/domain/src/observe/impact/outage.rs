@@ -4,7 +4,7 @@ use crate::base::ids::{NodeName, PodKey};
 use crate::base::shared::Unstored;
 use crate::base::text::{abbreviate, pluralize, prefixed};
 use crate::base::time::{Stamp, format_duration};
-use crate::cluster::apps::Application;
+use crate::cluster::workload::apps::Application;
 use crate::observe::timing::{BLIP, POD_MOVE};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;

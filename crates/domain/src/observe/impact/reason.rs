@@ -4,10 +4,10 @@ use super::Prospect;
 use crate::base::text::prefixed;
 use crate::base::time::Stamp;
 use crate::cluster::autoscaler::NodeProspect;
-use crate::cluster::outlook::{PodOutlook, Surroundings};
 use crate::cluster::pod::{PodPhase, PodRow};
 use crate::cluster::scheduling::pinned_host;
 use crate::cluster::state::ClusterState;
+use crate::cluster::workload::outlook::{PodOutlook, Surroundings};
 
 /// `event` is the pod's latest Event, which is read only once its start is overdue.
 pub(super) fn explain(

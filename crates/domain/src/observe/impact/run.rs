@@ -8,9 +8,9 @@ use super::{
 use crate::base::ids::{NodeName, PodKey, Text};
 use crate::base::table::Table;
 use crate::base::time::Stamp;
-use crate::cluster::apps::Application;
 use crate::cluster::feed::Delta;
 use crate::cluster::pod::PodRow;
+use crate::cluster::workload::apps::Application;
 use std::collections::BTreeSet;
 
 /// Every checkpoint of a roll repeats the outages of its node runs.

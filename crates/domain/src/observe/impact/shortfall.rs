@@ -12,8 +12,8 @@ use super::{AppOutage, AppQuery, AppRecord, Loss, Prospect};
 use crate::base::ids::{PodKey, Text};
 use crate::base::table::Table;
 use crate::base::time::Stamp;
-use crate::cluster::apps::{AppPods, Application, recovery_timeout, required_ready};
 use crate::cluster::pod::PodRow;
+use crate::cluster::workload::apps::{AppPods, Application, recovery_timeout, required_ready};
 use crate::observe::timing::{BLIP, NODE_UPDATE, POD_MOVE};
 use std::time::Duration;
 

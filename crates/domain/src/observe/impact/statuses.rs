@@ -3,8 +3,8 @@
 use super::AppOutage;
 use super::replica::PROBATION;
 use crate::base::time::Stamp;
-use crate::cluster::apps::Application;
 use crate::cluster::feed::Delta;
+use crate::cluster::workload::apps::Application;
 use crate::health::record::WorkloadHealth;
 use std::collections::BTreeMap;
 

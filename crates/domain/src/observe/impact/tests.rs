@@ -143,7 +143,7 @@ fn crash_loop_is_no_news_however_long_its_pod_was_last_seen_ready() {
     for (last_run, is_earlier) in [(5, true), (3600, false)] {
         let crashed = |ran, restarted| {
             let ran = std::time::Duration::from_secs(ran);
-            Some(Box::new(crate::cluster::crash::Crash { ran, restarted, restarts: 9 }))
+            Some(Box::new(crate::cluster::workload::crash::Crash { ran, restarted, restarts: 9 }))
         };
         let ready = PodRow { crash: crashed(5, Some(Stamp(0))), ..pod("web-2", "worker-2") };
         let mut case = Case::new(&[pod("web-1", "worker-1"), ready]);
@@ -159,7 +159,7 @@ fn crash_loop_is_no_news_however_long_its_pod_was_last_seen_ready() {
 fn successor_that_continues_a_crash_loop_is_not_blamed_on_the_run() {
     let crashed = |restarts, restarted| {
         let ran = std::time::Duration::from_secs(45);
-        Some(Box::new(crate::cluster::crash::Crash { ran, restarted, restarts }))
+        Some(Box::new(crate::cluster::workload::crash::Crash { ran, restarted, restarts }))
     };
     // One crash is no loop, and a loop in one of two pods says nothing about a successor.
     for (restarts, has_sibling, is_earlier) in [(2, false, true), (1, false, false), (2, true, false)] {

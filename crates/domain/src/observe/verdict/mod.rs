@@ -10,11 +10,11 @@ use super::watched_update::{
 use crate::base::ids::{BudgetKey, NodeName};
 use crate::base::text::prefixed;
 use crate::base::time::{Stamp, format_duration};
-use crate::cluster::apps::{Application, unready_since};
 use crate::cluster::node::NodeRow;
-use crate::cluster::outlook::has_failed;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::cluster::workload::apps::{Application, unready_since};
+use crate::cluster::workload::outlook::has_failed;
 use crate::health::closing::{Fault, FaultKind, Link};
 use serde::Serialize;
 

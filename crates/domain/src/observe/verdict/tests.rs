@@ -1,8 +1,8 @@
 //! Tests for the ranking of an update's causes.
 
 use super::{Judgment, UpdateVerdict};
-use crate::cluster::crash::Crash;
 use crate::cluster::pod::PodRow;
+use crate::cluster::workload::crash::Crash;
 use crate::observe::timing::POD_MOVE;
 use crate::observe::watched_update::tests::Simulation;
 use crate::observe::watched_update::tests::ahead::roll_in_progress;

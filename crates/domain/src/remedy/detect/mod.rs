@@ -10,9 +10,9 @@ use crate::cluster::budget::{Amount, BudgetConstraint, UnhealthyPolicy};
 use crate::cluster::inspection::EvictionAnswer;
 use crate::cluster::node::NodeRow;
 use crate::cluster::operators::{AllowsEviction, Operator, Release, find_budget_manager};
-use crate::cluster::outlook::{Fault, PodOutlook};
 use crate::cluster::owner_status::OwnerHealth;
 use crate::cluster::pod::{PodPhase, PodRow};
+use crate::cluster::workload::outlook::{Fault, PodOutlook};
 use crate::forecast::drain::verdict::drain_removes_unscalable;
 use crate::forecast::drain::{is_stranded, running_job};
 use crate::forecast::eviction;
@@ -184,7 +184,7 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
         count => format!("{} not Ready yet", pluralize(count, "pod")),
     };
 
-    let is_in_doubt = |pod: &&PodRow| crate::cluster::outlook::is_start_in_doubt(pod, facts.now);
+    let is_in_doubt = |pod: &&PodRow| crate::cluster::workload::outlook::is_start_in_doubt(pod, facts.now);
     let waiting = if starting.iter().any(is_in_doubt) { Waiting::MayHelp } else { Waiting::Helps };
     finding(BlockClass::Recovering, waiting, &brief, evidence)
 }

@@ -4,7 +4,7 @@
 use super::{Condition, Diagnosis, Met, Offer, surge_size};
 use crate::base::text::pluralize;
 use crate::cluster::pod::PodRow;
-use crate::cluster::scaling::{CountOwner, SurgeMethod};
+use crate::cluster::workload::scaling::{CountOwner, SurgeMethod};
 use crate::forecast::drain::RemedyStep;
 use crate::forecast::surge::overlap_reason;
 use crate::remedy::class::BlockClass;

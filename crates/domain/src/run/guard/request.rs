@@ -2,8 +2,8 @@
 
 use crate::base::ids::NodeName;
 use crate::base::time::Stamp;
+use crate::cluster::host::power::NextBoot;
 use crate::cluster::lock::LockChoice;
-use crate::cluster::power::NextBoot;
 use crate::forecast::options::DrainOptions;
 use crate::remedy::{Remedy, Resolution};
 use crate::run::kinds::Kind;

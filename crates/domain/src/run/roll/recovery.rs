@@ -1,7 +1,7 @@
 //! What the events of a roll show about the applications that it has touched.
 
 use crate::base::ids::NodeName;
-use crate::cluster::apps::Application;
+use crate::cluster::workload::apps::Application;
 use crate::health::gate::{Gate, GateId};
 use crate::run::plan::StepKind;
 use crate::run::progress::{Outcome, RunView, StepState, StepView};

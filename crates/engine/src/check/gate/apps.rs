@@ -3,8 +3,8 @@
 use super::pods::is_critical;
 use super::{GateInput, RuleResult, pass_if_empty};
 use pitstop_domain::base::text::pluralize;
-use pitstop_domain::cluster::apps::{AppPods, Application, group_by_app, under_replicated};
-use pitstop_domain::cluster::outlook::{PodOutlook, Surroundings, is_newly_unready};
+use pitstop_domain::cluster::workload::apps::{AppPods, Application, group_by_app, under_replicated};
+use pitstop_domain::cluster::workload::outlook::{PodOutlook, Surroundings, is_newly_unready};
 use pitstop_domain::health::record::WorkloadHealth;
 use pitstop_domain::{Offender, PodRow, Stamp};
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Decides which sources the checks of one occasion query, from the target node and its role.
 
-use super::etcd_samples::sample_etcd;
+use super::etcd::etcd_samples::sample_etcd;
 use super::input::{CheckPurpose, GateInput, Samples};
 use crate::setup::settings::Backends;
 use pitstop_domain::{Failure, HostFacts, NodeRow, TableKind};

@@ -2,9 +2,9 @@
 //! failures are kept as values.
 
 use super::control_plane::Flaps;
-use super::etcd_samples::sample_etcd;
+use super::etcd::etcd_samples::sample_etcd;
 use super::fetch_scope::FetchScope;
-use super::loss::LossEvidence;
+use super::hosts::loss::LossEvidence;
 use crate::context::run_state::StabilitySnapshot;
 use crate::setup::plan_input::etcd_client_command;
 use crate::setup::settings::{Backends, Settings};
@@ -16,10 +16,10 @@ use pitstop_backend::clock::now;
 use pitstop_backend::etcd::ReadVia;
 use pitstop_backend::kube::ServerReadiness;
 use pitstop_domain::cluster::actor::{DaemonRow, Leader};
-use pitstop_domain::cluster::apps::AppSize;
 use pitstop_domain::cluster::etcd::KeyspaceHash;
 use pitstop_domain::cluster::etcd::scheduled::ScheduledBackup;
 use pitstop_domain::cluster::host::HostReadiness;
+use pitstop_domain::cluster::workload::apps::AppSize;
 use pitstop_domain::run::access;
 use pitstop_domain::{
     Actor, Baseline, ClusterState, EtcdView, Failure, FailureKind, HostFacts, Kind, LockChoice, NodeName,
@@ -528,9 +528,9 @@ pub(super) async fn inspect_host(
     row: &NodeRow,
 ) -> Option<Result<HostReadiness, Failure>> {
     let hosts = backends.hosts_of(row)?;
-    let volumes = super::next_boot::list_volumes(&backends.cluster).await;
+    let volumes = super::hosts::next_boot::list_volumes(&backends.cluster).await;
     let mut readiness =
-        match super::next_boot::read_readiness(&backends.cluster, hosts, row, volumes).boxed().await {
+        match super::hosts::next_boot::read_readiness(&backends.cluster, hosts, row, volumes).boxed().await {
             Ok(readiness) => readiness,
             Err(failure) => return Some(Err(failure)),
         };

@@ -1,8 +1,9 @@
 //! Checks the target node, the other control-plane nodes and the workers.
 
 use super::baseline::MAX_FLAPS;
+use super::etcd::nospace;
 use super::input::unavailable;
-use super::{GateInput, RuleResult, nospace, not_applicable, pass_if_empty};
+use super::{GateInput, RuleResult, not_applicable, pass_if_empty};
 use pitstop_backend::kube::NotReadyCount;
 use pitstop_domain::base::text::{pluralize, prefixed, short_boot_id};
 use pitstop_domain::base::time::format_duration;

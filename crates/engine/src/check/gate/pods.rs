@@ -2,8 +2,8 @@
 
 use super::{CheckPurpose, GateInput, RuleResult, not_applicable, pass_if_empty};
 use pitstop_domain::base::text::pluralize;
-use pitstop_domain::cluster::apps::Application;
 use pitstop_domain::cluster::node::platform::Platform;
+use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::health::gate::STARTUP_GRACE;
 use pitstop_domain::{Baseline, GateId, NodeRow, Offender, OffenderKind, PodRow, Pods, cmd};
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,7 +7,7 @@ use super::table::evaluate_named;
 use crate::setup::settings::Backends;
 use futures::FutureExt as _;
 use pitstop_backend::clock::now;
-use pitstop_domain::cluster::apps::{AppSize, Application};
+use pitstop_domain::cluster::workload::apps::{AppSize, Application};
 use pitstop_domain::{ClusterState, Failure, Gate, GateId, Stamp};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,9 +1,10 @@
 //! The table of all checks and the phases in which each runs. Both planning and evaluation use it.
 
+use super::etcd::backups;
+use super::hosts::{host, loss, next_boot};
 use super::input::{CheckPurpose, GateInput, Samples};
 use super::{
-    RuleOutcome, RuleResult, apps, backups, budgets, claims, cluster, etcd, host, locks, loss, network,
-    next_boot, node_state, nodes, pods,
+    RuleOutcome, RuleResult, apps, budgets, claims, cluster, etcd, locks, network, node_state, nodes, pods,
 };
 use GatePhase::{Before, Between, Check, End, Loss, Return, Settle};
 use pitstop_domain::cluster::etcd::discovery::expand_etcdctl;

@@ -1,7 +1,7 @@
 //! Lists what the cluster must show after each finished step. A step that the user has skipped claims nothing.
 
 use crate::store::checkpoint::Checkpoint;
-use pitstop_domain::cluster::power::PowerState;
+use pitstop_domain::cluster::host::power::PowerState;
 use pitstop_domain::run::goal::NodeClaim;
 use pitstop_domain::{
     Gate, GateId, Kind, NodeName, Outcome, Plan, PodKey, RollAction, RunView, SkipReason, StepKind,

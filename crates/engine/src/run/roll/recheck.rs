@@ -161,8 +161,8 @@ impl Roll<'_> {
             return ControlFlow::Break(None);
         };
 
-        let is_overdue =
-            since.elapsed() >= pitstop_domain::cluster::apps::recovery_timeout(std::time::Duration::ZERO);
+        let is_overdue = since.elapsed()
+            >= pitstop_domain::cluster::workload::apps::recovery_timeout(std::time::Duration::ZERO);
         let is_accepted = self.shared.accepted.contains(&gate.name, ctx.step.kind);
         if gate.verdict.allows_progress() || is_accepted || is_overdue && self.keeps_going() {
             self.runs.recheck = ResumeCheck::NotNeeded;

@@ -9,7 +9,7 @@ use super::schedule::Scheduling;
 use crate::check::gate::DetailCache;
 use crate::step::checks::workload_recovery::relapse::{Reach, Relapses, is_accepted};
 use pitstop_backend::clock::now;
-use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::run::policy::{Attendance, Trigger};
 use pitstop_domain::run::roll::Wait;
 use pitstop_domain::{Gate, GateId, Hold, NodeRunView, RunChange, RunView, Verdict};

@@ -1,8 +1,8 @@
 //! Uses the pause between two nodes for the next one's reading checks.
 
 use super::brakes::await_pause;
-use crate::check::gate::etcd_samples::keep_sampling;
-use crate::check::gate::read_ahead::read_host;
+use crate::check::gate::etcd::etcd_samples::keep_sampling;
+use crate::check::gate::hosts::read_ahead::read_host;
 use crate::context::RunContext;
 use pitstop_domain::{NodeRunView, RollAction, RollGroup, RollView, Stamp};
 

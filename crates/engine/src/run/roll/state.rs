@@ -9,7 +9,7 @@ use crate::context::roll_context::RollState;
 use crate::plan::estimate::RoleEstimates;
 use crate::run::driver::Run;
 use crate::setup::plan_input::PlanInput;
-use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::run::policy::RollPhase;
 use pitstop_domain::run::roll::Wait;
 use pitstop_domain::{

@@ -2,7 +2,7 @@
 
 use crate::context::StepContext;
 use pitstop_backend::clock::now;
-use pitstop_domain::cluster::apps::{Application, group_by_app};
+use pitstop_domain::cluster::workload::apps::{Application, group_by_app};
 use pitstop_domain::{Gate, GateId, Offender, Verdict};
 
 /// Removes from `node-restored` the pods of DaemonSets that are Ready on no other node either. Those show nothing about

@@ -5,7 +5,7 @@ use crate::context::StepContext;
 use crate::context::host_access::with_host;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::join;
-use pitstop_domain::cluster::host_volume::VolumeMount;
+use pitstop_domain::cluster::host::volume::VolumeMount;
 use pitstop_domain::{Failure, Gate, GateId, NodeName, NodeRow, Offender, Verdict};
 use std::time::Duration;
 use tokio::time::Instant;

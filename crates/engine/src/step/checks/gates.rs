@@ -58,7 +58,7 @@ pub(crate) fn checks_failure(gates: &[Gate]) -> Option<Failure> {
         return None;
     }
     if let [only] = failing[..]
-        && let Some(failure) = crate::check::gate::next_boot::failure(only)
+        && let Some(failure) = crate::check::gate::hosts::next_boot::failure(only)
     {
         return Some(failure);
     }

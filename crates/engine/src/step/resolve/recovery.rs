@@ -6,7 +6,7 @@ use crate::context::{StepContext, StepResult};
 use crate::step::checks::workload_recovery;
 use futures::FutureExt;
 use pitstop_domain::base::text::{abbreviate, prefixed};
-use pitstop_domain::cluster::apps::{AppBefore, Application, group_by_app, recovery_timeout};
+use pitstop_domain::cluster::workload::apps::{AppBefore, Application, group_by_app, recovery_timeout};
 use pitstop_domain::health::record::WorkloadHealth;
 use pitstop_domain::remedy::{BudgetFacts, PodToMove};
 use pitstop_domain::{Failure, FailureKind, Outcome, PodRow, Remedy, Resolution, cmd};

@@ -7,7 +7,7 @@ use pitstop_backend::clock::now;
 use pitstop_backend::power::{PasswordSource, Protocol};
 use pitstop_backend::{Bmc, Clearance, Error};
 use pitstop_domain::base::time::{format_duration, format_timer};
-use pitstop_domain::cluster::power::PowerState;
+use pitstop_domain::cluster::host::power::PowerState;
 use pitstop_domain::{Change, Failure, FailureKind, Kind, NextBoot, NodeName, Outcome, Step, StepKind, cmd};
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use super::{JournalLine, Record};
 use crate::store::checkpoint::Checkpoint;
-use pitstop_domain::cluster::apps::{AppBefore, Application};
+use pitstop_domain::cluster::workload::apps::{AppBefore, Application};
 use pitstop_domain::health::endpoints::{ServiceBefore, WorkloadEndpoints};
 use pitstop_domain::health::record::ServiceKey;
 use pitstop_domain::run::change::PatchState;

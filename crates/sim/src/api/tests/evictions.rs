@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::{TestResponse, TestServer, pod};
 use crate::api::faults::RequestFilter;
-use crate::api::webhook::{MoveStrategy, Webhook};
+use crate::api::writes::webhook::{MoveStrategy, Webhook};
 use crate::store::resources::{NAMESPACES, POD_DISRUPTION_BUDGETS, PODS};
 use crate::store::{DeleteOptions, meta};
 use crate::world::pods::MOVE;

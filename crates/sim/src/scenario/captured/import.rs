@@ -12,9 +12,9 @@ use crate::store::resources::{
     CUSTOM_RESOURCE_DEFINITIONS, DAEMON_SETS, NAMESPACES, NODES, PODS, STATEFUL_SETS,
 };
 use crate::world::context::Context;
+use crate::world::controllers::{daemonset, statefulset};
 use crate::world::operated::OPERATED;
 use crate::world::read::{Key, int, is_deleting, name, text};
-use crate::world::{daemonset, statefulset};
 use crate::{JsonExt, Machine, Resource};
 
 /// The label that identifies the revision of a StatefulSet's or DaemonSet's pod.

@@ -4,10 +4,10 @@
 use serde_json::{Value, json};
 
 use super::Capture;
-use crate::api::pod_admission::EXEMPT;
+use crate::api::writes::pod_admission::EXEMPT;
 use crate::store::resources::{NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PRIORITY_CLASSES};
-use crate::world::attachments::bound_claim;
 use crate::world::context::Context;
+use crate::world::controllers::attachments::bound_claim;
 use crate::world::read::{Key, items, text};
 
 /// Creates the claims and priority classes of the pods if the capture has none of that kind, and exempts the

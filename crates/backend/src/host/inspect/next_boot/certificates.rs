@@ -12,7 +12,7 @@ use super::reading::{File, Format, Lookup};
 use crate::certificate::Certificate;
 use Renewal::{AtStart, ByKubelet, Manual, Never};
 use pitstop_domain::base::time::format_rounded;
-use pitstop_domain::cluster::next_boot::Topic;
+use pitstop_domain::cluster::host::next_boot::Topic;
 use std::time::Duration;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use super::comparison::{BootComparison, Outlook};
 use super::component::{Component, below};
 use super::reading::{File, Format, Lookup, items, parse_yaml};
 use pitstop_domain::base::text::prefixed;
-use pitstop_domain::cluster::next_boot::Topic;
+use pitstop_domain::cluster::host::next_boot::Topic;
 use serde_json::Value;
 
 /// The exit codes of curl for a name that does not resolve, a failed connection and a timeout.

@@ -4,7 +4,7 @@
 
 use super::comparison::BootComparison;
 use super::reading::{Match, Reading};
-use pitstop_domain::cluster::next_boot::Topic;
+use pitstop_domain::cluster::host::next_boot::Topic;
 
 const BRIDGE_MODULE: &str = "br_netfilter";
 const FORWARDING: &str = "net.ipv4.ip_forward";

@@ -8,7 +8,7 @@ use super::reading::{Format, Reading, file_name, parse_yaml};
 use super::unit_file::UnitFile;
 use super::units::{Unit, Units, distribution_of};
 use pitstop_domain::base::text::{abbreviate, join};
-use pitstop_domain::cluster::next_boot::Topic;
+use pitstop_domain::cluster::host::next_boot::Topic;
 use pitstop_domain::{NodeRow, Version};
 use serde_json::Value;
 use std::collections::BTreeSet;

@@ -3,7 +3,7 @@
 use super::comparison::BootComparison;
 use super::component::below;
 use super::mounts::{Mount, is_made_at_boot, mounts};
-use pitstop_domain::cluster::next_boot::Topic;
+use pitstop_domain::cluster::host::next_boot::Topic;
 
 /// Each mount costs the host a process.
 const MAX_MOUNTS: usize = 20;

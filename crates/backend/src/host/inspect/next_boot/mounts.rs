@@ -7,7 +7,7 @@ use super::comparison::{BootComparison, Data, Outlook};
 use super::component::below;
 use super::reading::Reading;
 use super::units::Unit;
-use pitstop_domain::cluster::next_boot::Topic;
+use pitstop_domain::cluster::host::next_boot::Topic;
 
 /// Mount options that keep a failed mount from blocking the boot.
 const NON_BLOCKING_OPTIONS: [&str; 4] = ["noauto", "nofail", "_netdev", "x-systemd.automount"];

@@ -9,7 +9,7 @@ use super::services::require_at_boot;
 use super::unit_file::UnitFile;
 use super::units::Unit;
 use pitstop_domain::Version;
-use pitstop_domain::cluster::next_boot::Topic;
+use pitstop_domain::cluster::host::next_boot::Topic;
 use serde_json::Value;
 
 /// From this minor version on, the kubelet adopts the cgroup driver of containerd 2.

@@ -5,7 +5,7 @@ use super::files::parse;
 use super::reading::Format;
 use super::unit_file::UnitFile;
 use super::units::{Unit, distribution_of};
-use pitstop_domain::cluster::next_boot::Topic;
+use pitstop_domain::cluster::host::next_boot::Topic;
 
 /// These can end with a clean exit status, so nothing else shows that someone has stopped one.
 const FIREWALLS: [&str; 5] = ["firewalld", "ufw", "nftables", "iptables", "netfilter-persistent"];

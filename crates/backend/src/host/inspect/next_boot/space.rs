@@ -3,7 +3,7 @@
 
 use super::comparison::BootComparison;
 use pitstop_domain::base::text::format_bytes;
-use pitstop_domain::cluster::next_boot::Topic;
+use pitstop_domain::cluster::host::next_boot::Topic;
 
 const MIB: u64 = 1024 * 1024;
 /// Below this, a file system counts as full.

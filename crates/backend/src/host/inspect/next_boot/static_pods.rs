@@ -8,7 +8,7 @@ use super::runtime::compare_image;
 use super::services::require_at_boot;
 use super::unit_file::UnitFile;
 use pitstop_domain::base::text::pluralize;
-use pitstop_domain::cluster::next_boot::Topic;
+use pitstop_domain::cluster::host::next_boot::Topic;
 use serde_json::Value;
 use std::collections::BTreeMap;
 

@@ -5,7 +5,7 @@ use super::component::Component;
 use super::files::require;
 use super::reading::{Reading, file_name};
 use super::units::Unit;
-use pitstop_domain::cluster::next_boot::Topic;
+use pitstop_domain::cluster::host::next_boot::Topic;
 
 #[derive(Clone, Copy)]
 pub(super) struct UnitFile<'a> {

@@ -5,8 +5,8 @@ use super::component::below;
 use super::mounts::{Mount, find_hiding_mount, holder, is_automounted, is_made_at_boot, mounts};
 use super::reading::{Lookup, Reading};
 use pitstop_domain::base::text::{pluralize, sanitize};
-use pitstop_domain::cluster::host_volume::{HostVolume, VolumeMount};
-use pitstop_domain::cluster::next_boot::Topic;
+use pitstop_domain::cluster::host::next_boot::Topic;
+use pitstop_domain::cluster::host::volume::{HostVolume, VolumeMount};
 
 /// Each volume costs the host a few processes, and the script has a timeout.
 const MAX_VOLUMES: usize = 250;

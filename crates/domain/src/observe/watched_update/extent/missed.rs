@@ -3,11 +3,11 @@
 use super::target::same_version;
 use crate::base::text::natural_cmp;
 use crate::base::time::Stamp;
-use crate::cluster::apps::unready_since;
 use crate::cluster::mark::Meaning;
 use crate::cluster::node::NodeRow;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::cluster::workload::apps::unready_since;
 use crate::observe::timing::{NODE_PHASE, NODE_UPDATE, QUIET, TOOL_PERIOD};
 use crate::observe::watched_update::nodes::trackers::Trackers;
 use crate::observe::watched_update::{NodeTracker, WatchArgs};

@@ -2,7 +2,7 @@
 
 use crate::base::text::prefixed;
 use crate::base::time::Stamp;
-use crate::cluster::apps::Application;
+use crate::cluster::workload::apps::Application;
 use crate::observe::impact::{AppOutage, AppRecord, Prospect, whole_seconds};
 use crate::observe::timing::BLIP;
 use crate::observe::watched_update::{TimelineEntry, TimelineEvent};

@@ -3,10 +3,10 @@
 use super::blame::UpdateWork;
 use crate::base::table::Table;
 use crate::base::time::Stamp;
-use crate::cluster::apps::{AppPods, Application, group_by_app, under_replicated, unready_since};
-use crate::cluster::outlook::{PodOutlook, Surroundings};
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::cluster::workload::apps::{AppPods, Application, group_by_app, under_replicated, unready_since};
+use crate::cluster::workload::outlook::{PodOutlook, Surroundings};
 use crate::health::closing::Origins;
 use crate::health::record::{HealthRecord, Reading, Readings, Trend, WorkloadHealth, trend};
 use crate::observe::impact::{Loss, Maintenance, pods_of};

@@ -2,11 +2,11 @@
 
 use crate::base::ids::NodeName;
 use crate::base::time::Stamp;
-use crate::cluster::apps::{AppPods, Application};
 use crate::cluster::node::Readiness;
 use crate::cluster::pod::PodRow;
 use crate::cluster::scheduling::pinned_host;
 use crate::cluster::state::ClusterState;
+use crate::cluster::workload::apps::{AppPods, Application};
 use crate::health::closing::{UpdatedNode, UpdatedNodes};
 use crate::health::relapse::RunNodes;
 use crate::observe::impact::{Loss, Maintenance};

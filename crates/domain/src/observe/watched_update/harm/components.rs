@@ -1,8 +1,8 @@
 //! Compares the system components with their state before the update.
 
-use crate::cluster::apps::Application;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
+use crate::cluster::workload::apps::Application;
 use crate::health::checklist::{ComponentSpec, ExpectedComponent, count_components};
 use crate::health::closing::{Fault, FaultKind, Link};
 use crate::health::record::{HealthRecord, Reading, Readings, WorkloadHealth, trend};

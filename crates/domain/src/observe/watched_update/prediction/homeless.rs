@@ -1,11 +1,11 @@
 //! Turns the findings of a pending node's drain forecast into warnings about applications.
 
 use crate::base::ids::NodeName;
-use crate::cluster::apps::Application;
 use crate::cluster::pod::PodRow;
 use crate::cluster::scheduling::pinned_host;
 use crate::cluster::state::ClusterState;
 use crate::cluster::update_tool::UpdateTool;
+use crate::cluster::workload::apps::Application;
 use crate::forecast::drain::{Forecast, Replacement, WarningKind};
 use crate::forecast::placement::SchedulingModel;
 use crate::observe::impact::workload_of;

@@ -4,11 +4,11 @@ use super::*;
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::selector::{Requirement, SelectorOperator};
 use crate::cluster::actor::DaemonRow;
-use crate::cluster::daemon_set::DaemonPlacement;
 use crate::cluster::feed::TableKind;
-use crate::cluster::job::{CronRun, JobRow};
 use crate::cluster::pod::{PodPhase, sample_of};
 use crate::cluster::scheduling::{NodeTerm, SchedulingRules};
+use crate::cluster::workload::daemon_set::DaemonPlacement;
+use crate::cluster::workload::job::{CronRun, JobRow};
 use serde_json::{Value, json};
 
 pub(super) fn pod_of(kind: &str, app: &str, name: &str, node: &str) -> PodRow {

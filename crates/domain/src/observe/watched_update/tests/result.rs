@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::cluster::detail::{ANNOTATIONS, ObjectDetail, ObjectEvent};
-use crate::cluster::job::JobRow;
 use crate::cluster::node::stated_config::StatedConfig;
 use crate::cluster::pod::sample_of;
+use crate::cluster::workload::job::JobRow;
 
 #[test]
 fn drain_without_a_change_is_no_reboot() {

@@ -7,9 +7,9 @@ pub(super) use search::fitting_drained_node;
 
 use super::{Diagnosis, Offer};
 use crate::cluster::autoscaler::{Denial, NodeProspect};
-use crate::cluster::outlook::PodOutlook;
 use crate::cluster::pod::{PodPhase, PodRow};
 use crate::cluster::scheduling::pinned_host;
+use crate::cluster::workload::outlook::PodOutlook;
 use crate::cmd;
 use crate::forecast::drain::{Replacement, is_stranded};
 use crate::health::gate::GateId;

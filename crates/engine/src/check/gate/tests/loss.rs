@@ -2,10 +2,10 @@
 
 use super::{NOW, healthy_input, mark_unreadable};
 use crate::check::gate::failed_gates;
+use crate::check::gate::hosts::loss::{HostPresence, LossEvidence};
 use crate::check::gate::input::{CheckPurpose, GateInput, unavailable};
-use crate::check::gate::loss::{HostPresence, LossEvidence};
 use crate::check::gate::table::{GatePhase, evaluate_checks, gate_names};
-use pitstop_domain::cluster::power::PowerState;
+use pitstop_domain::cluster::host::power::PowerState;
 use pitstop_domain::{EtcdView, Gate, LockChoice, MemberHealth, Readiness, Stamp, TableKind, Verdict};
 
 fn unreachable_host() -> HostPresence {

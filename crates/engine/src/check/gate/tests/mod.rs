@@ -14,8 +14,8 @@ use crate::testing::{node, settings};
 use pitstop_domain::cluster::actor::Leader;
 use pitstop_domain::cluster::etcd::scheduled::ScheduledBackup;
 use pitstop_domain::cluster::etcd::{HashReading, KeyspaceHash};
+use pitstop_domain::cluster::host::next_boot::NextBoot;
 use pitstop_domain::cluster::host::{HostReadiness, Privilege};
-use pitstop_domain::cluster::next_boot::NextBoot;
 use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::{
     ClusterState, EtcdView, FailureKind, HostFacts, HostFinding, LockChoice, MemberHealth, MemberRow,

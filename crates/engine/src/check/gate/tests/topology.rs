@@ -196,7 +196,7 @@ fn network_check_ignores_node_that_was_already_down() {
         priority_class: String::new(),
         app: String::new(),
         desired: None,
-        placement: pitstop_domain::cluster::daemon_set::DaemonPlacement::default(),
+        placement: pitstop_domain::cluster::workload::daemon_set::DaemonPlacement::default(),
     };
     input.daemons = Ok(vec![daemon]);
     input.node = None;

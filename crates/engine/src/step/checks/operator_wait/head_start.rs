@@ -8,7 +8,7 @@ use crate::context::run_state::SteadyOwners;
 use crate::step::checks::workload_recovery::mark_stale_pods;
 use crate::store::checkpoint::AwaitedOwner;
 use pitstop_backend::Error;
-use pitstop_domain::cluster::apps::{AppPods, group_by_app};
+use pitstop_domain::cluster::workload::apps::{AppPods, group_by_app};
 use pitstop_domain::{PodKey, PodRow, Stamp, StepKind, Text};
 use std::convert::Infallible;
 use std::time::Duration;

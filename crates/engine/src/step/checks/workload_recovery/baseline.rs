@@ -5,7 +5,7 @@ use super::{dependents, endpoints};
 use crate::context::StepContext;
 use pitstop_domain::base::selector;
 use pitstop_domain::base::text::join;
-use pitstop_domain::cluster::apps::{AppBefore, AppPods, Application, group_by_app};
+use pitstop_domain::cluster::workload::apps::{AppBefore, AppPods, Application, group_by_app};
 use pitstop_domain::health::endpoints::ServiceBefore;
 use pitstop_domain::{Failure, Kind, NodeName, Plan, PodRow, Stamp, StepKind, Text};
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,7 +2,7 @@
 //! recover from that outage by themselves.
 
 use crate::context::StepContext;
-use pitstop_domain::cluster::apps::{AppBefore, AppPods, Application, under_replicated};
+use pitstop_domain::cluster::workload::apps::{AppBefore, AppPods, Application, under_replicated};
 use pitstop_domain::{Offender, PodRow, Stamp, Text};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,7 +5,7 @@ use crate::setup::backoff::backoff_delay;
 use futures::{StreamExt, TryStreamExt};
 use pitstop_backend::Error;
 use pitstop_backend::kube::ReadyEndpoint;
-use pitstop_domain::cluster::apps::{AppPods, Application};
+use pitstop_domain::cluster::workload::apps::{AppPods, Application};
 use pitstop_domain::health::endpoints::{Reduction, ServiceBefore, selects_removed_member};
 use pitstop_domain::health::record::{ServiceKey, Trend};
 use pitstop_domain::{FailureKind, NodeName, Offender, Text, cmd};

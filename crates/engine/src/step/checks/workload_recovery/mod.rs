@@ -19,7 +19,7 @@ use crate::context::{StepContext, StepResult};
 use node_waits::NodeWaits;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::{join, pluralize};
-use pitstop_domain::cluster::apps::{AppBefore, Application, MAX_STARTUP_TIME, recovery_timeout};
+use pitstop_domain::cluster::workload::apps::{AppBefore, Application, MAX_STARTUP_TIME, recovery_timeout};
 use pitstop_domain::{
     Failure, Gate, GateId, NodeName, Offender, Outcome, Progress, Step, StepKind, Verdict, cmd,
 };

@@ -4,8 +4,8 @@ use crate::check::autoscaling::{READ_INTERVAL, is_unschedulable, read_prospects}
 use crate::context::StepContext;
 use pitstop_backend::clock::now;
 use pitstop_domain::PodRow;
-use pitstop_domain::cluster::apps::Application;
 use pitstop_domain::cluster::autoscaler::{NodeWait, NodeWaitState, Prospects};
+use pitstop_domain::cluster::workload::apps::Application;
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 

@@ -2,7 +2,7 @@
 
 use super::relapse::Judge;
 use crate::context::StepContext;
-use pitstop_domain::cluster::apps::{AppBefore, AppPods, Application};
+use pitstop_domain::cluster::workload::apps::{AppBefore, AppPods, Application};
 use pitstop_domain::{PodRow, Text};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,10 +6,10 @@ use super::relapse::Judge;
 use crate::context::StepContext;
 use crate::store::checkpoint::Checkpoint;
 use pitstop_domain::base::text::{abbreviate, pluralize, prefixed};
-use pitstop_domain::cluster::apps::{
+use pitstop_domain::cluster::autoscaler::NodeWaitState;
+use pitstop_domain::cluster::workload::apps::{
     AppBefore, AppPods, AppSize, Application, group_by_app, under_replicated,
 };
-use pitstop_domain::cluster::autoscaler::NodeWaitState;
 use pitstop_domain::health::endpoints::Reduction;
 use pitstop_domain::health::record::{Health, Trend, WorkloadHealth};
 use pitstop_domain::health::relapse::Suspect;

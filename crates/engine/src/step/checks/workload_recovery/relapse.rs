@@ -7,7 +7,9 @@ use crate::context::{StepContext, StepResult};
 use crate::step::checks::gates::report_hold;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::join;
-use pitstop_domain::cluster::apps::{AppBefore, AppPods, Application, group_by_app, recovery_timeout};
+use pitstop_domain::cluster::workload::apps::{
+    AppBefore, AppPods, Application, group_by_app, recovery_timeout,
+};
 use pitstop_domain::health::relapse::{Relapse, RunNodes, Suspect};
 use pitstop_domain::{
     Failure, FailureKind, Gate, GateId, Kind, Offender, Outcome, PodRow, Progress, RunView, StepKind, Text,

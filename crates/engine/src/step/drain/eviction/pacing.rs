@@ -5,8 +5,8 @@
 
 use super::last_pods::UNSCHEDULABLE_TIMEOUT;
 use pitstop_domain::base::time::format_duration;
-use pitstop_domain::cluster::apps::{AppBefore, required_ready};
 use pitstop_domain::cluster::autoscaler::{Denial, NodeWaitState};
+use pitstop_domain::cluster::workload::apps::{AppBefore, required_ready};
 use pitstop_domain::forecast::drain::{Health, predict_health};
 use pitstop_domain::{NodeName, PodKey, PodRow, Stamp};
 use std::collections::BTreeSet;

@@ -8,7 +8,7 @@ use crate::step::checks::workload_recovery::relapse;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use pitstop_domain::base::text::prefixed;
-use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::forecast::last_pod::protected_app;
 use pitstop_domain::forecast::wave::Wave;
 use pitstop_domain::{Failure, PodKey};

@@ -1,6 +1,6 @@
 //! Matches evicted pods to their replacements by workload and describes the state of each replacement.
 
-use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::run::progress::{EvictionStatus, PodProgress};
 use pitstop_domain::{ClusterState, Delta, NodeName, PodKey, PodPhase, PodRow, Table, Text};
 use std::collections::BTreeSet;

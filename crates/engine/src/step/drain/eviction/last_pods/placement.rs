@@ -2,8 +2,8 @@
 
 use super::outlook::SETTLING_TIME;
 use super::{Sight, UNSCHEDULABLE_TIMEOUT};
-use pitstop_domain::cluster::apps::Application;
 use pitstop_domain::cluster::autoscaler::NodeWaitState;
+use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::forecast::last_pod::Harm;
 use pitstop_domain::forecast::wave::Wave;
 use std::collections::BTreeMap;

@@ -3,7 +3,7 @@
 use crate::check::forecast::DrainForecast;
 use crate::context::StepContext;
 use crate::store::checkpoint::PlannedHarm;
-use pitstop_domain::cluster::apps::Application;
+use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::forecast::last_pod::protected_app;
 use pitstop_domain::forecast::surge::Surge;
 use pitstop_domain::{Failure, NodeName, Replacement};

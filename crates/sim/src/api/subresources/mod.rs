@@ -1,0 +1,9 @@
+//! The subresources of pods, Services and workloads.
+
+pub(super) mod eviction;
+pub(super) mod exec;
+pub(super) mod forward;
+pub(super) mod logs;
+pub(super) mod proxy;
+pub(super) mod scale;
+pub(super) mod upgrade;
