@@ -4,7 +4,7 @@
 use crate::case::{
     Case, Cluster, Distribution, Fault, FrontEnd, Invocation, Meanwhile, Mess, ScheduledFault, Trigger, User,
 };
-use crate::play::{Played, play};
+use crate::harness::play::{Played, play};
 use pitstop::domain::StepKind;
 use pitstop_testkit::history::Entry;
 use pitstop_testkit::history::Fact;

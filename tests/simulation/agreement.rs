@@ -1,8 +1,8 @@
 //! On an unchanged cluster, the plan, the dialog, a remedy's diagnosis and the run give the same answer.
 
-use crate::dice::Dice;
-use crate::front_end::{options, policy};
-use crate::play::in_virtual_time;
+use crate::harness::dice::Dice;
+use crate::harness::front_end::{options, policy};
+use crate::harness::play::in_virtual_time;
 use pitstop::backend::clock::now;
 use pitstop::commands::plan::{PreviewOptions, plan};
 use pitstop::commands::run::run;

@@ -5,8 +5,8 @@
 use crate::case::{
     Case, Cluster, Fault, FrontEnd, Invocation, Mess, ScheduledFault, Target, Trigger, Written,
 };
-use crate::dice::Dice;
-use crate::play::play;
+use crate::harness::dice::Dice;
+use crate::harness::play::play;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

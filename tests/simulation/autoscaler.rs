@@ -2,8 +2,8 @@
 //! replica to an eviction while a node is coming for another of its pods.
 
 use crate::case::{Case, Distribution, Fault};
-use crate::dice::Dice;
-use crate::world::World;
+use crate::harness::dice::Dice;
+use crate::harness::world::World;
 use pitstop::sim::store::feed::{ChangeKind, Subscription};
 use pitstop::sim::store::resources::PODS;
 use pitstop::sim::world::node_autoscaler::AWAITED_NODE;

@@ -1,8 +1,8 @@
 //! What happens beside the nodes of a run: the ordinary life of a busy cluster, and damage to other nodes.
 
 use crate::case::{Case, Distribution, Fault, OwnerStart, ScheduledFault, Trigger};
-use crate::dice::Dice;
-use crate::world::World;
+use crate::harness::dice::Dice;
+use crate::harness::world::World;
 use pitstop::domain::StepKind;
 use pitstop::sim::Action;
 use pitstop::sim::store::resources::{CRON_JOBS, HORIZONTAL_POD_AUTOSCALERS, JOBS};

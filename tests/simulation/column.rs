@@ -1,7 +1,7 @@
 //! Each node's row in the console agrees with `pitstop plan drain` about PDBs, capacity and downtime.
 
-use crate::dice::Dice;
-use crate::front_end::policy;
+use crate::harness::dice::Dice;
+use crate::harness::front_end::policy;
 use futures::FutureExt as _;
 use pitstop::console::status::obstacles::of_drain;
 use pitstop::domain::forecast::drain::{DrainObstacles, ObstacleKind};

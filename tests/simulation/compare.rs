@@ -3,7 +3,7 @@
 
 use crate::aim::aim;
 use crate::case::{Case, Fault, FrontEnd, ScheduledFault, Trigger};
-use crate::play::{Played, play};
+use crate::harness::play::{Played, play};
 use pitstop_testkit::history::Fact;
 
 /// How the first process of a case ended.

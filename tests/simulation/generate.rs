@@ -7,7 +7,7 @@ use crate::case::{
     Case, Cluster, CommandEffect, Distribution, Effect, Fault, FrontEnd, Invocation, Mess, ScheduledFault,
     Target, Trigger, User, Written,
 };
-use crate::dice::Dice;
+use crate::harness::dice::Dice;
 use pitstop::domain::StepKind;
 
 const PACE: &str = "--no-canary --node-interval 1s --control-plane-interval 1s";
@@ -222,7 +222,7 @@ impl Generator {
         }
 
         for process in processes.iter_mut().skip(1).filter(|_| first.front_end == FrontEnd::Console) {
-            if crate::console::can_start(&process.command) && self.dice.chance(40) {
+            if crate::harness::console::can_start(&process.command) && self.dice.chance(40) {
                 process.front_end = FrontEnd::Console;
             }
         }
@@ -297,7 +297,7 @@ impl Generator {
         if self.work.suits_job() && self.theme != Theme::Retries {
             options.extend([FrontEnd::Job; 2]);
         }
-        if crate::console::can_start(command) {
+        if crate::harness::console::can_start(command) {
             options.extend([FrontEnd::Console; 4]);
         }
         self.dice.pick(&options)

@@ -1,7 +1,7 @@
 //! Incidents without a run. A console watches a cluster with one or two faults, and what it then shows is
 //! compared with what happened, and with what `pitstop check` finds.
 
-use crate::dice::Dice;
+use crate::harness::dice::Dice;
 use futures::FutureExt as _;
 use pitstop::backend::dial::Dialer;
 use pitstop::backend::etcd::{Access, Etcd, EtcdOptions};

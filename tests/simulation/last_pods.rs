@@ -3,7 +3,7 @@
 
 use crate::autoscaler::Behavior;
 use crate::case::Case;
-use crate::world::World;
+use crate::harness::world::World;
 use pitstop::sim::store::feed::{ChangeKind, Subscription};
 use pitstop::sim::store::resources::{DEPLOYMENTS, NODES, PODS};
 use pitstop::sim::world::node_autoscaler::AWAITED_NODE;

@@ -15,41 +15,29 @@ mod beside;
 mod case;
 mod column;
 mod compare;
-mod console;
 mod coverage;
-mod dice;
-mod front_end;
 mod generate;
+mod harness;
 mod incidents;
-mod job;
 mod last_pods;
 mod meanwhile;
-mod network;
 mod nights;
 mod outages;
 mod owner;
-mod play;
-mod process;
-mod programs;
 mod remedies;
-mod shrink;
 mod spreading;
 mod surges;
 mod twin;
-mod update_course;
-mod update_judge;
-mod update_nodes;
 mod updates;
-mod world;
 
 use aim::aim;
 use case::Case;
 use generate::generate;
+use harness::play::{Played, play};
 use pitstop::domain::Exit;
 use pitstop_testkit::history;
 use pitstop_testkit::history::Fact;
 use pitstop_testkit::sized;
-use play::{Played, play};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -66,7 +54,7 @@ const COMPARED_PLANS: u64 = 30;
 /// On how many clusters it compares the node table with the plans.
 const COMPARED_TABLES: u64 = 12;
 /// How many updates by other tools it watches.
-const WATCHED_UPDATES: u64 = update_course::Course::ALL.len() as u64;
+const WATCHED_UPDATES: u64 = updates::course::Course::ALL.len() as u64;
 /// How many months of scheduled Jobs it plays at the full size, besides the fixed ones.
 const DEFAULT_MONTHS: u64 = 2;
 /// Months that have found bugs: a stale copy showed an uncordon by another user, a reboot was only presumed,
@@ -182,7 +170,7 @@ fn random_cases_violate_only_open_findings() {
         let mut problems = print_violations(name, &played);
         if option("SHRINK") == Some(true) {
             for violation in &played.violations {
-                println!("# {name}, shrunk\n{}", shrink::shrink(case, &violation.class).to_toml());
+                println!("# {name}, shrunk\n{}", harness::shrink::shrink(case, &violation.class).to_toml());
             }
         }
 
@@ -240,10 +228,10 @@ fn watched_outages_match_the_history() {
 #[test]
 fn watched_outages_are_judged_as_in_a_roll() {
     let first = option("SEED").unwrap_or(0);
-    let count = option("SEEDS").unwrap_or(update_judge::Mishap::ALL.len() as u64);
+    let count = option("SEEDS").unwrap_or(updates::judge::Mishap::ALL.len() as u64);
     let seeds: Vec<u64> = (first..first + count).collect();
     let violations: Vec<_> =
-        in_parallel(&seeds, |seed| update_judge::play(*seed)).into_iter().flatten().collect();
+        in_parallel(&seeds, |seed| updates::judge::play(*seed)).into_iter().flatten().collect();
     assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
 
@@ -362,7 +350,7 @@ fn generated_cases_are_valid_and_survive_toml() {
     for case in (0..300).map(generate) {
         assert_eq!(toml::from_str::<Case>(&case.to_toml()).expect("a case"), case);
         if case.seed < 40 {
-            front_end::parse(&case.processes[0].command);
+            harness::front_end::parse(&case.processes[0].command);
         }
     }
 }
@@ -375,6 +363,6 @@ fn shrinking_keeps_only_what_the_failure_needs() {
     let is_killed = |case: &Case| case.processes[0].faults.iter().any(|it| it.fault == case::Fault::Kill);
     let large =
         (0..1000).map(generate).find(|case| is_killed(case) && faults(case).len() > 3).expect("a case");
-    let small = shrink::reduce(large, is_killed);
+    let small = harness::shrink::reduce(large, is_killed);
     assert_eq!((small.processes.len(), faults(&small)), (1, vec![case::Fault::Kill]));
 }

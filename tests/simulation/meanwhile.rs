@@ -1,8 +1,8 @@
 //! Cases in which a user stops a run in order to change something, and then repeats or resumes it.
 
 use crate::case::{Case, Cluster, Fault, Invocation, Meanwhile, Mess, ScheduledFault, Trigger, User};
-use crate::dice::Dice;
-use crate::world::World;
+use crate::harness::dice::Dice;
+use crate::harness::world::World;
 use pitstop::sim::Action;
 use pitstop_testkit::history::Fact;
 use std::time::Duration;

@@ -4,13 +4,13 @@
 //! Each night has one Job. The days are omitted, because an idle cluster costs CPU time too.
 
 use crate::case::{Cluster, Effect, Fault, FrontEnd, Invocation, ScheduledFault, Target, Trigger, User};
-use crate::dice::Dice;
-use crate::front_end::{flags, parse, policy};
-use crate::job;
-use crate::network::Link;
-use crate::play::{Played, final_history, in_virtual_time};
-use crate::process::Process;
-use crate::world::World;
+use crate::harness::dice::Dice;
+use crate::harness::front_end::{flags, parse, policy};
+use crate::harness::job;
+use crate::harness::network::Link;
+use crate::harness::play::{Played, final_history, in_virtual_time};
+use crate::harness::process::Process;
+use crate::harness::world::World;
 use parking_lot::Mutex;
 use pitstop::backend::notifier::Notifier;
 use pitstop::commands::runner::{Job, Runner};
@@ -93,7 +93,7 @@ pub fn play(seed: u64) -> Played {
 
         let world = World::start(&cluster, dice.chance(25)).await;
         world.note(format!("{cluster:?}"));
-        crate::programs::install(&world);
+        crate::harness::programs::install(&world);
 
         // Publishing the live view costs a fifth of the CPU time, and no one attaches. Roles without it are
         // supported.
@@ -483,7 +483,7 @@ fn connect(process: &Arc<Process>, identity: &RunnerIdentity, release: Release) 
         timeout: Duration::from_mins(5),
     });
     if release.has_hooks {
-        crate::programs::configure_hooks(&mut settings.service);
+        crate::harness::programs::configure_hooks(&mut settings.service);
     }
     env.backends.apply_host_access();
     env

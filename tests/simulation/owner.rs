@@ -3,7 +3,7 @@
 //! A roll must not take a member from another node meanwhile, whatever the status was before.
 
 use crate::case::{Case, Effect, Fault, FrontEnd, OwnerStart};
-use crate::world::World;
+use crate::harness::world::World;
 use pitstop::sim::api::faults::{self, RequestFilter, Rule};
 use pitstop::sim::store::resources::{PODS, STATEFUL_SETS};
 use pitstop_testkit::history::{Entry, Fact, Write};

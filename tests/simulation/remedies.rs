@@ -1,7 +1,7 @@
 //! The remedies that a console's user applies while a drain waits. Each is a run beside the process's own.
 
 use crate::case::Trigger;
-use crate::process::Process;
+use crate::harness::process::Process;
 use parking_lot::Mutex;
 use pitstop::domain::{Kind, RunChange, RunEvent, RunId, RunState, RunView};
 use pitstop::output::embedding::Embedder as _;

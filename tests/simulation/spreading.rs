@@ -2,8 +2,8 @@
 //! reboot while a pod that it has moved fails there, or before its application has been Ready there.
 
 use crate::case::{Case, FrontEnd};
-use crate::dice::Dice;
-use crate::world::World;
+use crate::harness::dice::Dice;
+use crate::harness::world::World;
 use pitstop::sim::Action;
 use pitstop::sim::machine::Disruption;
 use pitstop::sim::store::feed::{ChangeKind, Subscription};

@@ -3,8 +3,8 @@
 //! the field's manager.
 
 use crate::case::{Case, Effect, Fault, Invocation, Mess, ScheduledFault, Target, Trigger, User, Written};
-use crate::dice::Dice;
-use crate::world::World;
+use crate::harness::dice::Dice;
+use crate::harness::world::World;
 use pitstop::sim::store::feed::{ChangeKind, Subscription};
 use pitstop::sim::store::resources::{DEPLOYMENTS, HORIZONTAL_POD_AUTOSCALERS, PODS};
 use pitstop_testkit::history::Fact;

@@ -4,10 +4,10 @@
 //! its objects differ.
 
 use crate::case::{Cluster, Fault, Invocation, ScheduledFault, Trigger, User};
-use crate::front_end;
-use crate::network::Link;
-use crate::process::Process;
-use crate::world::World;
+use crate::harness::front_end;
+use crate::harness::network::Link;
+use crate::harness::process::Process;
+use crate::harness::world::World;
 use pitstop::commands::plan::restore::{RestoreRequest, plan_restore};
 use pitstop::domain::StepKind;
 use pitstop::engine::{journal, node_cache};

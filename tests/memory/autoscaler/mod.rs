@@ -8,7 +8,7 @@ mod prospects;
 mod removal;
 mod reports;
 
-use crate::repeated::with_yes;
+use crate::interrupted::repeated::with_yes;
 use pitstop::domain::{Exit, Kind, Policy, Request};
 use pitstop::engine::{Caller, Prepared, prepare};
 use pitstop::sim::api::faults::RequestFilter;

@@ -35,7 +35,7 @@ async fn result_of_a_drain_names_the_annotation_that_keeps_the_node() {
 }
 
 fn roll() -> Request {
-    crate::repeated::request(&["worker-1", "worker-2", "worker-3", "worker-4"])
+    crate::interrupted::repeated::request(&["worker-1", "worker-2", "worker-3", "worker-4"])
 }
 
 #[tokio::test(start_paused = true)]
@@ -81,7 +81,7 @@ async fn roll_continues_while_the_autoscaler_removes_empty_nodes() {
 async fn result_of_a_roll_names_the_nodes_that_have_joined_meanwhile() {
     for (memory, has_joined) in [("7Gi", true), ("1Gi", false)] {
         let env = cluster(Some(KINDS[0]), &app("web", GUARDED).replace("7Gi", memory)).await;
-        let roll = crate::repeated::request(&["worker-1", "worker-2"]);
+        let roll = crate::interrupted::repeated::request(&["worker-1", "worker-2"]);
         let (view, _) = User::new(&env.backends).automatic(true).begin(&roll).await.finish().await;
         let notes = view.goal.as_ref().map(|goal| goal.notes.concat()).unwrap_or_default();
         assert_eq!((view.state, notes.contains("joined meanwhile")), (RunState::Done, has_joined), "{notes}");

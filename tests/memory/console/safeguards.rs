@@ -147,7 +147,7 @@ fn small_screen_says_why_a_node_is_withheld_and_how_to_go_on() {
         run_automatically(driver).await;
         sleep(Duration::from_mins(4)).await;
 
-        crate::relapse::crash(env, "agent", "worker-1").await;
+        crate::workloads::relapse::crash(env, "agent", "worker-1").await;
         sleep(Duration::from_secs(10)).await;
         run_automatically(driver).await;
         sleep(Duration::from_mins(3)).await;

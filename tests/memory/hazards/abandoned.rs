@@ -1,7 +1,7 @@
 //! Tests that a drain abandons neither marked work nor a single replica's `hostPath` data.
 
 use super::*;
-use crate::repeated::with_yes;
+use crate::interrupted::repeated::with_yes;
 use pitstop::domain::Exit;
 use pitstop::domain::forecast::pod_wait::PodWait;
 use pitstop::domain::run::roll::RollOptions;

@@ -11,8 +11,8 @@ mod surge_successors;
 mod webhook_cycles;
 mod webhooks;
 
-use crate::captured::capture_to_string;
-use crate::repeated::with_yes;
+use crate::commands::captured::capture_to_string;
+use crate::interrupted::repeated::with_yes;
 use pitstop::domain::run::config::Policy;
 use pitstop::domain::run::guard::Request;
 use pitstop::domain::run::kinds::Kind;

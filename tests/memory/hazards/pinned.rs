@@ -1,7 +1,7 @@
 //! A pod whose template names its node returns at once, and is evicted only once.
 
 use super::{accepting, cluster_as, drain, plan};
-use crate::repeated::with_yes;
+use crate::interrupted::repeated::with_yes;
 use pitstop::domain::{Exit, Kind, Replacement, Request};
 use pitstop::engine::Caller;
 use pitstop::sim::store::resources::DEPLOYMENTS;

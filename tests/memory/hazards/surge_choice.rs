@@ -139,7 +139,7 @@ async fn restart_that_has_no_capacity_stops_the_drain() {
     assert!(matches!(planned[..], [Surge::Fails { .. }]), "{planned:?}");
 
     assert_eq!(
-        crate::repeated::with_yes(&env.backends, surging(drain())).await,
+        crate::interrupted::repeated::with_yes(&env.backends, surging(drain())).await,
         pitstop::domain::Exit::Findings
     );
     assert_eq!((pods_on(&env, "shop", "worker-1"), is_restarted(&env)), (1, false));

@@ -1,7 +1,7 @@
 //! A plan names what the hosts show about a reboot.
 
 use super::{forget_host_key, plan, request};
-use crate::repeated::with_yes;
+use crate::interrupted::repeated::with_yes;
 use pitstop::domain::{Exit, Kind, Request};
 use pitstop::engine::prepare::Readiness;
 use pitstop_testkit::env::TestEnv;

@@ -256,7 +256,7 @@ async fn window_must_also_be_open_by_the_clock_of_the_cluster() {
     let mut backends = env.backends.clone();
     let now = pitstop::backend::clock::now().0;
     let [from, to] = [now - HOUR, now + HOUR].map(pitstop::domain::Stamp);
-    backends.settings.timing.windows = crate::window::daily_window(from, to);
+    backends.settings.timing.windows = crate::safety::window::daily_window(from, to);
 
     let is_daytime = (6..18).contains(&(now / HOUR % 24));
     let far_off = if is_daytime { "Thu, 01 Jan 2026 00:00:00 GMT" } else { "Thu, 01 Jan 2026 12:00:00 GMT" };

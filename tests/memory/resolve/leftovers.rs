@@ -188,9 +188,13 @@ async fn repeated_remedy_finishes_its_stopped_run_and_another_is_refused() {
             remedy: Some(remedy),
             ..ResolveArgs::default()
         };
-        let result =
-            Box::pin(resolve::run(backends.clone(), &Policy::default(), &args, &crate::repeated::yes()))
-                .await;
+        let result = Box::pin(resolve::run(
+            backends.clone(),
+            &Policy::default(),
+            &args,
+            &crate::interrupted::repeated::yes(),
+        ))
+        .await;
         result.map_err(|failure| failure.kind)
     };
     assert_eq!(leftovers::list(backends, drop).await[0].edits.len(), 1);

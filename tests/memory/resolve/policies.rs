@@ -1,8 +1,8 @@
 //! No edit is made whose undo an admission policy would deny.
 
 use super::fixture::{APP, Fixture, assert_done};
+use crate::interrupted::repeated::{with_yes, yes};
 use crate::printed::printed;
-use crate::repeated::{with_yes, yes};
 use pitstop::commands::resolve::{self, ResolveArgs};
 use pitstop::domain::{DrainOptions, Exit, Kind, Policy, Remedy, Request, RunState};
 use pitstop::sim::store::resources::{DEPLOYMENTS, VALIDATING_WEBHOOKS};

@@ -31,7 +31,7 @@ fn tenant(fields: &str, is_viewer: bool) -> Fixture {
 }
 
 async fn resolve(fixture: &Fixture, args: ResolveArgs) -> (Option<Exit>, String) {
-    let (policy, options) = (Policy::default(), crate::repeated::yes());
+    let (policy, options) = (Policy::default(), crate::interrupted::repeated::yes());
     let (result, lines) = printed(resolve::run(fixture.env.backends.clone(), &policy, &args, &options)).await;
     (result.ok(), lines.join("\n"))
 }

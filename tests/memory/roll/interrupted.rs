@@ -1,7 +1,7 @@
 //! Tests for rolls that are interrupted or stopped during a node run, or whose node fails its final check.
 
 use super::*;
-use crate::window::{align_to_minute, daily_window};
+use crate::safety::window::{align_to_minute, daily_window};
 use pitstop::backend::clock::now;
 use pitstop::domain::base::time::Stamp;
 use pitstop::domain::health::upgrade::Upgrade;

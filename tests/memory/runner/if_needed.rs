@@ -2,7 +2,7 @@
 
 use super::job::TestJob;
 use super::{CLUSTER, WORKERS, assert_cluster_is_free, is_reboot_accepted, reboots, stored_runs};
-use crate::window::{align_to_minute, daily_window};
+use crate::safety::window::{align_to_minute, daily_window};
 use pitstop::domain::{Exit, RunChange, RunEvent};
 use pitstop::engine::CommandSpec;
 use pitstop_testkit::env::TestEnv;

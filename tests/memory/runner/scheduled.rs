@@ -5,7 +5,7 @@ use super::{
     CLUSTER, ROLL_WORKERS, WORKERS, assert_cluster_is_free, fetch_lock, is_reboot_accepted, reboots,
     stored_runs, take_over_as_person, terminate_after_first_reboot,
 };
-use crate::window::{align_to_minute, daily_window};
+use crate::safety::window::{align_to_minute, daily_window};
 use pitstop::backend::clock::now;
 use pitstop::domain::run::window::Windows;
 use pitstop::domain::{Exit, Kind, Request, RunChange, RunState};

@@ -145,7 +145,7 @@ async fn interrupted_drain_sends_no_more_evictions() {
 
     tokio::time::sleep(Duration::from_mins(10)).await;
     assert_eq!(evictions(), at_cancel);
-    assert!(crate::goal::pods_on(&env, "worker-1") > 0);
+    assert!(crate::safety::goal::pods_on(&env, "worker-1") > 0);
     assert!(driver.view().left[0].contains("worker-1 is cordoned by this run"));
 }
 

@@ -2,7 +2,9 @@
 
 mod closing;
 mod facts;
+pub(super) mod late_arrival;
 mod proof;
+pub(super) mod rolling_update;
 mod status;
 
 use pitstop::commands::watch::{Detail, watch};

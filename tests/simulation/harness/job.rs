@@ -1,7 +1,7 @@
 //! The objects of a Job and its pods. The simulation acts as their controller and kubelet.
 
-use crate::process::Process;
-use crate::world::World;
+use crate::harness::process::Process;
+use crate::harness::world::World;
 use pitstop::engine::RunnerIdentity;
 use pitstop::sim::store::resources::{JOBS, NODES, PODS};
 use serde_json::{Value, json};

@@ -2,7 +2,7 @@
 //! writes.
 
 use crate::case::{Effect, Target, Trigger, Written};
-use crate::process::Process;
+use crate::harness::process::Process;
 use axum::response::Response;
 use http::{Method, Request};
 use kube::client::Body;

@@ -4,7 +4,7 @@ mod decisions;
 mod exemptions;
 mod proof;
 
-use crate::repeated::with_yes;
+use crate::interrupted::repeated::with_yes;
 use pitstop::domain::{Exit, Kind, Request, RollOptions};
 use pitstop::engine::journal;
 use pitstop::engine::service::CommandSpec;

@@ -1,7 +1,7 @@
 //! What happens to a watched update besides its plan, and whether it has reached every node.
 
-use crate::dice::Dice;
-use crate::update_nodes::is_ready;
+use crate::harness::dice::Dice;
+use crate::updates::nodes::is_ready;
 use pitstop::backend::clock::now;
 use pitstop::sim::store::DeleteOptions;
 use pitstop::sim::store::resources::{NODES, PODS};

@@ -221,7 +221,7 @@ async fn test_that_is_turned_off_stays_off_after_a_resume() {
     for is_off_at_start in [true, false] {
         let mut env = cluster(AGENT, "drops-after-boot");
         env.backends.settings.service.tests_network = !is_off_at_start;
-        let record = crate::goal::interrupt_at(
+        let record = crate::safety::goal::interrupt_at(
             &env,
             &Request::new(Kind::Reboot, vec!["worker-1".into()]),
             StepKind::Back,

@@ -1,11 +1,15 @@
 //! Another tool rolls the nodes while `pitstop watch` runs, and applications are scaled or fail meanwhile.
 //! The outages that it reports, and its exit code, are compared with the cluster's history.
 
+pub(super) mod course;
+pub(super) mod judge;
+pub(super) mod nodes;
+
 use crate::availability::{Availability, Period};
-use crate::dice::Dice;
-use crate::play::in_virtual_time;
-use crate::update_course::{Course, Damage, boots};
-use crate::update_nodes::NodeHistory;
+use crate::harness::dice::Dice;
+use crate::harness::play::in_virtual_time;
+use crate::updates::course::{Course, Damage, boots};
+use crate::updates::nodes::NodeHistory;
 use pitstop::backend::clock::now;
 use pitstop::commands::watch::{Detail, watch};
 use pitstop::domain::observe::watched_update::WatchArgs;

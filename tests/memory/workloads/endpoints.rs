@@ -1,6 +1,6 @@
 //! A run expects the endpoints of the workloads that it has touched, and no others.
 
-use crate::relapse::{cluster, pods, run_beside, until};
+use crate::workloads::relapse::{cluster, pods, run_beside, until};
 use pitstop::domain::{Exit, Kind, Request};
 use pitstop::sim::Action;
 use pitstop::sim::store::resources::{DEPLOYMENTS, NODES, PODS, SERVICES};

@@ -4,12 +4,12 @@
 use crate::aim::Trace;
 use crate::availability::{Availability, Period};
 use crate::case::{Case, FrontEnd, Invocation, Meanwhile, Mess, Trigger, User};
-use crate::front_end::{self, job_run_id};
+use crate::harness::front_end::{self, job_run_id};
+use crate::harness::process::Process;
+use crate::harness::world::World;
 use crate::outages::Truth;
 use crate::owner::Owner;
-use crate::process::Process;
 use crate::twin;
-use crate::world::World;
 use pitstop::domain::{Kind, RunId, RunState, RunView, Stamp, StepKind};
 use pitstop::engine::journal::History;
 use pitstop::{backend, sim};
@@ -107,7 +107,7 @@ pub fn play(case: &Case) -> Played {
         if case.cluster.has_twin {
             run_of_twin = Box::pin(twin::leave_unfinished_run(&world, &case.processes[0].command)).await;
         }
-        crate::programs::install(&world);
+        crate::harness::programs::install(&world);
 
         if let Some(node) = case.processes[0].command.strip_prefix("replace ") {
             world.sim.machine(node).expect("a machine").power_off();
@@ -301,7 +301,7 @@ impl Stage<'_> {
         let start = self.world.history.entries().len();
         let process = Process::new(&self.world, 0, Invocation::new("check", User::First), &self.processes);
         let exit = Box::pin(front_end::execute(&process, "check", None, 0)).await;
-        process.network.switch(crate::network::Link::Cut);
+        process.network.switch(crate::harness::network::Link::Cut);
 
         let names_run = |entry: &Entry| matches!(&entry.fact, Fact::Note(line) if line.contains("resolve-"));
         let reports_remedy = exit.code() != 0 && self.world.history.entries()[start..].iter().any(names_run);
@@ -382,7 +382,7 @@ impl Stage<'_> {
                 world.history.add(Fact::Exited { process: process.number, code: exit.code() });
             }
             // No task of a process outlives it.
-            process.network.switch(crate::network::Link::Cut);
+            process.network.switch(crate::harness::network::Link::Cut);
             process.ended.cancel();
         });
         handle

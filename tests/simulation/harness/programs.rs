@@ -1,7 +1,7 @@
 //! The hooks, commands, provisioner and BMCs that users have configured, played in virtual time.
 
 use crate::case::{CommandEffect, Meanwhile, Mess};
-use crate::world::World;
+use crate::harness::world::World;
 use futures::FutureExt as _;
 use pitstop::backend::Bmc;
 use pitstop::backend::power::{PasswordSource, Protocol};

@@ -1,7 +1,7 @@
 //! A safeguard that is configured after an interruption applies to the resumed run, or stops it.
 
-use crate::goal::{drain, interrupt_at, slow_cluster};
-use crate::repeated::{request, with_yes};
+use crate::interrupted::repeated::{request, with_yes};
+use crate::safety::goal::{drain, interrupt_at, slow_cluster};
 use pitstop::domain::{Confirmation, Exit, FailureKind, RunState, StepKind};
 use pitstop::engine::CommandSpec;
 use pitstop::engine::setup::health_options::HealthCheck;

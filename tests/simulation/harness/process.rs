@@ -2,10 +2,10 @@
 
 use crate::aim::Trace;
 use crate::case::{Distribution, Fault, FrontEnd, Invocation, Meanwhile, ScheduledFault, Trigger, Written};
-use crate::network::{Link, Network};
+use crate::harness::network::{Link, Network};
+use crate::harness::world::{World, scratch_dir};
 use crate::outages::Witness;
 use crate::remedies::Remedies;
-use crate::world::{World, scratch_dir};
 use parking_lot::Mutex;
 use pitstop::backend::etcd::{Etcd, EtcdOptions};
 use pitstop::domain::{RunChange, RunEvent, RunView, StepKind};
@@ -92,8 +92,9 @@ impl Process {
     pub fn connect(self: &Arc<Self>) -> TestEnv {
         let world = &self.world;
         let dir = scratch_dir();
-        let mut backends = build_backends(&world.sim, dir.path(), None, crate::network::dialer(self));
-        backends.cluster = crate::network::cluster(self);
+        let mut backends =
+            build_backends(&world.sim, dir.path(), None, crate::harness::network::dialer(self));
+        backends.cluster = crate::harness::network::cluster(self);
 
         if world.is_twin.load(Ordering::Relaxed) {
             backends.cluster = backends.cluster.with_route("twin");
@@ -102,7 +103,7 @@ impl Process {
             backends.cluster = backends.cluster.with_route("tunnel");
         }
         if world.spec.distribution != Distribution::Kubeadm {
-            let dialer = crate::network::dialer(self);
+            let dialer = crate::harness::network::dialer(self);
             backends.etcd = Some(Etcd::new(EtcdOptions::default(), dialer, backends.hosts.clone()));
         }
 
@@ -125,8 +126,8 @@ impl Process {
             settings.service.patch = Some(CommandSpec { argv, timeout: Duration::from_mins(5) });
         }
         settings.service.surges = world.spec.surges;
-        crate::programs::configure(&mut settings.service, world);
-        crate::programs::reconfigure(&mut settings.service, world);
+        crate::harness::programs::configure(&mut settings.service, world);
+        crate::harness::programs::reconfigure(&mut settings.service, world);
 
         let env = TestEnv { sim: world.sim.clone(), backends, dir, auditor: None };
         if world.spec.host_pods { env.via_pod() } else { env }

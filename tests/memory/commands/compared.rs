@@ -1,6 +1,6 @@
 //! Tests that comparing two clusters reports exactly the differences between them.
 
-use crate::captured::capture_to_string;
+use crate::commands::captured::capture_to_string;
 use pitstop::commands::compare::Side;
 use pitstop::domain::observe::comparison::compare;
 use pitstop_testkit::env::TestEnv;

@@ -2,8 +2,8 @@
 //! to minutes.
 
 use crate::case::Mess;
-use crate::dice::Dice;
-use crate::process::Process;
+use crate::harness::dice::Dice;
+use crate::harness::process::Process;
 use crossterm::event::{Event, KeyCode, KeyEvent, KeyModifiers};
 use futures::{FutureExt as _, StreamExt as _};
 use pitstop::backend::clock::now;
@@ -60,7 +60,7 @@ pub fn can_start(command: &str) -> bool {
 /// Opens a console, and returns when its user has closed the terminal.
 pub async fn operate(process: &Arc<Process>, backends: Backends, dice: Dice) {
     let setup = Setup {
-        policy: crate::front_end::policy(),
+        policy: crate::harness::front_end::policy(),
         holder: backends.settings.holder.clone(),
         confirms_actions: true,
         ..Setup::default()

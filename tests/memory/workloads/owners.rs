@@ -1,6 +1,6 @@
 //! Tests for pods that run to completion, the desired sizes of workloads, and volumes that stay attached.
 
-use crate::stop_reason::{follow, other_machine, resume_to_end};
+use crate::interrupted::stop_reason::{follow, other_machine, resume_to_end};
 use pitstop::domain::cluster::workload::apps::Application;
 use pitstop::domain::forecast::pod_wait::PodWait;
 use pitstop::domain::{

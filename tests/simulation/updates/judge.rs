@@ -1,9 +1,9 @@
 //! The invariant "One judge": a failure gives a roll and a watched update the same answer to whether the
 //! maintenance has caused it.
 
-use crate::dice::Dice;
-use crate::front_end::{options, policy};
-use crate::play::in_virtual_time;
+use crate::harness::dice::Dice;
+use crate::harness::front_end::{options, policy};
+use crate::harness::play::in_virtual_time;
 use crate::updates::Terminal;
 use pitstop::commands::run;
 use pitstop::commands::watch::{Detail, watch};

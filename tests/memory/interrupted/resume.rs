@@ -111,7 +111,7 @@ async fn interrupted_run_resumes_to_completion() {
         let node = env.backends.cluster.fetch_node(&NODE.into()).await.expect("the node");
         assert!(!node.cordoned && node.cordon.is_none(), "{kind:?}");
 
-        let record = self::wait_for_record(&env).await;
+        let record = wait_for_record(&env).await;
         assert!(
             !record.is_unsettled() && resume_error(&env, &record).await.contains("it is already complete")
         );
@@ -211,7 +211,7 @@ async fn resume_fails_once_if_node_was_uncordoned_externally() {
     let StepState::Ended(Outcome::Failed(failure), _) = &cordon.state else { panic!("{cordon:?}") };
     assert!(failure.message.contains("uncordoned by another user or tool"), "{failure}");
     // Resuming a second time counts as the user's confirmation.
-    let record = self::wait_for_record(&env).await;
+    let record = wait_for_record(&env).await;
     assert_eq!(resume_to_end(&env, &record).await.expect("resumed").view().state, RunState::Done);
 }
 
@@ -238,7 +238,7 @@ async fn abort_reverts_leftovers_and_compares_with_original_state() {
         .collect();
     assert_eq!(differing, ["worker-1 pods"], "{:?}", log.view().compared);
 
-    let record = self::wait_for_record(&env).await;
+    let record = wait_for_record(&env).await;
     assert!(resume_error(&env, &record).await.contains("it was aborted"));
 }
 

@@ -1,6 +1,6 @@
 //! A repeated command continues its unfinished run, or takes over what that has left.
 
-use crate::goal::{drain, interrupt_at, pods_on, return_to_service, slow_cluster};
+use crate::safety::goal::{drain, interrupt_at, pods_on, return_to_service, slow_cluster};
 use crossterm::event::{KeyCode, KeyModifiers};
 use futures::FutureExt as _;
 use pitstop::backend::notifier::Notifier;

@@ -1,7 +1,7 @@
 //! Reduces a failing case to one in which every remaining part is needed.
 
 use crate::case::{Case, Cluster, Distribution, FrontEnd};
-use crate::play::play;
+use crate::harness::play::play;
 
 /// Returns the smallest variant of `case` that still has a violation of `class`.
 pub fn shrink(case: &Case, class: &str) -> Case {

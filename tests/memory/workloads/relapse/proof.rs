@@ -1,7 +1,7 @@
 //! A moved application must be Ready on an updated node before the next reboot, and that wait never deadlocks.
 
 use super::{cluster, cordoned, crash, names_a_suspect, pods, reboots, roll, run_beside, until};
-use crate::repeated::with_yes;
+use crate::interrupted::repeated::with_yes;
 use pitstop::domain::{Exit, Kind, Request, RollOptions};
 use pitstop::sim::Action;
 use pitstop::sim::store::resources::PODS;

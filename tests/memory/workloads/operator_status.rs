@@ -1,6 +1,6 @@
 //! Advice and rolls follow what an operator reports, although all of its pods are Ready.
 
-use crate::repeated::with_yes;
+use crate::interrupted::repeated::with_yes;
 use pitstop::commands::check::evaluate;
 use pitstop::domain::remedy::Targets;
 use pitstop::domain::{

@@ -1,6 +1,6 @@
 //! Tests that a rehearsal predicts the real run, with the same PDB blocks and a similar duration.
 
-use crate::captured::capture_to_string;
+use crate::commands::captured::capture_to_string;
 use pitstop::cli::{Action, DrainFlags, Intervals, RollFlags, RunTarget};
 use pitstop::commands::RunFlags;
 use pitstop::commands::rehearse::{Simulation, run_trials};

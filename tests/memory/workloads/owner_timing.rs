@@ -1,7 +1,7 @@
 //! The wait for an owner runs beside the node's reboot and the pause after it, and is never cut short.
 
-use crate::operator_status::{cluster_with, report, roll};
-use crate::relapse::until;
+use crate::workloads::operator_status::{cluster_with, report, roll};
+use crate::workloads::relapse::until;
 use pitstop::domain::{Request, RunState};
 use pitstop::sim::Action;
 use pitstop::sim::store::resources::{NODES, PODS};

@@ -2,9 +2,9 @@
 //! presses any key.
 
 use crate::case::FrontEnd;
-use crate::dice::Dice;
-use crate::job;
-use crate::process::Process;
+use crate::harness::dice::Dice;
+use crate::harness::job;
+use crate::harness::process::Process;
 use pitstop::backend::notifier::Notifier;
 use pitstop::cli::{Action, Cli, CliCommand, RunArgs};
 use pitstop::commands::RunFlags;
@@ -72,7 +72,7 @@ pub async fn execute(process: &Arc<Process>, command: &str, id: Option<RunId>, s
         match (invocation.front_end, invocation.command.as_str()) {
             (FrontEnd::Job, _) => Ok(Box::pin(run_pod(process, backends, command)).await),
             (FrontEnd::Console, _) => {
-                Box::pin(crate::console::operate(process, backends, Dice::new(seed))).await;
+                Box::pin(crate::harness::console::operate(process, backends, Dice::new(seed))).await;
                 // The console has no exit status.
                 Ok(Exit::Stopped)
             }
