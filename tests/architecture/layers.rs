@@ -8,6 +8,10 @@ const LAYERED: [(&str, &[&str]); 2] = [
     ("crates/engine/src", &["setup", "store", "context", "check", "step", "plan", "run", "session"]),
 ];
 
+/// The layers within the engine's `step`, lowest first.
+const STEP_LAYERS: [&str; 10] =
+    ["node", "boot", "etcd", "checks", "guard", "service", "edit", "drain", "resolve", "repair"];
+
 /// Paths that the files under `within` must not use, unless they are under `except`.
 struct Ban {
     within: &'static [&'static str],
@@ -95,6 +99,25 @@ fn upward_imports(source: &Source) -> Vec<String> {
     violations
 }
 
+fn upward_imports_among_steps(source: &Source) -> Vec<String> {
+    if !source.file.starts_with("crates/engine/src/step") {
+        return Vec::new();
+    }
+    let Some(own) = source.module.get(1) else { return Vec::new() };
+    let Some(rank) = STEP_LAYERS.iter().position(|layer| layer == own) else {
+        return vec!["1: belongs to no layer of the steps".to_owned()];
+    };
+
+    let mut violations = Vec::new();
+    for path in &source.paths {
+        let [root, step, target, ..] = path.value.as_slice() else { continue };
+        if root == "crate" && step == "step" && !STEP_LAYERS[..=rank].contains(&target.as_str()) {
+            violations.push(format!("{}: {own} must not import {}", path.line, path.value.join("::")));
+        }
+    }
+    violations
+}
+
 fn banned_paths(source: &Source) -> Vec<String> {
     let is_under = |dirs: &[&str]| dirs.iter().any(|dir| source.file.starts_with(dir));
     let bans = BANS.iter().filter(|ban| source.is_product() && is_under(ban.within) && !is_under(ban.except));
@@ -113,6 +136,20 @@ fn banned_paths(source: &Source) -> Vec<String> {
 #[test]
 fn layers_import_only_downward() {
     crate::enforce(upward_imports);
+}
+
+#[test]
+fn steps_import_only_downward() {
+    crate::enforce(upward_imports_among_steps);
+
+    for (file, code, expected) in [
+        ("guard/recheck.rs", "use crate::step::{checks::gates, guard::preflight};", 0),
+        ("guard/recheck.rs", "fn f() { super::super::drain::cordon::plan(); }", 1),
+        ("stray.rs", "", 1),
+    ] {
+        let source = Source::parse(format!("crates/engine/src/step/{file}"), code);
+        assert_eq!(upward_imports_among_steps(&source).len(), expected, "{code}");
+    }
 }
 
 #[test]
