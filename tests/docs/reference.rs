@@ -329,7 +329,14 @@ fn keys() {
 }
 
 /// Describes a check or a remedy. `usage` is left out if it is empty.
+/// Returns whether the details say when a check fails, so that its summary would only repeat them.
+fn states_its_rule(entry: &Entry) -> bool {
+    let verbs = ["fails", "must", "may", "needs", "requires", "reports", "lists", "compares"];
+    entry.kind == "finding" || entry.details.to_lowercase().split(' ').any(|word| verbs.contains(&word))
+}
+
 fn entry_section(entry: &Entry, level: &str, summary: &str, usage: &str) -> String {
+    let summary = if summary.is_empty() { String::new() } else { format!("{}. ", inline(summary)) };
     let [advice_label, usage_label] = entry.labels();
     let commands = entry.commands.join("\n");
     let commands = if commands.is_empty() || entry.kind != "remedy" {
@@ -340,9 +347,8 @@ fn entry_section(entry: &Entry, level: &str, summary: &str, usage: &str) -> Stri
     let usage =
         if usage.is_empty() { String::new() } else { format!("\n**{usage_label}:** {}\n", inline(usage)) };
     format!(
-        "\n{level} {}\n\n{}. {}\n\n**{advice_label}:** {}\n{commands}{usage}",
+        "\n{level} {}\n\n{summary}{}\n\n**{advice_label}:** {}\n{commands}{usage}",
         entry.name,
-        inline(summary),
         inline(entry.details),
         inline(entry.advice),
     )
@@ -373,7 +379,8 @@ fn checks() {
         let group: Vec<&Entry> = entries.iter().filter(|entry| entry.kind == *kind).collect();
         page += &format!("\n## {title}\n{}", override_table(&group));
         for entry in group {
-            page += &entry_section(entry, "###", &format!("Passes if {}", entry.summary), "");
+            let summary = format!("Passes if {}", entry.summary);
+            page += &entry_section(entry, "###", if states_its_rule(entry) { "" } else { &summary }, "");
         }
     }
     assert_current("checks.md", &page);
