@@ -1,4 +1,4 @@
-//! Released commands, flags, flag values and environment variables still exist, if only as hidden aliases.
+//! The manual's commands, flags, flag values and environment variables still exist.
 
 use crate::samples::{assert_compatible, pinned};
 use clap::{Command, CommandFactory};

@@ -38,9 +38,10 @@ fn assert_preserved(directory: &str, find_lost: impl Fn(&Sample) -> Vec<String>)
     let mut problems = Vec::new();
     for sample in samples(directory) {
         let heading = format!("{}/{directory}", sample.release);
-        let allowed = migrated.iter().find(|section| section.heading == heading);
+        let allowed: Vec<_> =
+            migrated.iter().filter(|it| it.heading == heading || it.heading == "any").collect();
         for path in BTreeSet::from_iter(find_lost(&sample)) {
-            if !allowed.is_some_and(|section| section.lines.contains(&path)) {
+            if !allowed.iter().any(|section| section.lines.contains(&path)) {
                 problems.push(format!("{heading}/{}: lost {path}", sample.name));
             }
         }
@@ -59,6 +60,27 @@ fn round_trip<T: Serialize + DeserializeOwned>(text: &str) -> Vec<String> {
 #[test]
 fn journals() {
     assert_preserved("runs", |sample| sample.text.lines().flat_map(round_trip::<JournalLine>).collect());
+}
+
+#[test]
+fn totals_of_endpoints_become_services() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut converted = 0;
+    for sample in samples("runs") {
+        let last = sample.text.lines().rev().map(json).find(|line| line["line"] == "memory");
+        let Some(totals) = last.as_ref().and_then(|line| line["memory"]["endpoints"].as_object()) else {
+            continue;
+        };
+
+        let path = directory.path().join(&sample.name);
+        std::fs::write(&path, &sample.text).expect("a file");
+        let services = pitstop::engine::journal::read(&path).expect("a journal").checkpoint.services;
+        let found =
+            services.iter().map(|it| (it.service.to_string(), Value::from(it.workloads[0].endpoints)));
+        assert_eq!(found.collect::<serde_json::Map<_, _>>(), *totals, "{}", sample.name);
+        converted += totals.len();
+    }
+    assert!(converted > 0);
 }
 
 #[test]
