@@ -122,6 +122,6 @@ mod tests {
             render(yaml, text, 20),
             ["spec:", "  - id: 0123456789ab", "        cdefghij日本", "        語"]
         );
-        assert_eq!(render(yaml, "k: 日本", 0), ["k: 日", "本"]);
+        assert_eq!(render(yaml, "k: 日本", 0), ["k:", "日", "本"]);
     }
 }

@@ -82,6 +82,7 @@ impl Request {
 mod tests {
     use super::*;
     use crate::cluster::etcd::{MemberHealth, MemberRow};
+    use crate::cluster::node::{NodeRow, sample};
     use crate::run::config::Policy;
     use crate::run::guard::{
         ConfirmLevel, Confirmation, PermitPurpose, grant, required_level, required_level_for,
@@ -147,19 +148,25 @@ mod tests {
 
     #[test]
     fn resume_gets_the_checks_of_a_new_run_until_its_request_is_sent() {
-        let mut endpoint = cluster(&[true; 3]);
+        let node =
+            |name: &str| NodeRow { name: name.into(), roles: vec!["control-plane".into()], ..sample() };
+        let mut plain = ClusterState::from_nodes(["cp-1", "cp-2", "cp-3"].map(node));
+        plain.etcd = cluster(&[true; 3]).etcd;
+        let mut endpoint = plain.clone();
         endpoint.control_plane_endpoint = vec!["cp-1".to_owned()];
         let reboot = Request::new(Kind::Reboot, vec!["cp-1".into()]);
         let mut undrained = reboot.clone();
         undrained.drain.skip = true;
 
-        for (cluster, request) in [(&endpoint, &reboot), (&cluster(&[true; 3]), &undrained)] {
+        for (cluster, request, is_safe) in
+            [(&plain, &reboot, true), (&endpoint, &reboot, false), (&plain, &undrained, false)]
+        {
             let is_allowed = |request_sent| {
                 let purpose = PermitPurpose::Resume { request_sent };
                 required_level_for(purpose, &Policy::default(), request, GuardInput::from_cluster(cluster))
                     .is_ok()
             };
-            assert_eq!([false, true].map(is_allowed), [false, true], "{request:?}");
+            assert_eq!([false, true].map(is_allowed), [is_safe, true], "{request:?}");
         }
     }
 
