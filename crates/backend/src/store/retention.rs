@@ -98,6 +98,7 @@ fn cleanup_error(path: &Path, error: &io::Error) -> Error {
 mod tests {
     use super::super::list::tests::write_snapshot;
     use super::*;
+    use serde_json::json;
 
     fn corrupt(path: &Path) {
         let mut bytes = std::fs::read(path).expect("read");
@@ -130,5 +131,67 @@ mod tests {
         corrupt(&files[2]);
         assert_eq!(prunable(2, None), Vec::<PathBuf>::new(), "no retained snapshot would be valid");
         assert_eq!(prunable(2, Some(&files[1])), Vec::<PathBuf>::new());
+    }
+
+    fn edit_sidecar(path: &Path, field: &str, value: serde_json::Value) {
+        let mut meta: serde_json::Value = read_sidecar(path).expect("a sidecar");
+        meta[field] = value;
+        std::fs::write(sidecar_path(path), meta.to_string()).expect("write");
+    }
+
+    #[tokio::test]
+    async fn snapshot_that_is_not_comparable_is_neither_counted_nor_removed() {
+        let member = |uid: &str| json!([{"id": "1", "node": "cp-1", "node_uid": uid, "peer_urls": [], "learner": false}]);
+        for (field, value, is_counted) in [
+            ("member", json!("cp-2"), true),
+            ("has_quorum", json!(false), false),
+            ("cluster_id", json!("cd"), false),
+            ("cluster_uid", json!("other"), false),
+            ("members", member("other"), false),
+        ] {
+            let dir = tempfile::tempdir().expect("dir");
+            let mut files = Vec::new();
+            for age in 1..=3 {
+                let path = write_snapshot(dir.path(), &format!("{age}.db"), age).await;
+                edit_sidecar(&path, "cluster_uid", json!("own"));
+                edit_sidecar(&path, "members", member("own"));
+                files.push(path);
+            }
+            edit_sidecar(&files[1], field, value);
+
+            let surplus =
+                |keep| surplus_snapshots(dir.path(), "ab", keep, Some(&files[2])).expect("surplus").len();
+            assert_eq!([surplus(1), surplus(2)], if is_counted { [2, 1] } else { [1, 0] }, "{field}");
+        }
+    }
+
+    #[test]
+    fn archive_is_removed_only_if_it_is_whole_and_of_the_same_node() {
+        for (name, field, value, is_removed) in [
+            ("old.tar", "entries", json!(2), true),
+            ("old.tar", "node_uid", json!(""), true),
+            ("old.tar", "node_uid", json!("of another cluster"), false),
+            ("old.tar", "node", json!("cp-2"), false),
+            ("old.tar", "size", json!(2), false),
+            ("old.txt", "entries", json!(2), false),
+        ] {
+            let dir = tempfile::tempdir().expect("dir");
+            let write = |name: &str, taken: i64| {
+                let path = dir.path().join(name);
+                let meta = json!({"node": "cp-1", "node_uid": "own", "boot_id": "", "paths": [], "entries": 1,
+                    "sha256": "", "size": 1, "taken": taken});
+                std::fs::write(&path, "x")
+                    .and_then(|()| std::fs::write(sidecar_path(&path), meta.to_string()))
+                    .expect("write");
+                path
+            };
+            let old = write(name, 1);
+            write("new.tar", 2);
+            edit_sidecar(&old, field, value);
+
+            let surplus = |keep| surplus_archives(dir.path(), "cp-1", keep).expect("surplus");
+            assert_eq!(surplus(1), if is_removed { vec![old] } else { Vec::new() }, "{name} {field}");
+            assert!(surplus(0).is_empty() && surplus(2).is_empty());
+        }
     }
 }
