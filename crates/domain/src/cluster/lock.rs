@@ -215,4 +215,34 @@ mod tests {
         assert!(!skewed.is_stale(Stamp(90_000)) && skewed.is_stale(Stamp(90_001)));
         assert!(!LeaseRow { observed: None, ..skewed }.is_stale(Stamp(900_000)));
     }
+
+    #[test]
+    fn each_part_of_a_lock_tells_it_from_another() {
+        let node = NodeName::from("cp-1");
+        let lock = LeaseRow {
+            holder: "ann@desk".into(),
+            run: Some("r".into()),
+            step: None,
+            node: Some(node.clone()),
+            since: None,
+            renewed: Some(Stamp(0)),
+            lasts: Duration::from_secs(30),
+            failure_note: None,
+            observed: None,
+        };
+
+        // The lock now, whether it is unchanged, and whether ann holds it for cp-1.
+        for (now, is_unchanged, is_held) in [
+            (LeaseRow { observed: Some(Stamp(1)), ..lock.clone() }, true, true),
+            (LeaseRow { holder: "bob@desk".into(), ..lock.clone() }, false, false),
+            (LeaseRow { run: None, ..lock.clone() }, false, false),
+            (LeaseRow { node: Some("cp-2".into()), ..lock.clone() }, true, false),
+            (LeaseRow { renewed: Some(Stamp(1)), ..lock.clone() }, false, true),
+            (LeaseRow { failure_note: Some("failed".into()), ..lock.clone() }, false, true),
+        ] {
+            let found = (now.is_unchanged_since(&lock), now.is_held_for("ann@desk", Some(&node)));
+            assert_eq!(found, (is_unchanged, is_held), "{now:?}");
+        }
+        assert!(!LeaseRow { node: None, ..lock }.is_held_for("ann@desk", None));
+    }
 }

@@ -217,3 +217,25 @@ async fn handover_request_retries_a_limited_number_of_conflicts() {
         assert_eq!(log.count("PATCH", "/leases/pitstop"), patches);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn renewal_after_a_conflict_needs_the_same_run_and_the_same_acquisition() {
+    let permit = permit(Kind::Reboot, "cp-1");
+    for (from, to, is_renewed) in
+        [("\"lock\"", "\"other step\"", true), ("\"ann\"", "\"bob\"", false), ("lease-uid", "new-uid", false)]
+    {
+        let (api, lease) = lease_server();
+        let mut held = api.acquire_lease(&claim("ann", false), &permit).await.unwrap();
+        let edited = lease.lock().unwrap().to_string().replace(from, to);
+        *lease.lock().unwrap() = serde_json::from_str(&edited).unwrap();
+        lease.lock().unwrap()["metadata"]["resourceVersion"] = json!("99");
+        assert_eq!(api.renew_lease(&mut held, "drain", &permit).await.is_ok(), is_renewed, "{to}");
+    }
+
+    // Another process has resumed the same run.
+    let (api, lease) = lease_server();
+    let mut held = api.acquire_lease(&claim("ann", false), &permit).await.unwrap();
+    let resumed = json!({"metadata": {"resourceVersion": "99"}, "spec": {"acquireTime": "2099-01-01T00:00:00.000000Z"}});
+    json_patch::merge(&mut lease.lock().unwrap(), &resumed);
+    assert!(matches!(api.renew_lease(&mut held, "drain", &permit).await, Err(LeaseError::Held(_))));
+}
