@@ -159,3 +159,56 @@ fn warns_only_about_corrupting_versions() {
     // The upgrade itself checks the requirements of the next minor version.
     assert_eq!(advice("3.4.23") + &advice("3.5.21") + &advice("3.6.7"), "");
 }
+
+#[test]
+fn member_is_blocked_only_if_the_others_can_serve_without_it() {
+    let serving = |id| member(id, 1, 4);
+    let leaderless = |id| member(id, 0, 4);
+    let lagging = MemberRow { lag: Some(super::LAG_LIMIT), ..serving(3) };
+    let learner = MemberRow { learner: true, ..leaderless(4) };
+    let with_alarm = |alarm: &str| {
+        let mut row = serving(3);
+        row.status.as_mut().unwrap().errors = vec![format!("memberID:3 alarm:{alarm}")];
+        row
+    };
+
+    // The members, whether the first may be blocked, and whether the state alone denies blocking any.
+    for (members, may_block, is_denied) in [
+        (vec![serving(1), serving(2), serving(3)], true, false),
+        (vec![serving(1)], true, false),
+        (vec![serving(1), serving(2), serving(3), learner], true, false),
+        (vec![serving(1), serving(2), with_alarm("NOSPACE")], true, false),
+        (vec![serving(1), serving(2), with_alarm("CORRUPT")], false, false),
+        (vec![serving(1), serving(2), lagging], false, false),
+        (vec![serving(1), serving(2), leaderless(3)], false, true),
+        (vec![serving(1), serving(2), serving(3), serving(4), leaderless(5)], true, false),
+        (vec![leaderless(1), serving(2), serving(3), serving(4), serving(5)], false, false),
+        (vec![leaderless(1), leaderless(2), leaderless(3)], false, false),
+    ] {
+        let view = view(members);
+        let found = (view.check_can_block(&view.members[0]).is_ok(), view.blocking_denial().is_some());
+        assert_eq!(found, (may_block, is_denied), "{:?}", view.members);
+    }
+}
+
+#[test]
+fn incomplete_member_list_has_no_quorum_and_trusts_a_leaders_own_claim() {
+    let whole = view(vec![member(1, 1, 4), member(2, 2, 5), member(3, 0, 5)]);
+    let partial = EtcdView { unseen: Some("unreadable".into()), ..whole.clone() };
+    assert!(whole.quorum().is_some() && whole.blocking_denial().is_some());
+    assert!(partial.quorum().is_none() && partial.blocking_denial().is_none());
+
+    let led_by = |view: &EtcdView| view.members.iter().map(|row| view.is_led_by(row)).collect::<Vec<_>>();
+    assert_eq!((led_by(&whole), led_by(&partial)), (vec![false; 3], vec![true, true, false]));
+}
+
+#[test]
+fn removal_needs_quorum_before_and_after() {
+    let healthy = member(1, 1, 4);
+    let down = MemberRow { health: MemberHealth::Unstarted, ..healthy.clone() };
+    for (voters, up, removed, is_allowed) in
+        [(3, 2, &down, true), (3, 2, &healthy, false), (2, 1, &down, false)]
+    {
+        assert_eq!(Quorum { voters, healthy: up }.can_remove(removed), is_allowed, "{up} of {voters}");
+    }
+}
