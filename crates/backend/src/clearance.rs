@@ -11,7 +11,7 @@ pub struct Clearance {
 }
 
 impl Clearance {
-    /// Issues the token. `tests/architecture` allows this call only in the engine's `step/clearance.rs`.
+    /// Issues the token. `tests/architecture` allows this call only in the engine's `step/guard/clearance.rs`.
     pub fn issue(node: NodeName) -> Self {
         Self { node }
     }
@@ -23,5 +23,16 @@ impl Clearance {
         }
         let message = format!("the final checks were run for {}", self.node);
         Err(Error::new(FailureKind::Denied, "disrupt", node, message))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn is_valid_only_for_its_node() {
+        let redeem = |node: &str| Clearance { node: "cp-1".into() }.redeem(&node.into()).is_ok();
+        assert_eq!(["cp-1", "cp-2"].map(redeem), [true, false]);
     }
 }

@@ -1,5 +1,6 @@
 //! Example and property tests for confirmation levels, denials and permits.
 
+mod conditions;
 mod remedies;
 mod replacement;
 
