@@ -212,3 +212,18 @@ fn removes_its_copies_but_never_the_snapshot() {
     assert_eq!(removals(&RestoreSource { encrypted, ..source() }), [copies[0], copies[1], decrypted]);
     assert!(removals(&RestoreSource { file: "/var/tmp/etcd-ab-1.db".into(), ..source() }).is_empty());
 }
+
+#[test]
+fn only_started_voters_with_an_address_are_restored() {
+    let [first, second, _] = peers().try_into().unwrap();
+    for (other, is_restored) in [
+        (second.clone(), true),
+        (Peer { learner: true, ..second.clone() }, false),
+        (Peer { url: None, ..second.clone() }, false),
+        (Peer { name: String::new(), ..second.clone() }, false),
+        (Peer { is_lost: true, ..second }, false),
+    ] {
+        let peers = [first.clone(), other];
+        assert_eq!(partition_members(&peers).0.len() == 2, is_restored, "{:?}", peers[1]);
+    }
+}

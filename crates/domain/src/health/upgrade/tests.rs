@@ -271,3 +271,44 @@ fn pulls_images_from_configured_registry() {
     assert_eq!(pull(&format!("{mirrored}dns:\n  imageRepository: mirror.lab:5000/dns\n")), None);
     assert_eq!(KubeadmConfig::parse("kind: ClusterConfiguration\n"), None);
 }
+
+#[test]
+fn newest_member_decides_whether_etcd_would_be_downgraded() {
+    let image = |name: &str, version: &str| Image { name: name.into(), version: version.into() };
+    let images = [image("coredns", "1.12.1"), image("etcd", "3.5.21-0")];
+    let running = |versions: [&str; 2]| {
+        let members = versions.map(|version| component("etcd", Some("cp-1"), version));
+        [&members[..], &[component("other", None, "9.0.0")]].concat()
+    };
+    assert!(etcd_downgrade(&running(["3.5.16-0", "3.5.21-0"]), &images).is_none());
+    assert!(etcd_downgrade(&running(["3.5.16-0", "3.6.4-0"]), &images).is_some());
+}
+
+#[test]
+fn kubelet_is_compared_with_its_own_api_server_or_else_with_each() {
+    let components = [
+        component("kube-scheduler", Some("cp-2"), "v1.20.0"),
+        component("kube-apiserver", Some("cp-1"), "v1.34.2"),
+        component("kube-apiserver", Some("cp-2"), "v1.35.0"),
+    ];
+    for (node, version, is_skewed) in [
+        ("cp-2", "v1.35.0", false),
+        ("cp-1", "v1.35.0", true),
+        ("worker-1", "v1.35.0", true),
+        ("worker-1", "v1.32.0", false),
+        ("worker-1", "v1.31.0", true),
+    ] {
+        assert_eq!(
+            kubelet_skew(&components, &node.into(), parse_target(version)).is_some(),
+            is_skewed,
+            "{node} {version}"
+        );
+    }
+}
+
+#[test]
+fn scheduler_must_not_be_ahead_of_the_api_servers() {
+    let mut ahead = versions("v1.35.2");
+    ahead.components.push(component("kube-scheduler", Some("cp-1"), "v1.36.0"));
+    assert_eq!(failed_checks(&ahead, "v1.36.0"), ["V5-controllers"]);
+}
