@@ -209,3 +209,44 @@ fn a_patch_is_reported_unless_it_was_the_purpose_of_a_completed_run() {
         assert_eq!(patch_outcomes(&view, RunState::Done).pop(), when_done.map(|it| it.describe("w1")));
     }
 }
+
+#[test]
+fn node_stays_cordoned_after_a_command_until_it_is_verified() {
+    let view = started(cordoned(Kind::Reboot, &[S::Command, S::Verify]), 1);
+    let mut sent = view.clone();
+    sent.steps[1].request_sent = true;
+    let verified = sent.clone().ran(1, done()).ran(2, done());
+    let uncordons = [view, sent, verified].map(|view| kinds(&plan_undo(&view)).contains(&S::Uncordon));
+    assert_eq!(uncordons, [true, false, true]);
+}
+
+#[test]
+fn refusal_forgets_only_a_request_that_cannot_have_arrived() {
+    // The step, the attempt that is refused, whether the first was confirmed, and whether its change may remain.
+    for (step, attempt, is_confirmed, remains) in [
+        (S::Cordon, 1, false, false),
+        (S::Cordon, 2, false, true),
+        (S::Cordon, 1, true, true),
+        (S::Lock, 2, false, false),
+    ] {
+        let other = Change::Cordon("w2".into());
+        let mut view = started(run(Kind::Reboot, &[step]), 0);
+        let change = view.steps[0].step.change().unwrap();
+        view.record(0, &other, false);
+        view.record(0, &change, false);
+        if is_confirmed {
+            view.record(0, &change, true);
+        }
+        assert_eq!(view.changes().has_cordon(), is_confirmed);
+
+        let outcome = failed(FailureKind::Forbidden);
+        let view = view.with(RunChange::StepStarted { step: 0, attempt }).with(RunChange::StepEnded {
+            step: 0,
+            outcome,
+            took_ms: 0,
+            caveat: None,
+        });
+        let found = [&change, &other].map(|change| view.changes().contains(change));
+        assert_eq!(found, [remains, true], "{step:?} {attempt} {is_confirmed}");
+    }
+}
