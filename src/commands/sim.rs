@@ -51,8 +51,12 @@ pub fn load_scenario(name: &str) -> Result<Scenario, Failure> {
     }
 
     Scenario::from_file_content(name, &text).map_err(|error| {
-        let lines = text.lines().zip(1..).filter(|_| !is_capture(&text));
-        let mut strays = lines
+        if is_capture(&text) {
+            return to_failure(error.to_string());
+        }
+        let mut strays = text
+            .lines()
+            .zip(1..)
             .filter_map(|(line, number)| Some(format!("line {number}: {}", diagnose_paste_artifact(line)?)));
         strays.next().map_or_else(|| to_failure(error.to_string()), unusable)
     })
