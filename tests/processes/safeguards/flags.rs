@@ -13,7 +13,7 @@ fn limit_that_does_not_apply_is_refused_in_every_form() {
     ] {
         let name = flag.split(' ').next().expect("a name");
         for form in ["run ", "", "plan ", "rehearse "] {
-            let confirm = if form == "plan " { "" } else { " --yes" };
+            let confirm = if ["plan ", "rehearse "].contains(&form) { "" } else { " --yes" };
             let ended = site.refuses(&format!("{form}{kind} worker-1 {flag}{confirm}"));
             assert!(ended.code == 1 && ended.mentions(name), "{form}{kind} {flag}: {ended:?}");
         }
