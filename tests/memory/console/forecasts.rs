@@ -121,7 +121,7 @@ fn dialog_knows_that_a_replacement_would_not_be_admitted() {
         console.type_line(&format!(":drain {node}")).await;
 
         let screen = console.wait_for("would not start again").await;
-        assert!(!screen.contains("will finish") && screen.contains("y drain"), "{screen}");
+        assert!(!screen.contains("will finish") && screen.contains("Type the node name"), "{screen}");
         console.hang_up();
     });
 }
@@ -133,10 +133,10 @@ fn dialog_knows_that_a_denied_replacement_exhausts_the_pdb() {
         [[webhook]]\nname = 'registries'\npolicy = true\ncode = 403\nmessage = 'unknown registry'\n\
         matching = { verbs = ['create'], resource = 'pods' }\n";
     with_console_sized((120, 40), scenario, async |console, _| {
-        console.wait_for("2 pods move").await;
+        console.wait_for("3 pods move").await;
         console.type_line(":drain worker-1").await;
-        let screen = console.wait_for("would not start again").await;
-        assert!(screen.contains("This drain will not finish"), "{screen}");
+        let screen = console.wait_for("This drain will not finish").await;
+        assert!(screen.contains("shop/web") && screen.contains("unknown registry"), "{screen}");
         console.hang_up();
     });
 }
