@@ -117,6 +117,7 @@ impl Request {
         }
         if let (Some(roll), Some(earlier)) = (&mut request.roll, &earlier.roll) {
             roll.is_selected = earlier.is_selected;
+            roll.adopt_default_pause(earlier);
         }
         // A repeated command adopts the lock of a killed run without the flag.
         if request.lock == LockChoice::Take && earlier.lock == LockChoice::Adopt {
@@ -125,5 +126,26 @@ impl Request {
         // A plan records an accepted outage only if it causes one.
         request.outage &= earlier.outage;
         request == *earlier
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::run::roll::RollOptions;
+
+    #[test]
+    fn unset_pause_matches_only_a_planned_default() {
+        let roll = |seconds: Option<u64>| {
+            let control_plane_interval = seconds.map(std::time::Duration::from_secs);
+            let options = RollOptions { control_plane_interval, ..RollOptions::default() };
+            Request { roll: Some(Box::new(options)), ..Request::new(Kind::Roll, vec!["cp-1".into()]) }
+        };
+        for (asked, planned, is_identical) in
+            [(None, 0, true), (None, 15, true), (None, 60, false), (Some(15), 0, false)]
+        {
+            let likeness = roll(asked).likeness_to(&roll(Some(planned)));
+            assert_eq!(likeness == Likeness::Identical, is_identical, "{asked:?} {planned}");
+        }
     }
 }

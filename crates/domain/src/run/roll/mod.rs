@@ -202,6 +202,14 @@ impl RollOptions {
         self.control_plane_interval.get_or_insert(DEFAULT_PAUSE.saturating_sub(stable));
     }
 
+    /// Prepares these options for a comparison with `planned` ones, in which the default pause has been filled in.
+    pub fn adopt_default_pause(&mut self, planned: &Self) {
+        if self.control_plane_interval.is_none() && planned.interval(PauseRole::ControlPlane) <= DEFAULT_PAUSE
+        {
+            self.control_plane_interval = planned.control_plane_interval;
+        }
+    }
+
     /// Sets the pause after each node of `role`.
     pub fn set_interval(&mut self, role: PauseRole, interval: Duration) {
         match role {

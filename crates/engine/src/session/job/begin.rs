@@ -246,6 +246,7 @@ impl Pod<'_> {
         let mut wanted = self.arguments.request(LockChoice::Take, Some(first)).await?;
         if let (Some(wanted), Some(stored)) = (&mut wanted.roll, &stored.roll) {
             wanted.is_selected = wanted.if_needed && stored.is_selected;
+            wanted.adopt_default_pause(stored);
         }
 
         // Compare the stored form, in which durations are rounded.
