@@ -141,7 +141,7 @@ mod tests {
 
     #[tokio::test]
     async fn snapshot_that_is_not_comparable_is_neither_counted_nor_removed() {
-        let member = |uid: &str| json!([{"id": "1", "node": "cp-1", "node_uid": uid, "peer_urls": [], "learner": false}]);
+        let member = |uid: &str| json!([{"id": "1", "name": "cp-1", "node": "cp-1", "node_uid": uid, "peer_urls": [], "learner": false}]);
         for (field, value, is_counted) in [
             ("member", json!("cp-2"), true),
             ("has_quorum", json!(false), false),
