@@ -69,7 +69,7 @@ pub fn wrap_labeled(label: &str, text: &str, width: usize) -> Vec<String> {
         _ => 4,
     });
     let options = Options::new(width)
-        .word_separator(WordSeparator::Custom(words_and_command))
+        .word_separator(WordSeparator::Custom(split_before_command))
         .word_splitter(WordSplitter::NoHyphenation)
         .break_words(false)
         .initial_indent(label)
@@ -80,7 +80,7 @@ pub fn wrap_labeled(label: &str, text: &str, width: usize) -> Vec<String> {
     textwrap::wrap(text, options).into_iter().map(String::from).collect()
 }
 
-fn words_and_command(text: &str) -> Box<dyn Iterator<Item = Word<'_>> + '_> {
+fn split_before_command(text: &str) -> Box<dyn Iterator<Item = Word<'_>> + '_> {
     let (prose, command) = text.split_at(find_command(text).unwrap_or(text.len()));
     let command = (!command.is_empty()).then(|| Word::from(command));
     Box::new(WordSeparator::AsciiSpace.find_words(prose).chain(command))

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn each_part_of_a_lock_tells_it_from_another() {
+    fn locks_differ_if_any_one_part_does() {
         let node = NodeName::from("cp-1");
         let lock = LeaseRow {
             holder: "ann@desk".into(),

@@ -1,8 +1,8 @@
 //! When the cluster was observed, and which parts of the update were not.
 
-use super::account::timeline::{Entries, TimelineEntry, TimelineEvent};
 use super::extent::missed::MissedPeriod;
 use super::gaps::ObservationGaps;
+use super::summary::timeline::{Entries, TimelineEntry, TimelineEvent};
 use crate::base::shared::Unstored;
 use crate::base::time::{Stamp, format_duration};
 use crate::cluster::feed::TableKind;

@@ -28,7 +28,6 @@
 //!
 //! `observe` advances the parts. `StallFinder`, `Estimator` and `Ending` judge them without changing them.
 
-mod account;
 mod batching;
 mod coverage;
 mod delays;
@@ -39,11 +38,8 @@ mod nodes;
 mod observe;
 mod prediction;
 mod requests;
+mod summary;
 
-pub use account::describe::format_hour_minute;
-pub use account::outcome::LEADING_FINDINGS;
-pub use account::report::{NodeReport, RoleCount, WatchReport, WatchStatus};
-pub use account::timeline::{Timeline, TimelineEntry, TimelineEvent};
 pub use batching::Batching;
 pub use coverage::{UnobservedPeriod, Unseen};
 pub use delays::drain::{BlockingBudget, DrainProgress};
@@ -64,6 +60,10 @@ pub use prediction::ahead::ExpectedBlock;
 pub use prediction::estimate::Estimate;
 pub use prediction::homeless::ExpectedLoss;
 pub use prediction::timings::{Timings, UpdateSample};
+pub use summary::describe::format_hour_minute;
+pub use summary::outcome::LEADING_FINDINGS;
+pub use summary::report::{NodeReport, RoleCount, WatchReport, WatchStatus};
+pub use summary::timeline::{Timeline, TimelineEntry, TimelineEvent};
 
 use super::block_log::BlockLog;
 use crate::base::ids::{BudgetKey, NodeName, RunId};
@@ -77,7 +77,6 @@ use crate::health::checklist::ComponentSpec;
 use crate::health::closing::{Fault, Surveys};
 use crate::observe::impact::{AppOutage, AppRecord, NodeOutage};
 use crate::remedy::PendingNodes;
-use account::ending::Ending;
 use coverage::Coverage;
 use delays::quotes::Quotes;
 use delays::stall::StallFinder;
@@ -93,6 +92,7 @@ use prediction::ahead::Outlook;
 use prediction::estimate::Estimator;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
+use summary::ending::Ending;
 
 /// The start of the ID of every watched update. No kind of run has this name.
 pub const UPDATE_ID_PREFIX: &str = "update";
@@ -336,7 +336,7 @@ impl WatchedUpdate {
     pub fn closing_doubt(&self, now: Stamp) -> Option<&str> {
         let (at, doubt) = self.surveys.rejection()?;
         // This includes the next attempt.
-        (now.since(*at) < account::ending::OBSERVATION * 2).then_some(doubt)
+        (now.since(*at) < summary::ending::OBSERVATION * 2).then_some(doubt)
     }
 
     /// Returns whether a copy from `saved`, when the timeline had that many `entries`, is outdated. A lasting

@@ -1,7 +1,5 @@
 //! Advances the state of a rolling update by comparing each observation of the cluster with the previous one.
 
-use super::account::ending::Ending;
-use super::account::timeline::{Entries, TimelineEntry, TimelineEvent};
 use super::delays::stall_log::{self, ReportedStall};
 use super::delays::standstill;
 use super::extent::facts::Facts;
@@ -14,6 +12,8 @@ use super::nodes::replacement::NodeSync;
 use super::nodes::tracker::NodeTracker;
 use super::nodes::{earlier_cordons, surge};
 use super::prediction::timings::Timings;
+use super::summary::ending::Ending;
+use super::summary::timeline::{Entries, TimelineEntry, TimelineEvent};
 use super::{ObserveContext, UpdateEnd, UpdateStage, UpdateTarget, WatchedUpdate};
 use crate::base::ids::NodeName;
 use crate::base::text::pluralize;

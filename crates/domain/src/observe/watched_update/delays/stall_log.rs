@@ -7,9 +7,9 @@ use crate::base::time::Stamp;
 use crate::cluster::state::ClusterState;
 use crate::observe::block_log::{BlockLog, PdbBlock};
 use crate::observe::timing::BLIP;
-use crate::observe::watched_update::account::timeline::{Timeline, TimelineEntry, TimelineEvent};
 use crate::observe::watched_update::nodes::phase::NodePhase;
 use crate::observe::watched_update::nodes::trackers::Trackers;
+use crate::observe::watched_update::summary::timeline::{Timeline, TimelineEntry, TimelineEvent};
 use serde::{Deserialize, Serialize};
 
 /// Identifies a stall so that it is reported only once.

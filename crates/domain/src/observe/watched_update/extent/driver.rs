@@ -5,8 +5,8 @@ use crate::base::shared::Unstored;
 use crate::cluster::actor::Actor;
 use crate::cluster::update_tool::UpdateTool;
 use crate::observe::watched_update::ObserveContext;
-use crate::observe::watched_update::account::timeline::{Entries, TimelineEntry, TimelineEvent};
 use crate::observe::watched_update::nodes::trackers::Trackers;
+use crate::observe::watched_update::summary::timeline::{Entries, TimelineEntry, TimelineEvent};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

@@ -9,9 +9,9 @@ use crate::health::closing::{Fault, Link, NodeReturns, NodeStanding, ProblemsBef
 use crate::health::record::{HealthRecord, NodeHealth, Reading, Readings, Trend, trend};
 use crate::observe::impact::{NodeOutage, NodeOutageTracker, NodeReadiness};
 use crate::observe::timing::{NODE_PHASE, NODE_UPDATE};
-use crate::observe::watched_update::account::ending::OBSERVATION;
 use crate::observe::watched_update::extent::fleet::Fleet;
 use crate::observe::watched_update::harm::blame::UpdateWork;
+use crate::observe::watched_update::summary::ending::OBSERVATION;
 use crate::observe::watched_update::{NodePhase, NodeTracker, UpdateStage, WatchedUpdate};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -268,7 +268,7 @@ impl Simulation {
 
     /// Returns the outcome once the observation after the last node is over.
     pub(super) fn closed(&mut self) -> Option<UpdateEnd> {
-        self.advance(account::ending::OBSERVATION.as_secs());
+        self.advance(summary::ending::OBSERVATION.as_secs());
         self.outcome()
     }
 

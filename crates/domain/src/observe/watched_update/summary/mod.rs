@@ -1,4 +1,4 @@
-//! What is told about an update: its timeline, its end and its result.
+//! The description of an update: its timeline, its end and its result.
 
 pub(super) mod describe;
 pub(super) mod ending;
