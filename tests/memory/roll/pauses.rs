@@ -26,7 +26,7 @@ async fn stable_time_counts_only_toward_the_default_pause_after_a_reboot() {
 #[tokio::test(start_paused = true)]
 async fn host_is_read_at_the_end_of_the_pause_and_again_before_its_reboot() {
     for (seconds_left, stopped_in) in [(8, StepKind::Preflight), (1, StepKind::Recheck)] {
-        let env = TestEnv::new("size = { control_planes = 1, workers = 3 }");
+        let env = TestEnv::new("[size]\ncontrol_planes = 1\nworkers = 3\n");
         let nodes = ["worker-1", "worker-2"];
         let mut roll = WatchedRoll::start(&env, &nodes, no_canary_options(), flag_confirmation()).await;
         let paced = roll.wait_until(|change| matches!(change, RunChange::Paced { until: Some(_), .. })).await;
