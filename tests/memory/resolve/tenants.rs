@@ -55,7 +55,7 @@ async fn namespace_alone_gives_the_cause_and_commands() {
         assert!(recommended.commands[0].starts_with(command), "{recommended:?}");
 
         for remedy in [None, Some(expected)] {
-            let (exit, text) = resolve(&fixture, for_app(remedy)).await;
+            let (exit, text) = Box::pin(resolve(&fixture, for_app(remedy))).await;
             assert_eq!(
                 (exit, text.matches("nodes and capacity").count()),
                 (Some(Exit::Findings), 1),
@@ -71,7 +71,7 @@ async fn namespace_alone_lists_its_blocks() {
     let spare = "kind = 'Deployment', replicas = 2, budget = { min_available = 1 }";
     let args = ResolveArgs { namespace: Some("shop".to_owned()), ..ResolveArgs::default() };
     for (fields, expected) in [(SINGLE, Exit::Findings), (spare, Exit::Done)] {
-        let (exit, text) = resolve(&tenant(fields, false), args.clone()).await;
+        let (exit, text) = Box::pin(resolve(&tenant(fields, false), args.clone())).await;
         assert_eq!(
             (exit, text.contains("kubectl -n shop scale")),
             (Some(expected), expected == Exit::Findings)
@@ -102,7 +102,7 @@ async fn viewer_applies_the_remedies_of_its_namespace() {
     ] {
         let fixture = tenant(fields, true);
         let node = fixture.cordon_node_of("shop", "app");
-        let (exit, text) = resolve(&fixture, for_app(Some(remedy))).await;
+        let (exit, text) = Box::pin(resolve(&fixture, for_app(Some(remedy)))).await;
         assert_eq!(exit, Some(Exit::Done), "{remedy}: {text}");
         assert!(!fixture.app_nodes().contains(&node), "{remedy}");
     }
