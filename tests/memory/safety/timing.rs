@@ -240,7 +240,9 @@ async fn reboot_through_host_pods_observes_etcd_for_the_full_interval_before_its
 
 #[tokio::test(start_paused = true)]
 async fn roll_keeps_its_pauses_and_overlaps_its_own_checks() {
-    let options = RollOptions { canary_pause: Duration::ZERO, ..RollOptions::default() };
+    let control_plane_interval = Some(Duration::from_secs(15));
+    let options =
+        RollOptions { canary_pause: Duration::ZERO, control_plane_interval, ..RollOptions::default() };
     let timed = run(&TestEnv::new(CLUSTER), roll(&["cp-2", "worker-1"], options), Caller::Prompt, None).await;
     assert_eq!(timed.view.state, RunState::Done);
     assert!(timed.took[&StepKind::Preflight] < Duration::from_secs(1), "{:#?}", timed.took);
