@@ -69,8 +69,8 @@ fn file_is_parsed_with_little_memory_or_refused_for_its_size() {
         ("check --config", tables(50_000), true),
         ("sim --dir sim --scenario", tables(110_000), false),
         ("sim --dir sim --scenario", tables(110_001), true),
-        ("check --kubeconfig", users(199_000), false),
-        ("check --kubeconfig", users(201_000), true),
+        ("check --kubeconfig", users(149_000), false),
+        ("check --kubeconfig", users(151_000), true),
     ] {
         fs::write(home.path().join("large.toml"), text).expect("a file");
         let ended = run_with_little_memory(home.path(), &format!("{args} ./large.toml"));

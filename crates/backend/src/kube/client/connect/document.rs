@@ -63,8 +63,8 @@ fn find_duplicate_name(config: &Kubeconfig) -> Option<String> {
     Some(format!("two {section} are named \"{name}\"; rename or remove one"))
 }
 
-/// Enough for about 5,000 contexts. A value takes up to 2.3 KiB to parse.
-const MAX_VALUES: usize = 200_000;
+/// Enough for about 4,000 contexts. A value takes up to 3 KiB to parse.
+const MAX_VALUES: usize = 150_000;
 
 pub(super) fn yaml_options(duplicate_keys: DuplicateKeyPolicy) -> serde_saphyr::Options {
     let budget = serde_saphyr::budget! { max_events: 2 * MAX_VALUES, max_nodes: MAX_VALUES, max_total_scalar_bytes: 64 << 20 };
