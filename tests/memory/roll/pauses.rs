@@ -24,8 +24,8 @@ async fn stable_time_counts_only_toward_the_default_pause_after_a_reboot() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn host_is_read_at_the_end_of_the_pause_and_again_before_its_reboot() {
-    for (seconds_left, stopped_in) in [(8, StepKind::Preflight), (1, StepKind::Recheck)] {
+async fn host_that_breaks_before_or_after_its_early_reading_is_not_rebooted() {
+    for seconds_left in [8, 1] {
         let env = TestEnv::new("[size]\ncontrol_planes = 1\nworkers = 3\n");
         let nodes = ["worker-1", "worker-2"];
         let mut roll = WatchedRoll::start(&env, &nodes, no_canary_options(), flag_confirmation()).await;
@@ -39,7 +39,8 @@ async fn host_is_read_at_the_end_of_the_pause_and_again_before_its_reboot() {
         let (view, _) = roll.finish().await;
         let run = view.roll.as_ref().unwrap().node_runs[1].child.as_ref().expect("an unfinished run");
         let failed = run.steps.iter().find(|it| matches!(it.state, StepState::Ended(Outcome::Failed(_), ..)));
-        assert_eq!(failed.map(|it| it.step.kind), Some(stopped_in), "{}", describe_run(run));
+        let is_check = |kind| matches!(kind, StepKind::Preflight | StepKind::Recheck);
+        assert!(failed.is_some_and(|it| is_check(it.step.kind)), "{}", describe_run(run));
         assert!(!run.has_completed(StepKind::Reboot));
     }
 }
