@@ -3,7 +3,7 @@
 //! Every string is passed through `redact` before it is written. String values whose key looks like a secret,
 //! such as a `db-password` label, are removed entirely.
 
-use super::{Recorded, Recording};
+use super::{Recorded, Recording, legacy};
 use crate::model::Model;
 use pitstop_domain::base::secret::{REDACTED, is_secret_name, redact};
 use pitstop_domain::{Failure, FailureKind, Stamp};
@@ -80,14 +80,11 @@ impl Recording {
             |index: usize, error: &serde_json::Error| invalid(format!("line {}: {error}", index + 1));
         let truncated = || invalid(format!("file is truncated (expected {} messages)", header.messages));
         let (index, start) = lines.next().ok_or_else(truncated)?;
-        let start = migrate_actors_field(start).map_err(|error| malformed(index, &error))?;
-        let start: StartLine<Model> =
-            serde_json::from_slice(&start).map_err(|error| malformed(index, &error))?;
+        let start: StartLine<Model> = legacy::parse_line(start).map_err(|error| malformed(index, &error))?;
 
         let mut events = Vec::new();
         for (index, line) in lines {
-            let event: Recorded =
-                serde_json::from_slice(line.as_bytes()).map_err(|error| malformed(index, &error))?;
+            let event: Recorded = legacy::parse_line(line).map_err(|error| malformed(index, &error))?;
             events.push(Arc::new(event));
         }
         if events.len() != header.messages {
@@ -95,18 +92,6 @@ impl Recording {
         }
         Ok((header, Self { start: start.start, events, secrets: BTreeSet::new() }))
     }
-}
-
-/// Moves `actors` from `watch`, where older recordings stored it, to the cluster state.
-fn migrate_actors_field(start: &str) -> serde_json::Result<Vec<u8>> {
-    let mut start: Value = serde_json::from_str(start)?;
-    let old_actors = start.pointer_mut("/start/watch/actors").map(Value::take);
-    if let (Some(actors @ Value::Array(_)), Some(known)) = (old_actors, start.pointer_mut("/start/known"))
-        && known.get("actors").is_none()
-    {
-        known["actors"] = actors;
-    }
-    serde_json::to_vec(&start)
 }
 
 fn to_redacted_line(item: &impl Serialize, secrets: &BTreeSet<String>) -> Result<String, Failure> {

@@ -8,6 +8,7 @@
 //! scrubbed when they are written.
 
 pub mod file;
+mod legacy;
 mod mask;
 pub mod pairs;
 

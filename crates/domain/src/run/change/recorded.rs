@@ -23,8 +23,7 @@ struct RecordedChange {
 pub struct RecordedChanges(Vec<RecordedChange>);
 
 impl RecordedChanges {
-    /// Reconstructs the list for a view stored by an older version, assuming that every started step may have
-    /// requested its change.
+    /// Derives the list from steps alone, assuming that every started step may have requested its change.
     pub fn from_steps(steps: &[StepView]) -> Self {
         let mut changes = Self::default();
         for view in steps {

@@ -60,9 +60,7 @@ pub struct RunView {
     pub window: WindowState,
     #[serde(default, rename = "debts")]
     pub temporary_changes: Vec<TemporaryChange>,
-    /// The recorded changes, or `None` if an older version stored the run. Use `changes` to read them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    recorded: Option<RecordedChanges>,
+    recorded: RecordedChanges,
     #[serde(skip)]
     absence: Unstored<AbsenceTracker>,
     /// The executions of the patch command; `None` if none was requested.
@@ -146,7 +144,7 @@ impl RunView {
             unanswered: Unanswered::default(),
             window: WindowState::Always,
             temporary_changes: Vec::new(),
-            recorded: Some(RecordedChanges::default()),
+            recorded: RecordedChanges::default(),
             absence: Unstored::default(),
             patch: None,
             compared: Vec::new(),
@@ -193,7 +191,7 @@ impl RunView {
 
     /// Returns the changes that the run has made and not undone.
     pub fn changes(&self) -> RecordedChanges {
-        self.recorded.clone().unwrap_or_else(|| RecordedChanges::from_steps(&self.steps))
+        self.recorded.clone()
     }
 
     /// Records that a step is about to make `change` or, if `is_made` is set, has made it.
@@ -209,13 +207,11 @@ impl RunView {
             return self.record_patch(change, state);
         }
 
-        let mut changes = self.changes();
         if is_made {
-            changes.record_applied(change);
+            self.recorded.record_applied(change);
         } else {
-            changes.record_announced(change, self.steps.get(step).map_or(0, |view| view.attempts));
+            self.recorded.record_announced(change, self.steps.get(step).map_or(0, |view| view.attempts));
         }
-        self.recorded = Some(changes);
     }
 
     fn record_patch(&mut self, change: &Change, state: PatchState) {
@@ -417,9 +413,7 @@ impl RunView {
     fn end_step(&mut self, step: usize, outcome: &Outcome, took_ms: u64) {
         let Some(view) = self.steps.get_mut(step) else { return };
         view.state = StepState::Ended(outcome.clone(), Duration::from_millis(took_ms));
-        if let Some(changes) = &mut self.recorded {
-            changes.record_step_outcome(view);
-        }
+        self.recorded.record_step_outcome(view);
     }
 
     fn update_step(&mut self, step: usize, update: impl FnOnce(&mut StepView)) {
@@ -515,7 +509,7 @@ impl RunView {
 pub(crate) fn sample(kind: Kind, steps: Vec<StepView>) -> RunView {
     let json = serde_json::json!({
         "op": 1, "id": "r", "kind": kind, "nodes": ["cp-1"], "state": "running", "automatic": false, "started": Stamp(0),
-        "steps": steps, "left": [],
+        "steps": steps, "left": [], "recorded": RecordedChanges::from_steps(&steps),
     });
     serde_json::from_value(json).expect("a view")
 }

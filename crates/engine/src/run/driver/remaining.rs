@@ -412,7 +412,7 @@ mod tests {
     use serde_json::json;
 
     fn aborted_reboot() -> EndingRun {
-        let view = json!({"op": 1, "id": "r", "kind": "reboot", "nodes": ["w"], "state": "running", "automatic": false, "started": 0, "steps": [], "left": []});
+        let view = json!({"op": 1, "id": "r", "kind": "reboot", "nodes": ["w"], "state": "running", "automatic": false, "started": 0, "steps": [], "left": [], "recorded": []});
         EndingRun {
             view: Arc::new(serde_json::from_value(view).expect("a view")),
             end: RunState::Aborted,

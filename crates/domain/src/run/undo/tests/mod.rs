@@ -48,12 +48,13 @@ fn untouched_node_needs_no_undo() {
 fn reverts_own_cordon_and_lock() {
     let mut drain = ended(StepKind::Drain, Outcome::Aborted);
     drain.progress = Some(Progress { done: Some(2), ..Progress::default() });
-    let mut view = run(Kind::Reboot, vec![done(StepKind::Lock), done(StepKind::Cordon), drain]);
+    let view = run(Kind::Reboot, vec![done(StepKind::Lock), done(StepKind::Cordon), drain]);
     let plan = plan_undo(&view);
     assert_eq!(summarize_changes(&view), "cp-1 is cordoned, the lock is held");
     assert_eq!(kinds(&plan), [StepKind::Uncordon, StepKind::Unlock]);
     assert_eq!(plan.remaining, ["2 pods evicted from cp-1 do not move back"]);
-    view.steps.extend([done(StepKind::Uncordon), done(StepKind::Unlock)]);
+    let view =
+        run(Kind::Reboot, [view.steps, vec![done(StepKind::Uncordon), done(StepKind::Unlock)]].concat());
     assert_eq!(
         (leftover_descriptions(&view, RunState::Aborted), summarize_changes(&view)),
         (plan.remaining, String::new())
