@@ -1,4 +1,4 @@
-//! Tests for the pause annotation, the exclude label and approvals, under the roles of an earlier release.
+//! Tests for the pause annotation, the exclude label and approvals.
 
 use super::*;
 use pitstop::domain::health::upgrade::Upgrade;

@@ -129,10 +129,6 @@ impl Roll<'_> {
         }
         let Some(&step) = warned.last() else { return };
 
-        // Older releases kept the baseline only in the journal of each node.
-        for mut record in warned.iter().filter_map(|step| self.load_node_record(*step).ok().flatten()) {
-            self.runs.state.raise_baseline(&mut record.checkpoint.apps);
-        }
         self.save_baseline(step).await;
         self.keep_node_baseline(step).await;
         self.runs.recheck = ResumeCheck::Pending { step, since: None };

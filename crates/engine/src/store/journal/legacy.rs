@@ -92,6 +92,21 @@ fn restore_dropped_apps(apps: &mut Vec<AppBefore>, earlier: &[AppBefore]) {
     apps.extend(dropped);
 }
 
+/// Returns whether a roll has kept the applications that it must recover only in the journals of its nodes.
+pub(super) fn lacks_baseline(roll: &Record) -> bool {
+    roll.header.version <= LAST_FORMAT && roll.checkpoint.apps.is_empty()
+}
+
+/// Adds the applications of a finished node to those of its roll. Each keeps its highest count of Ready pods.
+pub(super) fn add_to_baseline(baseline: &mut Vec<AppBefore>, of_node: Vec<AppBefore>) {
+    for before in of_node {
+        match baseline.iter_mut().find(|known| known.app == before.app) {
+            Some(known) => known.ready = known.ready.max(before.ready),
+            None => baseline.push(before),
+        }
+    }
+}
+
 /// Parses the description of a change, falling back to a variant that keeps the text.
 pub(super) fn parse_change(text: &str) -> Change {
     parse_known_change(text).unwrap_or_else(|| Change::Earlier(text.to_owned()))
@@ -198,6 +213,19 @@ mod tests {
         for expected in changes {
             assert_eq!(parse_change(&expected.journal_key()), expected);
         }
+    }
+
+    #[test]
+    fn baseline_of_a_roll_has_the_highest_count_of_each_node() {
+        let app = |name: &str, ready: usize| -> AppBefore {
+            let stored = json!({"namespace": "shop", "kind": "Deployment", "name": name, "ready": ready, "starts_in_seconds": 1});
+            serde_json::from_value(stored).unwrap()
+        };
+
+        let mut baseline = Vec::new();
+        add_to_baseline(&mut baseline, vec![app("web", 3), app("api", 1)]);
+        add_to_baseline(&mut baseline, vec![app("web", 2), app("api", 2), app("cart", 1)]);
+        assert_eq!(baseline, [app("web", 3), app("api", 2), app("cart", 1)]);
     }
 
     #[test]

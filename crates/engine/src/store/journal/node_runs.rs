@@ -1,7 +1,7 @@
 //! Reads the journals of a roll's node runs, which are stored next to the roll's own.
 
 use super::record::read_alone;
-use super::{JournalCopy, Record, io_failure};
+use super::{JournalCopy, Record, io_failure, legacy};
 use pitstop_backend::input_file;
 use pitstop_domain::run::resume::is_upgrading;
 use pitstop_domain::{Failure, Kind, RunId, RunState};
@@ -53,6 +53,7 @@ pub(super) fn attach(mut record: Record) -> Record {
 
     let path = record.path.clone();
     let copy = record.copy.clone();
+    let lacks_baseline = legacy::lacks_baseline(&record);
 
     // A forged journal could name one large run, or itself, for every node.
     let mut seen = BTreeSet::from([record.header.run.clone()]);
@@ -71,6 +72,9 @@ pub(super) fn attach(mut record: Record) -> Record {
 
         let is_settled = matches!(child.state(), RunState::Done | RunState::Aborted);
         let request_sent = child.may_have_sent_request();
+        if lacks_baseline && child.state() == RunState::Done {
+            legacy::add_to_baseline(&mut record.checkpoint.apps, child.checkpoint.apps);
+        }
         let Some(mut view) = child.view else { continue };
         node.patch = view.patch_state();
 
