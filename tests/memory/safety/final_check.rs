@@ -7,8 +7,11 @@ use pitstop::domain::RollOptions;
 use pitstop::domain::{Confirmation, Kind, Request, RunCommand, RunState, StepKind};
 use pitstop::engine::{CommandSpec, journal};
 use pitstop::sim::api::faults::{Connection, Effect, RequestFilter, Rule};
+use pitstop::sim::store::DeleteOptions;
+use pitstop::sim::store::resources::{NODES, PODS};
 use pitstop_testkit::env::TestEnv;
 use pitstop_testkit::{RunDriver, User};
+use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -39,6 +42,70 @@ async fn member_that_fails_at_the_prompt_stops_the_reboot_however_soon_it_is_con
         driver.send(confirm).await;
         let (view, _) = driver.finish().await;
         assert_eq!((view.state, env.reboots("cp-2")), (RunState::Failed, 0));
+    }
+}
+
+/// Binds a pod to cp-2 without the scheduler, which would respect the cordon.
+fn add_pod(env: &TestEnv, adjust: impl FnOnce(&mut Value)) {
+    let mut pod = json!({
+        "metadata": {"name": "late", "namespace": "default"},
+        "spec": {"nodeName": "cp-2", "containers": [{"name": "main", "image": "i"}]},
+        "status": {"phase": "Pending"},
+    });
+    adjust(&mut pod);
+    env.sim.store().create(&PODS, pod).expect("a pod");
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_change_of_the_node_at_the_prompt_stops_the_reboot() {
+    type Change = fn(&TestEnv);
+    let uncordon: Change = |env| {
+        let uncordon = |node: &mut Value| node["spec"]["unschedulable"] = json!(false);
+        env.sim.store().modify(&NODES, "", "cp-2", uncordon).expect("the node");
+    };
+    let register_again: Change = |env| {
+        let mut node = Value::clone(&env.sim.store().remove(&NODES, "", "cp-2").expect("the node"));
+        node["metadata"] = json!({"name": "cp-2", "labels": node["metadata"]["labels"]});
+        env.sim.store().create(&NODES, node).expect("a node");
+    };
+    let add_finished_pod: Change = |env| {
+        add_pod(env, |_| {});
+        let finish = |pod: &mut Value| pod["status"]["phase"] = json!("Succeeded");
+        env.sim.store().modify(&PODS, "default", "late", finish).expect("the pod");
+    };
+
+    let cases: [(&str, Change, u32); 5] = [
+        ("uncordoned", uncordon, 0),
+        ("registered again, with its cordon", register_again, 0),
+        ("a pod that has not started", |env| add_pod(env, |_| {}), 0),
+        ("a pod that has finished", add_finished_pod, 1),
+        ("a pod on another node", |env| add_pod(env, |pod| pod["spec"]["nodeName"] = json!("worker-1")), 1),
+    ];
+    for (name, change, reboots) in cases {
+        let env = cluster(3);
+        let (mut driver, confirm) = at_prompt(&env, StepKind::Reboot).await;
+        change(&env);
+        driver.send(confirm).await;
+        driver.follow_for(MINUTE).await;
+        assert_eq!(env.reboots("cp-2"), reboots, "{name}");
+        driver.finish().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pod_that_is_still_terminating_at_the_prompt_stops_the_reboot() {
+    for (since_deletion, reboots) in [(Duration::ZERO, 0), (Duration::from_secs(6), 1)] {
+        let env = cluster(3);
+        let (mut driver, confirm) = at_prompt(&env, StepKind::Reboot).await;
+        add_pod(&env, |_| {});
+        sleep(Duration::from_secs(4)).await;
+        env.sim.store().delete(&PODS, "default", "late", &DeleteOptions::default()).expect("the pod");
+        sleep(since_deletion).await;
+
+        driver.send(confirm).await;
+        driver.follow_for(MINUTE).await;
+        assert_eq!(env.reboots("cp-2"), reboots, "{since_deletion:?} after the deletion");
+        driver.finish().await;
     }
 }
 
