@@ -2,6 +2,7 @@
 //! load balancer label, Events and conditions.
 
 mod datastore;
+mod interrupted_writes;
 mod load_balancers;
 mod marks;
 mod restored;
