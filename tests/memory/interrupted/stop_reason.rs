@@ -196,7 +196,8 @@ async fn finding_accepted_on_resume_holds_for_the_rest_of_the_run() {
         let view = follow(begin(&stage, kind, false).await, |_| false).await;
         let view = resume_to_end(&stage.backends, &view, &["last-check"]).await;
         assert_eq!(ready_members(&stage), 2, "{kind}: another name accepts nothing");
-        let run = resumed(&stage.backends, &view, &["applications"]).await;
+        // The last member would return with a template that no Ready pod runs.
+        let run = resumed(&stage.backends, &view, &["applications", "last-replica:keys/safe"]).await;
         let view = follow(run, |change| matches!(change, RunChange::Decided { .. })).await;
         assert_eq!(view.state, RunState::Interrupted, "{kind}");
         let view = resume_to_end(&stage.backends, &view, &[]).await;
