@@ -1,12 +1,11 @@
-//! PodDisruptionBudgets (PDBs): their status arithmetic, overlaps, and detection of PDBs that never allow an
+//! PodDisruptionBudgets (PDBs): their status arithmetic, and the detection of PDBs that never allow an
 //! eviction.
 
 use super::pod::PodRow;
-use crate::base::ids::{BudgetKey, PodKey};
+use crate::base::ids::BudgetKey;
 use crate::base::selector::Selector;
 use crate::base::shared::Shared;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// A pod count or a percentage, as in `minAvailable` and `maxUnavailable`.
@@ -161,39 +160,6 @@ impl BudgetRow {
     }
 }
 
-/// Pods that are covered by the same two or more PDBs.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Overlap {
-    pub budgets: BTreeSet<BudgetKey>,
-    pub pods: Vec<PodKey>,
-}
-
-/// Finds pods that more than one PDB covers, grouped by the full set of covering PDBs.
-///
-/// Finished pods are ignored, because evicting them bypasses PDBs.
-pub fn find_overlaps<'a>(
-    pods: impl IntoIterator<Item = &'a PodRow>,
-    budgets: impl IntoIterator<Item = &'a BudgetRow>,
-) -> Vec<Overlap> {
-    let mut by_namespace: BTreeMap<&str, Vec<&BudgetRow>> = BTreeMap::new();
-    for budget in budgets {
-        by_namespace.entry(&budget.key.namespace).or_default().push(budget);
-    }
-
-    let mut groups: BTreeMap<BTreeSet<BudgetKey>, Vec<PodKey>> = BTreeMap::new();
-    for pod in pods.into_iter().filter(|pod| !pod.is_finished()) {
-        let Some(budgets @ [_, _, ..]) = by_namespace.get(&*pod.key.namespace).map(Vec::as_slice) else {
-            continue;
-        };
-        let covering: BTreeSet<_> =
-            budgets.iter().filter(|budget| budget.covers(pod)).map(|budget| budget.key.clone()).collect();
-        if covering.len() > 1 {
-            groups.entry(covering).or_default().push(pod.key.clone());
-        }
-    }
-    groups.into_iter().map(|(budgets, pods)| Overlap { budgets, pods }).collect()
-}
-
 /// Builds a test PDB that covers pods labeled `app=web` in the `shop` namespace.
 #[doc(hidden)]
 pub fn sample(demand: BudgetConstraint, healthy: i32, desired: i32, expected: i32) -> BudgetRow {
@@ -269,32 +235,5 @@ mod tests {
         assert_eq!(row.permanent_block_reason(), None);
         row.sync_failed = Some("no scale".into());
         assert_eq!(row.permanent_block_reason().as_deref(), Some("status cannot be computed: no scale"));
-    }
-
-    #[test]
-    fn finds_pods_covered_by_two_budgets() {
-        let pod = |name: &str, app: &str, namespace: &str| {
-            let mut pod = crate::cluster::pod::sample(namespace, name);
-            pod.labels.insert("app".into(), app.into());
-            pod
-        };
-
-        let mut all = budget(BudgetConstraint::MaxUnavailable(Amount::Pods(1)), 3, 2, 3);
-        all.key.name = "all".into();
-        all.selector = Selector::default().into();
-
-        let web = budget(BudgetConstraint::MaxUnavailable(Amount::Pods(1)), 3, 2, 3);
-        let pods = [
-            pod("a", "web", "shop"),
-            pod("b", "db", "shop"),
-            pod("c", "web", "other"),
-            pod("d", "web", "shop"),
-        ];
-
-        let budgets = [all, web];
-        let found = find_overlaps(&pods, &budgets);
-        assert_eq!(found.len(), 1);
-        assert_eq!(found[0].pods.iter().map(|key| key.name.as_str()).collect::<Vec<_>>(), ["a", "d"]);
-        assert_eq!(found[0].budgets.len(), 2);
     }
 }

@@ -3,7 +3,9 @@
 use super::pods::is_critical;
 use super::{GateInput, RuleResult, pass_if_empty};
 use pitstop_domain::base::text::pluralize;
-use pitstop_domain::cluster::workload::apps::{AppPods, Application, group_by_app, under_replicated};
+use pitstop_domain::cluster::workload::apps::{
+    AppPods, AppSize, Application, group_by_app, under_replicated,
+};
 use pitstop_domain::cluster::workload::outlook::{PodOutlook, Surroundings, is_newly_unready};
 use pitstop_domain::health::record::WorkloadHealth;
 use pitstop_domain::{Offender, PodRow, Stamp};
@@ -23,7 +25,11 @@ pub(super) fn check_applications(input: &GateInput) -> RuleResult {
         }
     }
     let total = apps.len();
-    let offenders = apps.iter().filter_map(|(app, pods)| app_offender(input, app, pods)).collect();
+    let sizes: BTreeMap<&Application, &AppSize> = input.sizes.iter().map(|size| (&size.app, size)).collect();
+    let offenders = apps
+        .iter()
+        .filter_map(|(app, pods)| app_offender(input, app, pods, sizes.get(app).copied()))
+        .collect();
     pass_if_empty(offenders, pluralize(total, "application"))
 }
 
@@ -33,8 +39,12 @@ pub(super) fn is_stuck(pod: &PodRow, clock: Stamp) -> bool {
         || !is_newly_unready(pod, clock)
 }
 
-fn app_offender(input: &GateInput, app: &Application, pods: &AppPods<'_>) -> Option<Offender> {
-    let size = input.sizes.iter().find(|size| size.app == *app);
+fn app_offender(
+    input: &GateInput,
+    app: &Application,
+    pods: &AppPods<'_>,
+    size: Option<&AppSize>,
+) -> Option<Offender> {
     let existing = pods.ready.len() + pods.unready.len();
     let desired = size.map_or(existing, |size| size.desired);
     let failure = size.and_then(|size| size.failure.as_deref());

@@ -2,12 +2,11 @@
 
 use super::{GateInput, RuleResult, pass_if_empty};
 use pitstop_domain::base::text::{join, pluralize};
-use pitstop_domain::cluster::budget::find_overlaps;
 use pitstop_domain::cluster::operators::{AllowsEviction, find_budget_manager};
 use pitstop_domain::{
     BudgetKey, BudgetRow, ClusterState, Offender, OffenderKind, PodRow, TableKind, UnhealthyPolicy, cmd,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks that no PDB forbids all disruptions or is already violated, and that no pod is covered by two PDBs.
 ///
@@ -19,20 +18,35 @@ pub(super) fn check_budgets(input: &GateInput) -> RuleResult {
     let pods = input.pods()?;
     let mut offenders: Vec<Offender> =
         budgets.values().filter_map(|budget| budget_offender(budget, &input.cluster)).collect();
-    for overlap in find_overlaps(pods.all(), budgets.values()) {
-        let names: Vec<&str> = overlap.budgets.iter().map(|key| key.name.as_str()).collect();
-        let Some(first) = overlap.budgets.first() else { continue };
+    for (overlapping, shared) in find_overlaps(pods.all(), &input.cluster) {
+        let [first, others @ ..] = &overlapping[..] else { continue };
         let problem = format!(
             "covers the same {} as {}, so eviction is always refused",
-            pluralize(overlap.pods.len(), "pod"),
-            names[1..].join(", ")
+            pluralize(shared.len(), "pod"),
+            join(others.iter().map(|key| &key.name), ", ")
         );
-        let shared = overlap.pods.iter().filter_map(|key| pods.rows().get(key));
         let edit = cmd!("kubectl -n {} edit pdb {}", first.namespace, first.name);
-        offenders
-            .push(pdb_offender(first, problem, shared).hint(format!("narrow one of the selectors: {edit}")));
+        let offender = pdb_offender(first, problem, shared.into_iter());
+        offenders.push(offender.hint(format!("narrow one of the selectors: {edit}")));
     }
     pass_if_empty(offenders, pluralize(budgets.len(), "PDB"))
+}
+
+/// Finds the pods that more than one PDB covers, grouped by those PDBs in the order of their names.
+///
+/// Finished pods are ignored, because evicting them bypasses PDBs.
+fn find_overlaps<'a>(
+    pods: impl Iterator<Item = &'a PodRow>,
+    cluster: &'a ClusterState,
+) -> BTreeMap<Vec<&'a BudgetKey>, Vec<&'a PodRow>> {
+    let mut overlaps: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for pod in pods.filter(|pod| !pod.is_finished()) {
+        let covering: Vec<&BudgetKey> = cluster.budgets_covering(pod).map(|budget| &budget.key).collect();
+        if covering.len() > 1 {
+            overlaps.entry(covering).or_default().push(pod);
+        }
+    }
+    overlaps
 }
 
 /// Builds the offender for a PDB, with the workloads of `pods` as its owners.
@@ -94,4 +108,36 @@ fn is_violated(budget: &BudgetRow) -> bool {
 /// Returns whether the PDB allows no disruptions although none is in progress.
 fn is_exhausted(budget: &BudgetRow) -> bool {
     budget.is_current() && budget.allowed == 0 && budget.disrupted.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pitstop_domain::base::selector::Selector;
+    use pitstop_domain::cluster::budget::{Amount, BudgetConstraint, sample};
+
+    #[test]
+    fn finds_pods_covered_by_two_budgets() {
+        let pod = |name: &str, app: &str, namespace: &str| {
+            let mut pod = pitstop_domain::cluster::pod::sample(namespace, name);
+            pod.labels.insert("app".into(), app.into());
+            pod
+        };
+        let pods = [
+            pod("a", "web", "shop"),
+            pod("b", "db", "shop"),
+            pod("c", "web", "other"),
+            pod("d", "web", "shop"),
+        ];
+
+        let web = sample(BudgetConstraint::MaxUnavailable(Amount::Pods(1)), 3, 2, 3);
+        let mut all = web.clone();
+        all.key.name = "all".into();
+        all.selector = Selector::default().into();
+        let mut cluster = ClusterState::default();
+        cluster.set_budgets(vec![web.clone(), all.clone()]);
+
+        let expected = BTreeMap::from([(vec![&all.key, &web.key], vec![&pods[0], &pods[3]])]);
+        assert_eq!(find_overlaps(pods.iter(), &cluster), expected);
+    }
 }
