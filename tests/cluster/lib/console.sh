@@ -27,10 +27,10 @@ reach_reboot_prompt() { # reach_reboot_prompt NODE: opens a console, and confirm
   press y 'y drain'
   await 180 shows 'R reboot now'
 }
-finish_reboot() {
+finish_reboot() { # finish_reboot [RESULT]: RESULT is the pattern of the last screen
   press R 'R reboot now'
   press y 'y uncordon'
-  press q 'reboot done in'
+  press q "${1:-reboot done in}"
 }
 
 finds_cause() { # finds_cause NODE BANNER CAUSE: within 60s of the host's response, the banner matches and `!` shows the cause
