@@ -472,3 +472,25 @@ async fn queued_node_with_an_interrupted_run_is_not_postponed() {
     let answer = roll.wait_until(is_answer).await;
     assert!(format!("{answer:?}").contains("worker-1 cannot be postponed"), "{answer:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn abort_takes_only_the_reboots_of_the_run_for_expected() {
+    for has_finished_node in [false, true] {
+        let env = TestEnv::new("[size]\ncontrol_planes = 1\nworkers = 3\n");
+        let mut roll = WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
+        roll.wait_until(is_request_sent).await;
+        if has_finished_node {
+            roll.wait_until(|change| matches!(change, RunChange::Paced { until: Some(_), .. })).await;
+        } else {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+        }
+        let record = interrupt(&env, roll).await;
+        env.sim.machine("worker-3").expect("a machine").reboot();
+        tokio::time::sleep(Duration::from_mins(3)).await;
+
+        let (view, _) = User::new(&env.backends).abort(&record).await.expect("an abort").finish().await;
+        let unexpected = view.compared.iter().filter(|diff| !diff.is_unchanged() && !diff.is_expected);
+        let boots: Vec<&str> = unexpected.filter_map(|diff| diff.what.strip_suffix(" boot")).collect();
+        assert_eq!(boots, ["worker-3"], "{has_finished_node}");
+    }
+}

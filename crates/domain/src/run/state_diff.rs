@@ -92,9 +92,9 @@ impl StateDiff {
 /// The placeholder for a value that could not be read.
 const UNKNOWN: &str = "unknown";
 
-/// Compares each property before and after a run. A value that could not be read is shown as unknown instead
-/// of being assumed unchanged.
-pub fn compare(
+/// Compares each property of `nodes` before and after a run. A value that could not be read is shown as unknown
+/// instead of being assumed unchanged.
+pub fn compare_nodes(
     nodes: &[NodeName],
     found: Option<&StateSnapshot>,
     left: Option<&StateSnapshot>,
@@ -149,7 +149,17 @@ pub fn compare(
             });
         }
     }
+    diffs
+}
 
+/// Compares `nodes` and the maintenance lock.
+pub fn compare(
+    nodes: &[NodeName],
+    found: Option<&StateSnapshot>,
+    left: Option<&StateSnapshot>,
+    intended: IntendedChanges,
+) -> Vec<StateDiff> {
+    let mut diffs = compare_nodes(nodes, found, left, intended);
     let lock = |found: Option<&StateSnapshot>| match found.and_then(|found| found.lock.as_ref()) {
         None => UNKNOWN.to_owned(),
         Some(LockSnapshot::Free) => "free".to_owned(),

@@ -22,10 +22,13 @@ use pitstop_domain::cluster::etcd::discovery::control_plane_paths;
 use pitstop_domain::observe::impact::{FinalNodeState, OutageReport};
 use pitstop_domain::run::goal::GoalReport;
 use pitstop_domain::run::policy::Trigger;
-use pitstop_domain::run::state_diff::{IntendedChanges, StateSnapshot, compare, compare_reverted};
+use pitstop_domain::run::state_diff::{
+    IntendedChanges, StateSnapshot, compare, compare_nodes, compare_reverted,
+};
 use pitstop_domain::run::undo::plan_undo;
 use pitstop_domain::{
-    Kind, NodeRow, Outcome, Plan, RollAction, RunChange, RunState, RunView, StepKind, TemporaryChange, cmd,
+    Kind, NodeName, NodeRow, Outcome, Plan, RollAction, RunChange, RunState, RunView, StepKind,
+    TemporaryChange, cmd,
 };
 use std::time::Duration;
 
@@ -304,18 +307,41 @@ async fn compare_with_initial_state(shared: &RunContext, end: RunState, goal: &G
 
     let final_state = read_state(shared).await.ok().and_then(Result::ok);
     let initial_state = shared.checkpoint().found;
-    // An aborted run made none or only some of its intended changes.
-    let mut intended =
-        if end == RunState::Done { intended_changes(plan) } else { IntendedChanges::default() };
-    intended.inherits = inherits(shared);
+    let (found, left) = (initial_state.as_ref(), final_state.as_ref());
+    let intended = IntendedChanges { inherits: inherits(shared), ..intended_changes(plan) };
     let nodes: Vec<_> = plan.nodes.iter().filter(|node| !goal.scaled_down.contains(*node)).cloned().collect();
-    let mut differences = compare(&nodes, initial_state.as_ref(), final_state.as_ref(), intended);
+    let mut differences = if end == RunState::Done {
+        compare(&nodes, found, left, intended)
+    } else {
+        // An abort lifts the cordons, and only the nodes that were serviced before it are meant to differ.
+        let was_serviced =
+            |node: &NodeName| shared.events.with_view(|view| has_serviced(view, node)) == Some(true);
+        let (serviced, others): (Vec<_>, Vec<_>) = nodes.into_iter().partition(was_serviced);
+        let mut differences =
+            compare_nodes(&serviced, found, left, IntendedChanges { cordons: false, ..intended });
+        let none = IntendedChanges { inherits: intended.inherits, ..IntendedChanges::default() };
+        differences.extend(compare(&others, found, left, none));
+        differences
+    };
     for change in &temporary_changes {
         let fetch = change_status::fetch_object_state(&shared.backends.cluster, change);
         let current = tokio::time::timeout(READ_TIMEOUT, fetch).await.ok().and_then(Result::ok);
         differences.push(compare_reverted(change, current.as_ref()));
     }
     shared.events.emit(RunChange::Compared { differences }).await;
+}
+
+/// Returns whether `run` has finished `node`, or may have rebooted or upgraded it.
+fn has_serviced(run: &RunView, node: &NodeName) -> bool {
+    let Some(roll) = &run.roll else {
+        let services = |kind| matches!(kind, StepKind::Reboot | StepKind::Command | StepKind::Kubelet);
+        return run.steps.iter().any(|view| view.request_sent && services(view.step.kind));
+    };
+    let Some(node_run) = roll.node_runs.iter().find(|node_run| node_run.node == *node) else { return false };
+    let is_finished = run.steps.get(node_run.step).is_some_and(|view| view.state.is_done());
+    is_finished
+        || node_run.down.is_some()
+        || node_run.child.as_ref().is_some_and(|child| has_serviced(child, node))
 }
 
 /// Returns whether the run continues the work of another process.
