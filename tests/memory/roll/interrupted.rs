@@ -494,3 +494,24 @@ async fn abort_takes_only_the_reboots_of_the_run_for_expected() {
         assert_eq!(boots, ["worker-3"], "{has_finished_node}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn outage_of_a_pinned_pod_ends_after_a_resume() {
+    let env = TestEnv::new(
+        "size = { control_planes = 1, workers = 2 }\n[[workload]]\nkind = 'StatefulSet'\nnamespace = 'data'\n\
+         name = 'pg'\nclaim = true\nlocal = true\nreplicas = 2\nspread = true",
+    );
+    let nodes = ["worker-1", "worker-2"];
+    let mut roll = WatchedRoll::start(&env, &nodes, no_canary_options(), flag_confirmation()).await;
+    roll.wait_until(is_request_sent).await;
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    let record = interrupt(&env, roll).await;
+    tokio::time::sleep(Duration::from_mins(3)).await;
+
+    let mut roll = resume_roll(&env, &env.restarted(), &record, true).await;
+    roll.wait_until(|change| matches!(change, RunChange::Paced { until: Some(_), .. })).await;
+    roll.run.cancel.cancel();
+    let (view, _) = roll.finish().await;
+    let outages = view.outages.expect("a report").applications;
+    assert!(outages.iter().all(|outage| outage.is_over), "{outages:?}");
+}

@@ -7,9 +7,7 @@ use crate::context::RunContext;
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use pitstop_backend::clock::now;
-use pitstop_domain::observe::impact::{
-    AppOutage, Impact, OutageReport, Prospect, RunImpactTracker, RunScope, Unobserved,
-};
+use pitstop_domain::observe::impact::{AppOutage, Impact, Prospect, RunImpactTracker, RunScope, Unobserved};
 use pitstop_domain::{RunView, Stamp, StepKind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,8 +83,17 @@ impl ImpactWatch {
         listed
     }
 
-    pub(crate) fn add_node_run(&self, shared: &RunContext, outages: &OutageReport) {
-        shared.with_impact(|impact| self.tracker.lock().add_node_run(outages, impact));
+    /// Adds the outages of a node run that has ended to those of its roll.
+    pub(crate) fn add_node_run(&self, shared: &RunContext, run: &RunView) {
+        let Some(outages) = &run.outages else { return };
+        // A run that was resumed reports again what still lasts, but not a shortfall that has ended since.
+        let is_outdated = |outage: &AppOutage| {
+            !outage.is_over && outage.node.as_ref() == run.single_node() && outage.from >= run.started
+        };
+        shared.with_impact(|impact| {
+            impact.of_node_runs.retain(|outage| !is_outdated(outage));
+            self.tracker.lock().add_node_run(outages, impact);
+        });
     }
 
     /// Stops watching, so that no checkpoint follows the end of the run, and journals the result.

@@ -30,8 +30,8 @@ impl Roll<'_> {
         {
             self.runs.state.add_serviced([child.node.clone()]);
         }
-        if let RunChange::Finished { outages: Some(outages), .. } = &event.change {
-            self.driver.impact.add_node_run(&self.shared, outages);
+        if let (RunChange::Finished { .. }, Some(view)) = (&event.change, &child.view) {
+            self.driver.impact.add_node_run(&self.shared, view);
         }
         let state = match &event.change {
             RunChange::State { state, .. } => Some(*state),
