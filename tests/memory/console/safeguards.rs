@@ -138,6 +138,25 @@ fn automatic_mode_does_not_skip_the_canary() {
 }
 
 #[test]
+fn result_of_a_roll_names_the_applications_on_one_node() {
+    let scenario = format!(
+        "{CLUSTER}[[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'web'\nreplicas = 2\n"
+    );
+    with_console(&scenario, async |driver, _| {
+        open_roll_of_workers(driver).await;
+        driver.type_line("2").await;
+        driver.wait_for_dialog("A run all").await;
+        for _ in 0..2 {
+            run_automatically(driver).await;
+            sleep(Duration::from_mins(4)).await;
+        }
+        let screen = driver.wait_for("").await;
+        assert!(screen.contains("all replicas are on one node for shop/web"), "{screen}");
+        driver.hang_up();
+    });
+}
+
+#[test]
 fn small_screen_says_why_a_node_is_withheld_and_how_to_go_on() {
     let scenario = format!("{CLUSTER}[[workload]]\nkind = 'DaemonSet'\nnamespace = 'shop'\nname = 'agent'\n");
     with_console_sized((80, 24), &scenario, async |driver, env| {

@@ -133,7 +133,8 @@ pub fn result_lines<'a>(style: &FrameStyle, model: &Model, run: &RunView, max_wi
         ));
     }
 
-    for text in pitstop_domain::run::progress::text::describe_outages(run) {
+    let notes = run.goal.iter().flat_map(|goal| goal.notes.clone());
+    for text in pitstop_domain::run::progress::text::describe_outages(run).into_iter().chain(notes) {
         lines.extend(labeled_lines(style, Tone::Text, "  ", &text, max_width));
     }
     lines.extend(pending_replacements(style, model, run, max_width));
