@@ -60,7 +60,7 @@ def connect(directory: Path, server: subprocess.Popen[bytes], port: int, token: 
 
 
 @contextlib.contextmanager
-def control_plane(directory: Path) -> Iterator[Api]:
+def control_plane(directory: Path, controller_names: str = CONTROLLERS) -> Iterator[Api]:
     """Starts the programs, and writes their logs and a kubeconfig to `directory`."""
     client_port, peer_port, port = free_ports(3)
     client, peer = f"http://127.0.0.1:{client_port}", f"http://127.0.0.1:{peer_port}"
@@ -82,10 +82,10 @@ def control_plane(directory: Path) -> Iterator[Api]:
     api_server = f"""kube-apiserver --etcd-servers {client} --cert-dir . --bind-address 127.0.0.1 --advertise-address 127.0.0.1
         --secure-port {port} --endpoint-reconciler-type none --token-auth-file tokens --authorization-mode RBAC
         --service-account-key-file accounts.key --service-account-signing-key-file accounts.key
-        --service-account-issuer https://127.0.0.1 --enable-priority-and-fairness=false
+        --service-account-issuer https://127.0.0.1 --enable-priority-and-fairness=false --allow-privileged
         --disable-admission-plugins TaintNodesByCondition,StorageObjectInUseProtection"""
     # The fake nodes send no heartbeats. pitstop reads the controller manager's lease, so leader election stays on.
-    controllers = f"""kube-controller-manager --kubeconfig kubeconfig --secure-port 0 --controllers {CONTROLLERS}
+    controllers = f"""kube-controller-manager --kubeconfig kubeconfig --secure-port 0 --controllers {controller_names}
         --node-monitor-grace-period 1h --leader-elect-lease-duration 300s --leader-elect-renew-deadline 240s
         --horizontal-pod-autoscaler-sync-period 3s --kube-api-qps 500 --kube-api-burst 500 --flex-volume-plugin-dir plugins"""
     with serve(directory, etcd), serve(directory, api_server) as server:

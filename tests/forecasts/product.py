@@ -21,6 +21,7 @@ class Pitstop:
     # Holds the kubeconfig.
     directory: Path
     state: str = "state"
+    configuration: Path | None = None
 
     def start(self, *arguments: str) -> subprocess.Popen[bytes]:
         return self.spawn([str(self.program), *arguments])
@@ -33,6 +34,8 @@ class Pitstop:
     def spawn(self, command: list[str]) -> subprocess.Popen[bytes]:
         home = self.directory / self.state
         environment = {"PATH": os.environ["PATH"], "HOME": str(home), "USER": "test", "KUBECONFIG": str(self.directory / "kubeconfig")}
+        if self.configuration:
+            environment["PITSTOP_CONFIG"] = str(self.configuration)
         with open(self.directory / "stdout", "w") as out, open(self.directory / "stderr", "w") as errors:
             return subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=out, stderr=errors)
 
