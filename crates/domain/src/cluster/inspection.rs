@@ -30,6 +30,13 @@ pub enum Hazard {
     BlocksOthers(String),
 }
 
+impl Hazard {
+    /// Returns whether it can keep the pod on its node, unlike a doubt or a side effect.
+    pub fn is_decisive(&self) -> bool {
+        !matches!(self, Self::Inconclusive(_) | Self::BlocksOthers(_))
+    }
+}
+
 /// The response of admission control to the dry run of an eviction, in its own words.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EvictionAnswer {

@@ -12,6 +12,8 @@ pub mod kinds;
 pub mod leftover;
 pub mod notice;
 pub mod plan;
+pub mod planned_harm;
+pub mod pod_holds;
 pub mod policy;
 pub mod progress;
 pub mod rehearsal;

@@ -8,6 +8,7 @@ use pitstop_domain::cluster::workload::apps::{AppBefore, Application};
 use pitstop_domain::health::endpoints::ServiceBefore;
 use pitstop_domain::observe::block_log::BlockLog;
 use pitstop_domain::observe::impact::Impact;
+use pitstop_domain::run::planned_harm::PlannedHarm;
 use pitstop_domain::run::state_diff::StateSnapshot;
 use pitstop_domain::{Baseline, ExpectedComponent, NodeName, NodeRow, PodKey, RunId, Stamp, TemporaryChange};
 use serde::{Deserialize, Serialize};
@@ -53,27 +54,6 @@ pub struct AwaitedOwner {
     /// How many active pods those controllers had, if the members may be work that is never replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pods_before: Option<usize>,
-}
-
-/// What the forecast has shown for the applications on one node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct PlannedHarm {
-    /// Those that may be down until the node is back.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub stranded: BTreeSet<Application>,
-    /// Those that may be down until a new node has joined.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub requesting: BTreeSet<Application>,
-    /// Those that get a successor.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub surged: BTreeSet<Application>,
-    /// Those with a pod that cannot move, and that no other pod can replace.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub pinned: BTreeSet<Application>,
-    /// Whether the drain counts on a new node.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub needs_node: bool,
 }
 
 /// Where a Job has put a backup, because the disk of its pod is ephemeral. `file` is the name of the main

@@ -2,9 +2,10 @@
 
 use super::ledger::{Ledger, Wait};
 use super::node_drain::NodeDrain;
-use super::pod_drain::{EvictionState, Hold};
+use super::pod_drain::EvictionState;
 use pitstop_backend::clock::now as wall;
 use pitstop_domain::base::time::format_duration;
+use pitstop_domain::run::pod_holds::PodHold;
 use pitstop_domain::{BudgetKey, Waiting};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -59,7 +60,7 @@ pub(super) fn estimate_remaining(drain: &NodeDrain, ledger: &Ledger, now: Instan
             _ if entry.stuck_reason(&drain.host, wall_now).is_some() => stuck += 1,
             _ if entry.wait().is_some_and(Wait::is_blocked) => stuck += 1,
             _ if entry.wait().is_some_and(|wait| wait.waiting == Waiting::MayHelp) => is_known = false,
-            EvictionState::Waiting(_) if entry.hold.as_ref().is_some_and(Hold::awaits_other_pod) => {
+            EvictionState::Waiting(_) if entry.hold.as_ref().is_some_and(PodHold::awaits_other_pod) => {
                 is_known = false;
             }
             EvictionState::Waiting(Wait { budget: Some(budget), .. }) => {

@@ -7,28 +7,27 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use pitstop_backend::Error;
 use pitstop_domain::cluster::autoscaler::Prospects;
-use pitstop_domain::{DrainOptions, Forecast, NodeName, PodKey, PodRow, Replacement};
+use pitstop_domain::run::pod_holds::{LatestForecast, SETTLING_TIME};
+use pitstop_domain::{DrainOptions, Forecast, NodeName, PodKey, PodRow};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long after a pod has left its replacement is known to exist.
-pub(super) const SETTLING_TIME: Duration = Duration::from_secs(5);
 /// How long a forecast is valid, unless it has taken long.
 const VALIDITY: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// What one forecast has found.
-pub(in crate::step::drain::eviction) struct Outlook {
-    pub(super) pods: BTreeMap<PodKey, Forecast>,
+pub(super) struct FreshForecast {
+    pods: BTreeMap<PodKey, Forecast>,
     /// Whether the replacements compete for capacity, so that their order matters.
-    pub(super) is_tight: bool,
+    is_tight: bool,
     pub(super) needs_node: bool,
     /// Whether the autoscaler is getting a node for any pod of the cluster.
-    pub(super) is_node_coming: bool,
+    is_node_coming: bool,
 }
 
-impl Outlook {
+impl FreshForecast {
     fn of(forecast: DrainForecast) -> Self {
         let prospects = Prospects::new(&forecast.cluster);
         let is_node_coming =
@@ -38,11 +37,6 @@ impl Outlook {
             needs_node || forecast.pods().any(|pod| pod.may_lack_capacity() || !pod.preempts.is_empty());
         let pods = forecast.nodes.into_iter().flat_map(|node| node.pods);
         Self { pods: pods.map(|pod| (pod.pod.clone(), pod)).collect(), is_tight, needs_node, is_node_coming }
-    }
-
-    /// Returns whether the replacement of `pod` gets capacity on a node that exists.
-    pub(super) fn has_capacity_for(&self, pod: &PodKey) -> bool {
-        self.pods.get(pod).is_some_and(|pod| pod.replacement == Replacement::Elsewhere)
     }
 }
 
@@ -56,8 +50,8 @@ struct Request {
 
 /// The latest forecast, and the evictions that it may not reflect.
 #[derive(Default)]
-pub(super) struct Outlooks {
-    latest: Option<(Outlook, Request, Instant)>,
+pub(super) struct Forecasts {
+    latest: Option<(FreshForecast, Request, Instant)>,
     in_flight: Option<Request>,
     retry_at: Option<Instant>,
     pub(super) error: Option<String>,
@@ -65,7 +59,7 @@ pub(super) struct Outlooks {
     evicted: BTreeMap<PodKey, (PodRow, Instant)>,
 }
 
-impl Outlooks {
+impl Forecasts {
     pub(super) fn observe(&mut self, drains: &[NodeDrain], now: Instant) {
         let leaving = drains.iter().flat_map(NodeDrain::targets).filter(|(_, entry)| entry.wait().is_none());
         for (key, entry) in leaving {
@@ -91,22 +85,17 @@ impl Outlooks {
     }
 
     /// Returns the latest forecast, however old it is.
-    pub(super) fn latest(&self) -> Option<&Outlook> {
-        self.latest.as_ref().map(|(outlook, ..)| outlook)
-    }
-
-    /// Returns the latest forecast if it is recent, and no later eviction can have taken capacity that it counts on.
-    /// `is_foreseen` selects the pods whose replacements it has placed first.
-    pub(super) fn current(&self, now: Instant, is_foreseen: impl Fn(&PodKey) -> bool) -> Option<&Outlook> {
-        let (outlook, request, valid_until) = self.latest.as_ref()?;
-        let mut later = self.evicted.keys().filter(|pod| !request.evicted.contains(*pod));
-        (now < *valid_until && (!outlook.is_tight || later.all(is_foreseen))).then_some(outlook)
-    }
-
-    /// Returns whether the latest forecast has seen the replacement of every evicted pod.
-    pub(super) fn is_at_rest(&self) -> bool {
-        self.latest.as_ref().is_some_and(|(_, request, _)| {
-            request.was_at_rest && self.evicted.keys().all(|pod| request.evicted.contains(pod))
+    pub(super) fn latest(&self, now: Instant) -> Option<LatestForecast<'_>> {
+        let (forecast, request, valid_until) = self.latest.as_ref()?;
+        let later_evictions: Vec<_> =
+            self.evicted.keys().filter(|pod| !request.evicted.contains(*pod)).collect();
+        Some(LatestForecast {
+            pods: &forecast.pods,
+            is_tight: forecast.is_tight,
+            is_node_coming: forecast.is_node_coming,
+            is_recent: now < *valid_until,
+            is_at_rest: request.was_at_rest && later_evictions.is_empty(),
+            later_evictions,
         })
     }
 
@@ -116,11 +105,12 @@ impl Outlooks {
         ctx: &StepContext,
         drains: &[NodeDrain],
         now: Instant,
-    ) -> Option<BoxFuture<'static, Result<Outlook, Error>>> {
+    ) -> Option<BoxFuture<'static, Result<FreshForecast, Error>>> {
         if self.in_flight.is_some() || self.retry_at.is_some_and(|at| now < at) {
             return None;
         }
 
+        self.observe(drains, now);
         // A replacement that exists already is counted twice. That can only delay a ruling.
         let is_replaced = |row: &PodRow| row.owner.is_some() && !row.is_finished() && !row.is_placeholder();
         let recent = self.evicted.values().filter(|(row, at)| is_replaced(row) && now - *at < SETTLING_TIME);
@@ -137,18 +127,18 @@ impl Outlooks {
             let depth = Depth { inspected: &nodes, next: None, drain: Some(&drain) };
             forecast_inspecting(&cluster, std::slice::from_ref(&nodes), depth, &options)
                 .await
-                .map(Outlook::of)
+                .map(FreshForecast::of)
         };
         Some(forecast.boxed())
     }
 
-    pub(super) fn store(&mut self, result: Result<Outlook, Error>, now: Instant) {
+    pub(super) fn store(&mut self, result: Result<FreshForecast, Error>, now: Instant) {
         let Some(request) = self.in_flight.take() else { return };
         match result {
-            Ok(outlook) => {
+            Ok(forecast) => {
                 // On a large cluster, the forecasts must not keep the API server busy.
                 let valid_until = now + VALIDITY.max((now - request.at) * 3);
-                self.latest = Some((outlook, request, valid_until));
+                self.latest = Some((forecast, request, valid_until));
                 self.error = None;
             }
             Err(error) => {

@@ -13,6 +13,7 @@ use pitstop_backend::Error;
 use pitstop_backend::error::RefusalClass;
 use pitstop_domain::cluster::operators;
 use pitstop_domain::forecast::drain::running_job;
+use pitstop_domain::run::pod_holds::PodHold;
 use pitstop_domain::{
     BudgetKey, BudgetRow, ClusterState, Delta, PodKey, PodPhase, PodRow, TableKind, UnhealthyPolicy, Waiting,
 };
@@ -58,6 +59,10 @@ pub(super) struct Wait {
 impl Wait {
     pub(super) fn new(reason: impl Into<String>) -> Self {
         Self { reason: reason.into(), ..Self::default() }
+    }
+
+    pub(super) fn of(hold: &PodHold) -> Self {
+        Self { waiting: hold.waiting, ..Self::new(&hold.reason) }
     }
 
     fn for_budget(budget: &BudgetKey, reason: impl Into<String>) -> Self {

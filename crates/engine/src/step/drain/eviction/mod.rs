@@ -8,23 +8,23 @@
 //!
 //! `nodes` holds the main loop and `feeds` its watches. `node_drain` and `pod_drain` track a node's pods,
 //! `ledger` tracks the PDBs, and `response` interprets refusals. `replacement` finds the pods that replace
-//! evicted ones. `safeguards` holds back harmful evictions, `last_pods` those that would take an application down, and
-//! `surge` those that wait for a successor. `pinned` keeps the pods that cannot move for last. `new_nodes` follows the
-//! autoscaler. `estimate` and `progress` report progress.
+//! evicted ones. `safeguards` has the domain decide which pods stay (`run/pod_holds`), from what `inspections`,
+//! `forecasts`, `new_nodes`, `surge` and `verification` have read. `estimate` and `progress` report progress.
 
 mod block_times;
 mod estimate;
 mod feeds;
+mod forecasts;
 mod freshness;
-mod last_pods;
+mod inspections;
 mod ledger;
 mod log_message;
 mod manifest;
+mod namespace_pods;
 mod new_nodes;
 mod node_drain;
 mod nodes;
-mod pacing;
-mod pinned;
+mod planned_harm;
 mod pod_drain;
 mod progress;
 mod replacement;
@@ -36,8 +36,9 @@ mod stop_times;
 mod surge;
 #[cfg(test)]
 mod tests;
+mod verification;
 
-pub(crate) use last_pods::record_planned_harm;
+pub(crate) use planned_harm::record_planned_harm;
 pub(crate) use selection::{Removal, Selection};
 pub(crate) use surge::{note_recorded_surges, record_unsurged, restore_counts};
 

@@ -1,15 +1,14 @@
 //! Follows whether a node is coming for the unschedulable pods of the applications that a drain touches.
 
-use super::last_pods::LastPods;
 use super::log_message::LogMessage;
 use super::node_drain::NodeDrain;
-use super::pod_drain::Hold;
-use crate::check::autoscaling::{READ_INTERVAL, is_unschedulable};
+use crate::check::autoscaling::READ_INTERVAL;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now as wall;
-use pitstop_domain::cluster::autoscaler::{Denial, NodeWait, NodeWaitState, Prospects};
+use pitstop_domain::PodRow;
+use pitstop_domain::cluster::autoscaler::{NodeWait, NodeWaitState, Prospects};
 use pitstop_domain::cluster::workload::apps::Application;
-use pitstop_domain::{BudgetRow, ClusterState, PodKey, PodRow, Text};
+use pitstop_domain::run::pod_holds::Memory;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
@@ -29,11 +28,6 @@ pub(super) struct NewNodes {
 }
 
 impl NewNodes {
-    /// Returns whether it is too early to give up on some node.
-    pub(super) fn has_open_wait(&self) -> bool {
-        self.apps.values().any(|known| known.state.is_open())
-    }
-
     /// Returns whether the caller must read the prospects now, and pass them to [`Self::store`].
     pub(super) fn begin_reading(&mut self, now: Instant) -> bool {
         let is_due =
@@ -52,14 +46,15 @@ impl NewNodes {
     }
 
     /// Judges those of the `unschedulable` pods that belong to the applications of `drains`, or to those that
-    /// `last_pods` follows.
+    /// `memory` follows. `counts_on_node` is whether the drain's forecast needs a new node.
     pub(super) fn update(
         &mut self,
         unschedulable: &[&PodRow],
         drains: &mut [NodeDrain],
-        last_pods: &LastPods<'_>,
+        memory: &Memory,
+        counts_on_node: bool,
     ) {
-        let pending = group_by_drained_app(unschedulable, drains, last_pods);
+        let pending = group_by_drained_app(unschedulable, drains, memory);
         self.apps.retain(|app, _| pending.contains_key(app));
         if pending.is_empty() {
             // The next unschedulable pod must not be judged by an old reading.
@@ -75,7 +70,7 @@ impl NewNodes {
                 .or_insert_with(|| AppWait { wait: NodeWait::default(), state: NodeWaitState::Unread });
             let prospect = self.prospects.as_ref().and_then(|it| pods.iter().map(|pod| it.of(pod)).min());
             // If the drain counts on a new node, a refusal ends the wait as a failure does.
-            let needs_node = last_pods.needs_node()
+            let needs_node = counts_on_node
                 && self
                     .prospects
                     .as_ref()
@@ -101,6 +96,10 @@ impl NewNodes {
         self.apps.get(app).map(|known| &known.state)
     }
 
+    pub(super) fn states(&self) -> impl Iterator<Item = (&Application, &NodeWaitState)> {
+        self.apps.iter().map(|(app, known)| (app, &known.state))
+    }
+
     /// Describes the first wait, for the drain's progress.
     pub(super) fn describe(&self) -> Option<String> {
         self.apps.values().find_map(|known| match &known.state {
@@ -108,65 +107,12 @@ impl NewNodes {
             NodeWaitState::Unread | NodeWaitState::InVain(_) | NodeWaitState::Unaided(_) => None,
         })
     }
-
-    /// Returns the holds of the Ready pods whose PDB waits only for pods whose node has not come. `pods_in`
-    /// returns a namespace's pods, if they are known.
-    pub(super) fn budget_holds<'p>(
-        &self,
-        drains: &[NodeDrain],
-        cluster: &ClusterState,
-        pods_in: impl Fn(&Text) -> Option<Vec<&'p PodRow>>,
-    ) -> Vec<(PodKey, Hold)> {
-        if self.first_denial().is_none() {
-            return Vec::new();
-        }
-
-        let evicted: BTreeSet<&PodKey> = drains.iter().flat_map(NodeDrain::evicted_pods).collect();
-        let hold = |pod: &PodRow| {
-            let pods = pods_in(&pod.key.namespace)?;
-            cluster.budgets_covering(pod).find_map(|budget| self.budget_hold(budget, &pods, &evicted))
-        };
-        let targets = drains.iter().flat_map(NodeDrain::targets);
-        let unsent = targets.filter(|(_, entry)| entry.row.ready && entry.wait().is_some());
-        unsent.filter_map(|(key, entry)| Some((key.clone(), hold(&entry.row)?))).collect()
-    }
-
-    /// Returns why the node of some application has not come.
-    pub(super) fn first_denial(&self) -> Option<&Denial> {
-        self.apps.values().find_map(|known| match &known.state {
-            NodeWaitState::InVain(denial) => Some(denial),
-            NodeWaitState::Unread | NodeWaitState::Waiting(_) | NodeWaitState::Unaided(_) => None,
-        })
-    }
-
-    fn budget_hold(&self, budget: &BudgetRow, pods: &[&PodRow], evicted: &BTreeSet<&PodKey>) -> Option<Hold> {
-        let mut ready = 0;
-        let mut cause = None;
-        for pod in
-            pods.iter().filter(|pod| budget.covers(pod) && pod.is_active() && !evicted.contains(&pod.key))
-        {
-            if pod.ready {
-                ready += 1;
-                continue;
-            }
-            match self.state(&Application::from_pod(pod)?) {
-                Some(NodeWaitState::InVain(denial)) if is_unschedulable(pod) => cause = Some(denial),
-                _ => return None,
-            }
-        }
-
-        // The PDB's own count can lag behind a pod that has just become Ready.
-        let Denial { reason, advice, command } = cause.filter(|_| ready <= budget.desired)?;
-        let reason = format!("PDB {} lacks a pod, and no node is coming ({reason})", budget.key);
-        let hold = Hold::blocked_with_hint(reason, None, format!("{advice} ({command}), then retry"));
-        Some(Hold { precedes_budget: true, ..hold })
-    }
 }
 
 fn group_by_drained_app<'p>(
     pods: &[&'p PodRow],
     drains: &[NodeDrain],
-    last_pods: &LastPods<'_>,
+    memory: &Memory,
 ) -> BTreeMap<Application, Vec<&'p PodRow>> {
     let mut by_app: BTreeMap<Application, Vec<&PodRow>> = BTreeMap::new();
     if pods.is_empty() {
@@ -179,7 +125,7 @@ fn group_by_drained_app<'p>(
         .chain(removed)
         .filter(|pod| !pod.is_placeholder())
         .filter_map(Application::from_pod)
-        .chain(last_pods.followed_apps().cloned())
+        .chain(memory.followed_apps().cloned())
         .collect();
     for pod in pods {
         if let Some(app) = Application::from_pod(pod).filter(|app| drained.contains(app)) {
@@ -187,41 +133,4 @@ fn group_by_drained_app<'p>(
         }
     }
     by_app
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use pitstop_domain::Stamp;
-    use pitstop_domain::cluster::budget::{self, Amount, BudgetConstraint};
-    use pitstop_domain::cluster::pod::sample_of;
-
-    #[test]
-    fn pdb_ends_the_drain_only_if_it_waits_for_nothing_but_a_missing_node() {
-        let web = |name: &str| sample_of("shop", "web", name);
-        let starting = || PodRow { ready: false, ..web("c") };
-        let homeless = PodRow { node: None, ready: false, waiting: Some("Unschedulable".into()), ..web("b") };
-        let budget = budget::sample(BudgetConstraint::MinAvailable(Amount::Pods(1)), 1, 1, 2);
-        let in_vain = || NodeWaitState::in_vain(String::new());
-
-        let cases = [
-            (in_vain(), None, true),
-            (in_vain(), Some(PodRow { deleting: Some(Stamp(0)), ..web("c") }), true),
-            (in_vain(), Some(sample_of("shop", "other", "c")), true),
-            (in_vain(), Some(web("c")), false),
-            (in_vain(), Some(starting()), false),
-            (NodeWaitState::Waiting(String::new()), None, false),
-            (NodeWaitState::Unaided(None), None, false),
-        ];
-        let serving = web("a");
-        for (index, (state, third, is_held)) in cases.into_iter().enumerate() {
-            let wait = AppWait { wait: NodeWait::default(), state };
-            let nodes = NewNodes {
-                apps: [(Application::from_pod(&serving).unwrap(), wait)].into(),
-                ..NewNodes::default()
-            };
-            let pods: Vec<&PodRow> = [&serving, &homeless].into_iter().chain(&third).collect();
-            assert_eq!(nodes.budget_hold(&budget, &pods, &BTreeSet::new()).is_some(), is_held, "{index}");
-        }
-    }
 }

@@ -3,7 +3,7 @@
 
 use super::ledger::{EvictionDecision, Ledger, Wait};
 use super::log_message::LogMessage;
-use super::pod_drain::{EvictionState, Obstacle, PodDrain, PodHost};
+use super::pod_drain::{EvictionState, PodDrain, PodHost};
 use super::replacement::{RemovedPod, Replacements};
 use super::response::{
     RefusalAction, decide_eviction, format_refusal, handle_budget_refusal, is_fatal, refusal_action,
@@ -17,6 +17,7 @@ use pitstop_backend::kube::{Eviction, RefusalClass};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::forecast::wave::Wave;
+use pitstop_domain::run::pod_holds::Obstacle;
 use pitstop_domain::{
     BudgetKey, Delta, DrainOptions, Failure, GateId, NodeName, PodClass, PodKey, PodRow, Text,
     WebhookBackends,
@@ -435,15 +436,13 @@ impl NodeDrain {
                 EvictionState::Backoff(until, _) if *until <= now => {}
                 EvictionState::Backoff(..) | EvictionState::Sent | EvictionState::Terminating(_) => continue,
             }
-            if let Some(hold) = entry.hold.as_ref().filter(|hold| hold.precedes_budget) {
-                entry.state = EvictionState::Waiting(hold.wait.clone());
+            if let Some(hold) = entry.hold.as_ref().filter(|hold| hold.precedes_pdb()) {
+                entry.state = EvictionState::Waiting(Wait::of(hold));
                 continue;
             }
             entry.state =
                 EvictionState::Waiting(match decide_eviction(&self.options, ledger, &entry.row, now) {
-                    EvictionDecision::Now(_) => {
-                        entry.hold.as_ref().map(|hold| hold.wait.clone()).unwrap_or_default()
-                    }
+                    EvictionDecision::Now(_) => entry.hold.as_ref().map(Wait::of).unwrap_or_default(),
                     EvictionDecision::Wait(wait) => wait,
                 });
         }

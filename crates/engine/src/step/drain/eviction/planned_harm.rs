@@ -2,10 +2,10 @@
 
 use crate::check::forecast::DrainForecast;
 use crate::context::StepContext;
-use crate::store::checkpoint::PlannedHarm;
 use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::forecast::last_pod::protected_app;
 use pitstop_domain::forecast::surge::Surge;
+use pitstop_domain::run::planned_harm::PlannedHarm;
 use pitstop_domain::{Failure, NodeName, Replacement};
 
 /// Saves the harm that `forecast` shows for `node`.

@@ -4,7 +4,8 @@ use super::ledger::Wait;
 use crate::setup::webhook_turns::{Round, WebhookTurn, WebhookTurns};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::forecast::wave::Wave;
-use pitstop_domain::{Failure, FailureKind, GateId, PodClass, PodRow, Stamp};
+use pitstop_domain::run::pod_holds::{Obstacle, PodHold, Progress, Rule};
+use pitstop_domain::{PodClass, PodRow, Stamp};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -49,71 +50,6 @@ pub(super) enum EvictionState {
     Terminating(Instant),
 }
 
-/// The reason why a pod cannot be evicted until someone intervenes.
-#[derive(Debug, Clone)]
-pub(super) struct Obstacle {
-    pub(super) failure: Failure,
-    /// The finding that the user can accept to evict the pod anyway.
-    pub(super) finding: Option<GateId>,
-}
-
-/// Keeps a pod from being evicted even if its PDB allows it.
-#[derive(Debug, Clone)]
-pub(super) struct Hold {
-    pub(super) wait: Wait,
-    /// Set if waiting does not help.
-    pub(super) obstacle: Option<Obstacle>,
-    /// Whether the pod only waits for the check that its replacement can start.
-    pub(super) awaits_inspection: bool,
-    /// Whether it is decided anew by a forecast on fresh state.
-    pub(super) awaits_forecast: bool,
-    /// Whether it follows from the rule for last pods.
-    pub(super) keeps_last_pod: bool,
-    /// Whether it applies even while the PDB refuses the eviction, because the hold is what unblocks that.
-    pub(super) precedes_budget: bool,
-    /// Whether the pod lets all others go first, whatever its wave.
-    pub(super) defers_pod: bool,
-}
-
-impl Hold {
-    pub(super) fn waiting(reason: String) -> Self {
-        Self {
-            wait: Wait::new(reason),
-            obstacle: None,
-            awaits_inspection: false,
-            awaits_forecast: false,
-            keeps_last_pod: false,
-            precedes_budget: false,
-            defers_pod: false,
-        }
-    }
-
-    /// Returns whether it lasts until another pod has started, which can take any time.
-    pub(super) fn awaits_other_pod(&self) -> bool {
-        self.keeps_last_pod || self.precedes_budget || self.defers_pod
-    }
-
-    /// Creates a hold that ends the drain, unless it clears while other pods leave or `finding` is accepted.
-    pub(super) fn blocked(reason: String, finding: Option<GateId>) -> Self {
-        let hint = if finding.is_some() {
-            "fix the cause and retry"
-        } else {
-            "save or discard the data, then retry"
-        };
-        Self::blocked_with_hint(reason, finding, hint.to_owned())
-    }
-
-    /// Like [`Self::blocked`], with other advice. The drain's failure adds how to accept `finding`.
-    pub(super) fn blocked_with_hint(reason: String, finding: Option<GateId>, hint: String) -> Self {
-        let failure = Failure::new(FailureKind::Denied, reason.clone()).with_hint(hint);
-        Self {
-            wait: Wait::new(format!("blocked: {reason}")).blocked(),
-            obstacle: Some(Obstacle { failure, finding }),
-            ..Self::waiting(reason)
-        }
-    }
-}
-
 /// A pod on a node that is being drained.
 #[derive(Debug)]
 pub(super) struct PodDrain {
@@ -121,7 +57,7 @@ pub(super) struct PodDrain {
     pub(super) class: PodClass,
     pub(super) wave: Wave,
     pub(super) state: EvictionState,
-    pub(super) hold: Option<Hold>,
+    pub(super) hold: Option<PodHold>,
     /// Set for a backend of webhooks that need each other, with the round of its inspection.
     pub(super) needs_turn: Option<(WebhookTurns, Round)>,
     /// Held while the eviction of such a pod is in flight.
@@ -173,7 +109,7 @@ impl PodDrain {
 
     /// Returns whether the pods of later waves wait for this one.
     pub(super) fn holds_its_wave(&self) -> bool {
-        let is_deferred = self.hold.as_ref().is_some_and(|hold| hold.defers_pod);
+        let is_deferred = self.hold.as_ref().is_some_and(|hold| hold.rule == Rule::Pinned);
         self.is_target() && !self.is_bypassed && !is_deferred
     }
 
@@ -199,15 +135,25 @@ impl PodDrain {
         }
     }
 
+    pub(super) fn progress(&self) -> Progress {
+        match self.wait() {
+            None => Progress::Leaving,
+            Some(wait) if wait.budget.is_some() => Progress::WaitingForPdb,
+            Some(_) => Progress::Waiting,
+        }
+    }
+
+    /// Returns the pod's hold, if it waits for nothing else.
+    pub(super) fn sole_hold(&self) -> Option<&PodHold> {
+        self.hold.as_ref().filter(|hold| self.wait() == Some(&Wait::of(hold)))
+    }
+
     /// Returns why the last eviction was refused, while the retry that is due only waits for an inspection.
     pub(super) fn refusal_before_retry(&self, now: Instant) -> Option<&Wait> {
-        let is_inspected = |wait: &Wait| {
-            self.tries > 0
-                && self.hold.as_ref().is_some_and(|hold| hold.awaits_inspection && hold.wait == *wait)
-        };
+        let is_inspected = self.tries > 0 && self.sole_hold().is_some_and(PodHold::awaits_inspection);
         match &self.state {
             EvictionState::Backoff(until, wait) if *until <= now => Some(wait),
-            EvictionState::Waiting(wait) if is_inspected(wait) => Some(wait),
+            EvictionState::Waiting(wait) if is_inspected => Some(wait),
             _ => None,
         }
     }

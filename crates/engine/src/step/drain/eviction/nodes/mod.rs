@@ -10,7 +10,7 @@ use super::feeds::Feeds;
 use super::freshness::{PodFreshness, measure_clock_offset};
 use super::ledger::Ledger;
 use super::node_drain::{Daemonsets, DrainAction, NodeDrain};
-use super::pod_drain::{Obstacle, PodDrain};
+use super::pod_drain::PodDrain;
 use super::progress::{DrainSummary, build_progress, replacement_lines};
 use super::replacement::Replacements;
 use super::safeguards::Safeguards;
@@ -25,6 +25,7 @@ use pitstop_backend::Error;
 use pitstop_backend::kube::Eviction;
 use pitstop_domain::base::text::{join, pluralize};
 use pitstop_domain::base::time::{format_duration, millis};
+use pitstop_domain::run::pod_holds::Obstacle;
 use pitstop_domain::run::undo::describe_deleted_pods;
 use pitstop_domain::{
     Caveat, Change, DrainOptions, Failure, GateId, Kind, NodeName, Outcome, PodKey, Progress, RunChange,
@@ -206,10 +207,10 @@ impl<'a> Drain<'a> {
                 return Ok(outcome);
             }
             if let Some(result) = self.result()
-                && (result.is_err() || !safeguards.last_pods.is_waiting())
+                && (result.is_err() || !safeguards.awaits_place())
             {
                 self.save_stop_times()?;
-                let homeless = safeguards.last_pods.homeless().cloned().collect();
+                let homeless = safeguards.homeless().cloned().collect();
                 return self.conclude(result?, homeless).await;
             }
         }
@@ -384,8 +385,7 @@ impl<'a> Drain<'a> {
             ready.extend(keys.into_iter().map(|key| (index, key)));
         }
 
-        safeguards.inspect_due_pods(&self.drains, now);
-        safeguards.forecast_if_due(&self.drains, now);
+        safeguards.read_if_due(&self.drains, now);
         for (index, key) in &ready {
             if self.drains[*index].pods.get(key).is_some_and(PodDrain::is_unmanaged) {
                 manifest::save(self.ctx, key).await;

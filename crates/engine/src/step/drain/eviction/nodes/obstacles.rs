@@ -3,9 +3,9 @@
 use super::{Drain, NodeState};
 use crate::context::StepResult;
 use crate::step::drain::eviction::is_last_drain;
-use crate::step::drain::eviction::pod_drain::Obstacle;
 use pitstop_domain::base::text::{abbreviate, join};
 use pitstop_domain::forecast::last_pod::Harm;
+use pitstop_domain::run::pod_holds::Obstacle;
 use pitstop_domain::{Failure, FailureKind, GateId, NodeName, Outcome, PodKey, cmd};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,10 +1,9 @@
-//! Tells each surge what the drain sees of its workload, and holds back the pods that wait for a successor.
+//! Tells each surge what the drain sees of its workload, and reports the pods that wait for a successor.
 
 use super::super::ledger::Ledger;
 use super::super::new_nodes::NewNodes;
 use super::super::node_drain::NodeDrain;
-use super::super::pacing::Replicas;
-use super::super::pod_drain::{Hold, PodDrain};
+use super::super::pod_drain::PodDrain;
 use super::maturity::Maturity;
 use super::task::{Sighting, Stage, Task, reservation_key};
 use crate::context::StepContext;
@@ -14,6 +13,7 @@ use pitstop_backend::clock::now;
 use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::forecast::surge::{Need, Neighbor};
+use pitstop_domain::run::pod_holds::{Replicas, Successor};
 use pitstop_domain::{GateId, NodeName, PodClass, PodKey, PodRow, Text};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -71,7 +71,7 @@ impl<'a> Surges<'a> {
         (Self { ctx, links: BTreeMap::new(), tasks, changed: Arc::default() }, started)
     }
 
-    /// Returns the holds of the pods on the `active` nodes. `pods_in` returns a namespace's pods, if they are
+    /// Returns the pods on the `active` nodes that wait for a surge. `pods_in` returns a namespace's pods, if they are
     /// known.
     pub(crate) fn update<'p>(
         &mut self,
@@ -80,7 +80,7 @@ impl<'a> Surges<'a> {
         ledger: &Ledger,
         new_nodes: &NewNodes,
         pods_in: impl Fn(&Text) -> Option<Vec<&'p PodRow>>,
-    ) -> BTreeMap<PodKey, Hold> {
+    ) -> BTreeMap<PodKey, Successor> {
         let mut apps: BTreeMap<Application, Leaving<'_>> = BTreeMap::new();
         for drain in active.iter().map(|index| &drains[*index]) {
             for (_, pod) in drain.targets() {
@@ -92,12 +92,12 @@ impl<'a> Surges<'a> {
             link.sighting.send_replace(Sighting::default());
         }
 
-        let mut holds = BTreeMap::new();
+        let mut waiting = BTreeMap::new();
         for (app, leaving) in apps {
             let holdable: Vec<&PodDrain> =
                 leaving.pods.iter().copied().filter(|pod| is_holdable(pod)).collect();
             let mut last = None;
-            let hold = match pods_in(&app.namespace) {
+            let successor = match pods_in(&app.namespace) {
                 Some(rows) => {
                     let mut sighting = self.observe(&leaving, &rows, drains, ledger);
                     sighting.replicas.node_wait = new_nodes.state(&app).cloned();
@@ -108,19 +108,16 @@ impl<'a> Surges<'a> {
                     let ready: Vec<&PodRow> = rows.iter().copied().filter(is_ready_elsewhere).collect();
                     self.update_app(&app, &leaving.pods[0].row, sighting, &ready)
                 }
-                None => Some(Hold::waiting(format!("counting the replicas of {app}"))),
+                None => Some(Successor::Awaited(format!("counting the replicas of {app}"))),
             };
 
-            if let Some(hold) = hold {
-                let hold = Hold { precedes_budget: true, ..hold };
-                holds.extend(holdable.iter().map(|pod| (pod.row.key.clone(), hold.clone())));
+            if let Some(successor) = successor {
+                waiting.extend(holdable.iter().map(|pod| (pod.row.key.clone(), successor.clone())));
             } else if let Some(pod) = last {
-                // Otherwise several replicas could leave at once, and none would be seen as the last.
-                let hold = Hold::waiting(format!("waiting for a Ready replacement in {app}"));
-                holds.insert(pod.row.key.clone(), hold);
+                waiting.insert(pod.row.key.clone(), Successor::AfterReplicas);
             }
         }
-        holds
+        waiting
     }
 
     fn observe(
@@ -166,18 +163,23 @@ impl<'a> Surges<'a> {
             ready_elsewhere: ready_elsewhere.map(|it| it.row.key.name.clone()).collect(),
             is_maturing: false,
             active: replicas.len(),
-            replicas: Replicas::count(replicas.iter().map(|it| it.row), &evicted, &drained, now()),
+            replicas: Replicas::count(
+                replicas.iter().map(|it| it.row),
+                &evicted,
+                |node| drained.contains(node),
+                now(),
+            ),
         }
     }
 
-    /// Passes `sighting` to the workload's task, which it starts if necessary, and returns the hold of its pods.
+    /// Passes `sighting` to the workload's task, which it starts if necessary, and returns what its pods wait for.
     fn update_app(
         &mut self,
         app: &Application,
         pod: &PodRow,
         sighting: Sighting,
         ready_elsewhere: &[&PodRow],
-    ) -> Option<Hold> {
+    ) -> Option<Successor> {
         let has_need = sighting.need.is_some();
         let has_successor = !sighting.ready_elsewhere.is_empty();
 
@@ -214,16 +216,13 @@ impl<'a> Surges<'a> {
             Stage::Failed(why)
                 if !self.ctx.shared.accepted.contains(&GateId::Successor, self.ctx.step.kind) =>
             {
-                return Some(Hold::blocked(
-                    format!("the surge of {app} failed: {why}"),
-                    Some(GateId::Successor),
-                ));
+                return Some(Successor::Failed(format!("the surge of {app} failed: {why}")));
             }
             Stage::Idle | Stage::Serving | Stage::Restarted | Stage::Excluded(_) | Stage::Failed(_) => {
                 return None;
             }
         };
-        Some(Hold::waiting(reason))
+        Some(Successor::Awaited(reason))
     }
 
     fn start_task(&mut self, app: &Application, owner: Owner) {

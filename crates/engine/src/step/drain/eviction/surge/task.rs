@@ -1,7 +1,6 @@
 //! The surge of one workload: raises its count, waits until a successor serves and the pods have left, and
 //! restores the count.
 
-use super::super::pacing::Replicas;
 use super::restore::restore;
 use super::rollout::Restart;
 use super::wait::{Patience, ensure_in_effect};
@@ -14,6 +13,7 @@ use pitstop_domain::cluster::pod::Owner;
 use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::forecast::surge::{Decision, Need};
 use pitstop_domain::remedy::facts::Workload;
+use pitstop_domain::run::pod_holds::Replicas;
 use pitstop_domain::run::progress::note::NoteTopic;
 use pitstop_domain::{BudgetKey, Failure, FailureKind, GateId, NodeName, PodRow, TemporaryChange, Text};
 use std::collections::BTreeSet;

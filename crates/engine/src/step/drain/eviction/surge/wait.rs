@@ -1,6 +1,5 @@
 //! Decides when the wait for a successor has failed.
 
-use super::super::pacing::{FAILURE_TIMEOUT, Replicas, startup_timeout};
 use super::task::TICK;
 use crate::context::StepContext;
 use crate::step::edit::scale;
@@ -8,6 +7,7 @@ use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::autoscaler::{Denial, NodeWaitState};
 use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::remedy::facts::Workload;
+use pitstop_domain::run::pod_holds::{FAILURE_TIMEOUT, Replicas, startup_timeout};
 use pitstop_domain::{Failure, TemporaryChange};
 use std::time::Duration;
 
