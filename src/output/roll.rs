@@ -93,7 +93,6 @@ fn impact(forecast: &DrainForecast) -> Vec<String> {
     let mut down = Vec::new();
     let mut other = Vec::new();
     for node in &forecast.nodes {
-        let rows = forecast.cluster.pods().on_node(&node.node);
         for pod in &node.pods {
             if matches!(pod.class, PodClass::Refuse(_))
                 || matches!(pod.expectation, Expectation::Blocked { .. } | Expectation::Unclear { .. })
@@ -103,7 +102,7 @@ fn impact(forecast: &DrainForecast) -> Vec<String> {
 
             let section = match &pod.replacement {
                 _ if pod.warnings.is_empty() => continue,
-                _ if rows.iter().any(|row| row.key == pod.pod && !row.empty_dirs.is_empty()) => &mut data,
+                _ if pod.empty_dir.is_some() => &mut data,
                 Replacement::Elsewhere | Replacement::None => &mut other,
                 _ => &mut down,
             };

@@ -24,6 +24,8 @@ pub(crate) struct PodAnnotations {
     pub index_failures: Option<Text>,
     #[serde(rename = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes")]
     pub disposable_volumes: Option<String>,
+    #[serde(rename = "pitstop.dev/accept")]
+    pub accepts: Option<Text>,
     #[serde(rename = "sidecar.istio.io/status")]
     pub istio_status: Option<String>,
     #[serde(rename = "linkerd.io/proxy-version")]

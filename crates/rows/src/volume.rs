@@ -82,7 +82,8 @@ impl Wire for VolumeWire {
     }
 
     fn into_row(self) -> Option<VolumeRow> {
-        Some(self.convert()).filter(|row| row.driver.is_some() || !row.terms.is_empty())
+        Some(self.convert())
+            .filter(|row| row.driver.is_some() || !row.terms.is_empty() || row.host_path.is_some())
     }
 }
 
@@ -111,7 +112,8 @@ impl VolumeWire {
         let claim =
             self.spec.claim_ref.map(|claim| (sanitize_owned(claim.namespace), sanitize_owned(claim.name)));
         let name = sanitize_owned(self.metadata.name);
-        VolumeRow { name, claim, terms, driver }
+        let host_path = self.spec.host_path.map(|directory| sanitize_owned(directory.path));
+        VolumeRow { name, claim, terms, driver, host_path }
     }
 }
 
@@ -138,6 +140,8 @@ mod tests {
             serde_json::from_value::<VolumeWire>(object).unwrap().into_row()
         };
         assert!(row(json!({"claimRef": {"namespace": "a", "name": "d"}})).is_none());
+        let directory = row(json!({"hostPath": {"path": "/mnt/b"}})).and_then(|volume| volume.host_path);
+        assert_eq!(directory.as_deref(), Some("/mnt/b"));
 
         let pinned = row(json!({"claimRef": {"namespace": "a", "name": "d"}, "nodeAffinity": {"required": {
             "nodeSelectorTerms": [{"matchExpressions": [

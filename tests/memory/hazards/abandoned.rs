@@ -1,4 +1,4 @@
-//! Tests that a drain abandons neither marked work nor a single replica's `hostPath` data.
+//! Tests that a drain does not abandon marked work.
 
 use super::*;
 use crate::interrupted::repeated::with_yes;
@@ -65,59 +65,4 @@ async fn unattended_roll_postpones_a_node_whose_work_does_not_finish() {
     };
     assert_eq!(tokio::join!(with_yes(&env.backends, request), meanwhile), (Exit::Findings, false));
     assert_eq!((env.reboots("worker-1"), env.reboots("worker-2"), count_evictions_in_shop(&env)), (0, 1, 0));
-}
-
-async fn with_host_path(replicas: usize, path: &str, is_read_only: bool, is_pinned: bool) -> TestEnv {
-    let env = cluster_as(
-        None,
-        "[[workload]]\nkind = 'Pod'\nnamespace = 'shop'\nname = 'other'\n\
-                                node_selector = { 'kubernetes.io/hostname' = 'worker-2' }",
-    )
-    .await;
-    let store = env.sim.store();
-    let cordon =
-        |is_on: bool| store.modify(&NODES, "", "worker-2", |it| it["spec"]["unschedulable"] = is_on.into());
-    let mount = json!({"name": "data", "mountPath": "/data", "readOnly": is_read_only});
-    let pod = json!({
-        "containers": [{"name": "main", "image": "i", "volumeMounts": [mount]}],
-        "volumes": [{"name": "data", "hostPath": {"path": path}}],
-        "nodeSelector": if is_pinned { json!({"kubernetes.io/hostname": "worker-1"}) } else { json!({}) },
-    });
-    let labels = json!({"app": "db"});
-    let spec = json!({
-        "replicas": replicas, "selector": {"matchLabels": labels},
-        "template": {"metadata": {"labels": labels}, "spec": pod},
-    });
-
-    cordon(true).unwrap();
-    let deployment = json!({"metadata": {"name": "db", "namespace": "shop"}, "spec": spec});
-    store.create(&pitstop::sim::store::resources::DEPLOYMENTS, deployment).unwrap();
-    tokio::time::sleep(Duration::from_secs(20)).await;
-    cordon(false).unwrap();
-    tokio::time::sleep(Duration::from_secs(20)).await;
-    env
-}
-
-#[tokio::test(start_paused = true)]
-async fn single_replica_leaves_its_host_data_only_if_that_is_accepted() {
-    let env = with_host_path(1, "/srv/db", false, false).await;
-    assert_eq!(with_yes(&env.backends, drain()).await, Exit::Findings);
-    assert_eq!(count_evictions_in_shop(&env), 0);
-    assert_eq!(with_yes(&env.backends, accepting("host-data:shop/other")).await, Exit::Findings);
-    assert_eq!(with_yes(&env.backends, accepting("host-data:shop/db")).await, Exit::Done);
-    assert_eq!(pods_on(&env, "shop", "worker-1"), 0);
-}
-
-#[tokio::test(start_paused = true)]
-async fn other_host_paths_need_no_acceptance() {
-    let cases = [
-        (2, "/srv/db", false, false),
-        (1, "/var/log/db", false, false),
-        (1, "/srv/db", true, false),
-        (1, "/srv/db", false, true),
-    ];
-    for case @ (replicas, path, is_read_only, is_pinned) in cases {
-        let env = with_host_path(replicas, path, is_read_only, is_pinned).await;
-        assert_eq!(with_yes(&env.backends, drain()).await, Exit::Done, "{case:?}");
-    }
 }

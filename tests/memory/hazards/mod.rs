@@ -1,6 +1,7 @@
 //! Tests that a drain neither destroys data nor evicts a pod whose replacement could not start.
 
 mod abandoned;
+mod local_data;
 mod pinned;
 mod replicas;
 mod surge;

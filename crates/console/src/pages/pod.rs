@@ -57,7 +57,7 @@ pub(super) fn facts(model: &Model, key: &PodKey) -> Option<Vec<Fact>> {
     facts.extend(labeled_list(
         FactTone::Attention,
         "local data",
-        row.empty_dirs.iter().map(|name| format!("emptyDir {name}")),
+        row.erased_volumes().map(|volume| format!("emptyDir {volume}")),
     ));
     facts.extend(labeled_list(FactTone::Plain, "PVCs", row.claims.iter().cloned()));
     facts.extend(labeled_list(FactTone::Attention, "finalizers", row.finalizers.iter().cloned()));

@@ -125,7 +125,8 @@ fn other_warnings(result: &RunResult, is_drain_known: bool) -> impl Iterator<Ite
         | WarningSource::Hold
         | WarningSource::SkippedNode
         | WarningSource::LaterChange
-        | WarningSource::Outage => true,
+        | WarningSource::Outage
+        | WarningSource::DataLoss => true,
     });
     warnings.map(|warning| warning.text.clone())
 }

@@ -7,6 +7,7 @@ pub use super::workload::scaling::Scaling;
 use crate::base::ids::{PodKey, Text};
 use crate::base::selector::Selector;
 use crate::base::table::Table;
+use crate::health::acceptance::Annotations;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -112,6 +113,8 @@ pub struct PodFindings {
     pinned: Vec<PodKey>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     webhook_cycles: Vec<WebhookCycle>,
+    #[serde(default, skip_serializing_if = "Annotations::is_empty")]
+    annotations: Annotations,
 }
 
 impl PodFindings {
@@ -120,16 +123,18 @@ impl PodFindings {
             hazards: inspection.hazards.clone().into_iter().collect(),
             pinned: inspection.new_pods.keys().filter(|pod| inspection.names_node(pod)).cloned().collect(),
             webhook_cycles: inspection.webhook_cycles.clone(),
+            annotations: inspection.annotations.clone(),
         }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.hazards.is_empty() && self.pinned.is_empty() && self.webhook_cycles.is_empty()
+        *self == Self::default()
     }
 
     pub fn add_to(&self, inspection: &mut Inspection, pods: &Table<PodRow>) {
         inspection.hazards.extend(self.hazards.iter().cloned());
         inspection.webhook_cycles.clone_from(&self.webhook_cycles);
+        inspection.annotations.clone_from(&self.annotations);
         for row in self.pinned.iter().filter_map(|pod| pods.get(pod)) {
             let new = NewPod {
                 row: row.clone(),
@@ -162,6 +167,8 @@ pub struct Inspection {
     pub namespace_labels: NamespaceLabels,
     /// The workloads that may need a surge, by the UID of their pods' owner.
     pub scaling: BTreeMap<Text, Scaling>,
+    /// What the owners of the applications with a finding have accepted.
+    pub annotations: Annotations,
     /// One sentence for each reason why something was not checked.
     pub notes: Vec<String>,
 }

@@ -10,6 +10,7 @@ pub mod feed;
 pub mod host;
 pub mod identity;
 pub mod inspection;
+pub mod local_volume;
 pub mod lock;
 pub mod mark;
 pub mod node;

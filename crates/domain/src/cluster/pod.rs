@@ -1,5 +1,6 @@
 //! The compact representation of a pod used for counting, classification and forecasts.
 
+use super::local_volume::{LocalVolume, VolumeUse};
 use super::scheduling::{ResourceAmounts, SchedulingRules, UnreachableToleration};
 use super::workload::crash::Crash;
 use crate::base::ids::{NodeName, PodKey, Text};
@@ -62,7 +63,7 @@ impl DisruptionMarker {
 /// The waiting reason of a pod whose containers are ready but whose readiness gates are not.
 pub const READINESS_GATES_NOT_READY: &str = "ReadinessGatesNotReady";
 
-/// The annotation in which a pod lists the `emptyDir` volumes that may be lost.
+/// The annotation in which a pod lists the local volumes that may be lost.
 pub const DISPOSABLE_VOLUMES: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
 
 /// The fields of a Pod that pitstop uses.
@@ -125,8 +126,14 @@ pub struct PodSpecRow {
     pub grace_secs: i64,
     /// The hash of a static pod's manifest (annotation `kubernetes.io/config.hash`), if present.
     pub manifest: Option<String>,
-    /// Names of the `emptyDir` volumes that are not declared disposable.
-    pub empty_dirs: Vec<String>,
+    /// All its `emptyDir` volumes. [`PodRow::erased_volumes`] has those that matter.
+    pub empty_dirs: Vec<LocalVolume>,
+    /// How it uses each of its claims, in their order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub claim_uses: Vec<VolumeUse>,
+    /// The annotation `pitstop.dev/accept`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accepts: Option<Text>,
     /// `spec.priority`.
     pub priority: i32,
     /// Whether `spec.preemptionPolicy` is `Never`.

@@ -100,8 +100,9 @@ pub struct SchedulingRules {
     /// The names of the pod's device claims (`spec.resourceClaims`).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<String>,
+    /// The writable `hostPath` volumes that hold data, or may.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub host_paths: Vec<String>,
+    pub host_paths: Vec<super::local_volume::LocalVolume>,
     /// How long the pod tolerates an unreachable node, or `None` for the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stays_for: Option<UnreachableToleration>,
@@ -224,7 +225,7 @@ pub struct Spread {
     pub ignores_affinity: bool,
 }
 
-/// A PersistentVolume that has a node affinity or counts toward a per-node volume limit.
+/// A PersistentVolume that has a node affinity, is a `hostPath`, or counts toward a per-node volume limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeRow {
     pub name: String,
@@ -234,9 +235,17 @@ pub struct VolumeRow {
     pub terms: Vec<NodeTerm>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub driver: Option<String>,
+    /// The directory of a `hostPath` volume. Each node that has access has its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_path: Option<String>,
 }
 
 impl VolumeRow {
+    /// Returns the one host that has access to the volume.
+    pub fn pinned_host(&self) -> Option<&str> {
+        pinned_host(&self.terms)
+    }
+
     /// Returns `true` if `node` satisfies the volume's node affinity.
     pub fn is_accessible_from(&self, node: &NodeRow) -> bool {
         self.terms.is_empty() || self.terms.iter().any(|term| term.matches(node.name.as_str(), &node.labels))

@@ -4,6 +4,7 @@
 //! follows its rulings. A pod that `--surge` protects never gets here.
 
 use crate::base::ids::NodeName;
+use crate::cluster::local_volume::LocalVolume;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::cluster::workload::apps::Application;
@@ -167,6 +168,41 @@ pub struct Harm {
     pub cause: String,
     /// What avoids it, in the imperative.
     pub advice: String,
+    #[serde(default)]
+    pub kind: HarmKind,
+}
+
+/// What a [`Harm`] consists of. This limits what can accept it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HarmKind {
+    /// An outage that more capacity would not avoid.
+    #[default]
+    Outage,
+    /// An outage that ends once a node has capacity.
+    LackOfRoom,
+    /// The loss of these volumes.
+    Volumes(Vec<LocalVolume>),
+}
+
+impl Harm {
+    pub fn volumes(&self) -> &[LocalVolume] {
+        match &self.kind {
+            HarmKind::Volumes(volumes) => volumes,
+            HarmKind::Outage | HarmKind::LackOfRoom => &[],
+        }
+    }
+
+    /// Returns whether one of its volumes is classified as data.
+    pub fn has_data(&self) -> bool {
+        self.volumes().iter().any(LocalVolume::is_data)
+    }
+
+    /// Lists the paths of the volumes with data, or else of all.
+    pub fn describe_paths(&self) -> String {
+        let named = self.volumes().iter().filter(|volume| volume.is_data() || !self.has_data());
+        crate::base::text::join(named, ", ")
+    }
 }
 
 impl_display!(Harm, |harm| "{} {}: {}", harm.app.path(), harm.effect, harm.cause);

@@ -2,7 +2,7 @@
 
 use super::drain::{Health, predict_health};
 use crate::base::labels::Labels;
-use crate::base::selector::Selector;
+use crate::base::selector::{Requirement, Selector, SelectorOperator};
 use crate::base::time::Stamp;
 use crate::cluster::inspection::Hazard;
 use crate::cluster::pod::PodRow;
@@ -85,6 +85,17 @@ impl PodWebhook {
     /// Returns `false` only if the namespace is known to be exempt.
     pub fn may_cover_namespace(&self, namespace: &str, labels: Option<&Labels>) -> bool {
         !matches!(self.scope_of(namespace, labels), NamespaceScope::Exempt)
+    }
+
+    /// Returns `false` only if its selector names no namespace but its own.
+    pub fn may_cover_other_namespaces(&self) -> bool {
+        let Selector { labels, expressions, .. } = &self.namespace_selector;
+        let names_only_own = |it: &Requirement| {
+            it.key == NAMESPACE_NAME
+                && it.operator == SelectorOperator::In
+                && it.values.iter().all(|name| *name == self.namespace)
+        };
+        labels.get(NAMESPACE_NAME) != Some(self.namespace.as_str()) && !expressions.iter().any(names_only_own)
     }
 
     fn scope_of(&self, namespace: &str, labels: Option<&Labels>) -> NamespaceScope {

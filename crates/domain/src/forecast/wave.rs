@@ -15,6 +15,8 @@ pub struct WebhookBackends {
     /// Whether a webhook is called for evictions.
     pub covers_evictions: bool,
     pub required_for_pods: Vec<PodWebhook>,
+    /// The webhooks without whose answer some request fails, for any resource.
+    pub required: Vec<PodWebhook>,
 }
 
 impl WebhookBackends {
@@ -24,6 +26,7 @@ impl WebhookBackends {
             services: services.into_iter().filter(|(_, labels)| !labels.is_empty()).collect(),
             covers_evictions: false,
             required_for_pods: Vec::new(),
+            required: Vec::new(),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Judges the cluster: checks, findings, the assessment, probes, and the rules for upgrading it and restoring
 //! etcd.
 
+pub mod acceptance;
 pub mod api_backends;
 pub mod api_dependents;
 pub mod assessment;

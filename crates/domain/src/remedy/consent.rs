@@ -3,6 +3,7 @@
 use super::Remedy;
 use crate::base::failure::{Failure, FailureKind};
 use crate::forecast::options::DrainOptions;
+use crate::health::acceptance::DataLoss;
 use crate::health::gate::GateId;
 use serde::{Deserialize, Serialize};
 
@@ -27,11 +28,14 @@ pub struct Consent {
     pub force: bool,
     pub delete_emptydir_data: bool,
     pub risks: Vec<Risk>,
+    /// The volumes that its pods leave behind, including those that an annotation accepts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<DataLoss>,
 }
 
 impl Consent {
     pub fn is_empty(&self) -> bool {
-        *self == Self::default()
+        !self.force && !self.delete_emptydir_data && self.risks.is_empty()
     }
 
     /// Returns the risk with this finding, if there is one.
@@ -46,14 +50,46 @@ impl Consent {
         }
     }
 
-    /// Returns what is still missing, given the user's options and accepted findings.
+    /// Adds what `losses` need, unless an annotation accepts them.
+    pub fn add_losses(&mut self, losses: Vec<DataLoss>) {
+        for loss in losses.iter().filter(|loss| loss.accepted_by.is_none()) {
+            if loss.finding.general() == GateId::EmptyDir {
+                self.delete_emptydir_data = true;
+            } else {
+                self.add(loss.finding.clone(), loss.harm.to_string());
+            }
+        }
+        self.losses.extend(losses);
+    }
+
+    /// Returns the names with which `--accept` covers `finding`.
+    pub fn accepting_names(&self, finding: &GateId) -> Vec<GateId> {
+        let losses = self.losses.iter().filter(|loss| loss.finding == *finding);
+        match losses.max_by_key(|loss| loss.harm.has_data()) {
+            Some(loss) => loss.as_finding().accepting_names(),
+            None => vec![finding.clone()],
+        }
+    }
+
+    /// Returns the `emptydir` findings that still need an acceptance.
+    pub fn erasures(&self) -> impl Iterator<Item = &DataLoss> {
+        self.losses
+            .iter()
+            .filter(|loss| loss.accepted_by.is_none() && loss.finding.general() == GateId::EmptyDir)
+    }
+
+    /// Returns what is still missing, given the user's options and the names that the user has accepted.
     #[must_use]
     pub fn without(&self, options: &DrainOptions, is_accepted: impl Fn(&GateId) -> bool) -> Self {
-        Self {
+        let is_open = |finding: &GateId| !self.accepting_names(finding).iter().any(&is_accepted);
+        let mut missing = Self {
             force: self.force && !options.force,
-            delete_emptydir_data: self.delete_emptydir_data && !options.delete_emptydir_data,
-            risks: self.risks.iter().filter(|risk| !is_accepted(&risk.finding)).cloned().collect(),
-        }
+            delete_emptydir_data: false,
+            risks: self.risks.iter().filter(|risk| is_open(&risk.finding)).cloned().collect(),
+            losses: self.losses.iter().filter(|loss| is_open(&loss.finding)).cloned().collect(),
+        };
+        missing.delete_emptydir_data = !options.delete_emptydir_data && missing.erasures().next().is_some();
+        missing
     }
 
     /// Formats the flags that give this consent, each preceded by a space.
@@ -71,9 +107,11 @@ impl Consent {
 
     /// Fails if any consent is needed.
     pub fn ensure_none(&self, remedy: Remedy) -> Result<(), Failure> {
-        let mut reasons: Vec<&str> = self.risks.iter().map(|risk| risk.evidence.as_str()).collect();
-        reasons.extend(self.force.then_some("a pod has no controller and will not be recreated"));
-        reasons.extend(self.delete_emptydir_data.then_some("a pod has local data in an emptyDir"));
+        let mut reasons: Vec<String> = self.risks.iter().map(|risk| risk.evidence.clone()).collect();
+        reasons.extend(self.force.then(|| "a pod has no controller and will not be recreated".to_owned()));
+        if self.delete_emptydir_data {
+            reasons.extend(self.erasures().map(|loss| loss.harm.to_string()));
+        }
         if reasons.is_empty() {
             return Ok(());
         }

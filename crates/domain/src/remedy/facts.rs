@@ -408,7 +408,7 @@ impl BudgetFacts {
     }
 
     /// Returns the dead node that matters most: that of the targets, or else of any other pod.
-    pub(super) fn dead_node(&self) -> Option<&NodeRow> {
+    pub fn dead_node(&self) -> Option<&NodeRow> {
         self.targets().chain(&self.pods).find_map(|pod| self.dead_node_of(&pod.row))
     }
 

@@ -16,6 +16,7 @@ mod fixtures;
 mod impact;
 mod kubectl;
 pub mod later;
+mod losses;
 pub mod managers;
 mod offer;
 pub mod ownership;

@@ -13,12 +13,13 @@ use pitstop_domain::forecast::drain::{
 use pitstop_domain::forecast::last_pod::Ruling;
 use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::forecast::surge::Surge;
-use pitstop_domain::health::drain_findings::blocking_findings;
+use pitstop_domain::health::acceptance::{Acceptances, Annotations};
+use pitstop_domain::health::drain_findings::{blocking_findings, findings};
 use pitstop_domain::{
     BudgetRow, ClusterState, Delta, DrainOptions, DrainVerdict, Expectation, FailureKind, Forecast, GateId,
-    NodeName, Observation, PodClass, PodRow, Pods, Replacement, StepKind, Table, WebhookBackends,
+    NodeName, Observation, PodClass, PodRow, Pods, Replacement, Severity, StepKind, Table, WebhookBackends,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
@@ -41,7 +42,7 @@ pub struct DrainForecast {
     pub nodes: Vec<NodeForecast>,
     /// One sentence for each piece of data that could not be read.
     pub gaps: Vec<String>,
-    /// One sentence for each volume that fails to detach.
+    /// One sentence for each volume that fails to detach, and for each annotation that accepts nothing.
     pub warnings: Vec<String>,
     /// The names of the nodes' VolumeAttachments that fail to detach.
     pub stuck_attachments: BTreeSet<String>,
@@ -80,12 +81,19 @@ impl DrainForecast {
         self.pods().any(|pod| pod.replacement == Replacement::NewNode)
     }
 
-    /// Lets the last pods leave whose outage the user has accepted.
-    pub(crate) fn release_last_pods(&mut self, accepted: &Overrides) {
+    /// Has `overrides` answer for the findings that a wildcard, an option or an annotation accepts.
+    pub(crate) fn grant(&self, overrides: &Overrides, options: &DrainOptions) -> Acceptances<'_> {
+        let accepted = overrides.acceptances(options, &self.inspection.annotations);
+        overrides.grant(self.pods().flat_map(Forecast::possible_findings), &accepted);
+        accepted
+    }
+
+    /// Lets the last pods leave whose outage is accepted, and refuses the pods whose `emptyDir` is not.
+    pub(crate) fn apply(&mut self, overrides: &Overrides, options: &DrainOptions) {
+        self.grant(overrides, options);
+        let accepted = overrides.acceptances(options, &self.inspection.annotations);
         for node in &mut self.nodes {
-            node.release_last_pods(|app| {
-                accepted.contains(&GateId::LastReplica.for_app(app), StepKind::Predict)
-            });
+            node.apply(&accepted);
         }
     }
 
@@ -104,6 +112,14 @@ impl DrainForecast {
     /// Describes the first finding that stops a run confirmed with `--yes`.
     pub fn first_blocker(&self) -> Option<String> {
         blocking_findings(&self.nodes).next()
+    }
+
+    /// Like [`Self::first_blocker`], without the harm that is accepted for an application.
+    pub(crate) fn first_open_blocker(&self, accepted: &Overrides) -> Option<String> {
+        let is_accepted =
+            |name: &GateId| matches!(name, GateId::Scoped(_)) && accepted.contains(name, StepKind::Predict);
+        let mut found = findings(&self.nodes).into_iter();
+        found.find(|(name, _)| name.weight() > Severity::Advisory && !is_accepted(name)).map(|(_, text)| text)
     }
 }
 
@@ -273,7 +289,14 @@ pub(crate) async fn forecast_inspecting(
     if nodes.iter().flat_map(|node| &node.pods).any(Forecast::may_lack_capacity) {
         notes.extend_from_slice(state.unread_limits());
     }
-    let inspection = input.inspection;
+    let mut inspection = input.inspection;
+    // A drain has cleared the emptyDir volumes before its first eviction.
+    let options = &DrainOptions {
+        delete_emptydir_data: options.delete_emptydir_data || drain.is_some(),
+        ..options.clone()
+    };
+    inspection.annotations = read_annotations(cluster, &state, &nodes, options).boxed().await?;
+    warnings.extend(inspection.annotations.notes.iter().cloned());
     Ok(DrainForecast {
         nodes,
         gaps: notes,
@@ -283,6 +306,21 @@ pub(crate) async fn forecast_inspecting(
         inspection,
         balanced: Vec::new(),
     })
+}
+
+/// Reads the annotations of the applications that have a finding which `options` do not accept.
+pub(crate) async fn read_annotations(
+    cluster: &Cluster,
+    state: &ClusterState,
+    nodes: &[NodeForecast],
+    options: &DrainOptions,
+) -> Result<Annotations, Error> {
+    let none = Annotations::default();
+    let accepted = Acceptances::new(&BTreeMap::new(), options, &none);
+    let pods = nodes.iter().flat_map(|node| &node.pods);
+    let open = pods.filter(|pod| pod.possible_findings().any(|finding| !accepted.covers(&finding)));
+    let rows: Vec<&PodRow> = open.filter_map(|pod| state.pods().rows().get(&pod.pod)).collect();
+    cluster.read_acceptances(&rows).await
 }
 
 fn simulate(input: &ForecastInput<'_>, waves: &[Vec<NodeName>], options: &DrainOptions) -> Vec<NodeForecast> {
@@ -404,7 +442,7 @@ async fn wait_for_budget_status(
 }
 
 /// Awaits `rows` if `is_needed` is set. If listing them is forbidden, adds a note and returns `None`.
-pub(super) async fn fetch_optional<R>(
+pub(crate) async fn fetch_optional<R>(
     is_needed: bool,
     rows: impl Future<Output = Result<Vec<R>, Error>>,
     note: &str,

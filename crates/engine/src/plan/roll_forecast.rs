@@ -9,7 +9,7 @@ use crate::plan::estimate::{RollEstimate, estimate_roll};
 use crate::setup::pending::pending_nodes;
 use crate::setup::settings::Backends;
 use crate::step::drain::predict::{
-    StatusLag, emit_forecast, ensure_pods_movable, findings_outcome, log_notes,
+    StatusLag, emit_forecast, ensure_pods_movable, erasures, findings_outcome, log_notes,
 };
 use crate::step::node::load_balancer::delayed_nodes;
 use pitstop_backend::Error;
@@ -128,10 +128,13 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
         }
     };
 
-    forecast.release_last_pods(&ctx.shared.accepted);
+    forecast.apply(&ctx.shared.accepted, &ctx.shared.plan.drain);
     log_notes(ctx, &forecast).await;
     let notable: Vec<&Forecast> = forecast.pods().filter(|pod| is_notable(pod)).take(MAX_RECORDED).collect();
     emit_forecast(ctx, notable.into_iter()).await;
+    for finding in erasures(&forecast, &ctx.shared.plan.drain) {
+        ctx.is_finding_accepted(&finding.id, &finding.harm.to_string()).await;
+    }
     ensure_pods_movable(forecast.pods())?;
     scaling::ensure_permitted(&forecast)?;
     Ok(evaluate_forecast(ctx, &forecast, &estimate).await)

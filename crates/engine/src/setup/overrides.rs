@@ -3,16 +3,21 @@
 //! An override applies to one check either before or after the reboot, not both.
 
 use parking_lot::Mutex;
+use pitstop_domain::health::acceptance::{Acceptances, Annotations};
+use pitstop_domain::health::drain_findings::AppFinding;
 use pitstop_domain::health::gate::Unacceptable;
 use pitstop_domain::health::owners::OwnerSurvey;
-use pitstop_domain::{Gate, GateId, Offender, StepKind, Verdict};
-use std::collections::BTreeMap;
+use pitstop_domain::{DrainOptions, Gate, GateId, Offender, StepKind, Verdict};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The check overrides of a run.
 #[derive(Debug, Default)]
 pub struct Overrides {
     /// The reasons, by check and by whether the override applies after the reboot.
     reasons: Mutex<BTreeMap<(GateId, bool), String>>,
+    /// The findings of the latest forecast that are accepted, with the reason. Whether a wildcard or an annotation
+    /// covers a finding depends on its harm, so only a forecast can decide that.
+    granted: Mutex<BTreeMap<GateId, String>>,
 }
 
 impl Overrides {
@@ -55,10 +60,44 @@ impl Overrides {
     fn reason(&self, gate: &GateId, kind: StepKind) -> Option<String> {
         let reasons = self.reasons.lock();
         let of = |gate: GateId| reasons.get(&(gate, kind.is_after_reboot())).cloned();
-        match gate {
-            GateId::Scoped(_) => of(gate.clone()).or_else(|| of(gate.general())),
-            _ => of(gate.clone()),
+        let GateId::Scoped(_) = gate else { return of(gate.clone()) };
+
+        // An outage can also arise between two forecasts, and a wildcard covers any.
+        let wildcard = gate.wildcard().filter(|_| gate.general() == GateId::LastReplica);
+        let given = of(gate.clone()).or_else(|| wildcard.and_then(of)).or_else(|| of(gate.general()));
+        given.or_else(|| self.granted.lock().get(gate).cloned())
+    }
+
+    /// Returns what accepts the findings of a drain: the user's answers, the `options` and the `annotations`.
+    pub(crate) fn acceptances<'a>(
+        &self,
+        options: &DrainOptions,
+        annotations: &'a Annotations,
+    ) -> Acceptances<'a> {
+        let reasons = self.reasons.lock();
+        let before_reboot = reasons.iter().filter(|((_, is_after_reboot), _)| !is_after_reboot);
+        let reasons = before_reboot.map(|((name, _), reason)| (name.to_string(), reason.clone())).collect();
+        Acceptances::new(&reasons, options, annotations)
+    }
+
+    /// Overrides those of `findings` that are `accepted`, until the next call.
+    pub(crate) fn grant<'h>(
+        &self,
+        findings: impl IntoIterator<Item = AppFinding<'h>>,
+        accepted: &Acceptances<'_>,
+    ) {
+        let mut granted = BTreeMap::new();
+        let mut open = BTreeSet::new();
+        for finding in findings {
+            if let Some(acceptance) = accepted.of(&finding) {
+                granted.insert(finding.id, acceptance.reason);
+            } else {
+                open.insert(finding.id);
+            }
         }
+        // Workloads of different kinds can have one name.
+        granted.retain(|name, _| !open.contains(name));
+        *self.granted.lock() = granted;
     }
 
     /// Returns the `operator-health` check of `survey`, with the owners that the user has accepted.

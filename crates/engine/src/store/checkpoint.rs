@@ -161,6 +161,9 @@ pub struct Checkpoint {
     /// The UIDs of all custom resources that a roll has awaited, and so could read.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub known_owners: BTreeSet<String>,
+    /// What each pod that the run may remove leaves behind, by its UID.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub data_losses: BTreeMap<pitstop_domain::Text, Vec<pitstop_domain::health::acceptance::DataLoss>>,
     /// Findings accepted with `runs resume --accept`, as name and reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub accepted_on_resume: BTreeMap<String, String>,

@@ -1,4 +1,4 @@
-//! Finds the `emptyDir` volumes that are declared to hold nothing worth keeping.
+//! Finds the volumes that are declared to hold nothing worth keeping.
 
 use crate::pod_markers::PodAnnotations;
 use serde::Deserialize;
@@ -12,23 +12,18 @@ struct Injection {
     volumes: Option<Vec<String>>,
 }
 
-/// Removes the disposable volumes from the `names` of a pod's `emptyDir` volumes.
-pub(super) fn remove(names: &mut Vec<String>, annotations: &PodAnnotations) {
-    if names.is_empty() {
-        return;
-    }
-
-    if let Some(list) = &annotations.disposable_volumes {
-        names.retain(|name| !list.split(',').any(|listed| listed.trim() == name));
-    }
-    if let Some(status) = &annotations.istio_status {
+/// Returns whether the volume `name` is declared disposable.
+pub(super) fn is_declared(name: &str, annotations: &PodAnnotations) -> bool {
+    let is_listed = |list: &String| list.split(',').any(|listed| listed.trim() == name);
+    let is_injected = |status: &String| {
         // An annotation that cannot be read declares nothing.
         let injection: Injection = serde_json::from_str(status).unwrap_or_default();
-        names.retain(|name| !injection.volumes.iter().flatten().any(|added| added == name));
-    }
-    if annotations.linkerd_version.is_some() {
-        names.retain(|name| !LINKERD_VOLUMES.contains(&name.as_str()));
-    }
+        injection.volumes.iter().flatten().any(|added| added == name)
+    };
+
+    annotations.disposable_volumes.as_ref().is_some_and(is_listed)
+        || annotations.istio_status.as_ref().is_some_and(is_injected)
+        || (annotations.linkerd_version.is_some() && LINKERD_VOLUMES.contains(&name))
 }
 
 #[cfg(test)]
@@ -50,12 +45,12 @@ mod tests {
             ("linkerd.io/proxy-version", "edge-25.1.1", vec![cache, envoy]),
         ];
 
-        let volumes =
-            [cache, envoy, identity].map(|name| json!({"name": name, "emptyDir": {"medium": "Memory"}}));
+        let volumes = [cache, envoy, identity].map(|name| json!({"name": name, "emptyDir": {}}));
         for (key, value, expected) in cases {
             let pod = json!({"metadata": {"annotations": {key: value}}, "spec": {"volumes": volumes}});
             let row = serde_json::from_value::<PodWire>(pod).unwrap().into_row().unwrap();
-            assert_eq!(row.empty_dirs, expected, "{key}: {value}");
+            let names: Vec<&str> = row.erased_volumes().map(|volume| volume.name.as_str()).collect();
+            assert_eq!(names, expected, "{key}: {value}");
         }
     }
 }

@@ -2,14 +2,13 @@
 
 mod crash;
 mod disposable;
-mod host_path;
+mod volumes;
 
 use crate::page::{ParsedPage, parse_page};
 use crate::pod_markers::{PodAnnotations, describe_readiness_gates};
 use crate::quantity::{Quantities, max_amounts, parse_amounts};
 use crate::rules::{AffinityWire, SpreadWire, TolerationWire, scheduling_rules};
 use crate::{Meta, OwnerWire, Wire, WireCondition, nullable, sanitize_all, sanitize_labels, sanitize_owned};
-use host_path::{HostPath, VolumeMount};
 use pitstop_domain::base::ids::{PodKey, Text};
 use pitstop_domain::base::shared::Shared;
 use pitstop_domain::base::time::Stamp;
@@ -18,6 +17,7 @@ use pitstop_domain::cluster::scheduling::{ResourceAmounts, SchedulingRules};
 use pitstop_domain::{Labels, Table};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use volumes::{EmptyDir, HostPath, VolumeMount, Volumes};
 
 /// The fields of a Pod that pitstop uses.
 #[derive(Debug, Default, Deserialize)]
@@ -73,7 +73,7 @@ struct Device {
 #[serde(rename_all = "camelCase", default)]
 struct Volume {
     name: String,
-    empty_dir: Option<IgnoredAny>,
+    empty_dir: Option<EmptyDir>,
     persistent_volume_claim: Option<Claim>,
     ephemeral: Option<IgnoredAny>,
     host_path: Option<HostPath>,
@@ -198,7 +198,9 @@ impl Wire for PodWire {
         // DaemonSet and static pods belong to their node, so their host paths are not treated as data.
         let is_node_agent =
             metadata.owner_references.iter().any(|owner| matches!(owner.kind.as_str(), "DaemonSet" | "Node"));
-        let base_rules = spec.rules(is_node_agent);
+        let Volumes { empty_dirs, host_paths, claim_uses } =
+            Volumes::of(&spec, &metadata.annotations, is_node_agent);
+        let base_rules = SchedulingRules { host_paths, ..spec.rules() };
 
         // The node affinity of a DaemonSet pod only names its node. Without it, the replicas share one spec.
         let is_bound = spec.node_name.as_ref().is_some_and(|node| !node.is_empty());
@@ -218,9 +220,6 @@ impl Wire for PodWire {
         let spec_grace = spec.termination_grace_period_seconds.unwrap_or(30);
 
         let owner = metadata.owner_references.into_iter().find(|owner| owner.controller == Some(true));
-        let empty_dirs = spec.volumes.iter().filter(|volume| volume.empty_dir.is_some());
-        let mut empty_dirs = sanitize_all(empty_dirs.map(|volume| volume.name.clone()));
-        disposable::remove(&mut empty_dirs, &metadata.annotations);
         Some(PodRow {
             node: spec.node_name.take().filter(|node| !node.is_empty()).map(sanitize_owned),
             phase: parse_phase(&status.phase),
@@ -261,6 +260,8 @@ impl Wire for PodWire {
                 never_preempts: spec.preemption_policy.as_deref() == Some("Never"),
                 priority_class: sanitize_owned(spec.priority_class_name),
                 empty_dirs,
+                claim_uses,
+                accepts: metadata.annotations.accepts.map(sanitize_owned),
                 finalizers: sanitize_all(metadata.finalizers),
                 node_selector: sanitize_labels(spec.node_selector).into(),
             }
@@ -345,20 +346,11 @@ impl RunningPodSpec {
         total
     }
 
-    fn rules(&self, is_node_agent: bool) -> SchedulingRules {
-        let is_written = |volume: &&Volume| {
-            let mut mounts =
-                self.init_containers.iter().chain(&self.containers).flat_map(|it| &it.volume_mounts);
-            mounts.any(|mount| mount.name == volume.name && !mount.read_only)
-        };
-        let of_host = self.volumes.iter().filter(|volume| !is_node_agent && volume.host_path.is_some());
-        let host_paths = of_host.filter(is_written).filter_map(|volume| volume.host_path.as_ref());
-        let host_paths = host_paths.filter(|path| path.holds_data());
+    fn rules(&self) -> SchedulingRules {
         let ephemeral = self.volumes.iter().filter(|volume| volume.ephemeral.is_some());
         SchedulingRules {
             ports: self.host_ports(),
             devices: sanitize_all(self.resource_claims.iter().map(|device| device.name.clone())),
-            host_paths: sanitize_all(host_paths.map(|path| path.path.clone())),
             ephemeral: sanitize_all(ephemeral.map(|volume| volume.name.clone())),
             ..SchedulingRules::default()
         }

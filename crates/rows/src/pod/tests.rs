@@ -44,7 +44,7 @@ fn parses_pod_from_api_json() {
     assert_eq!(pod.node, Some("worker-1".into()));
     assert_eq!((pod.phase, pod.ready, pod.restarts), (PodPhase::Running, true, 5));
     assert_eq!(
-        (pod.empty_dirs.clone(), pod.claims.clone()),
+        (pod.empty_dirs.iter().map(|volume| volume.name.to_string()).collect(), pod.claims.clone()),
         (vec!["tmp".into()], vec!["d0".into(), "web-7d9c5b6f4-x2x9z-scratch".into()])
     );
     assert_eq!((pod.grace_secs, pod.priority, pod.mirror, pod.tolerates_cordon), (60, 100, false, false));

@@ -188,6 +188,11 @@ impl ApiRequest {
         Self { accept: "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1", ..self }
     }
 
+    /// Like [`Self::metadata_only`], for a list.
+    pub(in crate::kube) fn metadata_list(self) -> Self {
+        Self { accept: "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1", ..self }
+    }
+
     /// Sets how long to wait before hedging.
     pub(in crate::kube) fn with_hedge_delay(self, delay: Duration) -> Self {
         Self { hedge_delay: Some(delay), ..self }

@@ -47,8 +47,11 @@ impl Cluster {
         let backends = selectors.iter().map(|((namespace, _), labels)| (sanitize(namespace), labels.clone()));
         let mut admission = WebhookBackends::new(backends);
         admission.covers_evictions = covers_evictions;
-        admission.required_for_pods =
-            webhooks.into_iter().filter_map(|webhook| to_pod_webhook(webhook, &selectors)).collect();
+        for webhook in webhooks {
+            let Some((webhook, is_for_pods)) = to_required(webhook, &selectors) else { continue };
+            admission.required_for_pods.extend(is_for_pods.then(|| webhook.clone()));
+            admission.required.push(webhook);
+        }
         self.inner.cache.admission.set(started, Some(admission.clone()));
         Ok(admission)
     }
@@ -66,12 +69,13 @@ fn service_of(webhook: &WebhookWire) -> Option<WebhookService> {
     Some((service.namespace.clone(), service.name.clone()))
 }
 
-/// Returns `None` if pods can be created without the webhook, or if its own pods are unknown.
-fn to_pod_webhook(webhook: WebhookWire, selectors: &Selectors) -> Option<PodWebhook> {
-    if webhook.failure_policy.as_deref() == Some("Ignore") || !webhook.rules.iter().any(matches_new_pods) {
+/// Returns the webhook and whether new pods need it, or `None` if its failure is ignored or its pods are unknown.
+fn to_required(webhook: WebhookWire, selectors: &Selectors) -> Option<(PodWebhook, bool)> {
+    if webhook.failure_policy.as_deref() == Some("Ignore") {
         return None;
     }
 
+    let is_for_pods = webhook.rules.iter().any(matches_new_pods);
     let service = service_of(&webhook)?;
     let mut backends = Labels::default();
     for (key, value) in selectors.get(&service)? {
@@ -79,7 +83,7 @@ fn to_pod_webhook(webhook: WebhookWire, selectors: &Selectors) -> Option<PodWebh
     }
 
     // A webhook without a selector covers everything.
-    Some(PodWebhook {
+    let required = PodWebhook {
         name: sanitize(&webhook.name),
         namespace: sanitize(&service.0),
         service: sanitize(&service.1),
@@ -87,7 +91,8 @@ fn to_pod_webhook(webhook: WebhookWire, selectors: &Selectors) -> Option<PodWebh
         namespace_selector: parse_selector(Some(webhook.namespace_selector.unwrap_or_default())),
         object_selector: parse_selector(Some(webhook.object_selector.unwrap_or_default())),
         has_conditions: !webhook.match_conditions.is_empty(),
-    })
+    };
+    Some((required, is_for_pods))
 }
 
 fn matches_new_pods(rule: &WebhookRule) -> bool {
@@ -144,7 +149,11 @@ mod tests {
             let client = json!({"service": {"namespace": "policy", "name": "policy"}});
             let webhook = json!({"failurePolicy": policy, "rules": rules, "clientConfig": client});
             let wire = serde_json::from_value(webhook.clone()).unwrap();
-            assert_eq!(to_pod_webhook(wire, &selectors).is_some(), is_required, "{webhook}");
+            assert_eq!(
+                to_required(wire, &selectors).is_some_and(|(_, is_for_pods)| is_for_pods),
+                is_required,
+                "{webhook}"
+            );
         }
     }
 }

@@ -1,5 +1,6 @@
 //! One module for each kind of question that a check or a step asks.
 
+pub(super) mod acceptances;
 pub(super) mod access;
 pub(super) mod admission;
 pub(super) mod autoscalers;

@@ -12,10 +12,12 @@ use pitstop_domain::forecast::drain::{
 };
 use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::forecast::pod_wait::PodWait;
+use pitstop_domain::health::acceptance::Acceptances;
 use pitstop_domain::health::drain_findings::blocking_findings;
 use pitstop_domain::{
     DrainOptions, DrainVerdict, Expectation, Forecast, NodeName, PodClass, PodRow, TableKind,
 };
+use std::collections::BTreeMap;
 
 /// The forecast of a node reads all pods of the cluster. This limit on their total lets a roll's dialog open
 /// at once.
@@ -140,7 +142,6 @@ impl DrainSummary {
         if matches!(class, PodClass::Refuse(_)) {
             let required = [
                 (pod.is_daemon() && !options.ignore_daemonsets, Toggle::IgnoreDaemonsets),
-                (!pod.empty_dirs.is_empty() && !options.delete_emptydir_data, Toggle::DeleteEmptydirData),
                 (pod.owner.is_none() && !options.force, Toggle::Force),
             ];
             let required =
@@ -149,7 +150,7 @@ impl DrainSummary {
         }
 
         if matches!(class, PodClass::Evict | PodClass::Refuse(_)) {
-            self.local_data += usize::from(!pod.empty_dirs.is_empty());
+            self.local_data += usize::from(pod.erased_volumes().next().is_some());
             self.unmanaged += usize::from(pod.owner.is_none());
         }
         self.awaitable += usize::from(PodWait::auto().awaits(pod));
@@ -240,7 +241,9 @@ fn summarize(
         input.inspection.scaling.clone_from(&report.scaling);
     }
 
-    let forecasts = predict(&input);
+    let mut forecasts = predict(&input);
+    let accepted = Acceptances::new(&BTreeMap::new(), options, &input.inspection.annotations);
+    forecasts.iter_mut().for_each(|node| node.apply(&accepted));
     let mut summary = DrainSummary {
         verdict: DrainVerdict::combine(forecasts.iter().map(|node| &node.verdict)),
         has_blockers: blocking_findings(&forecasts).next().is_some(),
@@ -252,6 +255,9 @@ fn summarize(
 
     for pod_forecast in forecasts.iter().flat_map(|node| &node.pods) {
         if let Some(pod) = observed.cluster.pods().rows().get(&pod_forecast.pod) {
+            summary
+                .required_options
+                .extend(pod_forecast.empty_dir_refusal(&accepted).map(|_| Toggle::DeleteEmptydirData));
             summary.add_pod(pod, pod_forecast, options);
         }
     }
@@ -285,7 +291,7 @@ mod tests {
         let mut model = samples::model();
         let mut pod = samples::pod("team-b", "cache", 1, "worker-1");
         pod.node_selector = pitstop_domain::Labels::from([("disk", "ssd")]).into();
-        pod.empty_dirs = vec!["nowhere".to_owned()];
+        pod.empty_dirs = vec!["nowhere".into()];
         model.known.cluster.observe(Observation::Pods(vec![Delta::Upsert(pod.into())]));
         assert!(has_row(&summarize_node(&model, "worker-1"), "refused", "team-b/cache"));
 

@@ -88,7 +88,10 @@ fn offer_of<'a>(model: &'a Model, request: &Request) -> Option<&'a Offer> {
 
 /// Returns the drain options that the remedies need, and have not inherited from the drain that they unblock.
 pub(super) fn choices(model: &Model, requests: &[Request]) -> Vec<Choice> {
-    let missing = |request: &Request| Some(offer_of(model, request)?.needs.without(&request.drain, |_| true));
+    let missing = |request: &Request| {
+        let is_accepted = |name: &pitstop_domain::GateId| request.accept.contains_key(name.as_str());
+        Some(offer_of(model, request)?.needs.without(&request.drain, is_accepted))
+    };
     let missing: Vec<_> = requests.iter().filter_map(missing).collect();
     let choice = |toggle, flag: &str, text: &str| Choice {
         toggle,

@@ -30,6 +30,15 @@ impl Application {
         Some(Self { namespace: pod.key.namespace.clone(), kind, name: name.into() })
     }
 
+    /// Like [`Self::from_pod`], with the owner or the pod itself for one that has no such workload.
+    pub fn owning(pod: &PodRow) -> Self {
+        Self::from_pod(pod).unwrap_or_else(|| Self {
+            namespace: pod.key.namespace.clone(),
+            kind: pod.owner.as_ref().map_or_else(|| "Pod".into(), |owner| owner.kind.clone()),
+            name: pod.application().into(),
+        })
+    }
+
     /// Returns the application that an offender of the check `applications` stands for.
     pub fn of_offender(offender: &Offender) -> Self {
         let namespace = offender.namespace.as_deref().unwrap_or_default().into();

@@ -11,6 +11,7 @@ use crate::cluster::state::ClusterState;
 use crate::cluster::workload::apps::Application;
 use crate::forecast::last_pod::Ruling;
 use crate::forecast::pod_class::PodClass;
+use crate::health::drain_findings::{app_findings, describe_data_losses};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most pods that are described individually under one label.
@@ -45,10 +46,8 @@ enum_table! {
 }
 
 /// The warnings that take one row for all their pods: the kind, the topic, and the text before the count.
-const COUNTED: [(WarningKind, DigestTopic, &str); 5] = [
+const COUNTED: [(WarningKind, DigestTopic, &str); 3] = [
     (WarningKind::NotRecreated, DigestTopic::Deleted, "nothing recreates"),
-    (WarningKind::EmptyDir, DigestTopic::DataLost, "emptyDir of"),
-    (WarningKind::HostPath, DigestTopic::DataLost, "hostPath data stays behind for"),
     (WarningKind::Work, DigestTopic::WorkLost, "--wait-for-pods auto waits for"),
     (WarningKind::Bypass, DigestTopic::Bypasses, "the PDBs of"),
 ];
@@ -116,6 +115,12 @@ pub fn digest(
         );
         add(DigestTopic::Returns, vec![text]);
     }
+
+    add(DigestTopic::DataLost, describe_data_losses(&app_findings(nodes)));
+    let copies = pods.iter().filter(|pod| pod.host_data.is_none());
+    let copies =
+        copies.filter_map(|pod| Some(format!("{}: {}", pod.pod, pod.warning(WarningKind::HostPath)?)));
+    add(DigestTopic::DataLost, first_and_count(copies.collect()));
 
     for (kind, topic, text) in COUNTED {
         let affected: Vec<_> =

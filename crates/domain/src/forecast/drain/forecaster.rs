@@ -1,13 +1,15 @@
 //! Runs the simulations of a forecast, on one model that serves all forecasts of a cluster state.
 
 use super::facts::ClusterFacts;
+use super::local_data::LeftBehind;
 use super::simulation::{Assumption, DrainSimulation, SimulatedDrain};
-use super::{Forecast, ForecastInput, NodeForecast, PREFERENCES, hazards, replicas, verdict, warnings};
+use super::{Forecast, ForecastInput, NodeForecast, PREFERENCES, Replacement, replicas, verdict, warnings};
 use crate::base::ids::{NodeName, Text};
 use crate::cluster::inspection::Scaling;
 use crate::cluster::pod::PodRow;
 use crate::forecast::options::DrainOptions;
 use crate::forecast::placement::SchedulingModel;
+use crate::forecast::pod_class::PodClass;
 use std::collections::BTreeMap;
 
 /// A forecast for more nodes omits the last preference. Each of them is forecast again before its drain.
@@ -66,9 +68,19 @@ impl<'a> Forecaster<'a> {
 
         let final_replacements = verdict::stranded_replacements(&simulations);
         let to_forecast = |merged: verdict::MergedPod<'a>| {
+            let mut left = LeftBehind::default();
+            if matches!(merged.class, PodClass::Evict | PodClass::Refuse(_)) {
+                left = LeftBehind::find(
+                    input,
+                    &self.space,
+                    merged.row,
+                    merged.replacement == Replacement::NewNode,
+                );
+            }
             let mut pod = Forecast {
-                warnings: warnings::for_pod(input, options, &merged),
-                host_data: hazards::find_host_data(input, &self.space, &merged).map(Box::new),
+                warnings: [left.warnings(), warnings::for_pod(input, options, &merged)].concat(),
+                empty_dir: left.empty_dir.map(Box::new),
+                host_data: left.host_data.map(Box::new),
                 pod: merged.row.key.clone(),
                 class: merged.class,
                 expectation: merged.expectation,

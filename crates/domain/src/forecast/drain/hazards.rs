@@ -1,15 +1,11 @@
 //! What an eviction would destroy, and what would keep the pod's replacement from starting.
 
 use super::health::{Health, predict_health};
-use super::verdict::MergedPod;
-use super::{ForecastInput, Replacement};
 use crate::base::ids::{PodKey, Text};
 use crate::base::time::Stamp;
 use crate::cluster::inspection::{Hazard, Inspection};
 use crate::cluster::pod::{PodPhase, PodRow};
 use crate::cmd;
-use crate::forecast::last_pod::{Harm, is_single, protected_app};
-use crate::forecast::placement::SchedulingModel;
 use crate::forecast::pod_class::PodClass;
 
 /// Returns whether a drain would stop a pod of this class, given the necessary flags, or release its claims.
@@ -74,33 +70,4 @@ pub(super) fn reclassify(inspection: &Inspection, pod: &PodKey, class: PodClass)
         PodClass::Refuse(reasons) => PodClass::Refuse([vec![why.clone()], reasons].concat()),
         other => other,
     }
-}
-
-/// Returns what a single replica loses if it starts on another node.
-pub(super) fn find_host_data<'a>(
-    input: &'a ForecastInput<'a>,
-    space: &SchedulingModel<'a>,
-    pod: &MergedPod<'a>,
-) -> Option<Harm> {
-    let row = pod.row;
-    let paths = &row.rules.as_ref()?.host_paths;
-    if paths.is_empty() || pod.class != PodClass::Evict {
-        return None;
-    }
-
-    let app = protected_app(row)?;
-    let may_move = match &pod.replacement {
-        Replacement::NewNode => true,
-        Replacement::Returns { names_node: true, .. } | Replacement::Nowhere { tied_to: Some(_), .. } => {
-            false
-        }
-        _ => space.has_other_node(input.inspection.successor(row)),
-    };
-    let neighbors = input.cluster.pods().of_workload(row);
-    (may_move && is_single(row, neighbors)).then(|| Harm {
-        app,
-        effect: "would start on another node without its data".to_owned(),
-        cause: format!("its only replica writes to the hostPath {}", paths.join(", ")),
-        advice: "move that data, or pin the workload to its node with a node selector".to_owned(),
-    })
 }

@@ -10,7 +10,8 @@ use crate::cluster::pod::PodRow;
 use crate::cluster::workload::apps::Application;
 use crate::cluster::workload::outlook::{PodOutlook, Surroundings};
 use crate::forecast::last_pod::{
-    Harm, LastPod, LastPodForecast, Place, Ruling, is_left_to_budget, is_replica_of, is_single, protected_app,
+    Harm, HarmKind, LastPod, LastPodForecast, Place, Ruling, is_left_to_budget, is_replica_of, is_single,
+    protected_app,
 };
 use crate::forecast::pod_class::PodClass;
 use crate::forecast::surge::Surge;
@@ -245,6 +246,7 @@ impl<'a> DrainSimulation<'a, '_> {
             effect,
             cause,
             advice: advice.to_owned(),
+            kind: HarmKind::Outage,
         };
 
         if let Some(revision) = self.untested_revision(pod.row)
@@ -259,7 +261,10 @@ impl<'a> DrainSimulation<'a, '_> {
         }
         if last.is_single && last.place == Place::NewNode {
             let cause = "it is the autoscaler, and needs a new node itself".to_owned();
-            return harm(format!("would be down{until}"), cause, "add a node");
+            return Harm {
+                kind: HarmKind::LackOfRoom,
+                ..harm(format!("would be down{until}"), cause, "add a node")
+            };
         }
 
         let others: Vec<&PodRow> = self.unready_replicas(pod.row).collect();
@@ -297,7 +302,11 @@ impl<'a> DrainSimulation<'a, '_> {
             cause += &format!("; {reason}");
             advice = remedy;
         }
-        harm(format!("would be down{until}"), cause, &advice)
+        let lacks_only_room = |pod: &&SimulatedPod<'a>| {
+            matches!(pod.replacement, Replacement::None | Replacement::Nowhere { returns: true, .. })
+        };
+        let kind = if replicas.iter().all(lacks_only_room) { HarmKind::LackOfRoom } else { HarmKind::Outage };
+        Harm { kind, ..harm(format!("would be down{until}"), cause, &advice) }
     }
 }
 

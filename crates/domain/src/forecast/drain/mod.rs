@@ -13,6 +13,7 @@ mod forecaster;
 mod hazards;
 mod health;
 mod last_pods;
+mod local_data;
 mod obstacles;
 mod one_per_node;
 mod play;
@@ -40,11 +41,14 @@ use crate::cluster::feed::TableKind;
 use crate::cluster::inspection::Inspection;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
-use crate::cluster::workload::apps::Application;
+use crate::health::acceptance::Acceptances;
+use crate::health::drain_findings::AppFinding;
+use crate::health::gate::GateId;
 pub use digest::{DigestTopic, describe_limit, digest};
 pub use forecaster::Forecaster;
 pub use hazards::{ClaimRow, needs_inspection, needs_replacement, persistent_claims};
 pub use health::{Health, is_stranded, predict_health, running_job};
+pub use local_data::LeftBehind;
 pub use obstacles::{DrainObstacle, DrainObstacles, ObstacleKind};
 pub use play::{RemedyForecast, RemedyStep, play};
 pub use preemption::Victim;
@@ -54,7 +58,6 @@ use std::collections::BTreeSet;
 pub use surge_summary::SurgeSummary;
 pub use verdict::uncounted_ready_pods;
 pub use verdict::{DrainBlock, DrainVerdict, permanent_block};
-pub(crate) use warnings::data_warnings;
 pub use warnings::{PodWarning, WarningKind};
 
 /// The typical scheduler comes first, and then its opposite.
@@ -186,7 +189,10 @@ pub struct Forecast {
     /// Set for the last Ready pod of an application, unless a successor or a PDB protects it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_pod: Option<Box<LastPodForecast>>,
-    /// Set for a single replica that would start on another node without its `hostPath` data.
+    /// Set if the pod's `emptyDir` volumes need consent, even if it has been given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub empty_dir: Option<Box<Harm>>,
+    /// Set if the pod would start on another node without host data of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_data: Option<Box<Harm>>,
 }
@@ -242,10 +248,13 @@ pub struct NodeForecast {
 
 impl NodeForecast {
     /// Lets the last pods leave whose outage the user has accepted.
-    pub fn release_last_pods(&mut self, is_accepted: impl Fn(&Application) -> bool) {
+    fn release_last_pods(&mut self, accepted: &Acceptances<'_>) {
         let mut has_changed = false;
         for pod in &mut self.pods {
-            if pod.avoided_outage().is_some_and(|harm| is_accepted(&harm.app)) {
+            if pod
+                .avoided_outage()
+                .is_some_and(|harm| accepted.covers(&AppFinding::new(&GateId::LastReplica, harm)))
+            {
                 pod.warnings.retain(|warning| warning.kind != WarningKind::Kept);
                 pod.expectation = Expectation::Moves;
                 has_changed = true;

@@ -9,6 +9,9 @@ use crate::cluster::pod::PodRow;
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::{PodClass, classify};
 use crate::forecast::surge::{self, Surge};
+use crate::health::acceptance::Acceptances;
+use crate::health::drain_findings::AppFinding;
+use crate::health::gate::GateId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +28,7 @@ enum_table! {
         LastReplica => "last-replica",
         /// The drain options refuse a pod.
         Refused => "refused",
-        /// A single replica would leave its `hostPath` data behind.
+        /// A pod would leave its `hostPath` data behind.
         HostData => "host-data",
         /// No other node can run a replacement.
         Capacity => "capacity",
@@ -103,7 +106,7 @@ impl DrainObstacles {
     /// Forecasts the drain of `node` alone.
     pub fn of(forecaster: &mut Forecaster<'_>, node: &NodeName, options: &DrainOptions) -> Self {
         // A refused pod is never evicted, so a missing flag would hide the PDB that blocks it next.
-        let with_flags = DrainOptions { force: true, delete_emptydir_data: true, ..options.clone() };
+        let with_flags = DrainOptions { force: true, ..options.clone() };
         let input = forecaster.input;
         forecaster.assumed_scaling = assume_scalable(input, node, &with_flags);
         let forecast = forecaster.forecast(std::slice::from_ref(node), &with_flags);
@@ -111,10 +114,13 @@ impl DrainObstacles {
         forecaster.space.start([]);
 
         let mut obstacles = Self::default();
-        for node in forecast {
+        let accepted = Acceptances::new(&BTreeMap::new(), options, &input.inspection.annotations);
+        for mut node in forecast {
+            node.release_last_pods(&accepted);
             for pod in &node.pods {
                 let Some(row) = input.cluster.pods().rows().get(&pod.pod) else { continue };
                 obstacles.add_pod(forecaster, options, row, pod);
+                obstacles.add_volumes(pod, &accepted);
             }
         }
         obstacles.found.sort_by(|a, b| (a.kind, &a.subject).cmp(&(b.kind, &b.subject)));
@@ -235,14 +241,21 @@ impl DrainObstacles {
             Some(Surge::Fails { .. } | Surge::Excluded { .. }) | None => {}
         }
 
-        if let Some(harm) = &pod.host_data {
-            self.add(ObstacleKind::HostData, &application(), &format!("{}: {}", harm.effect, harm.cause));
-        }
-
         for kind in [WarningKind::Dependents, WarningKind::Preemption] {
             if let Some(risk) = pod.warning(kind) {
                 self.add(ObstacleKind::Risk, &pod.pod, &risk.text);
             }
+        }
+    }
+
+    fn add_volumes(&mut self, pod: &Forecast, accepted: &Acceptances<'_>) {
+        if let Some(why) = pod.empty_dir_refusal(accepted) {
+            self.add(ObstacleKind::Refused, &pod.pod, &why);
+        }
+        if let Some(harm) = &pod.host_data
+            && !accepted.covers(&AppFinding::new(&GateId::HostData, harm))
+        {
+            self.add(ObstacleKind::HostData, &harm.app.path(), &format!("{}: {}", harm.effect, harm.cause));
         }
     }
 

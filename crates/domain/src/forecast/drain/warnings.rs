@@ -54,7 +54,7 @@ pub struct PodWarning {
 
 impl_display!(PodWarning, |warning| "{}", warning.text);
 
-/// Returns the warnings for one pod, such as lost local data, finalizers or bypassed PDBs.
+/// Returns the warnings for one pod, such as finalizers or bypassed PDBs.
 pub(super) fn for_pod(
     input: &ForecastInput<'_>,
     options: &DrainOptions,
@@ -87,7 +87,6 @@ pub(super) fn for_pod(
         return warnings;
     }
 
-    warnings.extend(data_warnings(row));
     warnings.extend(grace_period_warning(options, row).map(|text| WarningKind::Slow.with(text)));
     let has_successor = pod.surge.as_ref().is_some_and(Surge::protects_pod);
     if !has_successor && !row.is_placeholder() {
@@ -135,26 +134,6 @@ pub(super) fn for_pod(
         warnings.extend(covering.map(|budget| {
             WarningKind::Bypass.with(format!("bypasses PDB {} ({})", budget.key, budget.demand))
         }));
-    }
-    warnings
-}
-
-/// Returns the warnings about data that does not move with `row`.
-pub(crate) fn data_warnings(row: &PodRow) -> Vec<PodWarning> {
-    let mut warnings = Vec::new();
-    if !row.empty_dirs.is_empty() {
-        warnings.push(
-            WarningKind::EmptyDir
-                .with(format!("local data will be lost: emptyDir {}", row.empty_dirs.join(", "))),
-        );
-    }
-
-    if let Some(rules) = row.rules.as_ref().filter(|rules| !rules.host_paths.is_empty()) {
-        let paths = rules.host_paths.join(", ");
-        warnings.push(
-            WarningKind::HostPath
-                .with(format!("hostPath data in {paths} stays on this node and is unavailable elsewhere")),
-        );
     }
     warnings
 }

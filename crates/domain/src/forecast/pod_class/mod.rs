@@ -3,7 +3,7 @@
 use super::options::DrainOptions;
 use crate::base::selector;
 use crate::base::time::{Stamp, format_duration};
-use crate::cluster::pod::{DISPOSABLE_VOLUMES, PodRow};
+use crate::cluster::pod::PodRow;
 use serde::{Deserialize, Serialize};
 
 /// How a drain treats a pod on the node.
@@ -26,9 +26,9 @@ pub enum PodClass {
 
 /// Classifies a pod as `kubectl drain` does (`kubectl/pkg/drain/filters.go`).
 ///
-/// The filters run in this order: selector, long-terminating, DaemonSet, mirror, local storage, no
-/// controller. The first filter that matches decides between skipping and refusing. Unlike in kubectl, the
-/// reasons of later filters that also refuse are kept.
+/// The filters run in this order: selector, long-terminating, DaemonSet, mirror, no controller. The first
+/// filter that matches decides between skipping and refusing. Unlike in kubectl, the reasons of later filters
+/// that also refuse are kept, and local storage is the finding `emptydir` instead of a filter.
 ///
 /// `daemonset_exists` matters only for DaemonSet pods, and `now` only with `skip_wait_for_delete`.
 pub fn classify(pod: &PodRow, options: &DrainOptions, daemonset_exists: bool, now: Stamp) -> PodClass {
@@ -88,18 +88,11 @@ pub fn classify(pod: &PodRow, options: &DrainOptions, daemonset_exists: bool, no
     }
 }
 
-/// Applies the local storage and no-controller filters. Each reason includes the flag that overrides it.
+/// Applies the no-controller filter. Its reason includes the flag that overrides it.
 fn refusal_reasons(pod: &PodRow, options: &DrainOptions) -> Vec<String> {
     let mut refused = Vec::new();
     if pod.is_finished() {
         return refused;
-    }
-    if !pod.empty_dirs.is_empty() && !options.delete_emptydir_data {
-        refused.push(format!(
-            "has local data in emptyDir (use --delete-emptydir-data to evict, or annotate the pod with \
-             {DISPOSABLE_VOLUMES}={})",
-            pod.empty_dirs.join(",")
-        ));
     }
     if pod.owner.is_none() && !options.force {
         let fate = if pod.is_guard() { ", but OpenShift recreates it" } else { " and will not be recreated" };

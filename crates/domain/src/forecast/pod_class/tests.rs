@@ -25,7 +25,7 @@ fn daemon() -> PodRow {
 fn classifies_pods_like_kubectl() {
     let strict = DrainOptions { ignore_daemonsets: false, ..DrainOptions::default() };
     let defaults = DrainOptions::default();
-    let forced = DrainOptions { force: true, delete_emptydir_data: true, ..DrainOptions::default() };
+    let forced = DrainOptions { force: true, ..DrainOptions::default() };
     let bare = PodRow { owner: None, ..sample("shop", "bare") };
     let local = sample("shop", "local").with_spec(|spec| spec.empty_dirs = vec!["cache".into()]);
     let finished = |pod: &PodRow| PodRow { phase: PodPhase::Succeeded, ..pod.clone() };
@@ -50,9 +50,7 @@ fn classifies_pods_like_kubectl() {
         ("daemon of another group", kruise, &strict, true, evict),
         ("mirror", mirror.clone(), &defaults, true, "skip"),
         ("mirror, finished", finished(&mirror), &defaults, true, "skip"),
-        ("emptyDir", local.clone(), &defaults, true, "refuse"),
-        ("emptyDir, flag", local.clone(), &forced, true, evict),
-        ("emptyDir, finished", finished(&local), &defaults, true, "finished"),
+        ("emptyDir, which is a finding", local, &defaults, true, evict),
         ("bare", bare.clone(), &defaults, true, "refuse"),
         ("bare, force", bare.clone(), &forced, true, evict),
         ("bare, finished", finished(&bare), &defaults, true, "finished"),
@@ -65,17 +63,6 @@ fn classifies_pods_like_kubectl() {
     for (case, pod, options, exists, expected) in cases {
         assert_eq!(class_name(&classify(&pod, options, exists, NOW)), expected, "{case}");
     }
-}
-
-#[test]
-fn keeps_all_refusal_reasons() {
-    let pod = PodRow { owner: None, ..sample("shop", "bare") }
-        .with_spec(|spec| spec.empty_dirs = vec!["a".into(), "b".into()]);
-    let PodClass::Refuse(reasons) = classify(&pod, &DrainOptions::default(), true, NOW) else {
-        panic!("not refused")
-    };
-    assert_eq!(reasons.len(), 2, "{reasons:?}");
-    assert!(reasons[0].contains("--delete-emptydir-data") && reasons[1].contains("--force"));
 }
 
 #[test]
@@ -110,7 +97,6 @@ fn expected_class(
     owner: &str,
     set_exists: bool,
     mirror: bool,
-    local: bool,
     options: &DrainOptions,
 ) -> &'static str {
     let is_daemon = owner == "apps/v1 DaemonSet" && !finished;
@@ -121,7 +107,6 @@ fn expected_class(
         (is_daemon && set_exists && !options.ignore_daemonsets, "refuse"),
         (is_daemon && set_exists, "skip"),
         (mirror, "skip"),
-        (local && !finished && !options.delete_emptydir_data, "refuse"),
         (owner.is_empty() && !finished && !options.force, "refuse"),
         (deleting, "terminating"),
         (finished, "finished"),
@@ -144,16 +129,16 @@ proptest! {
     #[test]
     fn classification_matches_the_table(
         owner in prop::sample::select(vec!["", "apps/v1 ReplicaSet", "apps/v1 DaemonSet", "apps.kruise.io/v1alpha1 DaemonSet"]),
-        (finished, mirror, local, selected, set_exists) in any::<(bool, bool, bool, bool, bool)>(),
+        (finished, mirror, selected, set_exists) in any::<(bool, bool, bool, bool)>(),
         deleted_ago in prop::option::of(-100_i64..100),
-        (ignore_daemonsets, delete_emptydir_data, force, skips) in any::<(bool, bool, bool, bool)>(),
+        (ignore_daemonsets, force, skips) in any::<(bool, bool, bool)>(),
     ) {
         let mut pod = PodRow { phase: if finished { PodPhase::Failed } else { PodPhase::Running }, deleting: deleted_ago.map(|ago| Stamp(NOW.0 - ago * 1000)), mirror, owner: owner.split_once(' ').map(|(api_version, kind)| Owner {
                 api_version: api_version.into(), kind: kind.into(), name: "o".into(), uid: "o".into(),
-            }.into()), ..sample("shop", "p") }.with_spec(|spec| spec.empty_dirs = if local { vec!["cache".into()] } else { Vec::new() });
+            }.into()), ..sample("shop", "p") };
         pod.labels.insert("app".into(), if selected { "web" } else { "db" }.into());
         let options = DrainOptions {
-            ignore_daemonsets, delete_emptydir_data, force,
+            ignore_daemonsets, force,
             skip_wait_for_delete: Duration::from_secs(if skips { 50 } else { 0 }),
             pod_selector: "app=web".into(),
             ..DrainOptions::default()
@@ -161,7 +146,7 @@ proptest! {
         let class = classify(&pod, &options, set_exists, NOW);
         let long_deleted = skips && deleted_ago.is_some_and(|ago| ago > 50);
         let expected = expected_class(
-            selected, long_deleted, deleted_ago.is_some(), finished, owner, set_exists, mirror, local, &options,
+            selected, long_deleted, deleted_ago.is_some(), finished, owner, set_exists, mirror, &options,
         );
         prop_assert_eq!(class_name(&class), expected);
 
@@ -171,7 +156,6 @@ proptest! {
             let mut allowed = options.clone();
             for (at, reason) in reasons.iter().enumerate().filter(|(at, _)| Some(*at) != left_out) {
                 allowed.ignore_daemonsets |= reason.contains("--ignore-daemonsets");
-                allowed.delete_emptydir_data |= reason.contains("--delete-emptydir-data");
                 allowed.force |= reason.contains("--force");
                 prop_assert!(reason.contains("--"), "{}: {}", at, reason);
             }

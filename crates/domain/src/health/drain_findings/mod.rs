@@ -6,7 +6,7 @@ use crate::base::ids::PodKey;
 use crate::base::text::{abbreviate, join, pluralize};
 use crate::forecast::drain::Replacement::{self, Behind, CannotStart, FailsJob, Nowhere};
 use crate::forecast::drain::{DrainVerdict, NodeForecast};
-use crate::forecast::last_pod::Harm;
+use crate::forecast::last_pod::{Harm, HarmKind};
 use crate::forecast::pod_class::PodClass;
 use crate::forecast::surge::Surge;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,20 +43,68 @@ pub struct AppFinding<'a> {
     pub harm: &'a Harm,
 }
 
-/// Returns the outages and the losses of data for which a drain would stop.
+/// Returns the outages for which a drain would stop, and the losses of volumes. Each needs an acceptance.
 pub fn app_findings(nodes: &[NodeForecast]) -> Vec<AppFinding<'_>> {
-    let mut found = BTreeMap::new();
-    for pod in nodes.iter().flat_map(|node| &node.pods) {
-        for (check, harm) in
-            [(GateId::LastReplica, pod.avoided_outage()), (GateId::HostData, pod.host_data.as_deref())]
-        {
-            found.extend(harm.map(|harm| (check.for_app(&harm.app), harm)));
-        }
-    }
-    found.into_iter().map(|(id, harm)| AppFinding { id, harm }).collect()
+    let pods = nodes.iter().flat_map(|node| &node.pods);
+    merge_findings(pods.flat_map(|pod| {
+        let outage = pod.avoided_outage().map(|harm| AppFinding::new(&GateId::LastReplica, harm));
+        outage.into_iter().chain(pod.data_findings())
+    }))
 }
 
-impl AppFinding<'_> {
+/// Keeps one finding of each kind for each application: the one that is hardest to accept.
+pub fn merge_findings<'a>(findings: impl IntoIterator<Item = AppFinding<'a>>) -> Vec<AppFinding<'a>> {
+    let is_grave = |harm: &Harm| harm.has_data() || harm.kind == HarmKind::Outage;
+    let mut found: BTreeMap<_, AppFinding<'a>> = BTreeMap::new();
+    for finding in findings {
+        let key = (finding.id.clone(), &finding.harm.app);
+        if is_grave(finding.harm) || found.get(&key).is_none_or(|known| !is_grave(known.harm)) {
+            found.insert(key, finding);
+        }
+    }
+    found.into_values().collect()
+}
+
+/// Describes the volumes of `findings`. One line names all data, and one counts the unknown volumes.
+pub fn describe_data_losses(findings: &[AppFinding<'_>]) -> Vec<String> {
+    let losses = findings.iter().filter(|finding| !finding.harm.volumes().is_empty());
+    let (data, unknown): (Vec<_>, Vec<_>) = losses.partition(|finding| finding.harm.has_data());
+    let describe = |AppFinding { id, harm }: &AppFinding<'_>| {
+        let place = if id.general() == GateId::HostData { "hostPath" } else { "emptyDir" };
+        format!("{} {} ({place})", harm.app.path(), harm.describe_paths())
+    };
+
+    let mut lines = Vec::new();
+    if !data.is_empty() {
+        lines.push(join(data.iter().map(|finding| describe(finding)), ", "));
+    }
+    match unknown[..] {
+        [] => {}
+        [only] => lines.push(format!("unknown files of {}", describe(only))),
+        _ => {
+            let apps: BTreeSet<String> = unknown.iter().map(|finding| finding.harm.app.path()).collect();
+            lines.push(format!("unknown files of {}", abbreviate(apps, MAX_LISTED_PODS)));
+        }
+    }
+    lines
+}
+
+impl<'a> AppFinding<'a> {
+    pub fn new(check: &GateId, harm: &'a Harm) -> Self {
+        Self { id: check.for_app(&harm.app), harm }
+    }
+
+    /// Returns the names with which `--accept` covers it, narrowest first. A wildcard covers no data.
+    pub fn accepting_names(&self) -> Vec<GateId> {
+        let wildcard = self.id.wildcard().filter(|_| !self.harm.has_data());
+        [Some(self.id.clone()), wildcard, Some(self.id.general())].into_iter().flatten().collect()
+    }
+
+    /// Returns whether a lasting acceptance would work, and would not hide the loss of data.
+    pub fn may_advise_annotation(&self) -> bool {
+        self.harm.kind != HarmKind::Outage && !self.harm.has_data()
+    }
+
     /// Returns the narrowest alternatives. `surgeable` names the applications that `--surge` would move.
     pub fn hint(&self, surgeable: &BTreeSet<String>) -> String {
         Self::hint_for_all(std::slice::from_ref(self), surgeable)
@@ -74,7 +122,7 @@ impl AppFinding<'_> {
     }
 }
 
-/// Returns the name and message of each finding in the forecasts.
+/// Returns the name and message of each finding in the forecasts, except `emptydir`, which refuses its pods.
 pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
     let pods = || nodes.iter().flat_map(|node| &node.pods);
     let mut found = Vec::new();
@@ -104,7 +152,8 @@ pub fn findings(nodes: &[NodeForecast]) -> Vec<(GateId, String)> {
         found.push((GateId::Successor, format!("no successor would start for {pods}")));
     }
 
-    found.extend(app_findings(nodes).into_iter().map(|finding| (finding.id, finding.harm.to_string())));
+    let of_apps = app_findings(nodes).into_iter().filter(|finding| finding.id.general() != GateId::EmptyDir);
+    found.extend(of_apps.map(|finding| (finding.id, finding.harm.to_string())));
 
     let unstartable: Vec<String> = pods()
         .filter_map(|pod| match &pod.replacement {

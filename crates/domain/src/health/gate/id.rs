@@ -153,7 +153,8 @@ gate_ids! {
     NoNode = "no-node", Finding, StopsUnlessAccepted, Always, Transient: "all evicted pods can be rescheduled";
     CannotStart = "cannot-start", Finding, StopsUnlessAccepted, Always, Transient: "the replacements of all evicted pods would be admitted and find what they reference";
     LastReplica = "last-replica", Finding, StopsUnlessAccepted, Always, Transient: "the last Ready pod of each application has somewhere to go";
-    HostData = "host-data", Finding, StopsUnlessAccepted, Always, Transient: "no single replica moves away from its hostPath data";
+    EmptyDir = "emptydir", Finding, StopsUnlessAccepted, Always, Transient: "no eviction erases an emptyDir that may hold data";
+    HostData = "host-data", Finding, StopsUnlessAccepted, Always, Transient: "no pod moves away from its hostPath data";
     Successor = "successor", Finding, StopsUnlessAccepted, Always, Transient: "each workload that --surge covers gets a Ready successor before its eviction";
     MembersDown = "members-down", Finding, StopsUnlessAccepted, Always, Transient: "all other members are Ready when a remedy takes a pod past its PDB";
     OperatorBypass = "operator-bypass", Finding, StopsUnlessAccepted, Always, Transient: "no remedy bypasses an operator's own procedure";
@@ -178,7 +179,7 @@ gate_ids! {
 
 const HEALTH_PREFIX: &str = "health:";
 /// The checks that can be accepted for one object.
-const SCOPED: [GateId; 3] = [GateId::OperatorHealth, GateId::LastReplica, GateId::HostData];
+const SCOPED: [GateId; 4] = [GateId::OperatorHealth, GateId::LastReplica, GateId::EmptyDir, GateId::HostData];
 
 impl GateId {
     /// Returns the ID of the user-defined health check with this name.
@@ -195,6 +196,20 @@ impl GateId {
     #[must_use]
     pub fn for_app(&self, app: &Application) -> Self {
         self.scoped_to(&app.namespace, &app.name)
+    }
+
+    /// Returns the ID that accepts this check for the applications of `namespace`.
+    #[must_use]
+    pub fn for_namespace(&self, namespace: &str) -> Self {
+        self.scoped_to(namespace, "*")
+    }
+
+    /// Returns `NAMESPACE/*` for an ID that is limited to one application.
+    pub fn wildcard(&self) -> Option<Self> {
+        let (namespace, _) = self.as_str().split_once(':')?.1.split_once('/')?;
+        let check = self.general();
+        matches!(check, Self::LastReplica | Self::EmptyDir | Self::HostData)
+            .then(|| check.for_namespace(namespace))
     }
 
     #[must_use]

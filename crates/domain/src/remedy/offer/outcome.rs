@@ -6,7 +6,7 @@ use crate::cluster::inspection::Hazard;
 use crate::cluster::operators::Operator;
 use crate::cluster::pod::PodRow;
 use crate::forecast::drain::{
-    ForecastInput, RemedyForecast, RemedyStep, Replacement, data_warnings, play, quota_shortage,
+    ForecastInput, LeftBehind, RemedyForecast, RemedyStep, Replacement, play, quota_shortage,
 };
 use crate::health::gate::GateId;
 use crate::remedy::Remedy;
@@ -166,7 +166,7 @@ impl Offer {
         // A restart evicts nothing, but the pods that it replaces lose their data too.
         if self.remedy.moves_pods() || self.remedy == Remedy::Restart {
             self.needs.force = moved.iter().any(|pod| pod.owner.is_none());
-            self.needs.delete_emptydir_data = moved.iter().any(|pod| !pod.empty_dirs.is_empty());
+            self.needs.add_losses(diagnosis.facts.find_losses(moved));
         }
         for pod in moved {
             if let Some(Hazard::DataLoss(why)) = diagnosis.facts.inspection().hazards.get(&pod.key) {
@@ -174,12 +174,13 @@ impl Offer {
             }
         }
 
-        let dirs: BTreeSet<&String> = moved.iter().flat_map(|pod| &pod.empty_dirs).collect();
-        if !dirs.is_empty() {
-            self.effect += &format!("; discards emptyDir {}", abbreviate(dirs, MAX_LISTED));
+        let left = diagnosis.facts.left_behind(moved);
+        let erased: BTreeSet<String> =
+            left.iter().filter_map(|left| Some(left.empty_dir.as_ref()?.describe_paths())).collect();
+        if !erased.is_empty() {
+            self.effect += &format!("; discards emptyDir {}", abbreviate(erased, MAX_LISTED));
         }
-        let losses =
-            moved.iter().map(|pod| (pod, data_warnings(pod))).filter(|(_, warnings)| !warnings.is_empty());
+        let losses = moved.iter().zip(left.iter().map(LeftBehind::warnings)).filter(|(_, it)| !it.is_empty());
         self.traps.extend(
             losses.take(MAX_LISTED).map(|(pod, warnings)| format!("{}: {}", pod.key, join(warnings, "; "))),
         );

@@ -77,7 +77,7 @@ pub(super) fn offer_out_of_service(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         "confirm that {node} is powered off first, or pods still running there will run twice on the same \
          volumes"
     );
-    let offer =
+    let mut offer =
         Offer::new(Remedy::OutOfService, &format!("Deletes all pods on {node}; their owners recreate them"))
             .with_command(crate::cmd!(
                 "kubectl taint node {} {}=nodeshutdown:NoExecute",
@@ -85,6 +85,8 @@ pub(super) fn offer_out_of_service(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
                 OUT_OF_SERVICE
             ))
             .with_undo(format!("run {untaint} once {node} is back, or replace the node with {replace}"));
+
+    offer.needs.add_losses(facts.find_losses_on_dead_node(node));
 
     // Releasing a pod does not bring it back if its volume is on the dead node, or if no other node fits it.
     let on_node = || facts.pods.iter().filter(|pod| pod.row.node.as_ref() == Some(node));

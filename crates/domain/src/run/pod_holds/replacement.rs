@@ -5,7 +5,7 @@ use super::pacing::UNSCHEDULABLE_TIMEOUT;
 use super::view::DrainView;
 use crate::cluster::autoscaler::NodeWaitState;
 use crate::cluster::workload::apps::Application;
-use crate::forecast::last_pod::Harm;
+use crate::forecast::last_pod::{Harm, HarmKind};
 use crate::forecast::wave::Wave;
 use std::time::Duration;
 
@@ -100,6 +100,7 @@ impl AwaitedReplacement {
                 effect: "is down".to_owned(),
                 cause: replicas.describe_lack(),
                 advice: denial.map_or("add a node, or free capacity", |denial| &denial.advice).to_owned(),
+                kind: HarmKind::LackOfRoom,
             })
         };
         self.is_down

@@ -342,6 +342,11 @@ pub enum RunChange {
         step: usize,
         pods: Vec<PodKey>,
     },
+    /// Pods have left these volumes behind.
+    DataLost {
+        step: usize,
+        losses: Vec<crate::health::acceptance::DataLoss>,
+    },
     Noted {
         step: usize,
         text: String,

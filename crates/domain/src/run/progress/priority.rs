@@ -27,6 +27,7 @@ impl RunChange {
             | Self::Undoing { .. }
             | Self::Resumed { .. }
             | Self::Decided { .. }
+            | Self::DataLost { .. }
             | Self::Finished { .. } => Priority::State,
             // A resume takes the temporary changes from the checkpoint, and evaluates the checks again.
             Self::TemporaryChanges { .. }

@@ -120,6 +120,10 @@ fn log_entry(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
         RunChange::Deleted { step, pods } => {
             LogEntry::for_step(*step, describe_deleted_pods(pods)).into_detail()
         }
+        RunChange::DataLost { step, losses } => {
+            let losses = crate::base::text::join(losses, "; ");
+            LogEntry::for_step(*step, format!("left behind: {losses}")).into_detail()
+        }
         RunChange::Noted { step, text, warn, .. } => LogEntry::for_step(*step, text).warn_if(*warn),
         RunChange::StepEnded { step, outcome, took_ms, .. } => step_ended_entry(*step, outcome, *took_ms),
         RunChange::Decided { step, command, by } => {

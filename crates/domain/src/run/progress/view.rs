@@ -52,6 +52,9 @@ pub struct RunView {
     pub goal: Option<Box<GoalReport>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outages: Option<Box<OutageReport>>,
+    /// The volumes that the run's pods have left behind.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_data: Vec<crate::health::acceptance::DataLoss>,
     /// The reason why the run stopped advancing automatically. Cleared when the next step starts.
     pub held: Option<String>,
     #[serde(default, skip_serializing_if = "Unanswered::is_empty")]
@@ -144,6 +147,7 @@ impl RunView {
             unanswered: Unanswered::default(),
             window: WindowState::Always,
             temporary_changes: Vec::new(),
+            lost_data: Vec::new(),
             recorded: RecordedChanges::default(),
             absence: Unstored::default(),
             patch: None,
@@ -379,6 +383,7 @@ impl RunView {
             RunChange::Deleted { step, pods } => {
                 self.update_step(*step, |view| view.deleted.extend(pods.clone()));
             }
+            RunChange::DataLost { losses, .. } => self.lost_data.extend_from_slice(losses),
             RunChange::StepStarted { step, attempt } => {
                 self.held = None;
                 self.update_step(*step, |view| view.start(event.at, *attempt));

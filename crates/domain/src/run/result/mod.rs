@@ -8,6 +8,8 @@ use super::progress::{Caveat, Outcome, RunState, RunView, StepState, StepView};
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::ids::NodeName;
 use crate::base::text::pluralize;
+use crate::health::acceptance::DataLoss;
+use crate::health::drain_findings::{describe_data_losses, merge_findings};
 use crate::health::gate::GateId;
 
 enum_table! {
@@ -68,6 +70,8 @@ pub enum WarningSource {
     LaterChange,
     /// Other nodes or applications went down. Nor does that affect the exit code.
     Outage,
+    /// Data was lost, as the user had accepted. Nor does that.
+    DataLoss,
 }
 
 /// Something that whoever reads the result must know.
@@ -153,6 +157,19 @@ impl RunResult {
         }
         warnings.extend(caveats(view));
 
+        // Unknown volumes are part of most drains, so only data is worth a warning.
+        let lost = merge_findings(view.lost_data.iter().map(DataLoss::as_finding));
+        let losses = describe_data_losses(&lost).join(", and ");
+        let mut unknown_losses = None;
+        if lost.iter().any(|finding| finding.harm.has_data()) {
+            warnings.push(RunWarning {
+                source: WarningSource::DataLoss,
+                text: format!("data was lost: {losses}"),
+            });
+        } else if !lost.is_empty() {
+            unknown_losses = Some(losses);
+        }
+
         // After the run's uncordon, a cordon is either new or shown by a watch that lags. It is not "as before".
         let cordon_of = |node: &NodeName| match (final_cordon(view, node), is_cordoned(node)) {
             (Some(false), Some(true)) => None,
@@ -161,7 +178,8 @@ impl RunResult {
 
         Self {
             conclusion,
-            summary: summarize(view, cordon_of),
+            summary: summarize(view, cordon_of)
+                + &crate::base::text::prefixed("; discarded ", unknown_losses),
             failure: view.describe_failure(),
             is_held: view.unanswered.hold.is_some() || view.held.is_some(),
             has_remarks: !view.left.is_empty() || view.steps.iter().any(|step| step.warning().is_some()),
@@ -220,7 +238,10 @@ impl RunResult {
     pub fn has_open_findings(&self) -> bool {
         self.warnings.iter().any(|warning| match warning.source {
             WarningSource::Step(_) | WarningSource::Hold | WarningSource::SkippedNode => true,
-            WarningSource::Caveat(_) | WarningSource::LaterChange | WarningSource::Outage => false,
+            WarningSource::Caveat(_)
+            | WarningSource::LaterChange
+            | WarningSource::Outage
+            | WarningSource::DataLoss => false,
         })
     }
 
@@ -229,7 +250,10 @@ impl RunResult {
             // A user has seen these as they occurred.
             WarningSource::Step(_) | WarningSource::Hold => who.is_unattended(),
             WarningSource::SkippedNode => true,
-            WarningSource::Caveat(_) | WarningSource::LaterChange | WarningSource::Outage => false,
+            WarningSource::Caveat(_)
+            | WarningSource::LaterChange
+            | WarningSource::Outage
+            | WarningSource::DataLoss => false,
         })
     }
 

@@ -3,7 +3,7 @@
 use super::limits::Unreached;
 use super::{Caller, Prepared};
 use crate::check::api_dependents::{self, ApiDependents};
-use crate::check::forecast::{DrainForecast, forecast, inspect, try_evictions};
+use crate::check::forecast::{DrainForecast, forecast, inspect, read_annotations, try_evictions};
 use crate::check::gate::DetailCache;
 use crate::check::gate::hosts::patch_access;
 use crate::check::scaling::SurgePreview;
@@ -25,7 +25,7 @@ use pitstop_backend::clock::now;
 use pitstop_domain::base::text::join;
 use pitstop_domain::cluster::inspection::{Hazard, Inspection, PodFindings};
 use pitstop_domain::forecast::drain::ForecastInput;
-use pitstop_domain::health::drain_findings::{app_findings, describe_unstartable, findings};
+use pitstop_domain::health::drain_findings::{AppFinding, app_findings, describe_unstartable, findings};
 use pitstop_domain::health::owners::OwnerSurvey;
 use pitstop_domain::{
     ClusterState, Failure, FailureKind, Gate, GateId, Kind, NodeName, Plan, RollAction, Severity, StepKind,
@@ -86,7 +86,6 @@ pub(super) async fn evaluate(
         prepared.surge =
             preview_surge(backends, &plan, &forecast.cluster, &forecast.inspection).boxed().await;
         record_findings(prepared, forecast, &accepted);
-        forecast.release_last_pods(&accepted);
     }
 
     let checked = match checked {
@@ -268,6 +267,12 @@ async fn inspect_watched(
         prepared.surge = preview_surge(backends, plan, &prepared.facts.cluster, &inspection).boxed().await;
     }
 
+    let state = &prepared.facts.cluster;
+    let input = ForecastInput { inspection: inspection.clone(), ..ForecastInput::from_state(state, now()) };
+    let nodes = pitstop_domain::forecast::drain::forecast(&input, &plan.nodes, &plan.drain);
+    inspection.annotations = read_annotations(&backends.cluster, state, &nodes, &plan.drain).boxed().await?;
+    prepared.warnings.extend(inspection.annotations.notes.iter().cloned());
+
     prepared.pod_findings = PodFindings::of(&inspection);
     let mut unstartable = Vec::new();
     for (pod, hazard) in &inspection.hazards {
@@ -327,16 +332,9 @@ async fn predict(backends: &Backends, plan: &Plan) -> Result<Predicted, Failure>
 
 /// Applies the rules of the forecast step: pods that need another flag refuse the run, and other findings
 /// stop `--yes`.
-fn record_findings(prepared: &mut Prepared, forecast: &DrainForecast, accepted: &Overrides) {
-    prepared.request.blocked = forecast.has_findings();
-    if let Err(failure) = predict::ensure_pods_movable(forecast.pods()) {
-        prepared.pod_refusal = Some(prepared.refusals.len());
-        prepared.refusals.push(failure);
-    }
-    if let Err(failure) = scaling::ensure_permitted(forecast) {
-        prepared.refuse_caller(failure);
-    }
-
+fn record_findings(prepared: &mut Prepared, forecast: &mut DrainForecast, accepted: &Overrides) {
+    let options = prepared.plan.drain.clone();
+    forecast.grant(accepted, &options);
     let of_apps = app_findings(&forecast.nodes);
     for (name, evidence) in findings(&forecast.nodes) {
         if name.weight() == Severity::StopsUnlessAccepted {
@@ -344,6 +342,21 @@ fn record_findings(prepared: &mut Prepared, forecast: &DrainForecast, accepted: 
             let hint = of_app.map(|finding| finding.hint(&prepared.surge.covered));
             record_stop(prepared, &name, evidence, hint, accepted);
         }
+    }
+    for AppFinding { id, harm } in predict::erasures(forecast, &options) {
+        let gate = id.gate(Verdict::Failed, harm.to_string(), now());
+        prepared.checks.push(accepted.apply(gate, StepKind::Predict));
+    }
+
+    prepared.request.blocked = forecast.has_findings();
+    forecast.apply(accepted, &options);
+    if let Err(failure) = predict::ensure_pods_movable(forecast.pods()) {
+        prepared.request.blocked = true;
+        prepared.pod_refusal = Some(prepared.refusals.len());
+        prepared.refusals.push(failure);
+    }
+    if let Err(failure) = scaling::ensure_permitted(forecast) {
+        prepared.refuse_caller(failure);
     }
 }
 

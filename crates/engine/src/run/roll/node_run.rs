@@ -227,6 +227,12 @@ impl Roll<'_> {
         let Some(child) = self.runs.remove(step) else { return };
         self.publish_active_nodes();
 
+        if let Some(losses) =
+            child.view.as_ref().map(|view| view.lost_data.clone()).filter(|it| !it.is_empty())
+        {
+            self.shared.events.emit(RunChange::DataLost { step, losses }).await;
+        }
+
         let elapsed = child.started.elapsed();
         let view = child.view.as_ref().filter(|view| view.ended.is_some());
         if let Some(undone) = view.filter(|view| view.state == RunState::Aborted) {

@@ -124,15 +124,17 @@ impl Roll<'_> {
         for node_run in blocked {
             let mut prediction = forecast_later(cluster, &node_run.node, &self.shared.plan.drain).await;
             if let Ok(prediction) = &mut prediction {
-                prediction.release_last_pods(&self.shared.accepted);
-                // Capacity can appear without a change to any PDB.
-                is_cacheable &= prediction.pods().all(|pod| pod.avoided_outage().is_none());
+                prediction.apply(&self.shared.accepted, &self.shared.plan.drain);
+                // Capacity and annotations can appear without a change to any PDB.
+                is_cacheable &=
+                    prediction.pods().all(|pod| pod.avoided_outage().is_none() && pod.host_data.is_none());
             }
             let failing_owner = match &prediction {
                 Ok(prediction) => self.describe_failing_owner(node_run, prediction).await,
                 Err(_) => None,
             };
-            let first_blocker = |it: &DrainForecast| it.first_blocker().or(failing_owner);
+            let first_blocker =
+                |it: &DrainForecast| it.first_open_blocker(&self.shared.accepted).or(failing_owner);
             let blocker =
                 match prediction.map(|prediction| (prediction.verdict(), first_blocker(&prediction))) {
                     Ok((DrainVerdict::Blocked { by }, _)) => Some(describe_blocks(&by)),

@@ -2,6 +2,7 @@
 
 pub(crate) mod cordon;
 pub mod eviction;
+pub(crate) mod local_data;
 pub(crate) mod pod_wait;
 pub(crate) mod predict;
 

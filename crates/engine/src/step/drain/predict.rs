@@ -121,8 +121,8 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     };
 
     let surge = Box::pin(preview_surge(ctx, &prediction)).await;
-    let stop = judge_apps(ctx, &prediction, &surge).await;
-    prediction.release_last_pods(&ctx.shared.accepted);
+    let stop = judge_apps(ctx, &prediction, &surge.covered).await;
+    prediction.apply(&ctx.shared.accepted, options);
 
     let pods: Vec<&Forecast> = prediction.nodes.iter().flat_map(|node| &node.pods).collect();
     log_notes(ctx, &prediction).await;
@@ -186,9 +186,37 @@ async fn preview_surge(ctx: &StepContext, prediction: &DrainForecast) -> SurgePr
 
 /// Reports the outages and losses of data that the drain would cause. Returns a failure for those that are not
 /// accepted, because confirming the next step would not release their pods.
-async fn judge_apps(ctx: &StepContext, prediction: &DrainForecast, surge: &SurgePreview) -> Option<Failure> {
+async fn judge_apps(
+    ctx: &StepContext,
+    prediction: &DrainForecast,
+    surgeable: &BTreeSet<String>,
+) -> Option<Failure> {
+    let options = &ctx.shared.plan.drain;
+    prediction.grant(&ctx.shared.accepted, options);
+    for finding in erasures(prediction, options) {
+        ctx.is_finding_accepted(&finding.id, &finding.harm.to_string()).await;
+    }
+
+    let mut others = app_findings(&prediction.nodes);
+    others.retain(|finding| finding.id.general() != GateId::EmptyDir);
+    judge_findings(ctx, others, surgeable).await
+}
+
+/// Returns the `emptydir` findings, unless the `options` accept them all. One that stays open refuses its pods.
+pub(crate) fn erasures<'a>(prediction: &'a DrainForecast, options: &DrainOptions) -> Vec<AppFinding<'a>> {
+    let mut found = app_findings(&prediction.nodes);
+    found.retain(|finding| finding.id.general() == GateId::EmptyDir && !options.delete_emptydir_data);
+    found
+}
+
+/// Reports each of `findings`, and returns a failure for those that are not accepted.
+pub(super) async fn judge_findings(
+    ctx: &StepContext,
+    findings: Vec<AppFinding<'_>>,
+    surgeable: &BTreeSet<String>,
+) -> Option<Failure> {
     let mut open = Vec::new();
-    for finding in app_findings(&prediction.nodes) {
+    for finding in findings {
         if !ctx.is_finding_accepted(&finding.id, &finding.harm.to_string()).await {
             open.push(finding);
         }
@@ -206,7 +234,7 @@ async fn judge_apps(ctx: &StepContext, prediction: &DrainForecast, surge: &Surge
             failure.with_causes(open.iter().take(MAX_LISTED).map(|finding| finding.harm.to_string()))
         }
     };
-    Some(failure.with_hint(AppFinding::hint_for_all(&open, &surge.covered)))
+    Some(failure.with_hint(AppFinding::hint_for_all(&open, surgeable)))
 }
 
 fn has_other_findings(prediction: &DrainForecast) -> bool {

@@ -126,7 +126,7 @@ pub(crate) async fn diagnose(ctx: &StepContext) -> StepResult {
     }
 
     let outcome = check_preconditions(&analysis, remedy)?;
-    recheck::ensure_consent(ctx, &analysis).await?;
+    recheck::ensure_consent(ctx, &facts, &analysis).await?;
     match analysis.offer(remedy) {
         Some(offer) if offer.leaves_shortfall() && resolution.ready_while_cordoned.is_none() => {
             Err(failure!(Denied, "the impact of {remedy} has changed since it was chosen: {}", offer.effect)
@@ -166,6 +166,12 @@ fn check_preconditions(analysis: &Analysis, remedy: Remedy) -> StepResult {
 /// Runs the remedy step, then reverts its temporary changes whether or not it succeeded.
 pub(crate) async fn run_remedy(ctx: &StepContext) -> StepResult {
     let result = renewing(ctx, apply_and_revert(ctx).boxed()).await;
+    // These remedies have Kubernetes remove the pods, so no eviction records that they have left.
+    if matches!(planned_resolution(ctx)?.remedy, Remedy::Restart | Remedy::OutOfService)
+        && matches!(result, Ok(Outcome::Done(_) | Outcome::Warned(_)))
+    {
+        super::drain::local_data::report_all(ctx).boxed().await;
+    }
     if matches!(result, Err(_) | Ok(Outcome::Failed(_))) {
         ctx.shared.remedy_ticket.lock().leave_unrecovered();
     }
@@ -205,7 +211,8 @@ async fn apply_remedy(ctx: &StepContext, remedy: Remedy) -> StepResult {
 
     let resolution = planned_resolution(ctx)?;
     // `relax` does this before each of its rounds.
-    if remedy.moves_pods() && remedy != Remedy::Relax {
+    let is_indirect = matches!(remedy, Remedy::Restart | Remedy::OutOfService);
+    if (remedy.moves_pods() && remedy != Remedy::Relax) || is_indirect {
         recheck::before_change(ctx, &resolution.targets).boxed().await?;
     }
 
@@ -278,6 +285,8 @@ async fn finish_if_unblocked(ctx: &StepContext) -> Result<Option<Outcome>, Failu
         return Ok(Some(Outcome::not_needed(message)));
     }
 
+    let facts = recheck::inspect(ctx, &resolution.targets).boxed().await?;
+    recheck::ensure_targets_may_leave(ctx, &facts).boxed().await?;
     ctx.note(format!("{} now allows disruptions", resolution.budget)).await;
     eviction::remove_all(ctx, Removal::Evict).await.map(Some)
 }

@@ -16,6 +16,7 @@ use pitstop_domain::{
     Amount, BudgetConstraint, BudgetKey, BudgetRow, BudgetSpec, ClusterState, Delta, Failure, FailureKind,
     NodeName, Observation, Shared, TableKind, UnhealthyPolicy,
 };
+use std::collections::BTreeSet;
 
 /// Operation name for not-found errors whose message is complete without further context.
 pub(super) const LOOKUP_OP: &str = "look it up";
@@ -171,8 +172,17 @@ pub(super) async fn inspect_replacements(cluster: &Cluster, facts: &mut BudgetFa
         facts.unready_report = report.map(|text| format!("{} is not Ready: {text}", pod.key.name));
     }
 
+    let mut nodes: BTreeSet<NodeName> = facts.targets().filter_map(|pod| pod.row.node.clone()).collect();
+    nodes.extend(facts.dead_node().map(|node| node.name.clone()));
     if let Ok(state) = &mut facts.cluster {
-        state.inspection = cluster.inspect_for_forecast(&pods, state.pods()).await?.into();
+        let mut inspection = cluster.inspect_for_forecast(&pods, state.pods()).await?;
+        // Some remedies remove all pods of a node.
+        let residents = nodes.iter().flat_map(|node| state.pods().on_node(node)).map(|pod| &**pod);
+        let mut removable: Vec<&PodRow> =
+            pods.iter().chain(residents).filter(|pod| pod.needs_eviction()).collect();
+        removable.retain(|pod| pod.has_local_volumes(state.volumes.values()));
+        inspection.annotations = Box::pin(cluster.read_acceptances(&removable)).await?;
+        state.inspection = inspection.into();
         if pods.iter().any(|pod| pod.owner_kind() == "Job") {
             match cluster.list_jobs().await {
                 Ok(jobs) => {
@@ -185,7 +195,10 @@ pub(super) async fn inspect_replacements(cluster: &Cluster, facts: &mut BudgetFa
         }
     } else {
         let own = pods.iter().cloned().collect();
-        facts.lone_inspection = cluster.inspect_for_forecast(&pods, &own).await?.into();
+        let mut inspection = cluster.inspect_for_forecast(&pods, &own).await?;
+        let removable: Vec<&PodRow> = pods.iter().filter(|pod| pod.has_local_volumes([])).collect();
+        inspection.annotations = Box::pin(cluster.read_acceptances(&removable)).await?;
+        facts.lone_inspection = inspection.into();
     }
     Ok(())
 }

@@ -2,9 +2,13 @@
 
 use super::{fetch_budget_facts, planned_resolution, read};
 use crate::context::StepContext;
+use crate::step::drain::local_data;
 use futures::FutureExt;
-use pitstop_domain::remedy::{BudgetFacts, PodToMove, Targets, analyze};
-use pitstop_domain::{Analysis, Failure};
+use pitstop_domain::cluster::workload::apps::Application;
+use pitstop_domain::health::acceptance::DataLoss;
+use pitstop_domain::remedy::{BudgetFacts, Consent, PodToMove, Targets, analyze};
+use pitstop_domain::{Analysis, Failure, PodRow, Text};
+use std::collections::BTreeMap;
 
 /// Reads everything that the forecast of a remedy for `targets` depends on.
 pub(super) async fn inspect(ctx: &StepContext, targets: &[PodToMove]) -> Result<BudgetFacts, Failure> {
@@ -18,18 +22,47 @@ pub(super) async fn inspect(ctx: &StepContext, targets: &[PodToMove]) -> Result<
 }
 
 /// Fails unless the run has the drain options that the remedy needs, and each of its risks is accepted.
-pub(super) async fn ensure_consent(ctx: &StepContext, analysis: &Analysis) -> Result<(), Failure> {
-    let Some(offer) = analysis.offer(planned_resolution(ctx)?.remedy) else { return Ok(()) };
-    let mut accepted = Vec::new();
-    for risk in &offer.needs.risks {
-        if ctx.is_finding_accepted(&risk.finding, &risk.evidence).await {
-            accepted.push(&risk.finding);
-        }
+pub(super) async fn ensure_consent(
+    ctx: &StepContext,
+    facts: &BudgetFacts,
+    analysis: &Analysis,
+) -> Result<(), Failure> {
+    let remedy = planned_resolution(ctx)?.remedy;
+    let Some(offer) = analysis.offer(remedy) else { return ensure_targets_may_leave(ctx, facts).await };
+    ensure_given(ctx, facts, &offer.needs).await
+}
+
+/// Fails unless the targets may leave their volumes. A PDB that no longer blocks has no offer that would ask.
+pub(super) async fn ensure_targets_may_leave(ctx: &StepContext, facts: &BudgetFacts) -> Result<(), Failure> {
+    let targets: Vec<&PodRow> = facts.targets().map(|pod| &*pod.row).collect();
+    let mut needs = Consent::default();
+    needs.add_losses(facts.find_losses(&targets));
+    ensure_given(ctx, facts, &needs).await
+}
+
+async fn ensure_given(ctx: &StepContext, facts: &BudgetFacts, needs: &Consent) -> Result<(), Failure> {
+    let (overrides, options) = (&ctx.shared.accepted, &ctx.shared.plan.drain);
+    let accepted = overrides.acceptances(options, facts.annotations());
+    overrides.grant(needs.losses.iter().map(DataLoss::as_finding), &accepted);
+    for risk in &needs.risks {
+        ctx.is_finding_accepted(&risk.finding, &risk.evidence).await;
     }
-    offer
-        .needs
-        .without(&ctx.shared.plan.drain, |finding| accepted.contains(&finding))
-        .ensure_none(offer.remedy)
+    for loss in needs.erasures().filter(|_| !options.delete_emptydir_data) {
+        ctx.is_finding_accepted(&loss.finding, &loss.harm.to_string()).await;
+    }
+    let missing = needs.without(options, |finding| overrides.contains(finding, ctx.step.kind));
+    missing.ensure_none(planned_resolution(ctx)?.remedy)?;
+
+    let mut expected: BTreeMap<Text, Vec<DataLoss>> = BTreeMap::new();
+    let residents = facts.cluster.iter().flat_map(|cluster| {
+        facts.targets().filter_map(|pod| pod.row.node.as_ref()).flat_map(|node| cluster.pods().on_node(node))
+    });
+    for pod in facts.pods.iter().map(|pod| &pod.row).chain(residents) {
+        let own = needs.losses.iter().filter(|loss| loss.harm.app == Application::owning(pod));
+        let own: Vec<DataLoss> = own.map(|loss| DataLoss::new(&loss.as_finding(), &accepted)).collect();
+        expected.extend((!own.is_empty()).then(|| (pod.key.uid.clone(), own)));
+    }
+    local_data::expect(ctx, expected)
 }
 
 /// Repeats the diagnosis just before `targets` are removed. The first one can be old, and a resumed run omits
@@ -47,7 +80,7 @@ pub(super) async fn before_change(ctx: &StepContext, targets: &[PodToMove]) -> R
     }
 
     let analysis = analyze(&facts);
-    ensure_consent(ctx, &analysis).await?;
+    ensure_consent(ctx, &facts, &analysis).await?;
     // To accept that one member is down is not to accept that another fails later.
     if analysis.is_blocked && resolution.remedy.weakens_protection() {
         resolution.ensure_health_unchanged(analysis.healthy)?;

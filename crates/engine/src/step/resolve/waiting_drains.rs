@@ -68,12 +68,17 @@ impl WaitingDrains {
             lenders.extend(runs);
         }
 
-        for risk in missing.risks.iter().filter(|risk| risk.applies_to_drain()) {
-            let finding = risk.finding.as_str();
-            if let Some(runs) = self.consenting(request, |plan| plan.accept.contains_key(finding))
-                && let Some(reason) = runs.iter().find_map(|run| run.plan()?.accept.get(finding))
+        let risks = missing.risks.iter().filter(|risk| risk.applies_to_drain()).map(|risk| &risk.finding);
+        let erasures =
+            missing.erasures().filter(|_| !request.drain.delete_emptydir_data).map(|it| &it.finding);
+        for finding in risks.chain(erasures).collect::<Vec<_>>() {
+            let names = missing.accepting_names(finding);
+            let reason_in =
+                |plan: &Plan| names.iter().find_map(|name| plan.accept.get(name.as_str()).cloned());
+            if let Some(runs) = self.consenting(request, |plan| reason_in(plan).is_some())
+                && let Some(reason) = runs.iter().find_map(|run| reason_in(run.plan()?))
             {
-                request.accept.insert(finding.to_owned(), reason.clone());
+                request.accept.insert(finding.to_string(), reason);
                 lenders.extend(runs);
             }
         }

@@ -373,6 +373,7 @@ fn timeline_entries(view: &RunView, event: &RunEvent) -> Vec<ReportLine> {
             | RunChange::TemporaryChanges { .. }
             | RunChange::Compared { .. }
             | RunChange::Deleted { .. }
+            | RunChange::DataLost { .. }
             | RunChange::NodeRunStarted { .. }
             | RunChange::Queued { .. }
     );

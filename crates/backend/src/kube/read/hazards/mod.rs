@@ -229,7 +229,7 @@ fn group_by_owner(pods: &[PodRow]) -> Vec<Vec<&PodRow>> {
 }
 
 /// Runs a limited number of requests at a time, and returns their results in order.
-async fn concurrently<T>(requests: Vec<BoxFuture<'_, T>>) -> Vec<T> {
+pub(super) async fn concurrently<T>(requests: Vec<BoxFuture<'_, T>>) -> Vec<T> {
     let mut results = Vec::with_capacity(requests.len());
     let mut running = futures::stream::FuturesOrdered::new();
     for request in requests {

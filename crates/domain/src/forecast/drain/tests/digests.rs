@@ -31,7 +31,7 @@ fn digest_of_sixty_pods_is_short_and_leads_with_the_exposed_one() {
             "Downtime: shop/app41, behind a LoadBalancer Service",
             "Downtime: shop/app7, until worker-1 is back (pinned)",
             "Downtime: 58 other applications without a replica elsewhere",
-            "Data lost: emptyDir of 20 pods"
+            "Data lost: unknown files of shop/app0, shop/app12, shop/app15 and 17 more"
         ]
     );
 }

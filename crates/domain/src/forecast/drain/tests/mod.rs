@@ -410,7 +410,7 @@ fn volume_affinity_pins_pod_to_node() {
             }],
             fields: Vec::new(),
         }],
-        driver: None,
+        ..VolumeRow::default()
     };
 
     let forecast_with = |volume: Option<VolumeRow>| {

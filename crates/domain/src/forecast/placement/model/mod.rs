@@ -206,7 +206,7 @@ impl<'a> SchedulingModel<'a> {
     }
 
     /// Returns the volumes that a replacement pod keeps, and that therefore restrict its placement.
-    fn bound_volumes(&self, pod: &'a PodRow) -> Vec<&'a VolumeRow> {
+    pub(crate) fn bound_volumes(&self, pod: &'a PodRow) -> Vec<&'a VolumeRow> {
         let mut volumes = self.capacity.volumes_of(pod);
         volumes.retain(|volume| volume.is_claimed_by(pod));
         volumes

@@ -237,7 +237,7 @@ fn affinity_or_volume_pins_pod_to_node() {
         name: "pv".into(),
         claim: Some(("shop".into(), "data".into())),
         terms: vec![term(&["a"])],
-        driver: None,
+        ..VolumeRow::default()
     };
 
     let state = cluster(&nodes, &[], std::slice::from_ref(&volume));

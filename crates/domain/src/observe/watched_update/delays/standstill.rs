@@ -6,6 +6,7 @@ use crate::base::time::Stamp;
 use crate::cluster::state::ClusterState;
 use crate::forecast::drain::{DrainBlock, DrainVerdict, ForecastInput, forecast};
 use crate::forecast::options::DrainOptions;
+use crate::forecast::pod_class::PodClass;
 use crate::observe::timing::QUIET;
 use crate::observe::watched_update::extent::fleet::Fleet;
 use crate::observe::watched_update::{NodePhase, NodeTracker};
@@ -54,13 +55,16 @@ fn find_reason(track: &NodeTracker, now: Stamp, cluster: &ClusterState) -> Optio
     // kubectl refuses a pod before its first eviction, and update tools evict every pod.
     let has_begun = track.phase == NodePhase::Draining && track.load.is_mostly_evicted();
     let refuses_nothing = has_begun || track.is_claimed || track.marks.tool().is_some();
-    let options = DrainOptions {
-        force: refuses_nothing,
-        delete_emptydir_data: refuses_nothing,
-        ..DrainOptions::default()
-    };
+    let options = DrainOptions { force: refuses_nothing, ..DrainOptions::default() };
     let input = ForecastInput { is_paced: false, ..ForecastInput::from_state(cluster, now) };
-    let verdict = forecast(&input, std::slice::from_ref(&track.name), &options).pop()?.verdict;
+    let mut drain = forecast(&input, std::slice::from_ref(&track.name), &options).pop()?;
+    // kubectl refuses any emptyDir, whatever it holds.
+    drain.refuse(|pod| {
+        let row = cluster.pods().rows().get(&pod.pod)?;
+        let is_refused = !refuses_nothing && pod.class == PodClass::Evict && !row.empty_dirs.is_empty();
+        is_refused.then(|| "has an emptyDir (use --delete-emptydir-data to evict)".to_owned())
+    });
+    let verdict = drain.verdict;
 
     let reason = match &verdict {
         DrainVerdict::Blocked { by } => {

@@ -113,7 +113,7 @@ impl NodeForecasts {
     ) {
         let future = FutureCluster::new(update, cluster, active);
         // Update tools evict every pod.
-        let options = DrainOptions { force: true, delete_emptydir_data: true, ..DrainOptions::default() };
+        let options = DrainOptions { force: true, ..DrainOptions::default() };
         let recovering = std::cell::LazyCell::new(|| {
             let displaced = cluster.pods().rows().values().filter(|pod| is_displaced(pod, active));
             displaced.filter_map(workload_of).collect::<BTreeSet<_>>()

@@ -131,7 +131,8 @@ fn is_mere_copy(pod: &PodRow) -> bool {
 /// Returns whether the pod runs without becoming Ready, shows no fault, and would lose nothing by a deletion.
 fn is_hanging_copy(diagnosis: &Diagnosis<'_>, pod: &PodRow) -> bool {
     let is_silent = pod.phase == PodPhase::Running && pod.restarts == 0 && pod.waiting.is_none();
-    let is_disposable = is_mere_copy(pod) && pod.empty_dirs.is_empty();
+    let is_disposable =
+        is_mere_copy(pod) && pod.erased_volumes().next().is_none() && pod.host_volumes([]).is_empty();
     is_silent && is_disposable && diagnosis.outlook(pod) == PodOutlook::Unexplained
 }
 

@@ -123,10 +123,12 @@ impl Forecasts {
         let drain = InProgress { just_evicted, siblings: ctx.shared.siblings() };
         // The surges have their own holds.
         let options = DrainOptions { surge: false, ..ctx.shared.plan.drain.without_waits() };
+        let shared = ctx.shared.clone();
         let forecast = async move {
             let depth = Depth { inspected: &nodes, next: None, drain: Some(&drain) };
             forecast_inspecting(&cluster, std::slice::from_ref(&nodes), depth, &options)
                 .await
+                .inspect(|forecast| drop(forecast.grant(&shared.accepted, &options)))
                 .map(FreshForecast::of)
         };
         Some(forecast.boxed())

@@ -76,7 +76,8 @@ pub async fn run(ctx: &StepContext) -> StepResult {
 
     let endpoints_before = services::fetch_affected_endpoints(ctx.cluster(), &nodes).await;
     let options = &ctx.shared.plan.drain;
-    let drain = nodes::Drain::new(ctx, nodes.clone(), options.clone());
+    let cleared = Box::pin(super::local_data::clear(ctx, &nodes)).await?;
+    let drain = nodes::Drain::new(ctx, nodes.clone(), options.clone()).with_cleared(&cleared);
     let evictions =
         async { if options.surge { Box::pin(surge::run(ctx, drain)).await } else { drain.run(None).await } };
     let (result, inherited) =

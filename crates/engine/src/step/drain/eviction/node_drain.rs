@@ -11,6 +11,7 @@ use super::response::{
 };
 use super::stop_times::StopTimes;
 use crate::setup::reservations::Reservations;
+use crate::step::drain::local_data::Cleared;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now as wall;
 use pitstop_backend::kube::{Eviction, RefusalClass};
@@ -58,6 +59,7 @@ pub(super) struct NodeDrain {
     pub(super) naming_node: BTreeSet<Text>,
     /// Whether their pods may stay, because they restart with the node or the user has accepted that.
     pub(super) may_leave_pods: bool,
+    pub(super) cleared: Cleared,
     /// Pods that arrived after the drain began and are left alone, each with the reason and whether its
     /// arrival is expected.
     late_arrivals: BTreeMap<PodKey, (String, bool)>,
@@ -100,6 +102,7 @@ impl NodeDrain {
             node,
             options,
             only: None,
+            cleared: Cleared::default(),
             pods: BTreeMap::new(),
             is_listed: false,
             names: BTreeSet::new(),
@@ -156,7 +159,8 @@ impl NodeDrain {
         let class = if self.skipped.contains(&row.key) && row.deleting.is_none() {
             skipped_class()
         } else {
-            classify(row, &self.options, daemonset_exists(row, daemonsets), wall())
+            self.cleared
+                .reclassify(row, classify(row, &self.options, daemonset_exists(row, daemonsets), wall()))
         };
         if let Some(entry) = self.pods.get_mut(&row.key) {
             if row.deleting.is_some()

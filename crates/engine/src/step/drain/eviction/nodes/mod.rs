@@ -124,6 +124,12 @@ impl<'a> Drain<'a> {
         }
     }
 
+    /// Limits the pods that may leave their volumes.
+    pub(super) fn with_cleared(mut self, cleared: &crate::step::drain::local_data::Cleared) -> Self {
+        self.drains.iter_mut().for_each(|drain| drain.cleared = cleared.clone());
+        self
+    }
+
     /// Runs the drain until it finishes, fails or is cancelled.
     pub(super) async fn run(mut self, surges: Option<Surges<'a>>) -> StepResult {
         let mut in_flight = PendingEvictions::new();

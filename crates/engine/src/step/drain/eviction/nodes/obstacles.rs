@@ -18,7 +18,9 @@ impl Drain<'_> {
     /// drain step retries such pods and reports them.
     ///
     /// `homeless` are the applications whose last pod has left for a place that has not come.
-    pub(super) async fn conclude(&mut self, outcome: Outcome, homeless: Vec<Harm>) -> StepResult {
+    pub(super) async fn conclude(&mut self, outcome: Outcome, mut homeless: Vec<Harm>) -> StepResult {
+        let evicted = self.drains.iter().flat_map(|drain| &drain.removed).map(|pod| &pod.row).collect();
+        Box::pin(crate::step::drain::local_data::drop_accepted(self.ctx, &mut homeless, evicted)).await;
         let result = self.report_obstacles(outcome).await;
         let Some(first) = homeless.first() else { return result };
         for harm in &homeless {

@@ -1,0 +1,173 @@
+//! Reads the annotation that accepts findings, from workloads and Namespaces.
+
+use super::hazards::concurrently;
+use crate::kube::Cluster;
+use crate::kube::client::request::{ApiRequest, path};
+use crate::kube::client::shapes::KubeObject;
+use crate::{Error, Result};
+use futures::FutureExt as _;
+use pitstop_domain::base::text::{abbreviate, sanitize};
+use pitstop_domain::cluster::workload::apps::Application;
+use pitstop_domain::forecast::wave::Wave;
+use pitstop_domain::health::acceptance::{ACCEPT, Annotations};
+use pitstop_domain::{FailureKind, PodRow, Text, WebhookBackends};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Above this many objects of one kind, all of that kind are listed.
+const MAX_SINGLE_READS: usize = 32;
+const MAX_NAMED: usize = 3;
+
+/// The kinds that are read, with their API path and resource. A ReplicaSet keeps the annotations that its
+/// Deployment once had, so it counts only without one. A Job comes before the CronJob that it leads to.
+const KINDS: [(&str, &[&str], &str); 7] = [
+    ("Namespace", &["api", "v1"], "namespaces"),
+    ("Deployment", &["apis", "apps", "v1"], "deployments"),
+    ("StatefulSet", &["apis", "apps", "v1"], "statefulsets"),
+    ("ReplicaSet", &["apis", "apps", "v1"], "replicasets"),
+    ("ReplicationController", &["api", "v1"], "replicationcontrollers"),
+    ("Job", &["apis", "batch", "v1"], "jobs"),
+    ("CronJob", &["apis", "batch", "v1"], "cronjobs"),
+];
+
+#[derive(Default, Deserialize)]
+struct Accepting {
+    #[serde(rename = "pitstop.dev/accept")]
+    accept: Option<String>,
+}
+
+type Object = KubeObject<IgnoredAny, IgnoredAny, Accepting>;
+/// The namespace, which is empty for a Namespace, and the name.
+type Key = (Text, Text);
+/// The objects of one kind to read, each with the applications that it answers for.
+type Wanted = BTreeMap<Key, Vec<Application>>;
+
+impl Cluster {
+    /// Reads what the workloads and Namespaces of `pods` accept. What cannot be read accepts nothing.
+    pub async fn read_acceptances(&self, pods: &[&PodRow]) -> Result<Annotations> {
+        let mut annotations = Annotations::default();
+        let mut wanted: BTreeMap<Text, Wanted> = BTreeMap::new();
+        for pod in pods {
+            let app = Application::owning(pod);
+            if let Some(value) = &pod.accepts {
+                annotations.add_workload(&app, value);
+            }
+            wanted
+                .entry("Namespace".into())
+                .or_default()
+                .entry((Text::new(), app.namespace.clone()))
+                .or_default();
+
+            // A custom kind may have the name of a built-in one.
+            if pod.owner.as_ref().is_some_and(|owner| owner.is_builtin()) {
+                let key = (app.namespace.clone(), app.name.clone());
+                wanted.entry(app.kind.clone()).or_default().insert(key, vec![app]);
+            }
+        }
+
+        for (kind, api, resource) in KINDS {
+            let Some(keys) = wanted.remove(kind) else { continue };
+            let (objects, unread) = self.read_metadata(api, resource, &keys).await?;
+            if let Some((_, error)) = unread.first() {
+                let names = abbreviate(unread.iter().map(|(name, _)| name), MAX_NAMED);
+                let why =
+                    if error.kind == FailureKind::Forbidden { "no RBAC permission" } else { &error.message };
+                let note =
+                    format!("{ACCEPT} on {kind} {names} could not be read ({why}), and accepts nothing");
+                annotations.notes.insert(note);
+            }
+
+            for KubeObject { metadata, .. } in objects {
+                let key = (metadata.namespace, metadata.name);
+                let Some(apps) = keys.get(&key) else { continue };
+                match &metadata.annotations.accept {
+                    Some(value) if kind == "Namespace" => annotations.add_namespace(&key.1, value),
+                    Some(value) => apps.iter().for_each(|app| annotations.add_workload(app, value)),
+                    None => {}
+                }
+                if let Some(parent) = metadata.owner_references.iter().find(|owner| owner.kind == "CronJob") {
+                    let cron_jobs = wanted.entry("CronJob".into()).or_default();
+                    cron_jobs.entry((key.0, parent.name.clone())).or_default().extend_from_slice(apps);
+                }
+            }
+        }
+
+        self.protect_essential(&mut annotations, pods).await?;
+        Ok(annotations)
+    }
+
+    /// Returns the objects that exist, and the names of those that could not be read.
+    async fn read_metadata(
+        &self,
+        api: &[&str],
+        resource: &str,
+        keys: &Wanted,
+    ) -> Result<(Vec<Object>, Vec<(String, Error)>)> {
+        let mut results = Vec::new();
+        if keys.len() > MAX_SINGLE_READS {
+            let request = ApiRequest::list("list annotations", path(&[api, &[resource]].concat()));
+            let relevant = |object: Object| {
+                let key = (object.metadata.namespace.clone(), object.metadata.name.clone());
+                keys.contains_key(&key).then_some(object)
+            };
+            match self.fetch_reduced(&request.metadata_list(), relevant).await {
+                Ok(objects) => return Ok((objects, Vec::new())),
+                // The user may be allowed to read each of them.
+                Err(error) if error.kind == FailureKind::Forbidden => {}
+                Err(error) => return Err(error),
+            }
+        }
+
+        let read = |(namespace, name): &Key| {
+            let scope: &[&str] = if namespace.is_empty() { &[] } else { &["namespaces", namespace] };
+            let url = path(&[api, scope, &[resource, name]].concat());
+            let request = ApiRequest::get("read the annotations of", name, url).metadata_only();
+            async move { self.fetch::<Object>(&request).await }.boxed()
+        };
+        let mut unread = Vec::new();
+        for (result, (namespace, name)) in
+            concurrently(keys.keys().map(read).collect()).await.into_iter().zip(keys.keys())
+        {
+            match result {
+                Ok(object) => results.push(object),
+                Err(error) if error.kind == FailureKind::NotFound => {}
+                Err(error) if error.kind.is_transient() => return Err(error),
+                Err(error) if namespace.is_empty() => unread.push((name.to_string(), error)),
+                Err(error) => unread.push((format!("{namespace}/{name}"), error)),
+            }
+        }
+        Ok((results, unread))
+    }
+
+    /// An owner can answer for the outage of its own application, but not for that of other namespaces.
+    async fn protect_essential(&self, annotations: &mut Annotations, pods: &[&PodRow]) -> Result<()> {
+        let listed: Vec<(Application, &PodRow)> =
+            pods.iter().map(|pod| (Application::owning(pod), *pod)).collect();
+        let listed: Vec<_> = listed.into_iter().filter(|(app, _)| annotations.lists_outage_of(app)).collect();
+        if listed.is_empty() {
+            return Ok(());
+        }
+
+        let admission = match self.fetch_admission().await {
+            Err(error) if error.kind.is_transient() => return Err(error),
+            result => result.ok(),
+        };
+        let mut seen = BTreeSet::new();
+        for (app, pod) in listed.iter().filter(|(app, _)| seen.insert(app.clone())) {
+            if Wave::of(pod, &WebhookBackends::default()) == Wave::Last {
+                annotations.protect(app, "is cluster DNS");
+                continue;
+            }
+            let Some(admission) = &admission else {
+                annotations.protect(app, "may serve a webhook (webhooks could not be read)");
+                continue;
+            };
+            let mut served = admission.required.iter().filter(|webhook| webhook.is_served_by(pod));
+            if let Some(webhook) = served.find(|webhook| webhook.may_cover_other_namespaces()) {
+                annotations.protect(app, &format!("serves the webhook {}", sanitize(&webhook.name)));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,205 @@
+//! Finds what a pod leaves behind on its node, for drains and for remedies.
+
+use super::{Expectation, Forecast, ForecastInput, NodeForecast, PodWarning, WarningKind, verdict};
+use crate::base::text::join;
+use crate::cluster::local_volume::LocalVolume;
+use crate::cluster::pod::PodRow;
+use crate::cluster::scheduling::needs_existing_node;
+use crate::cluster::workload::apps::Application;
+use crate::forecast::last_pod::{Harm, HarmKind, is_single};
+use crate::forecast::placement::SchedulingModel;
+use crate::forecast::pod_class::PodClass;
+use crate::health::acceptance::{ACCEPT, Acceptances};
+use crate::health::drain_findings::AppFinding;
+use crate::health::gate::GateId;
+use std::collections::BTreeSet;
+
+/// The volumes of one pod that are worth a finding or a warning.
+#[derive(Debug, Default)]
+pub struct LeftBehind {
+    pub empty_dir: Option<Harm>,
+    pub host_data: Option<Harm>,
+    /// The host directories of one of several copies. Each has always had its own, so they need no consent.
+    of_copy: Vec<LocalVolume>,
+}
+
+impl LeftBehind {
+    /// `gets_new_node` is whether an autoscaler is assumed to add a node for the pod.
+    pub(crate) fn find<'a>(
+        input: &'a ForecastInput<'a>,
+        space: &SchedulingModel<'a>,
+        row: &'a PodRow,
+        gets_new_node: bool,
+    ) -> Self {
+        let mut on_host = row.host_volumes(space.bound_volumes(row));
+        if !on_host.is_empty() {
+            let has_other_node = gets_new_node || space.has_other_node(input.inspection.successor(row));
+            if !has_other_node || input.inspection.names_node(&row.key) {
+                on_host.clear();
+            }
+        }
+        Self::new(row, on_host, input.cluster.pods().of_workload(row))
+    }
+
+    /// Like [`Self::find`], for a user who can see neither nodes nor PersistentVolumes.
+    pub(crate) fn from_pod<'a>(row: &PodRow, neighbors: impl Iterator<Item = &'a PodRow>) -> Self {
+        let is_pinned = needs_existing_node(row, std::iter::empty());
+        Self::new(row, if is_pinned { Vec::new() } else { row.host_volumes([]) }, neighbors)
+    }
+
+    /// `on_host` are the pod's host directories, if another node could run it.
+    fn new<'a>(row: &PodRow, on_host: Vec<LocalVolume>, neighbors: impl Iterator<Item = &'a PodRow>) -> Self {
+        let mut left = Self::default();
+        // What such a pod had is lost already, whatever the run does.
+        if !row.is_active() {
+            return left;
+        }
+
+        let erased: Vec<LocalVolume> = row.erased_volumes().cloned().collect();
+        left.empty_dir = (!erased.is_empty()).then(|| erasure(row, erased));
+
+        let is_node_bound = row.operator().is_some_and(|operator| operator.is_node_bound);
+        let is_replaced = row.owner.is_some() && !row.runs_once();
+        if on_host.is_empty() || is_node_bound || !is_replaced {
+            return left;
+        }
+
+        let is_interchangeable = matches!(row.owner_kind(), "ReplicaSet" | "ReplicationController" | "Job");
+        if is_interchangeable && !is_single(row, neighbors) {
+            left.of_copy = on_host;
+        } else {
+            left.host_data = Some(separation(row, on_host));
+        }
+        left
+    }
+
+    pub fn findings(&self) -> impl Iterator<Item = AppFinding<'_>> {
+        let erased = self.empty_dir.iter().map(|harm| AppFinding::new(&GateId::EmptyDir, harm));
+        erased.chain(self.host_data.iter().map(|harm| AppFinding::new(&GateId::HostData, harm)))
+    }
+
+    pub(crate) fn warnings(&self) -> Vec<PodWarning> {
+        let mut warnings = Vec::new();
+        if let Some(harm) = &self.empty_dir {
+            // The same text for all unknown volumes lets their pods share a line.
+            let text = if harm.has_data() {
+                format!("local data will be lost: emptyDir {}", harm.describe_paths())
+            } else {
+                "its emptyDir files will be lost".to_owned()
+            };
+            warnings.push(WarningKind::EmptyDir.with(text));
+        }
+
+        let on_host = self.host_data.as_ref().map_or(&self.of_copy[..], Harm::volumes);
+        if !on_host.is_empty() {
+            let paths = join(on_host, ", ");
+            let text = format!("hostPath data in {paths} stays on this node and is unavailable elsewhere");
+            warnings.push(WarningKind::HostPath.with(text));
+        }
+        warnings
+    }
+}
+
+fn erasure(row: &PodRow, volumes: Vec<LocalVolume>) -> Harm {
+    let mut harm = harm_to(row, volumes);
+    let paths = harm.describe_paths();
+    if harm.has_data() {
+        "would lose its data".clone_into(&mut harm.effect);
+        harm.cause = format!("it keeps that in the emptyDir {paths}");
+        "move that data to a persistent volume".clone_into(&mut harm.advice);
+    } else {
+        "would lose its emptyDir files".clone_into(&mut harm.effect);
+        harm.cause = format!("the content of {paths} is unknown");
+        harm.advice =
+            format!("if they can be lost, annotate the workload with {ACCEPT}={}", GateId::EmptyDir);
+    }
+    harm
+}
+
+fn separation(row: &PodRow, volumes: Vec<LocalVolume>) -> Harm {
+    let mut harm = harm_to(row, volumes);
+    "would start on another node without its data".clone_into(&mut harm.effect);
+    harm.cause = format!("it writes to the hostPath {}", harm.describe_paths());
+    harm.advice = if harm.has_data() {
+        "move that data, or pin the workload to its node with a node selector".to_owned()
+    } else {
+        format!("pin the workload to its node or, if it can start empty, annotate it with {ACCEPT}=host-data")
+    };
+    harm
+}
+
+/// Returns a harm without its texts.
+fn harm_to(row: &PodRow, volumes: Vec<LocalVolume>) -> Harm {
+    Harm {
+        app: Application::owning(row),
+        effect: String::new(),
+        cause: String::new(),
+        advice: String::new(),
+        kind: HarmKind::Volumes(volumes),
+    }
+}
+
+/// Returns why a drain refuses a pod with this `emptydir` finding. All unknown volumes share one reason.
+fn refusal(finding: &AppFinding<'_>) -> String {
+    let AppFinding { id, harm } = finding;
+    if harm.has_data() {
+        format!(
+            "{} has local data in emptyDir {} (use --delete-emptydir-data or --accept {id}=\"REASON\" to erase it)",
+            harm.app.path(),
+            harm.describe_paths()
+        )
+    } else {
+        format!(
+            "may have local data in emptyDir (use --delete-emptydir-data or --accept {}=\"REASON\" to evict, or \
+             annotate the workload or its Namespace with {ACCEPT}={})",
+            GateId::EmptyDir.for_namespace("NAMESPACE"),
+            GateId::EmptyDir
+        )
+    }
+}
+
+impl Forecast {
+    /// Returns the findings for the volumes that the pod leaves behind, whether they are accepted or not.
+    pub fn data_findings(&self) -> impl Iterator<Item = AppFinding<'_>> {
+        let erased = self.empty_dir.iter().map(|harm| AppFinding::new(&GateId::EmptyDir, harm));
+        erased.chain(self.host_data.iter().map(|harm| AppFinding::new(&GateId::HostData, harm)))
+    }
+
+    /// Like [`Self::data_findings`], with the outage for which the drain would or might keep the pod.
+    pub fn possible_findings(&self) -> impl Iterator<Item = AppFinding<'_>> {
+        let outage = self.last_pod.as_ref().and_then(|last| last.harm.as_ref());
+        self.data_findings().chain(outage.map(|harm| AppFinding::new(&GateId::LastReplica, harm)))
+    }
+
+    /// Returns why the pod's `emptyDir` volumes keep a drain from starting.
+    pub fn empty_dir_refusal(&self, accepted: &Acceptances<'_>) -> Option<String> {
+        let finding = AppFinding::new(&GateId::EmptyDir, self.empty_dir.as_ref()?);
+        (!accepted.covers(&finding)).then(|| refusal(&finding))
+    }
+}
+
+impl NodeForecast {
+    /// Lets the last pods leave whose outage is accepted, and refuses the pods whose `emptyDir` is not.
+    pub fn apply(&mut self, accepted: &Acceptances<'_>) {
+        self.release_last_pods(accepted);
+        self.refuse(|pod| pod.empty_dir_refusal(accepted));
+    }
+
+    /// Refuses the pods for which `reason` returns one. What their eviction would cause stays in the forecast.
+    pub fn refuse(&mut self, reason: impl Fn(&Forecast) -> Option<String>) {
+        let mut has_changed = false;
+        for pod in &mut self.pods {
+            let Some(reason) = reason(pod) else { continue };
+            let mut reasons = vec![reason];
+            if let PodClass::Refuse(others) = &pod.class {
+                reasons.extend_from_slice(others);
+            }
+            pod.expectation = Expectation::Blocked { budget: None, why: reasons.join("; "), helps: None };
+            pod.class = PodClass::Refuse(reasons);
+            has_changed = true;
+        }
+        if has_changed {
+            self.verdict = verdict::verdict_of(&self.pods, BTreeSet::new());
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! What the annotation `pitstop.dev/accept` accepts, on a workload, on its pods or on its Namespace.
+
+use super::Source;
+use crate::base::ids::Text;
+use crate::base::text::sanitize;
+use crate::cluster::workload::apps::Application;
+use crate::forecast::last_pod::{Harm, HarmKind};
+use crate::health::gate::GateId;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub const ACCEPT: &str = "pitstop.dev/accept";
+
+/// The findings that the annotation can list.
+const LISTABLE: [GateId; 3] = [GateId::EmptyDir, GateId::HostData, GateId::LastReplica];
+/// The most characters of an invalid entry that a note quotes.
+const MAX_QUOTED: usize = 40;
+
+/// The annotations that were read for the applications of a forecast.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Annotations {
+    namespaces: BTreeMap<Text, BTreeSet<GateId>>,
+    #[serde(with = "pairs")]
+    workloads: BTreeMap<Application, BTreeSet<GateId>>,
+    /// The applications that other namespaces cannot do without, or may not.
+    essential: BTreeSet<Application>,
+    /// One sentence for each annotation that accepts less than its author may expect.
+    pub notes: BTreeSet<String>,
+}
+
+impl Annotations {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Records the annotation `value` of a Namespace.
+    pub fn add_namespace(&mut self, namespace: &str, value: &str) {
+        let listed = self.parse(value, &format!("Namespace {namespace}"));
+        self.namespaces.entry(namespace.into()).or_default().extend(listed);
+    }
+
+    /// Records the annotation `value` of a workload, or of one of its pods.
+    pub fn add_workload(&mut self, app: &Application, value: &str) {
+        let listed = self.parse(value, &app.to_string());
+        self.workloads.entry(app.clone()).or_default().extend(listed);
+    }
+
+    /// Returns whether an annotation lists `last-replica` for `app`.
+    pub fn lists_outage_of(&self, app: &Application) -> bool {
+        self.on_workload(&GateId::LastReplica, app) || self.on_namespace(&GateId::LastReplica, app)
+    }
+
+    /// Keeps every annotation from releasing the last pod of `app`. `why` completes a sentence about it.
+    pub fn protect(&mut self, app: &Application, why: &str) {
+        self.essential.insert(app.clone());
+        self.notes.insert(format!("{ACCEPT} does not accept an outage of {}, which {why}", app.path()));
+    }
+
+    /// Returns the annotation that accepts `harm` as the finding `check`.
+    pub(super) fn source_for(&self, check: &GateId, harm: &Harm) -> Option<Source> {
+        let app = &harm.app;
+        let may_accept = match harm.kind {
+            HarmKind::Outage => false,
+            HarmKind::LackOfRoom => !self.essential.contains(app),
+            HarmKind::Volumes(_) => true,
+        };
+
+        if may_accept && self.on_workload(check, app) {
+            Some(Source::Workload(app.clone()))
+        } else if may_accept && !harm.has_data() && self.on_namespace(check, app) {
+            Some(Source::Namespace(app.namespace.clone()))
+        } else {
+            None
+        }
+    }
+
+    fn on_workload(&self, check: &GateId, app: &Application) -> bool {
+        self.workloads.get(app).is_some_and(|listed| listed.contains(check))
+    }
+
+    fn on_namespace(&self, check: &GateId, app: &Application) -> bool {
+        self.namespaces.get(&app.namespace).is_some_and(|listed| listed.contains(check))
+    }
+
+    /// Returns the listed findings. One invalid entry voids the whole list, because it may have been meant to
+    /// limit the others.
+    fn parse(&mut self, value: &str, object: &str) -> BTreeSet<GateId> {
+        let mut listed = BTreeSet::new();
+        for entry in value.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
+            let Some(check) = LISTABLE.into_iter().find(|check| *check == entry) else {
+                let entry: String = sanitize(entry).chars().take(MAX_QUOTED).collect();
+                let valid = GateId::join(&LISTABLE);
+                self.notes.insert(format!(
+                    "{ACCEPT} on {object} accepts nothing, because {entry:?} is not one of {valid}"
+                ));
+                return BTreeSet::new();
+            };
+            listed.insert(check);
+        }
+        listed
+    }
+}
+
+/// JSON has only strings as keys, so the map is stored as a list.
+mod pairs {
+    use super::{Application, BTreeMap, BTreeSet, GateId};
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    type Map = BTreeMap<Application, BTreeSet<GateId>>;
+
+    pub(super) fn serialize<S: Serializer>(map: &Map, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(map)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Map, D::Error> {
+        Ok(Vec::<(Application, BTreeSet<GateId>)>::deserialize(deserializer)?.into_iter().collect())
+    }
+}

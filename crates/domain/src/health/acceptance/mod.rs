@@ -1,0 +1,119 @@
+//! Decides whether the harm to one application is accepted, and by what.
+
+mod annotations;
+
+pub use annotations::{ACCEPT, Annotations};
+
+use super::drain_findings::AppFinding;
+use super::gate::GateId;
+use crate::base::ids::Text;
+use crate::base::text::{join, prefixed};
+use crate::cluster::workload::apps::Application;
+use crate::forecast::last_pod::Harm;
+use crate::forecast::options::DrainOptions;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// Where an acceptance comes from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Source {
+    /// `--accept` with this name, or the same answer at a prompt.
+    Flag(GateId),
+    #[serde(rename = "delete_emptydir_data")]
+    DeleteEmptyDirData,
+    /// The annotation on this workload or its pods.
+    Workload(Application),
+    /// The annotation on this Namespace.
+    Namespace(Text),
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Flag(name) => write!(f, "--accept {name}"),
+            Self::DeleteEmptyDirData => f.write_str("--delete-emptydir-data"),
+            Self::Workload(app) => write!(f, "{ACCEPT} on {app}"),
+            Self::Namespace(namespace) => write!(f, "{ACCEPT} on Namespace {namespace}"),
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Acceptance {
+    pub source: Source,
+    /// The user's reason, or else a description of the source.
+    pub reason: String,
+}
+
+/// Everything that can accept a finding for one application.
+#[derive(Debug, Clone)]
+pub struct Acceptances<'a> {
+    /// The user's reasons, by the name of the finding.
+    reasons: BTreeMap<String, String>,
+    delete_emptydir_data: bool,
+    annotations: &'a Annotations,
+}
+
+impl<'a> Acceptances<'a> {
+    pub fn new(
+        reasons: &BTreeMap<String, String>,
+        options: &DrainOptions,
+        annotations: &'a Annotations,
+    ) -> Self {
+        Self { reasons: reasons.clone(), delete_emptydir_data: options.delete_emptydir_data, annotations }
+    }
+
+    /// Returns the acceptance of `finding`. What the user has given for this run comes first.
+    pub fn of(&self, finding: &AppFinding<'_>) -> Option<Acceptance> {
+        for name in finding.accepting_names() {
+            if let Some(reason) = self.reasons.get(name.as_str()) {
+                return Some(Acceptance { source: Source::Flag(name), reason: reason.clone() });
+            }
+        }
+
+        let check = finding.id.general();
+        let source = if check == GateId::EmptyDir && self.delete_emptydir_data {
+            Source::DeleteEmptyDirData
+        } else {
+            self.annotations.source_for(&check, finding.harm)?
+        };
+        Some(Acceptance { reason: source.to_string(), source })
+    }
+
+    pub fn covers(&self, finding: &AppFinding<'_>) -> bool {
+        self.of(finding).is_some()
+    }
+}
+
+/// The volumes that an application loses to a run, and what accepts that.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataLoss {
+    /// `emptydir` or `host-data`, for that application.
+    pub finding: GateId,
+    pub harm: Harm,
+    pub accepted_by: Option<Source>,
+}
+
+impl_display!(
+    DataLoss,
+    |loss| "{} {}{}",
+    loss.finding,
+    join(loss.harm.volumes(), ", "),
+    prefixed(", accepted by ", loss.accepted_by.as_ref())
+);
+
+impl DataLoss {
+    pub fn new(finding: &AppFinding<'_>, acceptances: &Acceptances<'_>) -> Self {
+        let accepted_by = acceptances.of(finding).map(|acceptance| acceptance.source);
+        Self { finding: finding.id.clone(), harm: finding.harm.clone(), accepted_by }
+    }
+
+    pub fn as_finding(&self) -> AppFinding<'_> {
+        AppFinding { id: self.finding.clone(), harm: &self.harm }
+    }
+}
+
+#[cfg(test)]
+mod tests;

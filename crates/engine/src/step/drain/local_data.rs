@@ -1,0 +1,145 @@
+//! Lets pods leave their local volumes only with consent, and records which of them did.
+//!
+//! The forecast step has asked already. But pods and annotations can change during a wait or before a resume, so
+//! each attempt of a drain checks again before its first eviction.
+
+use super::predict::judge_findings;
+use crate::check::forecast::{Depth, fetch_optional, forecast_inspecting};
+use crate::context::StepContext;
+use futures::future::try_join_all;
+use pitstop_backend::clock::now;
+use pitstop_domain::cluster::workload::apps::Application;
+use pitstop_domain::forecast::last_pod::Harm;
+use pitstop_domain::health::acceptance::DataLoss;
+use pitstop_domain::health::drain_findings::{AppFinding, app_findings};
+use pitstop_domain::{DrainOptions, Failure, GateId, NodeName, PodClass, PodRow, RunChange, Text, Verdict};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The pods that may leave their volumes. The default allows all, for a remedy that has its own consent.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Cleared {
+    /// The UIDs of the pods that were checked.
+    checked: Option<BTreeSet<Text>>,
+    may_erase: bool,
+    may_leave_host: bool,
+}
+
+impl Cleared {
+    /// Refuses a pod with local volumes that has arrived after the check.
+    pub(crate) fn reclassify(&self, row: &PodRow, class: PodClass) -> PodClass {
+        if class != PodClass::Evict || self.checked.as_ref().is_none_or(|pods| pods.contains(&row.key.uid)) {
+            return class;
+        }
+
+        let erases = !self.may_erase && row.erased_volumes().next().is_some();
+        let is_node_bound = row.operator().is_some_and(|operator| operator.is_node_bound);
+        let leaves_host = !self.may_leave_host && !is_node_bound && !row.host_volumes([]).is_empty();
+        if erases || leaves_host {
+            return PodClass::Refuse(vec![
+                "may have local data that the plan did not show (retry)".to_owned(),
+            ]);
+        }
+        class
+    }
+}
+
+/// Fails unless every loss of a volume on `nodes` is accepted.
+pub(crate) async fn clear(ctx: &StepContext, nodes: &[NodeName]) -> Result<Cleared, Failure> {
+    let cluster = ctx.cluster();
+    let options = ctx.shared.plan.drain.without_waits();
+    let list = || try_join_all(nodes.iter().map(|node| cluster.list_pods_on_node(node)));
+    let pods: Vec<PodRow> = ctx.retry("reading the volumes of the pods", list).await?.concat();
+
+    let has_claims = pods.iter().any(|pod| !pod.claims.is_empty());
+    // The forecast step has reported a missing permission.
+    let list = || async { fetch_optional(has_claims, cluster.list_volumes(), "", &mut Vec::new()).await };
+    let mut volumes = ctx.retry("reading the PersistentVolumes", list).await?.unwrap_or_default();
+    volumes.retain(|volume| volume.host_path.is_some() && volume.pinned_host().is_none());
+
+    let mut checked: BTreeSet<Text> = pods.iter().map(|pod| pod.key.uid.clone()).collect();
+    if pods.iter().any(|pod| pod.needs_eviction() && pod.is_active() && pod.has_local_volumes(&volumes)) {
+        checked = Box::pin(judge(ctx, nodes)).await?;
+    }
+
+    let is_accepted = |finding| ctx.shared.accepted.contains(finding, ctx.step.kind);
+    Ok(Cleared {
+        checked: Some(checked),
+        may_erase: options.delete_emptydir_data || is_accepted(&GateId::EmptyDir),
+        may_leave_host: is_accepted(&GateId::HostData),
+    })
+}
+
+/// Judges the volumes by a fresh forecast, and returns the UIDs of its pods.
+async fn judge(ctx: &StepContext, nodes: &[NodeName]) -> Result<BTreeSet<Text>, Failure> {
+    let options = DrainOptions { surge: false, ..ctx.shared.plan.drain.without_waits() };
+    let waves = [nodes.to_vec()];
+    let depth = Depth { inspected: nodes, next: None, drain: None };
+    let read = || Box::pin(forecast_inspecting(ctx.cluster(), &waves, depth, &options));
+    let mut forecast = ctx.retry("reading the volumes of the pods", read).await?;
+
+    let excused = ctx.checkpoint().excused;
+    for node in &mut forecast.nodes {
+        node.pods.retain(|pod| !excused.contains(&pod.pod));
+    }
+    let accepted = forecast.grant(&ctx.shared.accepted, &options);
+    let mut open = app_findings(&forecast.nodes);
+    open.retain(|finding| !finding.harm.volumes().is_empty() && !accepted.covers(finding));
+    if let Some(failure) = judge_findings(ctx, open, &BTreeSet::new()).await {
+        return Err(failure);
+    }
+
+    let mut losses: BTreeMap<Text, Vec<DataLoss>> = BTreeMap::new();
+    for pod in forecast.pods() {
+        for finding in pod.data_findings() {
+            losses.entry(pod.pod.uid.clone()).or_default().push(DataLoss::new(&finding, &accepted));
+        }
+    }
+    expect(ctx, losses)?;
+    Ok(forecast.pods().map(|pod| pod.pod.uid.clone()).collect())
+}
+
+/// Removes the applications whose annotation accepts an outage for a lack of room. `evicted` are their pods.
+pub(crate) async fn drop_accepted(ctx: &StepContext, homeless: &mut Vec<Harm>, mut evicted: Vec<&PodRow>) {
+    evicted.retain(|pod| homeless.iter().any(|harm| harm.app == Application::owning(pod)));
+    // What cannot be read accepts nothing.
+    let annotations = ctx.cluster().read_acceptances(&evicted).await.unwrap_or_default();
+    let accepted = ctx.shared.accepted.acceptances(&ctx.shared.plan.drain, &annotations);
+    for harm in std::mem::take(homeless) {
+        let finding = AppFinding::new(&GateId::LastReplica, &harm);
+        match accepted.of(&finding) {
+            Some(it) => {
+                ctx.emit_gate(finding.id.gate(Verdict::Accepted(it.reason), harm.to_string(), now())).await
+            }
+            None => homeless.push(harm),
+        }
+    }
+}
+
+/// Journals what the pods with these UIDs are about to lose, and what has accepted that.
+pub(crate) fn expect(ctx: &StepContext, losses: BTreeMap<Text, Vec<DataLoss>>) -> Result<(), Failure> {
+    let known = ctx.checkpoint().data_losses;
+    if losses.iter().all(|(pod, losses)| known.get(pod) == Some(losses)) {
+        return Ok(());
+    }
+    ctx.save(|checkpoint| checkpoint.data_losses.extend(losses))
+}
+
+/// Adds the losses of the pods that have left to the run's result.
+pub(crate) async fn report_moved(ctx: &StepContext) {
+    let checkpoint = ctx.checkpoint();
+    let has_moved = |uid: &Text| checkpoint.moved.values().any(|moved| moved.contains(uid.as_str()));
+    let lost = checkpoint.data_losses.iter().filter(|(uid, _)| has_moved(uid));
+    report(ctx, lost.flat_map(|(_, losses)| losses.clone()).collect()).await;
+}
+
+/// Adds all expected losses to the run's result, for a remedy that has Kubernetes remove the pods.
+pub(crate) async fn report_all(ctx: &StepContext) {
+    report(ctx, ctx.checkpoint().data_losses.into_values().flatten().collect()).await;
+}
+
+async fn report(ctx: &StepContext, mut losses: Vec<DataLoss>) {
+    ctx.shared.events.with_view(|view| losses.retain(|loss| !view.lost_data.contains(loss)));
+    if !losses.is_empty() {
+        ctx.shared.events.emit(RunChange::DataLost { step: ctx.index, losses }).await;
+    }
+}
