@@ -4,10 +4,12 @@
 //! follows its rulings. A pod that `--surge` protects never gets here.
 
 use crate::base::ids::NodeName;
+use crate::base::time::Stamp;
 use crate::cluster::local_volume::LocalVolume;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::cluster::workload::apps::Application;
+use crate::cluster::workload::replica::Replica;
 use crate::forecast::options::DrainOptions;
 use serde::{Deserialize, Serialize};
 
@@ -51,10 +53,21 @@ pub fn is_left_to_budget<'a, I: Iterator<Item = &'a PodRow>>(
     neighbors: impl Fn() -> I,
     cluster: &ClusterState,
     options: &DrainOptions,
+    now: Stamp,
     is_drained: impl Fn(&NodeName) -> bool,
 ) -> bool {
     cluster.budgets_covering(pod).any(|budget| {
-        let serves = |other: &&PodRow| other.ready && other.is_active() && budget.covers(other);
+        // A PDB counts a pod that keeps crashing whenever that is Ready, and then lets a healthy one go.
+        let is_miscounted = |other: &PodRow| {
+            (other.ready || budget.allowed > 0)
+                && Replica::of(other, now) == Replica::Flapping
+                && budget.covers(other)
+        };
+        if pod.is_spare(now) && neighbors().any(is_miscounted) {
+            return false;
+        }
+
+        let serves = |other: &&PodRow| other.is_spare(now) && budget.covers(other);
         let mut strangers = neighbors().filter(serves).filter(|other| !is_replica_of(other, pod)).peekable();
         if strangers.peek().is_none() {
             // The PDB refuses the eviction of the last pod.
@@ -301,6 +314,7 @@ mod tests {
                 || pods.iter(),
                 &cluster,
                 &options,
+                Stamp(0),
                 |node| node.as_str() == "worker-1",
             );
             assert_eq!(is_left, expected, "{index}");

@@ -6,6 +6,7 @@ use super::drain::persistent_claims;
 use super::options::DrainOptions;
 use super::size::extra_pods;
 use crate::base::ids::NodeName;
+use crate::base::time::Stamp;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::cluster::workload::apps::Application;
@@ -85,6 +86,7 @@ impl Surge {
 #[derive(Debug, Clone, Copy)]
 pub struct Neighbor<'a> {
     pub row: &'a PodRow,
+    /// Whether it is Ready, and not only between two crashes.
     pub is_ready: bool,
     /// Whether it is on a node that is being drained.
     pub is_leaving: bool,
@@ -238,17 +240,14 @@ pub fn candidates<'a>(
     cluster: &'a ClusterState,
     nodes: &[NodeName],
     options: &DrainOptions,
+    now: Stamp,
 ) -> Vec<&'a PodRow> {
     let drained: BTreeSet<&NodeName> = nodes.iter().collect();
     let mut owners = BTreeSet::new();
     let mut found = Vec::new();
     for pod in nodes.iter().flat_map(|node| cluster.pods().on_node(node)) {
         let Some(owner) = &pod.owner else { continue };
-        if !pod.ready
-            || !pod.is_active()
-            || overlap_reason(pod, false).is_some()
-            || !owners.insert(&owner.uid)
-        {
+        if !pod.is_spare(now) || overlap_reason(pod, false).is_some() || !owners.insert(&owner.uid) {
             continue;
         }
 
@@ -256,7 +255,7 @@ pub fn candidates<'a>(
         let neighbors: Vec<Neighbor<'_>> = active
             .map(|row| {
                 let is_leaving = row.node.as_ref().is_some_and(|node| drained.contains(node));
-                Neighbor { row, is_ready: row.ready, is_leaving }
+                Neighbor { row, is_ready: row.is_spare(now), is_leaving }
             })
             .collect();
         let needs_now = Need::of(pod, false, &neighbors, cluster, options).is_some_and(|it| it.extra.is_ok());

@@ -2,6 +2,7 @@
 //! a roll, so the loss of that node would take them down.
 
 use crate::base::text::{abbreviate, join};
+use crate::base::time::Stamp;
 use crate::cluster::node::NodeRow;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
@@ -17,9 +18,10 @@ pub const MAX_NAMED: usize = 10;
 pub fn find_crowded<'a>(
     cluster: &'a ClusterState,
     apps: &BTreeSet<Application>,
+    now: Stamp,
 ) -> Vec<(Application, &'a PodRow)> {
     let mut crowded = Vec::new();
-    for (app, pods) in group_by_app(cluster.pods().all()) {
+    for (app, pods) in group_by_app(cluster.pods().all(), now) {
         let [first, _, ..] = pods.ready[..] else { continue };
         let is_on_one_node = pods.all().all(|pod| pod.node.is_none() || pod.node == first.node);
         if apps.contains(&app) && is_on_one_node && could_spread(cluster, &pods) {

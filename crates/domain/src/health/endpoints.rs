@@ -148,7 +148,12 @@ mod tests {
         let earlier = pods("a1 a2 b1 c1");
         let ready = earlier.iter().map(|pod| &pod.key.name).collect();
         let service = ServiceKey::parse("shop/web").unwrap();
-        let before = ServiceBefore::record(service, &ready, &group_by_app(&earlier), |app| app.name != "c");
+        let before = ServiceBefore::record(
+            service,
+            &ready,
+            &group_by_app(&earlier, crate::base::time::Stamp(0)),
+            |app| app.name != "c",
+        );
 
         let cases = [
             ("a1 a3 b1", false),
@@ -160,7 +165,8 @@ mod tests {
         for (names, is_worse) in cases {
             let now = pods(names);
             let ready = now.iter().map(|pod| &pod.key.name).collect();
-            let trend = before.trend(&ready, &group_by_app(&now), &BTreeMap::new());
+            let trend =
+                before.trend(&ready, &group_by_app(&now, crate::base::time::Stamp(0)), &BTreeMap::new());
             assert_eq!(matches!(trend, Trend::Worse(_)), is_worse, "{names}");
         }
     }

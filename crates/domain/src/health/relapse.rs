@@ -73,7 +73,7 @@ impl AppBefore {
     }
 
     fn is_broken(&self, pod: &PodRow, now: Stamp) -> bool {
-        pod.is_in_crash_loop(now) || has_failed(pod, self.usual_startup(), now)
+        pod.is_unstable(now) || has_failed(pod, self.usual_startup(), now)
     }
 
     /// Returns whether the pod has a template that the maintenance has not seen.
@@ -262,7 +262,7 @@ mod tests {
     ) -> Option<String> {
         let nodes = RunNodes { updated: ["u".into()].into(), unavailable: ["d".into()].into() };
         let states: Vec<Vec<PodRow>> = states.iter().map(|state| pods(state)).collect();
-        let mut groups = states.iter().map(|rows| group_by_app(rows).pop_first().unwrap());
+        let mut groups = states.iter().map(|rows| group_by_app(rows, Stamp(0)).pop_first().unwrap());
 
         let (app, first) = groups.next().unwrap();
         let (_, last) = groups.next_back().unwrap();

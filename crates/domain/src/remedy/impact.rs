@@ -7,7 +7,6 @@ use super::{BudgetFacts, Consent};
 use crate::base::text::{abbreviate, pluralize};
 use crate::cluster::operators::Operator;
 use crate::cluster::pod::PodRow;
-use crate::cluster::workload::member::Membership;
 use crate::forecast::drain::persistent_claims;
 use crate::health::gate::GateId;
 use std::collections::BTreeSet;
@@ -36,7 +35,7 @@ impl Copies {
         }
 
         let ready =
-            facts.reachable_pods().filter(|other| workload.owns(&other.row) && is_healthy(&other.row));
+            facts.reachable_pods().filter(|other| workload.owns(&other.row) && other.row.is_spare(facts.now));
         Some(Self { ready: ready.count(), desired: usize::try_from(workload.replicas?).ok()? })
     }
 
@@ -52,23 +51,20 @@ pub(super) fn is_stateless(pod: &PodRow) -> bool {
         && pod.rules.as_ref().is_none_or(|rules| rules.host_paths.is_empty())
 }
 
-fn is_healthy(pod: &PodRow) -> bool {
-    pod.ready && pod.deleting.is_none()
-}
-
 /// Whether removing the `removed` pods leaves one of the systems in `pods` without a healthy pod.
 pub(super) fn causes_downtime(
-    membership: &Membership,
+    facts: &BudgetFacts,
     pods: &[&PodRow],
     removed: impl Fn(&PodRow) -> bool,
 ) -> bool {
-    let healthy = || pods.iter().copied().filter(|pod| is_healthy(pod));
+    let healthy = || pods.iter().copied().filter(|pod| pod.is_spare(facts.now));
     let has_survivor = |lost: &PodRow| {
         healthy().any(|pod| {
-            !removed(pod) && (pod.workload() == lost.workload() || membership.relates(lost, pod, false))
+            !removed(pod) && (pod.workload() == lost.workload() || facts.membership.relates(lost, pod, false))
         })
     };
-    healthy().any(|pod| removed(pod) && !has_survivor(pod))
+    // A pod that keeps crashing is no survivor, but still serves while it is Ready.
+    pods.iter().any(|pod| pod.ready && pod.deleting.is_none() && removed(pod) && !has_survivor(pod))
 }
 
 /// Adds the findings that the user must accept before the `removed` pods go at once, despite their PDB.
@@ -123,8 +119,9 @@ pub(super) fn other_members_down(facts: &BudgetFacts, pod: &PodRow) -> Option<St
     let has_members = |workload: &&Workload| members.iter().any(|member| workload.owns(member));
     let workloads: Vec<&Workload> = facts.workloads.iter().flatten().filter(has_members).collect();
 
-    let is_up =
-        |other: &PodRow| other.key == pod.key || (is_healthy(other) && facts.dead_node_of(other).is_none());
+    let is_up = |other: &PodRow| {
+        other.key == pod.key || (other.is_spare(facts.now) && facts.dead_node_of(other).is_none())
+    };
     let shortfall = |workload: &Workload| {
         let up = members.iter().filter(|other| workload.owns(other) && is_up(other)).count();
         Some(usize::try_from(workload.replicas?).ok()?.saturating_sub(up))

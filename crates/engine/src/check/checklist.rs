@@ -15,7 +15,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(20);
 /// counts as unready, so that it is not expected back.
 pub fn count_from_input(input: &GateInput) -> Result<Vec<ExpectedComponent>, Failure> {
     let (crashing, mut pods): (Vec<&PodRow>, Vec<&PodRow>) =
-        input.pods()?.all().partition(|pod| !pod.mirror && pod.is_crashing(input.clock));
+        input.pods()?.all().partition(|pod| !pod.mirror && pod.is_unstable(input.clock));
     let unready: Vec<PodRow> =
         crashing.into_iter().map(|pod| PodRow { ready: false, ..pod.clone() }).collect();
     pods.extend(&unready);

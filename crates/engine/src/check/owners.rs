@@ -267,7 +267,7 @@ async fn has_several_members(cluster: &Cluster, system: &OwnedSystem) -> Result<
 
 /// Returns whether a controller is meant to have more than one pod, which shows members that it failed to create.
 async fn wants_several_pods(cluster: &Cluster, members: &[&PodRow]) -> bool {
-    for (app, pods) in group_by_app(members.iter().copied()) {
+    for (app, pods) in group_by_app(members.iter().copied(), pitstop_backend::clock::now()) {
         match cluster.fetch_app_size(&app, pods.custom_api_version().as_deref()).boxed().await {
             Ok(Some(size)) if size.desired > 1 => return true,
             Ok(_) => {}

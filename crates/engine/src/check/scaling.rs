@@ -120,7 +120,7 @@ pub(crate) async fn read_all(
     options: &DrainOptions,
 ) -> Result<BTreeMap<Text, Scaling>, Error> {
     let mut reads = Vec::new();
-    for pod in candidates(state, nodes, options) {
+    for pod in candidates(state, nodes, options, now()) {
         let Some(owner) = &pod.owner else { continue };
         reads.push(async move {
             let (_, scaling) = Box::pin(read_one(cluster, &pod.key.namespace, owner)).await?;

@@ -3,6 +3,7 @@
 use crate::check::forecast::DrainForecast;
 use crate::setup::settings::{Settings, Timing};
 use crate::step::checks::operator_wait::STEADY_FOR;
+use pitstop_backend::clock::now;
 use pitstop_domain::cluster::workload::apps::{Application, group_by_app};
 use pitstop_domain::forecast::drain::{Forecast, NodeForecast, Replacement};
 use pitstop_domain::forecast::surge::Surge;
@@ -155,7 +156,7 @@ pub(crate) fn pod_delays(roll: &Roll, forecast: &DrainForecast) -> BTreeMap<Node
         .collect();
 
     let startups: BTreeMap<Application, Duration> =
-        group_by_app(pods.all()).into_iter().map(|(app, pods)| (app, pods.startup_time())).collect();
+        group_by_app(pods.all(), now()).into_iter().map(|(app, pods)| (app, pods.startup_time())).collect();
     let of_node = |node: &NodeForecast| {
         let mut delays = PodDelays::default();
         let mut queues: BTreeMap<&BudgetKey, Duration> = BTreeMap::new();

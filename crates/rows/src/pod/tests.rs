@@ -167,6 +167,22 @@ fn crash_is_an_exit_of_a_container_that_should_run() {
 }
 
 #[test]
+fn exit_before_a_reboot_is_no_crash() {
+    for (sandbox, is_crash) in [("2027-01-01T00:04:00Z", false), ("2026-12-31T00:00:00Z", true)] {
+        let mut pod = typical_pod();
+        pod["status"]["conditions"] =
+            json!([{"type": "PodReadyToStartContainers", "status": "True", "lastTransitionTime": sandbox}]);
+        pod["status"]["containerStatuses"] = json!([{
+            "restartCount": 4,
+            "state": {"running": {"startedAt": "2027-01-01T00:04:01Z"}},
+            "lastState": {"terminated":
+                {"exitCode": 143, "startedAt": "2027-01-01T00:00:00Z", "finishedAt": "2027-01-01T00:03:00Z"}},
+        }]);
+        assert_eq!(parse_row(pod).crash.is_some(), is_crash, "{sandbox}");
+    }
+}
+
+#[test]
 fn startup_time_ignores_the_time_without_a_node() {
     let mut pod = typical_pod();
     pod["status"] = json!({"phase": "Running", "conditions": [

@@ -84,19 +84,13 @@ pub struct AppSize {
 #[derive(Debug, Clone, Default)]
 pub struct AppPods<'a> {
     pub ready: Vec<&'a PodRow>,
+    /// Includes those that are Ready between two crashes.
     pub unready: Vec<&'a PodRow>,
 }
 
 impl<'a> AppPods<'a> {
     pub fn all(&self) -> impl Iterator<Item = &'a PodRow> {
         self.ready.iter().chain(&self.unready).copied()
-    }
-
-    /// Counts the Ready pods for which `is_unhealthy` holds among the unready ones.
-    #[must_use]
-    pub fn demote(mut self, is_unhealthy: impl Fn(&PodRow) -> bool) -> Self {
-        self.unready.extend(self.ready.extract_if(.., |pod| is_unhealthy(pod)));
-        self
     }
 
     /// Returns the `apiVersion` of the pods' controller if it is a custom resource.
@@ -180,12 +174,15 @@ impl AppBefore {
 }
 
 /// Groups pods by application, skipping finished and terminating pods.
-pub fn group_by_app<'a>(pods: impl IntoIterator<Item = &'a PodRow>) -> BTreeMap<Application, AppPods<'a>> {
+pub fn group_by_app<'a>(
+    pods: impl IntoIterator<Item = &'a PodRow>,
+    now: Stamp,
+) -> BTreeMap<Application, AppPods<'a>> {
     let mut apps: BTreeMap<Application, AppPods<'_>> = BTreeMap::new();
     for pod in pods.into_iter().filter(|pod| pod.is_active()) {
         if let Some(app) = Application::from_pod(pod) {
             let app_pods = apps.entry(app).or_default();
-            if pod.ready { app_pods.ready.push(pod) } else { app_pods.unready.push(pod) }
+            if pod.is_serving(now) { app_pods.ready.push(pod) } else { app_pods.unready.push(pod) }
         }
     }
     apps
@@ -312,7 +309,7 @@ mod tests {
             ..sample("shop", name)
         };
         let pods = [sample("shop", "a"), waiting_pod("b", None), waiting_pod("c", Some("ImagePullBackOff"))];
-        let apps = group_by_app(&pods);
+        let apps = group_by_app(&pods, Stamp(0));
         let (app, pods) = apps.first_key_value().expect("an application");
         let offender = under_replicated(app, pods, 3, None);
         assert_eq!(offender.describe(), "shop/web has 1/3 pods Ready: ImagePullBackOff (c)");
@@ -345,7 +342,7 @@ mod tests {
             sample("other", "namesake"),
         ];
         let counts: Vec<_> =
-            group_by_app(&pods).values().map(|it| (it.ready.len(), it.unready.len())).collect();
+            group_by_app(&pods, Stamp(0)).values().map(|it| (it.ready.len(), it.unready.len())).collect();
         assert_eq!(counts, [(1, 0), (1, 1)]);
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// After a run of this length, the kubelet resets a container's back-off.
 pub const STABLE_RUN: Duration = Duration::from_mins(10);
 /// A longer run may have ended with a reboot, and its successor would take too long to prove itself.
-const BRIEF_RUN: Duration = Duration::from_mins(1);
+pub const BRIEF_RUN: Duration = Duration::from_mins(1);
 const LOOP_RESTARTS: u32 = 3;
 /// The runs of a container that crashes differ in length.
 const MARGIN: Duration = Duration::from_secs(10);
@@ -33,7 +33,7 @@ impl Crash {
 
 impl PodRow {
     /// Returns whether a container has exited and is down, or has only just restarted after a brief run.
-    pub fn is_crashing(&self, now: Stamp) -> bool {
+    pub(super) fn is_crashing(&self, now: Stamp) -> bool {
         let Some(crash) = &self.crash else { return false };
         crash.restarted.is_none() || crash.ran < BRIEF_RUN && crash.may_repeat(now)
     }
@@ -43,37 +43,14 @@ impl PodRow {
         self.crash.as_ref().is_some_and(|crash| crash.restarts >= LOOP_RESTARTS && crash.ran < STABLE_RUN)
     }
 
-    /// Returns whether the pod is likely to crash without any help. A baseline must not count it as healthy.
-    pub fn is_in_crash_loop(&self, now: Stamp) -> bool {
-        let may_repeat = self.crash.as_ref().is_some_and(|crash| crash.may_repeat(now));
-        self.is_crashing(now) || self.has_crashed_repeatedly() && may_repeat
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cluster::pod::sample;
-
-    #[test]
-    fn restarted_container_is_suspect_until_it_outlasts_its_previous_run() {
-        // The previous run, the restarts, the current run, and whether the pod is crashing and in a loop.
-        let cases = [
-            (4, 1, Some(15), (true, true)),
-            (4, 1, Some(16), (false, false)),
-            (4, 50, Some(16), (false, false)),
-            (86_400, 1, None, (true, true)),
-            (86_400, 50, Some(1), (false, false)),
-            (180, 2, Some(1), (false, false)),
-            (180, 3, Some(279), (false, true)),
-            (180, 3, Some(280), (false, false)),
-        ];
-        let now = Stamp(1_000_000);
-        for (ran, restarts, running, expected) in cases {
-            let restarted = running.map(|seconds: i64| Stamp(now.0 - seconds * 1000));
-            let crash = Crash { ran: Duration::from_secs(ran), restarted, restarts };
-            let pod = PodRow { crash: Some(Box::new(crash)), ..sample("shop", "web") };
-            assert_eq!((pod.is_crashing(now), pod.is_in_crash_loop(now)), expected, "{crash:?}");
+    /// Returns whether a container has crashed several times, and is likely to do so again.
+    pub(super) fn keeps_crashing(&self, now: Stamp) -> bool {
+        match &self.crash {
+            Some(crash) => self.has_crashed_repeatedly() && crash.may_repeat(now),
+            None => {
+                self.restarts >= LOOP_RESTARTS
+                    && self.waiting.as_deref().is_some_and(|reason| reason.starts_with("CrashLoopBackOff"))
+            }
         }
     }
 }

@@ -6,5 +6,6 @@ pub mod daemon_set;
 pub mod job;
 pub mod member;
 pub mod outlook;
+pub mod replica;
 pub mod rollout;
 pub mod scaling;

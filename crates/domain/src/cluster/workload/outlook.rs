@@ -63,7 +63,7 @@ impl<'a> PodOutlook<'a> {
         }
 
         let until = startup_deadline(pod, around.usual_startup, now);
-        if pod.restarts <= HARMLESS_RESTARTS && now < until {
+        if pod.restarts <= HARMLESS_RESTARTS && now < until && !has_lost_readiness(pod) {
             Self::Starting { until }
         } else {
             Self::Unexplained
@@ -81,7 +81,7 @@ impl<'a> PodOutlook<'a> {
 }
 
 impl<'a> Fault<'a> {
-    fn of(pod: &'a PodRow, node: Option<&'a NodeRow>, now: Stamp) -> Option<Self> {
+    pub(super) fn of(pod: &'a PodRow, node: Option<&'a NodeRow>, now: Stamp) -> Option<Self> {
         if pod.is_finished() {
             return Some(Self::Finished);
         }
@@ -117,13 +117,17 @@ pub fn has_failed(pod: &PodRow, usual_startup: Option<Duration>, now: Stamp) -> 
         return false;
     }
 
+    pod.container_error().is_some()
+        || has_lost_readiness(pod)
+        || now >= startup_deadline(pod, usual_startup, now)
+}
+
+/// Returns whether an unready pod was Ready after its containers last started.
+pub fn has_lost_readiness(pod: &PodRow) -> bool {
     // The condition of a pod that was never Ready is older than its containers. The times have whole seconds.
-    let has_lost_readiness = pod.restarts == 0
-        && pod
-            .ready_changed
-            .zip(pod.started)
-            .is_some_and(|(lost, started)| lost.since(started).as_secs() > 1);
-    pod.container_error().is_some() || has_lost_readiness || now >= startup_deadline(pod, usual_startup, now)
+    let ran_first = |(lost, started): (Stamp, Stamp)| lost.since(started).as_secs() > 1;
+    // If one of several containers restarts, the others are older than the loss.
+    !pod.ready && pod.crash.is_none() && pod.ready_changed.zip(pod.started).is_some_and(ran_first)
 }
 
 /// Returns whether a starting pod may be waiting for a person, so that its recovery must not be promised.

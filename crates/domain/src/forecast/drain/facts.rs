@@ -3,6 +3,7 @@
 use super::health::is_stranded;
 use crate::base::ids::{BudgetKey, Text};
 use crate::base::memo::{Memo, address};
+use crate::base::time::Stamp;
 use crate::cluster::autoscaler::{Denial, Growth, NodeProspect, Prospects};
 use crate::cluster::budget::{Amount, BudgetConstraint, BudgetRow};
 use crate::cluster::node::NodeRow;
@@ -92,8 +93,9 @@ impl<'a> ClusterFacts<'a> {
     }
 
     /// Returns the pods of `app`, to which `pod` belongs.
-    pub(super) fn pods_of(&self, app: &Application, pod: &PodRow) -> Rc<AppPods<'a>> {
-        let group = || group_by_app(self.cluster.pods().of_workload(pod)).remove(app).unwrap_or_default();
+    pub(super) fn pods_of(&self, app: &Application, pod: &PodRow, now: Stamp) -> Rc<AppPods<'a>> {
+        let group =
+            || group_by_app(self.cluster.pods().of_workload(pod), now).remove(app).unwrap_or_default();
         self.apps.get(app.clone(), || group().into())
     }
 

@@ -4,7 +4,8 @@ use crate::base::text::pluralize;
 use crate::base::time::{Stamp, format_duration};
 use crate::cluster::node::{NodeRow, Readiness};
 use crate::cluster::pod::PodRow;
-use crate::cluster::workload::outlook::{PodOutlook, Surroundings, is_start_in_doubt};
+use crate::cluster::workload::outlook::{PodOutlook, Surroundings, has_lost_readiness, is_start_in_doubt};
+use crate::cluster::workload::replica::Replica;
 
 /// The expected readiness of a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,11 +22,16 @@ pub enum Health {
 pub fn predict_health(pod: &PodRow, node: Option<&NodeRow>, now: Stamp) -> Health {
     match PodOutlook::of(pod, Surroundings { node, ..Surroundings::default() }, now) {
         PodOutlook::Failing(fault) => Health::Stuck(fault.to_string()),
+        PodOutlook::Ready if Replica::of(pod, now) == Replica::Flapping => Health::Stuck(format!(
+            "Ready only between crashes ({})",
+            pluralize(pod.restarts as usize, "restart")
+        )),
         PodOutlook::Displaced => Health::Stuck("waiting for the drained node".to_owned()),
         PodOutlook::Starting { .. } | PodOutlook::Unexplained if pod.restarts > 0 => {
             Health::Uncertain(format!("not Ready after {}", pluralize(pod.restarts as usize, "restart")))
         }
         PodOutlook::Ready => Health::Ready,
+        PodOutlook::Unexplained if has_lost_readiness(pod) => Health::Uncertain("no longer Ready".to_owned()),
         PodOutlook::Starting { .. } if !is_start_in_doubt(pod, now) => Health::Ready,
         PodOutlook::Starting { .. } | PodOutlook::Unexplained => {
             let age = now.since(pod.starting_since().unwrap_or(now));

@@ -9,6 +9,7 @@ use crate::cluster::autoscaler::{Denial, NodeProspect, is_autoscaler};
 use crate::cluster::pod::PodRow;
 use crate::cluster::workload::apps::Application;
 use crate::cluster::workload::outlook::{PodOutlook, Surroundings};
+use crate::cluster::workload::replica::Replica;
 use crate::forecast::last_pod::{
     Harm, HarmKind, LastPod, LastPodForecast, Place, Ruling, is_left_to_budget, is_replica_of, is_single,
     protected_app,
@@ -37,14 +38,31 @@ impl<'a> DrainSimulation<'a, '_> {
             }
         }
 
-        let keeps_ready_pod = |positions: &[usize]| {
+        let mut exposed = Vec::new();
+        for (app, mut positions) in leaving {
             let row = targets[positions[0]].row;
             let is_leaving = |id: usize| positions.iter().any(|position| targets[*position].id == id);
-            let mut neighbors = self.space.pods_of_workload(row);
-            neighbors.any(|(id, other)| is_replica_of(other.row, row) && self.is_ready(id) && !is_leaving(id))
-        };
-        let exposed = leaving.into_iter().filter(|(_, positions)| !keeps_ready_pod(positions));
-        exposed.map(|(app, positions)| ExposedApp { app, positions }).collect()
+            let others = || {
+                let neighbors = self.space.pods_of_workload(row);
+                neighbors.filter(|(id, other)| is_replica_of(other.row, row) && !is_leaving(*id))
+            };
+            if others().any(|(id, _)| self.is_spare(id)) {
+                continue;
+            }
+
+            if positions.iter().any(|position| self.is_spare(targets[*position].id)) {
+                // A pod that keeps crashing leaves first, as one that is not Ready does.
+                positions.retain(|position| self.is_spare(targets[*position].id));
+            } else if others().any(|(_, other)| {
+                !self.targets.contains(&other.node_index)
+                    && Replica::of(other.row, self.input.now) == Replica::Flapping
+            }) {
+                // Every replica keeps crashing, and one of them stays. There is no healthy one to wait for.
+                continue;
+            }
+            exposed.push(ExposedApp { app, positions });
+        }
+        exposed
     }
 
     /// Gives the free capacity to one pod of each exposed application first, as the drain does.
@@ -107,6 +125,7 @@ impl<'a> DrainSimulation<'a, '_> {
                 || self.input.cluster.relatives(row),
                 self.input.cluster,
                 self.options,
+                self.input.now,
                 is_drained,
             )
     }
@@ -200,8 +219,10 @@ impl<'a> DrainSimulation<'a, '_> {
     }
 
     fn unready_replicas(&self, row: &'a PodRow) -> impl Iterator<Item = &'a PodRow> + use<'a> {
-        self.neighbors_of(row)
-            .filter(move |other| !other.ready && other.is_active() && is_replica_of(other, row))
+        let now = self.input.now;
+        self.neighbors_of(row).filter(move |other| {
+            other.key != row.key && !other.is_spare(now) && other.is_active() && is_replica_of(other, row)
+        })
     }
 
     /// Returns whether a replica of `row` that is not Ready will be, or its replacement among `pods`.

@@ -296,7 +296,7 @@ fn assume_scalable<'a>(
     }
 
     let cluster = input.cluster;
-    for pod in surge::candidates(cluster, std::slice::from_ref(node), options) {
+    for pod in surge::candidates(cluster, std::slice::from_ref(node), options, input.now) {
         let Some(owner) = &pod.owner else { continue };
         let replicas =
             cluster.pods().of_workload(pod).filter(|other| other.owner == pod.owner && other.is_active());

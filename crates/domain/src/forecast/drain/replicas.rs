@@ -89,8 +89,7 @@ pub(super) fn warn_about_last_replicas(
 
     let mut by_app: BTreeMap<Application, Vec<(&PodRow, usize)>> = BTreeMap::new();
     for (key, (wave, _)) in &evicted {
-        let Some(row) = input.cluster.pods().rows().get(key).filter(|row| row.ready && row.is_active())
-        else {
+        let Some(row) = input.cluster.pods().rows().get(key).filter(|row| row.is_spare(input.now)) else {
             continue;
         };
         if let Some(app) = Application::from_pod(row) {
@@ -100,7 +99,9 @@ pub(super) fn warn_about_last_replicas(
 
     let mut warnings: BTreeMap<PodKey, PodWarning> = BTreeMap::new();
     for (app, evicted_pods) in by_app {
-        let pods = facts.pods_of(&app, evicted_pods[0].0);
+        let all = facts.pods_of(&app, evicted_pods[0].0, input.now);
+        let (ready, unready) = all.all().partition(|pod| pod.is_spare(input.now));
+        let pods = AppPods { ready, unready };
         let mut leaving_by_wave: BTreeMap<usize, Vec<&PodRow>> = BTreeMap::new();
         for (pod, wave) in evicted_pods {
             if options.disable_eviction || !is_protected(facts, pod) {

@@ -201,6 +201,12 @@ impl<'a, 's> DrainSimulation<'a, 's> {
         self.ready.get(&id).copied().unwrap_or(pod.row.ready && pod.row.deleting.is_none())
     }
 
+    /// Returns whether the pod is Ready in the simulation, and not only between two crashes.
+    pub(super) fn is_spare(&self, id: usize) -> bool {
+        let Some(pod) = self.space.pod(id) else { return false };
+        self.ready.get(&id).copied().unwrap_or_else(|| pod.row.is_spare(self.input.now))
+    }
+
     fn drain(&mut self, node: &NodeName) -> SimulatedDrain<'a> {
         let Some(node_index) = self.space.node_index(node) else { return Vec::new() };
         let mut targets = self.targets_on(node_index);
@@ -340,7 +346,7 @@ impl<'a, 's> DrainSimulation<'a, 's> {
 
     /// Like [`Self::remove_pod`]. With `has_stand_in`, another pod takes over the webhooks that it serves.
     pub(super) fn replace_pod(&mut self, id: usize, row: &'a PodRow, has_stand_in: bool) {
-        let was_ready = self.is_ready(id);
+        let was_ready = self.is_spare(id);
         self.delete(id, row);
 
         let kind = row.owner.as_ref().map(|owner| owner.kind.as_str());

@@ -114,6 +114,6 @@ impl<'a> DrainSimulation<'a, '_> {
                 && other.owner.as_ref().is_some_and(|other_owner| other_owner.uid == owner.uid)
         };
         let mut residents = self.space.pods_of_workload(row);
-        residents.any(|(id, other)| self.is_ready(id) && is_sibling(other.row))
+        residents.any(|(id, other)| self.is_spare(id) && is_sibling(other.row))
     }
 }

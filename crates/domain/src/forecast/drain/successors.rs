@@ -60,7 +60,7 @@ impl<'a: 's, 's> DrainSimulation<'a, 's> {
         // An exclusion can end, as when the workload's other replicas become Ready.
         let is_undecided = matches!(target.surge, None | Some(Surge::Excluded { is_foreseen: false, .. }));
         let is_serving_until_evicted =
-            !target.is_done && target.class == PodClass::Evict && self.is_ready(target.id);
+            !target.is_done && target.class == PodClass::Evict && self.is_spare(target.id);
         if !(self.options.surge && is_undecided && is_serving_until_evicted) {
             return None;
         }
@@ -73,7 +73,7 @@ impl<'a: 's, 's> DrainSimulation<'a, 's> {
         let neighbors: Vec<Neighbor<'_>> = placed
             .map(|(id, pod)| Neighbor {
                 row: pod.row,
-                is_ready: self.is_ready(id),
+                is_ready: self.is_spare(id),
                 is_leaving: self.targets.contains(&pod.node_index),
             })
             .collect();

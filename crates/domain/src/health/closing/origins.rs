@@ -94,7 +94,7 @@ impl Origins {
         } else if origin.drained_from.is_none() && !pods.ready.is_empty() {
             *origin = first();
         } else {
-            origin.before.refresh(&pods.clone().demote(|pod| pod.is_in_crash_loop(now)), nodes, now);
+            origin.before.refresh(pods, nodes, now);
             origin.drained_from.get_or_insert_with(|| node.clone());
         }
     }
@@ -109,8 +109,7 @@ impl Origins {
     ) -> Option<Relapse<'a>> {
         let index = self.position(app).ok()?;
         let before = &mut self.apps[index].before;
-        let pods = pods.clone().demote(|pod| pod.is_crashing(now));
-        if before.may_fail_after_own_restart(&pods, now) {
+        if before.may_fail_after_own_restart(pods, now) {
             let first = Question { since: now, is_open: true, next_query: now };
             self.questions.entry(app.clone()).or_insert(first).is_open = true;
         }
@@ -122,7 +121,7 @@ impl Origins {
         let others = AppPods { ready: Vec::new(), unready: unready.collect() };
         before.refresh(&others, nodes, now);
 
-        before.find_relapse(&pods, nodes, now)
+        before.find_relapse(pods, nodes, now)
     }
 
     /// Returns the Deployments to read. Pass each answer to [`Self::equate_revisions`].
@@ -153,6 +152,5 @@ impl Origins {
 }
 
 fn first_baseline(app: &Application, pods: &AppPods<'_>, now: Stamp) -> AppBefore {
-    let pods = pods.clone().demote(|pod| pod.is_in_crash_loop(now));
-    AppBefore::of(app, &pods).first(&pods, now)
+    AppBefore::of(app, pods).first(pods, now)
 }

@@ -47,7 +47,7 @@ fn compare(
     let nodes = before.iter().map(|node| NodeName::from(*node)).collect();
     let before =
         WorkloadHealth { is_per_node: kind == "DaemonSet", ..WorkloadHealth::with_ready(before.len()) };
-    let pods = group_by_app(now).remove(&app).unwrap_or_default();
+    let pods = group_by_app(now, crate::base::time::Stamp(0)).remove(&app).unwrap_or_default();
     let workload = Workload { app: &app, before, nodes: Some(&nodes), pods, is_released: false };
     rule(&check, workload).map(|fault| fault.link)
 }

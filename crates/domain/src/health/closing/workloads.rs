@@ -50,7 +50,6 @@ impl WorkloadCheck<'_> {
     /// Returns the fault of a workload with fewer Ready pods than before. It is known to want `wanted` pods.
     pub fn check_readiness(&self, workload: Workload<'_>, wanted: usize) -> Option<Worse> {
         let Workload { app, before, nodes, pods, is_released } = workload;
-        let pods = pods.demote(|pod| pod.is_in_crash_loop(self.now));
         let existing = pods.all().count();
         // `check_size` counts the pods of a DaemonSet.
         let desired = if before.is_per_node { existing } else { wanted.max(existing) };

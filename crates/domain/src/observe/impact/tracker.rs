@@ -350,7 +350,7 @@ impl ImpactTracker {
 fn find_crash_loops(sample: &Sample<'_>) -> BTreeSet<Application> {
     let keeps_crashing = |pod: &PodRow| {
         pod.crash.as_ref().is_some_and(|crash| crash.restarts > 1)
-            && pod.is_in_crash_loop(sample.now)
+            && pod.is_unstable(sample.now)
             && !sample.maintenance.may_have_moved(pod)
     };
 

@@ -249,7 +249,7 @@ impl Judge<'_> {
         let is_settled =
             |row: &NodeRow| row.is_ready() && row.ready_since.is_none_or(|at| self.now.since(at) >= QUIET);
         let has_pod_failed = pod.is_some_and(|pod| {
-            (has_failed(pod, None, self.now) || pod.is_in_crash_loop(self.now))
+            (has_failed(pod, None, self.now) || pod.is_unstable(self.now))
                 && self.cluster.node_of(pod).is_some_and(is_settled)
         });
         match outage.prospect {

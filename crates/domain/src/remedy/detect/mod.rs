@@ -12,7 +12,7 @@ use crate::cluster::node::NodeRow;
 use crate::cluster::operators::{AllowsEviction, Operator, Release, find_budget_manager};
 use crate::cluster::owner_status::OwnerHealth;
 use crate::cluster::pod::{PodPhase, PodRow};
-use crate::cluster::workload::outlook::{Fault, PodOutlook};
+use crate::cluster::workload::outlook::{Fault, PodOutlook, has_lost_readiness};
 use crate::forecast::drain::verdict::drain_removes_unscalable;
 use crate::forecast::drain::{is_stranded, running_job};
 use crate::forecast::eviction;
@@ -273,6 +273,7 @@ fn detect_unhealthy(facts: &BudgetFacts) -> Option<BlockFinding> {
                 None if pod.restarts > 0 => {
                     format!("{name} is not Ready after {}", pluralize(pod.restarts as usize, "restart"))
                 }
+                None if has_lost_readiness(pod) => format!("{name} was Ready, and has lost its readiness"),
                 None => format!("{name} is running but not Ready"),
             }),
         }

@@ -475,7 +475,7 @@ impl<'a> Diagnosis<'a> {
     /// Whether removing the `removed` pods leaves a workload of this PDB without a healthy pod.
     fn is_down_without(&self, removed: impl Fn(&PodRow) -> bool) -> bool {
         let pods: Vec<&PodRow> = self.facts.pods.iter().map(|pod| &*pod.row).collect();
-        causes_downtime(&self.facts.membership, &pods, removed)
+        causes_downtime(self.facts, &pods, removed)
     }
 
     /// Returns how many pods the PDB has when all are healthy.

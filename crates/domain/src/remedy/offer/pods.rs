@@ -147,7 +147,7 @@ pub(super) fn offer_disable_eviction(diagnosis: &Diagnosis<'_>) -> Option<Offer>
         }
 
         let pods: Vec<&PodRow> = cluster.pods_covered_by(budget).collect();
-        if causes_downtime(&facts.membership, &pods, |pod| covered.iter().any(|gone| gone.key == pod.key)) {
+        if causes_downtime(facts, &pods, |pod| covered.iter().any(|gone| gone.key == pod.key)) {
             down.push(budget.key.to_string());
         }
     }

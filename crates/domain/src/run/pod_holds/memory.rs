@@ -22,6 +22,8 @@ pub struct Memory {
 #[derive(Debug, Clone, Default)]
 pub(super) struct AppMemory {
     pub pace: Option<Pace>,
+    /// Whether its pods keep crashing, and the drain has made them leave one at a time.
+    pub has_paced_flapping_pods: bool,
     /// Since when its last pod has been kept without any progress.
     pub stalled_since: Option<Duration>,
     /// Its last pod, while that waits for another pod to request a node.

@@ -8,6 +8,7 @@ use crate::base::time::{Stamp, format_duration};
 use crate::cluster::autoscaler::{Denial, NodeWaitState};
 use crate::cluster::pod::PodRow;
 use crate::cluster::workload::apps::{AppBefore, required_ready};
+use crate::cluster::workload::replica::Replica;
 use crate::forecast::drain::{Health, predict_health};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,11 +29,14 @@ pub fn startup_timeout(before: Option<&AppBefore>) -> Duration {
 /// The pods of one application, by state.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Replicas {
+    /// The pods that are Ready, and not only between two crashes.
     pub(super) ready: usize,
     /// The Ready pods that are not on a node being drained.
     pub(super) safe: usize,
     /// The pods that have capacity on another node, whether or not they are Ready.
     pub(super) placed: usize,
+    /// The pods that keep crashing on a node that is not being drained.
+    pub(super) flapping_elsewhere: usize,
     starting: usize,
     /// For how long the newest of those has been starting.
     pub(super) starting_for: Duration,
@@ -57,20 +61,31 @@ impl Replicas {
     ) -> Self {
         let mut counts = Self::default();
         for pod in pods.filter(|pod| !pod.is_finished()) {
-            if pod.deleting.is_some() || evicted.contains(&pod.key) {
-                counts.is_stopping |= pod.deleting.is_none_or(|deadline| now < deadline);
-            } else if pod.ready {
-                counts.ready += 1;
-                counts.safe += usize::from(pod.node.as_ref().is_some_and(|node| !is_drained(node)));
-            } else if let Some(why) = pod.unschedulable_reason() {
-                counts.unschedulable += 1;
-                counts.misfit = Some(format!("{} is unschedulable: {why}", pod.key.name));
-            } else if let Health::Stuck(why) = predict_health(pod, None, now) {
-                counts.failure = Some(format!("{} is {why}", pod.key.name));
-            } else {
-                let age = pod.starting_since().map_or(Duration::ZERO, |since| now.since(since));
-                counts.starting_for = if counts.starting == 0 { age } else { age.min(counts.starting_for) };
-                counts.starting += 1;
+            let stays = pod.node.as_ref().is_some_and(|node| !is_drained(node));
+            let name = &pod.key.name;
+            match if evicted.contains(&pod.key) { Replica::Leaving } else { Replica::of(pod, now) } {
+                Replica::Leaving => counts.is_stopping |= pod.deleting.is_none_or(|deadline| now < deadline),
+                Replica::Serving | Replica::Restarted => {
+                    counts.ready += 1;
+                    counts.safe += usize::from(stays);
+                }
+                Replica::Unschedulable => {
+                    counts.unschedulable += 1;
+                    counts.misfit =
+                        pod.unschedulable_reason().map(|why| format!("{name} is unschedulable: {why}"));
+                }
+                replica @ (Replica::Flapping | Replica::Stuck) => {
+                    counts.flapping_elsewhere += usize::from(stays && replica == Replica::Flapping);
+                    if let Health::Stuck(why) | Health::Uncertain(why) = predict_health(pod, None, now) {
+                        counts.failure = Some(format!("{name} is {why}"));
+                    }
+                }
+                Replica::Starting => {
+                    let age = pod.starting_since().map_or(Duration::ZERO, |since| now.since(since));
+                    counts.starting_for =
+                        if counts.starting == 0 { age } else { age.min(counts.starting_for) };
+                    counts.starting += 1;
+                }
             }
         }
         counts

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 /// placeholders are meant to wait for a node.
 pub(super) fn check_applications(input: &GateInput) -> RuleResult {
     let pods = input.pods()?;
-    let mut apps: BTreeMap<Application, AppPods<'_>> = group_by_app(pods.all());
+    let mut apps: BTreeMap<Application, AppPods<'_>> = group_by_app(pods.all(), input.clock);
     for size in &input.sizes {
         apps.entry(size.app.clone()).or_default();
     }
@@ -51,7 +51,7 @@ fn app_offender(
     let is_under_replicated = WorkloadHealth::of(app, pods, Some(desired)).is_under_replicated()
         && (failure.is_some()
             || pods.unready.is_empty()
-            || pods.unready.iter().any(|pod| is_stuck(pod, input.clock)));
+            || pods.unready.iter().any(|pod| !pod.ready && is_stuck(pod, input.clock)));
     if !is_under_replicated {
         return None;
     }

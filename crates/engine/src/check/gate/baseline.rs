@@ -21,7 +21,7 @@ fn group_key(pod: &PodRow) -> String {
 
 fn is_failing_critical_pod(pod: &PodRow, now: Stamp) -> bool {
     // A static pod that has just restarted is expected to stay up.
-    let is_between_crashes = pod.is_active() && !pod.mirror && pod.is_crashing(now);
+    let is_between_crashes = pod.is_active() && !pod.mirror && pod.is_unstable(now);
     is_critical(pod) && (is_unready(pod) || is_unscheduled(pod) || is_between_crashes)
 }
 

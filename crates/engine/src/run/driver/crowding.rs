@@ -37,7 +37,8 @@ async fn read(cluster: &Cluster, moved: &BTreeSet<Application>) -> Result<Option
         state.observe(Observation::Volumes(Delta::Reset(cluster.list_volumes().await?)));
     }
 
-    let (crowded, pods): (Vec<Application>, Vec<&PodRow>) = find_crowded(&state, moved).into_iter().unzip();
+    let (crowded, pods): (Vec<Application>, Vec<&PodRow>) =
+        find_crowded(&state, moved, pitstop_backend::clock::now()).into_iter().unzip();
     let reads: Vec<_> =
         pods.iter().take(MAX_NAMED).map(|pod| survives_restart(cluster, pod).boxed()).collect();
     let survives = join_all(reads).await;

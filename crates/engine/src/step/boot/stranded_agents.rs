@@ -34,6 +34,6 @@ async fn is_down_everywhere(ctx: &StepContext, offender: &Offender) -> bool {
     let Some(app) = pod.and_then(Application::from_pod) else { return false };
 
     let now = ctx.server_now().await;
-    let own = group_by_app(&pods).remove(&app).unwrap_or_default().demote(|pod| pod.is_crashing(now));
+    let own = group_by_app(&pods, now).remove(&app).unwrap_or_default();
     own.ready.is_empty() && own.unready.len() > 1
 }

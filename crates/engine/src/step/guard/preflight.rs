@@ -208,7 +208,7 @@ fn save_baseline(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
     let rebooted = if ctx.shared.plan.kind == Kind::Reboot { input.target() } else { None };
     let before = rebooted.map(|row| {
         let pods = input.cluster.pods().on_node(&row.name).iter().map(|pod| &**pod);
-        (row.name.clone(), NodeBaseline::record(row, pods.filter(|pod| !pod.is_crashing(input.clock))))
+        (row.name.clone(), NodeBaseline::record(row, pods.filter(|pod| !pod.is_unstable(input.clock))))
     });
 
     ctx.save(|checkpoint| {

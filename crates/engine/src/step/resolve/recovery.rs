@@ -9,7 +9,7 @@ use pitstop_domain::base::text::{abbreviate, prefixed};
 use pitstop_domain::cluster::workload::apps::{AppBefore, Application, group_by_app, recovery_timeout};
 use pitstop_domain::health::record::WorkloadHealth;
 use pitstop_domain::remedy::{BudgetFacts, PodToMove};
-use pitstop_domain::{Failure, FailureKind, Outcome, PodRow, Remedy, Resolution, cmd};
+use pitstop_domain::{Failure, FailureKind, Outcome, Remedy, Resolution, cmd};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -21,12 +21,11 @@ pub(super) async fn record_baseline(ctx: &StepContext, facts: &BudgetFacts) -> R
     // The pods of a dead node are not Ready, but must become so.
     let is_repair = planned_resolution(ctx)?.remedy == Remedy::OutOfService;
     let rows = || facts.pods.iter().map(|pod| &*pod.row);
-    let running = group_by_app(rows());
+    let now = ctx.server_now().await;
+    let running = group_by_app(rows(), now);
 
     let mut baseline: BTreeMap<Application, AppBefore> = BTreeMap::new();
-    let now = ctx.server_now().await;
-    let is_healthy = |pod: &PodRow| pod.ready && pod.is_active() && !pod.is_in_crash_loop(now);
-    for pod in rows().filter(|pod| is_repair || is_healthy(pod)) {
+    for pod in rows().filter(|pod| is_repair || pod.is_serving(now)) {
         let Some(app) = Application::from_pod(pod) else { continue };
         let entry = baseline.entry(app).or_insert_with_key(|app| {
             let pods = running.get(app).cloned().unwrap_or_default();

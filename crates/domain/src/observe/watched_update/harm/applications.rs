@@ -201,7 +201,7 @@ impl Applications {
     fn start(&mut self, work: &UpdateWork<'_>, pods: &Table<PodRow>, now: Stamp) {
         let recent = std::mem::take(&mut self.working.recent);
         let before = recent.first().map_or(pods, |(_, pods)| pods);
-        for (app, pods) in group_by_app(before.values()) {
+        for (app, pods) in group_by_app(before.values(), now) {
             self.working.placements.insert(app, pods.all().filter_map(|pod| pod.node.clone()).collect());
         }
         if work.update.is_rolling() && self.baseline.is_none() {

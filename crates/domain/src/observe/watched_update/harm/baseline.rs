@@ -31,12 +31,11 @@ impl Baseline {
             .values()
             .filter(|pod| !pod.is_daemon() || pod.ready || is_earlier_failure(pod, work, founded, now));
 
-        let apps = group_by_app(counted);
+        let apps = group_by_app(counted, now);
         let origins = Origins::record(&apps, |pod| work.may_have_moved(pod), now);
         let mut critical = BTreeSet::new();
         let mut workloads = Vec::new();
         for (app, pods) in apps {
-            let pods = pods.demote(|pod| pod.is_in_crash_loop(now));
             if pods.all().any(|pod| pod.priority_class.starts_with("system-")) {
                 critical.insert(app.clone());
             }
@@ -66,7 +65,7 @@ impl Baseline {
             if let Some(old) = old.filter(|pod| pod.is_active() && !pod.is_daemon())
                 && new.is_none_or(|pod| pod.deleting.is_some())
                 && let Some(node) = old.node.as_ref().filter(|node| work.explains(node, Loss::Removed, now))
-                && let Some((app, before)) = group_by_app(pods_of(old, earlier)).pop_first()
+                && let Some((app, before)) = group_by_app(pods_of(old, earlier), now).pop_first()
             {
                 self.origins.note_drain(&app, &before, node, &work.nodes_of(&before, now), now);
             }
@@ -132,7 +131,7 @@ pub fn describe_down_applications(cluster: &ClusterState, now: Stamp) -> Vec<Str
     let neighbors = namespaces.into_iter().flat_map(|namespace| cluster.pods().in_namespace(namespace));
 
     let mut lines = Vec::new();
-    for (app, pods) in group_by_app(neighbors.map(|pod| &**pod)) {
+    for (app, pods) in group_by_app(neighbors.map(|pod| &**pod), now) {
         if health_of(&app, &pods).ready == 0 && pods.unready.iter().any(is_broken) {
             lines.push(under_replicated(&app, &pods, pods.unready.len(), None).describe());
         }

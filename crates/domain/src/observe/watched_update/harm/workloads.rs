@@ -82,7 +82,7 @@ impl<'a> Comparison<'a> {
         };
         self.is_settling |= update.fleet.active().is_empty() && self.pods.values().any(is_leaving);
         if update.surveys.is_closed(self.now) {
-            let daemons = group_by_app(self.pods.values().filter(|pod| pod.is_daemon()));
+            let daemons = group_by_app(self.pods.values().filter(|pod| pod.is_daemon()), self.now);
             for app in self.baseline.daemon_sets() {
                 let workload = self.workload(app, daemons.get(app).cloned().unwrap_or_default());
                 faults.extend(workload.and_then(|workload| check.check_size(&workload)));
@@ -100,7 +100,8 @@ impl<'a> Comparison<'a> {
                 suspects.entry(app).or_insert_with(|| pods_of(pod, self.pods));
             }
         }
-        let grouped = |(app, pods)| (app, group_by_app(pods).into_values().next().unwrap_or_default());
+        let grouped =
+            |(app, pods)| (app, group_by_app(pods, self.now).into_values().next().unwrap_or_default());
         suspects.into_iter().map(grouped).collect()
     }
 

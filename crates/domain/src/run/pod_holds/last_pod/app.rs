@@ -12,7 +12,9 @@ use crate::health::gate::GateId;
 use crate::run::planned_harm::PlannedHarm;
 use crate::run::pod_holds::hold::{PodHold, Reading, Rule};
 use crate::run::pod_holds::memory::{Memory, Release};
-use crate::run::pod_holds::pacing::{Allowance, Pace, Replicas, UNSCHEDULABLE_TIMEOUT, startup_timeout};
+use crate::run::pod_holds::pacing::{
+    Allowance, FAILURE_TIMEOUT, Pace, Replicas, UNSCHEDULABLE_TIMEOUT, startup_timeout,
+};
 use crate::run::pod_holds::view::{DrainView, LatestForecast, Target};
 use crate::run::pod_holds::{Needs, capacity, hazard};
 
@@ -104,6 +106,11 @@ impl<'v> DrainedApp<'_, 'v> {
     }
 
     fn choose(&mut self) -> Action {
+        if let Some(action) = self.pace_flapping_pods() {
+            self.memory.app(self.app).has_paced_flapping_pods = true;
+            return action;
+        }
+
         let paced = self.follow_pace();
         if self.replicas.safe > 0 {
             return paced;
@@ -130,6 +137,23 @@ impl<'v> DrainedApp<'_, 'v> {
         }
         let Some(last) = last else { return keep("until a forecast has found it a place") };
         self.follow_other_finding(last).unwrap_or_else(|| self.follow_ruling(last, forecast))
+    }
+
+    /// If every replica kept crashing before the run, no healthy one will come. They still leave one at a time, and
+    /// the last one follows its ruling unless another has a place.
+    fn pace_flapping_pods(&self) -> Option<Action> {
+        let replicas = self.replicas;
+        if self.pods[0].row.is_spare(self.view.now) || replicas.safe > 0 {
+            return None;
+        }
+        if replicas.is_stopping || (replicas.is_starting() && replicas.starting_for < FAILURE_TIMEOUT) {
+            return Some(Action::EvictSome(0));
+        }
+
+        let has_moved_one = self.memory.apps.get(self.app).is_some_and(|app| app.has_paced_flapping_pods);
+        let has_other =
+            self.pods.len() > 1 || replicas.flapping_elsewhere > 0 || (has_moved_one && replicas.placed > 0);
+        has_other.then_some(Action::EvictSome(1))
     }
 
     fn follow_pace(&mut self) -> Action {

@@ -80,6 +80,15 @@ impl LastPods {
                 None => {}
             }
         }
+
+        // A pod that keeps crashing leaves as one that is not Ready does, unless the application never had a better one.
+        apps.retain(|app, pods| {
+            let had_healthy_pod = view.before(app).is_some_and(|before| before.ready > 0);
+            if had_healthy_pod || pods.iter().any(|pod| pod.row.is_spare(view.now)) {
+                pods.retain(|pod| pod.row.is_spare(view.now));
+            }
+            !pods.is_empty()
+        });
         apps
     }
 
@@ -153,5 +162,5 @@ fn is_left_to_pdb(view: &DrainView<'_>, pod: &PodRow) -> bool {
     }
     let neighbors = view.pods_in(&pod.key.namespace).unwrap_or_default();
     let staying = || neighbors.iter().copied().filter(|pod| !view.evicted.contains(&pod.key));
-    is_left_to_budget(pod, staying, view.cluster, view.options, |node| view.is_drained(node))
+    is_left_to_budget(pod, staying, view.cluster, view.options, view.now, |node| view.is_drained(node))
 }

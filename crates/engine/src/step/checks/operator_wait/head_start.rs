@@ -99,7 +99,7 @@ fn are_members_back(ctx: &StepContext, owner: &AwaitedOwner, pods: &[PodRow], no
     let is_node_back = ctx.shared.events.any_step(StepKind::Uncordon, |step| step.state.is_done_or_skipped());
     let is_back = |pod: &&PodRow| {
         let is_safe = is_node_back || pod.node.as_ref() != Some(&owner.node);
-        is_safe && pod.ready && pod.deleting.is_none() && !pod.is_crashing(now)
+        is_safe && pod.is_serving(now)
     };
 
     // A member may not have been created again yet.
@@ -113,5 +113,5 @@ fn are_members_back(ctx: &StepContext, owner: &AwaitedOwner, pods: &[PodRow], no
     owner.pods_before.is_none()
         && members.iter().all(is_back)
         && owner.controllers.iter().all(has_pod)
-        && group_by_app(members.iter().copied()).into_iter().all(is_whole)
+        && group_by_app(members.iter().copied(), now).into_iter().all(is_whole)
 }

@@ -21,9 +21,9 @@ struct NodeApps<'a> {
 impl<'a> NodeApps<'a> {
     fn new(plan: &Plan, node: &NodeName, pods: impl Iterator<Item = &'a PodRow> + Clone, now: Stamp) -> Self {
         let is_touched = |pod: &&PodRow| pod.node.as_ref() == Some(node) && is_disrupted(plan, pod);
-        let local = group_healthy(pods.clone().filter(is_touched), now);
+        let local = group_workloads(pods.clone().filter(is_touched), now);
         let namespaces: BTreeSet<&Text> = local.keys().map(|app| &app.namespace).collect();
-        let all = group_healthy(pods.filter(|pod| namespaces.contains(&pod.key.namespace)), now);
+        let all = group_workloads(pods.filter(|pod| namespaces.contains(&pod.key.namespace)), now);
         Self { local, all }
     }
 
@@ -101,13 +101,12 @@ pub(crate) async fn record_app_baseline<'a>(
     })
 }
 
-/// Groups pods by application. One that is Ready only between two crashes counts as unready.
-fn group_healthy<'a>(
+/// Groups pods by application. A placeholder serves nothing.
+fn group_workloads<'a>(
     pods: impl Iterator<Item = &'a PodRow>,
     now: Stamp,
 ) -> BTreeMap<Application, AppPods<'a>> {
-    let groups = group_by_app(pods.filter(|pod| !pod.is_placeholder())).into_iter();
-    groups.map(|(app, pods)| (app, pods.demote(|pod| pod.is_in_crash_loop(now)))).collect()
+    group_by_app(pods.filter(|pod| !pod.is_placeholder()), now)
 }
 
 /// Returns whether the run evicts or restarts a pod on its node. A drain leaves some pods running.

@@ -28,13 +28,7 @@ pub(super) fn find(local: &Apps<'_>, all: &Apps<'_>, now: Stamp) -> Vec<AppBefor
 }
 
 /// Reports an application that has lost every Ready pod since `before`, unless it has been released or removed.
-pub(super) fn judge(
-    ctx: &StepContext,
-    before: &AppBefore,
-    pods: AppPods<'_>,
-    now: Stamp,
-) -> Option<Offender> {
-    let pods = pods.demote(|pod| pod.is_crashing(now));
+pub(super) fn judge(ctx: &StepContext, before: &AppBefore, pods: &AppPods<'_>) -> Option<Offender> {
     let is_down = pods.ready.is_empty() && !pods.unready.is_empty();
     if !is_down || pods.all().any(|pod| before.is_release(pod)) {
         return None;
@@ -44,5 +38,5 @@ pub(super) fn judge(
     if let Some(roll) = &ctx.shared.roll {
         roll.raise_baseline(&mut [before.clone()]);
     }
-    Some(under_replicated(&before.app, &pods, pods.unready.len(), None))
+    Some(under_replicated(&before.app, pods, pods.unready.len(), None))
 }

@@ -87,8 +87,6 @@ struct AppState<'a> {
 impl<'a> AppState<'a> {
     async fn read(ctx: &StepContext, entry: &'a AppBefore, pods: AppPods<'a>, waits: &mut NodeWaits) -> Self {
         let app = &entry.app;
-        let now = ctx.server_now().await;
-        let pods = pods.demote(|pod| pod.is_crashing(now));
         let earlier = expected_health(ctx, entry);
         let mut size = Ok(None);
         let mut node_wait = None;
@@ -141,7 +139,7 @@ impl Recovery {
 
         for namespace in namespaces {
             let pods = list_pods(ctx, namespace).await?;
-            let pods_by_app = group_by_app(&pods);
+            let pods_by_app = group_by_app(&pods, ctx.server_now().await);
             let offender_count_before = recovery.offenders.len();
             let mut recovered = Recovered { namespace, apps: &pods_by_app, reductions: BTreeMap::new() };
             for entry in apps.iter().filter(|entry| entry.app.namespace == *namespace) {
@@ -156,13 +154,8 @@ impl Recovery {
             }
 
             for before in dependents.iter().filter(|before| before.app.namespace == *namespace) {
-                let pods = pods_by_app.get(&before.app).cloned().unwrap_or_default();
-                recovery.offenders.extend(super::dependents::judge(
-                    ctx,
-                    before,
-                    pods,
-                    ctx.server_now().await,
-                ));
+                let pods = pods_by_app.get(&before.app);
+                recovery.offenders.extend(pods.and_then(|pods| super::dependents::judge(ctx, before, pods)));
             }
 
             // Endpoints follow the pods, so they add nothing while an application here lacks some.

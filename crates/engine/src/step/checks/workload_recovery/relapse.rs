@@ -81,7 +81,7 @@ impl Judge {
         Self { nodes: RunNodes { updated, unavailable }, accepted }
     }
 
-    /// Judges one application. Pods that are crashing are unready in `pods`.
+    /// Judges one application.
     pub async fn find(&mut self, ctx: &StepContext, before: &AppBefore, pods: &AppPods<'_>) -> Option<Found> {
         if pods.unready.is_empty() || self.accepted.contains(&before.app) {
             return None;
@@ -168,9 +168,8 @@ impl Relapses {
         let mut namespaces: BTreeSet<Text> = unhealthy.map(|pod| pod.key.namespace.clone()).collect();
         namespaces.extend(displaced.iter().flat_map(Displaced::namespaces).cloned());
         pods.retain(|pod| namespaces.contains(&pod.key.namespace));
-        let mut pods_by_app = group_by_app(pods);
+        let mut pods_by_app = group_by_app(pods, ctx.server_now().await);
 
-        let now = ctx.server_now().await;
         let mut judge = Judge::new(ctx);
         let stranded = displaced.as_ref().and_then(|it| it.find_stranded(apps, &pods_by_app, &judge));
         let wants_proof = needs_proof(ctx);
@@ -178,7 +177,7 @@ impl Relapses {
         let mut deferred = Vec::new();
         for before in apps {
             let app = &before.app;
-            let pods = pods_by_app.remove(app).unwrap_or_default().demote(|pod| pod.is_crashing(now));
+            let pods = pods_by_app.remove(app).unwrap_or_default();
             let mut found = Box::pin(judge.find(ctx, before, &pods)).await;
             found.take_if(|found| reach != Reach::AllNodes && found.suspect.is_none());
             let has_failed = found.is_some();

@@ -133,7 +133,7 @@ impl<'a> Surges<'a> {
         let neighbors: Vec<Neighbor<'_>> = active
             .map(|row| {
                 let is_leaving = row.node.as_ref().is_some_and(|node| drained.contains(node));
-                Neighbor { row, is_ready: row.ready, is_leaving }
+                Neighbor { row, is_ready: row.is_spare(now()), is_leaving }
             })
             .collect();
 
@@ -241,5 +241,5 @@ impl<'a> Surges<'a> {
 
 /// Returns whether the pod serves and its eviction has not been sent.
 fn is_holdable(pod: &PodDrain) -> bool {
-    pod.class == PodClass::Evict && pod.row.ready && pod.wait().is_some()
+    pod.class == PodClass::Evict && pod.row.is_spare(now()) && pod.wait().is_some()
 }
