@@ -212,7 +212,7 @@ impl PodJson {
             replacement_why: replacement_why.cloned(),
             tied_to: tied_to.map(ToString::to_string),
             downtime: pod.causes_downtime(),
-            warnings: pod.warnings.iter().map(ToString::to_string).collect(),
+            warnings: pod.warnings_in_effect().map(ToString::to_string).collect(),
             preempts: pod.preempts.iter().map(VictimJson::new).collect(),
             surge: pod.surge.clone(),
         }
@@ -293,7 +293,7 @@ fn format_pods(pods: &[Forecast]) -> Vec<String> {
     }
 
     for pod in pods {
-        for warning in &pod.warnings {
+        for warning in pod.warnings_in_effect() {
             lines.extend(wrap_labeled("  ! ", &format!("{}: {warning}", pod.pod), width()));
         }
     }

@@ -109,7 +109,7 @@ fn impact(forecast: &DrainForecast) -> Vec<String> {
 
             section.push((
                 &node.node,
-                format!("! {}: {}", pod.pod, crate::domain::base::text::join(&pod.warnings, "; ")),
+                format!("! {}: {}", pod.pod, crate::domain::base::text::join(pod.warnings_in_effect(), "; ")),
             ));
         }
     }

@@ -233,6 +233,17 @@ impl PodRow {
         crate::cluster::operators::Operator::from_labels(&self.labels)
     }
 
+    /// Returns whether an operator runs the pod for its node, as a storage system does for the node's disks.
+    pub fn runs_for_node(&self) -> bool {
+        let has_own_node = self.node_selector.contains_key("kubernetes.io/hostname")
+            || self.owner.as_ref().is_some_and(|owner| !owner.is_builtin());
+        // Rook pins its monitors too, but they form one service.
+        has_own_node
+            && self.labels.get("app") != Some("rook-ceph-mon")
+            && crate::cluster::operators::Operator::from_labels(&self.labels)
+                .is_some_and(|it| it.is_node_bound)
+    }
+
     /// Returns `true` for an OpenShift guard pod, which has no owner but is recreated when its node is
     /// schedulable.
     pub fn is_guard(&self) -> bool {

@@ -13,10 +13,10 @@ use crate::cluster::workload::replica::Replica;
 use crate::forecast::options::DrainOptions;
 use serde::{Deserialize, Serialize};
 
-/// Returns the application whose last pod the rule protects. A placeholder serves nothing, and a DaemonSet's pod
-/// serves only its node.
+/// Returns the application whose last pod the rule protects. A placeholder serves nothing, and the pod of a
+/// DaemonSet or of a storage operator serves only its node.
 pub fn protected_app(pod: &PodRow) -> Option<Application> {
-    if pod.is_placeholder() || pod.owner_kind() == "DaemonSet" {
+    if pod.is_placeholder() || pod.owner_kind() == "DaemonSet" || pod.runs_for_node() {
         return None;
     }
     Application::from_pod(pod)

@@ -3,7 +3,10 @@
 use super::facts::ClusterFacts;
 use super::local_data::LeftBehind;
 use super::simulation::{Assumption, DrainSimulation, SimulatedDrain};
-use super::{Forecast, ForecastInput, NodeForecast, PREFERENCES, Replacement, replicas, verdict, warnings};
+use super::{
+    DrainVerdict, Forecast, ForecastInput, NodeForecast, PREFERENCES, Replacement, blocked, replicas,
+    verdict, warnings,
+};
 use crate::base::ids::{NodeName, Text};
 use crate::cluster::inspection::Scaling;
 use crate::cluster::pod::PodRow;
@@ -94,19 +97,24 @@ impl<'a> Forecaster<'a> {
             pod
         };
 
+        let scenarios_of = |index: usize| -> Vec<&SimulatedDrain> {
+            simulations.iter().filter_map(|all| all.get(index)).collect()
+        };
         let forecast_node = |(index, node): (usize, &NodeName)| {
-            let scenarios: Vec<&SimulatedDrain> =
-                simulations.iter().filter_map(|all| all.get(index)).collect();
-            let merged = verdict::merge(input, options, &scenarios, &final_replacements);
+            let merged = verdict::merge(input, options, &scenarios_of(index), &final_replacements);
             let mut pods: Vec<Forecast> = merged.into_iter().map(to_forecast).collect();
             // A roll keeps the forecast of every pod.
             pods.shrink_to_fit();
-            let verdict = verdict::node_verdict(input.cluster, node, &pods, &scenarios);
-            NodeForecast { node: node.clone(), verdict, pods }
+            NodeForecast { node: node.clone(), verdict: DrainVerdict::default(), pods }
         };
 
         let mut forecasts: Vec<NodeForecast> = nodes.iter().enumerate().map(forecast_node).collect();
         replicas::warn_about_last_replicas(self, waves, options, &mut forecasts);
+        for (index, forecast) in forecasts.iter_mut().enumerate() {
+            forecast.pods.iter_mut().for_each(|pod| blocked::add_refusal(input, options, pod));
+            forecast.verdict =
+                verdict::node_verdict(input.cluster, &forecast.node, &forecast.pods, &scenarios_of(index));
+        }
         forecasts
     }
 }

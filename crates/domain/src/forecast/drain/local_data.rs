@@ -1,6 +1,6 @@
 //! Finds what a pod leaves behind on its node, for drains and for remedies.
 
-use super::{Expectation, Forecast, ForecastInput, NodeForecast, PodWarning, WarningKind, verdict};
+use super::{Forecast, ForecastInput, NodeForecast, PodWarning, WarningKind, verdict};
 use crate::base::text::join;
 use crate::cluster::local_volume::LocalVolume;
 use crate::cluster::pod::PodRow;
@@ -8,7 +8,6 @@ use crate::cluster::scheduling::needs_existing_node;
 use crate::cluster::workload::apps::Application;
 use crate::forecast::last_pod::{Harm, HarmKind, is_single};
 use crate::forecast::placement::SchedulingModel;
-use crate::forecast::pod_class::PodClass;
 use crate::health::acceptance::{ACCEPT, Acceptances};
 use crate::health::drain_findings::AppFinding;
 use crate::health::gate::GateId;
@@ -190,12 +189,7 @@ impl NodeForecast {
         let mut has_changed = false;
         for pod in &mut self.pods {
             let Some(reason) = reason(pod) else { continue };
-            let mut reasons = vec![reason];
-            if let PodClass::Refuse(others) = &pod.class {
-                reasons.extend_from_slice(others);
-            }
-            pod.expectation = Expectation::Blocked { budget: None, why: reasons.join("; "), helps: None };
-            pod.class = PodClass::Refuse(reasons);
+            pod.refuse(vec![reason]);
             has_changed = true;
         }
         if has_changed {

@@ -6,6 +6,7 @@
 //! a pod recovers, are simulated under both assumptions. If the outcomes differ, the forecast is unclear.
 
 mod awaited;
+mod blocked;
 mod budgets;
 mod digest;
 mod facts;
@@ -232,6 +233,18 @@ impl Forecast {
         is_unplaced && !self.ruling().is_some_and(Ruling::strands)
     }
 
+    /// Returns the warnings to show, which describe one outcome. A pod that is kept is not down, and one that has no
+    /// place is down for longer than its replacement needs to start.
+    pub fn warnings_in_effect(&self) -> impl Iterator<Item = &PodWarning> {
+        let is_kept = self.avoided_outage().is_some();
+        let has_no_place = matches!(self.replacement, Replacement::Nowhere { .. });
+        self.warnings.iter().filter(move |warning| match warning.kind {
+            WarningKind::Outage => !is_kept && !has_no_place,
+            WarningKind::Replacement => !is_kept,
+            _ => true,
+        })
+    }
+
     pub fn warning(&self, kind: WarningKind) -> Option<&PodWarning> {
         self.warnings.iter().find(|warning| warning.kind == kind)
     }
@@ -256,7 +269,9 @@ impl NodeForecast {
                 .is_some_and(|harm| accepted.covers(&AppFinding::new(&GateId::LastReplica, harm)))
             {
                 pod.warnings.retain(|warning| warning.kind != WarningKind::Kept);
-                pod.expectation = Expectation::Moves;
+                if pod.class == PodClass::Evict {
+                    pod.expectation = Expectation::Moves;
+                }
                 has_changed = true;
             }
         }

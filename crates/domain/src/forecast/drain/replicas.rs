@@ -12,10 +12,12 @@ use crate::forecast::pod_class::PodClass;
 use crate::forecast::surge::Surge;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns whether a built-in controller keeps a fixed number of such pods running. A placeholder serves nothing.
+/// Returns whether a built-in controller keeps a fixed number of such pods running. A placeholder serves nothing,
+/// and a pod that runs for its node serves only that.
 pub(super) fn is_replicated(pod: &PodRow) -> bool {
     matches!(pod.owner_kind(), "ReplicaSet" | "StatefulSet" | "ReplicationController")
         && !pod.is_placeholder()
+        && !pod.runs_for_node()
 }
 
 /// Returns whether a PDB keeps some of the pods that it covers.

@@ -1,5 +1,6 @@
 //! Simulates a drain in rounds until nothing changes.
 
+use super::blocked::bound_replacement;
 use super::budgets::{BlockReason, BudgetModel};
 use super::facts::ClusterFacts;
 use super::health::Health;
@@ -7,7 +8,7 @@ use super::quota::QuotaModel;
 use super::scheduling::{ParkedPods, PendingPod, UnschedulableCache, Unscheduled};
 use super::starting::StartingPod;
 use super::successors::Successors;
-use super::{ForecastInput, Forecaster, Replacement, Victim, has_daemonset};
+use super::{ForecastInput, Forecaster, Replacement, Victim};
 use crate::base::ids::{NodeName, Text};
 use crate::base::selector::Selector;
 use crate::cluster::autoscaler::Growth;
@@ -19,7 +20,6 @@ use crate::forecast::last_pod::LastPodForecast;
 use crate::forecast::options::DrainOptions;
 use crate::forecast::placement::{PlacedPod, Preference, SchedulingModel};
 use crate::forecast::pod_class::PodClass;
-use crate::forecast::pod_wait::classify_before_wait;
 use crate::forecast::surge::{Surge, SurgeDetail};
 use crate::forecast::wave::Wave;
 use foldhash::HashMap;
@@ -284,9 +284,7 @@ impl<'a, 's> DrainSimulation<'a, 's> {
 
     fn targets_on(&self, node_index: usize) -> Vec<DrainedPod<'a>> {
         let to_target = |(id, PlacedPod { row, .. })| {
-            let class =
-                classify_before_wait(row, self.options, has_daemonset(self.input, row), self.input.now);
-            let class = super::hazards::reclassify(&self.input.inspection, &row.key, class);
+            let class = super::blocked::class_with_flags(self.input, self.options, row);
             let is_done = matches!(class, PodClass::Skip(_) | PodClass::Refuse(_));
             DrainedPod { id, row, class, blocked_by: None, is_done, surge: None }
         };
@@ -358,13 +356,7 @@ impl<'a, 's> DrainSimulation<'a, 's> {
             // Nothing needs it to run, and it gives up its place to any other pod.
             _ if row.is_placeholder() && !self.budgets.covers(row) => Replacement::None,
             _ if self.options.expects_completion(row) => Replacement::None,
-            _ if row.is_guard() || row.operator().is_some_and(|operator| operator.is_node_bound) => {
-                Replacement::Nowhere {
-                    why: "its operator recreates it only on this node".to_owned(),
-                    tied_to: row.node.clone(),
-                    returns: true,
-                }
-            }
+            _ if let Some(bound) = bound_replacement(row) => bound,
             None => Replacement::Lost,
             Some(_) if row.runs_once() => Replacement::Lost,
             Some("DaemonSet") if row.is_daemon() => Replacement::Lost,
@@ -471,7 +463,10 @@ impl<'a, 's> DrainSimulation<'a, 's> {
             }
             (_, _, block) => PodOutcome::Evicted(block),
         };
-        let replacement = self.replacement_of(target.id, target.row);
+        let replacement = match outcome {
+            PodOutcome::Blocked(..) => self.replacement_once_allowed(target.row),
+            PodOutcome::Evicted(_) | PodOutcome::Stays => self.replacement_of(target.id, target.row),
+        };
         let is_replacement = self.replacements.contains_key(&target.id);
         let victims = self.victims.remove(&target.id).unwrap_or_default();
         let DrainedPod { row, class, surge, .. } = target;

@@ -185,7 +185,7 @@ pub(super) fn stranded_replacements<'a>(
     let mut found: BTreeMap<&PodKey, (usize, String)> = BTreeMap::new();
     for simulation in simulations {
         let mut seen = BTreeSet::new();
-        for pod in simulation.iter().flatten().filter(|pod| pod.is_replacement && !pod.is_kept()) {
+        for pod in simulation.iter().flatten().filter(|pod| pod.is_replacement && pod.is_evicted()) {
             if let Replacement::Nowhere { why, .. } = &pod.replacement
                 && seen.insert(&pod.row.key)
             {
@@ -231,8 +231,8 @@ pub(super) fn merge<'a>(
             let answer = answer.filter(|_| termination.is_none() && pod.class == PodClass::Evict);
             let expectation = termination.unwrap_or_else(|| merge_expectations(input, &all));
             let replacement = match (replacement, &expectation) {
-                // It is unknown whether the pod is evicted at all.
-                (Replacement::Nowhere { why, .. }, Expectation::Unclear { .. }) => {
+                // It is unknown whether the pod is evicted at all. A pinned one has no other outcome then.
+                (Replacement::Nowhere { why, tied_to: None, .. }, Expectation::Unclear { .. }) => {
                     Replacement::Unclear { why }
                 }
                 (other, _) => other,
@@ -264,10 +264,11 @@ impl MergedPod<'_> {
 }
 
 impl SimulatedPod<'_> {
-    /// Returns whether the drain would keep the pod, although the simulation has evicted it.
-    fn is_kept(&self) -> bool {
-        matches!(self.surge, Some(Surge::Fails { .. }))
-            || self.last_pod.as_ref().is_some_and(|it| it.harm.is_some())
+    /// Returns whether the simulation has evicted the pod, and the drain would not keep it.
+    fn is_evicted(&self) -> bool {
+        let is_kept = matches!(self.surge, Some(Surge::Fails { .. }))
+            || self.last_pod.as_ref().is_some_and(|it| it.harm.is_some());
+        matches!(self.outcome, PodOutcome::Evicted(_)) && !is_kept
     }
 }
 
@@ -443,7 +444,11 @@ fn describe_block(block: &BlockReason, awaited: &[String]) -> String {
 
 fn merge_replacements(scenarios: &[SimulatedPod<'_>]) -> Replacement {
     let evicted = scenarios.iter().filter(|scenario| matches!(scenario.outcome, PodOutcome::Evicted(_)));
-    common_replacement(&evicted.map(|scenario| &scenario.replacement).collect::<Vec<_>>())
+    let replacements: Vec<&Replacement> = evicted.map(|scenario| &scenario.replacement).collect();
+    match scenarios.first() {
+        Some(blocked) if replacements.is_empty() => blocked.replacement.clone(),
+        _ => common_replacement(&replacements),
+    }
 }
 
 /// Returns the outcome on which all scenarios agree, or an unclear one.

@@ -9,7 +9,7 @@ use crate::context::{StepContext, StepResult};
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::{abbreviate, join, pluralize};
 use pitstop_domain::cluster::inspection::Hazard;
-use pitstop_domain::forecast::drain::{ForecastInput, PodWarning, WarningKind, describe_limit};
+use pitstop_domain::forecast::drain::{ForecastInput, WarningKind, describe_limit};
 use pitstop_domain::forecast::last_pod::Harm;
 use pitstop_domain::health::drain_findings::{AppFinding, app_findings, findings};
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
@@ -246,11 +246,8 @@ fn has_other_findings(prediction: &DrainForecast) -> bool {
 async fn log_pod_warnings(ctx: &StepContext, pods: &[&Forecast]) {
     let mut warned: BTreeMap<String, Vec<&PodKey>> = BTreeMap::new();
     for pod in pods {
-        // A pod that stays causes no outage, and the step's failure says why it does.
-        let is_moot = |warning: &PodWarning| {
-            pod.avoided_outage().is_some() && matches!(warning.kind, WarningKind::Outage | WarningKind::Kept)
-        };
-        for warning in pod.warnings.iter().filter(|warning| !is_moot(warning)) {
+        // The step's failure says why a pod stays.
+        for warning in pod.warnings_in_effect().filter(|warning| warning.kind != WarningKind::Kept) {
             warned.entry(warning.to_string()).or_default().push(&pod.pod);
         }
     }

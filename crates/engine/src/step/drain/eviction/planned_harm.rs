@@ -6,7 +6,7 @@ use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::forecast::last_pod::protected_app;
 use pitstop_domain::forecast::surge::Surge;
 use pitstop_domain::run::planned_harm::PlannedHarm;
-use pitstop_domain::{Failure, NodeName, Replacement};
+use pitstop_domain::{Expectation, Failure, Forecast, NodeName, Replacement};
 
 /// Saves the harm that `forecast` shows for `node`.
 pub(crate) fn record_planned_harm(
@@ -22,6 +22,12 @@ pub(crate) fn record_planned_harm(
         }
 
         let Some(row) = forecast.cluster.pods().rows().get(&pod.pod) else { continue };
+        // Such a pod is left to its PDB, and its eviction is planned for whenever that allows it.
+        if pod.last_pod.is_none() && has_only_this_node(pod) {
+            planned.stranded.extend(
+                protected_app(row).filter(|_| forecast.cluster.budgets_covering(row).next().is_some()),
+            );
+        }
         if pod.surge.as_ref().is_some_and(Surge::protects_pod) {
             planned.surged.extend(Application::from_pod(row));
         } else if matches!(pod.replacement, Replacement::Nowhere { .. })
@@ -35,4 +41,14 @@ pub(crate) fn record_planned_harm(
         return Ok(());
     }
     ctx.save(|checkpoint| drop(checkpoint.planned_harm.insert(node.clone(), planned)))
+}
+
+/// Returns whether the pod is down until its node is back, however much capacity the others have.
+fn has_only_this_node(pod: &Forecast) -> bool {
+    match &pod.replacement {
+        // A blocked pod has this replacement only if no other node can run it.
+        Replacement::Nowhere { tied_to, .. } => tied_to.is_some() || pod.expectation != Expectation::Moves,
+        Replacement::Returns { names_node, .. } => *names_node,
+        _ => false,
+    }
 }
