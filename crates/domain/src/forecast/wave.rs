@@ -2,7 +2,7 @@
 //!
 //! Ordinary pods go first, followed by pods of increasing priority. Admission webhook backends come next,
 //! because pod creation can fail while they are down. Cluster DNS goes last because terminating pods still
-//! need it.
+//! need it. Pods that cannot move follow all the others, in waves of their own.
 
 use super::pod_webhook::PodWebhook;
 use crate::cluster::pod::PodRow;

@@ -17,7 +17,7 @@ pub struct PlannedHarm {
     /// Those that get a successor.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub surged: BTreeSet<Application>,
-    /// Those with a pod that cannot move, and that no other pod can replace.
+    /// Those with a pod that cannot move, and that no other pod can replace. It leaves last.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub pinned: BTreeSet<Application>,
     /// Whether the drain counts on a new node.

@@ -289,7 +289,14 @@ impl<'a, 's> DrainSimulation<'a, 's> {
             DrainedPod { id, row, class, blocked_by: None, is_done, surge: None }
         };
         let mut targets: Vec<DrainedPod<'a>> = self.space.pods_on(node_index).map(to_target).collect();
-        targets.sort_by_cached_key(|pod| (Wave::of(pod.row, &self.input.admission), pod.row.key.clone()));
+        targets.sort_by_cached_key(|pod| {
+            // Only pitstop keeps the pods that cannot move for last, which matters if they share a PDB with others.
+            let is_pinned = self.input.is_paced
+                && !pod.is_done
+                && pod.row.may_hold_data()
+                && (pod.row.runs_for_node() || self.space.pinned_node(pod.row).is_some());
+            (is_pinned, Wave::of(pod.row, &self.input.admission), pod.row.key.clone())
+        });
         targets
     }
 

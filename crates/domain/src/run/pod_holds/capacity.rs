@@ -18,7 +18,7 @@ pub(super) fn await_forecast(view: &DrainView<'_>) -> PodHold {
 
 /// Keeps a pod from taking the capacity of an application that has no other pod to serve it.
 pub(super) fn keep_order(facts: &Facts<'_>, target: &Target<'_>) -> Option<PodHold> {
-    let Facts { view, memory, last_pods } = facts;
+    let Facts { view, memory, last_pods, .. } = facts;
     if view.is_downtime_confirmed {
         return None;
     }
@@ -45,7 +45,11 @@ pub(super) fn keep_autoscaler(facts: &Facts<'_>, target: &Target<'_>) -> Option<
         return None;
     }
 
-    let can_others_leave = view.targets.iter().any(|other| !is_autoscaler(other.row) && !other.has_obstacle);
+    // The pinned pods stay for as long as any other does, so they do not count.
+    let can_others_leave = view
+        .targets
+        .iter()
+        .any(|other| !is_autoscaler(other.row) && !other.has_obstacle && !facts.pinned.keeps(view, other));
     let is_needed = view.has_open_node_wait() || facts.memory.awaits_place() || can_others_leave;
     is_needed.then(|| Rule::Autoscaler.wait("the autoscaler leaves last, because the drain needs a new node"))
 }

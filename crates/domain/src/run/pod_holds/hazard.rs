@@ -2,10 +2,10 @@
 //!
 //! Each pod is inspected shortly before its eviction, because the plan may be minutes or hours old.
 
+use super::Facts;
 use super::hold::{PodHold, Reading, Rule};
 use super::memory::Memory;
 use super::view::{DrainView, Target};
-use super::{Facts, pinned};
 use crate::base::text::prefixed;
 use crate::cluster::inspection::Hazard;
 use crate::cluster::webhook_cycle::describe_wait;
@@ -30,7 +30,7 @@ pub(super) fn remember_accepted(view: &DrainView<'_>, memory: &mut Memory) {
         return;
     }
     for target in view.targets.iter().filter(|target| target.is_unsent() && has_hazard(target)) {
-        if target.successor.is_none() && !pinned::is_kept(view, target) {
+        if target.successor.is_none() {
             memory.unstartable.extend(target.row.owner.as_ref().map(|owner| owner.uid.clone()));
         }
     }

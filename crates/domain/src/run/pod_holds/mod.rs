@@ -27,6 +27,7 @@ use crate::base::failure::Failure;
 use crate::base::ids::{PodKey, Text};
 use crate::cluster::workload::apps::Application;
 use last_pod::LastPods;
+use pinned::PinnedPods;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the hold of a pod, if the rule applies to it.
@@ -58,6 +59,7 @@ const RULES: [Check; 9] = [
 struct Facts<'a> {
     view: &'a DrainView<'a>,
     memory: &'a Memory,
+    pinned: PinnedPods,
     last_pods: LastPods,
 }
 
@@ -87,12 +89,13 @@ pub struct Decision {
 }
 
 pub fn decide(view: &DrainView<'_>, mut memory: Memory) -> Decision {
-    let mut needs = Needs { verification: pinned::needs_verification(view), ..Needs::default() };
+    let pinned = PinnedPods::judge(view);
+    let mut needs = Needs { verification: pinned.needs_verification, ..Needs::default() };
     hazard::remember_accepted(view, &mut memory);
-    let last_pods = LastPods::judge(view, &mut memory, &mut needs);
+    let last_pods = LastPods::judge(view, &pinned, &mut memory, &mut needs);
     let timeout_finding = last_pods.describe_timeout(view, &memory);
 
-    let facts = Facts { view, memory: &memory, last_pods };
+    let facts = Facts { view, memory: &memory, pinned, last_pods };
     let mut holds = BTreeMap::new();
     for target in view.targets.iter().filter(|target| target.is_unsent()) {
         let Some(mut hold) = RULES.iter().find_map(|rule| rule(&facts, target)) else { continue };

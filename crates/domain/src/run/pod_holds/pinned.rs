@@ -1,10 +1,13 @@
-//! Keeps the pods that cannot move until the moved applications are verified on an updated node. Those may need them,
-//! as an application needs its database.
+//! Keeps the pods that cannot move until the others have left.
+//!
+//! Such a pod is down until its node is back, and the others may need it until they have moved, as clients need their
+//! database. If one of them never leaves, the node cannot be emptied, and the outage would buy nothing.
 
 use super::Facts;
 use super::hold::{PodHold, Rule};
-use super::view::{DrainView, Target};
-use crate::base::text::prefixed;
+use super::view::{DrainView, Progress, Target};
+use crate::base::text::{abbreviate, prefixed};
+use crate::cluster::operators::Operator;
 use crate::forecast::last_pod::protected_app;
 use crate::forecast::pod_class::PodClass;
 use crate::forecast::wave::Wave;
@@ -18,35 +21,85 @@ pub enum Verification {
     Pending(Option<String>),
 }
 
-fn is_pinned(view: &DrainView<'_>, target: &Target<'_>) -> bool {
-    protected_app(target.row).is_some_and(|app| view.planned.values().any(|it| it.pinned.contains(&app)))
-}
-
-pub(super) fn is_kept(view: &DrainView<'_>, target: &Target<'_>) -> bool {
-    view.verification != Verification::Done && target.row.ready && is_pinned(view, target)
+/// What the pinned pods wait for.
+pub(super) struct PinnedPods {
+    /// The reason why they stay, if they do.
+    reason: Option<String>,
+    pub needs_verification: bool,
 }
 
 pub(super) fn keep_for_last(facts: &Facts<'_>, target: &Target<'_>) -> Option<PodHold> {
-    let Verification::Pending(awaited) = &facts.view.verification else { return None };
-    let awaited = prefixed(": ", awaited.as_ref());
-    is_kept(facts.view, target).then(|| {
-        Rule::Pinned.wait(format!("cannot move, so it stays until the moved applications are Ready{awaited}"))
-    })
+    let reason = facts.pinned.reason.as_ref()?;
+    facts.pinned.keeps(facts.view, target).then(|| Rule::Pinned.wait(reason))
 }
 
-/// Returns whether pinned pods are kept, and the other pods have their replacements.
-pub(super) fn needs_verification(view: &DrainView<'_>) -> bool {
-    let can_move = |target: &&Target<'_>| protected_app(target.row).is_some() && !is_pinned(view, target);
-    view.targets.iter().any(|target| is_kept(view, target))
-        && !view.targets.iter().filter(can_move).any(precedes_its_replacement)
+impl PinnedPods {
+    pub fn judge(view: &DrainView<'_>) -> Self {
+        if !view.targets.iter().any(|target| target.is_unsent() && is_pinned(view, target)) {
+            return Self { reason: None, needs_verification: false };
+        }
+
+        let awaited: Vec<&Target<'_>> =
+            view.targets.iter().filter(|other| leaves_first(view, other)).collect();
+        let reason = match &view.verification {
+            Verification::Pending(_) | Verification::Done if !awaited.is_empty() => {
+                let pods = abbreviate(awaited.iter().map(|other| &other.row.key), 1);
+                Some(format!("cannot move, so it leaves after {pods}"))
+            }
+            Verification::Pending(detail) => Some(format!(
+                "cannot move, so it stays until the moved applications are Ready{}",
+                prefixed(": ", detail.as_ref())
+            )),
+            Verification::Done => None,
+        };
+
+        let needs_verification =
+            view.verification != Verification::Done && !awaited.into_iter().any(precedes_its_replacement);
+        Self { reason, needs_verification }
+    }
+
+    pub fn keeps(&self, view: &DrainView<'_>, target: &Target<'_>) -> bool {
+        self.reason.is_some() && is_pinned(view, target)
+    }
 }
 
-/// Returns whether the pod is leaving, and has no replacement yet. One that is blocked, or has waited for long, may be
-/// waiting for a pinned pod to leave, and so does the autoscaler.
-fn precedes_its_replacement(target: &Target<'_>) -> bool {
-    let is_replaced = target.row.deleting.is_some() && target.row.owner_kind() == "ReplicaSet";
-    matches!(target.class, PodClass::Evict | PodClass::Finished)
-        && !target.is_bypassed
-        && target.wave != Wave::Autoscaler
+/// Returns whether the plan has shown that the pod has no other place, or the user has accepted that.
+fn is_pinned(view: &DrainView<'_>, target: &Target<'_>) -> bool {
+    let row = target.row;
+    let planned = row.node.as_ref().and_then(|node| view.planned.get(node));
+    let has_no_place = || protected_app(row).zip(planned).is_some_and(|(app, it)| it.pinned.contains(&app));
+    !row.is_finished() && (row.runs_for_node() || has_no_place())
+}
+
+/// Returns whether the pinned pods wait for `other`, even if it is kept or blocked.
+fn leaves_first(view: &DrainView<'_>, other: &Target<'_>) -> bool {
+    // Its node's turn has not come, or is over.
+    if other.progress == Progress::Inactive {
+        return false;
+    }
+    // Nothing runs in a finished pod, and no pod terminates on a node that is down.
+    if other.row.is_finished() || other.is_node_down {
+        return false;
+    }
+    // These wait for the pinned pods in turn.
+    !is_pinned(view, other) && other.wave != Wave::Autoscaler && !may_await_empty_node(view, other)
+}
+
+/// Returns whether an unknown operator guards the pod with a PDB. It may run the pod for this node, and lift that PDB
+/// only when the other pods have left.
+fn may_await_empty_node(view: &DrainView<'_>, other: &Target<'_>) -> bool {
+    let row = other.row;
+    row.owner.as_ref().is_some_and(|owner| !owner.is_builtin())
+        && Operator::from_labels(&row.labels).is_none()
+        && view.cluster.budgets_covering(row).any(|budget| budget.permanent_block_reason().is_some())
+}
+
+/// Returns whether the pod is about to get a replacement that a verification would miss. One that is blocked must not
+/// delay the verification, which may show the cause of that.
+fn precedes_its_replacement(other: &Target<'_>) -> bool {
+    let is_replaced = other.row.deleting.is_some() && other.row.owner_kind() == "ReplicaSet";
+    *other.class == PodClass::Evict
+        && protected_app(other.row).is_some()
+        && !other.is_bypassed
         && !is_replaced
 }

@@ -74,6 +74,7 @@ pub struct Target<'a> {
     pub is_bypassed: bool,
     /// Whether nothing but an intervention lets it leave.
     pub has_obstacle: bool,
+    pub is_node_down: bool,
     /// Whether its platform starts a node for each pod, as Fargate does.
     pub gets_own_node: bool,
     pub inspected: Option<Inspected<'a>>,

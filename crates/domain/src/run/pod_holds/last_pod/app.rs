@@ -255,7 +255,9 @@ impl<'v> DrainedApp<'_, 'v> {
         let may_request = |other: &Target<'_>| {
             let is_waiting_too =
                 self.memory.apps.values().any(|app| app.awaiting_request.as_ref() == Some(&other.row.key));
-            !is_waiting_too && !is_autoscaler(other.row) && !other.has_obstacle
+            let leaves_later =
+                is_autoscaler(other.row) || other.hold.is_some_and(|hold| hold.rule == Rule::Pinned);
+            !is_waiting_too && !leaves_later && !other.has_obstacle
         };
         if !self.view.is_forecast_at_rest() || self.view.targets.iter().any(may_request) {
             return keep("until a new node has joined");

@@ -7,8 +7,9 @@ mod app;
 
 use super::hold::{PodHold, Rule};
 use super::memory::{Memory, Release};
+use super::pinned::PinnedPods;
 use super::view::{DrainView, Progress, Target};
-use super::{Facts, Needs, Successor, hazard, pinned, replacement};
+use super::{Facts, Needs, Successor, hazard, replacement};
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::ids::PodKey;
 use crate::base::text::abbreviate;
@@ -40,13 +41,13 @@ pub(super) fn keep_serving(facts: &Facts<'_>, target: &Target<'_>) -> Option<Pod
 }
 
 impl LastPods {
-    pub fn judge(view: &DrainView<'_>, memory: &mut Memory, needs: &mut Needs) -> Self {
+    pub fn judge(view: &DrainView<'_>, pinned: &PinnedPods, memory: &mut Memory, needs: &mut Needs) -> Self {
         let mut result = Self::default();
         if view.is_downtime_confirmed {
             return result;
         }
 
-        let apps = result.group_serving_pods(view, memory);
+        let apps = result.group_serving_pods(view, pinned, memory);
         needs.namespaces =
             apps.keys().chain(memory.followed_apps()).map(|app| app.namespace.clone()).collect();
         replacement::follow(view, memory);
@@ -60,10 +61,11 @@ impl LastPods {
     fn group_serving_pods<'v>(
         &mut self,
         view: &'v DrainView<'v>,
+        pinned: &PinnedPods,
         memory: &Memory,
     ) -> BTreeMap<Application, Vec<&'v Target<'v>>> {
         let mut apps: BTreeMap<Application, Vec<&Target<'_>>> = BTreeMap::new();
-        for target in view.targets.iter().filter(|it| it.is_unsent() && !pinned::is_kept(view, it)) {
+        for target in view.targets.iter().filter(|it| it.is_unsent() && !pinned.keeps(view, it)) {
             let Some(app) = protected_app(target.row) else { continue };
             match target.successor {
                 Some(Successor::Awaited(_)) => {

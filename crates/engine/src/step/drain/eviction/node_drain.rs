@@ -315,11 +315,13 @@ impl NodeDrain {
         self.targets().next().is_none()
     }
 
-    /// Returns the remaining pods if none of them can be evicted until someone intervenes.
+    /// Returns the pods that cannot be evicted until someone intervenes, if all others have left or wait for them.
     pub(super) fn obstacles(&self) -> Option<Vec<(PodKey, Obstacle)>> {
-        self.targets()
-            .map(|(key, entry)| entry.obstacle().map(|obstacle| (key.clone(), obstacle.clone())))
-            .collect()
+        let awaited = self.targets().filter(|(_, entry)| !entry.is_kept_for_last());
+        let obstacles: Vec<_> = awaited
+            .map(|(key, entry)| Some((key.clone(), entry.obstacle()?.clone())))
+            .collect::<Option<_>>()?;
+        (!obstacles.is_empty()).then_some(obstacles)
     }
 
     /// Returns whether no pod of an earlier wave delays the pods of `wave`.

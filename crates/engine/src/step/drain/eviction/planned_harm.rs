@@ -3,10 +3,11 @@
 use crate::check::forecast::DrainForecast;
 use crate::context::StepContext;
 use pitstop_domain::cluster::workload::apps::Application;
-use pitstop_domain::forecast::last_pod::protected_app;
+use pitstop_domain::forecast::last_pod::{Ruling, protected_app};
 use pitstop_domain::forecast::surge::Surge;
 use pitstop_domain::run::planned_harm::PlannedHarm;
 use pitstop_domain::{Expectation, Failure, Forecast, NodeName, Replacement};
+use std::collections::BTreeSet;
 
 /// Saves the harm that `forecast` shows for `node`.
 pub(crate) fn record_planned_harm(
@@ -15,6 +16,7 @@ pub(crate) fn record_planned_harm(
     forecast: &DrainForecast,
 ) -> Result<(), Failure> {
     let mut planned = PlannedHarm { needs_node: forecast.needs_node(), ..PlannedHarm::default() };
+    let mut others = BTreeSet::new();
     for pod in forecast.pods() {
         if let Some(last) = &pod.last_pod {
             planned.stranded.extend(last.ruling.strands().then(|| last.app.clone()));
@@ -30,12 +32,20 @@ pub(crate) fn record_planned_harm(
         }
         if pod.surge.as_ref().is_some_and(Surge::protects_pod) {
             planned.surged.extend(Application::from_pod(row));
-        } else if matches!(pod.replacement, Replacement::Nowhere { .. })
-            && (row.may_hold_data() || pod.last_pod.is_some())
-        {
-            planned.pinned.extend(protected_app(row));
+        } else if let Some(app) = protected_app(row) {
+            let is_outage_accepted = pod.ruling() == Some(Ruling::Stays) && pod.avoided_outage().is_none();
+            let has_no_place =
+                matches!(pod.replacement, Replacement::Nowhere { .. }) || has_only_this_node(pod);
+            if pod.avoided_outage().is_some() || pod.replacement.moves() {
+                others.insert(app);
+            } else if is_outage_accepted || (has_no_place && (row.may_hold_data() || pod.last_pod.is_some()))
+            {
+                planned.pinned.insert(app);
+            }
         }
     }
+    // A replica that has a place needs it before the others take it, and a kept pod does not leave at all.
+    planned.pinned.retain(|app| !others.contains(app));
 
     if ctx.checkpoint().planned_harm.get(node) == Some(&planned) {
         return Ok(());

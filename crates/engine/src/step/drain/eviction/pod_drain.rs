@@ -109,8 +109,12 @@ impl PodDrain {
 
     /// Returns whether the pods of later waves wait for this one.
     pub(super) fn holds_its_wave(&self) -> bool {
-        let is_deferred = self.hold.as_ref().is_some_and(|hold| hold.rule == Rule::Pinned);
-        self.is_target() && !self.is_bypassed && !is_deferred
+        self.is_target() && !self.is_bypassed && !self.is_kept_for_last()
+    }
+
+    /// Returns whether the pod cannot move, and waits for the others.
+    pub(super) fn is_kept_for_last(&self) -> bool {
+        self.wait().is_some() && self.hold.as_ref().is_some_and(|hold| hold.rule == Rule::Pinned)
     }
 
     /// Returns whether the pod is unfinished and has no owner to recreate it.

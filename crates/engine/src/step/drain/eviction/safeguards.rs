@@ -231,6 +231,7 @@ impl<'a> Safeguards<'a> {
                 refusal: entry.refusal_before_retry(now).map(|wait| wait.reason.as_str()),
                 is_bypassed: entry.is_bypassed,
                 has_obstacle: entry.obstacle().is_some(),
+                is_node_down: drain.host.is_not_ready,
                 gets_own_node: drain.host.ends_with_pod,
                 inspected: self.inspections.of(key, now),
                 successor: successors.get(key),

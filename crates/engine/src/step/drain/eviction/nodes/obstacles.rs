@@ -3,6 +3,7 @@
 use super::{Drain, NodeState};
 use crate::context::StepResult;
 use crate::step::drain::eviction::is_last_drain;
+use crate::step::drain::eviction::node_drain::NodeDrain;
 use pitstop_domain::base::text::{abbreviate, join};
 use pitstop_domain::forecast::last_pod::Harm;
 use pitstop_domain::run::pod_holds::Obstacle;
@@ -74,6 +75,11 @@ impl Drain<'_> {
             self.ctx.is_finding_accepted(finding, evidence).await;
         }
         causes.truncate(MAX_LISTED_PODS);
+
+        let pinned =
+            self.drains.iter().flat_map(NodeDrain::targets).filter(|(_, entry)| entry.is_kept_for_last());
+        let pinned = abbreviate(pinned.map(|(pod, _)| pod), MAX_LISTED_PODS);
+        causes.extend((!pinned.is_empty()).then(|| format!("{pinned}: cannot move, and stayed too")));
 
         let hint = combine_hints(remaining.iter().map(|(_, obstacle)| obstacle));
         let failure = Failure::new(first.failure.kind, format!("could not evict {pods}"));
