@@ -1,5 +1,7 @@
 //! Detects why a PDB blocks evictions. Performs no I/O.
 
+mod evicted;
+
 use super::class::{BlockClass, BlockFinding, Waiting};
 use super::facts::{BudgetFacts, CoveredPod};
 use super::managers::primary_role;
@@ -69,6 +71,7 @@ pub fn detect(facts: &BudgetFacts) -> Vec<BlockFinding> {
         detect_pinned_pod(facts),
     ];
     let mut findings: Vec<BlockFinding> = findings.into_iter().flatten().collect();
+    evicted::name_evicted_pod(facts, &mut findings);
     adjust_for_operator(&mut findings);
 
     let waiting = verdict(facts, &findings);
