@@ -318,6 +318,11 @@ impl Cluster {
         Ok(rows)
     }
 
+    /// Lists the nodes that are cordoned now.
+    pub async fn list_cordoned_nodes(&self) -> Result<Vec<NodeRow>> {
+        Ok(self.inner.list::<NodeWire>(&nodes_scope().fields("spec.unschedulable=true".to_owned())).await?.0)
+    }
+
     async fn list_node_rows(&self) -> Result<Vec<NodeRow>> {
         let started = Instant::now();
         let (rows, version) = self.inner.list::<NodeWire>(&nodes_scope()).await?;

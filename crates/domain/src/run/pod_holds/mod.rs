@@ -9,6 +9,7 @@ mod hazard;
 mod hold;
 mod last_pod;
 mod memory;
+mod other_runs;
 mod pacing;
 mod pinned;
 mod replacement;
@@ -47,7 +48,7 @@ const RULES: [Check; 9] = [
     hazard::stop_at_hazard,
     // It is the node autoscaler, and the drain needs a new node.
     capacity::keep_autoscaler,
-    // Its application has no Ready pod elsewhere.
+    // Its application has no Ready pod elsewhere, or only on nodes that other runs are draining.
     last_pod::keep_serving,
     // Its replacement could take the capacity that such an application needs.
     capacity::keep_order,

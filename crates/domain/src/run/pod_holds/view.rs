@@ -30,6 +30,8 @@ pub struct DrainView<'a> {
     pub nodes: Vec<&'a NodeName>,
     /// The nodes that the other drains of the same roll have.
     pub siblings: BTreeSet<NodeName>,
+    /// The nodes that other runs were draining at the last inspection.
+    pub other_runs: &'a BTreeSet<NodeName>,
 
     /// Has the PDBs, and the pods unless there are too many to watch.
     pub cluster: &'a ClusterState,
@@ -141,13 +143,17 @@ impl DrainView<'_> {
         known_pods(self.cluster, self.polled, namespace)
     }
 
-    /// Counts the pods of `app`, if they are known.
-    pub(super) fn replicas(&self, app: &Application) -> Option<Replicas> {
+    pub(super) fn pods_of(&self, app: &Application) -> Option<Vec<&PodRow>> {
         let mut pods = self.pods_in(&app.namespace)?;
         pods.retain(|pod| {
             pod.workload() == Some(app.name.as_str()) && Application::from_pod(pod).as_ref() == Some(app)
         });
+        Some(pods)
+    }
 
+    /// Counts the pods of `app`, if they are known.
+    pub(super) fn replicas(&self, app: &Application) -> Option<Replicas> {
+        let pods = self.pods_of(app)?;
         let mut replicas =
             Replicas::count(pods.iter().copied(), &self.evicted, |node| self.is_drained(node), self.now);
         let has_place = |pod: &PodRow| {

@@ -9,7 +9,7 @@ use super::hold::{PodHold, Rule};
 use super::memory::{Memory, Release};
 use super::pinned::PinnedPods;
 use super::view::{DrainView, Progress, Target};
-use super::{Facts, Needs, Successor, hazard, replacement};
+use super::{Facts, Needs, Successor, hazard, other_runs, replacement};
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::ids::PodKey;
 use crate::base::text::abbreviate;
@@ -117,7 +117,12 @@ impl LastPods {
         let first = pods[0];
 
         let mut is_first_held = false;
-        if !is_left_to_pdb(view, first.row) {
+        if is_left_to_pdb(view, first.row) {
+            // The API server keeps the last pod, also against other runs.
+        } else if let Some(hold) = other_runs::await_turn(view, memory, &app, first) {
+            is_first_held = true;
+            self.held.insert(app.clone(), (keys(&pods), hold));
+        } else {
             let drained = DrainedApp { view, memory, needs, app: &app, pods: &pods, replicas: &replicas };
             if let Some((leaving, hold)) = drained.judge() {
                 self.kept.extend((leaving == 0 && replicas.safe == 0).then(|| app.path()));

@@ -24,6 +24,7 @@ mod namespace_pods;
 mod new_nodes;
 mod node_drain;
 mod nodes;
+mod other_runs;
 mod planned_harm;
 mod pod_drain;
 mod progress;

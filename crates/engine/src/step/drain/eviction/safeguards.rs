@@ -195,6 +195,7 @@ impl<'a> Safeguards<'a> {
             evicted: drains.iter().flat_map(NodeDrain::evicted_pods).collect(),
             nodes: drains.iter().map(|drain| &drain.node).collect(),
             siblings: self.ctx.shared.siblings(),
+            other_runs: &self.inspections.other_runs,
             cluster: &ledger.cluster,
             polled: &self.pods.rows,
             node_waits: self.new_nodes.states().collect(),
