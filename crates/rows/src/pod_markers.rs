@@ -2,9 +2,11 @@
 
 use crate::sanitize_owned;
 use pitstop_domain::base::ids::Text;
+use pitstop_domain::base::time::parse_duration;
 use pitstop_domain::cluster::pod::{DisruptionMarker, READINESS_GATES_NOT_READY};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use std::time::Duration;
 
 /// The annotations of a pod that pitstop uses.
 #[derive(Debug, Default, Deserialize)]
@@ -33,15 +35,24 @@ pub(crate) struct PodAnnotations {
 }
 
 impl PodAnnotations {
-    pub(super) fn disruption_marker(&self) -> Option<DisruptionMarker> {
-        // Karpenter also accepts a duration.
-        let is_set = |value: &str| value == "true" || value.starts_with(|ch: char| ch.is_ascii_digit());
-        let markers = [
-            (self.do_not_disrupt.as_deref().is_some_and(is_set), DisruptionMarker::DoNotDisrupt),
+    /// `started_after` is the time from the pod's creation to its `startTime`, if it has one.
+    pub(super) fn disruption_marker(&self, started_after: Option<Duration>) -> Option<DisruptionMarker> {
+        let lasting = [
+            (self.do_not_disrupt.as_deref() == Some("true"), DisruptionMarker::DoNotDisrupt),
             (self.do_not_evict.as_deref() == Some("true"), DisruptionMarker::DoNotEvict),
             (self.safe_to_evict.as_deref() == Some("false"), DisruptionMarker::NotSafeToEvict),
+            (self.safe_to_evict.as_deref() == Some("on-completion"), DisruptionMarker::OnCompletion),
         ];
-        markers.into_iter().find_map(|(is_set, marker)| is_set.then_some(marker))
+        if let Some((_, marker)) = lasting.into_iter().find(|(is_set, _)| *is_set) {
+            return Some(marker);
+        }
+
+        // Karpenter also accepts a duration, which begins when the pod starts.
+        let length =
+            parse_duration(self.do_not_disrupt.as_deref()?).ok().filter(|length| !length.is_zero())?;
+        let seconds =
+            started_after.and_then(|delay| u32::try_from(delay.saturating_add(length).as_secs()).ok());
+        Some(seconds.map_or(DisruptionMarker::DoNotDisrupt, DisruptionMarker::DoNotDisruptFor))
     }
 }
 
@@ -92,8 +103,21 @@ mod tests {
             (karpenter, "false", false),
             (autoscaler, "false", true),
             (autoscaler, "true", false),
+            (autoscaler, "on-completion", true),
+            (karpenter, "5s", true),
+            (karpenter, "0s", false),
+            (karpenter, "5 o'clock", false),
         ] {
             assert_eq!(annotated(key, value).do_not_disrupt.is_some(), is_marked, "{key}={value}");
+        }
+
+        let expiring = parse_row(json!({
+            "metadata": {"creationTimestamp": "2027-01-01T00:00:00Z", "annotations": {karpenter: "1h30m"}},
+            "status": {"startTime": "2027-01-01T00:10:00Z"},
+        }));
+        for (time, is_marked) in [("2027-01-01T01:39:59Z", true), ("2027-01-01T01:40:00Z", false)] {
+            let now = pitstop_domain::Stamp::parse(time).unwrap();
+            assert_eq!(expiring.disruption_marker(now).is_some(), is_marked, "{time}");
         }
 
         let indexed = annotated("batch.kubernetes.io/job-index-failure-count", "2");

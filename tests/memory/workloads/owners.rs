@@ -411,3 +411,20 @@ async fn attachment_that_already_fails_to_detach_is_named_and_not_awaited() {
         assert_clean(&run(&env, kind, DrainOptions::default()).await);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn auto_waits_for_a_runner_but_not_for_its_listener() {
+    for (kind, is_awaited) in [("EphemeralRunner", true), ("AutoscalingListener", false)] {
+        let env = with_step("2h", json!([])).await;
+        let owned = env.sim.store().modify(&PODS, "ci", "step", |pod| {
+            pod["metadata"]["annotations"] = json!({});
+            pod["metadata"]["ownerReferences"][0]["apiVersion"] = "actions.github.com/v1alpha1".into();
+            pod["metadata"]["ownerReferences"][0]["kind"] = kind.into();
+        });
+        owned.expect("the pod");
+
+        let forecast = predict(&env, &waiting_for("auto", 5)).await;
+        let pod = forecast.pods().find(|pod| pod.pod.name == "step").expect("the pod");
+        assert_eq!(pod.class == PodClass::Awaited, is_awaited, "{kind}");
+    }
+}

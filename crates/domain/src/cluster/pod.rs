@@ -44,8 +44,11 @@ impl Owner {
 #[serde(rename_all = "snake_case")]
 pub enum DisruptionMarker {
     DoNotDisrupt,
+    /// Karpenter's annotation with a duration, which ends this many seconds after the pod's creation.
+    DoNotDisruptFor(u32),
     DoNotEvict,
     NotSafeToEvict,
+    OnCompletion,
 }
 
 impl_display!(DisruptionMarker, |marker| "{}", marker.annotation());
@@ -53,9 +56,10 @@ impl_display!(DisruptionMarker, |marker| "{}", marker.annotation());
 impl DisruptionMarker {
     fn annotation(self) -> &'static str {
         match self {
-            Self::DoNotDisrupt => "karpenter.sh/do-not-disrupt",
+            Self::DoNotDisrupt | Self::DoNotDisruptFor(_) => "karpenter.sh/do-not-disrupt",
             Self::DoNotEvict => "karpenter.sh/do-not-evict",
             Self::NotSafeToEvict => "cluster-autoscaler.kubernetes.io/safe-to-evict=false",
+            Self::OnCompletion => "cluster-autoscaler.kubernetes.io/safe-to-evict=on-completion",
         }
     }
 }
@@ -103,6 +107,7 @@ pub struct PodRow {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_nominated: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Read it with [`Self::disruption_marker`], because it can expire.
     pub do_not_disrupt: Option<DisruptionMarker>,
     /// The number of earlier failures of the pod's index, if its Job has a `backoffLimitPerIndex`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -195,9 +200,26 @@ impl PodRow {
     /// restarted either, but they are services.
     pub fn runs_to_completion(&self) -> bool {
         let is_service = || {
-            matches!(self.owner_kind(), "VirtualMachineInstance" | "GameServer") || self.operator().is_some()
+            matches!(self.owner_kind(), "VirtualMachineInstance" | "GameServer")
+                || self.is_runner_listener()
+                || self.operator().is_some()
         };
         self.owner_kind() == "Job" || self.may_exit && !is_service()
+    }
+
+    /// Returns the annotation with which the pod asks not to be disrupted, unless that has expired.
+    pub fn disruption_marker(&self, now: Stamp) -> Option<DisruptionMarker> {
+        self.do_not_disrupt.filter(|_| self.marker_expiry().is_none_or(|expiry| now < expiry))
+    }
+
+    pub fn marker_expiry(&self) -> Option<Stamp> {
+        let Some(DisruptionMarker::DoNotDisruptFor(seconds)) = self.do_not_disrupt else { return None };
+        Some(self.created?.plus(std::time::Duration::from_secs(seconds.into())))
+    }
+
+    /// Returns `true` for the listener of Actions Runner Controller. It never ends, although it looks like a runner.
+    pub fn is_runner_listener(&self) -> bool {
+        self.owner_kind() == "AutoscalingListener"
     }
 
     /// Returns whether the pod has an identity, a volume or a node of its own, unlike a mere copy.

@@ -50,9 +50,9 @@ impl PodWait {
 
     /// Returns `true` if `pod` is selected and has not ended. DaemonSet and static pods never end, so they
     /// are ignored.
-    pub fn awaits(&self, pod: &PodRow) -> bool {
+    pub fn awaits(&self, pod: &PodRow, now: Stamp) -> bool {
         let is_selected = |text: &String| match text.as_str() {
-            AUTO => pod.runs_to_completion() || pod.do_not_disrupt.is_some(),
+            AUTO => pod.runs_to_completion() || pod.disruption_marker(now).is_some(),
             NONE => false,
             text => selector::parse(text).is_ok_and(|selector| selector.matches(&pod.labels)),
         };
@@ -103,8 +103,8 @@ impl DrainOptions {
     }
 
     /// Returns whether the run waits for `pod` by default: it has work in progress, and asks not to be disrupted.
-    pub fn awaits_marked_pod(&self, pod: &PodRow) -> bool {
-        if pod.do_not_disrupt.is_none() || !pod.runs_to_completion() {
+    pub fn awaits_marked_pod(&self, pod: &PodRow, now: Stamp) -> bool {
+        if pod.disruption_marker(now).is_none() || !pod.runs_to_completion() {
             return false;
         }
         let is_off = self.wait.as_ref().is_some_and(|wait| wait.selectors.iter().any(|text| text == NONE));
@@ -117,9 +117,10 @@ impl DrainOptions {
 
     /// Returns `true` if the run waits for `pod` and the pod is expected to finish, so that it needs no
     /// eviction.
-    pub fn expects_completion(&self, pod: &PodRow) -> bool {
-        self.awaits_marked_pod(pod)
-            || (pod.runs_to_completion() && self.wait.as_ref().is_some_and(|wait| wait.awaits(pod)))
+    pub fn expects_completion(&self, pod: &PodRow, now: Stamp) -> bool {
+        // A marker that expires ends the wait whether or not the pod has finished.
+        (self.awaits_marked_pod(pod, now) && pod.marker_expiry().is_none())
+            || (pod.runs_to_completion() && self.wait.as_ref().is_some_and(|wait| wait.awaits(pod, now)))
     }
 
     /// Returns these options for a time after the waits.
@@ -139,14 +140,20 @@ pub(crate) fn classify_before_wait(
     now: Stamp,
 ) -> PodClass {
     match classify(pod, options, daemonset_exists, now) {
-        PodClass::Evict | PodClass::Refuse(_) if options.expects_completion(pod) => PodClass::Awaited,
+        PodClass::Evict | PodClass::Refuse(_) if options.expects_completion(pod, now) => PodClass::Awaited,
         class => class,
     }
 }
 
 /// Returns the warning for evicting a pod that runs to completion, is marked do-not-disrupt or is waited for.
-pub(crate) fn warning(pod: &PodRow, options: &DrainOptions) -> Option<String> {
-    if let Some(wait) = options.wait.as_ref().filter(|wait| wait.awaits(pod)) {
+pub(crate) fn warning(pod: &PodRow, options: &DrainOptions, now: Stamp) -> Option<String> {
+    if let Some(expiry) = pod.marker_expiry().filter(|_| options.awaits_marked_pod(pod, now)) {
+        let remaining = format_duration(expiry.since(now));
+        return Some(format!(
+            "is marked do-not-disrupt for another {remaining}, and loses its work if it still runs then"
+        ));
+    }
+    if let Some(wait) = options.wait.as_ref().filter(|wait| wait.awaits(pod, now)) {
         let timeout = wait.describe_timeout();
         return Some(format!(
             "does not run to completion, but the run waits {timeout} for it (--wait-for-pods)"
@@ -154,11 +161,11 @@ pub(crate) fn warning(pod: &PodRow, options: &DrainOptions) -> Option<String> {
     }
 
     let lost = "runs to completion and loses its work if evicted";
-    let reason = match (pod.runs_to_completion(), pod.do_not_disrupt) {
+    let reason = match (pod.runs_to_completion(), pod.disruption_marker(now)) {
         (true, None) => lost.to_owned(),
         (true, Some(marker)) => format!("{lost}, and is marked {marker}"),
         (false, Some(marker)) => format!("is marked {marker}, which does not prevent this eviction"),
         (false, None) => return None,
     };
-    PodWait::auto().awaits(pod).then(|| format!("{reason}; to wait for it, add --wait-for-pods {AUTO}"))
+    PodWait::auto().awaits(pod, now).then(|| format!("{reason}; to wait for it, add --wait-for-pods {AUTO}"))
 }

@@ -372,7 +372,7 @@ fn pods_to_inspect(pods: &Pods, nodes: &[NodeName], options: &DrainOptions) -> V
     let with_claims = later.iter().flat_map(|node| pods.on_node(node)).filter(|pod| !pod.claims.is_empty());
     (first.iter().flat_map(|node| pods.on_node(node)).chain(with_claims))
         .filter(|pod| {
-            (!options.expects_completion(pod) || !pod.claims.is_empty())
+            (!options.expects_completion(pod, at) || !pod.claims.is_empty())
                 && needs_inspection(pod, &classify(pod, options, true, at))
         })
         .map(|pod| PodRow::clone(pod))

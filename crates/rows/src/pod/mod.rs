@@ -122,6 +122,8 @@ struct PodWireStatus {
     phase: Text,
     #[serde(deserialize_with = "nullable")]
     nominated_node_name: Text,
+    #[serde(deserialize_with = "super::time")]
+    start_time: Option<Stamp>,
     #[serde(deserialize_with = "nullable")]
     conditions: Vec<WireCondition>,
     #[serde(deserialize_with = "nullable")]
@@ -216,6 +218,8 @@ impl Wire for PodWire {
         let scheduled = scheduled.and_then(|condition| condition.last_transition_time);
         let unscheduled = scheduled.zip(metadata.creation_timestamp).map(|(at, created)| at.since(created));
         let unscheduled_secs = unscheduled.map(|span| u16::try_from(span.as_secs()).unwrap_or(u16::MAX));
+        let started_after =
+            status.start_time.zip(metadata.creation_timestamp).map(|(at, created)| at.since(created));
         let may_exit = matches!(spec.restart_policy.as_deref(), Some("Never" | "OnFailure"));
         let spec_grace = spec.termination_grace_period_seconds.unwrap_or(30);
 
@@ -233,7 +237,7 @@ impl Wire for PodWire {
                 .iter()
                 .any(|condition| condition.reason == "PreemptionByScheduler"),
             is_nominated: !is_bound && !status.nominated_node_name.is_empty(),
-            do_not_disrupt: metadata.annotations.disruption_marker(),
+            do_not_disrupt: metadata.annotations.disruption_marker(started_after),
             index_failures: metadata.annotations.index_failures.and_then(|count| count.parse().ok()),
             mirror: metadata.annotations.mirror.is_some(),
             claims: sanitize_all(spec.volumes.iter().filter_map(|volume| volume.claim_name(&metadata.name))),

@@ -138,7 +138,13 @@ impl DrainSummary {
     }
 
     /// Counts the pod for each option that affects it.
-    fn count_for_options(&mut self, pod: &PodRow, class: &PodClass, options: &DrainOptions) {
+    fn count_for_options(
+        &mut self,
+        pod: &PodRow,
+        class: &PodClass,
+        options: &DrainOptions,
+        now: pitstop_domain::Stamp,
+    ) {
         if matches!(class, PodClass::Refuse(_)) {
             let required = [
                 (pod.is_daemon() && !options.ignore_daemonsets, Toggle::IgnoreDaemonsets),
@@ -153,12 +159,18 @@ impl DrainSummary {
             self.local_data += usize::from(pod.erased_volumes().next().is_some());
             self.unmanaged += usize::from(pod.owner.is_none());
         }
-        self.awaitable += usize::from(PodWait::auto().awaits(pod));
+        self.awaitable += usize::from(PodWait::auto().awaits(pod, now));
         self.daemonset_pods += usize::from(pod.is_daemon());
     }
 
-    fn add_pod(&mut self, pod: &PodRow, expected: &Forecast, options: &DrainOptions) {
-        self.count_for_options(pod, &expected.class, options);
+    fn add_pod(
+        &mut self,
+        pod: &PodRow,
+        expected: &Forecast,
+        options: &DrainOptions,
+        now: pitstop_domain::Stamp,
+    ) {
+        self.count_for_options(pod, &expected.class, options, now);
         match &expected.expectation {
             Expectation::Moves if expected.class == PodClass::Awaited => {}
             Expectation::Moves | Expectation::Waits { .. } | Expectation::Unclear { .. } => self.evicted += 1,
@@ -214,7 +226,7 @@ pub fn summarize_roll(
 
     summary.later_nodes = later.len();
     for pod in later.iter().flat_map(|node| pods.on_node(node)) {
-        summary.count_for_options(pod, &classify(pod, options, true, model.now), options);
+        summary.count_for_options(pod, &classify(pod, options, true, model.now), options, model.now);
     }
     summary
 }
@@ -258,7 +270,7 @@ fn summarize(
             summary
                 .required_options
                 .extend(pod_forecast.empty_dir_refusal(&accepted).map(|_| Toggle::DeleteEmptydirData));
-            summary.add_pod(pod, pod_forecast, options);
+            summary.add_pod(pod, pod_forecast, options, model.now);
         }
     }
     summary

@@ -21,6 +21,10 @@ impl Application {
     /// completion.
     pub fn from_pod(pod: &PodRow) -> Option<Self> {
         let owner = pod.owner.as_ref().filter(|owner| owner.kind != "Node" && !pod.runs_to_completion())?;
+        // It serves no client, and its operator replaces its owner along with it.
+        if pod.is_runner_listener() {
+            return None;
+        }
         let name = pod.workload()?;
         let kind = match owner.kind.as_str() {
             _ if name == owner.name.as_str() => owner.kind.clone(),

@@ -362,7 +362,7 @@ impl<'a, 's> DrainSimulation<'a, 's> {
             _ if is_replaced => Replacement::None,
             // Nothing needs it to run, and it gives up its place to any other pod.
             _ if row.is_placeholder() && !self.budgets.covers(row) => Replacement::None,
-            _ if self.options.expects_completion(row) => Replacement::None,
+            _ if self.options.expects_completion(row, self.input.now) => Replacement::None,
             _ if let Some(bound) = bound_replacement(row) => bound,
             None => Replacement::Lost,
             Some(_) if row.runs_once() => Replacement::Lost,

@@ -80,7 +80,8 @@ pub(super) fn for_pod(
 
     if matches!(pod.class, PodClass::Evict | PodClass::Refuse(_)) {
         warnings.extend(
-            crate::forecast::pod_wait::warning(row, options).map(|text| WarningKind::Work.with(text)),
+            crate::forecast::pod_wait::warning(row, options, input.now)
+                .map(|text| WarningKind::Work.with(text)),
         );
     }
     if pod.class != PodClass::Evict {

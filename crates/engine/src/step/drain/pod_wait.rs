@@ -57,7 +57,8 @@ pub(crate) async fn wait_for_pods(ctx: &StepContext) -> StepResult {
         return Ok(Outcome::not_needed("no pods are selected"));
     };
     wait.validate().map_err(|message| Failure::new(FailureKind::Local, message))?;
-    poll(ctx, &Wait { timeout: wait.timeout, selects: &|pod, _| wait.awaits(pod), is_prelude: false }).await
+    poll(ctx, &Wait { timeout: wait.timeout, selects: &|pod, _| wait.awaits(pod, now()), is_prelude: false })
+        .await
 }
 
 /// Waits for the pods on the step's nodes that run to completion and ask not to be disrupted.
@@ -65,14 +66,15 @@ pub(super) async fn wait_for_marked_pods(ctx: &StepContext) -> Result<(), Failur
     let options = &ctx.shared.plan.drain;
     // The earlier step has had the whole timeout for its pods. No pod finishes on a node that is down.
     let was_awaited =
-        |pod: &PodRow| !options.skip && options.selected_wait().is_some_and(|wait| wait.awaits(pod));
-    let selects =
-        |pod: &PodRow, node: &NodeRow| options.awaits_marked_pod(pod) && node.is_ready() && !was_awaited(pod);
+        |pod: &PodRow| !options.skip && options.selected_wait().is_some_and(|wait| wait.awaits(pod, now()));
+    let selects = |pod: &PodRow, node: &NodeRow| {
+        options.awaits_marked_pod(pod, now()) && node.is_ready() && !was_awaited(pod)
+    };
 
     let mut has_any = false;
     for node in step_nodes(ctx) {
         let pods = ctx.retry("listing the node's pods", || ctx.cluster().list_pods_on_node(node)).await?;
-        has_any |= pods.iter().any(|pod| options.awaits_marked_pod(pod));
+        has_any |= pods.iter().any(|pod| options.awaits_marked_pod(pod, now()));
     }
     if !has_any {
         return Ok(());

@@ -154,7 +154,7 @@ impl DrainProgress {
             }
 
             progress.free += 1;
-            if let Some(marker) = pod.do_not_disrupt {
+            if let Some(marker) = pod.disruption_marker(now) {
                 *progress.holdout = Some(Box::new(Holdout { pod: pod.key.clone(), marker }));
             }
         }
