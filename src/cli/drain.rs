@@ -1,6 +1,7 @@
 //! Drain flags, named after those of `kubectl drain`, and their validation.
 
 use crate::domain::base::selector;
+use crate::domain::forecast::options;
 use crate::domain::forecast::pod_wait::{self, PodWait};
 use crate::domain::{DrainOptions, Failure, FailureKind};
 use clap::{ArgAction, Args, ValueEnum};
@@ -23,9 +24,9 @@ pub struct DrainFlags {
     /// Grace period for each pod in seconds; -1 uses the pod's own
     #[arg(long, default_value_t = -1, value_name = "SECONDS", allow_negative_numbers = true)]
     pub grace_period: i64,
-    /// Timeout for draining one node; 0 disables it
-    #[arg(long, default_value = "30m", value_name = "DURATION", value_parser = super::parse_timeout, allow_hyphen_values = true)]
-    pub timeout: Duration,
+    /// Timeout for draining one node; 0 disables it [default: 30m]
+    #[arg(long, value_name = "DURATION", value_parser = super::parse_timeout, allow_hyphen_values = true)]
+    pub timeout: Option<Duration>,
     /// Evict only pods that match this label selector
     #[arg(long, default_value = "", hide_default_value = true, value_name = "SELECTOR")]
     pub pod_selector: String,
@@ -39,12 +40,13 @@ pub struct DrainFlags {
     #[arg(long, value_name = "N", hide = true)]
     pub chunk_size: Option<i64>,
     /// After the cordon, also wait for matching pods to finish; "auto" selects run-to-completion and
-    /// do-not-disrupt pods; "none" does not wait for those that are both; repeatable
+    /// do-not-disrupt pods; "none" turns off the default wait for marked work; repeatable
     #[arg(long, value_name = "SELECTOR")]
     pub wait_for_pods: Vec<String>,
-    /// Stop without evicting if those pods are still running after this time; 0 disables it
-    #[arg(long, default_value = "1h", value_name = "DURATION", value_parser = super::parse_timeout, allow_hyphen_values = true)]
-    pub wait_for_pods_timeout: Duration,
+    /// Stop without evicting if those pods are still running after this time; 0 disables it [default: 1h,
+    /// or a shorter --timeout if no pods are selected]
+    #[arg(long, value_name = "DURATION", value_parser = super::parse_timeout, allow_hyphen_values = true)]
+    pub wait_for_pods_timeout: Option<Duration>,
     /// When rebooting one worker or a cluster's only node, skip the drain; its pods stop with the node
     #[arg(long)]
     pub no_drain: bool,
@@ -104,13 +106,13 @@ impl Default for DrainFlags {
             delete_emptydir_data: false,
             force: false,
             grace_period: defaults.grace_period,
-            timeout: defaults.timeout,
+            timeout: None,
             pod_selector: String::new(),
             disable_eviction: false,
             skip_wait_for_delete_timeout: 0,
             chunk_size: None,
             wait_for_pods: Vec::new(),
-            wait_for_pods_timeout: pod_wait::DEFAULT_TIMEOUT,
+            wait_for_pods_timeout: None,
             no_drain: false,
             parallel: 1,
             exclude_from_load_balancers: false,
@@ -151,7 +153,11 @@ impl DrainFlags {
             return Err(usage_error("--surge has no effect with --no-drain".to_owned()));
         }
 
-        let wait = PodWait { selectors: self.wait_for_pods.clone(), timeout: self.wait_for_pods_timeout };
+        let implied = PodWait::implied_timeout(&self.wait_for_pods, self.timeout);
+        let wait = PodWait {
+            selectors: self.wait_for_pods.clone(),
+            timeout: self.wait_for_pods_timeout.unwrap_or(implied),
+        };
         wait.validate().map_err(usage_error)?;
         if wait.timeout > Duration::from_hours(365 * 24) {
             let message = "invalid --wait-for-pods-timeout: must be at most one year".to_owned();
@@ -163,7 +169,7 @@ impl DrainFlags {
             delete_emptydir_data: self.delete_emptydir_data,
             force: self.force,
             grace_period: self.grace_period,
-            timeout: self.timeout,
+            timeout: self.timeout.unwrap_or(options::DEFAULT_TIMEOUT),
             pod_selector: self.pod_selector.clone(),
             disable_eviction: self.disable_eviction,
             skip_wait_for_delete: Duration::from_secs(skip),

@@ -271,14 +271,14 @@ fn accepts_kubectl_flag_syntax() {
     );
     assert_eq!(
         (parsed.how.drain.ignore_daemonsets, parsed.how.drain.timeout),
-        (false, Duration::from_mins(30))
+        (false, Some(Duration::from_mins(30)))
     );
     assert_eq!(parsed.start.dry_run, DryRun::Client);
     assert_eq!(parse_run("pitstop upgrade v1.35.1").how.upgrade.to, "v1.35.1".parse().ok());
     assert!(parse("pitstop drain w1 --force=maybe").is_err());
     assert_eq!(
         parse_run("pitstop drain w1 --timeout 5m --timeout 10m").how.drain.timeout,
-        Duration::from_mins(10)
+        Some(Duration::from_mins(10))
     );
 }
 
@@ -398,5 +398,21 @@ fn demo_and_sim_help_list_every_scenario() {
         for (name, _) in crate::sim::scenario::BUILT_IN {
             assert!(help.contains(&format!("\n  {name} ")), "{name}: {help}");
         }
+    }
+}
+
+#[test]
+fn explicit_timeout_shortens_only_the_default_wait() {
+    for (flags, minutes) in [
+        ("", 60),
+        (" --timeout 5m", 5),
+        (" --timeout 30m", 30),
+        (" --timeout 2h", 60),
+        (" --timeout 0", 60),
+        (" --timeout 5m --wait-for-pods-timeout 1h", 60),
+        (" --timeout 5m --wait-for-pods auto", 60),
+    ] {
+        let options = parse_run(&format!("pitstop drain w1{flags}")).how.drain.options().unwrap();
+        assert_eq!(options.wait_timeout(), Duration::from_mins(minutes), "{flags}");
     }
 }

@@ -6,6 +6,9 @@ use crate::base::shell::quote;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
+/// The default of `--timeout`.
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_mins(30);
+
 /// Options for a drain, mostly equivalent to the flags of `kubectl drain`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainOptions {
@@ -64,8 +67,13 @@ impl DrainOptions {
         let wait = if self.wait_for_replacements { " --wait" } else { "" };
         let surge = if self.surge { " --surge" } else { "" };
         let reason = crate::base::text::prefixed(" --reason=", self.reason.as_deref().map(quote));
-        let pod_wait = self.wait.as_ref().map(PodWait::flags).unwrap_or_default();
-        format!("{}{exclude}{wait}{surge}{reason}{pod_wait}", self.kubectl_flags())
+
+        // An explicit timeout shortens the default wait, so the default one is left out.
+        let timeout = Some(self.timeout).filter(|timeout| *timeout != DEFAULT_TIMEOUT);
+        let shared = Self { timeout: timeout.unwrap_or_default(), ..self.clone() }.kubectl_flags();
+        let unlimited = if self.timeout.is_zero() { " --timeout=0" } else { "" };
+        let pod_wait: String = self.wait_args(timeout).iter().map(|arg| format!(" {}", quote(arg))).collect();
+        format!("{shared}{unlimited}{exclude}{wait}{surge}{reason}{pod_wait}")
     }
 
     /// Like `flags`, but without those that kubectl does not have.
@@ -94,7 +102,7 @@ impl Default for DrainOptions {
             delete_emptydir_data: false,
             force: false,
             grace_period: -1,
-            timeout: Duration::from_mins(30),
+            timeout: DEFAULT_TIMEOUT,
             pod_selector: String::new(),
             disable_eviction: false,
             skip_wait_for_delete: Duration::ZERO,

@@ -4,7 +4,6 @@
 use super::options::DrainOptions;
 use super::pod_class::{PodClass, classify};
 use crate::base::selector;
-use crate::base::shell::quote;
 use crate::base::time::{Stamp, format_duration};
 use crate::cluster::pod::PodRow;
 use serde::{Deserialize, Serialize};
@@ -78,16 +77,13 @@ impl PodWait {
         }
     }
 
-    /// Returns the equivalent command-line arguments, unquoted.
-    pub fn args(&self) -> Vec<String> {
-        let timeout = format!("--wait-for-pods-timeout={}s", self.timeout.as_secs());
-        let selectors = self.selectors.iter().map(|text| format!("--wait-for-pods={text}"));
-        selectors.chain((self.timeout != DEFAULT_TIMEOUT).then_some(timeout)).collect()
-    }
-
-    /// Formats the arguments for a shell, each preceded by a space.
-    pub fn flags(&self) -> String {
-        self.args().iter().fold(String::new(), |flags, arg| format!("{flags} {}", quote(arg)))
+    /// Returns the timeout that applies without `--wait-for-pods-timeout`. A script that passes `--timeout` does not
+    /// expect a longer wait, unless it has selected pods to wait for.
+    pub fn implied_timeout(selectors: &[String], drain_timeout: Option<Duration>) -> Duration {
+        match drain_timeout {
+            Some(timeout) if selectors.is_empty() && !timeout.is_zero() => timeout.min(DEFAULT_TIMEOUT),
+            Some(_) | None => DEFAULT_TIMEOUT,
+        }
     }
 }
 
@@ -95,6 +91,21 @@ impl DrainOptions {
     /// Returns the wait for the pods that `--wait-for-pods` selects, if it selects any.
     pub fn selected_wait(&self) -> Option<&PodWait> {
         self.wait.as_ref().filter(|wait| wait.selectors.iter().any(|text| text != NONE))
+    }
+
+    /// Returns the arguments of the wait, unquoted. `drain_timeout` is the `--timeout` beside them.
+    pub fn wait_args(&self, drain_timeout: Option<Duration>) -> Vec<String> {
+        let selectors = self.wait.as_ref().map_or(&[][..], |wait| &wait.selectors);
+        let mut args: Vec<String> = selectors.iter().map(|text| format!("--wait-for-pods={text}")).collect();
+        if self.wait_timeout() != PodWait::implied_timeout(selectors, drain_timeout) {
+            args.push(format!("--wait-for-pods-timeout={}s", self.wait_timeout().as_secs()));
+        }
+        args
+    }
+
+    /// Returns whether the run waits for marked work, as it does unless `--wait-for-pods` is [`NONE`].
+    pub fn awaits_marked_work(&self) -> bool {
+        self.wait.as_ref().is_none_or(|wait| wait.selectors.iter().all(|text| text != NONE))
     }
 
     /// Returns the timeout of the wait for pods, which is zero if there is none.
@@ -107,12 +118,11 @@ impl DrainOptions {
         if pod.disruption_marker(now).is_none() || !pod.runs_to_completion() {
             return false;
         }
-        let is_off = self.wait.as_ref().is_some_and(|wait| wait.selectors.iter().any(|text| text == NONE));
         let is_own = matches!(pod.labels.get("app.kubernetes.io/name"), Some("pitstop" | "pitstop-watchdog"));
         let is_evicted =
             selector::parse(&self.pod_selector).is_ok_and(|selector| selector.matches(&pod.labels));
         let is_working = pod.is_active() && pod.needs_eviction() && pod.container_error().is_none();
-        is_working && is_evicted && !is_own && !is_off
+        is_working && is_evicted && !is_own && self.awaits_marked_work()
     }
 
     /// Returns `true` if the run waits for `pod` and the pod is expected to finish, so that it needs no

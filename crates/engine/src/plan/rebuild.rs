@@ -85,6 +85,7 @@ pub(crate) fn rebuild(
     if source.header.spec.is_none() {
         legacy::adapt_steps(record, &mut expected);
     }
+    legacy::drop_default_wait(plan, &mut expected);
 
     let is_same_version = source.header.spec.is_some() && record.header.program == env!("CARGO_PKG_VERSION");
     // Other versions may format commands differently, redacted ones cannot be reproduced, and those for a

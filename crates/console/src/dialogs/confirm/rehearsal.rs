@@ -65,7 +65,7 @@ pub fn rehearse_args(request: &Request) -> Option<Vec<String>> {
     if !request.drain.pod_selector.is_empty() {
         args.push(format!("--pod-selector={}", request.drain.pod_selector));
     }
-    args.extend(request.drain.wait.iter().flat_map(|wait| wait.args()));
+    args.extend(request.drain.wait_args(None));
 
     if request.outage {
         args.push("--accept-outage".to_owned());

@@ -1,6 +1,7 @@
 //! Plans the steps for resolving a blocking PodDisruptionBudget.
 
 use crate::step::checks::workload_recovery::step_timeout;
+use crate::step::drain::pod_wait;
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{DrainOptions, Remedy, Resolution, Step, StepKind, cmd};
 use std::time::Duration;
@@ -57,9 +58,12 @@ pub(super) fn steps(resolution: &Resolution, options: &DrainOptions) -> Vec<Step
 
     let what = format!("wait for the pods of {budget} to become Ready");
     let command = cmd!("kubectl -n {} get pdb {} -w", budget.namespace, budget.name);
-    vec![
-        diagnose,
-        apply,
-        Step { may_skip: true, ..step(StepKind::WorkloadRecovery, what, command, step_timeout()) },
-    ]
+    let recovery = Step { may_skip: true, ..step(StepKind::WorkloadRecovery, what, command, step_timeout()) };
+
+    let mut steps = vec![diagnose];
+    if let (Remedy::DisableEviction, Some(node)) = (remedy, node) {
+        steps.extend(pod_wait::plan(std::slice::from_ref(node), options));
+    }
+    steps.extend([apply, recovery]);
+    steps
 }

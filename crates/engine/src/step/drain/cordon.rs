@@ -60,7 +60,7 @@ pub(crate) async fn cordon(ctx: &StepContext) -> StepResult {
     // Without a drain step, the pods stop with the node.
     let node = ctx.node()?;
     if ctx.shared.plan.drain.skip {
-        Box::pin(super::pod_wait::wait_for_marked_pods(ctx)).await?;
+        Box::pin(super::pod_wait::ensure_awaited(ctx)).await?;
     }
 
     let protection = if is_protected { " and protected from autoscalers" } else { "" };

@@ -61,7 +61,7 @@ pub(crate) async fn drain(ctx: &StepContext) -> StepResult {
         roll.may_have_drained.store(true, std::sync::atomic::Ordering::Relaxed);
     }
 
-    Box::pin(pod_wait::wait_for_marked_pods(ctx)).await?;
+    Box::pin(pod_wait::ensure_awaited(ctx)).await?;
     super::node::load_balancer::before_drain(ctx).await?;
     // Evictions are not copied one by one, so a user on another machine must at least see that they have
     // started.

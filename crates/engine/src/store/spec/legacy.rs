@@ -75,6 +75,14 @@ pub(crate) fn adapt_steps(record: &Record, steps: &mut Vec<Step>) {
     }
 }
 
+/// Until 0.10.0, the default wait for marked work had no step. The drain of such a plan stops for that work instead.
+pub(crate) fn drop_default_wait(stored: &pitstop_domain::Plan, steps: &mut Vec<Step>) {
+    let is_wait = |step: &Step| step.kind == StepKind::WaitForPods;
+    if stored.drain.selected_wait().is_none() && !stored.steps.iter().any(is_wait) {
+        steps.retain(|step| !is_wait(step));
+    }
+}
+
 /// Parses `ssh NODE COMMAND`.
 fn patch_args(step: &Step, program: &str) -> SpecArgs {
     let remote = step.command.splitn(3, ' ').nth(2).unwrap_or_default();

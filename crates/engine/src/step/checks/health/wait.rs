@@ -21,6 +21,8 @@ const SHORT_WAIT: Duration = Duration::from_mins(1);
 const MAX_RESULT_AGE: Duration = Duration::from_mins(1);
 /// A cordon can itself disturb a check, for example by causing a switchover, so only a long delay repeats it.
 const MAX_RESULT_AGE_AFTER_CORDON: Duration = Duration::from_mins(5);
+/// No one watches a wait for work, so a result from before it does not count.
+const MAX_RESULT_AGE_AFTER_WAIT: Duration = Duration::from_secs(10);
 /// The number of passes in a row that a query or the alerts need after any other result. Otherwise a run
 /// could retry until one reading misses the replica that has the problem, or falls into a gap of a flapping
 /// alert.
@@ -48,7 +50,12 @@ pub(crate) async fn run_checks(ctx: &StepContext) -> StepResult {
 pub(crate) async fn recheck_if_stale(ctx: &StepContext) -> Result<(), Failure> {
     use StepKind as S;
 
+    let has_waited = ctx.shared.events.any_step(S::WaitForPods, |step| {
+        matches!(step.state, pitstop_domain::StepState::Ended(Outcome::Done(_) | Outcome::Warned(_), _))
+    });
     let max_age = match ctx.step.kind {
+        S::BeforeNode | S::Drain if has_waited => MAX_RESULT_AGE_AFTER_WAIT,
+        S::Patch | S::Recheck if has_waited && ctx.shared.plan.drain.skip => MAX_RESULT_AGE_AFTER_WAIT,
         S::Cordon | S::Power | S::RemoveMember | S::DeleteNode => MAX_RESULT_AGE,
         S::BeforeNode | S::Drain => MAX_RESULT_AGE_AFTER_CORDON,
         _ => return Ok(()),
