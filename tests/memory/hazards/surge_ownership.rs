@@ -4,8 +4,9 @@ use super::surge::{app, replicas, surging, until_scaled_up};
 use super::{cluster_as, drain};
 use pitstop::domain::remedy::Targets;
 use pitstop::domain::{BudgetKey, GateId, Kind, Remedy, Request, RunCommand, RunState, RunView, StepKind};
+use pitstop::engine::journal::History;
 use pitstop::engine::resolve::diagnose_budget;
-use pitstop::sim::api::faults::RequestFilter;
+use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::{DEPLOYMENTS, HORIZONTAL_POD_AUTOSCALERS, POD_DISRUPTION_BUDGETS};
 use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
@@ -191,4 +192,30 @@ async fn field_that_another_tool_has_taken_does_not_return_to_the_earlier_one() 
     let request = surging(drain());
     tokio::join!(finish(&env, &request), release);
     assert!(apply(&env, WEB, "kapp", json!({"replicas": 4})).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn interrupted_surge_returns_the_field_or_leaves_that_to_an_abort() {
+    for is_lasting in [false, true] {
+        let env = cluster_as(None, &app("web", "ready = '5m'")).await;
+        assert!(apply(&env, WEB, "helm", json!({"replicas": 1})).await);
+        let before = owners(&env, &DEPLOYMENTS);
+        let mut running = User::new(&env.backends).begin(&surging(drain())).await;
+        running.wait_for_step(StepKind::Drain).await;
+        running.follow_for(Duration::from_secs(10)).await;
+
+        // Scaling back uses the subresource, so this hits only the return of the field.
+        let resource = Some("deployments".into());
+        let patches = RequestFilter { resource, verbs: vec!["patch".into()], ..RequestFilter::default() };
+        let times = (!is_lasting).then_some(1);
+        env.sim.faults().add(Rule { times, ..Rule::always(patches, Effect::Fail(409)) });
+        running.run.cancel.cancel();
+        assert_eq!(running.finish().await.0.state, RunState::Interrupted);
+        assert_eq!(owners(&env, &DEPLOYMENTS) == before, !is_lasting);
+
+        env.sim.faults().clear();
+        let record = History::open(&env.backends.settings.state_dir).unsettled().remove(0);
+        User::new(&env.backends).abort(&record).await.unwrap().confirming_undo().wait_for_end().await;
+        assert_eq!((owners(&env, &DEPLOYMENTS), replicas(&env, "web")), (before, json!(1)));
+    }
 }

@@ -530,7 +530,34 @@ impl StepContext {
     ///
     /// Waits 1, 2, 4, then 8 seconds with jitter, or as long as the server requests. The caller enforces the
     /// step's timeout.
-    pub async fn retry<T, F, Fut>(&self, operation: &str, mut attempt: F) -> Result<T, Failure>
+    pub fn retry<T, F, Fut>(&self, operation: &str, attempt: F) -> impl Future<Output = Result<T, Failure>>
+    where
+        F: FnMut() -> Fut,
+        Fut: Future<Output = Result<T, Error>>,
+    {
+        self.retry_until(Some(&self.cancel), operation, attempt)
+    }
+
+    /// Like [`Self::retry`], but also while the run is stopping, which is when an undo is needed most. The caller
+    /// limits its time.
+    pub fn retry_undo<T, F, Fut>(
+        &self,
+        operation: &str,
+        attempt: F,
+    ) -> impl Future<Output = Result<T, Failure>>
+    where
+        F: FnMut() -> Fut,
+        Fut: Future<Output = Result<T, Error>>,
+    {
+        self.retry_until(None, operation, attempt)
+    }
+
+    async fn retry_until<T, F, Fut>(
+        &self,
+        stop: Option<&CancellationToken>,
+        operation: &str,
+        mut attempt: F,
+    ) -> Result<T, Failure>
     where
         F: FnMut() -> Fut,
         Fut: Future<Output = Result<T, Error>>,
@@ -539,7 +566,11 @@ impl StepContext {
         loop {
             let error = match attempt().await {
                 Ok(value) => return Ok(value),
-                Err(error) if error.kind.is_transient() && !self.cancel.is_cancelled() => error,
+                Err(error)
+                    if error.kind.is_transient() && !stop.is_some_and(CancellationToken::is_cancelled) =>
+                {
+                    error
+                }
                 Err(error) => return Err(error.into()),
             };
             let delay = error.retry_after.unwrap_or_else(|| backoff_delay(tries));

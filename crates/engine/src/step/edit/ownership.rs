@@ -2,6 +2,7 @@
 
 use crate::context::StepContext;
 use pitstop_backend::Error;
+use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::temporary_change::{FieldOwner, describe_kept_fields};
 use pitstop_domain::{Change, Failure, FailureKind, TemporaryChange};
 use std::time::Duration;
@@ -19,22 +20,29 @@ pub(crate) async fn trace(ctx: &StepContext, change: TemporaryChange) -> Result<
     }
 }
 
-/// Gives up the field of a change that has ended. If that is not possible, returns what this means for the
-/// object's next apply.
-pub(crate) async fn return_field(ctx: &StepContext, change: &TemporaryChange) -> Option<String> {
-    let attempts = ctx.retry("returning the field to its manager", || try_return(ctx, change));
+/// Gives up the field of a change that has ended. If the API server refuses that, returns what this means for the
+/// object's next apply. Fails if a later attempt could succeed, so that the change stays pending.
+pub(crate) async fn return_field(
+    ctx: &StepContext,
+    change: &TemporaryChange,
+) -> Result<Option<String>, Failure> {
+    let attempts = ctx.retry_undo("returning the field to its manager", || try_return(ctx, change));
+    let field = change.describe_field();
     let cause = match tokio::time::timeout(RETURN_TIMEOUT, attempts).await {
-        Ok(Ok(())) => return None,
-        Ok(Err(failure)) if failure.kind == FailureKind::NotFound => return None,
+        Ok(Ok(())) => return Ok(None),
+        Ok(Err(failure)) if failure.kind == FailureKind::NotFound => return Ok(None),
         Ok(Err(failure)) => failure.to_line(),
-        Err(_) => "no response".to_owned(),
+        Err(_) => bail!(
+            Timeout,
+            "could not return {field} to its field manager within {}",
+            format_duration(RETURN_TIMEOUT)
+        ),
     };
 
-    let field = change.describe_field();
     tracing::info!("could not return {field} to its field manager: {cause}");
     // If this is not saved, only the summary of a drain lacks it.
     let _ = ctx.save(|checkpoint| checkpoint.kept_fields.extend([field.clone()]));
-    Some(describe_kept_fields(&field))
+    Ok(Some(describe_kept_fields(&field)))
 }
 
 async fn try_return(ctx: &StepContext, change: &TemporaryChange) -> Result<(), Error> {

@@ -33,7 +33,7 @@ pub(crate) async fn apply<T>(
 /// count first.
 pub(crate) async fn remove(ctx: &StepContext, change: &TemporaryChange) {
     let removal =
-        ctx.retry("removing an annotation", || ctx.cluster().remove_surge_record(change, ctx.permit()));
+        ctx.retry_undo("removing an annotation", || ctx.cluster().remove_surge_record(change, ctx.permit()));
     if !matches!(tokio::time::timeout(REMOVAL_TIMEOUT, removal).await, Ok(Ok(()))) {
         tracing::info!("could not remove the record of {}", change.title());
     }

@@ -27,7 +27,7 @@ async fn revert_change(ctx: &StepContext, change: &TemporaryChange) -> Result<St
     }
     let TemporaryChange::NodesMarked { nodes } = change else { return temporary::revert(ctx, change).await };
     let message =
-        ctx.retry("removing taints", || crate::step::node::taint::untaint_nodes(ctx, nodes)).await?;
+        ctx.retry_undo("removing taints", || crate::step::node::taint::untaint_nodes(ctx, nodes)).await?;
     ctx.mark_reverted(change).await?;
     Ok(message)
 }

@@ -180,7 +180,7 @@ fn revert_hint(change: &TemporaryChange, failure: &Failure) -> String {
 pub async fn revert(ctx: &StepContext, change: &TemporaryChange) -> Result<String, Failure> {
     let outcome = loop {
         let may_take_effect = ctx.shared.doubts.may_take_effect(change);
-        let outcome = ctx.retry("reverting", || try_revert(ctx, change)).await;
+        let outcome = ctx.retry_undo("reverting", || try_revert(ctx, change)).await;
         // Writing the same value would not change the object's version, so nothing can stop a delayed
         // request.
         if !may_take_effect || !matches!(outcome, Ok(RevertOutcome::Unchanged(_))) {
@@ -213,8 +213,8 @@ pub async fn revert(ctx: &StepContext, change: &TemporaryChange) -> Result<Strin
         }
     };
 
-    // The change stays pending until here, so that a resume or an abort returns the field after a kill.
-    if may_own_field && let Some(advice) = Box::pin(ownership::return_field(ctx, change)).await {
+    // The change stays pending until here, so that a resume or an abort returns the field after a kill or a failure.
+    if may_own_field && let Some(advice) = Box::pin(ownership::return_field(ctx, change)).await? {
         message += &format!("; {advice}");
     }
     Box::pin(record::remove(ctx, change)).await;

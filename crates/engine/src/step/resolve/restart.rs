@@ -44,7 +44,7 @@ pub(super) async fn finish(ctx: &StepContext, change: &TemporaryChange) -> StepR
     };
     ctx.emit_temporary_changes().await;
     let outcome = wait_for_rollout(ctx, owner).await?;
-    if let Some(advice) = ownership::return_field(ctx, change).await {
+    if let Some(advice) = ownership::return_field(ctx, change).await? {
         ctx.warn(advice).await;
     }
     ctx.mark_reverted(change).await?;
