@@ -2,8 +2,10 @@
 
 mod abandoned;
 mod local_data;
+mod obstacles;
 mod pinned;
 mod replicas;
+mod spares;
 mod surge;
 mod surge_choice;
 mod surge_ownership;
