@@ -16,6 +16,7 @@ mod case;
 mod column;
 mod compare;
 mod coverage;
+mod drains;
 mod generate;
 mod harness;
 mod incidents;
@@ -51,6 +52,8 @@ const REPEATED_SEEDS: u64 = 20;
 const COMPARED_CASES: usize = 20;
 /// On how many clusters it compares the plan with the dialog and the run.
 const COMPARED_PLANS: u64 = 30;
+/// On how many ordinary clusters it judges each eviction of a drain.
+const JUDGED_DRAINS: u64 = 40;
 /// On how many clusters it compares the node table with the plans.
 const COMPARED_TABLES: u64 = 12;
 /// How many updates by other tools it watches.
@@ -276,6 +279,21 @@ fn plan_dialog_and_run_agree() {
     println!("{} plans passed, {} stopped, {owners} had an owner", count(Exit::Done), count(Exit::Findings));
     let least = count(Exit::Done).min(count(Exit::Findings)).min(owners);
     assert!(least >= seeds.len() / 10, "adjust the generator");
+}
+
+#[test]
+fn drains_keep_their_order_and_brakes() {
+    let first = option("SEED").unwrap_or(0);
+    let seeds: Vec<u64> = (first..first + option("SEEDS").unwrap_or(JUDGED_DRAINS)).collect();
+    let results = in_parallel(&seeds, |seed| drains::play(*seed, option("HISTORY") == Some(true)));
+    let violations: Vec<String> = results.iter().flat_map(|it| it.violations.clone()).collect();
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+
+    let reached: BTreeSet<&str> = results.iter().flat_map(|it| it.reached.clone()).collect();
+    assert!(
+        (seeds.len() as u64) < JUDGED_DRAINS || reached.len() == 4,
+        "only {reached:?}; adjust the generator"
+    );
 }
 
 #[test]
