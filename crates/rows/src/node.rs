@@ -290,6 +290,10 @@ impl NodeWire {
         keys.any(|key| self.annotation(key).is_some())
     }
 
+    pub fn is_cordoned(&self) -> bool {
+        self.spec.unschedulable
+    }
+
     /// Returns whether the node has any `pitstop.dev/` annotation.
     pub fn has_pitstop_annotations(&self) -> bool {
         self.metadata.annotations.keys().any(|key| key.starts_with("pitstop.dev/"))

@@ -156,6 +156,7 @@ pub async fn check(backends: &Backends, hosts: HostDetail, format: Format) -> Re
         &backends.settings.service.warnings[..],
         of_owners.unwrap_or_default(),
         &input.next_boots.warnings(),
+        &input.cluster.describe_leftover_guards(),
     ]
     .concat();
     if format == Format::Text {

@@ -251,6 +251,11 @@ impl VolumeRow {
         self.terms.is_empty() || self.terms.iter().any(|term| term.matches(node.name.as_str(), &node.labels))
     }
 
+    /// Returns whether the volume is on the disk of `node`, or of a few nodes that include it.
+    pub fn is_local_to(&self, node: &NodeRow) -> bool {
+        all_name_hosts(&self.terms) && self.is_accessible_from(node)
+    }
+
     /// Returns `true` if `pod` uses the volume through a claim that is not ephemeral.
     pub fn is_claimed_by(&self, pod: &PodRow) -> bool {
         let is_used = |(namespace, claim): &(String, String)| {
@@ -296,7 +301,7 @@ fn all_name_hosts(terms: &[NodeTerm]) -> bool {
 }
 
 /// Returns whether `pod` uses one of `volumes` that is on certain hosts.
-pub(crate) fn has_local_volume<'a>(pod: &PodRow, mut volumes: impl Iterator<Item = &'a VolumeRow>) -> bool {
+fn has_local_volume<'a>(pod: &PodRow, mut volumes: impl Iterator<Item = &'a VolumeRow>) -> bool {
     !pod.claims.is_empty() && volumes.any(|volume| volume.is_claimed_by(pod) && all_name_hosts(&volume.terms))
 }
 

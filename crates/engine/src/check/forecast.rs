@@ -217,8 +217,12 @@ pub(crate) async fn forecast_inspecting(
 
     let mut notes = Vec::new();
     let has_claims = target_pods.iter().any(|pod| !pod.claims.is_empty());
+    let mut state = ClusterState::from_nodes(nodes);
+    state.autoscaling = Some(autoscaling?.into());
+    // An autoscaler would also destroy a volume whose pod has left already.
+    let needs_volumes = has_claims || state.find_autoscaler().is_some();
     let note = "could not check volume node affinity";
-    let volumes = fetch_optional(has_claims, cluster.list_volumes(), note, &mut notes).await?;
+    let volumes = fetch_optional(needs_volumes, cluster.list_volumes(), note, &mut notes).await?;
     let mut warnings = Vec::new();
     let sentences = if attachments.is_ok() { &mut warnings } else { &mut notes };
     let stuck_attachments = crate::check::attachments::note_stuck(attachments, has_claims, sentences);
@@ -249,10 +253,8 @@ pub(crate) async fn forecast_inspecting(
     }
     notes.extend(inspection.notes.iter().chain(&inspection.evictions.note).cloned());
 
-    let mut state = ClusterState::from_nodes(nodes);
     state.set_pods(pods);
     state.set_budgets(budgets);
-    state.autoscaling = Some(autoscaling?.into());
 
     if let Some(rows) = volumes {
         let are_attached = rows.iter().any(|volume| volume.driver.is_some());

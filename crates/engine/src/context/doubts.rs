@@ -52,6 +52,7 @@ fn needs_undo(change: &Change) -> bool {
         Change::Cordon(_)
             | Change::Exclude(_)
             | Change::Guard(_)
+            | Change::GuardVolumes(_)
             | Change::Mark(_)
             | Change::TakeLock
             | Change::Borrow(_)

@@ -4,10 +4,11 @@ use super::NodeAutoscaler;
 use crate::base::ids::NodeName;
 use crate::base::text::abbreviate;
 use crate::cluster::feed::TableKind;
+use crate::cluster::mark::NodeMark;
 use crate::cluster::node::NodeRow;
 use crate::cluster::node::annotation::AUTOSCALER_GUARDS;
 use crate::cluster::pod::PodRow;
-use crate::cluster::scheduling::{has_local_volume, needs_existing_node};
+use crate::cluster::scheduling::{VolumeRow, needs_existing_node};
 use crate::cluster::state::ClusterState;
 
 const MAX_NAMED_NODES: usize = 3;
@@ -21,6 +22,13 @@ impl NodeAutoscaler {
             Self::Karpenter => karpenter,
         }
     }
+}
+
+/// Returns whether the node selector and the node affinity of `pod` allow `node`.
+fn selects(pod: &PodRow, node: &NodeRow) -> bool {
+    let terms = pod.rules.as_ref().and_then(|rules| rules.node_terms.as_ref());
+    node.labels.contains_all(&pod.node_selector)
+        && terms.is_none_or(|terms| terms.iter().any(|term| term.matches(node.name.as_str(), &node.labels)))
 }
 
 impl ClusterState {
@@ -38,20 +46,30 @@ impl ClusterState {
         NodeAutoscaler::ALL.into_iter().find(|it| self.is_scaled_by(*it))
     }
 
-    /// Returns whether a drain leaves data on `node` that an autoscaler would destroy with the empty node.
+    /// Returns whether `node` has data that an autoscaler would destroy with the empty node. The volumes decide,
+    /// because their pods may have left already.
     pub fn must_keep_from_autoscalers(&self, node: &NodeName) -> bool {
-        if self.find_autoscaler().is_none() || self.nodes.get(node).is_none_or(NodeRow::is_control_plane) {
+        let Some(row) = self.nodes.get(node).filter(|row| !row.is_control_plane()) else { return false };
+        if self.find_autoscaler().is_none() {
             return false;
         }
 
-        let leaves_data = |pod: &PodRow| {
-            let has_host_data = pod.rules.as_ref().is_some_and(|rules| !rules.host_paths.is_empty());
-            let may_have_volume = !pod.claims.is_empty() && !self.was_listed(TableKind::Volumes);
-            may_have_volume
-                || has_local_volume(pod, self.volumes.values())
-                || (has_host_data && needs_existing_node(pod, std::iter::empty()))
+        let residents = self.pods().on_node(node);
+        let is_ephemeral = |(namespace, claim): &(String, String)| {
+            residents.iter().any(|pod| pod.key.namespace == *namespace && pod.is_ephemeral(claim))
         };
-        self.pods().on_node(node).iter().any(|pod| leaves_data(pod))
+        let is_claimed = |volume: &VolumeRow| volume.claim.as_ref().is_some_and(|claim| !is_ephemeral(claim));
+        if self.volumes.values().any(|volume| volume.is_local_to(row) && is_claimed(volume)) {
+            return true;
+        }
+
+        // A pod that was evicted from the node is Pending until that is back.
+        let waiting = self.pods().unbound().iter().filter(|pod| selects(pod, row));
+        residents.iter().chain(waiting).any(|pod| {
+            let may_have_volume = !pod.claims.is_empty() && !self.was_listed(TableKind::Volumes);
+            let is_pinned = !pod.is_daemon() && needs_existing_node(pod, std::iter::empty());
+            may_have_volume || (is_pinned && !pod.host_volumes(self.volumes.values()).is_empty())
+        })
     }
 
     fn remover_of(&self, node: &NodeRow) -> Option<NodeAutoscaler> {
@@ -65,6 +83,20 @@ impl ClusterState {
             return None;
         }
         Some(remover)
+    }
+
+    /// Describes each schedulable node that pitstop's annotations still keep from its autoscaler.
+    pub fn describe_leftover_guards(&self) -> Vec<String> {
+        let mark = NodeMark::leftover_autoscaler_guard();
+        let guarded = self.nodes.values().filter(|row| row.foreign_locks.contains(&mark));
+        let describe = |row: &NodeRow| {
+            let command = crate::cmd!("pitstop uncordon {}", row.name);
+            format!(
+                "{} is schedulable, but pitstop's annotations still exclude it from autoscalers; run {command}",
+                row.name
+            )
+        };
+        guarded.map(describe).collect()
     }
 
     /// Says which of the `drained` nodes an autoscaler may remove, and how to keep them.

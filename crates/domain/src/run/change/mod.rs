@@ -26,6 +26,9 @@ pub enum Change {
     Guard(NodeName),
     /// Removes those annotations from a node that stays cordoned.
     Unguard(NodeName),
+    /// Like `Guard`, for the local volumes of a cordoned node. It lasts as long as the cordon, whoever has set
+    /// that, so the uncordon is its only inverse.
+    GuardVolumes(NodeName),
     /// Updates the conditions that show the node's maintenance, or records an Event about it.
     Publish(NodeName),
     /// Sets or removes the annotation which records that a reboot did not clear the node's need for one, or
@@ -152,6 +155,7 @@ impl Change {
             Self::Exclude(node) => format!("exclude {node} from load balancers"),
             Self::Include(node) => format!("return {node} to load balancers"),
             Self::Guard(node) => format!("protect {node} from autoscalers"),
+            Self::GuardVolumes(node) => format!("protect the volumes of {node} from autoscalers"),
             Self::Unguard(node) => format!("return {node} to autoscalers"),
             Self::Publish(node) => format!("update the maintenance conditions of {node}"),
             Self::Annotate(node) => format!("record whether {node} still needs a reboot"),
@@ -202,6 +206,7 @@ impl Change {
             | Self::Uncordon(_)
             | Self::Include(_)
             | Self::Unguard(_)
+            | Self::GuardVolumes(_)
             | Self::Publish(_)
             | Self::Annotate(_)
             | Self::Tidy(_)
@@ -262,6 +267,7 @@ impl Change {
             | Self::Include(node)
             | Self::Guard(node)
             | Self::Unguard(node)
+            | Self::GuardVolumes(node)
             | Self::Publish(node)
             | Self::Annotate(node)
             | Self::Mark(node)

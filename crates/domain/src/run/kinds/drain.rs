@@ -2,7 +2,9 @@
 
 use super::{DEFAULT_RULES, KindRules, LockUse, NodeScope};
 use crate::run::access;
-use crate::run::change::Change::{Cordon, Delete, Evict, Exclude, Guard, Include, Uncordon, Unguard};
+use crate::run::change::Change::{
+    Cordon, Delete, Evict, Exclude, Guard, GuardVolumes, Include, Uncordon, Unguard,
+};
 use crate::run::guard::{PermitPurpose, deny_if_other_control_plane_down};
 
 /// The rules for `drain`.
@@ -25,7 +27,7 @@ pub(super) static RULES: KindRules = KindRules {
     access_rules: &[access::CORDON, access::DRAIN],
     permits: |change| {
         matches!(change, Cordon(_) | Uncordon(_) | Exclude(_) | Include(_) | Evict { .. } | Delete { .. })
-            || matches!(change, Guard(_) | Unguard(_))
+            || matches!(change, Guard(_) | Unguard(_) | GuardVolumes(_))
     },
     denies: |request, world, permit_for| {
         if permit_for == PermitPurpose::Undo {

@@ -6,8 +6,8 @@ use crate::base::ids::NodeName;
 use crate::cluster::node::NodeRow;
 use crate::run::access;
 use crate::run::change::Change::{
-    Annotate, Around, Command, Cordon, Delete, Evict, Exclude, File, Guard, Include, MoveLeader, Patch,
-    Reboot, Uncordon, Unguard,
+    Annotate, Around, Command, Cordon, Delete, Evict, Exclude, File, Guard, GuardVolumes, Include,
+    MoveLeader, Patch, Reboot, Uncordon, Unguard,
 };
 use crate::run::guard::{GuardInput, PermitPurpose, Request, deny_unsafe_reboot};
 use crate::run::roll::{RollAction, excluded_nodes, up_to_date};
@@ -31,7 +31,7 @@ pub(super) static RULES: KindRules = KindRules {
                 change,
                 Patch { .. } | Command { .. } | MoveLeader(_) | Reboot(_) | Around(_) | File(_)
             )
-            || matches!(change, Annotate(_) | Guard(_) | Unguard(_))
+            || matches!(change, Annotate(_) | Guard(_) | Unguard(_) | GuardVolumes(_))
     },
     denies: deny_unsafe_reboots,
     lock: LockUse::Takes,

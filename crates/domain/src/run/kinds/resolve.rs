@@ -35,6 +35,7 @@ impl Resolution {
             Change::Borrow(temporary) if temporary.is_surge() => self.remedy == Remedy::Surge,
             Change::Borrow(TemporaryChange::Restarting { .. }) => self.remedy == Remedy::Restart,
             Change::OutOfService(_) => self.remedy == Remedy::OutOfService,
+            Change::GuardVolumes(_) => self.remedy.moves_pods() || self.remedy == Remedy::Restart,
             Change::Return(_) => true,
             _ => false,
         }

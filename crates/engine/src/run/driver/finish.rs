@@ -195,6 +195,7 @@ impl Driver {
         };
         let leftovers = remaining::leftovers(&run, &observed, &unanswered);
         record_final_states(shared, &observed.nodes);
+        self.goal.notes.extend(describe_guarded_volumes(shared, end, &observed.nodes));
         self.impact.finish(shared).await;
 
         let (left, open) =
@@ -205,6 +206,23 @@ impl Driver {
         shared.sync_journal_copy(step, false).await;
         store_final_copy(shared).await;
     }
+}
+
+/// An abort leaves the protection of a node's volumes in place, for as long as someone else's cordon stays.
+fn describe_guarded_volumes(
+    shared: &RunContext,
+    end: RunState,
+    nodes: &Reading<Vec<NodeRow>>,
+) -> Vec<String> {
+    let (RunState::Aborted, Reading::Known(rows)) = (end, nodes) else { return Vec::new() };
+    let guarded = shared.checkpoint().guarded_nodes;
+    let kept =
+        rows.iter().filter(|row| row.cordoned && !row.kept_from.is_empty() && guarded.contains(&row.name));
+    kept.map(|NodeRow { name, .. }| {
+        let uncordon = cmd!("pitstop uncordon {}", name);
+        format!("{name} has local volumes, and stays protected from autoscalers until you run {uncordon}")
+    })
+    .collect()
 }
 
 fn report_outages(shared: &RunContext) -> Option<OutageReport> {

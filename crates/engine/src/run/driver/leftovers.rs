@@ -191,9 +191,7 @@ impl Leftovers<'_> {
             if recorded.iter().any(|it| it.change == Some(Change::Cordon(row.name.clone()))) {
                 continue;
             }
-            let change = Change::Tidy(row.name.clone());
-            let remove =
-                ctx.revert_change(&change, ctx.cluster().remove_stale_marks(&row.name, ctx.permit()));
+            let remove = crate::step::node::autoscaler_guard::tidy(&ctx, row);
             if let Ok(Ok(())) = tokio::time::timeout_at(deadline, Box::pin(remove)).await {
                 row.has_stale_marks = false;
                 row.has_stale_annotations = false;

@@ -196,8 +196,7 @@ async fn release_own_marks(ctx: &StepContext, row: &NodeRow) -> Result<(), Failu
     if !ctx.changes().contains(&Change::Cordon(row.name.clone())) {
         return Ok(());
     }
-    let change = Change::Tidy(row.name.clone());
-    let remove = || ctx.revert_change(&change, ctx.cluster().remove_stale_marks(&row.name, ctx.permit()));
+    let remove = || Box::pin(crate::step::node::autoscaler_guard::tidy(ctx, row));
     ctx.retry("removing annotations", remove).await.map_err(add_rbac_hint)
 }
 

@@ -1,6 +1,6 @@
 //! What every step may do with its node: find it, mark it, and tell what others have done to it.
 
-pub(super) mod autoscaler_guard;
+pub(crate) mod autoscaler_guard;
 pub(super) mod cordon_owner;
 pub(super) mod inherited_cordon;
 pub(crate) mod load_balancer;

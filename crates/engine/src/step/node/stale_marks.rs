@@ -1,7 +1,7 @@
 //! Removes the label, annotations and conditions that earlier runs left on nodes that another tool has
 //! uncordoned.
 //!
-//! `kubectl uncordon` clears only the cordon. The marks block nothing, so a failure to remove them is only a
+//! `kubectl uncordon` clears only the cordon. The marks stop no run, so a failure to remove them is only a
 //! warning.
 
 use crate::context::StepContext;
@@ -51,8 +51,11 @@ async fn remove(ctx: &StepContext, node: &NodeName) -> Result<bool, Failure> {
     if !row.has_stale_marks || ctx.changes().contains(&Change::Cordon(node.clone())) {
         return Ok(false);
     }
-    ctx.apply_change(&Change::Tidy(node.clone()), ctx.cluster().remove_stale_marks(node, ctx.permit()))
-        .await?;
+    ctx.apply_change(
+        &Change::Tidy(node.clone()),
+        ctx.cluster().remove_stale_marks(node, false, ctx.permit()),
+    )
+    .await?;
     ctx.note(format!("removed the marks that an earlier run left on {node}")).await;
     Ok(row.is_excluded_by_pitstop())
 }

@@ -180,6 +180,9 @@ pub(crate) async fn run_remedy(ctx: &StepContext) -> StepResult {
 
 async fn apply_and_revert(ctx: &StepContext) -> StepResult {
     let resolution = planned_resolution(ctx)?;
+    if resolution.remedy.moves_pods() || resolution.remedy == Remedy::Restart {
+        super::node::autoscaler_guard::protect_volumes(ctx, &ctx.shared.plan.nodes).boxed().await?;
+    }
     if let Some(change) = surge::find_active(ctx).boxed().await {
         let result = with_remedy_timeout(ctx, surge::resume(ctx, &change).boxed()).await;
         return crate::step::edit::temporary::revert_all(ctx, result).await;

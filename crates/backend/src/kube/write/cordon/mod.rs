@@ -55,10 +55,15 @@ impl Cluster {
         retry_on_conflict(|| self.patch_cordon(node, false, remove_cordon_annotations, cancel)).await
     }
 
-    /// Sets or removes pitstop's annotations for autoscalers. One that someone else has set is left alone.
-    pub async fn set_autoscaler_guard(&self, node: &NodeRow, present: bool, permit: &Permit) -> Result<()> {
-        let change = if present { Change::Guard } else { Change::Unguard };
-        permit.check(&change(node.name.clone()))?;
+    /// Sets pitstop's annotations for autoscalers, or removes them if `change` is `Unguard`. One that someone
+    /// else has set is left alone.
+    pub async fn set_autoscaler_guard(&self, node: &NodeRow, change: &Change, permit: &Permit) -> Result<()> {
+        let present = match change {
+            Change::Guard(name) | Change::GuardVolumes(name) if *name == node.name => true,
+            Change::Unguard(name) if *name == node.name => false,
+            _ => return Err(Error::new(FailureKind::Unexpected, "annotate", &node.name, change.describe())),
+        };
+        permit.check(change)?;
         retry_on_conflict(|| self.patch_autoscaler_guard(node, present)).await
     }
 
@@ -82,20 +87,29 @@ impl Cluster {
     /// Removes pitstop's marks from a node that it no longer has cordoned, and never changes a cordon.
     ///
     /// A node that someone else has cordoned loses only the annotations, because another run may be servicing
-    /// it.
-    pub async fn remove_stale_marks(&self, node: &NodeName, permit: &Permit) -> Result<()> {
+    /// it. It keeps those for autoscalers, unless it is known to be `without_data`.
+    pub async fn remove_stale_marks(
+        &self,
+        node: &NodeName,
+        without_data: bool,
+        permit: &Permit,
+    ) -> Result<()> {
         permit.check(&Change::Tidy(node.clone()))?;
-        if retry_on_conflict(|| self.patch_stale_metadata(node)).await? {
+        if retry_on_conflict(|| self.patch_stale_metadata(node, without_data)).await? {
             retry_on_conflict(|| self.patch_conditions(node, MaintenanceState::Ended, "")).await?;
         }
         Ok(())
     }
 
     /// Returns whether the node is schedulable.
-    async fn patch_stale_metadata(&self, name: &NodeName) -> Result<bool> {
+    async fn patch_stale_metadata(&self, name: &NodeName, without_data: bool) -> Result<bool> {
         let op = "remove leftover marks from";
         let wire: NodeWire = self.get(op, name, node_path(name)).await?;
-        let annotations = remove_cordon_annotations(&wire);
+        let mut annotations = remove_cordon_annotations(&wire);
+        if wire.is_cordoned() && !without_data {
+            let guards = remove_autoscaler_guards(&wire);
+            annotations.retain(|key, _| !guards.contains_key(key));
+        }
         // The version keeps the patch from removing the marks of a run that cordons the node meanwhile.
         let mut body =
             json!({"metadata": {"resourceVersion": wire.resource_version(), "annotations": annotations}});

@@ -45,7 +45,7 @@ pub(crate) use surge::{note_recorded_surges, record_unsurged, restore_counts};
 
 use crate::context::{StepContext, StepResult};
 use pitstop_domain::base::command::LazyText;
-use pitstop_domain::{StepKind, cmd};
+use pitstop_domain::{Kind, StepKind, cmd};
 use std::time::Duration;
 
 /// Maximum number of concurrent eviction requests.
@@ -78,6 +78,10 @@ pub async fn run(ctx: &StepContext) -> StepResult {
     let endpoints_before = services::fetch_affected_endpoints(ctx.cluster(), &nodes).await;
     let options = &ctx.shared.plan.drain;
     let cleared = Box::pin(super::local_data::clear(ctx, &nodes)).await?;
+    // A reboot's cordon has protected its node already.
+    if matches!(ctx.shared.plan.kind, Kind::Drain | Kind::Resolve) {
+        Box::pin(crate::step::node::autoscaler_guard::protect_volumes(ctx, &nodes)).await?;
+    }
     let drain = nodes::Drain::new(ctx, nodes.clone(), options.clone()).with_cleared(&cleared);
     let evictions =
         async { if options.surge { Box::pin(surge::run(ctx, drain)).await } else { drain.run(None).await } };
