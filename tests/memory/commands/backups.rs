@@ -26,6 +26,7 @@ async fn restore_prefers_the_higher_revision_to_the_later_snapshot() {
 
         let plan = Box::pin(plan_restore(&env.backends, &RestoreRequest::default())).await.expect("a plan");
         let notes = &plan.recipe.notes;
+        assert!(notes.iter().any(|note| note.contains("certificate authorities")), "{notes:?}");
         assert_eq!(plan.file.meta.has_quorum, !is_survivor_chosen, "{notes:?}");
         assert_eq!(notes.iter().any(|note| note.contains("the later snapshot")), !is_survivor_chosen);
     }
@@ -62,7 +63,33 @@ async fn successful_run_deletes_its_archives_and_keeps_its_snapshots() {
         assert_eq!(view.state, RunState::Done);
         assert_eq!([".tar", ".tar.json", ".db"].map(|ending| count(&env, ending)), [0, 0, snapshots]);
         assert!(!names_the_keys(&env, &view));
+
+        let directory = env.backends.settings.snapshot_dir.display().to_string();
+        let notes = view.goal.unwrap().notes;
+        assert!(notes.iter().any(|note| note.contains("Secrets") && note.contains(&directory)), "{notes:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn result_names_the_archive_of_a_superseded_run() {
+    let mut env = TestEnv::new(SMALL);
+    let mut driver = User::new(&env.backends).begin(&reboot("cp-2")).await;
+    while env.nodes().iter().all(|node| node["spec"]["unschedulable"] != true) {
+        driver.follow_for(Duration::from_millis(100)).await;
+    }
+    driver.run.cancel.cancel();
+    assert_eq!(driver.finish().await.0.state, RunState::Interrupted);
+    // The history would lack the takeover.
+    env.auditor = None;
+    sleep(Duration::from_mins(1)).await;
+
+    let mut request = reboot("cp-2");
+    request.drain.timeout /= 2;
+    crate::interrupted::repeated::with_yes(&env.backends, request).await;
+    let latest = pitstop::engine::journal::find(&env.backends.settings.state_dir, None).unwrap();
+    let view = latest.view.unwrap();
+    assert_eq!((view.state, count(&env, ".tar")), (RunState::Done, 1));
+    assert!(names_the_keys(&env, &view), "{:?}", view.goal);
 }
 
 #[tokio::test(start_paused = true)]

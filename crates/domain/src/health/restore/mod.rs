@@ -265,6 +265,11 @@ fn restore_notes(source: &RestoreSource, peers: &[Peer], usable: &[&Peer], lost:
         ));
     }
 
+    notes.push(
+        "if every control-plane host is lost, restore their files first; a snapshot lacks the certificate \
+         authorities, the service account key and any key that encrypts Secrets"
+            .into(),
+    );
     notes.push("alternatively, create a new cluster and redeploy the applications".into());
     if usable.is_empty() {
         notes.push("the snapshot has no member list; fill in the names and peer URLs manually".into());

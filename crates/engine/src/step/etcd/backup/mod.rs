@@ -39,7 +39,9 @@ const TIMEOUT: Duration = Duration::from_mins(30);
 pub(crate) fn plan(node: Option<&NodeName>, input: &PlanInput, with_files: bool) -> Step {
     let dir = input.settings.backup_dir().display();
     let source_note = node.map_or_else(String::new, |node| format!(" from a member not on {node}"));
-    let mut what = format!("take an etcd snapshot{source_note}, verify it, and store it in {dir}");
+    let mut what = format!(
+        "take an etcd snapshot{source_note}, verify it, and store it with the cluster's Secrets in {dir}"
+    );
 
     // Use a directory that the member's pod shares with its host.
     let data_dir =
