@@ -104,6 +104,7 @@ fn must_complete(case: &Case) -> bool {
     // A user may abort, a Job may hand over, and the awaited pods never finish.
     is_safe
         && cluster.autoscaler.as_ref().is_none_or(|it| it.lets_drain_finish(cluster.surges))
+        && !cluster.data.is_some_and(crate::local_data::LocalData::stops_drain)
         && first.front_end == FrontEnd::Yes
         && !first.command.contains("--wait-for-pods")
         && case.processes.iter().all(|it| !it.overlaps)

@@ -55,6 +55,10 @@ pub struct Cluster {
     pub bad_update: Option<BadUpdate>,
     #[serde(skip_serializing_if = "is_default")]
     pub autoscaler: Option<crate::autoscaler::Autoscaler>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub data: Option<crate::local_data::LocalData>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub left_volume: Option<crate::local_data::LeftVolume>,
     /// How long the patch command runs. If 0, there is none.
     #[serde(skip_serializing_if = "is_default")]
     pub patch_seconds: u64,

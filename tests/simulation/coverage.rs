@@ -10,9 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const RARE_SEEDS: [u64; 3] = [186, 266, 332];
 
 /// In how many cases each invariant must have had something to compare.
-const COMPARISONS: [(&str, usize); 27] = [
+const COMPARISONS: [(&str, usize); 29] = [
     ("configuration/check", 3),
     ("configuration/command", 2),
+    ("data/autoscaler", 3),
+    ("data/separated", 3),
     ("forgotten", 1),
     ("needless-outage", 10),
     ("needless-stop", 30),

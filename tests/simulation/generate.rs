@@ -127,6 +127,7 @@ pub fn generate(seed: u64) -> Case {
     crate::surges::widen(&mut case);
     crate::spreading::widen(&mut case);
     crate::autoscaler::widen(&mut case);
+    crate::local_data::widen(&mut case);
     case
 }
 

@@ -195,13 +195,19 @@ fn check_stops(case: &Case, history: &[Entry], reached: &mut BTreeSet<String>) -
     // A second run, or all workers at once, would take the capacity.
     let is_alone = history.iter().all(|entry| !matches!(entry.fact, Fact::Confirmed { run: 1.., .. }));
     let spares_a_worker = !case.processes[0].command.contains("--max-unavailable") || cluster.workers > 3;
+    if cluster.data.is_some_and(crate::local_data::LocalData::stops_drain) {
+        return None;
+    }
     if !(has_room && is_healthy && is_alone && spares_a_worker && reached.contains("step Drain")) {
         return None;
     }
 
     reached.insert("compared needless-stop".to_owned());
+    // An accepted loss of host data is reported too. Whether its run completes is checked elsewhere.
+    let is_stop =
+        |line: &str| line.contains("last-replica") || (line.contains("host-data") && cluster.data.is_none());
     history.iter().find_map(|entry| match &entry.fact {
-        Fact::Note(line) if line.contains("last-replica") || line.contains("host-data") => {
+        Fact::Note(line) if is_stop(line) => {
             Some(Violation { at: entry.at, class: "needless-stop".to_owned(), detail: line.clone() })
         }
         _ => None,

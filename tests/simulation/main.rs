@@ -21,6 +21,7 @@ mod generate;
 mod harness;
 mod incidents;
 mod last_pods;
+mod local_data;
 mod meanwhile;
 mod nights;
 mod outages;

@@ -133,6 +133,7 @@ pub fn play(case: &Case) -> Played {
         let mut spreading = crate::spreading::Spreading::new(&world);
         let mut patience = crate::autoscaler::Patience::new(&world);
         let mut last_pods = crate::last_pods::LastPods::new(&world);
+        let mut custody = crate::local_data::Custody::new(&world);
         let mut stage = Stage { case, world, commands: Vec::new(), processes: Vec::new(), after_retry: None };
         tokio::select! {
             biased;
@@ -141,6 +142,7 @@ pub fn play(case: &Case) -> Played {
             () = spreading.follow() => panic!("the store has stopped"),
             () = patience.follow() => panic!("the store has stopped"),
             () = last_pods.follow() => panic!("the store has stopped"),
+            () = custody.follow() => panic!("the store has stopped"),
             () = owner.operate(case.seed) => panic!("the operator has stopped"),
             () = Box::pin(stage.play_and_recover()) => {}
         }
@@ -156,6 +158,7 @@ pub fn play(case: &Case) -> Played {
         let mut of_results = stage.check_results(&history, &periods, &mut reached);
         of_results.extend(owner.check(case, &history, &mut reached));
         of_results.extend(spreading.check(case, &history, &mut reached));
+        of_results.extend(custody.finish(case, &history, &mut reached));
         of_results.extend(last_pods.finish(case, &history, &mut reached));
 
         let mut played =

@@ -43,7 +43,9 @@ fn simplifications(case: &Case) -> Vec<Case> {
         }
     }
 
-    let options: [fn(&mut Cluster); 15] = [
+    let options: [fn(&mut Cluster); 17] = [
+        |cluster| cluster.left_volume = None,
+        |cluster| cluster.data = None,
         |cluster| cluster.bad_update = None,
         |cluster| cluster.surges = false,
         |cluster| cluster.autoscaler = None,

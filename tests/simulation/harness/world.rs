@@ -144,6 +144,7 @@ impl World {
             tokio::time::sleep(Duration::from_mins(2)).await;
         }
 
+        crate::local_data::create(&sim, spec).await;
         let dir = scratch_dir();
         let world = Arc::new(Self {
             spec: spec.clone(),
@@ -190,6 +191,11 @@ impl World {
 
         world.history.add(Fact::StabilityWindow(Duration::from_secs(30)));
         world.history.add(Fact::HasEtcd(spec.distribution == Distribution::Kubeadm));
+        if spec.left_volume == Some(crate::local_data::LeftVolume::OnCordonedNode)
+            && let Some(node) = crate::local_data::volume_node(spec)
+        {
+            world.set_cordon(node, true).await;
+        }
         if let Some(mess) = spec.mess {
             world.make_mess(mess).await;
         }
