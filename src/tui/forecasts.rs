@@ -1,22 +1,34 @@
 //! Forecasts drains from the console's state on another thread, so that keys do not wait for them.
 
+use crate::backend::Cluster;
+use crate::backend::entropy::blocking;
 use crate::console::{Model, Msg};
-use crate::domain::forecast::drain::{DrainObstacles, ForecastInput, Forecaster};
+use crate::domain::forecast::drain::{DrainObstacles, Forecaster};
+use crate::domain::health::acceptance::Annotations;
 use crate::domain::{CommandTarget, Kind, NodeName};
+use crate::engine::check::node_survey::{read_annotations, with_annotations};
+use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Sends the forecast of each of `nodes` to `tx`.
-pub(super) fn spawn(nodes: Vec<NodeName>, model: &Model, tx: mpsc::Sender<Msg>) {
-    let cluster = model.known.cluster.clone();
+type Forecasts = Vec<(NodeName, Option<DrainObstacles>)>;
+
+/// How long the forecasts wait for annotations. Without them, the table shows the findings that they accept.
+const ANNOTATIONS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Sends the forecast of each of `nodes` to `tx`. `api` is where the annotations that accept findings are read.
+pub(super) fn spawn(nodes: Vec<NodeName>, model: &Model, api: Option<Cluster>, tx: mpsc::Sender<Msg>) {
+    let state = Arc::new(model.known.cluster.clone());
     let options = model.drain_defaults(Kind::Drain);
     let generation = model.known.generation;
     let now = model.now;
     let target = CommandTarget::current();
-    let unknown = nodes.iter().map(|node| (node.clone(), None)).collect();
+    let unknown: Forecasts = nodes.iter().map(|node| (node.clone(), None)).collect();
 
-    let compute = move || {
+    let cluster = state.clone();
+    let compute = move |annotations| -> Forecasts {
         let _target = target.enter();
-        let input = ForecastInput::from_state(&cluster, now);
+        let input = with_annotations(&cluster, annotations, now);
         let mut forecaster = Forecaster::new(&input);
         let forecast = |node: NodeName| {
             let obstacles = DrainObstacles::of(&mut forecaster, &node, &options);
@@ -26,7 +38,17 @@ pub(super) fn spawn(nodes: Vec<NodeName>, model: &Model, tx: mpsc::Sender<Msg>) 
     };
 
     tokio::spawn(async move {
-        let results = crate::backend::entropy::blocking(compute).await.unwrap_or(unknown);
+        let first = compute.clone();
+        let mut results = blocking(move || first(Annotations::default())).await.unwrap_or(unknown);
+        if let Some(api) = api {
+            let read = read_annotations(&api, &state, results.iter().filter_map(|(_, found)| found.as_ref()));
+            let annotations = tokio::time::timeout(ANNOTATIONS_TIMEOUT, read).await;
+            if let Ok(Ok(annotations)) = annotations
+                && annotations.lists_any()
+            {
+                results = blocking(move || compute(annotations)).await.unwrap_or(results);
+            }
+        }
         let _ = tx.send(Msg::Forecasts(generation, results)).await;
     });
 }

@@ -268,7 +268,8 @@ impl Executor {
                 None
             }
             Effect::Forecast(nodes) => {
-                super::forecasts::spawn(nodes, model, self.tx.clone());
+                let api = self.connection.as_ref().map(|connection| connection.backends.cluster.clone());
+                super::forecasts::spawn(nodes, model, api, self.tx.clone());
                 None
             }
             Effect::Prepare(request) => self.prepare(request, model),

@@ -1,10 +1,12 @@
 //! Tests that no pod leaves its data without consent, by any route, and what gives that consent.
 
 use super::*;
+use pitstop::domain::forecast::drain::ObstacleKind;
 use pitstop::domain::health::acceptance::{ACCEPT, Source};
 use pitstop::domain::remedy::Targets;
 use pitstop::domain::run::roll::RollOptions;
 use pitstop::domain::{BudgetKey, Remedy, RunView};
+use pitstop::engine::check::node_survey::survey;
 use pitstop::engine::journal::History;
 use pitstop::sim::store::resources::{DEPLOYMENTS, NODES};
 
@@ -135,6 +137,16 @@ async fn unknown_volume_is_accepted_for_its_namespace() {
 
         annotate_namespace(&env, check);
         assert_eq!(assert_drains(&env, drain()).await, [Source::Namespace("shop".into())]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_table_follows_the_annotation() {
+    for (value, is_refused) in [("host-data", true), ("emptydir", false)] {
+        let env = with_db("Deployment", 1, mounting(empty_dir(), "/data")).await;
+        annotate_db(&env, value);
+        let survey = survey(&env.backends.cluster, None, &drain().drain).await.unwrap();
+        assert_eq!(survey.nodes.iter().any(|(_, found)| found.has(ObstacleKind::Refused)), is_refused);
     }
 }
 

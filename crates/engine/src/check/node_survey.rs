@@ -2,12 +2,14 @@
 
 use super::forecast::fetch_optional;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use pitstop_backend::clock::now;
 use pitstop_backend::progress::{Meter, Progress};
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::base::selector::Selector;
 use pitstop_domain::forecast::drain::{DrainObstacles, ForecastInput, Forecaster, ObstacleKind};
-use pitstop_domain::{ClusterState, Delta, DrainOptions, NodeRow, Observation};
+use pitstop_domain::health::acceptance::Annotations;
+use pitstop_domain::{ClusterState, Delta, DrainOptions, NodeRow, Observation, Stamp};
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct NodeSurvey {
@@ -26,20 +28,50 @@ pub async fn survey(
     let mut gaps = Vec::new();
     let state = read(cluster, &mut gaps).boxed().await?;
     let input = ForecastInput::from_state(&state, now());
-    let mut forecaster = Forecaster::new(&input);
 
     let mut selected = state.sorted_nodes();
     selected.retain(|row| selector.is_none_or(|selector| selector.matches(&row.labels)));
     let meter = Meter::default();
     let mut nodes = Vec::new();
-    for row in &selected {
-        meter.report(Progress::Forecasts { done: nodes.len(), total: selected.len() });
-        nodes.push((NodeRow::clone(row), DrainObstacles::of(&mut forecaster, &row.name, options)));
+    {
+        let mut forecaster = Forecaster::new(&input);
+        for row in &selected {
+            meter.report(Progress::Forecasts { done: nodes.len(), total: selected.len() });
+            nodes.push((NodeRow::clone(row), DrainObstacles::of(&mut forecaster, &row.name, options)));
+        }
+    }
+
+    let annotations = read_annotations(cluster, &state, nodes.iter().map(|(_, obstacles)| obstacles)).await?;
+    gaps.extend(annotations.notes.iter().cloned());
+    if annotations.lists_any() {
+        let input = with_annotations(&state, annotations, now());
+        let mut forecaster = Forecaster::new(&input);
+        for (row, obstacles) in nodes.iter_mut().filter(|(_, obstacles)| !obstacles.unaccepted.is_empty()) {
+            *obstacles = DrainObstacles::of(&mut forecaster, &row.name, options);
+        }
     }
     if nodes.iter().any(|(_, obstacles)| obstacles.has(ObstacleKind::Capacity)) {
         gaps.extend_from_slice(state.unread_limits());
     }
     Ok(NodeSurvey { nodes, gaps })
+}
+
+/// Reads the annotations that could accept findings among `obstacles`.
+pub fn read_annotations<'a>(
+    cluster: &'a Cluster,
+    state: &'a ClusterState,
+    obstacles: impl Iterator<Item = &'a DrainObstacles>,
+) -> BoxFuture<'a, Result<Annotations, Error>> {
+    let rows: Vec<_> =
+        obstacles.flat_map(|it| &it.unaccepted).filter_map(|pod| state.pods().rows().get(pod)).collect();
+    async move { cluster.read_acceptances_cached(&rows).await }.boxed()
+}
+
+/// Returns the input of a forecast for the node table.
+pub fn with_annotations(state: &ClusterState, annotations: Annotations, now: Stamp) -> ForecastInput<'_> {
+    let mut input = ForecastInput::from_state(state, now);
+    input.inspection.annotations = annotations;
+    input
 }
 
 /// Lists the tables that the console watches.

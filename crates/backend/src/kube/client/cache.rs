@@ -10,6 +10,8 @@
 use crate::Result;
 use futures::future::{BoxFuture, WeakShared};
 use parking_lot::Mutex;
+use pitstop_domain::cluster::workload::apps::Application;
+use pitstop_domain::health::acceptance::Annotations;
 use pitstop_domain::observe::impact::NodeReadiness;
 use pitstop_domain::{BudgetRow, NodeName, NodeRow, PodRow, Pods, Shared, Table, WebhookBackends};
 use std::collections::BTreeSet;
@@ -26,6 +28,7 @@ const NODE_LIST_TTL: Duration = Duration::from_secs(2);
 const NAMESPACES_TTL: Duration = Duration::from_mins(10);
 /// How long a cached list is used. An object that it lacks is always fetched by name.
 const DAEMONSETS_TTL: Duration = Duration::from_mins(1);
+const ACCEPTANCES_TTL: Duration = Duration::from_mins(1);
 const MAX_CACHED_ROWS: usize = 5_000;
 
 type PodPrefetch = AbortOnDropHandle<Result<Pods>>;
@@ -85,6 +88,8 @@ pub(in crate::kube) struct ListCache {
     pub node: Cached<(NodeRow, String)>,
     pub nodes: Cached<Vec<NodeRow>>,
     pub node_readiness: Cached<Snapshot<NodeReadiness>>,
+    /// The applications whose annotations the node table has read, and since when.
+    pub acceptances: Cached<(Instant, BTreeSet<Application>, Annotations)>,
     /// The admission webhook selectors.
     pub admission: Cached<WebhookBackends>,
     /// The namespaces and names from the last list.
@@ -96,6 +101,7 @@ impl Default for ListCache {
         Self {
             pods: Cached::new(LIST_TTL),
             invalidated_at: Mutex::default(),
+            acceptances: Cached::new(ACCEPTANCES_TTL),
             prefetch: Mutex::default(),
             awaited_prefetch: Mutex::default(),
             pod_count: Mutex::default(),

@@ -14,6 +14,7 @@ use pitstop_domain::{FailureKind, PodRow, Text, WebhookBackends};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::collections::{BTreeMap, BTreeSet};
+use tokio::time::Instant;
 
 /// Above this many objects of one kind, all of that kind are listed.
 const MAX_SINGLE_READS: usize = 32;
@@ -94,6 +95,18 @@ impl Cluster {
         }
 
         self.protect_essential(&mut annotations, pods).await?;
+        Ok(annotations)
+    }
+
+    /// Like [`Self::read_acceptances`], from what was read in the last minute. No run may rely on it.
+    pub async fn read_acceptances_cached(&self, pods: &[&PodRow]) -> Result<Annotations> {
+        let cache = &self.inner.cache.acceptances;
+        let (since, mut apps, mut annotations) =
+            cache.get().unwrap_or_else(|| (Instant::now(), BTreeSet::new(), Annotations::default()));
+        let unread: Vec<&PodRow> =
+            pods.iter().copied().filter(|pod| apps.insert(Application::owning(pod))).collect();
+        annotations.merge(self.read_acceptances(&unread).await?);
+        cache.set(since, Some((since, apps, annotations.clone())));
         Ok(annotations)
     }
 

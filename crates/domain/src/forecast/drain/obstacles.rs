@@ -100,6 +100,9 @@ pub struct DrainObstacles {
     pub moving: Vec<PodKey>,
     /// The number of pods that a drain skips.
     pub skipped: usize,
+    /// The pods with a finding that an annotation could accept.
+    #[serde(skip)]
+    pub unaccepted: Vec<PodKey>,
 }
 
 impl DrainObstacles {
@@ -249,6 +252,9 @@ impl DrainObstacles {
     }
 
     fn add_volumes(&mut self, pod: &Forecast, accepted: &Acceptances<'_>) {
+        if pod.possible_findings().any(|finding| !accepted.covers(&finding)) {
+            self.unaccepted.push(pod.pod.clone());
+        }
         if let Some(why) = pod.empty_dir_refusal(accepted) {
             self.add(ObstacleKind::Refused, &pod.pod, &why);
         }

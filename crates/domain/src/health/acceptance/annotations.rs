@@ -34,6 +34,19 @@ impl Annotations {
         *self == Self::default()
     }
 
+    /// Returns whether any annotation lists a finding.
+    pub fn lists_any(&self) -> bool {
+        self.namespaces.values().chain(self.workloads.values()).any(|listed| !listed.is_empty())
+    }
+
+    /// Adds what was read for other applications.
+    pub fn merge(&mut self, other: Self) {
+        self.namespaces.extend(other.namespaces);
+        self.workloads.extend(other.workloads);
+        self.essential.extend(other.essential);
+        self.notes.extend(other.notes);
+    }
+
     /// Records the annotation `value` of a Namespace.
     pub fn add_namespace(&mut self, namespace: &str, value: &str) {
         let listed = self.parse(value, &format!("Namespace {namespace}"));
