@@ -9,13 +9,27 @@ WEBHOOK_KINDS = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration
 NEVER_CALLED = [{"name": "not-served", "expression": "false"}]
 # How long a new CustomResourceDefinition, or a namespace's service account, may take to appear.
 CREATE_TIMEOUT = 60
+CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
+API_ADDRESS = "127.0.0.1"
+
+
+def api_endpoints(port: int) -> Json:
+    """The API server does not publish a loopback address, and a slice of the type IPv4 must not have one."""
+    return {
+        "apiVersion": "discovery.k8s.io/v1",
+        "kind": "EndpointSlice",
+        "metadata": {"name": "kubernetes", "labels": {"kubernetes.io/service-name": "kubernetes"}},
+        "addressType": "FQDN",
+        "endpoints": [{"addresses": [API_ADDRESS]}],
+        "ports": [{"name": "https", "port": port}],
+    }
 
 
 class Manifests:
     def __init__(self, api: Api, items: list[Json]) -> None:
         self.api = api
         # Nothing here could serve an aggregated API.
-        self.items = [item for item in items if item["kind"] != "APIService"]
+        self.items = [item for item in items if item["kind"] != "APIService"] + [api_endpoints(api.port)]
         self.uids: dict[tuple[str, str], str] = {}
         self.resources: dict[tuple[str, str], Json] = {}
 
@@ -46,7 +60,10 @@ class Manifests:
                 webhook["matchConditions"] = NEVER_CALLED
         if item["kind"] == "Node":
             # Whatever connects to a node must stay on this machine.
-            item["status"]["addresses"] = [{"type": "InternalIP", "address": f"127.0.1.{self.of_kind('Node').index(original) + 1}"}]
+            address = f"127.0.1.{self.of_kind('Node').index(original) + 1}"
+            if CONTROL_PLANE in item["metadata"]["labels"]:
+                address = API_ADDRESS
+            item["status"]["addresses"] = [{"type": "InternalIP", "address": address}]
         created = self.api.call("POST", self.collection(item), item)
         self.uids[item["kind"], item["metadata"]["name"]] = created["metadata"]["uid"]
 
