@@ -146,7 +146,8 @@ async fn node_table_follows_the_annotation() {
         let env = with_db("Deployment", 1, mounting(empty_dir(), "/data")).await;
         annotate_db(&env, value);
         let survey = survey(&env.backends.cluster, None, &drain().drain).await.unwrap();
-        assert_eq!(survey.nodes.iter().any(|(_, found)| found.has(ObstacleKind::Refused)), is_refused);
+        let (_, found) = survey.nodes.iter().find(|(row, _)| row.name.as_str() == "worker-1").unwrap();
+        assert_eq!(found.has(ObstacleKind::Refused), is_refused, "{value}");
     }
 }
 
