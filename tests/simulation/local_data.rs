@@ -155,31 +155,35 @@ pub fn volume_node(spec: &Cluster) -> Option<&str> {
     spec.left_volume.and(spec.autoscaler.as_ref()).map(|autoscaler| autoscaler.large_node.as_str())
 }
 
-/// Adds data to some cases. Dice of its own leave the case's other choices as they are.
+fn drains_worker(case: &Case) -> bool {
+    let command = &case.processes[0].command;
+    ["drain worker", "reboot worker", "roll worker"].iter().any(|it| command.starts_with(it))
+        && !command.contains("--no-drain")
+}
+
+/// Adds a local volume to some cases with an autoscaler. Dice of its own leave the case's other choices as they are.
 pub fn widen(case: &mut Case) {
     let mut dice = Dice::new(case.seed ^ 0x0000_da7a);
-    let command = &case.processes[0].command;
-    let drains_worker =
-        ["drain worker", "reboot worker", "roll worker"].iter().any(|it| command.starts_with(it));
-    let cluster = &mut case.cluster;
-    if !drains_worker || command.contains("--no-drain") {
-        return;
-    }
+    let Some(autoscaler) = case.cluster.autoscaler.as_ref().filter(|_| drains_worker(case)) else { return };
 
-    if let Some(autoscaler) = &cluster.autoscaler {
-        // The others are not visible, or not for long.
-        let is_visible =
-            !matches!(autoscaler.behavior, Behavior::Crashed | Behavior::Absent | Behavior::OnlyWorker);
-        if is_visible && dice.chance(70) {
-            // A roll leaves a cordoned node alone.
-            let is_cordoned = !command.starts_with("roll") && dice.chance(30);
-            cluster.left_volume =
-                Some(if is_cordoned { LeftVolume::OnCordonedNode } else { LeftVolume::OnSchedulableNode });
-        }
-        return;
+    // The others are not visible, or not for long.
+    let is_visible =
+        !matches!(autoscaler.behavior, Behavior::Crashed | Behavior::Absent | Behavior::OnlyWorker);
+    if is_visible && dice.chance(70) {
+        // A roll leaves a cordoned node alone.
+        let is_cordoned = !case.processes[0].command.starts_with("roll") && dice.chance(30);
+        case.cluster.left_volume =
+            Some(if is_cordoned { LeftVolume::OnCordonedNode } else { LeftVolume::OnSchedulableNode });
     }
+}
+
+/// Returns a variant of `case` with the application `vault`. It is a case of its own, because a run that is
+/// refused would give the other invariants nothing to compare.
+pub fn with_data(mut case: Case) -> Option<Case> {
+    use Content::{Data, HiddenData, Sockets};
 
     // These have flags or expectations of their own for the applications.
+    let cluster = &case.cluster;
     let is_special = cluster.bad_update.is_some()
         || cluster.has_twin
         || cluster.programs
@@ -188,31 +192,34 @@ pub fn widen(case: &mut Case) {
             cluster.mess,
             Some(Mess::EmptyDir | Mess::TightBudget | Mess::DeadWorker | Mess::OldCordon)
         );
-    if is_special || !dice.chance(60) {
-        return;
+    // The console's user gives whatever consent a dialog lacks.
+    let has_console = case.processes.iter().any(|it| it.front_end == FrontEnd::Console);
+    if !drains_worker(&case) || is_special || has_console {
+        return None;
     }
 
-    let mut consents = vec![Consent::None, Consent::NamespaceAnnotation, Consent::WorkloadAnnotation];
-    consents.extend(
-        case.processes.iter().all(|it| it.front_end != FrontEnd::Console).then_some(Consent::Wildcard),
-    );
+    let mut dice = Dice::new(case.seed ^ 0x0000_da7b);
+    let consents = [
+        Consent::None,
+        Consent::None,
+        Consent::Wildcard,
+        Consent::NamespaceAnnotation,
+        Consent::WorkloadAnnotation,
+    ];
     let data = LocalData {
         volume: dice.pick(&[Volume::EmptyDir, Volume::HostPath, Volume::HostPath, Volume::HostClaim]),
-        content: dice.pick(&[
-            Content::Data,
-            Content::Data,
-            Content::HiddenData,
-            Content::HiddenData,
-            Content::Sockets,
-        ]),
+        content: dice.pick(&[Data, Data, Data, HiddenData, HiddenData, Sockets]),
         consent: dice.pick(&consents),
     };
-    cluster.data = Some(data);
+    case.cluster.data = Some(data);
+    case.cluster.autoscaler = None;
+    case.cluster.left_volume = None;
     for process in case.processes.iter_mut().filter(|_| data.consent == Consent::Wildcard) {
         if matches!(process.command.split(' ').next(), Some("reboot" | "drain" | "roll")) {
             process.command += &format!(" --accept {}:shop/*=simulated", data.finding());
         }
     }
+    Some(case)
 }
 
 pub struct Custody {

@@ -137,6 +137,9 @@ fn cases_of(seed: u64) -> Vec<(String, Case)> {
     let mut cases = Vec::new();
     if option("CHANGES") != Some(true) {
         cases.push((format!("seed {seed}"), generate(seed)));
+        cases.extend(
+            local_data::with_data(generate(seed)).map(|case| (format!("seed {seed} with data"), case)),
+        );
     }
     if seed.is_multiple_of(meanwhile::STRIDE) {
         cases.push((format!("seed {seed} --changes"), meanwhile::generate(seed)));
