@@ -89,11 +89,11 @@ fn list_paths(paths: impl IntoIterator<Item: Display>) -> String {
     join(paths.into_iter().map(|path| format!("/{path}")), ", ")
 }
 
-/// The messages that the backup step has collected, and whether any is a warning.
+/// The messages that the backup step has collected, and how many of them are warnings.
 #[derive(Default)]
 struct BackupReport {
     messages: Vec<String>,
-    has_warnings: bool,
+    warnings: usize,
 }
 
 impl BackupReport {
@@ -101,9 +101,10 @@ impl BackupReport {
         self.messages.push(message);
     }
 
+    /// Warnings come first, because the first message stands for the step when they stop a run.
     fn warn(&mut self, message: String) {
-        self.has_warnings = true;
-        self.messages.push(message);
+        self.messages.insert(self.warnings, message);
+        self.warnings += 1;
     }
 }
 
@@ -160,7 +161,7 @@ pub(crate) async fn run_backup(ctx: &StepContext) -> StepResult {
     }
 
     let message = summary.messages.join("; ");
-    Ok(if summary.has_warnings {
+    Ok(if summary.warnings > 0 {
         ctx.finding_outcome(&GateId::BackupCopy, message).await
     } else if datastore == Datastore::Etcd {
         Outcome::Done(message)
