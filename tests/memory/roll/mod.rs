@@ -6,6 +6,7 @@ mod first_node;
 mod interrupted;
 mod node_runs;
 mod pauses;
+mod refused;
 mod upgrade;
 mod watch;
 

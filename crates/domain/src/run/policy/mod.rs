@@ -129,6 +129,22 @@ impl RunView {
         steps.filter(|step| self.counts_warning_of(step))
     }
 
+    /// Returns whether the run has changed nothing in the cluster but its own taints and lock.
+    pub fn has_touched_no_node(&self) -> bool {
+        let is_harmless = |step: &StepView| match step.step.kind {
+            _ if step.attempts == 0 => true,
+            StepKind::Lock | StepKind::Unlock | StepKind::Taint | StepKind::Untaint | StepKind::Backup => {
+                true
+            }
+            // A node run is dropped once it has succeeded. Until then, its own steps count.
+            StepKind::NodeRun => !step.state.is_done(),
+            other => !other.is_mutating(),
+        };
+        let node_runs = self.roll.iter().flat_map(|roll| &roll.node_runs);
+        let mut children = node_runs.filter_map(|node_run| node_run.child.as_deref());
+        self.steps.iter().all(is_harmless) && children.all(Self::has_touched_no_node)
+    }
+
     /// Returns whether the run has started a patch, an upgrade or a reboot, so that only completing it
     /// returns its node to service.
     pub fn is_committed(&self) -> bool {

@@ -7,8 +7,8 @@ use crate::store::change_status;
 use futures::FutureExt as _;
 use pitstop_domain::run::undo::is_cordon_unconfirmed;
 use pitstop_domain::{
-    Change, FailureKind, Kind, Leftover, LeftoverState, NodeRow, RunId, RunState, RunView, StepKind,
-    TemporaryChange,
+    Change, FailureKind, Kind, Leftover, LeftoverState, LockChoice, NodeRow, RunId, RunState, RunView,
+    StepKind, TemporaryChange,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,18 +25,25 @@ pub(super) struct Leftovers<'a> {
 }
 
 impl Leftovers<'_> {
-    /// Returns whether the run has stopped in a Job, and no successor is expected.
+    /// Returns whether the run has stopped and will not continue soon, so that its taints and lock would only be
+    /// in the way. That is so in a Job without a successor, and for a new run that was refused.
     fn is_parked(&self) -> bool {
-        self.shared.attendance.is_job()
-            && !self.shared.stop.is_cancelled()
-            && !self.shared.hand_over.is_cancelled()
+        let shared = self.shared;
+        if shared.stop.is_cancelled() || shared.hand_over.is_cancelled() {
+            return false;
+        }
+
+        let is_refused =
+            !self.is_resumed && shared.events.with_view(RunView::has_touched_no_node) == Some(true);
+        shared.attendance.is_job() || is_refused
     }
 
     /// Removes the taints of a roll that will not continue soon. A resume restores them.
     pub(super) async fn untaint_if_parked(&self, end: RunState) {
         let has_stopped = matches!(end, RunState::Interrupted | RunState::Failed);
         let index = self.shared.plan.steps.iter().position(|step| step.kind == StepKind::Untaint);
-        if !has_stopped || !self.is_parked() || self.shared.renewer().is_none() {
+        let may_write = self.shared.renewer().is_some() || self.shared.plan.lock == LockChoice::Without;
+        if !has_stopped || !self.is_parked() || !may_write {
             return;
         }
         let Some(ctx) = index.and_then(|index| self.shared.step_context(index)) else { return };
