@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 mod digests;
 mod obstacles;
 mod operated;
+mod shortage;
 
 const NOW: Stamp = Stamp(10_000_000);
 
