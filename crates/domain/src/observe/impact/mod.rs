@@ -138,6 +138,9 @@ pub struct Impact {
     pub left: BTreeSet<PodKey>,
     #[serde(flatten)]
     pub apps: AppRecord,
+    /// The workloads, as `NAMESPACE/NAME`, whose pods run to completion and were removed before that.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub evicted_work: BTreeSet<String>,
     /// Whether the pods were not observed for a part of the run.
     pub has_gap: bool,
     pub nodes: BTreeMap<NodeName, FinalNodeState>,

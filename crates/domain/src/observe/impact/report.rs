@@ -101,6 +101,9 @@ pub struct OutageReport {
     pub quorum: Vec<QuorumOutage>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unobserved: Vec<Unobserved>,
+    /// The workloads whose pods were removed before they had run to completion.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub evicted_work: BTreeSet<String>,
     /// Set for a reboot of its own, once the node is back: the time from its request until then.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reboot_seconds: Option<u64>,
@@ -127,6 +130,7 @@ impl OutageReport {
             api_endpoint,
             quorum: impact.quorum_outages.clone(),
             unobserved: impact.unobserved.clone(),
+            evicted_work: impact.evicted_work.clone(),
             reboot_seconds: None,
         };
         (report != Self::default()).then_some(report)
@@ -153,8 +157,17 @@ impl OutageReport {
         let record = AppRecord { outages, unrelated, ..AppRecord::default() };
         let api = self.api_endpoint.iter().map(EndpointOutage::statement).collect();
         let quorum = self.quorum.iter().map(QuorumOutage::statement).collect();
-        [quorum, api, describe_node_outages(&self.nodes), record.unrelated_statements(), record.statements()]
-            .concat()
+        let work = (!self.evicted_work.is_empty())
+            .then(|| format!("evicted unfinished work of {}", abbreviate(&self.evicted_work, MAX_NAMED)));
+        [
+            quorum,
+            api,
+            describe_node_outages(&self.nodes),
+            record.unrelated_statements(),
+            record.statements(),
+            Vec::from_iter(work),
+        ]
+        .concat()
     }
 
     /// Names the applications that stay down because the run's evicted pods have nowhere to run.

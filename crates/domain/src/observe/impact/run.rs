@@ -9,12 +9,14 @@ use crate::base::ids::{NodeName, PodKey, Text};
 use crate::base::table::Table;
 use crate::base::time::Stamp;
 use crate::cluster::feed::Delta;
-use crate::cluster::pod::PodRow;
+use crate::cluster::pod::{PodPhase, PodRow};
 use crate::cluster::workload::apps::Application;
+use crate::forecast::importance::app_path;
 use std::collections::BTreeSet;
 
 /// Every checkpoint of a roll repeats the outages of its node runs.
 const MAX_OF_NODE_RUNS: usize = 50;
+const MAX_EVICTED_WORK: usize = 100;
 
 /// What a run observes.
 #[derive(Debug, Clone)]
@@ -159,6 +161,9 @@ impl RunImpactTracker {
         impact.endpoint_outages.extend(report.api_endpoint.iter().cloned());
         impact.is_truncated |= impact.endpoint_outages.len() > MAX_OF_NODE_RUNS;
         impact.endpoint_outages.truncate(MAX_OF_NODE_RUNS);
+
+        let free = MAX_EVICTED_WORK.saturating_sub(impact.evicted_work.len());
+        impact.evicted_work.extend(report.evicted_work.iter().take(free).cloned());
     }
 
     pub fn take_queries(&mut self, now: Stamp) -> Vec<AppQuery> {
@@ -181,14 +186,16 @@ impl RunImpactTracker {
         self.work.serviced_since.get_or_insert(now);
     }
 
+    /// Counts the pods that were not drained as down since the reboot began. A node is seen to be down only
+    /// later, and the only one of a cluster only once it is back.
     pub fn node_went_down(&mut self, now: Stamp) {
-        self.begin_service(now);
+        let since = *self.work.serviced_since.get_or_insert(now);
         self.stopped =
             self.pods.values().filter(|pod| self.is_on_own_node(pod)).map(|pod| pod.key.clone()).collect();
         for key in &self.stopped {
             if let Some(pod) = self.pods.get_mut(key) {
                 pod.ready = false;
-                pod.ready_changed = Some(now);
+                pod.ready_changed = Some(since);
             }
         }
     }
@@ -238,8 +245,13 @@ impl RunImpactTracker {
     }
 
     fn remove(&mut self, key: &PodKey, impact: &mut Impact) {
-        if self.pods.remove(key).is_some_and(|pod| self.is_on_own_node(&pod)) {
-            impact.left.insert(key.clone());
+        let Some(pod) = self.pods.remove(key).filter(|pod| self.is_on_own_node(pod)) else { return };
+        impact.left.insert(key.clone());
+
+        // A controller also deletes its pod once the work is done, but not while it is Running.
+        let was_working = pod.runs_to_completion() && pod.phase == PodPhase::Running;
+        if was_working && impact.evicted_work.len() < MAX_EVICTED_WORK {
+            impact.evicted_work.insert(app_path(&pod));
         }
     }
 }

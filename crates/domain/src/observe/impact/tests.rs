@@ -115,6 +115,34 @@ fn pod_that_stays_on_its_node_is_down_until_it_restarts() {
 }
 
 #[test]
+fn outage_on_a_node_that_was_not_drained_starts_with_its_reboot() {
+    let till = pod("till-1", "worker-1");
+    let mut case = Case::new(std::slice::from_ref(&till));
+    case.wait(10);
+    case.tracker.begin_service(case.now());
+    case.wait(30);
+    case.tracker.node_went_down(case.now());
+    case.set(till.clone());
+    case.set(PodRow { started: Some(case.now()), ..till });
+
+    assert_eq!(spans(&case.impact.apps.outages), [(20, Some(60))]);
+}
+
+#[test]
+fn result_names_the_work_that_was_evicted_and_not_that_which_had_ended() {
+    let work = |name: &str| PodRow { owner: None, may_exit: true, ..pod(name, "worker-1") };
+    let mut case = Case::new(&[work("export"), work("import"), pod("web-1", "worker-1")]);
+    case.set(PodRow { phase: crate::cluster::pod::PodPhase::Succeeded, ready: false, ..work("import") });
+    for name in ["export", "import", "web-1"] {
+        case.apply(Delta::Remove(pod(name, "worker-1")));
+    }
+
+    let report = super::OutageReport::of(&case.impact).expect("a report");
+    assert_eq!(report.evicted_work, ["shop/export".to_owned()].into());
+    assert!(report.statements().iter().any(|line| line.ends_with("work of shop/export")));
+}
+
+#[test]
 fn scale_down_is_no_outage_but_a_missing_replacement_is() {
     for (desired, expected) in [(0, vec![]), (1, vec![(10, None)])] {
         let mut case = Case::new(&[pod("web-1", "worker-1")]);
