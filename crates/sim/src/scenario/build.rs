@@ -323,6 +323,10 @@ fn pod_spec(workload: &Workload) -> Value {
         volumes.push(json!({ "name": "scratch", "emptyDir": {} }));
         mounts.push(json!({ "name": "scratch", "mountPath": "/scratch" }));
     }
+    for (name, path) in &workload.empty_dirs {
+        volumes.push(json!({ "name": name, "emptyDir": {} }));
+        mounts.push(json!({ "name": name, "mountPath": path }));
+    }
 
     if workload.claim && workload.kind != Kind::StatefulSet {
         let claim = json!({ "claimName": format!("{}-data", workload.name) });

@@ -54,6 +54,7 @@ pub const BUILT_IN: &[(&str, &str)] = &[
     ("roll-flapping", include_str!("../../assets/scenarios/roll-flapping.toml")),
     ("fleet", include_str!("../../assets/scenarios/fleet.toml")),
     ("long-names", include_str!("../../assets/scenarios/long-names.toml")),
+    ("ordinary", include_str!("../../assets/scenarios/ordinary.toml")),
     ("minimal", include_str!("../../assets/scenarios/minimal.toml")),
 ];
 

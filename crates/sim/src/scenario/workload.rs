@@ -63,6 +63,9 @@ pub struct Workload {
     pub grace: Option<u32>,
     #[serde(default)]
     pub empty_dir: bool,
+    /// Further `emptyDir` volumes by name, each with the path at which it is mounted.
+    #[serde(default)]
+    pub empty_dirs: BTreeMap<String, String>,
     /// Whether the pods mount a persistent volume. A StatefulSet gets one per pod.
     #[serde(default)]
     pub claim: bool,
