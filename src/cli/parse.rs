@@ -54,8 +54,11 @@ impl Cli {
 
         let cli = Self::from_arg_matches_mut(&mut matches)?;
         let mut command = cli.command.map(super::CliCommand::expand_shorthand);
-        if let Some(super::CliCommand::Run(args)) = &mut command {
-            args.detach.job_args = job_args;
+        match &mut command {
+            Some(super::CliCommand::Run(args)) => args.detach.job_args = job_args,
+            // Its first argument is `plan` itself.
+            Some(super::CliCommand::Plan(args)) => args.run_args = job_args.into_iter().skip(1).collect(),
+            _ => {}
         }
         Ok(Self { command, unused, ..cli })
     }

@@ -182,6 +182,9 @@ pub struct PlanArgs {
     pub restore: RestoreFlags,
     #[command(flatten)]
     pub own: KindFlags,
+    /// The command and arguments of the run that is planned.
+    #[arg(skip)]
+    pub run_args: Vec<String>,
 }
 
 /// Flags that control a run's confirmation, locking and output.

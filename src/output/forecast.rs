@@ -219,18 +219,13 @@ impl PodJson {
     }
 }
 
-pub(crate) fn format_verdict(label: &str, forecast: &DrainForecast, is_verbose: bool) -> Vec<String> {
+pub(crate) fn format_verdict(label: &str, forecast: &DrainForecast) -> Vec<String> {
     let has_unstartable =
         forecast.pods().any(|pod| matches!(pod.replacement, Replacement::CannotStart { .. }));
     let verdict = match forecast.verdict() {
         DrainVerdict::Finishes if has_unstartable => {
             "will finish only if cannot-start is resolved or accepted".to_owned()
         }
-        // The summary has the details.
-        DrainVerdict::Waits { on, new_node: false } if !is_verbose && on.len() > 1 => {
-            format!("will finish after waiting for {} PDBs", on.len())
-        }
-        DrainVerdict::Unclear { .. } if !is_verbose => "unknown".to_owned(),
         verdict => verdict.describe(),
     };
     wrap_labeled(label, &verdict, width())

@@ -6,6 +6,7 @@
 //! Errors go to stderr, as text or, with `-o json`, as `{"error": {"kind", "message", "causes", "hint"}}`.
 
 pub(crate) mod blocks;
+pub(crate) mod closing;
 pub mod embedding;
 pub(crate) mod forecast;
 pub mod json_log;

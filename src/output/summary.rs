@@ -2,20 +2,23 @@
 //! long it takes.
 
 use super::text::{check_label, width, wrap_labeled};
-use crate::domain::base::text::pluralize;
-use crate::domain::forecast::drain::{DigestTopic, digest};
+use crate::domain::base::text::{abbreviate, pluralize, prefixed};
+
 use crate::domain::health::upgrade::summarize_changes;
 use crate::domain::run::guard::causes_outage;
 use crate::domain::run::progress::TypicalDurations;
+use crate::domain::run::summary::{RunSummary, Topic};
 use crate::domain::{
-    BudgetKey, Expectation, Forecast, GateId, Kind, NodeName, Plan, RollAction, RunView, Step, StepKind,
-    Verdict,
+    BudgetKey, Gate, GateId, Kind, NodeName, Plan, PodClass, RollAction, RunView, Step, StepKind, Verdict,
 };
 use crate::engine::outage::describe_outage;
 use crate::engine::{Backends, DrainForecast, Prepared, Settings, journal, safeguards};
 
+use std::collections::BTreeMap;
+
 const MAX_NAMED_NODES: usize = 4;
-const MAX_NAMED_OWNERS: usize = 8;
+const MAX_NAMED_OWNERS: usize = 1;
+const MAX_NAMED_OBJECTS: usize = 2;
 const MAX_PAST_RUNS: usize = 50;
 
 /// A title and a list of labeled rows.
@@ -30,43 +33,45 @@ impl Summary {
         Self { title, rows: Vec::new() }
     }
 
-    /// Summarizes a run's checks, impact and duration. What `prepared` has not evaluated is omitted.
-    pub(crate) fn of_run(backends: &Backends, prepared: &Prepared) -> Self {
+    /// Starts the summary of a new run.
+    pub(crate) fn titled(backends: &Backends, Prepared { plan, facts, .. }: &Prepared) -> Self {
+        let row = if let [node] = &plan.nodes[..] { facts.cluster.nodes.get(node) } else { None };
+        let role =
+            if row.is_some_and(crate::domain::NodeRow::is_control_plane) { " (control plane)" } else { "" };
+        Self::new(format!("{}{role} in {}", describe_plan(plan), backends.settings.context))
+    }
+
+    /// Lays out `entries`, followed by a run's checks and duration. What `prepared` has not evaluated is omitted.
+    pub(crate) fn of_run(
+        backends: &Backends,
+        prepared: &Prepared,
+        entries: &RunSummary,
+        is_verbose: bool,
+    ) -> Self {
         let Prepared { plan, facts, .. } = prepared;
         let rules = plan.kind.rules();
         let is_control_plane =
             |node: &NodeName| facts.cluster.nodes.get(node).is_some_and(|row| row.is_control_plane());
-        let role =
-            if matches!(&plan.nodes[..], [node] if is_control_plane(node)) { " (control plane)" } else { "" };
-        let mut summary =
-            Self::new(format!("{}{role} in {}", describe_plan(plan), backends.settings.context));
+        let mut summary = Self::titled(backends, prepared);
+
         summary.add("Nodes", prepared.selection.clone());
 
-        if let Some(forecast) = &prepared.forecast {
-            for (topic, text) in digest(&forecast.nodes, &forecast.cluster, &forecast.balanced) {
-                // The plan's refusal lists these pods.
-                if topic != DigestTopic::Refused {
-                    summary.add(topic.label(), [text]);
-                }
-            }
-            if plan.kind == Kind::Drain || plan.roll_action() == Some(&RollAction::DrainOnly) {
-                summary.add("Autoscaler", forecast.cluster.describe_removals(&plan.nodes));
-            }
+        summary.add_entries(entries);
+        if let Some(forecast) = &prepared.forecast
+            && (plan.kind == Kind::Drain || plan.roll_action() == Some(&RollAction::DrainOnly))
+        {
+            summary.add("Autoscaler", forecast.cluster.describe_removals(&plan.nodes));
         }
 
-        summary.add("Hint", prepared.surge.hint());
-        summary.rows.extend(prepared.owners.rows(plan.roll.is_some(), MAX_NAMED_OWNERS));
+        // The entry about a short gap has its own hint.
+        let is_blocked = entries.find(Topic::Blocked).is_some();
+        summary.add("Hint", prepared.surge.hint().filter(|_| is_verbose || is_blocked));
+        let owners = if is_verbose { usize::MAX } else { MAX_NAMED_OWNERS };
+        summary.rows.extend(prepared.owners.rows(plan.roll.is_some(), owners));
         summary.add("Checks", count_checks(prepared));
         summary.add("Next boot", prepared.next_boots.notes());
         summary.add("Safeguards", safeguards::describe(backends, plan));
-        for gate in &prepared.checks {
-            if let Verdict::Accepted(reason) = &gate.verdict {
-                summary
-                    .add("Accepted", [format!("{} ({reason}): {}", check_label(&gate.name), gate.evidence)]);
-            }
-        }
-
-        summary.add("Impact", prepared.forecast.as_ref().map(count_evictions));
+        summary.add("Accepted", describe_accepted(&prepared.checks, is_verbose));
         summary.add("Wait", plan.drain.selected_wait().filter(|_| rules.drains).map(|wait| wait.describe()));
         let has_own_impact = rules.changes_cluster && !rules.drains && !rules.consequence.is_empty();
         summary.add("Impact", has_own_impact.then(|| rules.consequence.to_owned()));
@@ -86,20 +91,24 @@ impl Summary {
             quorum.filter(|gate| gate.verdict == Verdict::Passed).map(|gate| gate.evidence.clone()),
         );
 
-        let outage = plan.nodes.iter().find(|node| plan.outage && causes_outage(node, &facts.cluster));
+        let is_accepted = plan.outage && entries.find(Topic::Outage).is_none();
+        let outage = plan.nodes.iter().find(|node| is_accepted && causes_outage(node, &facts.cluster));
         summary.add("Outage", outage.map(|node| describe_outage(&backends.settings, node)));
+
+        let mut pods = prepared.forecast.iter().flat_map(DrainForecast::pods);
+        let is_delayed = pods.any(|pod| pod.class == PodClass::Awaited);
+        let wait = prefixed(", after a wait of ", is_delayed.then(|| plan.drain.describe_wait_timeout()));
         if let Some(estimate) = &prepared.estimate {
-            summary.add("Time", [estimate.summary.clone()]);
+            summary.add("Time", [format!("{}{wait}", estimate.summary)]);
             summary.add("Window", estimate.window.clone());
         } else if (rules.drains || rules.confirms_each_step)
             && plan.kind != Kind::Move
             && !plan.is_query()
             && prepared.refusals.is_empty()
         {
-            summary.add(
-                "Time",
-                [estimate_duration(&backends.settings, plan, plan.nodes.iter().any(is_control_plane))],
-            );
+            let duration =
+                estimate_duration(&backends.settings, plan, plan.nodes.iter().any(is_control_plane));
+            summary.add("Time", [duration + &wait]);
         }
 
         summary.add("Warning", prepared.warnings.clone());
@@ -123,7 +132,11 @@ impl Summary {
                 backup.upload.as_ref().map(|upload| format!(", with a copy in {}", upload.destination));
             let text = match prepared.facts.datastore.other() {
                 Some(reason) => format!("no snapshot, because {reason}"),
-                None => format!("to {}{}", snapshot_dir.display(), copy.unwrap_or_default()),
+                None => format!(
+                    "to {}{}; it contains the cluster's Secrets",
+                    snapshot_dir.display(),
+                    copy.unwrap_or_default()
+                ),
             };
             self.add("Backup", [text]);
         }
@@ -131,11 +144,11 @@ impl Summary {
         let excluded = prepared.plan.roll.iter().flat_map(|roll| &roll.left_alone);
         self.add("Excluded", excluded.map(|node| node.describe()));
 
-        // Blocked pods have their own rows.
         let findings = prepared
             .checks
             .iter()
-            .filter(|gate| !matches!(gate.name.general(), GateId::DrainBlocked | GateId::LastReplica))
+            .filter(|gate| prepared.summarized.iter().all(|(finding, _)| *finding != gate.name))
+            .filter(|gate| gate.name.general() != GateId::EmptyDir)
             .filter(|gate| !gate.verdict.allows_progress());
         self.add("Warning", findings.map(|gate| gate.evidence.clone()));
         self.add("Warning", prepared.forecast.iter().flat_map(|forecast| forecast.warnings.clone()));
@@ -143,9 +156,19 @@ impl Summary {
         self
     }
 
+    pub(crate) fn add_entries(&mut self, summary: &RunSummary) {
+        for entry in summary.entries() {
+            self.add(entry.topic.label(), entry.lines.clone());
+        }
+    }
+
     /// Adds one row for each text. Consecutive rows share their label.
     pub(crate) fn add(&mut self, label: &'static str, texts: impl IntoIterator<Item = String>) {
         self.rows.extend(texts.into_iter().map(|text| (label, text)));
+    }
+
+    pub(crate) fn extend_title(&mut self, suffix: &str) {
+        self.title.push_str(suffix);
     }
 
     /// Removes the rows with this label.
@@ -214,21 +237,27 @@ fn count_checks(prepared: &Prepared) -> Option<String> {
     ])
 }
 
-fn count_evictions(forecast: &DrainForecast) -> String {
-    let pods = || forecast.nodes.iter().flat_map(|node| &node.pods);
-    let count =
-        |wanted: fn(&Expectation) -> bool| pods().filter(|pod: &&Forecast| wanted(&pod.expectation)).count();
-    let awaited = pods().filter(|pod| pod.class == crate::domain::PodClass::Awaited).count();
-    let evicted = pluralize(count(|expected| *expected != Expectation::Stays).saturating_sub(awaited), "pod");
-    let delays = join_counts([
-        (count(|expected| matches!(expected, Expectation::Blocked { .. })), "blocked"),
-        (count(|expected| matches!(expected, Expectation::Waits { .. })), "delayed"),
-        (count(|expected| matches!(expected, Expectation::Unclear { .. })), "unknown"),
-    ]);
-    delays.map_or_else(
-        || format!("{evicted} will be evicted"),
-        |delays| format!("{evicted} to evict: {delays}"),
-    )
+/// Describes the accepted checks. Unless `is_verbose`, those of one finding and one reason share a line.
+pub(crate) fn describe_accepted<'a>(
+    gates: impl IntoIterator<Item = &'a Gate>,
+    is_verbose: bool,
+) -> Vec<String> {
+    let mut groups: BTreeMap<(GateId, &String), Vec<&Gate>> = BTreeMap::new();
+    for gate in gates {
+        if let Verdict::Accepted(reason) = &gate.verdict {
+            let name = if is_verbose { gate.name.clone() } else { gate.name.general() };
+            groups.entry((name, reason)).or_default().push(gate);
+        }
+    }
+
+    let describe = |((name, reason), gates): (&(GateId, &String), &Vec<&Gate>)| match gates[..] {
+        [only] => format!("{} ({reason}): {}", check_label(&only.name), only.evidence),
+        _ => {
+            let objects = gates.iter().map(|gate| gate.name.as_str().rsplit(':').next().unwrap_or_default());
+            format!("{} ({reason}) for {}", check_label(name), abbreviate(objects, MAX_NAMED_OBJECTS))
+        }
+    };
+    groups.iter().map(describe).collect()
 }
 
 fn join_counts<const N: usize>(counts: [(usize, &str); N]) -> Option<String> {

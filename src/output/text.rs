@@ -132,10 +132,14 @@ pub fn wrap_command(label: &str, command: &str, width: usize) -> Vec<String> {
     let mut lines = Vec::new();
     let mut line = label.to_owned();
     let mut previous = "";
-    for word in words {
+    for (index, word) in words.iter().copied().enumerate() {
+        // An acceptance is read as one word.
+        let value = words.get(index + 1).filter(|_| word == "--accept");
+        let length = word.chars().count() + value.map_or(0, |value| value.chars().count() + 1);
+        let may_break = !previous.is_empty() && previous != "--accept";
         if previous.ends_with(';') && !previous.ends_with("\\;") {
             lines.push(std::mem::replace(&mut line, indent.clone()));
-        } else if !previous.is_empty() && line.chars().count() + word.chars().count() + 3 > width {
+        } else if may_break && line.chars().count() + length + 3 > width {
             lines.push(std::mem::replace(&mut line, format!("{indent}  ")) + " \\");
         } else if !previous.is_empty() {
             line.push(' ');

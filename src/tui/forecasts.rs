@@ -5,6 +5,7 @@ use crate::backend::entropy::blocking;
 use crate::console::{Model, Msg};
 use crate::domain::forecast::drain::{DrainObstacles, Forecaster};
 use crate::domain::health::acceptance::Annotations;
+use crate::domain::run::summary::survey_node;
 use crate::domain::{CommandTarget, Kind, NodeName};
 use crate::engine::check::node_survey::{read_annotations, with_annotations};
 use std::sync::Arc;
@@ -31,7 +32,7 @@ pub(super) fn spawn(nodes: Vec<NodeName>, model: &Model, api: Option<Cluster>, t
         let input = with_annotations(&cluster, annotations, now);
         let mut forecaster = Forecaster::new(&input);
         let forecast = |node: NodeName| {
-            let obstacles = DrainObstacles::of(&mut forecaster, &node, &options);
+            let obstacles = survey_node(&mut forecaster, &node, &options);
             (node, Some(obstacles))
         };
         nodes.into_iter().map(forecast).collect()

@@ -49,12 +49,21 @@ fn report(prepared: &Prepared) -> CheckReport {
         pods: prepared.pod_findings.clone(),
         scaling: prepared.surge.scaling.clone(),
         surge_would_help: prepared.surge.would_help.clone(),
+        importance: prepared.importance.clone(),
         traffic: prepared.load_balancers.clone(),
         changed: boots().flat_map(|boot| boot.changed.clone()).collect(),
     }
 }
 
-fn judge(prepared: Prepared, request: &Request) -> PreflightResult {
+fn judge(mut prepared: Prepared, request: &Request) -> PreflightResult {
+    // The dialog has checkboxes for these.
+    for (finding, failure) in std::mem::take(&mut prepared.summarized) {
+        if !matches!(finding, GateId::DrainBlocked | GateId::BackupCopy) {
+            prepared.refusals.retain(|other| *other != failure);
+            prepared.stops.retain(|other| *other != failure);
+        }
+    }
+
     // The user can start the run to override a check, or to deal with pods in its forecast step.
     let failing = failed_gates(&prepared.checks);
 
@@ -68,9 +77,8 @@ fn judge(prepared: Prepared, request: &Request) -> PreflightResult {
     let evidence_of = |name: GateId| {
         failing.iter().find(|gate| gate.name.general() == name).map(|gate| gate.evidence.clone())
     };
-    let block = [GateId::DrainBlocked, GateId::CannotStart, GateId::Successor, GateId::LastReplica]
-        .into_iter()
-        .find_map(evidence_of);
+    let block =
+        [GateId::DrainBlocked, GateId::CannotStart, GateId::Successor].into_iter().find_map(evidence_of);
     let (notes, details) = (prepared.next_boots.notes(), prepared.next_boots.details());
     let hosts = match prepared.next_boots.summary() {
         Some(summary) => HostNotes { lines: vec![summary], details: [notes, details].concat() },

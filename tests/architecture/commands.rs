@@ -11,12 +11,13 @@ const KUBECTL_VERBS: &str = "annotate apply auth cnpg config cordon create debug
 const OFFLINE: [&str; 7] = ["demo", "sim", "replay", "options", "completions", "man", "--help"];
 
 /// Literals that are not printed commands, by path prefix and text.
-const EXEMPT: [(&str, &str); 16] = [
+const EXEMPT: [(&str, &str); 17] = [
     // Templates that are passed to `command::render`.
     ("crates/domain/src/base/command/mod.rs", "\"kubectl "),
     ("crates/domain/src/base/command/mod.rs", "\"pitstop "),
     ("crates/domain/src/run/kinds", "\"kubectl "),
     ("crates/domain/src/run/kinds", "\"pitstop "),
+    ("src/output/closing.rs", "\"pitstop "),
     ("crates/domain/src/cluster/mark.rs", " NODE"),
     ("crates/domain/src/cluster/operators/table.rs", "\"kubectl "),
     // Prose that refers to a command by name.

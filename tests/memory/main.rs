@@ -26,5 +26,6 @@ mod runs;
 mod safety;
 mod scenarios;
 mod screens;
+mod summary;
 mod watch;
 mod workloads;

@@ -460,7 +460,7 @@ fn plan_predicts_drain() {
     assert_eq!(exit_code(&refused), 2);
     let lines = lossy_text(&refused.stdout);
     assert_eq!(lines.lines().next(), Some("result: the run would be refused"), "{lines}");
-    assert!(lines.lines().any(|line| line.starts_with("verdict: will not finish")), "{lines}");
+    assert!(lines.lines().any(|line| line.starts_with("  Blocked    by PDB")), "{lines}");
     let long = lines
         .lines()
         .find(|line| line.chars().count() > 80 && !line.contains("pitstop ") && !line.contains("kubectl "));

@@ -60,8 +60,7 @@ fn terminal_shows_the_summary_then_replaces_prompts_and_progress() {
     let served = ServedCluster::start("default");
     let mut terminal = open(&served, 80, "reboot cp-2");
     terminal.wait_until("the summary precedes the prompt", |screen| {
-        let rows =
-            ["Reboot cp-2 (control plane) in pitstop-sim", "Checks", "will be evicted", "etcd  ", "Time"];
+        let rows = ["Reboot cp-2 (control plane) in pitstop-sim", "Checks", "evicts ", "etcd  ", "Time"];
         screen.contains("Type cp-2 to continue:") && rows.iter().all(|row| screen.contains(row))
     });
     terminal.send_keys("cp-2\r");

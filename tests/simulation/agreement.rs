@@ -165,7 +165,8 @@ async fn compare(dice: &mut Dice) -> Compared {
     tokio::time::sleep(Duration::from_mins(1)).await;
 
     let terminal = Arc::new(Terminal::default());
-    let options = PreviewOptions { format: Format::Json, is_verbose: false, is_strict: true };
+    let options =
+        PreviewOptions { format: Format::Json, is_verbose: false, is_strict: true, arguments: Vec::new() };
     let exit = embed(terminal.clone(), Box::pin(plan(&env.backends, &policy(), &request, options))).await;
     let exit = exit.expect("a plan");
     let planned: Value = serde_json::from_str(&terminal.text.lock()).expect("JSON");

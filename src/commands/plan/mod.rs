@@ -1,6 +1,7 @@
 //! `pitstop plan` and `--dry-run`: prints whether the run can start, the drain forecast and the steps.
 //! Changes nothing.
 
+mod page;
 pub mod restore;
 
 use super::r#move::move_request;
@@ -11,12 +12,12 @@ use crate::domain::cluster::owner_status::OwnerStatus;
 use crate::domain::health::checklist::summary;
 use crate::domain::health::gate::explain_hint;
 use crate::domain::{
-    ConfirmLevel, DrainVerdict, Exit, ExpectedComponent, Failure, Gate, GateId, Kind, LockChoice, NodeName,
-    NodeScope, Plan, Policy, Request, Verdict,
+    ConfirmLevel, Exit, ExpectedComponent, Failure, Gate, GateId, Kind, LockChoice, NodeName, NodeScope,
+    Plan, Policy, Request, Verdict,
 };
 use crate::engine::plan::estimate::RollEstimate;
 use crate::engine::plan::select::prepare_selected;
-use crate::engine::prepare::Readiness;
+use crate::engine::prepare::{Readiness, WayToStart, find_way};
 use crate::engine::simulations::annotate_plan;
 use crate::engine::{
     Backends, Caller, DrainForecast, Prepared, UpgradePlan, checklist, fetch_available_upgrades,
@@ -24,17 +25,20 @@ use crate::engine::{
 use crate::output::forecast::{self, ForecastJson};
 use crate::output::summary::Summary;
 use crate::output::text::{format_step, width, wrap_labeled};
-use crate::output::{Format, no_drain, preview, print_json, print_line};
+use crate::output::{Format, closing, no_drain, preview, print_json, print_line};
 use crate::setup::Environment;
+use page::Page;
 use serde::Serialize;
 
 /// How a preview is printed and judged.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct PreviewOptions {
     pub format: Format,
     pub is_verbose: bool,
     /// Whether the caller's own limits decide the result too.
     pub is_strict: bool,
+    /// The command and arguments of the run, for the command that a plan ends with.
+    pub arguments: Vec<String>,
 }
 
 /// The JSON output of `pitstop plan`. Durations are in seconds.
@@ -92,7 +96,8 @@ fn owners_json(prepared: &Prepared) -> Vec<OwnerJson<'_>> {
 
 /// Implements `pitstop plan`.
 pub(super) async fn execute(global: &GlobalFlags, args: PlanArgs) -> Result<Exit, Failure> {
-    let PlanArgs { target, pods, restore: restore_flags, own: kind_flags, how, output, strict, .. } = args;
+    let PlanArgs { target, pods, restore: restore_flags, own: kind_flags, how, output, strict, run_args } =
+        args;
     if target.kind == Action::Upgrade && how.upgrade.to.is_none() {
         let offers = fetch_available_upgrades(&connect(&Environment::new(global)?).await?).await?;
         return upgrade::print_upgrade_targets(&offers, output.into());
@@ -101,7 +106,12 @@ pub(super) async fn execute(global: &GlobalFlags, args: PlanArgs) -> Result<Exit
     let (flags, environment) = RunFlags::new(target, how, Environment::new(global)?)?;
     let target = &flags.target;
     let backends = connect(&environment).await?;
-    let options = PreviewOptions { format: output.into(), is_verbose: global.verbose, is_strict: strict };
+    let options = PreviewOptions {
+        format: output.into(),
+        is_verbose: global.verbose,
+        is_strict: strict,
+        arguments: run_args,
+    };
     let policy = environment.policy(&backends.cluster);
 
     if target.kind == Action::Restore {
@@ -153,7 +163,7 @@ pub async fn plan(
     if options.format == Format::Text {
         Box::pin(super::run::repeated::preview(backends, request)).await;
     }
-    Box::pin(print_prepared(backends, policy, prepared, Vec::new(), options)).await
+    Box::pin(print_prepared(backends, policy, prepared, &Caller::Plan, Vec::new(), options)).await
 }
 
 /// Like [`plan`], for a run that is already prepared, with additional `rows` in the summary.
@@ -161,10 +171,11 @@ pub(crate) async fn print_prepared(
     backends: &Backends,
     policy: &Policy,
     mut prepared: Prepared,
+    caller: &Caller,
     rows: Vec<(&'static str, String)>,
     options: PreviewOptions,
 ) -> Result<Exit, Failure> {
-    let PreviewOptions { format, is_verbose, is_strict } = options;
+    let PreviewOptions { format, is_verbose, is_strict, ref arguments } = options;
     let request = &prepared.request.clone();
     let denied = prepared.refusals.first().cloned();
     if !is_strict {
@@ -204,10 +215,13 @@ pub(crate) async fn print_prepared(
             print_line(&format!("result: nothing to do\n  {}", prepared.selection.join("\n  ")))?;
         }
         Format::Text => {
+            let way = Box::pin(find_way(backends, policy, &prepared, caller)).await;
+            // The checks that fail only for the lack of an option would hide those that matter.
+            let checked = way.amended.as_deref().filter(|_| !is_verbose).unwrap_or(&prepared);
             let mut details = details(backends, &prepared, is_verbose);
             details.extend(no_drain::describe_impact(backends, request).await?);
 
-            let mut overview = Summary::of_run(backends, &prepared);
+            let mut overview = Summary::of_run(backends, checked, &way.summary, is_verbose);
             overview.add(
                 "Components",
                 components
@@ -218,7 +232,24 @@ pub(crate) async fn print_prepared(
             for (label, text) in rows {
                 overview.add(label, [text]);
             }
-            print_plan_text(&prepared, &overview, details, is_verbose)?;
+            let next = if is_verbose {
+                describe_start(&prepared)
+            } else {
+                "for more detail, add --verbose".to_owned()
+            };
+            let mut page = Page {
+                result: format_result(&prepared, checked, &way, is_verbose),
+                pointers: format_pointers(checked),
+                summary: overview,
+                details,
+                steps: format_steps(&prepared, is_verbose),
+                next: wrap_labeled("", &next, width()),
+                closing: closing::lines(&way, request, arguments, !checked.limits.is_empty()),
+            };
+            if !is_verbose {
+                page.fit(&prepared.plan, prepared.forecast.as_ref().is_some_and(|it| !it.notes().is_empty()));
+            }
+            print_line(&page.text())?;
         }
     }
 
@@ -256,7 +287,7 @@ pub(super) fn result_lines(label: &str, reasons: &[&Failure], limits: &[Failure]
 }
 
 /// Formats a reason against a run, with its causes and hint.
-fn reason_lines(reason: &Failure) -> Vec<String> {
+pub(super) fn reason_lines(reason: &Failure) -> Vec<String> {
     let mut lines = wrap_labeled("  ", &reason.message, width());
     lines.extend(reason.causes.iter().flat_map(|cause| wrap_labeled("    cause: ", cause, width())));
     lines.extend(reason.hint.iter().flat_map(|hint| wrap_labeled("    hint: ", hint, width())));
@@ -272,19 +303,11 @@ fn details(backends: &Backends, prepared: &Prepared, is_verbose: bool) -> Vec<St
             lines.extend(crate::output::roll::format_roll(plan, drains, is_verbose));
         }
         Some(drains) => {
-            lines.extend(
-                drains.single_node_hint().filter(|_| request.kind == Kind::Reboot && request.blocked),
-            );
             // "verdict: will finish" must not be read as the result of the whole run
             let is_verdict = request.kind == Kind::Drain && (prepared.refusals.is_empty() || request.blocked);
             let label = if is_verdict { "verdict: " } else { "drain forecast: " };
-            let is_in_result = drains.verdict() == DrainVerdict::Finishes
-                || prepared
-                    .checks
-                    .iter()
-                    .any(|gate| gate.name == GateId::DrainBlocked && gate.verdict == Verdict::Failed);
-            if is_verbose || !is_in_result {
-                lines.extend(forecast::format_verdict(label, drains, is_verbose));
+            if is_verbose {
+                lines.extend(forecast::format_verdict(label, drains));
             }
             lines.extend(forecast::format_details(drains, is_verbose));
         }
@@ -325,13 +348,8 @@ async fn count_components(
     }))
 }
 
-/// Prints the result, the summary, `details` and the steps, separated by blank lines.
-fn print_plan_text(
-    prepared: &Prepared,
-    summary: &Summary,
-    details: Vec<String>,
-    is_verbose: bool,
-) -> Result<(), Failure> {
+/// Formats the result, with the reasons that the summary does not state or, with `is_verbose`, all of them.
+fn format_result(prepared: &Prepared, checked: &Prepared, way: &WayToStart, is_verbose: bool) -> Vec<String> {
     let is_unhealthy = |gate: &Gate| {
         matches!(gate.name, GateId::Health(_) | GateId::Alerts) && !gate.verdict.allows_progress()
     };
@@ -342,13 +360,23 @@ fn print_plan_text(
         readiness => result_label(readiness, &prepared.limits),
     };
 
-    let reasons: Vec<&Failure> = prepared.refusals.iter().chain(&prepared.stops).collect();
-    let mut result = result_lines(label, &reasons, &prepared.limits);
-    if !prepared.unchecked.is_empty() {
-        result.extend(wrap_labeled("  not checked: ", &GateId::join(&prepared.unchecked), width()));
-    }
-    result.extend(explain_hint(&prepared.checks).iter().flat_map(|hint| wrap_labeled("  ", hint, width())));
+    let all = prepared.refusals.iter().chain(&prepared.stops);
+    let is_limit = |reason: &&Failure| checked.limits.contains(reason);
+    let reasons: Vec<&Failure> =
+        if is_verbose { all.collect() } else { all.filter(is_limit).chain(&way.reasons).collect() };
+    result_lines(label, &reasons, &checked.limits)
+}
 
+fn format_pointers(checked: &Prepared) -> Vec<String> {
+    let mut result = Vec::new();
+    if !checked.unchecked.is_empty() {
+        result.extend(wrap_labeled("  not checked: ", &GateId::join(&checked.unchecked), width()));
+    }
+    result.extend(explain_hint(&checked.checks).iter().flat_map(|hint| wrap_labeled("  ", hint, width())));
+    result
+}
+
+fn format_steps(prepared: &Prepared, is_verbose: bool) -> Vec<String> {
     // The steps around a drain are always the same, and would push its impact off the screen.
     let is_routine = (prepared.forecast.is_some() || prepared.plan.roll.is_some())
         && !prepared.plan.kind.rules().cuts_power;
@@ -360,14 +388,7 @@ fn print_plan_text(
         .filter(|_| lists_steps)
         .zip(1..)
         .flat_map(|(step, number)| format_step(number, step, is_verbose));
-
-    let next =
-        if is_verbose { describe_start(prepared) } else { "for more detail, add --verbose".to_owned() };
-    let next = wrap_labeled("", &next, width());
-    let sections = [result, summary.lines(width()), details, steps.collect(), next];
-    let sections: Vec<String> =
-        sections.iter().filter(|lines| !lines.is_empty()).map(|lines| lines.join("\n")).collect();
-    print_line(&sections.join("\n\n"))
+    steps.collect()
 }
 
 /// States how the run would be confirmed.

@@ -58,7 +58,7 @@ async fn print_for_tenant(
         print_line("")?;
         let args = ResolveArgs { budgets: vec![budget.to_string()], ..args.clone() };
         let analysis = args.diagnose(backends).await?;
-        Box::pin(print_analysis(backends, policy, &args, options, None, analysis)).await?;
+        Box::pin(print_analysis(backends, policy, &args, options.clone(), None, analysis)).await?;
     }
     Ok(exit_for(&found))
 }

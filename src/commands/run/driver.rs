@@ -3,6 +3,7 @@
 use super::RunOptions;
 use super::host_log::HostLogPrinter;
 use super::output::RunOutput;
+use super::refusal::{Refusal, has_stopped_at_finding};
 use crate::commands::runs::takeover::print_recovery_hint;
 use crate::domain::health::gate::explain_hint;
 use crate::domain::run::progress::prompt::ActionPrompt;
@@ -44,6 +45,8 @@ pub(super) struct RunFollower {
     output: RunOutput,
     host_log: HostLogPrinter,
     notifier: RunNotifier,
+    /// Set if the run is new, and its refusal gets a summary.
+    refusal: Option<Refusal>,
 }
 
 impl RunFollower {
@@ -63,7 +66,27 @@ impl RunFollower {
             output: RunOutput::new(options),
             host_log: HostLogPrinter::default(),
             notifier,
+            refusal: None,
         }
+    }
+
+    /// Makes a stop of `--yes` before the first change end with all that the request lacks.
+    pub(super) fn explaining(mut self, refusal: Refusal) -> Self {
+        if self.who == Attendance::Flag && !matches!(self.output, RunOutput::Json(_)) {
+            self.output.shorten_forecast_failure();
+            self.refusal = Some(refusal);
+        }
+        self
+    }
+
+    /// Prints the summary of a refused run. Returns whether there was one.
+    async fn explain_refusal(&self, view: &RunView) -> bool {
+        let Some(refusal) = &self.refusal else { return false };
+        let is_refused = has_stopped_at_finding(view) && !self.attendant.is_leaving();
+        let summary = if is_refused { Box::pin(refusal.evaluate()).await } else { None };
+        let is_explained = summary.is_some();
+        summary.unwrap_or_else(|| self.output.omitted_lines()).iter().for_each(|line| print_notice(line));
+        is_explained
     }
 
     fn view(&self) -> Option<&RunView> {
@@ -72,7 +95,9 @@ impl RunFollower {
 
     /// Prints why the run stopped and how to continue, flushes notifications and returns the exit status.
     pub(super) async fn finish(self) -> Exit {
-        if let Some(view) = self.view() {
+        if let Some(view) = self.view()
+            && !self.explain_refusal(view).await
+        {
             if self.who == Attendance::Flag {
                 self.explain_stop(view);
             }

@@ -11,6 +11,7 @@ mod host_log;
 mod hosts;
 mod output;
 mod progress;
+mod refusal;
 pub(super) mod repeated;
 pub(super) mod request;
 pub(super) mod stopped_remedy;
@@ -22,7 +23,7 @@ use crate::backend::notifier::Notifier;
 use crate::cli::{Action, DryRun, GlobalFlags, Output, RunArgs};
 use crate::console::model::Theme;
 use crate::domain::base::text::matches_glob;
-use crate::domain::health::gate::explain_hint;
+
 use crate::domain::{
     ConfirmLevel, Confirmation, Exit, Failure, FailureKind, Kind, NodeRow, NodeScope, Permit, PermitPurpose,
     Policy, Request, RunId,
@@ -41,6 +42,7 @@ use crate::setup::{Environment, read_only_glob};
 use crate::signals::Signals;
 use crate::tui::launch::resolve_appearance;
 use driver::RunFollower;
+use refusal::Refusal;
 use repeated::Course;
 use request::{RunFlags, no_resources_found};
 use std::time::Duration;
@@ -67,6 +69,8 @@ pub struct RunOptions {
     pub format: Format,
     /// Whether `--verbose` was given.
     pub is_verbose: bool,
+    /// The command and arguments that the user gave, for the command that a refusal ends with.
+    pub arguments: Vec<String>,
     pub painter: Painter,
     pub notifier: Notifier,
 }
@@ -74,7 +78,12 @@ pub struct RunOptions {
 impl RunOptions {
     /// Returns the options of a dry run.
     pub(crate) fn preview(&self) -> plan::PreviewOptions {
-        plan::PreviewOptions { format: self.format, is_verbose: self.is_verbose, is_strict: self.is_strict }
+        plan::PreviewOptions {
+            format: self.format,
+            is_verbose: self.is_verbose,
+            is_strict: self.is_strict,
+            arguments: self.arguments.clone(),
+        }
     }
 
     /// Returns whether to print a summary before the run. With JSON output, it is printed only above a
@@ -101,8 +110,13 @@ pub(super) async fn execute(global: &GlobalFlags, args: RunArgs) -> Result<Exit,
 
     let (flags, environment) = RunFlags::new(target, how, Environment::new(global)?)?;
     let options = run_options(global, &environment, start.yes, start.dry_run != DryRun::None, start.output)?;
-    let options =
-        RunOptions { is_strict: start.strict, selects_nodes: flags.target.nodes.is_empty(), ..options };
+    let arguments = refusal::arguments(&start, &detach_flags);
+    let options = RunOptions {
+        is_strict: start.strict,
+        selects_nodes: flags.target.nodes.is_empty(),
+        arguments,
+        ..options
+    };
     let backends = connect(&environment).await?;
     let policy = environment.policy(&backends.cluster);
 
@@ -194,15 +208,15 @@ async fn start_new(
         return Ok(Exit::Done);
     }
 
-    if let Some(refusal) = prepared.refusals.first() {
-        let hint = explain_hint(&prepared.checks).filter(|_| options.format == Format::Text);
-        let Some(hint) = hint else { return Err(refusal.clone()) };
-        crate::output::print_error(refusal);
-        crate::output::print_notice(&hint);
-        return Ok(Exit::from_failure(refusal.kind));
+    let refusal =
+        Refusal { backends: backends.clone(), policy: policy.clone(), request, options: options.clone() };
+    let is_unattended = matches!(caller, Caller::Unattended);
+    if let Some(failure) = Box::pin(refusal::find(&backends, &prepared, is_unattended)).await {
+        return Box::pin(refusal.report(failure, &prepared)).await;
     }
 
-    let mut summary = Summary::of_run(&backends, &prepared).with_details(&backends, &prepared);
+    let mut summary = Summary::of_run(&backends, &prepared, &prepared.summary, options.is_verbose)
+        .with_details(&backends, &prepared);
     for (label, text) in rows {
         summary.add(label, [text]);
     }
@@ -219,7 +233,7 @@ async fn start_new(
     let admitted = confirm(Proposal::begin(&prepared)?, policy, options, &mut prompt).await?;
     drop(prepared);
     let run = session::begin(backends, admitted, Launch::default());
-    follow(run, options, policy.context.clone(), prompt).await
+    Box::pin(drive(RunFollower::new(run, options, policy.context.clone(), prompt).explaining(refusal))).await
 }
 
 /// Resumes the run that `request` repeats.
@@ -247,7 +261,8 @@ pub(crate) async fn confirm_detached(
     options: &RunOptions,
 ) -> Result<Permit, Failure> {
     let proposal = Proposal::begin(prepared)?;
-    let mut summary = Summary::of_run(backends, prepared).with_details(backends, prepared);
+    let mut summary = Summary::of_run(backends, prepared, &prepared.summary, options.is_verbose)
+        .with_details(backends, prepared);
     // The Job's configuration decides where the snapshot is stored.
     summary.remove("Backup");
     for (label, text) in rows {
@@ -344,7 +359,10 @@ pub(super) async fn follow(
     context: String,
     prompt: LinePrompt,
 ) -> Result<Exit, Failure> {
-    let mut follower = RunFollower::new(run, options, context, prompt);
+    Box::pin(drive(RunFollower::new(run, options, context, prompt))).await
+}
+
+async fn drive(mut follower: RunFollower) -> Result<Exit, Failure> {
     let mut signals = Signals::new()?;
     let embedder = crate::output::embedding::embedder();
     let mut ticks = tokio::time::interval(if embedder.is_some() { EMBEDDED_TICK } else { TICK });
@@ -371,7 +389,7 @@ pub(super) async fn follow(
             }
         };
 
-        let Some(event) = event else { return Ok(follower.finish().await) };
+        let Some(event) = event else { return Ok(Box::pin(follower.finish()).await) };
         if let Some(embedder) = &embedder {
             embedder.observe(&event);
         }
@@ -410,6 +428,7 @@ pub(super) fn run_options(
         is_dry_run,
         is_strict: false,
         selects_nodes: false,
+        arguments: Vec::new(),
         format: output.into(),
         is_verbose: global.verbose,
         painter: Painter::detect(appearance.ascii, appearance.theme != Theme::Mono),

@@ -35,6 +35,19 @@ impl RunOutput {
         }
     }
 
+    /// Holds back the causes and the hint of a forecast's findings, because a summary will state them.
+    pub(super) fn shorten_forecast_failure(&mut self) {
+        if let Self::Actions(output) = self {
+            output.formatter.omitted = Some(Vec::new());
+        }
+    }
+
+    /// Returns what [`Self::shorten_forecast_failure`] has held back.
+    pub(super) fn omitted_lines(&self) -> Vec<String> {
+        let Self::Actions(output) = self else { return Vec::new() };
+        output.formatter.omitted.clone().unwrap_or_default()
+    }
+
     /// Returns whether progress is redrawn in place on a terminal.
     pub(super) fn is_live(&self) -> bool {
         matches!(self, Self::Actions(output) if output.painter.is_live)

@@ -62,12 +62,11 @@ async fn forecast_is_unclear_for_a_device_that_no_node_lists() {
 
 #[tokio::test(start_paused = true)]
 async fn block_that_needs_several_nodes_leads_to_no_diagnosis_of_one() {
-    use pitstop::domain::forecast::drain::{DigestTopic, digest};
+    use pitstop::domain::run::summary::Topic;
 
     let env = cluster(None, &app("web", GUARDED).replace("7Gi", "1Gi")).await;
     let both = Request::new(Kind::Drain, vec!["worker-1".into(), "worker-2".into()]);
-    let forecast = plan(&env, &both).await.forecast.expect("a forecast");
-    let rows = digest(&forecast.nodes, &forecast.cluster, &[]);
-    let remedies: Vec<_> = rows.iter().filter(|(topic, _)| *topic == DigestTopic::Remedies).collect();
-    assert!(matches!(remedies[..], [(_, only)] if only.starts_with("add a node")), "{rows:?}");
+    let summary = plan(&env, &both).await.summary;
+    let remedies = &summary.find(Topic::Remedies).expect("remedies").lines;
+    assert!(matches!(&remedies[..], [only] if only.starts_with("add a node")), "{summary:?}");
 }

@@ -106,15 +106,15 @@ fn roll_has_the_options_and_the_forecast_of_a_single_node() {
     let model = with_console(&scenario, async |driver, _| {
         open_roll_of_workers(driver).await;
         let screen = driver.wait_for("Reboot 2 nodes").await;
-        assert!(screen.contains("[ ] --delete-emptydir-data"), "{screen}");
+        assert!(screen.contains("[ ] Lose data"), "{screen}");
         driver.type_text(" ").await;
-        driver.wait_for_dialog("[x] --delete-emptydir-data").await;
-        driver.wait_for("shop/web, until a replacement is Ready").await;
+        driver.wait_for_dialog("[x] Lose data").await;
+        driver.wait_for("shop/web is down until a replacement is Ready").await;
         driver.type_line("2").await;
         driver.wait_for_dialog("A run all").await;
         driver.hang_up();
     });
-    assert!(model.runs[0].drain.delete_emptydir_data);
+    assert!(!model.runs[0].drain.delete_emptydir_data, "the consent is for one workload");
 }
 
 #[test]

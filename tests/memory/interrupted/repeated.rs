@@ -47,6 +47,7 @@ pub fn yes() -> RunOptions {
         is_dry_run: false,
         is_strict: false,
         selects_nodes: false,
+        arguments: Vec::new(),
         format: Format::Text,
         is_verbose: false,
         painter: Painter::detect(true, false),

@@ -14,7 +14,8 @@ use pitstop::console::update::update;
 use pitstop::console::view::draw;
 use pitstop::domain::NodeName;
 use pitstop::domain::base::time::Stamp;
-use pitstop::domain::forecast::drain::{DrainObstacles, ForecastInput};
+use pitstop::domain::forecast::drain::ForecastInput;
+use pitstop::domain::run::summary::survey_node;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier};
@@ -36,8 +37,7 @@ pub fn send(model: &mut Model, msg: Msg) -> Vec<Effect> {
         let Effect::Forecast(nodes) = effect else { continue };
         let input = ForecastInput::from_state(&model.known.cluster, model.now);
         let mut forecaster = pitstop::domain::forecast::drain::Forecaster::new(&input);
-        let mut forecast =
-            |node: &NodeName| Some(DrainObstacles::of(&mut forecaster, node, &model.setup.drain));
+        let mut forecast = |node: &NodeName| Some(survey_node(&mut forecaster, node, &model.setup.drain));
         let results = nodes.iter().map(|node| (node.clone(), forecast(node))).collect();
         send(model, Msg::Forecasts(model.known.generation, results));
     }

@@ -56,6 +56,7 @@ pub fn options() -> RunOptions {
         is_dry_run: false,
         is_strict: false,
         selects_nodes: false,
+        arguments: Vec::new(),
         format: Format::Text,
         is_verbose: true,
         painter: Painter::detect(true, false),

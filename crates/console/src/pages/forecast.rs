@@ -8,10 +8,8 @@ use crate::widgets::cell::Tone;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::NodeRow;
 use pitstop_domain::base::text::{abbreviate, capitalize};
-use pitstop_domain::forecast::drain::{DrainObstacle, DrainObstacles, ObstacleKind};
-
-/// The most obstacles of one kind that are described.
-const MAX_PER_KIND: usize = 4;
+use pitstop_domain::forecast::drain::DrainObstacles;
+use pitstop_domain::run::summary::Topic;
 
 /// Summarizes the forecast in one fact, with the subject of its first obstacle.
 pub(super) fn summary_fact(model: &Model, row: &NodeRow) -> Fact {
@@ -34,7 +32,7 @@ pub(super) fn summary_fact(model: &Model, row: &NodeRow) -> Fact {
     Fact::with_tone(tone, LABEL, parts.join("; "))
 }
 
-/// Writes the obstacles by kind, each with its reason.
+/// Writes the summary of a drain.
 pub(super) fn write_obstacles(out: &mut Rows, model: &Model, row: &NodeRow) {
     match EtcdEffect::of(model, row) {
         EtcdEffect::Harmless => {}
@@ -50,30 +48,19 @@ pub(super) fn write_obstacles(out: &mut Rows, model: &Model, row: &NodeRow) {
         return out.line(Tone::Strong, "No obstacle to a drain is known");
     }
 
-    let groups = drain.found.chunk_by(|a, b| a.kind == b.kind);
-    for ((kind, phrase), group) in drain.phrases().into_iter().zip(groups) {
+    // The first phrase is the one that the node's row starts with.
+    if let Some((kind, phrase)) = drain.phrases().into_iter().next() {
         let tone = if obstacle_tone(kind) == Tone::Warn { Tone::Warn } else { Tone::Strong };
         out.line(tone, &capitalize(&phrase));
-        write_group(out, group);
-        if kind == ObstacleKind::Downtime && !model.setup.drain.surge {
+    }
+    for (topic, lines) in &drain.entries {
+        out.line(Tone::Muted, topic.label());
+        for line in lines {
+            out.hanging(vec![(Tone::Text, "  ".to_owned())], Tone::Text, line);
+        }
+        if *topic == Topic::ShortGap && !model.setup.drain.surge {
             out.line(Tone::Muted, "  D shows whether a surge avoids it");
         }
-    }
-}
-
-fn write_group(out: &mut Rows, group: &[DrainObstacle]) {
-    let indent = |width: usize| vec![(Tone::Text, " ".repeat(width))];
-    let (described, others) = group.split_at(group.len().min(MAX_PER_KIND));
-    for same_reason in described.chunk_by(|a, b| a.why == b.why) {
-        for obstacle in same_reason {
-            out.hanging(indent(2), Tone::Text, &obstacle.subject);
-        }
-        out.hanging(indent(4), Tone::Muted, &same_reason[0].why);
-    }
-
-    if !others.is_empty() {
-        let names = abbreviate(others.iter().map(|it| &it.subject), MAX_PER_KIND);
-        out.hanging(indent(2), Tone::Text, &format!("also {names}"));
     }
 }
 

@@ -128,6 +128,9 @@ pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
         _ if key.repeat => {}
         (Code::Tab, Subject::Preflight) => {
             close(model);
+            if let Some(crate::dialogs::Dialog::Confirm(confirm)) = model.dialogs.last_mut() {
+                confirm.prompt.is_expanded = true;
+            }
             return crate::dialogs::handle_key(model, Key::new(Code::Down));
         }
         (Code::Enter, Subject::Runs) => open_report(model),

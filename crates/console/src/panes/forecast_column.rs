@@ -63,6 +63,7 @@ pub(crate) fn obstacle_tone(kind: ObstacleKind) -> Tone {
         ObstacleKind::Budget
         | ObstacleKind::Stuck
         | ObstacleKind::LastReplica
+        | ObstacleKind::Data
         | ObstacleKind::HostData
         | ObstacleKind::Capacity
         | ObstacleKind::Loss => Tone::Warn,

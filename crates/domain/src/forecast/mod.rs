@@ -12,5 +12,6 @@ pub mod pod_wait;
 pub mod pod_webhook;
 pub mod size;
 pub mod surge;
+pub mod topic;
 pub mod wave;
 pub mod webhook_needs;

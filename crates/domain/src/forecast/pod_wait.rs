@@ -113,6 +113,11 @@ impl DrainOptions {
         self.wait.as_ref().map_or(DEFAULT_TIMEOUT, |wait| wait.timeout)
     }
 
+    /// Describes that timeout, as in `up to 60m`.
+    pub fn describe_wait_timeout(&self) -> String {
+        PodWait { timeout: self.wait_timeout(), ..PodWait::auto() }.describe_timeout()
+    }
+
     /// Returns whether the run waits for `pod` by default: it has work in progress, and asks not to be disrupted.
     pub fn awaits_marked_pod(&self, pod: &PodRow, now: Stamp) -> bool {
         if pod.disruption_marker(now).is_none() || !pod.runs_to_completion() {

@@ -24,5 +24,6 @@ pub mod resume;
 pub mod review;
 pub mod roll;
 pub mod state_diff;
+pub mod summary;
 pub mod undo;
 pub mod window;

@@ -48,11 +48,21 @@ pub struct DrainForecast {
     pub stuck_attachments: BTreeSet<String>,
     pub cluster: Box<ClusterState>,
     pub inspection: Inspection,
-    /// The Services of type `LoadBalancer`, if they were needed to rank outages.
-    pub balanced: Vec<pitstop_domain::cluster::node::load_balancer::BalancedService>,
+    pub webhooks: WebhookBackends,
+    pub missing_daemonsets: BTreeSet<(String, String)>,
 }
 
 impl DrainForecast {
+    /// Returns what this forecast was made from, for further ones.
+    pub(crate) fn input(&self) -> ForecastInput<'_> {
+        ForecastInput {
+            missing_daemonsets: self.missing_daemonsets.clone(),
+            admission: self.webhooks.clone(),
+            inspection: self.inspection.clone(),
+            ..ForecastInput::from_state(&self.cluster, now())
+        }
+    }
+
     /// Returns the combined verdict of all nodes.
     pub fn verdict(&self) -> DrainVerdict {
         DrainVerdict::combine(self.nodes.iter().map(|node| &node.verdict))
@@ -230,13 +240,8 @@ pub(crate) async fn forecast_inspecting(
     let note = "could not check Job retry limits";
     let jobs = fetch_optional(has_jobs, cluster.list_jobs(), note, &mut notes).await?;
 
-    let admission = match admission {
-        Err(error) if error.kind == FailureKind::Forbidden => {
-            notes.push(format!("could not identify admission webhook pods: {error}"));
-            WebhookBackends::default()
-        }
-        admission => admission?,
-    };
+    let note = "could not identify admission webhook pods";
+    let admission = fetch_optional(true, async { admission }, note, &mut notes).await?.unwrap_or_default();
     let lost_daemonsets = find_missing_daemonsets(cluster, &target_pods).await?;
 
     let mut inspection = match early {
@@ -291,7 +296,7 @@ pub(crate) async fn forecast_inspecting(
     if nodes.iter().flat_map(|node| &node.pods).any(Forecast::may_lack_capacity) {
         notes.extend_from_slice(state.unread_limits());
     }
-    let mut inspection = input.inspection;
+    let ForecastInput { mut inspection, admission: webhooks, missing_daemonsets, .. } = input;
     // A drain has cleared the emptyDir volumes before its first eviction.
     let options = &DrainOptions {
         delete_emptydir_data: options.delete_emptydir_data || drain.is_some(),
@@ -306,7 +311,8 @@ pub(crate) async fn forecast_inspecting(
         stuck_attachments,
         cluster: Box::new(state),
         inspection,
-        balanced: Vec::new(),
+        webhooks,
+        missing_daemonsets,
     })
 }
 
@@ -444,14 +450,14 @@ async fn wait_for_budget_status(
 }
 
 /// Awaits `rows` if `is_needed` is set. If listing them is forbidden, adds a note and returns `None`.
-pub(crate) async fn fetch_optional<R>(
+pub(crate) async fn fetch_optional<R: Default>(
     is_needed: bool,
-    rows: impl Future<Output = Result<Vec<R>, Error>>,
+    rows: impl Future<Output = Result<R, Error>>,
     note: &str,
     notes: &mut Vec<String>,
-) -> Result<Option<Vec<R>>, Error> {
+) -> Result<Option<R>, Error> {
     if !is_needed {
-        return Ok(Some(Vec::new()));
+        return Ok(Some(R::default()));
     }
     match rows.await {
         Ok(rows) => Ok(Some(rows)),

@@ -23,6 +23,8 @@ pub struct SurgePreview {
     pub would_help: Option<String>,
     /// Those workloads, as `namespace/name`.
     pub covered: BTreeSet<String>,
+    /// Those among them whose readiness probe shows when a successor serves.
+    pub probed: BTreeSet<String>,
     /// Warns of those among them that have no readiness probe.
     pub unprobed: Option<String>,
 }
@@ -154,6 +156,7 @@ pub(crate) async fn preview(
         scaling: input.inspection.scaling,
         would_help: summary.name_covered(),
         unprobed: summary.describe_unprobed(),
+        probed: &summary.covered - &summary.unprobed,
         covered: summary.covered,
     }
 }

@@ -68,12 +68,12 @@ pub async fn forecast_roll(backends: &Backends, plan: &Plan) -> Result<Option<Ro
 }
 
 /// Estimates a roll whose drains have not been forecast yet. The run's own forecast reports a failure to read
-/// the pods.
+/// the pods. Also returns whether a drain has a finding.
 pub(crate) async fn estimate_plan(
     backends: &Backends,
     plan: &Plan,
     roll: &Roll,
-) -> Result<(RollEstimate, OwnerSurvey), Error> {
+) -> Result<(RollEstimate, OwnerSurvey, bool), Error> {
     let roll = without_skipped(backends, plan, roll).await?;
     let waves = group_into_waves(&roll);
     let mut forecast = None;
@@ -82,7 +82,8 @@ pub(crate) async fn estimate_plan(
             .await
             .ok();
     }
-    Ok(Box::pin(estimate_from(backends, plan, &roll, forecast.as_ref())).await)
+    let (estimate, owners) = Box::pin(estimate_from(backends, plan, &roll, forecast.as_ref())).await;
+    Ok((estimate, owners, forecast.as_ref().is_some_and(DrainForecast::has_findings)))
 }
 
 /// Also returns the owners for which the estimate counts a wait.

@@ -13,11 +13,11 @@ use crate::domain::run::progress::{BudgetWait, SkipReason};
 use crate::domain::run::result::RunResult;
 use crate::domain::run::undo::describe_deleted_pods;
 use crate::domain::{
-    BudgetKey, Kind, Level, Outcome, PodKey, ProbeReading, ReportTrigger, RunChange, RunEvent, RunId,
-    RunState, RunView, Stamp, StepKind, StepView, Verdict, Waiting,
+    BudgetKey, FailureKind, Gate, GateId, Kind, Level, Outcome, PodKey, ProbeReading, ReportTrigger,
+    RunChange, RunEvent, RunId, RunState, RunView, Stamp, StepKind, StepView, Verdict, Waiting,
 };
 use crate::output::status::{Line, Mark};
-use crate::output::summary::remedy_command;
+use crate::output::summary::{describe_accepted, remedy_command};
 use crate::output::text::{check_label, split_clauses};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -47,6 +47,10 @@ pub(super) struct ActionFormatter {
     /// Whether the user has just confirmed a plan that describes the host.
     follows_plan: bool,
     has_printed_id: bool,
+    /// Set if the details of a forecast's findings are collected here instead of being printed.
+    pub(super) omitted: Option<Vec<String>>,
+    /// The findings of single applications that the current step has accepted. They share lines at its end.
+    accepted: Vec<Gate>,
     /// The informational messages of the current step.
     notes: Vec<String>,
     /// The warnings that the current step has printed.
@@ -88,7 +92,21 @@ impl ActionFormatter {
             RunChange::StepStarted { step, .. } => self.start_step(run, *step),
             RunChange::StepEnded { step, outcome, .. } => {
                 let mut lines = self.release_warnings(run, None);
-                lines.extend(self.end_step(run, *step, outcome, event.at));
+                let accepted = describe_accepted(&std::mem::take(&mut self.accepted), false).into_iter();
+                lines.extend(accepted.map(|text| {
+                    Line::new(Mark::Warning, &step_label(run, *step), format!("accepted {text}"))
+                }));
+
+                let mut end = self.end_step(run, *step, outcome, event.at);
+                let is_finding =
+                    matches!(outcome, Outcome::Failed(failure) if failure.kind == FailureKind::Denied);
+                if let (Some(omitted), Some(end)) = (&mut self.omitted, &mut end)
+                    && is_finding
+                    && is_step(run, *step, StepKind::Predict)
+                {
+                    omitted.append(&mut end.details);
+                }
+                lines.extend(end);
                 lines
             }
             RunChange::Progressed { progress, .. } => {
@@ -104,6 +122,11 @@ impl ActionFormatter {
                 let Verdict::Accepted(reason) = &gate.verdict else { return Vec::new() };
                 let name = check_label(&gate.name);
                 let is_new = self.warned.insert(name.to_owned());
+                if is_new && matches!(gate.name, GateId::Scoped(_)) && is_step(run, *step, StepKind::Predict)
+                {
+                    self.accepted.push(gate.clone());
+                    return Vec::new();
+                }
                 let text = format!("accepted {name} ({reason}): {}", gate.evidence);
                 is_new.then(|| Line::new(Mark::Warning, &step_label(run, *step), text)).into_iter().collect()
             }

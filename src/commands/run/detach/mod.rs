@@ -166,7 +166,15 @@ pub(super) async fn run(
     let rows = detachment.summary_rows();
     if options.is_dry_run {
         let Detachment { backends, prepared, .. } = detachment;
-        return Box::pin(plan::print_prepared(&backends, policy, prepared, rows, options.preview())).await;
+        return Box::pin(plan::print_prepared(
+            &backends,
+            policy,
+            prepared,
+            &Caller::Detached,
+            rows,
+            options.preview(),
+        ))
+        .await;
     }
     let permit = confirm_detached(&detachment.backends, policy, &detachment.prepared, rows, options).await?;
     let interrupt = CancellationToken::new();

@@ -391,6 +391,7 @@ async fn roll_in_another_terminal_can_be_paused_and_continued() {
         is_dry_run: false,
         is_strict: false,
         selects_nodes: false,
+        arguments: Vec::new(),
         format: Format::Json,
         is_verbose: false,
         painter: Painter::detect(true, false),

@@ -88,6 +88,7 @@ fn skip_pods_choice(node: &NodeName, skip_requests: &[Request], on: bool) -> Opt
         on,
         is_needed: false,
         helps: false,
+        consents: Vec::new(),
     })
 }
 

@@ -1,7 +1,7 @@
 //! Builds the dialog for a request: its targets, its impact and the confirmation that it needs.
 
 use super::forecast::{DrainSummary, summarize_drain};
-use super::{Choice, ConfirmDialog, NodeSnapshot, Toggle, host};
+use super::{Choice, ConfirmDialog, NodeSnapshot, Toggle, decisions, host};
 use crate::dialogs::etcd_facts;
 use crate::dialogs::prompt::Prompt;
 use crate::model::Model;
@@ -14,6 +14,7 @@ use pitstop_domain::health::assessment::{Problem, ProblemKind};
 use pitstop_domain::run::access;
 use pitstop_domain::run::guard::{ACCEPT_OUTAGE_FLAG, OUTAGE_IMPACT, causes_outage, required_level};
 use pitstop_domain::run::kinds::Kind;
+use pitstop_domain::run::summary::Consent;
 use pitstop_domain::{
     DrainOptions, Failure, FailureKind, GuardInput, LockChoice, LockUse, NodeName, NodeRow, Request,
     Resolution, RunState, RunView, Source,
@@ -45,10 +46,15 @@ pub fn build(model: &Model, mut request: Request) -> Result<ConfirmDialog, Failu
         return Err(failure);
     }
 
-    let tally = match &request.roll {
+    let mut tally = match &request.roll {
         Some(roll) => super::roll::summarize(model, &request, roll),
         None => summarize_drain(model, listed_nodes(&request), &request.drain),
     };
+    if request.kind.rules().drains && request.resolve.is_none() {
+        decisions::drop_outdated(&tally.decisions, &mut request);
+    }
+    tally.undecided = decisions::choices(&tally.decisions, &request).iter().filter(|it| it.is_needed).count();
+
     // A roll checks each node again before it starts that node.
     request.blocked |= request.kind.rules().drains && request.roll.is_none() && tally.is_blocked();
 
@@ -455,6 +461,10 @@ fn equivalent_command(model: &Model, request: &Request) -> String {
     if request.outage {
         command.push_str(&format!(" {ACCEPT_OUTAGE_FLAG}"));
     }
+    let accepted: Vec<Consent> = request.accept.keys().map(|name| Consent::accept(name.into())).collect();
+    for flag in Consent::flags(&accepted) {
+        command.push_str(&format!(" {flag}"));
+    }
     command
 }
 
@@ -467,7 +477,7 @@ fn choices(model: &Model, request: &Request, tally: &DrainSummary) -> Vec<Choice
     }
 
     let drain = &request.drain;
-    [
+    let options = [
         (Toggle::IgnoreDaemonsets, "--ignore-daemonsets", drain.ignore_daemonsets),
         (Toggle::DeleteEmptydirData, "--delete-emptydir-data", drain.delete_emptydir_data),
         (Toggle::Force, "--force", drain.force),
@@ -484,9 +494,17 @@ fn choices(model: &Model, request: &Request, tally: &DrainSummary) -> Vec<Choice
         let helps = toggle == Toggle::Surge && tally.surge_would_help;
         let is_needed = tally.required_options.contains(&toggle);
         let text = format!("{}{}", if is_needed { "required: " } else { "" }, tally.describe_option(toggle));
-        Choice { toggle, flag: flag.to_owned(), description: text, on, is_needed, helps }
-    })
-    .collect()
+        Choice {
+            toggle,
+            flag: flag.to_owned(),
+            description: text,
+            on,
+            is_needed,
+            helps,
+            consents: Vec::new(),
+        }
+    });
+    decisions::choices(&tally.decisions, request).into_iter().chain(options).collect()
 }
 
 /// Rebuilds the dialog with one option toggled. Because its text changes, the arming delay restarts.
@@ -502,9 +520,16 @@ pub fn with_option_toggled(
         return Ok(toggled);
     }
 
-    let mut drain = confirm.request.drain.clone();
+    let mut toggled = confirm.request.clone();
+    let drain = &mut toggled.drain;
     match toggle {
         Toggle::SkipPods => return Ok(confirm.clone()),
+        Toggle::Decide(_) => {
+            for choice in confirm.choices.iter().filter(|choice| choice.toggle == toggle) {
+                let reason = (!choice.on).then_some(decisions::REASON);
+                choice.consents.iter().for_each(|consent| consent.set_in(&mut toggled, reason));
+            }
+        }
         Toggle::IgnoreDaemonsets => drain.ignore_daemonsets ^= true,
         Toggle::DeleteEmptydirData => drain.delete_emptydir_data ^= true,
         Toggle::Force => drain.force ^= true,
@@ -516,8 +541,15 @@ pub fn with_option_toggled(
         }
     }
 
-    let previous = &confirm.request;
-    let request = build_request(model, previous.kind, previous.nodes.clone(), drain);
-    let rebuilt = build(model, Request { lock: previous.lock, roll: previous.roll.clone(), ..request })?;
-    Ok(ConfirmDialog { at: confirm.at, ..rebuilt })
+    Ok(build(model, refresh_request(model, &toggled))?.in_place_of(confirm))
+}
+
+/// Derives from the current cluster state what the user has not chosen for `request`.
+pub(super) fn refresh_request(model: &Model, request: &Request) -> Request {
+    Request {
+        lock: request.lock,
+        roll: request.roll.clone(),
+        accept: request.accept.clone(),
+        ..build_request(model, request.kind, request.nodes.clone(), request.drain.clone())
+    }
 }

@@ -4,24 +4,29 @@
 //! It uses the console's cached rows. The run's own forecast step fetches fresh and more detailed data.
 
 use super::Toggle;
+use super::decisions::is_decision;
 use crate::model::Model;
 use crate::widgets::fact::{Fact, FactTone, IMPACT, VERDICT, labeled_list};
 use pitstop_domain::base::text::pluralize;
-use pitstop_domain::forecast::drain::{
-    DigestTopic, ForecastInput, Forecaster, NodeForecast, digest, forecast,
-};
+use pitstop_domain::forecast::drain::{ForecastInput, Forecaster, NodeForecast, forecast};
+use pitstop_domain::forecast::importance::Importance;
 use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::forecast::pod_wait::PodWait;
 use pitstop_domain::health::acceptance::Acceptances;
-use pitstop_domain::health::drain_findings::blocking_findings;
+use pitstop_domain::health::drain_findings::{app_findings, blocking_findings, findings};
+use pitstop_domain::run::summary::{Entry, RunSummary, SummaryInput, Topic};
 use pitstop_domain::{
-    DrainOptions, DrainVerdict, Expectation, Forecast, NodeName, PodClass, PodRow, TableKind,
+    DrainOptions, DrainVerdict, Expectation, Forecast, GateId, NodeName, PodClass, PodRow, Severity,
+    TableKind,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The forecast of a node reads all pods of the cluster. This limit on their total lets a roll's dialog open
 /// at once.
 const ROLL_FORECAST_PODS: usize = 150_000;
+
+/// The most details of one entry that Tab shows.
+const MAX_DETAILS: usize = 100;
 
 /// The aggregated forecast for draining a set of nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -31,15 +36,19 @@ pub struct DrainSummary {
     pub verdict: DrainVerdict,
     /// Whether a known obstacle would stop the drain.
     pub has_blockers: bool,
-    /// The number of pods that would be evicted, at once or after a wait.
-    pub evicted: usize,
-    /// The number of pods that stay: `DaemonSet` pods, static pods and unselected pods.
-    pub skipped: usize,
+    /// Whether one of them has no checkbox.
+    pub is_unsafe: bool,
+    /// The numbers of evicted, skipped and blocked pods.
+    pub impact: String,
+    /// The entries of the summary that have a checkbox.
+    pub decisions: Vec<Entry>,
+    /// How many of those checkboxes are required and not checked.
+    pub undecided: usize,
     /// The number of pods that are blocked or refused.
     pub blocked: usize,
     /// Whether some blocked pod stays blocked however long the drain waits.
     pub needs_intervention: bool,
-    /// The rows that a plan's summary has about the drain.
+    /// The other entries.
     pub digest: Vec<Fact>,
     /// Whether `--surge` is off, and would avoid downtime or a block.
     pub surge_would_help: bool,
@@ -73,10 +82,7 @@ impl DrainSummary {
             );
         }
 
-        let mut text = format!("evicts {}, skips {}", pluralize(self.evicted, "pod"), self.skipped);
-        if self.blocked > 0 {
-            text.push_str(&format!(", {} blocked", self.blocked));
-        }
+        let mut text = self.impact.clone();
         if self.later_nodes > 0 {
             text.push_str(&format!(", without the last {}", pluralize(self.later_nodes, "node")));
         }
@@ -89,7 +95,9 @@ impl DrainSummary {
         let tone = match (&self.verdict, self.is_unknown) {
             (_, true) => return None,
             (DrainVerdict::Finishes | DrainVerdict::Waits { .. }, _) if self.later_nodes > 0 => return None,
-            (DrainVerdict::Finishes, _) if self.has_blockers => FactTone::Attention,
+            (DrainVerdict::Finishes, _) if self.is_unsafe || !self.decisions.is_empty() => {
+                FactTone::Attention
+            }
             (DrainVerdict::Finishes, _) => FactTone::Plain,
             (DrainVerdict::Waits { .. } | DrainVerdict::Unclear { .. }, _) => FactTone::Attention,
             (DrainVerdict::Blocked { .. }, _) => FactTone::Bad,
@@ -101,12 +109,21 @@ impl DrainSummary {
                 let suffix = if self.needs_intervention { ". Waiting will not help" } else { "" };
                 format!("This drain will not finish: {} {is} blocked{suffix}", pluralize(self.blocked, "pod"))
             }
+            _ if self.undecided > 0 => {
+                format!(
+                    "This drain needs {}: Space accepts, Esc cancels",
+                    pluralize(self.undecided, "decision")
+                )
+            }
             DrainVerdict::Unclear { .. } => "This drain may not finish".to_owned(),
-            DrainVerdict::Waits { .. } | DrainVerdict::Finishes if self.has_blockers => {
+            DrainVerdict::Waits { .. } | DrainVerdict::Finishes if self.is_unsafe => {
                 "This drain would finish, but is not safe".to_owned()
             }
             DrainVerdict::Waits { new_node: true, .. } => "This drain needs a new node".to_owned(),
             DrainVerdict::Waits { .. } => "This drain will finish after a delay".to_owned(),
+            DrainVerdict::Finishes if !self.decisions.is_empty() => {
+                "This drain will finish, but does harm".to_owned()
+            }
             DrainVerdict::Finishes => "This drain will finish: no pods are blocked".to_owned(),
         };
         Some(Fact::with_tone(tone, VERDICT, text))
@@ -132,8 +149,9 @@ impl DrainSummary {
                     pluralize(self.awaitable, "pod")
                 )
             }
-            Toggle::Surge => "start a successor first, if there is no spare".to_owned(),
+            Toggle::Surge => "start successors first, to avoid a gap or a block".to_owned(),
             Toggle::SkipPods => "leave on the node".to_owned(),
+            Toggle::Decide(topic) => topic.label().to_owned(),
         }
     }
 
@@ -171,38 +189,40 @@ impl DrainSummary {
         now: pitstop_domain::Stamp,
     ) {
         self.count_for_options(pod, &expected.class, options, now);
-        match &expected.expectation {
-            Expectation::Moves if expected.class == PodClass::Awaited => {}
-            Expectation::Moves | Expectation::Waits { .. } | Expectation::Unclear { .. } => self.evicted += 1,
-            Expectation::Stays => self.skipped += 1,
-            Expectation::Blocked { helps, .. } => {
-                self.blocked += 1;
-                self.needs_intervention |= helps.is_none();
-            }
+        if let Expectation::Blocked { helps, .. } = &expected.expectation {
+            self.blocked += 1;
+            self.needs_intervention |= helps.is_none();
+        }
+    }
+
+    fn add_entry(&mut self, entry: &Entry) {
+        let label = entry.topic.label().to_lowercase();
+        let details = entry.details.iter().take(MAX_DETAILS).cloned();
+        if entry.topic == Topic::Impact {
+            self.impact = entry.lines.concat();
+        } else if is_decision(entry) {
+            self.decisions.push(entry.clone());
+            self.digest.extend(labeled_list(FactTone::Dim, &label, details));
+        } else {
+            self.digest.extend(labeled_list(tone_of(entry.topic), &label, entry.lines.clone()));
+            self.digest.extend(labeled_list(FactTone::Dim, "", details));
         }
     }
 }
 
-fn digest_facts(rows: &[(DigestTopic, String)]) -> Vec<Fact> {
-    let mut facts = Vec::new();
-    for group in rows.chunk_by(|first, second| first.0 == second.0) {
-        let topic = group[0].0;
-        let tone = match topic {
-            DigestTopic::Refused => FactTone::Bad,
-            DigestTopic::Surge => FactTone::Plain,
-            // These are commands. The console has a key for them.
-            DigestTopic::Remedies => FactTone::Dim,
-            _ => FactTone::Attention,
-        };
-        let texts = group.iter().map(|(_, text)| text.clone());
-        facts.extend(labeled_list(tone, &topic.label().to_lowercase(), texts));
+fn tone_of(topic: Topic) -> FactTone {
+    match topic {
+        Topic::Refused => FactTone::Bad,
+        Topic::Surge => FactTone::Plain,
+        // These are commands. The console has a key for them.
+        Topic::Remedies => FactTone::Dim,
+        _ => FactTone::Attention,
     }
-    facts
 }
 
 /// Forecasts a drain of `nodes` and aggregates the result.
 pub fn summarize_drain(model: &Model, nodes: &[NodeName], options: &DrainOptions) -> DrainSummary {
-    summarize(model, options, |input| forecast(input, nodes, options))
+    summarize(model, options, false, |input| forecast(input, nodes, options))
 }
 
 /// Summarizes the drains of a roll. Unless its nodes stay cordoned, each is back before the next is drained.
@@ -218,7 +238,7 @@ pub fn summarize_roll(
     let mut summary = if stay_cordoned {
         summarize_drain(model, first, options)
     } else {
-        summarize(model, options, |input| {
+        summarize(model, options, true, |input| {
             let mut forecaster = Forecaster::new(input);
             first.chunks(1).flat_map(|node| forecaster.forecast(node, options)).collect()
         })
@@ -226,7 +246,13 @@ pub fn summarize_roll(
 
     summary.later_nodes = later.len();
     for pod in later.iter().flat_map(|node| pods.on_node(node)) {
-        summary.count_for_options(pod, &classify(pod, options, true, model.now), options, model.now);
+        let class = classify(pod, options, true, model.now);
+        // Without a forecast there is no finding to accept by name.
+        if class == PodClass::Evict && !options.delete_emptydir_data && pod.erased_volumes().next().is_some()
+        {
+            summary.required_options.push(Toggle::DeleteEmptydirData);
+        }
+        summary.count_for_options(pod, &class, options, model.now);
     }
     summary
 }
@@ -234,6 +260,7 @@ pub fn summarize_roll(
 fn summarize(
     model: &Model,
     options: &DrainOptions,
+    is_sequential: bool,
     predict: impl FnOnce(&ForecastInput<'_>) -> Vec<NodeForecast>,
 ) -> DrainSummary {
     let observed = &model.known;
@@ -254,22 +281,42 @@ fn summarize(
     }
 
     let mut forecasts = predict(&input);
-    let accepted = Acceptances::new(&BTreeMap::new(), options, &input.inspection.annotations);
-    forecasts.iter_mut().for_each(|node| node.apply(&accepted));
+    let unknown = Importance::default();
+    let about = SummaryInput {
+        options,
+        // What the user has checked keeps its row.
+        accept: &BTreeMap::new(),
+        importance: report.map_or(&unknown, |report| &report.importance),
+        // The option has a row of its own.
+        surgeable: &BTreeSet::new(),
+        is_sequential,
+    };
+    let entries = RunSummary::of(&input, &forecasts, about);
+    let has_blockers = entries.needs_decision() || blocking_findings(&forecasts).next().is_some();
+
+    // The verdict is about the drain that starts, and that has every decision.
+    let decided =
+        app_findings(&forecasts).iter().map(|finding| (finding.id.to_string(), String::new())).collect();
+    let accepted = Acceptances::new(&decided, options, &input.inspection.annotations);
+    for node in &mut forecasts {
+        node.apply(&accepted);
+    }
+    let has_no_checkbox = |id: &GateId| !matches!(id, GateId::Scoped(_) | GateId::JobFails);
     let mut summary = DrainSummary {
         verdict: DrainVerdict::combine(forecasts.iter().map(|node| &node.verdict)),
-        has_blockers: blocking_findings(&forecasts).next().is_some(),
-        // The console does not watch Services, so it cannot rank outages by their load balancers.
-        digest: digest_facts(&digest(&forecasts, &observed.cluster, &[])),
+        has_blockers,
+        is_unsafe: findings(&forecasts)
+            .iter()
+            .any(|(id, _)| id.weight() > Severity::Advisory && has_no_checkbox(id)),
         surge_would_help: report.is_some_and(|report| report.surge_would_help.is_some()),
         ..DrainSummary::default()
     };
+    for entry in entries.entries() {
+        summary.add_entry(entry);
+    }
 
     for pod_forecast in forecasts.iter().flat_map(|node| &node.pods) {
         if let Some(pod) = observed.cluster.pods().rows().get(&pod_forecast.pod) {
-            summary
-                .required_options
-                .extend(pod_forecast.empty_dir_refusal(&accepted).map(|_| Toggle::DeleteEmptydirData));
             summary.add_pod(pod, pod_forecast, options, model.now);
         }
     }
@@ -305,7 +352,8 @@ mod tests {
         pod.node_selector = pitstop_domain::Labels::from([("disk", "ssd")]).into();
         pod.empty_dirs = vec!["nowhere".into()];
         model.known.cluster.observe(Observation::Pods(vec![Delta::Upsert(pod.into())]));
-        assert!(has_row(&summarize_node(&model, "worker-1"), "refused", "team-b/cache"));
+        let decisions = summarize_node(&model, "worker-1").decisions;
+        assert!(decisions.iter().any(|entry| entry.topic == Topic::DataLost), "{decisions:?}");
 
         let options = DrainOptions { delete_emptydir_data: true, ..DrainOptions::default() };
         let summary = summarize_drain(&model, &["worker-1".into()], &options);

@@ -1,7 +1,7 @@
 //! The keys of the dialog that confirms a run.
 
 use super::content::with_option_toggled;
-use super::{ConfirmDialog, Toggle, bulk, rehearsal, submit};
+use super::{Choice, ConfirmDialog, Toggle, bulk, rehearsal, submit};
 use crate::dialogs::prompt::{accept_confirm_key, scroll_text};
 use crate::dialogs::{Dialog, Reply};
 use crate::input::keymap::{Code, Key};
@@ -13,7 +13,7 @@ use pitstop_domain::{ConfirmLevel, Request, Stamp};
 pub(crate) enum Action {
     Submit,
     ListChecks,
-    Toggle(Vec<Toggle>),
+    Toggle(Option<Toggle>),
     /// Declines the offer to resume, in favor of this request.
     StartAnew(Box<Request>),
     /// Runs `pitstop rehearse` with these arguments.
@@ -45,15 +45,21 @@ impl ConfirmDialog {
             Code::Char(' ') if self.name_starting_with(&format!("{} ", self.prompt.typed)).is_some() => {
                 self.edit(key);
             }
-            Code::Char(' ') => return Reply::Act(Action::Toggle(self.options_to_toggle())),
+            Code::Char(' ') => return Reply::Act(Action::Toggle(self.option_to_toggle())),
             Code::Char(letter) if !key.ctrl && self.is_shortcut(letter) => {
                 return self.on_shortcut(letter, key, now);
             }
             Code::Tab if self.at.is_none() && super::reboot::node_of(self).is_some() => {
                 return Reply::Act(Action::ListChecks);
             }
-            Code::Tab if self.choices.is_empty() => self.prompt.is_expanded ^= true,
-            Code::Tab | Code::Down => self.select_next_option(),
+            Code::Tab if self.choices.first().is_none_or(Choice::is_decision) => {
+                self.prompt.is_expanded ^= true;
+            }
+            Code::Tab => {
+                self.select_next_option();
+                self.prompt.is_expanded = self.at.is_some();
+            }
+            Code::Down => self.select_next_option(),
             Code::BackTab | Code::Up => self.at = previous_choice(self.at, self.choices.len()),
             _ => self.edit(key),
         }
@@ -148,22 +154,20 @@ impl ConfirmDialog {
         };
     }
 
-    /// Returns the selected option. Without a selection, returns all required options, or else the only one
-    /// or the one that the dialog suggests.
-    pub(super) fn options_to_toggle(&self) -> Vec<Toggle> {
-        let has_required = self.choices.iter().any(|choice| choice.is_needed);
-        let mut toggles = Vec::new();
-        for (index, choice) in self.choices.iter().enumerate() {
-            let is_target = match self.at {
-                Some(selected) => selected == index,
-                None if has_required => choice.is_needed,
-                None => self.choices.len() == 1 || choice.toggle == Toggle::Surge && choice.matters(),
-            };
-            if is_target {
-                toggles.push(choice.toggle);
-            }
-        }
-        toggles
+    /// Returns the selected option. Without a selection, returns the first required one, or else the only one or
+    /// the one that the dialog suggests. So each decision takes a key press of its own.
+    pub(super) fn option_to_toggle(&self) -> Option<Toggle> {
+        let is_suggested =
+            |choice: &&Choice| self.choices.len() == 1 || choice.toggle == Toggle::Surge && choice.matters();
+        let choice = match self.at {
+            Some(selected) => self.choices.get(selected),
+            None => self
+                .choices
+                .iter()
+                .find(|choice| choice.is_needed)
+                .or_else(|| self.choices.iter().find(is_suggested)),
+        };
+        choice.map(|choice| choice.toggle)
     }
 }
 
@@ -179,11 +183,8 @@ pub(crate) fn act(model: &mut Model, action: Action) -> Vec<Effect> {
             model.simulation = Some((args.clone(), None));
             return vec![Effect::Rehearse(args)];
         }
-        Action::Toggle(toggles) => {
-            for toggle in toggles {
-                toggle_option(model, toggle);
-            }
-        }
+        Action::Toggle(Some(toggle)) => toggle_option(model, toggle),
+        Action::Toggle(None) => {}
         Action::CancelByLetter => {
             model.dialogs.pop();
             model.cancelled_at = Some(model.now);

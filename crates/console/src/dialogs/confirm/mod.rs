@@ -2,6 +2,7 @@
 
 pub mod bulk;
 pub mod content;
+mod decisions;
 pub mod forecast;
 pub mod host;
 pub mod keys;
@@ -25,6 +26,7 @@ use crate::update::flash;
 use crate::widgets::fact::Fact;
 use content::build_request;
 use pitstop_domain::run::kinds::Kind;
+use pitstop_domain::run::summary::{Consent, Topic};
 use pitstop_domain::{
     ConfirmLevel, Confirmation, DrainOptions, Failure, Level, NodeName, NodeScope, Request, RollAction,
     RunId, Upgrade, Version,
@@ -49,6 +51,8 @@ pub enum Toggle {
     Surge,
     /// Leaves blocked pods on the node.
     SkipPods,
+    /// Gives the consents of the summary's entries on this topic.
+    Decide(Topic),
 }
 
 /// A toggle in a drain dialog.
@@ -62,9 +66,12 @@ pub struct Choice {
     /// Whether the option is off but required for some pod. The run would fail before making any change.
     #[serde(default)]
     pub is_needed: bool,
-    /// Whether the option avoids downtime or a block in this drain.
+    /// Whether the option avoids downtime or a block in this drain, or has been shown for another reason.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub helps: bool,
+    /// What a decision adds to the request.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consents: Vec<Consent>,
 }
 
 impl Choice {
@@ -72,11 +79,17 @@ impl Choice {
     /// particular.
     fn matters(&self) -> bool {
         match self.toggle {
-            Toggle::WaitForPods | Toggle::SkipPods => true,
+            _ if self.helps => true,
+            Toggle::WaitForPods | Toggle::SkipPods | Toggle::Decide(_) => true,
             Toggle::IgnoreDaemonsets => self.is_needed,
-            Toggle::Surge => self.on || self.helps,
-            Toggle::DeleteEmptydirData | Toggle::Force | Toggle::DisableEviction => self.is_needed || self.on,
+            Toggle::Surge | Toggle::DeleteEmptydirData | Toggle::Force | Toggle::DisableEviction => {
+                self.is_needed || self.on
+            }
         }
+    }
+
+    fn is_decision(&self) -> bool {
+        matches!(self.toggle, Toggle::Decide(_))
     }
 }
 
@@ -115,7 +128,7 @@ pub struct ConfirmDialog {
     pub title: String,
     /// The targets, impact and equivalent command.
     pub facts: Vec<Fact>,
-    /// The drain options. Empty for other kinds of run.
+    /// The decisions, followed by the drain options. Empty for other kinds of run.
     pub choices: Vec<Choice>,
     /// The index of the focused option, or `None` if Cancel is focused.
     pub at: Option<usize>,
@@ -146,14 +159,17 @@ impl ConfirmDialog {
             .find(|name| name.starts_with(text))
     }
 
-    /// Returns whether all options and details are shown. What a takeover approves is never abridged.
+    /// Returns whether all details are shown. What a takeover approves is never abridged.
     fn is_expanded(&self) -> bool {
-        self.prompt.is_expanded || self.at.is_some() || self.earlier.is_some()
+        self.prompt.is_expanded || self.earlier.is_some()
     }
 
-    /// Returns the options on screen, with their indexes.
+    /// Returns the options on screen, with their indexes. The rare ones appear once the cursor reaches them.
     fn shown_choices(&self) -> Vec<(usize, &Choice)> {
-        self.choices.iter().enumerate().filter(|(_, choice)| self.is_expanded() || choice.matters()).collect()
+        let is_at_option = self.at.and_then(|at| self.choices.get(at)).is_some_and(|it| !it.is_decision());
+        let shows_all = self.is_expanded() || is_at_option;
+        let options = self.choices.iter().enumerate().filter(|(_, choice)| !choice.is_decision());
+        options.filter(|(_, choice)| shows_all || choice.matters()).collect()
     }
 
     /// Returns what the user has typed, with the short name expanded.
@@ -175,7 +191,10 @@ impl ConfirmDialog {
     /// Returns a hint listing the options that must be enabled first, if any.
     pub fn missing_options_hint(&self) -> Option<String> {
         let needed = self.choices.iter().filter(|choice| choice.is_needed);
-        let flags: Vec<&str> = needed.map(|choice| choice.flag.as_str()).collect();
+        let name = |choice: &Choice| {
+            if choice.is_decision() { format!("\"{}\"", choice.flag) } else { choice.flag.clone() }
+        };
+        let flags: Vec<String> = needed.map(name).collect();
         (!flags.is_empty()).then(|| format!("press Space to enable {} first", flags.join(" and ")))
     }
 

@@ -8,6 +8,7 @@ use crate::widgets::fact::{Fact, FactTone, HINT, IMPACT, VERDICT, labeled_list};
 use crate::widgets::text::width;
 use pitstop_domain::base::text::{abbreviate, pluralize};
 use pitstop_domain::cluster::inspection::{PodFindings, Scaling};
+use pitstop_domain::forecast::importance::Importance;
 use pitstop_domain::{Failure, Gate, PodKey, Request, Stamp, Text};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -101,6 +102,9 @@ pub struct CheckReport {
     /// Names the workloads whose downtime or block `--surge` would avoid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub surge_would_help: Option<String>,
+    /// The roles of the applications, which the console does not watch.
+    #[serde(default, skip_serializing_if = "Importance::is_empty")]
+    pub importance: Importance,
 }
 
 impl CheckReport {
@@ -135,15 +139,15 @@ impl Preflight {
         matches!(self.result, Some(PreflightResult::Blocked(_)))
     }
 
-    /// Returns what still applies to `request`. Whether a workload may be scaled up does not depend on the
-    /// options.
+    /// Returns what still applies to `request`. What was read about the pods and their workloads does not
+    /// depend on the options.
     fn carry_over_to(self, request: &Request) -> Option<Self> {
         if self.request == *request {
             return Some(self);
         }
-        let scaling = self.report?.scaling;
-        let report = Some(CheckReport { scaling, ..CheckReport::default() });
-        let applies = self.request.nodes == request.nodes && request.drain.surge;
+        let CheckReport { scaling, pods, importance, .. } = self.report?;
+        let report = Some(CheckReport { pods, scaling, importance, ..CheckReport::default() });
+        let applies = self.request.nodes == request.nodes;
         applies.then_some(Self { request: self.request, result: None, finished: None, report })
     }
 
@@ -210,7 +214,9 @@ pub fn record_report(model: &mut Model, request: &Request, report: CheckReport) 
     };
     let known = preflight.report.take();
     let has_new_scaling = known.as_ref().is_none_or(|known| known.scaling != report.scaling);
-    let has_new_findings = known.unwrap_or_default().pods != report.pods;
+    let is_first = known.is_none();
+    let known = known.unwrap_or_default();
+    let has_new_findings = known.pods != report.pods || known.importance != report.importance;
     let helps = report.surge_would_help.is_some();
     preflight.report = Some(report);
 
@@ -219,20 +225,23 @@ pub fn record_report(model: &mut Model, request: &Request, report: CheckReport) 
     let Dialog::Confirm(shown) = &model.dialogs[index] else { return };
     let mut updated = ConfirmDialog::clone(shown);
     if has_new_findings || (request.drain.surge && has_new_scaling) {
-        updated = forecast_again(model, shown).unwrap_or(updated);
+        updated = forecast_again(model, shown, is_first).unwrap_or(updated);
     }
     for choice in updated.choices.iter_mut().filter(|choice| choice.toggle == Toggle::Surge) {
-        choice.helps = helps;
+        choice.helps |= helps;
     }
     model.dialogs[index] = Dialog::Confirm(Box::new(updated));
 }
 
 /// Rebuilds a dialog that opened before it knew which replacements can start, or which workloads may be scaled up.
-fn forecast_again(model: &Model, shown: &ConfirmDialog) -> Option<ConfirmDialog> {
+fn forecast_again(model: &Model, shown: &ConfirmDialog, is_first: bool) -> Option<ConfirmDialog> {
     let request = super::submit::rebuild_request(model, shown).ok()?;
     let fresh = super::content::build(model, request).ok()?;
     let prompt = if fresh.level == shown.level { shown.prompt.clone() } else { fresh.prompt.clone() };
-    Some(ConfirmDialog { prompt, at: shown.at, targets: shown.targets.clone(), ..fresh })
+    // The first report settles the decisions that annotations have made, which then need no row.
+    let is_untouched = is_first && shown.at.is_none();
+    let fresh = if is_untouched { fresh } else { fresh.in_place_of(shown) };
+    Some(ConfirmDialog { prompt, targets: shown.targets.clone(), ..fresh })
 }
 
 /// Replaces a favorable forecast, which knows only the PDBs.
@@ -261,8 +270,11 @@ pub fn annotate(model: &Model, confirm: &ConfirmDialog, suspected: Option<String
     let report = of(model, confirm).and_then(|preflight| preflight.report.as_ref());
     facts.extend(report.into_iter().flat_map(CheckReport::facts));
 
-    if let Some(names) = report.and_then(|report| report.surge_would_help.as_ref()) {
-        let key = if confirm.options_to_toggle() == [Toggle::Surge] { "Space" } else { "--surge" };
+    // The option's own row is enough while Space is for the decisions.
+    let has_decisions = confirm.choices.iter().any(super::Choice::is_decision);
+    if let Some(names) = report.and_then(|report| report.surge_would_help.as_ref()).filter(|_| !has_decisions)
+    {
+        let key = if confirm.option_to_toggle() == Some(Toggle::Surge) { "Space" } else { "--surge" };
         let position = facts.iter().position(|fact| fact.label == IMPACT).unwrap_or(facts.len());
         // The hint takes one line. The lines of the obstacles have the long names.
         let workloads = if width(names) <= MAX_HINTED_WIDTH { names } else { "what cannot be spared" };

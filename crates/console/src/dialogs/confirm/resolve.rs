@@ -100,6 +100,7 @@ pub(super) fn choices(model: &Model, requests: &[Request]) -> Vec<Choice> {
         on: false,
         is_needed: true,
         helps: false,
+        consents: Vec::new(),
     };
 
     let mut choices = Vec::new();

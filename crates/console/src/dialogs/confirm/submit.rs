@@ -1,7 +1,7 @@
 //! Turns a confirmation into a permit, and starts or takes over the run.
 
 use super::content::{
-    build, build_request, capture_targets, describe_target_change, foreign_lock, guard_input,
+    build, capture_targets, describe_target_change, foreign_lock, guard_input, refresh_request,
 };
 use super::{ConfirmDialog, ResumeAction, resume};
 use super::{bulk, preflight};
@@ -37,6 +37,7 @@ pub(super) fn submit(model: &mut Model) -> Vec<Effect> {
     };
 
     if let Some(notice) = reason_to_confirm_again(model, &confirm, &fresh) {
+        let fresh = if fresh.request.resolve.is_some() { fresh } else { fresh.in_place_of(&confirm) };
         model.dialogs.push(Dialog::Confirm(Box::new(ConfirmDialog { notice: Some(notice), ..fresh })));
         return Vec::new();
     }
@@ -112,11 +113,7 @@ pub(super) fn rebuild_request(model: &Model, confirm: &ConfirmDialog) -> Result<
     let original = &confirm.request;
     match &original.resolve {
         Some(chosen) => crate::dialogs::remedies::build_request(model, &chosen.budget, chosen.remedy),
-        None => Ok(Request {
-            lock: original.lock,
-            roll: original.roll.clone(),
-            ..build_request(model, original.kind, original.nodes.clone(), original.drain.clone())
-        }),
+        None => Ok(refresh_request(model, original)),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::rehearsal::simulation_fact;
 use super::resolve::risk;
-use super::{Choice, ConfirmDialog, preflight};
+use super::{Choice, ConfirmDialog, decisions, preflight};
 use crate::dialogs::prompt::body::Detail;
 use crate::dialogs::prompt::view::{
     COMPACT_HEIGHT, Question, WIDTH, button_line, name_field_lines, notice_lines, register_buttons,
@@ -118,14 +118,21 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, con
         .filter(|_| confirm.earlier.is_none() && confirm.also.is_empty());
     all_facts.splice(0..0, rehearsed);
 
-    let SheetLayout { frame, pinned, .. } = Question {
+    let (owners, decisions): (Vec<usize>, Vec<Line<'_>>) =
+        decisions::lines(style, confirm, max_width).into_iter().unzip();
+    let (SheetLayout { frame, pinned, body, first_line }, first_decision) = Question {
         title: &confirm.title,
         facts: &all_facts,
         detail: Detail::expanded_if(confirm.is_expanded()),
         bottom,
         scroll: confirm.scroll,
     }
-    .draw(style, model, buf, area);
+    .draw_with(decisions, style, model, buf, area);
+    for (row, line) in rows(body).zip(first_line..) {
+        if let Some(choice) = line.checked_sub(first_decision).and_then(|index| owners.get(index)) {
+            style.add_click_target(row, MouseTarget::Choice(*choice));
+        }
+    }
 
     if super::reboot::node_of(confirm).is_some() && !confirm.is_expanded() {
         let edge = split_bottom(inset(frame, 2), 1).1;
@@ -178,7 +185,8 @@ fn option_lines<'a>(style: &FrameStyle, confirm: &ConfirmDialog, max_width: usiz
 
     let mut lines: Vec<Line<'a>> = confirm.shown_choices().into_iter().map(line).collect();
     if !lines.is_empty() {
-        let is_needed = confirm.at.is_none() && confirm.choices.iter().any(|choice| choice.is_needed);
+        let next = confirm.choices.iter().find(|choice| choice.is_needed);
+        let is_needed = confirm.at.is_none() && next.is_some_and(|choice| !choice.is_decision());
         let text = if is_needed {
             "Options (Space enables the required option)"
         } else {

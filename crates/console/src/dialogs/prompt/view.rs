@@ -49,9 +49,26 @@ pub(crate) struct Question<'a> {
 
 impl Question<'_> {
     pub(crate) fn draw(self, style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) -> SheetLayout {
+        self.draw_with(Vec::new(), style, model, buf, area).0
+    }
+
+    /// Draws `decisions` between the verdicts and the other facts. Also returns the line of the body at which
+    /// they start.
+    pub(crate) fn draw_with(
+        self,
+        mut decisions: Vec<Line<'_>>,
+        style: &FrameStyle,
+        model: &Model,
+        buf: &mut Buffer,
+        area: Rect,
+    ) -> (SheetLayout, usize) {
+        // If they fill half of the screen, a warning needs the row more than a gap does.
+        if (1..usize::from(area.height / 2)).contains(&decisions.len()) {
+            decisions.push(Line::default());
+        }
         let Self { title, detail, bottom, scroll, .. } = self;
         let max_width = content_width(area, WIDTH);
-        let height = usize::from(area.height).saturating_sub(bottom.len() + 3);
+        let height = usize::from(area.height).saturating_sub(bottom.len() + decisions.len() + 3);
 
         // The dialog may cover the header, and many clusters have nodes of the same names.
         let context = &model.setup.policy.context;
@@ -64,7 +81,12 @@ impl Question<'_> {
             facts.insert(0, Fact::plain(CONTEXT, context));
         }
 
-        let body = body::render(style, &facts, detail, max_width, height);
+        let mut body = body::render(style, &facts, detail, max_width, height);
+        // A blank line follows the verdicts. The decisions belong to them, and bring their own.
+        let gap = body.iter().position(|line| line.spans.is_empty()).filter(|_| !decisions.is_empty());
+        let first = gap.unwrap_or(0);
+        body.splice(first..gap.map_or(0, |gap| gap + 1), decisions);
+
         let sheet = Sheet {
             title,
             tone: Tone::Accent,
@@ -85,7 +107,7 @@ impl Question<'_> {
             style.draw_line_right(buf, hint, style.line(Tone::Muted, " Tab more "));
             style.add_click_target(hint, MouseTarget::Key(Key::new(Code::Tab)));
         }
-        layout
+        (layout, first)
     }
 }
 

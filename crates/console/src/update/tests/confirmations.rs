@@ -118,7 +118,7 @@ fn force_option_raises_confirmation_level() {
 }
 
 #[test]
-fn drain_requires_options_that_its_pods_need() {
+fn drain_requires_the_decisions_that_its_pods_need() {
     let mut model = samples::model();
     make_ready(&mut model, "worker-2");
 
@@ -127,12 +127,12 @@ fn drain_requires_options_that_its_pods_need() {
     observe(&mut model, Observation::Pods(vec![Delta::Upsert(row.into())]));
     select_node(&mut model, "worker-2");
     type_keys(&mut model, "D");
-    assert!(confirm_dialog(&model).choices[1].is_needed, "{:?}", confirm_dialog(&model).choices);
+    assert!(confirm_dialog(&model).choices[0].is_needed, "{:?}", confirm_dialog(&model).choices);
 
     type_keys(&mut model, "worker-2");
     assert!(enter(&mut model).is_empty());
     let notice = confirm_dialog(&model).notice.clone().unwrap_or_default();
-    assert!(notice.contains("--delete-emptydir-data first"), "{notice}");
+    assert!(notice.contains("\"Lose data\" first"), "{notice}");
 
     type_keys(&mut model, " ");
     assert!(confirm_dialog(&model).missing_options_hint().is_none());
@@ -142,7 +142,7 @@ fn drain_requires_options_that_its_pods_need() {
 }
 
 #[test]
-fn space_enables_all_required_options() {
+fn space_checks_one_decision_at_a_time() {
     let mut model = samples::model();
     make_ready(&mut model, "worker-2");
 
@@ -161,8 +161,10 @@ fn space_enables_all_required_options() {
 
     let needed =
         |model: &Model| confirm_dialog(model).choices.iter().filter(|choice| choice.is_needed).count();
-    assert_eq!(needed(&model), 2, "{:?}", confirm_dialog(&model).choices);
+    for count in [2, 1] {
+assert_eq!(needed(&model), count, "{:?}", confirm_dialog(&model).choices);
     type_keys(&mut model, " ");
+}
     assert_eq!(needed(&model), 0, "{:?}", confirm_dialog(&model).choices);
 }
 

@@ -37,6 +37,10 @@ impl<'a> Forecaster<'a> {
         }
     }
 
+    pub fn input(&self) -> &'a ForecastInput<'a> {
+        self.input
+    }
+
     /// Predicts the result of cordoning all `nodes` and then draining them one at a time.
     pub fn forecast(&mut self, nodes: &[NodeName], options: &DrainOptions) -> Vec<NodeForecast> {
         self.forecast_in_waves(&[nodes.to_vec()], options)

@@ -8,7 +8,7 @@
 mod awaited;
 mod blocked;
 mod budgets;
-mod digest;
+
 mod facts;
 mod forecaster;
 mod hazards;
@@ -46,7 +46,7 @@ use crate::cluster::state::ClusterState;
 use crate::health::acceptance::Acceptances;
 use crate::health::drain_findings::AppFinding;
 use crate::health::gate::GateId;
-pub use digest::{DigestTopic, describe_limit, digest};
+
 pub use forecaster::Forecaster;
 pub use hazards::{ClaimRow, needs_inspection, needs_replacement, persistent_claims};
 pub use health::{Health, is_stranded, predict_health, running_job};
@@ -340,7 +340,7 @@ pub fn forecast(input: &ForecastInput<'_>, nodes: &[NodeName], options: &DrainOp
 
 /// Returns `false` only if `pod` belongs to a DaemonSet that no longer exists, which `kubectl drain` also
 /// checks.
-pub(super) fn has_daemonset(input: &ForecastInput<'_>, pod: &PodRow) -> bool {
+pub(crate) fn has_daemonset(input: &ForecastInput<'_>, pod: &PodRow) -> bool {
     let key = pod.owner.as_ref().map(|owner| (String::from(&pod.key.namespace), String::from(&owner.name)));
     !pod.is_daemon() || key.is_none_or(|key| !input.missing_daemonsets.contains(&key))
 }

@@ -9,6 +9,7 @@ use crate::cluster::pod::PodRow;
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::{PodClass, classify};
 use crate::forecast::surge::{self, Surge};
+use crate::forecast::topic::Topic;
 use crate::health::acceptance::Acceptances;
 use crate::health::drain_findings::AppFinding;
 use crate::health::gate::GateId;
@@ -16,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 enum_table! {
-    /// A kind of obstacle. Those that would stop the drain come first.
+    /// A kind of obstacle. Those that would stop the drain come first, then the worst consequences.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
     #[serde(rename_all = "snake_case")]
     pub enum ObstacleKind {
@@ -26,22 +27,26 @@ enum_table! {
         Stuck => "stuck",
         /// The drain keeps an application's last pod, which has nowhere to go.
         LastReplica => "last-replica",
-        /// The drain options refuse a pod.
-        Refused => "refused",
+        /// An eviction erases a volume that holds data.
+        Data => "data",
         /// A pod would leave its `hostPath` data behind.
         HostData => "host-data",
         /// No other node can run a replacement.
         Capacity => "capacity",
         /// A replacement would not start, or a Job would fail.
         Loss => "loss",
+        /// A pod can run only on this node.
+        Pinned => "pinned",
         Unclear => "unclear",
         /// A replacement needs a node that an autoscaler is assumed to add.
         NewNode => "new-node",
+        /// The drain waits for a pod to finish its work.
+        Wait => "wait",
         Downtime => "downtime",
-        /// A pod can run only on this node.
-        Pinned => "pinned",
         /// Other pods are at stake, through preemption or a quorum.
         Risk => "risk",
+        /// The drain options refuse a pod. What its eviction would cause has a kind of its own.
+        Refused => "refused",
         /// An application can spare its pod only after a surge.
         Surge => "surge",
         /// Every other node that could run the replacement has a replica already, and takes only one.
@@ -66,6 +71,8 @@ impl ObstacleKind {
             Self::Stuck => format!("blocked by {pods}"),
             Self::LastReplica => format!("blocked by {}", pluralize(count, "last replica")),
             Self::Refused => format!("flag needed for {pods}"),
+            Self::Data => format!("erases data of {}", pluralize(count, "app")),
+            Self::Wait => format!("waits for {pods}"),
             Self::HostData => format!("host data of {}", pluralize(count, "app")),
             Self::Capacity => format!("no node for {pods}"),
             Self::Loss => format!("{pods} may not restart"),
@@ -103,11 +110,23 @@ pub struct DrainObstacles {
     /// The pods with a finding that an annotation could accept.
     #[serde(skip)]
     pub unaccepted: Vec<PodKey>,
+    /// The entries of the drain's summary, if it was built.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub entries: Vec<(Topic, Vec<String>)>,
 }
 
 impl DrainObstacles {
     /// Forecasts the drain of `node` alone.
     pub fn of(forecaster: &mut Forecaster<'_>, node: &NodeName, options: &DrainOptions) -> Self {
+        Self::with_forecast(forecaster, node, options).0
+    }
+
+    /// Like [`Self::of`], and also returns the forecast.
+    pub(crate) fn with_forecast(
+        forecaster: &mut Forecaster<'_>,
+        node: &NodeName,
+        options: &DrainOptions,
+    ) -> (Self, Vec<super::NodeForecast>) {
         // A refused pod is never evicted, so a missing flag would hide the PDB that blocks it next.
         let with_flags = DrainOptions { force: true, ..options.clone() };
         let input = forecaster.input;
@@ -118,7 +137,7 @@ impl DrainObstacles {
 
         let mut obstacles = Self::default();
         let accepted = Acceptances::new(&BTreeMap::new(), options, &input.inspection.annotations);
-        for mut node in forecast {
+        for mut node in forecast.clone() {
             node.release_last_pods(&accepted);
             for pod in &node.pods {
                 let Some(row) = input.cluster.pods().rows().get(&pod.pod) else { continue };
@@ -127,7 +146,7 @@ impl DrainObstacles {
             }
         }
         obstacles.found.sort_by(|a, b| (a.kind, &a.subject).cmp(&(b.kind, &b.subject)));
-        obstacles
+        (obstacles, forecast)
     }
 
     /// Returns whether the drain does not finish, whatever its flags allow.
@@ -180,13 +199,17 @@ impl DrainObstacles {
         pod: &Forecast,
     ) {
         let input = forecaster.input;
+        if pod.class == PodClass::Awaited {
+            let why = format!("the drain waits {} for it to finish", options.describe_wait_timeout());
+            return self.add(ObstacleKind::Wait, &pod.pod, &why);
+        }
         self.add_eviction(pod);
         self.add_effects(row, pod);
 
         if let PodClass::Refuse(reasons) = classify(row, options, has_daemonset(input, row), input.now) {
             self.add(ObstacleKind::Refused, &pod.pod, &reasons.join("; "));
-            // The refusal states whether a pod without a controller returns.
-            if row.owner.is_none() {
+            // OpenShift recreates its guards.
+            if row.is_guard() {
                 return;
             }
         }
@@ -254,6 +277,9 @@ impl DrainObstacles {
     fn add_volumes(&mut self, pod: &Forecast, accepted: &Acceptances<'_>) {
         if pod.possible_findings().any(|finding| !accepted.covers(&finding)) {
             self.unaccepted.push(pod.pod.clone());
+        }
+        if let Some(harm) = pod.empty_dir.as_ref().filter(|harm| harm.has_data()) {
+            self.add(ObstacleKind::Data, &harm.app.path(), &format!("{}: {}", harm.effect, harm.cause));
         }
         if let Some(why) = pod.empty_dir_refusal(accepted) {
             self.add(ObstacleKind::Refused, &pod.pod, &why);

@@ -17,6 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The most workloads that are named as holding the capacity.
 const MAX_HOLDERS: usize = 2;
 
+/// A pod without a place, and the resources for which it has none.
+type Lacking<'a> = (&'a PodRow, Vec<Resource>);
+
 /// Something that pods request from a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Resource {
@@ -169,7 +172,7 @@ impl<'a> Forecaster<'a> {
         drains: &[NodeForecast],
         moving: &[&'a PodRow],
         homeless: &[&'a PodRow],
-    ) -> (BTreeMap<NodeName, Load>, Vec<(&'a PodRow, Vec<Resource>)>) {
+    ) -> (BTreeMap<NodeName, Load>, Vec<Lacking<'a>>) {
         let cluster = self.input.cluster;
         let space = &mut self.space;
         space.start(moving.iter().chain(homeless).copied());
@@ -274,7 +277,7 @@ impl Shortage {
         match (self.holders.len(), self.is_relief_confirmed) {
             (0, _) => None,
             (_, true) => Some(format!("all would fit without {names}")),
-            (_, false) => Some(format!("it would help most to move {names}")),
+            (_, false) => Some(format!("best to move {names}")),
         }
     }
 }

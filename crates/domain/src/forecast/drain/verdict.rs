@@ -44,7 +44,7 @@ impl DrainBlock {
     }
 
     /// Describes the reason and whether waiting helps.
-    pub(super) fn describe_reason(&self) -> String {
+    pub(crate) fn describe_reason(&self) -> String {
         let wait = match &self.helps {
             _ if self.refused => String::new(),
             None => "; waiting will not help".to_owned(),

@@ -29,7 +29,9 @@ pub use batch::{grant_batch, required_batch_level};
 pub use control::{grant_control, required_control_level};
 pub use node_run::check_node_run;
 pub(crate) use outage::deny_api_endpoint;
-pub use outage::{ACCEPT_OUTAGE_FLAG, OUTAGE_IMPACT, causes_outage, is_outage_unavoidable};
+pub use outage::{
+    ACCEPT_OUTAGE_FLAG, OUTAGE_IMPACT, causes_outage, has_no_spare_member, is_outage_unavoidable,
+};
 pub(crate) use reboot::{deny_if_other_control_plane_down, deny_unsafe_reboot};
 pub use request::Request;
 use serde::{Deserialize, Serialize};

@@ -26,9 +26,12 @@ pub fn is_outage_unavoidable(quorum: Quorum) -> bool {
 /// to the only control-plane node. If etcd's members are unknown, as they are until a run has started a host
 /// pod, each control-plane node is assumed to have one.
 pub fn causes_outage(node: &NodeName, cluster: &ClusterState) -> bool {
-    if is_api_endpoint(node, cluster) {
-        return true;
-    }
+    is_api_endpoint(node, cluster) || has_no_spare_member(node, cluster)
+}
+
+/// Returns `true` if the outage is due to a control plane of fewer than three members, so that nothing can avoid
+/// it.
+pub fn has_no_spare_member(node: &NodeName, cluster: &ClusterState) -> bool {
     let is_one_of_at_most = |limit: usize| {
         cluster.control_planes().any(|row| row.name == *node) && cluster.control_planes().count() <= limit
     };

@@ -85,6 +85,7 @@ pub(super) async fn evaluate(
         prepared.pod_findings = PodFindings::of(&forecast.inspection);
         prepared.surge =
             preview_surge(backends, &plan, &forecast.cluster, &forecast.inspection).boxed().await;
+        super::summary::summarize(backends, prepared, forecast).boxed().await;
         record_findings(prepared, forecast, &accepted);
     }
 
@@ -104,6 +105,10 @@ pub(super) async fn evaluate(
         // Without the caller's limits, the run must not look ready.
         Err(failure) if !prepared.refusals.is_empty() => prepared.refusals.push(failure),
         Err(failure) => return Err(failure),
+    }
+
+    if !matches!(caller, Caller::Detached) {
+        super::summary::record_missing_archive(backends, prepared, &accepted);
     }
 
     // The estimate of a roll depends on its owners, and reads them.
@@ -274,6 +279,9 @@ async fn inspect_watched(
     prepared.warnings.extend(inspection.annotations.notes.iter().cloned());
 
     prepared.pod_findings = PodFindings::of(&inspection);
+    let webhooks = backends.cluster.fetch_admission().await.unwrap_or_default();
+    prepared.importance =
+        super::summary::find_importance(backends, &prepared.facts.cluster, &plan.nodes, &webhooks).await;
     let mut unstartable = Vec::new();
     for (pod, hazard) in &inspection.hazards {
         match hazard {
@@ -318,15 +326,10 @@ async fn predict(backends: &Backends, plan: &Plan) -> Result<Predicted, Failure>
         return Ok(Predicted::default());
     }
 
-    let (mut forecast, estimate, owners) = match forecast_roll(backends, plan).await? {
+    let (forecast, estimate, owners) = match forecast_roll(backends, plan).await? {
         Some(roll) => (roll.forecast, Some(roll.estimate), roll.owners),
         None => (forecast(&backends.cluster, &plan.nodes, &plan.drain).await?, None, OwnerSurvey::default()),
     };
-    if forecast.pods().any(|pod| pod.warning(pitstop_domain::forecast::drain::WarningKind::Outage).is_some())
-    {
-        // They affect only the order in which outages are listed.
-        forecast.balanced = backends.cluster.list_load_balancers().await.unwrap_or_default();
-    }
     Ok(Predicted { forecast: Some(forecast), estimate, owners })
 }
 
@@ -353,6 +356,7 @@ fn record_findings(prepared: &mut Prepared, forecast: &mut DrainForecast, accept
     if let Err(failure) = predict::ensure_pods_movable(forecast.pods()) {
         prepared.request.blocked = true;
         prepared.pod_refusal = Some(prepared.refusals.len());
+        prepared.note_summarized(&GateId::PodsRefused, &failure);
         prepared.refusals.push(failure);
     }
     if let Err(failure) = scaling::ensure_permitted(forecast) {
@@ -360,7 +364,7 @@ fn record_findings(prepared: &mut Prepared, forecast: &mut DrainForecast, accept
     }
 }
 
-fn record_stop(
+pub(super) fn record_stop(
     prepared: &mut Prepared,
     name: &GateId,
     evidence: String,
@@ -370,7 +374,9 @@ fn record_stop(
     let gate = accepted.apply(name.gate(Verdict::Failed, &evidence, now()), StepKind::Predict);
     if !gate.verdict.allows_progress() {
         let hint = hint.unwrap_or_else(|| format!("to continue anyway, add --accept {name}=\"REASON\""));
-        prepared.stops.push(Failure::new(FailureKind::Denied, evidence).with_hint(hint));
+        let failure = Failure::new(FailureKind::Denied, evidence).with_hint(hint);
+        prepared.note_summarized(name, &failure);
+        prepared.stops.push(failure);
     }
     prepared.checks.push(gate);
 }

@@ -12,10 +12,15 @@
 mod admission;
 pub(crate) mod checks;
 mod detached;
+mod first_node;
 mod limits;
+mod summary;
+mod way;
 
 pub use admission::lock_holder;
 pub use detached::find_later_obstacles;
+pub use first_node::find_first_stop;
+pub use way::{WayToStart, find_way, needs_outage};
 
 use super::estimate::RollEstimate;
 use super::roll_forecast::estimate_plan;
@@ -25,8 +30,10 @@ use crate::setup::settings::Backends;
 use crate::step::service::upgrade::UpgradePlan;
 use futures::FutureExt;
 use pitstop_domain::cluster::node::unknown::unknown_node;
+use pitstop_domain::forecast::importance::Importance;
 use pitstop_domain::health::owners::OwnerSurvey;
 use pitstop_domain::run::guard::required_level;
+use pitstop_domain::run::summary::RunSummary;
 use pitstop_domain::{
     ClusterState, ConfirmLevel, DrainVerdict, Failure, Gate, GateId, GuardInput, NodeScope, Plan, Policy,
     Request, RunId,
@@ -117,6 +124,13 @@ pub struct Prepared {
     /// Every check that was evaluated, with accepted failures marked as such.
     pub checks: Vec<Gate>,
     pub forecast: Option<DrainForecast>,
+    pub summary: RunSummary,
+    /// The roles of the applications on the nodes, if they were read.
+    pub importance: Importance,
+    /// The refusals and stops that `summary` states as well, each with its finding.
+    pub summarized: Vec<(GateId, Failure)>,
+    /// Whether the forecast behind the `estimate` of a roll has a finding. It has inspected no pod.
+    pub has_roll_findings: bool,
     /// The expected duration of a roll.
     pub estimate: Option<RollEstimate>,
     /// The version changes and rules of an upgrade.
@@ -196,8 +210,9 @@ pub async fn prepare(
     if let (Some(roll), None, true) = (&prepared.plan.roll, &prepared.estimate, prepared.refusals.is_empty())
         && !is_query
     {
-        let (estimate, owners) = estimate_plan(backends, &prepared.plan, roll).boxed().await?;
-        (prepared.estimate, prepared.owners) = (Some(estimate), owners);
+        let (estimate, owners, has_findings) = estimate_plan(backends, &prepared.plan, roll).boxed().await?;
+        (prepared.estimate, prepared.owners, prepared.has_roll_findings) =
+            (Some(estimate), owners, has_findings);
     }
     checks::record_owners(&mut prepared);
     Ok(prepared)

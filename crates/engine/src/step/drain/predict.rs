@@ -9,11 +9,12 @@ use crate::context::{StepContext, StepResult};
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::{abbreviate, join, pluralize};
 use pitstop_domain::cluster::inspection::Hazard;
-use pitstop_domain::forecast::drain::{ForecastInput, WarningKind, describe_limit};
+use pitstop_domain::forecast::drain::{ForecastInput, WarningKind};
 use pitstop_domain::forecast::last_pod::Harm;
 use pitstop_domain::health::drain_findings::{AppFinding, app_findings, findings};
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::run::progress::PodForecast;
+use pitstop_domain::run::summary::describe_limit;
 use pitstop_domain::{
     DrainOptions, DrainVerdict, Expectation, Failure, FailureKind, Forecast, GateId, Kind, NodeName, Outcome,
     PodClass, PodKey, Progress, Replacement, Roll, RunChange, Severity, Step, StepKind, Text, cmd,
@@ -244,15 +245,17 @@ fn has_other_findings(prediction: &DrainForecast) -> bool {
 
 /// Logs each warning once, with the pods that have it.
 async fn log_pod_warnings(ctx: &StepContext, pods: &[&Forecast]) {
-    let mut warned: BTreeMap<String, Vec<&PodKey>> = BTreeMap::new();
+    let mut warned: BTreeMap<WarningKind, BTreeMap<String, Vec<&PodKey>>> = BTreeMap::new();
     for pod in pods {
         // The step's failure says why a pod stays.
         for warning in pod.warnings_in_effect().filter(|warning| warning.kind != WarningKind::Kept) {
-            warned.entry(warning.to_string()).or_default().push(&pod.pod);
+            warned.entry(warning.kind).or_default().entry(warning.to_string()).or_default().push(&pod.pod);
         }
     }
-    for (warning, pods) in warned {
-        ctx.warn(format!("{}: {warning}", join(pods, ", "))).await;
+
+    for of_kind in warned.into_values() {
+        let causes = of_kind.into_iter().map(|(warning, pods)| format!("{}: {warning}", join(pods, ", ")));
+        ctx.warn(join(causes, ". ")).await;
     }
 }
 

@@ -11,7 +11,6 @@ use crate::cluster::scheduling::{ResourceAmounts, SchedulingRules, SlotRow, Volu
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-mod digests;
 mod obstacles;
 mod operated;
 mod shortage;

@@ -37,7 +37,7 @@ fn refused_pod_is_not_stuck() {
     let mut cached = pod("a", "web");
     cached.empty_dirs.push("cache".into());
     let found = obstacles_on(&["worker-1", "worker-2"].map(node), &[cached], &[]);
-    assert_eq!(kinds(&found), [ObstacleKind::Refused, ObstacleKind::Downtime]);
+    assert_eq!(kinds(&found), [ObstacleKind::Downtime, ObstacleKind::Refused]);
 }
 
 #[test]

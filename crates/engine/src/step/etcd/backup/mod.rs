@@ -21,7 +21,7 @@ use pitstop_backend::clock::now;
 use pitstop_backend::store::{self, Location, SnapshotFile, encryption, locality};
 use pitstop_domain::base::text::{format_bytes, join, pluralize};
 use pitstop_domain::base::time::format_duration;
-use pitstop_domain::cluster::etcd::discovery::control_plane_paths;
+use pitstop_domain::cluster::etcd::discovery::{Distribution, control_plane_paths};
 use pitstop_domain::cluster::etcd::scheduled::newest;
 use pitstop_domain::{
     Change, ClusterState, Failure, FailureKind, GateId, Kind, NodeName, NodeRow, Outcome, Plan, Step,
@@ -82,6 +82,14 @@ pub(crate) fn plan_for_roll(input: &PlanInput) -> Step {
     }
     let path_list = list_paths(control_plane_paths(input.distribution));
     Step { what: format!("{}; also archive {path_list} on every control-plane node", step.what), ..step }
+}
+
+/// Says what the backup step omits if there is no way to reach `node`.
+pub(crate) fn describe_unarchived(distribution: Option<Distribution>, node: &NodeName) -> String {
+    format!(
+        "{} on {node} cannot be archived without host access",
+        list_paths(control_plane_paths(distribution))
+    )
 }
 
 /// Formats archive entry names as a list of absolute paths.

@@ -1,0 +1,52 @@
+//! The subjects under which the summary of a run lists what it has found.
+
+use serde::{Deserialize, Serialize};
+
+enum_table! {
+    /// What an entry of a summary is about, in the order of the entries.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum Topic {
+        /// No option allows the eviction.
+        Refused => "Refused",
+        Blocked => "Blocked",
+        Remedies => "Remedies",
+        /// The API server is down during the reboot.
+        Outage => "Outage",
+        Backup => "Backup",
+        DataLost => "Data lost",
+        /// A pod moves away from the data in its `hostPath`.
+        DataLeft => "Data left",
+        Deleted => "Deleted",
+        DaemonSets => "DaemonSets",
+        JobFails => "Job fails",
+        /// An application's last pod stays, because no other replica works.
+        LastPod => "Last pod",
+        NoCapacity => "No room",
+        Downtime => "Downtime",
+        Pinned => "Pinned",
+        Preempts => "Preempts",
+        Unknown => "Unknown",
+        NewNode => "New node",
+        ShortGap => "Short gap",
+        Surge => "Surge",
+        NoSurge => "No surge",
+        AtRisk => "At risk",
+        Degraded => "Degraded",
+        Returns => "Returns",
+        WorkLost => "Work lost",
+        Bypasses => "Bypasses",
+        WaitsFor => "Waits for",
+        Warning => "Warning",
+        Impact => "Impact",
+    }
+
+    pub fn label(self) -> &'static str;
+}
+
+impl Topic {
+    /// Returns whether the cluster must be repaired first. No printed command leads around that.
+    pub fn is_obstacle(self) -> bool {
+        matches!(self, Self::Refused | Self::Blocked | Self::LastPod)
+    }
+}

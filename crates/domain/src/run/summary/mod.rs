@@ -1,0 +1,228 @@
+//! The summary of a run before it starts. `plan`, the prompt, a refusal, the dialog and the node's detail pane
+//! only lay it out.
+//!
+//! What has to be resolved or decided comes first, then the harm that needs no decision, then the cost. It names
+//! applications, each under one cause. The pods and the scheduler's reasons are in the details of an entry.
+
+mod blocks;
+mod consent;
+mod decisions;
+mod harms;
+mod names;
+#[cfg(test)]
+mod tests;
+
+pub use blocks::describe_limit;
+pub use consent::Consent;
+
+use crate::base::ids::NodeName;
+use crate::base::text::pluralize;
+use crate::cluster::pod::PodRow;
+use crate::cluster::state::ClusterState;
+use crate::forecast::drain::{
+    DrainObstacles, Expectation, Forecast, ForecastInput, Forecaster, NodeForecast, Shortage,
+};
+use crate::forecast::importance::Importance;
+use crate::forecast::options::DrainOptions;
+use crate::forecast::pod_class::PodClass;
+pub use crate::forecast::topic::Topic;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Of the nodes of a roll, this many are searched for a shortage.
+const MAX_MEASURED_NODES: usize = 3;
+
+/// One cause, with all that it affects.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
+    pub topic: Topic,
+    pub lines: Vec<String>,
+    /// What only `--verbose` and Tab show.
+    pub details: Vec<String>,
+    /// What the user gives by deciding for it. Empty if there is nothing to decide.
+    pub consents: Vec<Consent>,
+    /// Whether the run stops unless the user gives them.
+    pub is_required: bool,
+}
+
+impl Entry {
+    pub fn new(topic: Topic, lines: Vec<String>) -> Self {
+        Self { topic, lines, details: Vec::new(), consents: Vec::new(), is_required: false }
+    }
+
+    /// Makes this a decision without which the run stops.
+    #[must_use]
+    pub fn requiring(self, consents: Vec<Consent>) -> Self {
+        Self { is_required: !consents.is_empty(), consents, ..self }
+    }
+
+    #[must_use]
+    fn with_details(self, details: Vec<String>) -> Self {
+        Self { details, ..self }
+    }
+}
+
+/// What a summary depends on besides the forecast.
+#[derive(Debug, Clone, Copy)]
+pub struct SummaryInput<'a> {
+    pub options: &'a DrainOptions,
+    /// The findings that the user has accepted by name, each with a reason.
+    pub accept: &'a BTreeMap<String, String>,
+    pub importance: &'a Importance,
+    /// The applications that `--surge` would move without a gap, if it is off.
+    pub surgeable: &'a BTreeSet<String>,
+    /// Whether each node returns before later ones are drained.
+    pub is_sequential: bool,
+}
+
+/// The entries, in the order in which they are shown.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RunSummary {
+    entries: Vec<Entry>,
+}
+
+impl RunSummary {
+    /// Summarizes `drains`, in which no last pod has been released.
+    pub fn of(forecast: &ForecastInput<'_>, drains: &[NodeForecast], input: SummaryInput<'_>) -> Self {
+        let shortage = measure_shortage(forecast, drains, input);
+        Self::build(&Findings { forecast, drains, input, shortage })
+    }
+
+    fn build(findings: &Findings<'_>) -> Self {
+        let mut summary = Self::default();
+        let entries = [blocks::entries(findings), decisions::entries(findings), harms::entries(findings)];
+        for entry in entries.into_iter().flatten() {
+            summary.add(entry);
+        }
+        summary.add(Entry::new(Topic::Impact, vec![count_pods(findings)]));
+        summary
+    }
+
+    /// Inserts `entry` at its place, unless it has no text.
+    pub fn add(&mut self, entry: Entry) {
+        let place = |entry: &Entry| (entry.topic > Topic::Remedies && !entry.is_required, entry.topic);
+        if !entry.lines.is_empty() {
+            let index = self.entries.partition_point(|other| place(other) <= place(&entry));
+            self.entries.insert(index, entry);
+        }
+    }
+
+    pub fn entries(&self) -> &[Entry] {
+        &self.entries
+    }
+
+    pub fn find(&self, topic: Topic) -> Option<&Entry> {
+        self.entries.iter().find(|entry| entry.topic == topic)
+    }
+
+    /// Returns whether the run stops for a decision.
+    pub fn needs_decision(&self) -> bool {
+        self.entries.iter().any(|entry| entry.is_required)
+    }
+
+    /// Returns the consents that a printed command may contain.
+    pub fn advised_consents(&self) -> Vec<Consent> {
+        let decisions = self.entries.iter().filter(|entry| !entry.topic.is_obstacle());
+        decisions.flat_map(|entry| entry.consents.clone()).collect()
+    }
+}
+
+/// Forecasts the drain of `node` alone, for its row in a table and its detail pane. It looks for no relief from a
+/// shortage, which would take further forecasts for each node.
+pub fn survey_node(
+    forecaster: &mut Forecaster<'_>,
+    node: &NodeName,
+    options: &DrainOptions,
+) -> DrainObstacles {
+    let (mut obstacles, drains) = DrainObstacles::with_forecast(forecaster, node, options);
+    let input = SummaryInput {
+        options,
+        accept: &BTreeMap::new(),
+        importance: &Importance::default(),
+        surgeable: &BTreeSet::new(),
+        is_sequential: false,
+    };
+    let shortage = forecaster.measure_shortage(&drains).map(|shortage| (shortage, None));
+    let summary =
+        RunSummary::build(&Findings { forecast: forecaster.input(), drains: &drains, input, shortage });
+
+    // The pane has keys for the remedies, and lists the pods.
+    let shown = summary.entries.into_iter().filter(|it| !matches!(it.topic, Topic::Remedies | Topic::Impact));
+    obstacles.entries = shown.map(|entry| (entry.topic, entry.lines)).collect();
+    obstacles
+}
+
+/// A shortage and, in a roll, the node during whose drain it arises.
+type NodeShortage = (Shortage, Option<NodeName>);
+
+fn measure_shortage(
+    forecast: &ForecastInput<'_>,
+    drains: &[NodeForecast],
+    input: SummaryInput<'_>,
+) -> Option<NodeShortage> {
+    let lacks_place = |drain: &&NodeForecast| drain.pods.iter().any(Forecast::may_lack_capacity);
+    drains.iter().find(lacks_place)?;
+
+    let mut forecaster = Forecaster::new(forecast);
+    if !input.is_sequential || drains.len() == 1 {
+        let nodes: Vec<NodeName> = drains.iter().map(|drain| drain.node.clone()).collect();
+        let mut shortage = forecaster.measure_shortage(drains)?;
+        shortage.confirm_relief(forecast, &nodes, input.options);
+        return Some((shortage, None));
+    }
+
+    // Only the present placement can be stated in figures, so each node is taken as if it were the first.
+    drains.iter().filter(lacks_place).take(MAX_MEASURED_NODES).find_map(|drain| {
+        let node = std::slice::from_ref(&drain.node);
+        let alone = forecaster.forecast(node, input.options);
+        let mut shortage = forecaster.measure_shortage(&alone)?;
+        shortage.confirm_relief(forecast, node, input.options);
+        Some((shortage, Some(drain.node.clone())))
+    })
+}
+
+/// A pod's forecast, with its row.
+type Pod<'a> = (&'a Forecast, &'a PodRow);
+
+/// Everything that the entries are made from.
+struct Findings<'a> {
+    forecast: &'a ForecastInput<'a>,
+    drains: &'a [NodeForecast],
+    input: SummaryInput<'a>,
+    shortage: Option<NodeShortage>,
+}
+
+impl<'a> Findings<'a> {
+    fn cluster(&self) -> &'a ClusterState {
+        self.forecast.cluster
+    }
+
+    fn forecasts(&self) -> impl Iterator<Item = &'a Forecast> + use<'a> {
+        self.drains.iter().flat_map(|drain| &drain.pods)
+    }
+
+    /// Returns the pods that `selects` holds for, those of the most important applications first.
+    fn select(&self, selects: impl Fn(&Forecast) -> bool) -> Vec<Pod<'a>> {
+        let rows = self.cluster().pods().rows();
+        let selected = self.forecasts().filter(|pod| selects(pod));
+        let mut pods: Vec<Pod<'a>> = selected.filter_map(|pod| Some((pod, rows.get(&pod.pod)?))).collect();
+        pods.sort_by_cached_key(|(_, row)| self.input.importance.rank(row));
+        pods
+    }
+}
+
+fn count_pods(findings: &Findings<'_>) -> String {
+    let (mut evicted, mut skipped, mut blocked) = (0, 0, 0);
+    for pod in findings.forecasts() {
+        // A pod that waits for a decision is counted as what that decision makes of it.
+        let awaits_decision = pod.avoided_outage().is_some() || decisions::needs_option(findings, pod);
+        match pod.expectation {
+            Expectation::Moves if pod.class == PodClass::Awaited => {}
+            Expectation::Stays => skipped += 1,
+            Expectation::Blocked { .. } if !awaits_decision => blocked += 1,
+            _ => evicted += 1,
+        }
+    }
+
+    let blocked = if blocked > 0 { format!(", {blocked} blocked") } else { String::new() };
+    format!("evicts {}, skips {skipped}{blocked}", pluralize(evicted, "pod"))
+}
