@@ -26,6 +26,7 @@ mod meanwhile;
 mod nights;
 mod outages;
 mod owner;
+mod refusals;
 mod remedies;
 mod spreading;
 mod surges;
@@ -57,6 +58,8 @@ const COMPARED_PLANS: u64 = 30;
 const JUDGED_DRAINS: u64 = 40;
 /// On how many clusters it compares the node table with the plans.
 const COMPARED_TABLES: u64 = 12;
+/// On how many clusters it follows the advice of a refusal.
+const FOLLOWED_REFUSALS: u64 = 16;
 /// How many updates by other tools it watches.
 const WATCHED_UPDATES: u64 = updates::course::Course::ALL.len() as u64;
 /// How many months of scheduled Jobs it plays at the full size, besides the fixed ones.
@@ -298,6 +301,17 @@ fn drains_keep_their_order_and_brakes() {
         (seeds.len() as u64) < JUDGED_DRAINS || reached.len() == 4,
         "only {reached:?}; adjust the generator"
     );
+}
+
+#[test]
+fn one_refusal_names_everything() {
+    let first = option("SEED").unwrap_or(0);
+    let seeds: Vec<u64> = (first..first + option("SEEDS").unwrap_or(FOLLOWED_REFUSALS)).collect();
+    let compared: Vec<_> = in_parallel(&seeds, |seed| refusals::play(*seed)).into_iter().flatten().collect();
+    let violations: Vec<String> = compared.iter().filter_map(|result| result.clone().err()).collect();
+    println!("{} refusals were followed, and {} led to another", compared.len(), violations.len());
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+    assert!(compared.len() >= seeds.len() / 3, "adjust the generator");
 }
 
 #[test]
