@@ -5,34 +5,45 @@
 
 use crate::harness::dice::Dice;
 use crate::harness::play::in_virtual_time;
+use futures::FutureExt as _;
 use pitstop::backend::clock::now;
+use pitstop::backend::substitute::substitute_on_thread;
 use pitstop::domain::run::window::{Window, Windows};
 use pitstop::domain::{Kind, Request, RunCommand, RunState};
 use pitstop::engine::Backends;
+use pitstop::engine::setup::health_options::HealthCheck;
 use pitstop::sim::ChangeKind;
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
-use pitstop::sim::store::resources::PODS;
+use pitstop::sim::store::resources::{JOBS, PODS};
 use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::{ExitStatus, Output};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
 const NODE: &str = "worker-1";
 const OTHER_NODE: &str = "worker-2";
-/// When a brake is applied, counted from the start of the run. The marked work ends much later.
+/// When a brake is applied, counted from the start of the run. The marked work ends a minute later.
 const BRAKE_AFTER: Duration = Duration::from_mins(2);
+const MARKERS: [(&str, &str); 4] = [
+    ("karpenter.sh/do-not-disrupt", "true"),
+    ("karpenter.sh/do-not-disrupt", "4h"),
+    ("cluster-autoscaler.kubernetes.io/safe-to-evict", "false"),
+    ("cluster-autoscaler.kubernetes.io/safe-to-evict", "on-completion"),
+];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Brake {
     Window,
     Pause,
     Handover,
-    /// Another node fails, which only a fresh check shows.
-    FailedNode,
+    HealthCheck,
 }
 
 /// The other replica of `shop/cart`.
@@ -51,7 +62,8 @@ enum Twin {
 struct Situation {
     kind: Kind,
     workloads: String,
-    /// A brake requires marked work.
+    /// The annotation of a running Job's pod. A brake requires one.
+    marker: Option<(&'static str, &'static str)>,
     brake: Option<Brake>,
     twin: Twin,
 }
@@ -68,10 +80,13 @@ fn workload(kind: &str, namespace: &str, name: &str, fields: &str) -> String {
 }
 
 fn choose(dice: &mut Dice) -> Situation {
-    let brakes = [Brake::Window, Brake::Pause, Brake::Handover, Brake::FailedNode];
+    let brakes = [Brake::Window, Brake::Pause, Brake::Handover, Brake::HealthCheck];
     let brake = dice.chance(30).then(|| dice.pick(&brakes));
     let twins = [Twin::Healthy, Twin::Healthy, Twin::Restarted, Twin::Flapping, Twin::Drained];
     let twin = if brake.is_some() { Twin::Healthy } else { dice.pick(&twins) };
+
+    // Two reboots would take turns by the lock.
+    let kind = if twin == Twin::Drained { Kind::Drain } else { dice.pick(&[Kind::Drain, Kind::Reboot]) };
 
     let mut workloads = workload("Deployment", "shop", "cart", "replicas = 2\nspread = true\nready = '20s'");
     for index in 0..=dice.up_to(2) {
@@ -82,7 +97,8 @@ fn choose(dice: &mut Dice) -> Situation {
     for index in 0..dice.pick(&[0, 1, 1, 2]) {
         workloads += &workload("StatefulSet", "data", &format!("db{index}"), "claim = true\nlocal = true");
     }
-    if dice.chance(40) {
+    // Nothing here would create this pod again after a reboot.
+    if kind == Kind::Drain && dice.chance(50) {
         let fields = format!(
             "owned_by = 'longhorn.io/v1beta2 InstanceManager im'\n\
              labels = {{ 'longhorn.io/component' = 'instance-manager' }}\n\
@@ -91,19 +107,8 @@ fn choose(dice: &mut Dice) -> Situation {
         );
         workloads += &workload("Pod", "longhorn-system", "instance-manager", &fields);
     }
-    if brake.is_some() || dice.chance(20) {
-        let mark = dice.pick(&[
-            "'karpenter.sh/do-not-disrupt' = 'true'",
-            "'karpenter.sh/do-not-disrupt' = '4h'",
-            "'cluster-autoscaler.kubernetes.io/safe-to-evict' = 'false'",
-            "'cluster-autoscaler.kubernetes.io/safe-to-evict' = 'on-completion'",
-        ]);
-        workloads += &workload("Job", "batch", "train", &format!("runs = '12m'\nannotations = {{ {mark} }}"));
-    }
-
-    // Two reboots would take turns by the lock.
-    let kind = if twin == Twin::Drained { Kind::Drain } else { dice.pick(&[Kind::Drain, Kind::Reboot]) };
-    Situation { kind, workloads, brake, twin }
+    let marker = (brake.is_some() || dice.chance(20)).then(|| dice.pick(&MARKERS));
+    Situation { kind, workloads, marker, brake, twin }
 }
 
 /// Starts everything on [`NODE`], apart from the twin, which only fits on [`OTHER_NODE`].
@@ -113,6 +118,16 @@ async fn start_cluster(situation: &Situation) -> TestEnv {
         event = [{ at = '1ms', action = { do = 'uncordon', node = 'worker-2' } },\
                  { at = '30s', action = { do = 'uncordon', node = 'worker-3' } }]\n";
     let env = TestEnv::new(&format!("{nodes}{}", situation.workloads));
+    if let Some((key, value)) = situation.marker {
+        // A Job of the scenario would have finished before the start.
+        let template = json!({
+            "metadata": {"labels": {"app": "train"}, "annotations": {key: value, "sim.pitstop.dev/runs": "5m"}},
+            "spec": {"nodeName": NODE, "restartPolicy": "Never", "containers": [{"name": "main", "image": "train"}]},
+        });
+        let job =
+            json!({"metadata": {"namespace": "default", "name": "train"}, "spec": {"template": template}});
+        env.sim.store().create(&JOBS, job).expect("a Job");
+    }
     sleep(Duration::from_mins(2)).await;
     env
 }
@@ -234,6 +249,21 @@ fn closing_window() -> Windows {
     Windows(vec![Window::new(&[], &clock(-3600), &clock(closes), "UTC").expect("a window")])
 }
 
+/// Returns the switch for the check's result.
+fn add_health_check(backends: &mut Backends) -> Rc<Cell<bool>> {
+    let (name, args, timeout) = ("storage".to_owned(), vec!["true".to_owned()], Duration::from_mins(1));
+    let check = HealthCheck { name, args, timeout, command_timeout: timeout, ..HealthCheck::default() };
+    backends.settings.service.health.checks.push(check);
+
+    let is_healthy = Rc::new(Cell::new(true));
+    let switch = is_healthy.clone();
+    substitute_on_thread(move |_| {
+        let status = ExitStatus::from_raw(if is_healthy.get() { 0 } else { 1 << 8 });
+        std::future::ready(Output { status, stdout: Vec::new(), stderr: Vec::new() }).boxed()
+    });
+    switch
+}
+
 /// Runs on `node`, and returns the final state, or `None` if the run is refused.
 async fn run(backends: &Backends, kind: Kind, node: &str) -> Option<RunState> {
     let driver = User::new(backends).try_begin(&request(kind, node)).await.ok()?;
@@ -249,6 +279,7 @@ async fn run_into_brake(env: &TestEnv, kind: Kind, brake: Brake, is_braked: &Cel
     if brake == Brake::Window {
         backends.settings.timing.windows = closing_window();
     }
+    let is_healthy = add_health_check(&mut backends);
     let mut driver = User::new(&backends).begin(&request(kind, NODE)).await;
     // No pod may leave during the wait either.
     is_braked.set(true);
@@ -260,12 +291,9 @@ async fn run_into_brake(env: &TestEnv, kind: Kind, brake: Brake, is_braked: &Cel
         Brake::Window => {}
         Brake::Pause => send(RunCommand::Pause),
         Brake::Handover => send(RunCommand::HandOver),
-        Brake::FailedNode => {
-            let action = json!({"do": "machine-off", "node": "worker-3"});
-            env.sim.act(serde_json::from_value(action).expect("an action")).await;
-        }
+        Brake::HealthCheck => is_healthy.set(false),
     }
-    driver.follow_for(Duration::from_mins(12)).await;
+    driver.follow_for(Duration::from_mins(4)).await;
     driver.run.cancel.cancel();
     driver.finish().await;
 }

@@ -3,7 +3,8 @@
 use super::surge::app;
 use super::{cluster_as, drain, pods_on};
 use pitstop::backend::clock::now;
-use pitstop::domain::{Kind, Request, RunCommand, RunState, StepKind};
+use pitstop::domain::{Kind, Request, RunState, StepKind};
+use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::store::resources::PODS;
 use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
@@ -52,17 +53,16 @@ async fn replicas_that_all_keep_crashing_leave_one_at_a_time() {
 async fn replica_counts_on_a_node_that_is_only_cordoned_or_whose_run_has_stopped() {
     for kind in [Kind::Cordon, Kind::Drain] {
         let env = cart().await;
-        let mut other = User::new(&env.backends)
-            .automatic(false)
-            .begin(&Request::new(kind, vec!["worker-1".into()]))
-            .await;
+        let evictions = RequestFilter { resource: Some("pods/eviction".into()), ..RequestFilter::default() };
+        env.sim.faults().add(Rule::always(evictions, Effect::Throttle(1)));
+        let mut other = User::new(&env.backends).begin(&Request::new(kind, vec!["worker-1".into()])).await;
         if kind == Kind::Drain {
-            other.confirm_until(StepKind::Drain).await;
+            other.wait_for_step(StepKind::Drain).await;
+            other.follow_for(Duration::from_secs(5)).await;
             other.run.cancel.cancel();
-        } else {
-            other.send(RunCommand::Automatic).await;
         }
         other.wait_for_end().await;
+        env.sim.faults().clear();
 
         let started = Instant::now();
         let mut running =

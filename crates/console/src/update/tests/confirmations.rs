@@ -162,9 +162,9 @@ fn space_checks_one_decision_at_a_time() {
     let needed =
         |model: &Model| confirm_dialog(model).choices.iter().filter(|choice| choice.is_needed).count();
     for count in [2, 1] {
-assert_eq!(needed(&model), count, "{:?}", confirm_dialog(&model).choices);
-    type_keys(&mut model, " ");
-}
+        assert_eq!(needed(&model), count, "{:?}", confirm_dialog(&model).choices);
+        type_keys(&mut model, " ");
+    }
     assert_eq!(needed(&model), 0, "{:?}", confirm_dialog(&model).choices);
 }
 
