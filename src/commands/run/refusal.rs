@@ -88,7 +88,9 @@ impl Refusal {
                 failure.message
             };
             print_error(&Failure::new(failure.kind, message));
-            lines.iter().for_each(|line| print_notice(line));
+            for line in &lines {
+                print_notice(line);
+            }
             return Ok(Exit::from_failure(failure.kind));
         }
 

@@ -71,8 +71,8 @@ mod tests {
 
     const NOW: Stamp = Stamp(10_000_000);
 
-    fn ago(seconds: i64) -> Option<Stamp> {
-        Some(Stamp(NOW.0 - seconds * 1000))
+    fn ago(seconds: i64) -> Stamp {
+        Stamp(NOW.0 - seconds * 1000)
     }
 
     #[test]
@@ -88,7 +88,7 @@ mod tests {
             (86_400, 9, 1, Replica::Serving),
         ];
         for (ran, restarts, running, expected) in cases {
-            let crash = Crash { ran: Duration::from_secs(ran), restarted: ago(running), restarts };
+            let crash = Crash { ran: Duration::from_secs(ran), restarted: Some(ago(running)), restarts };
             let pod = PodRow { restarts, crash: Some(Box::new(crash)), ..sample("shop", "web") };
             assert_eq!(Replica::of(&pod, NOW), expected, "{crash:?}");
             assert_eq!(pod.is_spare(NOW), expected != Replica::Flapping, "{crash:?}");
@@ -105,7 +105,7 @@ mod tests {
             (130, 1, Replica::Starting),
             (20, 1, Replica::Stuck),
         ] {
-            let (started, ready_changed) = (ago(100), ago(unready));
+            let (started, ready_changed) = (Some(ago(100)), Some(ago(unready)));
             let pod = PodRow { ready: false, restarts, started, ready_changed, ..sample("shop", "web") };
             assert_eq!(Replica::of(&pod, NOW), expected, "{unready}s, {restarts} restarts");
         }

@@ -88,7 +88,7 @@ fn find_missing_node<'a>(
         }
         match node_wait(&Application::from_pod(pod)?) {
             Some(NodeWaitState::InVain(denial)) if pod.unschedulable_reason().is_some() => {
-                cause = Some(denial)
+                cause = Some(denial);
             }
             _ => return None,
         }

@@ -48,7 +48,8 @@ const RULES: [Check; 9] = [
     hazard::stop_at_hazard,
     // It is the node autoscaler, and the drain needs a new node.
     capacity::keep_autoscaler,
-    // Its application has no Ready pod elsewhere, or only on nodes that other runs are draining.
+    // Its application has no Ready pod elsewhere, or only on nodes that other runs are draining. This is judged
+    // for all of its pods at once, in `LastPods::judge`.
     last_pod::keep_serving,
     // Its replacement could take the capacity that such an application needs.
     capacity::keep_order,
@@ -100,7 +101,7 @@ pub fn decide(view: &DrainView<'_>, mut memory: Memory) -> Decision {
     let mut holds = BTreeMap::new();
     for target in view.targets.iter().filter(|target| target.is_unsent()) {
         let Some(mut hold) = RULES.iter().find_map(|rule| rule(&facts, target)) else { continue };
-        // The inspection and the forecast can run at the same time.
+        // The inspection can run beside the forecast. A last pod may stay for long, so its inspection would expire.
         let may_leave_soon = hold.awaits == Some(Reading::Forecast) && hold.rule != Rule::LastPod;
         if may_leave_soon && hazard::await_inspection(&facts, target).is_some() {
             hold.awaits = Some(Reading::Both);

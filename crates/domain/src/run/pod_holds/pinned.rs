@@ -63,7 +63,7 @@ impl PinnedPods {
     }
 }
 
-/// Returns whether the plan has shown that the pod has no other place, or the user has accepted that.
+/// Returns whether an operator runs the pod for this node, or the run's plan has recorded that it has no other place.
 fn is_pinned(view: &DrainView<'_>, target: &Target<'_>) -> bool {
     let row = target.row;
     let planned = row.node.as_ref().and_then(|node| view.planned.get(node));

@@ -108,7 +108,7 @@ pub(crate) async fn drop_accepted(ctx: &StepContext, homeless: &mut Vec<Harm>, m
         let finding = AppFinding::new(&GateId::LastReplica, &harm);
         match accepted.of(&finding) {
             Some(it) => {
-                ctx.emit_gate(finding.id.gate(Verdict::Accepted(it.reason), harm.to_string(), now())).await
+                ctx.emit_gate(finding.id.gate(Verdict::Accepted(it.reason), harm.to_string(), now())).await;
             }
             None => homeless.push(harm),
         }

@@ -75,11 +75,10 @@ impl LastPods {
                         self.first_in_line.insert(target.row.key.clone(), (target.wave, app));
                     }
                 }
-                Some(Successor::Failed(_) | Successor::AfterReplicas) => {}
                 // A pod that cannot start again has a finding of its own.
                 None if hazard::has_hazard(target) || hazard::is_unstartable(memory, target) => {}
                 None if target.row.ready => apps.entry(app).or_default().push(target),
-                None => {}
+                Some(Successor::Failed(_) | Successor::AfterReplicas) | None => {}
             }
         }
 

@@ -37,7 +37,7 @@ const RESERVATION_TIME: Duration = Duration::from_secs(4);
 
 /// The response to a background request.
 pub(super) enum Fetched {
-    Inspection(Result<InspectionResult, Error>),
+    Inspection(Result<Box<InspectionResult>, Error>),
     Pods(Text, Result<Vec<PodRow>, Error>),
     /// The desired size of an application, if it could be read.
     Size(Application, Option<usize>),
@@ -127,7 +127,7 @@ impl<'a> Safeguards<'a> {
             {
                 return Err(error.into());
             }
-            Fetched::Inspection(result) => self.inspections.store(result, now),
+            Fetched::Inspection(result) => self.inspections.store(result.map(|found| *found), now),
             Fetched::Verification(result) => result?,
             Fetched::Prospects(prospects) => self.new_nodes.store(prospects, now),
             Fetched::Forecast(forecast) => {
@@ -271,7 +271,8 @@ impl<'a> Safeguards<'a> {
     /// Starts the inspection and the forecast, for the pods that wait for nothing else.
     pub(super) fn read_if_due(&mut self, drains: &[NodeDrain], now: Instant) {
         let inspection = self.inspections.request(self.ctx, drains, now);
-        self.requests.extend(inspection.map(|inspection| inspection.map(Fetched::Inspection).boxed()));
+        let to_fetched = |result: Result<InspectionResult, Error>| Fetched::Inspection(result.map(Box::new));
+        self.requests.extend(inspection.map(|inspection| inspection.map(to_fetched).boxed()));
 
         let awaits_forecast = |entry: &PodDrain| entry.sole_hold().is_some_and(PodHold::awaits_forecast);
         let is_due =
@@ -321,7 +322,9 @@ impl<'a> Safeguards<'a> {
             known_pods(&ledger.cluster, &self.pods.rows, namespace)
         });
         // A successor changes the result, as for the last backend of a webhook.
-        successors.keys().for_each(|pod| self.inspections.forget(pod));
+        for pod in successors.keys() {
+            self.inspections.forget(pod);
+        }
         successors
     }
 
