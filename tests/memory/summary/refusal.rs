@@ -36,8 +36,12 @@ fn node_of_web(env: &TestEnv) -> String {
 #[tokio::test(start_paused = true)]
 async fn roll_is_refused_before_it_starts_and_its_command_finishes() {
     let env = cluster("ordinary");
-    let (exit, output) = execute(&env, &format!("roll worker-1 worker-2 {FAST} --yes")).await;
+    let (exit, output) = execute(&env, "roll worker-2 --delete-emptydir-data --yes").await;
     assert!(exit == Exit::Findings && !output.contains("Run ID"), "{output}");
+
+    // Its first step refuses the pods that lack a flag.
+    let (exit, output) = execute(&env, &format!("roll worker-1 worker-2 {FAST} --yes")).await;
+    assert!(exit == Exit::Findings && output.contains("no changes remain"), "{output}");
     assert_eq!(count_writes(&env, "/nodes/"), 0);
 
     let (_, command) = split_command(&output);
@@ -60,10 +64,10 @@ async fn roll_that_can_postpone_its_first_node_starts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn drain_that_stops_at_its_forecast_states_each_cause_once() {
+async fn drain_that_stops_at_its_forecast_ends_with_its_summary() {
     let env = cluster("ordinary");
     let (exit, output) = execute(&env, "drain worker-2 --yes").await;
-    assert!(exit == Exit::Findings && !output.contains("insufficient CPU"), "{output}");
+    assert!(exit == Exit::Findings && !output.contains("cause:"), "{output}");
     assert_eq!(output.matches("tools/old-importer").count(), 1, "{output}");
 
     let (exit, output) = execute(&env, &format!("{} --yes", split_command(&output).1)).await;
