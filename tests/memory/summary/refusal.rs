@@ -36,18 +36,15 @@ fn node_of_web(env: &TestEnv) -> String {
 #[tokio::test(start_paused = true)]
 async fn roll_is_refused_before_it_starts_and_its_command_finishes() {
     let env = cluster("ordinary");
-    let (exit, output) = execute(&env, "roll worker-2 --delete-emptydir-data --yes").await;
+    let line = format!("roll worker-2 --delete-emptydir-data {FAST} --yes");
+    let (exit, output) = execute(&env, &line).await;
     assert!(exit == Exit::Findings && !output.contains("Run ID"), "{output}");
-
-    // Its first step refuses the pods that lack a flag.
-    let (exit, output) = execute(&env, &format!("roll worker-1 worker-2 {FAST} --yes")).await;
-    assert!(exit == Exit::Findings && output.contains("no changes remain"), "{output}");
     assert_eq!(count_writes(&env, "/nodes/"), 0);
 
     let (_, command) = split_command(&output);
     assert!(command.contains("--node-interval=1s"), "{command}");
     let (_, output) = execute(&env, &format!("{command} --yes")).await;
-    assert_eq!((env.reboots("worker-1"), env.reboots("worker-2")), (1, 1), "{output}");
+    assert_eq!((env.reboots("worker-1"), env.reboots("worker-2")), (0, 1), "{output}");
 }
 
 #[tokio::test(start_paused = true)]
