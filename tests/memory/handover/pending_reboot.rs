@@ -34,7 +34,7 @@ async fn aborted_during_slow_shutdown() -> TestEnv {
 
 #[tokio::test(start_paused = true)]
 async fn blocks_other_control_planes_until_the_boot_id_changes() {
-    let env = aborted_during_slow_shutdown().await;
+    let env = Box::pin(aborted_during_slow_shutdown()).await;
     assert_eq!(run_as_bob(&env, Kind::Uncordon, "cp-1").await.state, RunState::Done);
     let refused = run_as_bob(&env, Kind::Reboot, "cp-2").await;
     let (_, failed) = refused.failed_checks().expect("a failed check");
@@ -48,7 +48,7 @@ async fn blocks_other_control_planes_until_the_boot_id_changes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_user_can_clear_it() {
-    let env = aborted_during_slow_shutdown().await;
+    let env = Box::pin(aborted_during_slow_shutdown()).await;
     let clear = |node: &mut Value| {
         node["metadata"]["annotations"].as_object_mut().unwrap().remove(REBOOT_REQUESTED);
     };
@@ -85,7 +85,7 @@ async fn a_rejected_request_leaves_none() {
 
 #[tokio::test(start_paused = true)]
 async fn blocks_the_defragmentation_of_another_member() {
-    let env = aborted_during_slow_shutdown().await;
+    let env = Box::pin(aborted_during_slow_shutdown()).await;
     let refused = run_as_bob(&env, Kind::Defrag, "cp-2").await;
     let (_, failed) = refused.failed_checks().expect("a failed check");
     assert_eq!(failed.iter().map(|gate| &gate.name).collect::<Vec<_>>(), [&GateId::EtcdQuorum]);
@@ -97,7 +97,7 @@ async fn blocks_a_power_cut_that_was_confirmed_earlier() {
 
     use pitstop::domain::{FailureKind, Outcome, RunChange};
 
-    let env = aborted_during_slow_shutdown().await;
+    let env = Box::pin(aborted_during_slow_shutdown()).await;
     let mut backends = bobs_backends(&env);
     // Any attempt to use this BMC fails with a local error.
     let protocol = Protocol::Ipmi { program: env.dir.path().join("ipmitool"), interface: "lanplus".into() };

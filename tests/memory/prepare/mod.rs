@@ -82,11 +82,13 @@ async fn run(backends: &Backends, request: &Request) -> Start {
 
 /// Asserts that both the plan and the run are refused with `reason`, and returns how long the run took.
 async fn assert_refused(backends: &Backends, request: &Request, reason: &str) -> Duration {
-    let prepared = plan(backends, request).await;
+    let prepared = Box::pin(plan(backends, request)).await;
     assert_eq!(prepared.readiness(), Readiness::Refused);
     assert!(prepared.refusals[0].to_line().contains(reason), "{}", prepared.refusals[0]);
     let started = Instant::now();
-    let Start::Refused(failure) = run(backends, request).await else { panic!("the run was not refused") };
+    let Start::Refused(failure) = Box::pin(run(backends, request)).await else {
+        panic!("the run was not refused")
+    };
     assert!(failure.to_line().contains(reason), "{failure}");
     started.elapsed()
 }
