@@ -152,6 +152,8 @@ fn forecast_stays_during_a_run_whose_pods_show_their_pdb() {
             console.wait_for_dialog("y drain").await;
             console.type_text("y").await;
 
+            // The pinned pod leaves last.
+            console.wait_for("1/2 pods").await;
             let screen = console.wait_for("◑ Terminating").await;
             let has_line = |first: &str, second: &str| {
                 screen
