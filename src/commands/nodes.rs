@@ -5,7 +5,7 @@ use super::watch::NodeSelection;
 use crate::backend::clock::now;
 use crate::cli::{GlobalFlags, Output};
 use crate::domain::base::text::{join, pluralize};
-use crate::domain::forecast::drain::{DrainObstacles, ObstacleKind};
+use crate::domain::health::drain_obstacles::{DrainObstacles, ObstacleKind};
 use crate::domain::{DrainOptions, Exit, Failure, NodeRow, Readiness, Stamp};
 use crate::engine::Backends;
 use crate::engine::check::node_survey::{NodeSurvey, survey};

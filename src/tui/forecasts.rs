@@ -3,8 +3,9 @@
 use crate::backend::Cluster;
 use crate::backend::entropy::blocking;
 use crate::console::{Model, Msg};
-use crate::domain::forecast::drain::{DrainObstacles, Forecaster};
-use crate::domain::health::acceptance::Annotations;
+use crate::domain::cluster::accept_annotation::Annotations;
+use crate::domain::forecast::drain::Forecaster;
+use crate::domain::health::drain_obstacles::DrainObstacles;
 use crate::domain::run::summary::survey_node;
 use crate::domain::{CommandTarget, Kind, NodeName};
 use crate::engine::check::node_survey::{read_annotations, with_annotations};

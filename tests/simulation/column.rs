@@ -4,7 +4,7 @@ use crate::harness::dice::Dice;
 use crate::harness::front_end::policy;
 use futures::FutureExt as _;
 use pitstop::console::status::obstacles::of_drain;
-use pitstop::domain::forecast::drain::{DrainObstacles, ObstacleKind};
+use pitstop::domain::health::drain_obstacles::{DrainObstacles, ObstacleKind};
 use pitstop::domain::{BudgetKey, Expectation, Forecast, Kind, NodeName, Replacement, Request};
 use pitstop::engine::{Caller, prepare};
 use pitstop_testkit::console::{block_on_paused, run_console_sized};

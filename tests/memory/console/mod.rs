@@ -85,7 +85,7 @@ fn reboot_of_the_etcd_leader_takes_five_keys() {
 
     let steps = &model.runs[0].steps;
     assert!(
-        steps.len() == 17 && steps.iter().all(|view| matches!(view.state, StepState::Ended(..))),
+        steps.len() == 18 && steps.iter().all(|view| matches!(view.state, StepState::Ended(..))),
         "{steps:#?}"
     );
 }

@@ -1,8 +1,9 @@
 //! Tests that no pod leaves its data without consent, by any route, and what gives that consent.
 
 use super::*;
-use pitstop::domain::forecast::drain::ObstacleKind;
-use pitstop::domain::health::acceptance::{ACCEPT, Source};
+use pitstop::domain::cluster::accept_annotation::ACCEPT;
+use pitstop::domain::health::acceptance::Source;
+use pitstop::domain::health::drain_obstacles::ObstacleKind;
 use pitstop::domain::remedy::Targets;
 use pitstop::domain::run::roll::RollOptions;
 use pitstop::domain::{BudgetKey, Remedy, RunView};

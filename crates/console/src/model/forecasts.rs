@@ -5,7 +5,7 @@
 
 use pitstop_domain::base::ids::Text;
 use pitstop_domain::cluster::autoscaler::Growth;
-use pitstop_domain::forecast::drain::DrainObstacles;
+use pitstop_domain::health::drain_obstacles::DrainObstacles;
 use pitstop_domain::{BudgetKey, ClusterState, Delta, NodeName, Observation, PodRow, Shared, Stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -8,7 +8,7 @@ use crate::widgets::cell::Tone;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::NodeRow;
 use pitstop_domain::base::text::{abbreviate, capitalize};
-use pitstop_domain::forecast::drain::DrainObstacles;
+use pitstop_domain::health::drain_obstacles::DrainObstacles;
 use pitstop_domain::run::summary::Topic;
 
 /// Summarizes the forecast in one fact, with the subject of its first obstacle.

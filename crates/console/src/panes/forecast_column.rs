@@ -6,7 +6,7 @@ use crate::model::forecasts::SMALL_CLUSTER;
 use crate::status::obstacles::{self, BlockedNodes, EtcdEffect};
 use crate::widgets::cell::{Cell, Tone, text_cell};
 use pitstop_domain::NodeRow;
-use pitstop_domain::forecast::drain::ObstacleKind;
+use pitstop_domain::health::drain_obstacles::ObstacleKind;
 
 pub(super) const NAME: &str = "drain";
 const MAX_WIDTH: u16 = 40;

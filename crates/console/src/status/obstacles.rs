@@ -4,7 +4,7 @@ use super::no_etcd::has_no_members;
 use super::phase::source_state;
 use crate::model::Model;
 use pitstop_domain::cluster::feed::SourceState;
-use pitstop_domain::forecast::drain::DrainObstacles;
+use pitstop_domain::health::drain_obstacles::DrainObstacles;
 use pitstop_domain::run::guard::is_outage_unavoidable;
 use pitstop_domain::{NodeName, NodeRow, Source, TableKind};
 

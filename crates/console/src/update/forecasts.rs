@@ -7,7 +7,7 @@ use crate::model::forecasts::SMALL_CLUSTER;
 use crate::panes::nodes_query_uses_forecasts;
 use crate::status::obstacles::can_forecast;
 use pitstop_domain::NodeName;
-use pitstop_domain::forecast::drain::DrainObstacles;
+use pitstop_domain::health::drain_obstacles::DrainObstacles;
 
 /// The results of one request arrive together.
 const NODES_PER_REQUEST: usize = 16;

@@ -11,7 +11,7 @@ use pitstop_domain::cluster::detail::PodDetail;
 use pitstop_domain::cluster::host::RebootNeed;
 use pitstop_domain::cluster::host::power::PowerReading;
 use pitstop_domain::cluster::usage::UsageReading;
-use pitstop_domain::forecast::drain::DrainObstacles;
+use pitstop_domain::health::drain_obstacles::DrainObstacles;
 use pitstop_domain::health::finding::Finding;
 use pitstop_domain::run::access::AccessReview;
 use pitstop_domain::run::remote::RunPosition;

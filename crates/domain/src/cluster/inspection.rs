@@ -7,7 +7,7 @@ pub use super::workload::scaling::Scaling;
 use crate::base::ids::{PodKey, Text};
 use crate::base::selector::Selector;
 use crate::base::table::Table;
-use crate::health::acceptance::Annotations;
+use crate::cluster::accept_annotation::Annotations;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,7 @@
 //! The cluster as observed: nodes, pods, PDBs, etcd, hosts and the markers of other tools. `state` holds all
 //! of it.
 
+pub mod accept_annotation;
 pub mod actor;
 pub mod autoscaler;
 pub mod budget;

@@ -10,6 +10,7 @@ pub mod checklist;
 pub mod closing;
 pub mod crowding;
 pub mod drain_findings;
+pub mod drain_obstacles;
 pub mod drift;
 pub mod endpoints;
 pub mod finding;

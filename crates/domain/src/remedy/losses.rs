@@ -2,12 +2,13 @@
 
 use super::BudgetFacts;
 use crate::base::ids::NodeName;
+use crate::cluster::accept_annotation::Annotations;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::forecast::drain::{ForecastInput, LeftBehind};
 use crate::forecast::options::DrainOptions;
 use crate::forecast::placement::SchedulingModel;
-use crate::health::acceptance::{Acceptances, Annotations, DataLoss};
+use crate::health::acceptance::{Acceptances, DataLoss};
 use crate::health::drain_findings::merge_findings;
 use crate::health::gate::GateId;
 use std::collections::BTreeMap;

@@ -5,6 +5,7 @@ use futures::{FutureExt, StreamExt};
 use pitstop_backend::clock::now;
 use pitstop_backend::progress::{Meter, Progress};
 use pitstop_backend::{Cluster, Error};
+use pitstop_domain::cluster::accept_annotation::Annotations;
 use pitstop_domain::cluster::feed::apply;
 use pitstop_domain::cluster::inspection::{EvictionAnswers, Inspection};
 use pitstop_domain::forecast::drain::{
@@ -13,7 +14,7 @@ use pitstop_domain::forecast::drain::{
 use pitstop_domain::forecast::last_pod::Ruling;
 use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::forecast::surge::Surge;
-use pitstop_domain::health::acceptance::{Acceptances, Annotations};
+use pitstop_domain::health::acceptance::Acceptances;
 use pitstop_domain::health::drain_findings::{blocking_findings, findings};
 use pitstop_domain::{
     BudgetRow, ClusterState, Delta, DrainOptions, DrainVerdict, Expectation, FailureKind, Forecast, GateId,

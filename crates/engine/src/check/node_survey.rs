@@ -7,8 +7,9 @@ use pitstop_backend::clock::now;
 use pitstop_backend::progress::{Meter, Progress};
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::base::selector::Selector;
-use pitstop_domain::forecast::drain::{DrainObstacles, ForecastInput, Forecaster, ObstacleKind};
-use pitstop_domain::health::acceptance::Annotations;
+use pitstop_domain::cluster::accept_annotation::Annotations;
+use pitstop_domain::forecast::drain::{ForecastInput, Forecaster};
+use pitstop_domain::health::drain_obstacles::{DrainObstacles, ObstacleKind};
 use pitstop_domain::{ClusterState, Delta, DrainOptions, NodeRow, Observation, Stamp};
 
 #[derive(Debug, Clone, PartialEq)]

@@ -3,7 +3,8 @@
 //! An override applies to one check either before or after the reboot, not both.
 
 use parking_lot::Mutex;
-use pitstop_domain::health::acceptance::{Acceptances, Annotations};
+use pitstop_domain::cluster::accept_annotation::Annotations;
+use pitstop_domain::health::acceptance::Acceptances;
 use pitstop_domain::health::drain_findings::AppFinding;
 use pitstop_domain::health::gate::Unacceptable;
 use pitstop_domain::health::owners::OwnerSurvey;

@@ -10,8 +10,8 @@
 use crate::Result;
 use futures::future::{BoxFuture, WeakShared};
 use parking_lot::Mutex;
+use pitstop_domain::cluster::accept_annotation::Annotations;
 use pitstop_domain::cluster::workload::apps::Application;
-use pitstop_domain::health::acceptance::Annotations;
 use pitstop_domain::observe::impact::NodeReadiness;
 use pitstop_domain::{BudgetRow, NodeName, NodeRow, PodRow, Pods, Shared, Table, WebhookBackends};
 use std::collections::BTreeSet;

@@ -5,7 +5,7 @@ use crate::samples;
 use crate::status::obstacles::of_drain;
 use crate::update::msg::{Effect, Msg};
 use crate::update::update;
-use pitstop_domain::forecast::drain::DrainObstacles;
+use pitstop_domain::health::drain_obstacles::DrainObstacles;
 use pitstop_domain::{Delta, Failure, FailureKind, NodeName, Observation, PodRow, TableKind};
 use std::time::Duration;
 

@@ -13,6 +13,7 @@ use crate::cluster::pod::PodRow;
 use crate::forecast::options::DrainOptions;
 use crate::forecast::placement::SchedulingModel;
 use crate::forecast::pod_class::PodClass;
+use crate::forecast::surge;
 use std::collections::BTreeMap;
 
 /// A forecast for more nodes omits the last preference. Each of them is forecast again before its drain.
@@ -39,6 +40,19 @@ impl<'a> Forecaster<'a> {
 
     pub fn input(&self) -> &'a ForecastInput<'a> {
         self.input
+    }
+
+    /// Forecasts the drain of `node` for a table, and releases the memory for that.
+    pub(crate) fn forecast_alone(&mut self, node: &NodeName, options: &DrainOptions) -> Vec<NodeForecast> {
+        self.assumed_scaling = assume_scalable(self.input, node, options);
+        let forecast = self.forecast(std::slice::from_ref(node), options);
+        self.assumed_scaling.clear();
+        self.space.start([]);
+        forecast
+    }
+
+    pub(crate) fn runs_once_per_node(&self, pod: &'a PodRow) -> bool {
+        super::one_per_node::runs_once_per_node(pod, &self.space)
     }
 
     /// Predicts the result of cordoning all `nodes` and then draining them one at a time.
@@ -121,4 +135,27 @@ impl<'a> Forecaster<'a> {
         }
         forecasts
     }
+}
+
+/// A table does not read workloads. If surges are configured, this assumes that each workload on `node` may be
+/// scaled up from the pods that it has.
+fn assume_scalable<'a>(
+    input: &ForecastInput<'a>,
+    node: &NodeName,
+    options: &DrainOptions,
+) -> BTreeMap<&'a Text, Scaling> {
+    let mut assumed = BTreeMap::new();
+    if !options.surge {
+        return assumed;
+    }
+
+    let cluster = input.cluster;
+    for pod in surge::candidates(cluster, std::slice::from_ref(node), options, input.now) {
+        let Some(owner) = &pod.owner else { continue };
+        let replicas =
+            cluster.pods().of_workload(pod).filter(|other| other.owner == pod.owner && other.is_active());
+        let desired = i32::try_from(replicas.count()).unwrap_or(i32::MAX);
+        assumed.insert(&owner.uid, Scaling { desired, ..Scaling::default() });
+    }
+    assumed
 }

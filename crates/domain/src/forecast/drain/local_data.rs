@@ -2,15 +2,13 @@
 
 use super::{Forecast, ForecastInput, NodeForecast, PodWarning, WarningKind, verdict};
 use crate::base::text::join;
+use crate::cluster::accept_annotation::ACCEPT;
 use crate::cluster::local_volume::LocalVolume;
 use crate::cluster::pod::PodRow;
 use crate::cluster::scheduling::needs_existing_node;
 use crate::cluster::workload::apps::Application;
 use crate::forecast::last_pod::{Harm, HarmKind, is_single};
 use crate::forecast::placement::SchedulingModel;
-use crate::health::acceptance::{ACCEPT, Acceptances};
-use crate::health::drain_findings::AppFinding;
-use crate::health::gate::GateId;
 use std::collections::BTreeSet;
 
 /// The volumes of one pod that are worth a finding or a warning.
@@ -72,11 +70,6 @@ impl LeftBehind {
         left
     }
 
-    pub fn findings(&self) -> impl Iterator<Item = AppFinding<'_>> {
-        let erased = self.empty_dir.iter().map(|harm| AppFinding::new(&GateId::EmptyDir, harm));
-        erased.chain(self.host_data.iter().map(|harm| AppFinding::new(&GateId::HostData, harm)))
-    }
-
     pub(crate) fn warnings(&self) -> Vec<PodWarning> {
         let mut warnings = Vec::new();
         if let Some(harm) = &self.empty_dir {
@@ -109,8 +102,7 @@ fn erasure(row: &PodRow, volumes: Vec<LocalVolume>) -> Harm {
     } else {
         "would lose its emptyDir files".clone_into(&mut harm.effect);
         harm.cause = format!("the content of {paths} is unknown");
-        harm.advice =
-            format!("if they can be lost, annotate the workload with {ACCEPT}={}", GateId::EmptyDir);
+        harm.advice = format!("if they can be lost, annotate the workload with {ACCEPT}=emptydir");
     }
     harm
 }
@@ -138,52 +130,7 @@ fn harm_to(row: &PodRow, volumes: Vec<LocalVolume>) -> Harm {
     }
 }
 
-/// Returns why a drain refuses a pod with this `emptydir` finding. All unknown volumes share one reason.
-fn refusal(finding: &AppFinding<'_>) -> String {
-    let AppFinding { id, harm } = finding;
-    if harm.has_data() {
-        format!(
-            "{} has local data in emptyDir {} (use --delete-emptydir-data or --accept {id}=\"REASON\" to erase it)",
-            harm.app.path(),
-            harm.describe_paths()
-        )
-    } else {
-        format!(
-            "may have local data in emptyDir (use --delete-emptydir-data or --accept {}=\"REASON\" to evict, or \
-             annotate the workload or its Namespace with {ACCEPT}={})",
-            GateId::EmptyDir.for_namespace("NAMESPACE"),
-            GateId::EmptyDir
-        )
-    }
-}
-
-impl Forecast {
-    /// Returns the findings for the volumes that the pod leaves behind, whether they are accepted or not.
-    pub fn data_findings(&self) -> impl Iterator<Item = AppFinding<'_>> {
-        let erased = self.empty_dir.iter().map(|harm| AppFinding::new(&GateId::EmptyDir, harm));
-        erased.chain(self.host_data.iter().map(|harm| AppFinding::new(&GateId::HostData, harm)))
-    }
-
-    /// Like [`Self::data_findings`], with the outage for which the drain would or might keep the pod.
-    pub fn possible_findings(&self) -> impl Iterator<Item = AppFinding<'_>> {
-        let outage = self.last_pod.as_ref().and_then(|last| last.harm.as_ref());
-        self.data_findings().chain(outage.map(|harm| AppFinding::new(&GateId::LastReplica, harm)))
-    }
-
-    /// Returns why the pod's `emptyDir` volumes keep a drain from starting.
-    pub fn empty_dir_refusal(&self, accepted: &Acceptances<'_>) -> Option<String> {
-        let finding = AppFinding::new(&GateId::EmptyDir, self.empty_dir.as_ref()?);
-        (!accepted.covers(&finding)).then(|| refusal(&finding))
-    }
-}
-
 impl NodeForecast {
-    /// Lets the last pods leave whose outage is accepted, and refuses the pods whose `emptyDir` is not.
-    pub fn apply(&mut self, accepted: &Acceptances<'_>) {
-        self.release_last_pods(accepted);
-        self.refuse(|pod| pod.empty_dir_refusal(accepted));
-    }
-
     /// Refuses the pods for which `reason` returns one. What their eviction would cause stays in the forecast.
     pub fn refuse(&mut self, reason: impl Fn(&Forecast) -> Option<String>) {
         let mut has_changed = false;

@@ -15,7 +15,6 @@ mod hazards;
 mod health;
 mod last_pods;
 mod local_data;
-mod obstacles;
 mod one_per_node;
 mod play;
 mod preemption;
@@ -43,15 +42,11 @@ use crate::cluster::feed::TableKind;
 use crate::cluster::inspection::Inspection;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
-use crate::health::acceptance::Acceptances;
-use crate::health::drain_findings::AppFinding;
-use crate::health::gate::GateId;
 
 pub use forecaster::Forecaster;
 pub use hazards::{ClaimRow, needs_inspection, needs_replacement, persistent_claims};
 pub use health::{Health, is_stranded, predict_health, running_job};
 pub use local_data::LeftBehind;
-pub use obstacles::{DrainObstacle, DrainObstacles, ObstacleKind};
 pub use play::{RemedyForecast, RemedyStep, play};
 pub use preemption::Victim;
 pub(crate) use quota::quota_shortage;
@@ -263,13 +258,10 @@ pub struct NodeForecast {
 
 impl NodeForecast {
     /// Lets the last pods leave whose outage the user has accepted.
-    fn release_last_pods(&mut self, accepted: &Acceptances<'_>) {
+    pub(crate) fn release_last_pods(&mut self, is_accepted: impl Fn(&Harm) -> bool) {
         let mut has_changed = false;
         for pod in &mut self.pods {
-            if pod
-                .avoided_outage()
-                .is_some_and(|harm| accepted.covers(&AppFinding::new(&GateId::LastReplica, harm)))
-            {
+            if pod.avoided_outage().is_some_and(&is_accepted) {
                 pod.warnings.retain(|warning| warning.kind != WarningKind::Kept);
                 if pod.class == PodClass::Evict {
                     pod.expectation = Expectation::Moves;

@@ -1,15 +1,14 @@
 //! Decides whether the harm to one application is accepted, and by what.
 
-mod annotations;
-
-pub use annotations::{ACCEPT, Annotations};
+mod forecasts;
 
 use super::drain_findings::AppFinding;
 use super::gate::GateId;
 use crate::base::ids::Text;
 use crate::base::text::{join, prefixed};
+use crate::cluster::accept_annotation::{ACCEPT, Annotations, Listed};
 use crate::cluster::workload::apps::Application;
-use crate::forecast::last_pod::Harm;
+use crate::forecast::last_pod::{Harm, HarmKind};
 use crate::forecast::options::DrainOptions;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -77,9 +76,28 @@ impl<'a> Acceptances<'a> {
         let source = if check == GateId::EmptyDir && self.delete_emptydir_data {
             Source::DeleteEmptyDirData
         } else {
-            self.annotations.source_for(&check, finding.harm)?
+            self.find_annotation(&check, finding.harm)?
         };
         Some(Acceptance { reason: source.to_string(), source })
+    }
+
+    /// Returns the annotation that accepts `harm` as the finding `check`.
+    fn find_annotation(&self, check: &GateId, harm: &Harm) -> Option<Source> {
+        let (app, annotations) = (&harm.app, self.annotations);
+        let check = Listed::ALL.into_iter().find(|listed| listed.name() == check.as_str())?;
+        let may_accept = match harm.kind {
+            HarmKind::Outage => false,
+            HarmKind::LackOfRoom => !annotations.is_essential(app),
+            HarmKind::Volumes(_) => true,
+        };
+
+        if may_accept && annotations.on_workload(check, app) {
+            Some(Source::Workload(app.clone()))
+        } else if may_accept && !harm.has_data() && annotations.on_namespace(check, app) {
+            Some(Source::Namespace(app.namespace.clone()))
+        } else {
+            None
+        }
     }
 
     pub fn covers(&self, finding: &AppFinding<'_>) -> bool {

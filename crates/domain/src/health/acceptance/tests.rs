@@ -1,3 +1,5 @@
+//! Tests what accepts a finding for one application.
+
 use super::*;
 use crate::cluster::local_volume::{LocalVolume, VolumeClass};
 use crate::forecast::last_pod::HarmKind;

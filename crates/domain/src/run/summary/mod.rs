@@ -19,9 +19,8 @@ use crate::base::ids::NodeName;
 use crate::base::text::pluralize;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
-use crate::forecast::drain::{
-    DrainObstacles, Expectation, Forecast, ForecastInput, Forecaster, NodeForecast, Shortage,
-};
+use crate::forecast::drain::{Expectation, Forecast, ForecastInput, Forecaster, NodeForecast, Shortage};
+use crate::health::drain_obstacles::DrainObstacles;
 use crate::forecast::importance::Importance;
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::PodClass;

@@ -1,6 +1,7 @@
 //! Tests for what stands in the way of one node's drain.
 
 use super::*;
+use crate::health::drain_obstacles::{DrainObstacles, ObstacleKind};
 
 fn obstacles_on(nodes: &[NodeRow], pods: &[PodRow], budgets: &[BudgetRow]) -> DrainObstacles {
     let cluster = cluster(nodes, pods, budgets);

@@ -35,6 +35,25 @@ mod selection;
 mod services;
 mod stop_times;
 mod surge;
+/// Returns whether the run can leave a cordoned node with data to an autoscaler. A reboot's cordon protects its node.
+fn may_leave_data_behind(kind: Kind) -> bool {
+    match kind {
+        Kind::Drain | Kind::Resolve => true,
+        Kind::Cordon
+        | Kind::Uncordon
+        | Kind::Reboot
+        | Kind::Roll
+        | Kind::PowerCycle
+        | Kind::PowerOff
+        | Kind::Replace
+        | Kind::Snapshot
+        | Kind::Defrag
+        | Kind::Unlock
+        | Kind::Move
+        | Kind::Query => false,
+    }
+}
+
 #[cfg(test)]
 mod tests;
 mod verification;
@@ -78,8 +97,7 @@ pub async fn run(ctx: &StepContext) -> StepResult {
     let endpoints_before = services::fetch_affected_endpoints(ctx.cluster(), &nodes).await;
     let options = &ctx.shared.plan.drain;
     let cleared = Box::pin(super::local_data::clear(ctx, &nodes)).await?;
-    // A reboot's cordon has protected its node already.
-    if matches!(ctx.shared.plan.kind, Kind::Drain | Kind::Resolve) {
+    if may_leave_data_behind(ctx.shared.plan.kind) {
         Box::pin(crate::step::node::autoscaler_guard::protect_volumes(ctx, &nodes)).await?;
     }
     let drain = nodes::Drain::new(ctx, nodes.clone(), options.clone()).with_cleared(&cleared);

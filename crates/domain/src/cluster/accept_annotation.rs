@@ -1,28 +1,45 @@
 //! What the annotation `pitstop.dev/accept` accepts, on a workload, on its pods or on its Namespace.
 
-use super::Source;
 use crate::base::ids::Text;
 use crate::base::text::sanitize;
 use crate::cluster::workload::apps::Application;
-use crate::forecast::last_pod::{Harm, HarmKind};
-use crate::health::gate::GateId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const ACCEPT: &str = "pitstop.dev/accept";
 
-/// The findings that the annotation can list.
-const LISTABLE: [GateId; 3] = [GateId::EmptyDir, GateId::HostData, GateId::LastReplica];
 /// The most characters of an invalid entry that a note quotes.
 const MAX_QUOTED: usize = 40;
+
+/// A finding that the annotation can list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Listed {
+    #[serde(rename = "emptydir")]
+    EmptyDir,
+    HostData,
+    LastReplica,
+}
+
+impl Listed {
+    pub(crate) const ALL: [Self; 3] = [Self::EmptyDir, Self::HostData, Self::LastReplica];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::EmptyDir => "emptydir",
+            Self::HostData => "host-data",
+            Self::LastReplica => "last-replica",
+        }
+    }
+}
 
 /// The annotations that were read for the applications of a forecast.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Annotations {
-    namespaces: BTreeMap<Text, BTreeSet<GateId>>,
+    namespaces: BTreeMap<Text, BTreeSet<Listed>>,
     #[serde(with = "pairs")]
-    workloads: BTreeMap<Application, BTreeSet<GateId>>,
+    workloads: BTreeMap<Application, BTreeSet<Listed>>,
     /// The applications that other namespaces cannot do without, or may not.
     essential: BTreeSet<Application>,
     /// One sentence for each annotation that accepts less than its author may expect.
@@ -61,7 +78,7 @@ impl Annotations {
 
     /// Returns whether an annotation lists `last-replica` for `app`.
     pub fn lists_outage_of(&self, app: &Application) -> bool {
-        self.on_workload(&GateId::LastReplica, app) || self.on_namespace(&GateId::LastReplica, app)
+        self.on_workload(Listed::LastReplica, app) || self.on_namespace(Listed::LastReplica, app)
     }
 
     /// Keeps every annotation from releasing the last pod of `app`. `why` completes a sentence about it.
@@ -70,40 +87,26 @@ impl Annotations {
         self.notes.insert(format!("{ACCEPT} does not accept an outage of {}, which {why}", app.path()));
     }
 
-    /// Returns the annotation that accepts `harm` as the finding `check`.
-    pub(super) fn source_for(&self, check: &GateId, harm: &Harm) -> Option<Source> {
-        let app = &harm.app;
-        let may_accept = match harm.kind {
-            HarmKind::Outage => false,
-            HarmKind::LackOfRoom => !self.essential.contains(app),
-            HarmKind::Volumes(_) => true,
-        };
-
-        if may_accept && self.on_workload(check, app) {
-            Some(Source::Workload(app.clone()))
-        } else if may_accept && !harm.has_data() && self.on_namespace(check, app) {
-            Some(Source::Namespace(app.namespace.clone()))
-        } else {
-            None
-        }
+    pub(crate) fn is_essential(&self, app: &Application) -> bool {
+        self.essential.contains(app)
     }
 
-    fn on_workload(&self, check: &GateId, app: &Application) -> bool {
-        self.workloads.get(app).is_some_and(|listed| listed.contains(check))
+    pub(crate) fn on_workload(&self, check: Listed, app: &Application) -> bool {
+        self.workloads.get(app).is_some_and(|listed| listed.contains(&check))
     }
 
-    fn on_namespace(&self, check: &GateId, app: &Application) -> bool {
-        self.namespaces.get(&app.namespace).is_some_and(|listed| listed.contains(check))
+    pub(crate) fn on_namespace(&self, check: Listed, app: &Application) -> bool {
+        self.namespaces.get(&app.namespace).is_some_and(|listed| listed.contains(&check))
     }
 
     /// Returns the listed findings. One invalid entry voids the whole list, because it may have been meant to
     /// limit the others.
-    fn parse(&mut self, value: &str, object: &str) -> BTreeSet<GateId> {
+    fn parse(&mut self, value: &str, object: &str) -> BTreeSet<Listed> {
         let mut listed = BTreeSet::new();
         for entry in value.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
-            let Some(check) = LISTABLE.into_iter().find(|check| *check == entry) else {
+            let Some(check) = Listed::ALL.into_iter().find(|check| check.name() == entry) else {
                 let entry: String = sanitize(entry).chars().take(MAX_QUOTED).collect();
-                let valid = GateId::join(&LISTABLE);
+                let valid = Listed::ALL.map(Listed::name).join(", ");
                 self.notes.insert(format!(
                     "{ACCEPT} on {object} accepts nothing, because {entry:?} is not one of {valid}"
                 ));
@@ -117,16 +120,16 @@ impl Annotations {
 
 /// JSON has only strings as keys, so the map is stored as a list.
 mod pairs {
-    use super::{Application, BTreeMap, BTreeSet, GateId};
+    use super::{Application, BTreeMap, BTreeSet, Listed};
     use serde::{Deserialize, Deserializer, Serializer};
 
-    type Map = BTreeMap<Application, BTreeSet<GateId>>;
+    type Map = BTreeMap<Application, BTreeSet<Listed>>;
 
     pub(super) fn serialize<S: Serializer>(map: &Map, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(map)
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Map, D::Error> {
-        Ok(Vec::<(Application, BTreeSet<GateId>)>::deserialize(deserializer)?.into_iter().collect())
+        Ok(Vec::<(Application, BTreeSet<Listed>)>::deserialize(deserializer)?.into_iter().collect())
     }
 }

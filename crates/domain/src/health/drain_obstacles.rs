@@ -1,14 +1,14 @@
 //! Lists what stands in the way of one node's drain, in a form that is small enough to keep for every node.
 
-use super::one_per_node::runs_once_per_node;
-use super::{Expectation, Forecast, ForecastInput, Forecaster, Replacement, WarningKind, has_daemonset};
-use crate::base::ids::{BudgetKey, NodeName, PodKey, Text};
+use crate::base::ids::{BudgetKey, NodeName, PodKey};
 use crate::base::text::pluralize;
-use crate::cluster::inspection::Scaling;
 use crate::cluster::pod::PodRow;
+use crate::forecast::drain::{
+    Expectation, Forecast, Forecaster, NodeForecast, Replacement, WarningKind, has_daemonset,
+};
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::{PodClass, classify};
-use crate::forecast::surge::{self, Surge};
+use crate::forecast::surge::Surge;
 use crate::forecast::topic::Topic;
 use crate::health::acceptance::Acceptances;
 use crate::health::drain_findings::AppFinding;
@@ -126,19 +126,16 @@ impl DrainObstacles {
         forecaster: &mut Forecaster<'_>,
         node: &NodeName,
         options: &DrainOptions,
-    ) -> (Self, Vec<super::NodeForecast>) {
+    ) -> (Self, Vec<NodeForecast>) {
         // A refused pod is never evicted, so a missing flag would hide the PDB that blocks it next.
         let with_flags = DrainOptions { force: true, ..options.clone() };
-        let input = forecaster.input;
-        forecaster.assumed_scaling = assume_scalable(input, node, &with_flags);
-        let forecast = forecaster.forecast(std::slice::from_ref(node), &with_flags);
-        forecaster.assumed_scaling.clear();
-        forecaster.space.start([]);
+        let input = forecaster.input();
+        let forecast = forecaster.forecast_alone(node, &with_flags);
 
         let mut obstacles = Self::default();
         let accepted = Acceptances::new(&BTreeMap::new(), options, &input.inspection.annotations);
         for mut node in forecast.clone() {
-            node.release_last_pods(&accepted);
+            node.release_accepted(&accepted);
             for pod in &node.pods {
                 let Some(row) = input.cluster.pods().rows().get(&pod.pod) else { continue };
                 obstacles.add_pod(forecaster, options, row, pod);
@@ -198,7 +195,7 @@ impl DrainObstacles {
         row: &'a PodRow,
         pod: &Forecast,
     ) {
-        let input = forecaster.input;
+        let input = forecaster.input();
         if pod.class == PodClass::Awaited {
             let why = format!("the drain waits {} for it to finish", options.describe_wait_timeout());
             return self.add(ObstacleKind::Wait, &pod.pod, &why);
@@ -216,7 +213,7 @@ impl DrainObstacles {
 
         let is_unplaced =
             matches!(pod.replacement, Replacement::Nowhere { tied_to: None, returns: true, .. });
-        if is_unplaced && runs_once_per_node(row, &forecaster.space) {
+        if is_unplaced && forecaster.runs_once_per_node(row) {
             self.moving.retain(|key| *key != pod.pod);
             self.add(ObstacleKind::OnePerNode, &pod.pod, "runs once per node, and the others have theirs");
         } else {
@@ -313,27 +310,4 @@ impl DrainObstacles {
         let why = pod.replacement.warning().unwrap_or_else(|| "nothing recreates it".to_owned());
         self.add(kind, &pod.pod, &why);
     }
-}
-
-/// A table does not read workloads. If surges are configured, this assumes that each workload on `node` may be
-/// scaled up from the pods that it has.
-fn assume_scalable<'a>(
-    input: &ForecastInput<'a>,
-    node: &NodeName,
-    options: &DrainOptions,
-) -> BTreeMap<&'a Text, Scaling> {
-    let mut assumed = BTreeMap::new();
-    if !options.surge {
-        return assumed;
-    }
-
-    let cluster = input.cluster;
-    for pod in surge::candidates(cluster, std::slice::from_ref(node), options, input.now) {
-        let Some(owner) = &pod.owner else { continue };
-        let replicas =
-            cluster.pods().of_workload(pod).filter(|other| other.owner == pod.owner && other.is_active());
-        let desired = i32::try_from(replicas.count()).unwrap_or(i32::MAX);
-        assumed.insert(&owner.uid, Scaling { desired, ..Scaling::default() });
-    }
-    assumed
 }
