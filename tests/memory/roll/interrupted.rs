@@ -14,7 +14,7 @@ use pitstop_testkit::User;
 use std::path::PathBuf;
 
 /// The index of the drain step in a node run's plan.
-const DRAIN_STEP: usize = 6;
+const DRAIN_STEP: usize = 7;
 
 fn node_step_started(index: usize) -> impl Fn(&RunChange) -> bool {
     move |change| {
@@ -94,7 +94,7 @@ async fn preconfirmed_roll_pauses_when_resumed_outside_window() {
 /// Interrupts a roll during the final check of its first node, and waits until that node has settled.
 async fn interrupt_near_end_of_first_node(env: &TestEnv) -> Record {
     let mut roll = WatchedRoll::start(env, &WORKERS, no_canary_options(), flag_confirmation()).await;
-    roll.wait_until(node_step_started(14)).await;
+    roll.wait_until(node_step_started(15)).await;
     let record = interrupt(env, roll).await;
     tokio::time::sleep(Duration::from_mins(2)).await;
     // On a paused clock, the remaining steps would take no time at all.
@@ -277,7 +277,7 @@ async fn stops_when_canary_ends_with_warning() {
 
     let options = RollOptions { max_unavailable: "3".parse().expect("three"), ..RollOptions::default() };
     let mut roll = WatchedRoll::start(&env, &WORKERS, options, flag_confirmation()).await;
-    roll.wait_until(node_step_started(14)).await;
+    roll.wait_until(node_step_started(15)).await;
     env.sim.machine("worker-3").expect("a machine").power_off();
 
     let held = roll.wait_until(is_held).await;

@@ -167,7 +167,8 @@ fn find_obstacle(model: &Model, run: &RunView) -> Option<String> {
 fn moves_leader(model: &Model, run: &RunView, index: usize) -> bool {
     let node = run.steps.get(index).and_then(|view| view.step.node.as_ref());
     model.setup.confirms_actions
-        && run.unprompted_after(index).next() == Some(StepKind::MoveLeader)
+        && run.unprompted_after(index).find(|kind| *kind != StepKind::WaitForPods)
+            == Some(StepKind::MoveLeader)
         && node.is_some_and(|node| etcd_facts::is_leader(model, node))
 }
 
