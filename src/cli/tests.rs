@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::domain::DrainOptions;
+use crate::domain::forecast::pod_wait::PodWait;
 use clap::CommandFactory;
 use clap::error::ErrorKind;
 use std::ffi::OsString;
@@ -57,6 +58,7 @@ fn parses_kubectl_drain_flags() {
             timeout: Duration::from_secs(90),
             pod_selector: "app=web".into(),
             skip_wait_for_delete: Duration::from_secs(5),
+            wait: Some(PodWait { selectors: Vec::new(), timeout: Duration::from_secs(90) }),
             ..DrainOptions::default()
         }
     );

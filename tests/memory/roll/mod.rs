@@ -251,7 +251,7 @@ async fn abort_reverts_current_node_and_all_markers() {
     let mut roll = WatchedRoll::start(&env, &WORKERS, no_canary_options(), flag_confirmation()).await;
     roll.wait_until(|change| {
         matches!(change, RunChange::Child { child, .. } if matches!(child.change,
-        RunChange::StepStarted { step: 6, .. }))
+        RunChange::StepStarted { step: 7, .. }))
     })
     .await;
     roll.send(RunCommand::Abort).await;

@@ -102,8 +102,8 @@ fn warns_about_lost_data_and_bare_pods() {
     let options = DrainOptions { delete_emptydir_data: true, force: true, ..DrainOptions::default() };
     let bare = PodRow { owner: None, ..pod("b", "web") };
     let result = forecast_for(&[pinned, bare], &[], &options);
-    assert_eq!(result[0].warnings.len(), 3, "{:?}", result[0].warnings);
-    assert_eq!(result[1].warnings, [WarningKind::NotRecreated.with("will not be recreated")]);
+    assert_eq!(result[0].warnings, [WarningKind::NotRecreated.with("will not be recreated")]);
+    assert_eq!(result[1].warnings.len(), 3, "the pinned pod is last: {:?}", result[1].warnings);
 
     let twins = forecast_for(&[pod("a", "web"), pod("b", "web")], &[], &options);
     let warning =

@@ -54,7 +54,7 @@ fn power_cycle_of_control_plane_takes_lock() {
 fn reboot_plan_has_all_steps_in_order() {
     let plan = plan(&request(Kind::Reboot, &["cp-1"]), &plan_input());
     let kinds: Vec<StepKind> = plan.steps.iter().map(|step| step.kind).collect();
-    assert_eq!(kinds.len(), 17);
+    assert_eq!(kinds.len(), 18);
     assert!(kinds.is_sorted(), "{kinds:?}");
     assert!(plan.steps.iter().all(|step| step.not_applicable.is_none()));
     let preflight = &plan.steps[0];
@@ -115,8 +115,10 @@ fn drains_nodes_sequentially() {
             (StepKind::Predict, "cp-1"),
             (StepKind::Cordon, "worker-1"),
             (StepKind::Cordon, "cp-1"),
+            (StepKind::WaitForPods, "worker-1"),
             (StepKind::Drain, "worker-1"),
             (StepKind::WorkloadRecovery, "worker-1"),
+            (StepKind::WaitForPods, "cp-1"),
             (StepKind::Drain, "cp-1"),
             (StepKind::WorkloadRecovery, "cp-1"),
             (StepKind::Unlock, "cp-1"),
@@ -169,7 +171,7 @@ fn drain_command_includes_requested_flags() {
     };
     let plan = plan(&req, &plan_input());
     assert_eq!(
-        plan.steps[2].command,
+        plan.steps[3].command,
         "kubectl drain worker-1 --ignore-daemonsets --force --grace-period=5 --timeout=60s --pod-selector='app=web'"
     );
 }
