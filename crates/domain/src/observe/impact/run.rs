@@ -224,7 +224,10 @@ impl RunImpactTracker {
             if known.started != pod.started || !pod.ready {
                 self.stopped.remove(&pod.key);
             }
-            pod.ready &= !self.stopped.contains(&pod.key);
+            if self.stopped.contains(&pod.key) {
+                pod.ready = false;
+                pod.ready_changed = known.ready_changed;
+            }
             // A terminating pod gets a final phase just before it disappears, but has not finished its work.
             if pod.deleting.is_some() {
                 pod.phase = known.phase;
