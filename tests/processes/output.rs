@@ -151,7 +151,7 @@ fn plan_leads_with_the_result_and_fits_the_terminal() {
 #[test]
 fn check_reports_an_interrupted_reboot_as_one_finding() {
     let served = serve("[timings]\nboot = '1h'\n");
-    let (code, output) = run_with(&served, "reboot cp-3 --yes", "step_started&\"step\":11");
+    let (code, output) = run_with(&served, "reboot cp-3 --yes", "step_started&\"step\":12");
     assert_eq!(code, None, "{output}");
     // The node is reported as down only after its grace period.
     let checks = std::iter::repeat_with(|| run(&served, "check")).take(30);
@@ -168,7 +168,7 @@ fn check_reports_an_interrupted_reboot_as_one_finding() {
 #[test]
 fn check_does_not_blame_a_run_for_a_node_that_it_has_not_touched() {
     let served = serve("[[node]]\nname = 'worker-3'\ncordoned = true\n");
-    assert_eq!(run_with(&served, "reboot worker-1 --yes", "step_started&\"step\":6").0, None);
+    assert_eq!(run_with(&served, "reboot worker-1 --yes", "step_started&\"step\":7").0, None);
     let (_, output) = run(&served, "check");
     assert!(
         output.contains("the reboot of worker-1 was interrupted") && output.contains("\nNode worker-3"),

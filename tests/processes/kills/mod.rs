@@ -13,7 +13,7 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::Stdio;
 
-const STEP_COUNT: usize = 17;
+const STEP_COUNT: usize = 18;
 
 /// A served cluster on which a run is killed repeatedly.
 struct TestEnv {
@@ -279,7 +279,7 @@ async fn resumes_after_kill_around_every_change() {
 /// immediately.
 #[tokio::test(flavor = "multi_thread")]
 async fn resumes_after_kill_during_wait() {
-    let kill_points: Vec<KillPoint> = [0, 2, 6, 8, 11, 12].map(KillPoint::StepProgress).to_vec();
+    let kill_points: Vec<KillPoint> = [0, 2, 7, 9, 12, 13].map(KillPoint::StepProgress).to_vec();
     let dir = tempfile::tempdir().expect("a directory");
     let slow = dir.path().join("slow.toml");
     std::fs::write(&slow, SLOW_BOOT_SCENARIO).expect("a scenario");
@@ -299,7 +299,7 @@ fn list_run(env: &TestEnv) -> Value {
 async fn killed_run_can_be_aborted_and_reported() {
     let env = TestEnv::start();
     let args = ["run", "reboot", "worker-1", "--yes", "-o", "json"];
-    let KillPoint::JournalText(text) = at_step_start(8) else { return };
+    let KillPoint::JournalText(text) = at_step_start(9) else { return };
     assert!(env.run(&args, Some(&text)), "it was killed");
     let listed = list_run(&env);
     let leftovers = listed["leftovers"].as_array().expect("what it left");
