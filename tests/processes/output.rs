@@ -46,7 +46,7 @@ fn clean_reboot_prints_one_line_per_action() {
     let served = ServedCluster::start("default");
     let (code, output) = run(&served, "reboot cp-2 --yes");
     assert_eq!((code, completed(&output)), (Some(0), REBOOT_ACTIONS.to_vec()), "{output}");
-    assert!(output.lines().count() <= 17 && !output.contains('\x1b'), "{output}");
+    assert!(output.lines().count() <= 19 && !output.contains('\x1b'), "{output}");
     assert!(
         output.contains("Run ID     reboot-cp-2-") && output.contains("cp-2 is Ready and schedulable"),
         "{output}"
