@@ -20,11 +20,11 @@ use crate::base::text::pluralize;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::forecast::drain::{Expectation, Forecast, ForecastInput, Forecaster, NodeForecast, Shortage};
-use crate::health::drain_obstacles::DrainObstacles;
 use crate::forecast::importance::Importance;
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::PodClass;
 pub use crate::forecast::topic::Topic;
+use crate::health::drain_obstacles::DrainObstacles;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Of the nodes of a roll, this many are searched for a shortage.
