@@ -33,7 +33,7 @@ pub(super) fn await_other_replicas(facts: &Facts<'_>, target: &Target<'_>) -> Op
         return None;
     }
 
-    // If those replicas stay for good, so does this one.
+    // If those replicas never leave, neither does this one.
     let app = protected_app(target.row)?;
     let stop = facts.last_pods.stop_of(&app).cloned();
     Some(stop.unwrap_or_else(|| Rule::Pacing.wait(format!("waiting for a Ready replacement in {app}"))))
