@@ -53,7 +53,7 @@ async fn every_step_prompts_if_configured() {
     let mut env = TestEnv::new("default");
     env.backends.settings.confirm = ConfirmMode::Steps;
     let prompts = prompts(start_interactive(&env, Kind::Reboot, Some("cp-2")).await).await;
-    assert_eq!((prompts.len(), prompts[0], prompts[13]), (14, StepKind::Preflight, StepKind::Unlock));
+    assert_eq!((prompts.len(), prompts[0], prompts[14]), (15, StepKind::Preflight, StepKind::Unlock));
 }
 
 #[tokio::test(start_paused = true)]

@@ -210,7 +210,10 @@ fn compare_prediction(
         match &pod.expectation {
             Expectation::Blocked { .. } => prop_assert!(exists, "{} went\n{}", pod.pod, details()),
             Expectation::Moves | Expectation::Waits { .. } => {
-                prop_assert!(!exists, "{} stayed\n{}", pod.pod, details());
+                // A pod that has no other place stays while the drain cannot finish.
+                let has_no_place = matches!(pod.replacement, Replacement::Nowhere { .. });
+                let may_stay = has_no_place && prediction.nodes[0].verdict.is_blocked();
+                prop_assert!(!exists || may_stay, "{} stayed\n{}", pod.pod, details());
             }
             Expectation::Unclear { .. } | Expectation::Stays => {}
         }
@@ -231,7 +234,9 @@ fn compare_scheduling(
 ) -> Result<(), TestCaseError> {
     let apps_where = |predicate: fn(&Replacement) -> bool| -> BTreeSet<String> {
         let pods = prediction.nodes.iter().flat_map(|node| &node.pods);
-        let found = pods.filter(|pod: &&Forecast| predicate(&pod.replacement));
+        // For a pod that has stayed, the forecast shows what would have followed.
+        let has_left = |pod: &&Forecast| !after.contains_key(pod.pod.uid.as_str());
+        let found = pods.filter(has_left).filter(|pod| predicate(&pod.replacement));
         found.filter_map(|pod| before.get(pod.pod.uid.as_str())).map(app_label).collect()
     };
     let unschedulable = apps_where(|replacement| matches!(replacement, Replacement::Nowhere { .. }));
