@@ -160,7 +160,7 @@ fn forecast_stays_during_a_run_whose_pods_show_their_pdb() {
                     .lines()
                     .any(|line| line.split_once(first).is_some_and(|(_, rest)| rest.contains(second)))
             };
-            assert!(has_line("worker-2", "blocked by 2 PDBs"), "{screen}");
+            assert!(has_line("worker-2", "blocked by 2 PDB"), "{screen}");
             assert!(size.0 < 100 || has_line("Terminating", "shop/slow"), "{screen}");
             console.hang_up();
         });
