@@ -1,9 +1,11 @@
 //! The dialog has a checkbox for each decision, and starts no run without them.
 
-use super::assert_snapshot;
+use super::{assert_snapshot, repeatable_cluster};
 use crossterm::event::{KeyCode, KeyModifiers};
+use futures::FutureExt as _;
 use pitstop::domain::RunState;
-use pitstop_testkit::console::{ConsoleDriver, with_console_sized};
+use pitstop_testkit::console::{ConsoleDriver, block_on_paused, run_console_sized, with_console_sized};
+use std::sync::Arc;
 use std::time::Duration;
 
 async fn open_drain(driver: &mut ConsoleDriver) -> String {
@@ -21,13 +23,19 @@ fn row_of(screen: &str, text: &str) -> Option<usize> {
 fn first_screen_and_dialog_match_their_snapshots() {
     let mut screens = String::new();
     for size in [(80, 24), (160, 45)] {
-        with_console_sized(size, "ordinary", async |driver, _| {
+        let script = async |driver: &mut ConsoleDriver| {
             driver.wait_for("can lose 0").await;
             driver.type_text("G").await;
             tokio::time::sleep(Duration::from_secs(5)).await;
             screens += &driver.wait_for("worker-2").await;
             screens += &open_drain(driver).await;
             driver.hang_up();
+        };
+        block_on_paused(async {
+            let env = repeatable_cluster();
+            let backends = env.backends.clone();
+            let connect = Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed());
+            Box::pin(run_console_sized(size, connect, env.dir.path(), script)).await;
         });
     }
     assert_snapshot("ordinary_console", &screens);
