@@ -32,7 +32,7 @@ fn first_screen_and_dialog_match_their_snapshots() {
             driver.hang_up();
         };
         block_on_paused(async {
-            let env = repeatable_cluster();
+            let env = repeatable_cluster("ordinary");
             let backends = env.backends.clone();
             let connect = Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed());
             Box::pin(run_console_sized(size, connect, env.dir.path(), script)).await;

@@ -44,12 +44,12 @@ fn split_command(output: &str) -> (&str, String) {
     (before, command.split_whitespace().collect::<Vec<_>>().join(" "))
 }
 
-/// Starts the scenario with a fixed clock and fixed pod names, on which the placement depends.
-fn repeatable_cluster() -> TestEnv {
+/// Starts a scenario with a fixed clock and fixed pod names, on which the placement depends.
+fn repeatable_cluster(scenario: &str) -> TestEnv {
     let start = jiff::Timestamp::from_second(1_800_000_000).unwrap();
     pitstop::backend::entropy::seed_thread(1, pitstop::domain::Stamp(start.as_millisecond()));
     pitstop::sim::entropy::seed_thread(1, start);
-    TestEnv::new("ordinary")
+    TestEnv::new(scenario)
 }
 
 fn assert_snapshot(name: &str, text: &str) {
@@ -61,7 +61,7 @@ fn assert_snapshot(name: &str, text: &str) {
 
 #[tokio::test(start_paused = true)]
 async fn each_plan_fits_a_screen() {
-    let env = repeatable_cluster();
+    let env = repeatable_cluster("ordinary");
     let mut plans = String::new();
     for (line, limit) in
         [("drain worker-1", 22), ("drain worker-2", 22), ("reboot worker-2", 22), ("roll --all", 35)]

@@ -8,7 +8,7 @@ const FAST: &str = "--no-canary --node-interval=1s";
 
 /// The history would lack the confirmations of commands.
 fn cluster(scenario: &str) -> TestEnv {
-    let mut env = TestEnv::new(scenario);
+    let mut env = super::repeatable_cluster(scenario);
     env.auditor = None;
     env
 }
