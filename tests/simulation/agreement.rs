@@ -7,7 +7,7 @@ use pitstop::backend::clock::now;
 use pitstop::commands::plan::{PreviewOptions, plan};
 use pitstop::commands::run::run;
 use pitstop::domain::forecast::drain::{ForecastInput, forecast};
-use pitstop::domain::health::drain_findings::findings;
+use pitstop::domain::health::drain_findings::{app_findings, findings};
 use pitstop::domain::remedy::Targets;
 use pitstop::domain::{ClusterState, Exit, Kind, Request, RunEvent, Severity};
 use pitstop::engine::resolve::diagnose_budget;
@@ -134,7 +134,8 @@ async fn findings_of_dialog(env: &TestEnv, request: &Request, state: &ClusterSta
     input.inspection.evictions.defer(&prepared.evictions.deferred());
     prepared.pod_findings.add_to(&mut input.inspection, state.pods().rows());
     let live = forecast(&input, &request.nodes, &request.drain);
-    for (name, _) in findings(&live) {
+    let of_apps = app_findings(&live).into_iter().map(|finding| finding.id);
+    for name in findings(&live).into_iter().map(|(name, _)| name).chain(of_apps) {
         if name.weight() == Severity::StopsUnlessAccepted && !request.accept.contains_key(name.as_str()) {
             names.insert(name.to_string());
         }
