@@ -105,3 +105,11 @@ async fn surge_is_advised_for_a_block_and_nothing_else_leads_around_a_pdb() {
         "{before}"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn roll_that_lacks_only_the_consent_to_erase_is_refused_before_it_starts() {
+    let env = with_workload(2, "replicas = 2\nspread = true\nempty_dirs = { db = '/var/lib/db' }");
+    let (exit, output) = execute(&env, &format!("roll worker-1 worker-2 {FAST} --yes")).await;
+    assert!(exit == Exit::Findings && !output.contains("Run ID"), "{output}");
+    assert_eq!(count_writes(&env, "/nodes/"), 0);
+}

@@ -15,6 +15,7 @@ use crate::step::node::load_balancer::delayed_nodes;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::and_more;
+use pitstop_domain::health::drain_findings::app_findings;
 use pitstop_domain::health::owners::OwnerSurvey;
 use pitstop_domain::{
     Expectation, Forecast, GateId, NodeName, Outcome, Plan, Progress, Roll, RollAction, RollGroup,
@@ -83,7 +84,8 @@ pub(crate) async fn estimate_plan(
             .ok();
     }
     let (estimate, owners) = Box::pin(estimate_from(backends, plan, &roll, forecast.as_ref())).await;
-    Ok((estimate, owners, forecast.as_ref().is_some_and(DrainForecast::has_findings)))
+    let has_findings = forecast.is_some_and(|it| it.has_findings() || !app_findings(&it.nodes).is_empty());
+    Ok((estimate, owners, has_findings))
 }
 
 /// Also returns the owners for which the estimate counts a wait.
