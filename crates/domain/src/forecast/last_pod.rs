@@ -173,7 +173,7 @@ pub struct LastPodForecast {
 }
 
 /// What an eviction would do to an application, which its user must accept.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Harm {
     pub app: Application,
     /// Completes a sentence that starts with the application.

@@ -152,9 +152,13 @@ pub(super) fn victims_of_no_capacity<'a>(findings: &Findings<'a>) -> Vec<Pod<'a>
     let certain = findings.select(lacks_capacity);
     let is_reshuffled =
         findings.input.is_sequential && findings.drains.len() > 1 && findings.shortage.is_some();
-    let Some(highest) = certain.iter().map(|(_, row)| row.priority).max().filter(|_| is_reshuffled) else {
+    if !is_reshuffled {
         return certain;
-    };
+    }
+
+    // Today's pods without a place may all be spare replicas.
+    let unplaced = findings.select(|pod| lacks_capacity(pod) || pod.may_lack_capacity());
+    let Some(highest) = unplaced.iter().map(|(_, row)| row.priority).max() else { return certain };
 
     let can_move = |pod: &Forecast| !matches!(pod.replacement, Replacement::Nowhere { tied_to: Some(_), .. });
     let mut pods = findings.select(|pod| pod.class == PodClass::Evict && can_move(pod));
@@ -171,7 +175,7 @@ fn no_capacity(findings: &Findings<'_>, accepted: &Acceptances<'_>) -> Entry {
     let harms: Vec<&Harm> = victims.iter().filter_map(|(pod, _)| harm_of_no_capacity(pod)).collect();
     let mut entry = Entry::new(Topic::NoCapacity, Vec::new());
 
-    if let Some(model) = harms.first() {
+    if !victims.is_empty() {
         let names = findings.name(&victims, LONG);
         let is_certain = victims.iter().all(|(pod, _)| pod.avoided_outage().is_some());
         let verb = if is_certain { "would" } else { "may" };
@@ -180,7 +184,7 @@ fn no_capacity(findings: &Findings<'_>, accepted: &Acceptances<'_>) -> Entry {
 
         for (pod, row) in &victims {
             let Some(app) = protected_app(row) else { continue };
-            let harm = Harm { app, ..harm_of_no_capacity(pod).unwrap_or(model).clone() };
+            let harm = Harm { app, kind: HarmKind::LackOfRoom, ..Harm::default() };
             let finding = AppFinding { id: GateId::LastReplica.for_app(&harm.app), harm: &harm };
             let consent = consent_to(&finding);
             if accepted.of(&finding).is_none() {
