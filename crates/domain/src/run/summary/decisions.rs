@@ -2,8 +2,10 @@
 
 use super::names::{LONG, SHORT, shorten, until_back};
 use super::{Consent, Entry, Findings, Pod, Topic};
+use crate::base::ids::NodeName;
 use crate::base::text::{abbreviate, join, pluralize};
 use crate::cluster::inspection::Hazard;
+use crate::cluster::workload::apps::Application;
 use crate::forecast::drain::{Forecast, Replacement, WarningKind, has_daemonset};
 use crate::forecast::last_pod::{Harm, HarmKind, Ruling, protected_app};
 use crate::forecast::options::DrainOptions;
@@ -25,8 +27,8 @@ pub(super) fn entries(findings: &Findings<'_>) -> Vec<Entry> {
         let of_check = all.iter().filter(|finding| finding.id.general() == check);
         let (open, settled): (Vec<_>, Vec<_>) = of_check.partition(|finding| accepted.of(finding).is_none());
         let consents = open.iter().map(|finding| consent_to(finding)).collect();
-        entries.push(volumes(topic, &open).requiring(consents));
-        entries.push(volumes(topic, &settled));
+        entries.push(volumes(findings, topic, &open).requiring(consents));
+        entries.push(volumes(findings, topic, &settled));
     }
 
     let is_other = |finding: &&AppFinding<'_>| {
@@ -50,7 +52,7 @@ fn consent_to(finding: &AppFinding<'_>) -> Consent {
 }
 
 /// Names each application that has data, with its paths. The others are counted.
-fn volumes(topic: Topic, losses: &[&AppFinding<'_>]) -> Entry {
+fn volumes(findings: &Findings<'_>, topic: Topic, losses: &[&AppFinding<'_>]) -> Entry {
     let (with_data, others): (Vec<&AppFinding<'_>>, Vec<_>) =
         losses.iter().partition(|it| it.harm.has_data());
     let describe = |harm: &Harm| {
@@ -60,7 +62,10 @@ fn volumes(topic: Topic, losses: &[&AppFinding<'_>]) -> Entry {
 
     let mut lines = Vec::new();
     if !with_data.is_empty() {
-        let names = join(with_data.iter().map(|finding| describe(finding.harm)), ", ");
+        let names = join(
+            with_data.iter().map(|it| describe(it.harm) + &describe_share(findings, &it.harm.app)),
+            ", ",
+        );
         let fate = if topic == Topic::DataLost { "erases" } else { "the pod moves without the host's" };
         lines.push(format!("{fate} {names}"));
     }
@@ -73,6 +78,19 @@ fn volumes(topic: Topic, losses: &[&AppFinding<'_>]) -> Entry {
     };
     lines.extend(owners.map(|owners| format!("{kind} files of unknown value in {owners}")));
     Entry::new(topic, lines).with_details(losses.iter().map(|finding| finding.harm.to_string()).collect())
+}
+
+/// Counts the replicas that leave, if others stay. Otherwise the loss would read like that of the only copy.
+fn describe_share(findings: &Findings<'_>, app: &Application) -> String {
+    let pods = findings.cluster().pods().in_namespace(&app.namespace);
+    let replicas = pods.filter(|pod| pod.is_active() && Application::owning(pod) == *app);
+    let is_drained = |node: &NodeName| findings.drains.iter().any(|drain| drain.node == *node);
+    let (leaving, staying): (Vec<_>, Vec<_>) =
+        replicas.partition(|pod| pod.node.as_ref().is_some_and(is_drained));
+    if staying.is_empty() {
+        return String::new();
+    }
+    format!(" ({} of {} pods)", leaving.len(), leaving.len() + staying.len())
 }
 
 /// Returns whether `pod` is refused only for the lack of `--force` or `--ignore-daemonsets`.
