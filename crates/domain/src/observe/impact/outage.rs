@@ -62,6 +62,32 @@ pub struct AppOutage {
     /// The pod that shows the reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod: Option<PodKey>,
+    /// The fewest Ready pods within a period that had some. Older releases did not record that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lowest_ready: Option<usize>,
+    /// The node whose maintenance began the period, if that of `node` has prolonged it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_node: Option<NodeName>,
+    #[serde(default, skip_serializing_if = "Majority::is_kept")]
+    pub majority: Majority,
+}
+
+/// Whether the maintenance has left a StatefulSet without a Ready majority, which no PDB of it allows.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Majority {
+    #[default]
+    Kept,
+    Lost,
+    /// It was lost earlier in the period.
+    Regained,
+}
+
+impl Majority {
+    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+    fn is_kept(&self) -> bool {
+        *self == Self::Kept
+    }
 }
 
 impl AppOutage {
@@ -83,16 +109,30 @@ impl AppOutage {
 
     /// Returns whether this is more than the ordinary effect of a drain.
     pub fn is_notable(&self) -> bool {
-        self.is_down() || self.is_overdue
+        self.is_down() || self.is_overdue || self.majority == Majority::Lost
     }
 
     pub fn state(&self) -> &'static str {
         if self.is_down() { "down" } else { "degraded" }
     }
 
+    /// Describes the Ready pods, such as `1/3 Ready (no majority)`.
+    pub fn describe_count(&self) -> String {
+        let remark = if self.majority == Majority::Lost { " (no majority)" } else { "" };
+        format!("{}/{} Ready{remark}", self.ready, self.desired)
+    }
+
+    fn describe_lowest(&self) -> String {
+        let remark = if self.majority == Majority::Kept { "" } else { " and no majority" };
+        prefixed(
+            ", with only ",
+            self.lowest_ready.map(|ready| format!("{ready}/{} Ready{remark}", self.desired)),
+        )
+    }
+
     /// Describes a current outage, such as `0/1 Ready for 3m: CrashLoopBackOff`.
     pub fn status(&self) -> String {
-        let counts = format!("{}/{} Ready", self.ready, self.desired);
+        let counts = self.describe_count();
         if !self.is_notable() && self.prospect == Prospect::Starting {
             return format!("{counts}, recovering");
         }
@@ -106,12 +146,16 @@ impl AppOutage {
             if self.is_suspected && self.is_over { ("may have been", "up to ") } else { ("was", "") };
         let mut text = format!("{} {was} {state} for {bound}{}", self.app, whole_seconds(self.duration()));
         if let Some(node) = &self.node {
-            text += &format!(" (maintenance of {node})");
+            let first = self.first_node.as_ref().map(|first| format!("{first} to ")).unwrap_or_default();
+            text += &format!(" (maintenance of {first}{node})");
         } else if self.is_suspected {
             text += " (cause unknown: its start was not observed)";
         }
         if self.is_over {
-            return text;
+            return text + &self.describe_lowest();
+        }
+        if self.lowest_ready.is_some_and(|lowest| lowest < self.ready) {
+            text += &self.describe_lowest();
         }
 
         text += &format!(", and was still {state} when last observed");
@@ -208,8 +252,9 @@ impl AppRecord {
     /// Returns the periods that a summary has to mention, worst first.
     pub fn notable(&self) -> Vec<&AppOutage> {
         let was_brief = |it: &AppOutage| it.is_over && !it.is_down() && it.duration() < POD_MOVE;
+        let matters = |it: &&AppOutage| it.majority != Majority::Kept || (it.is_notable() && !was_brief(it));
         let suspected = self.unrelated.iter().filter(|outage| outage.is_suspected);
-        worst_first(self.caused().chain(suspected).filter(|outage| outage.is_notable() && !was_brief(outage)))
+        worst_first(self.caused().chain(suspected).filter(matters))
     }
 
     /// Returns one statement per notable period, worst first. Many short ones of an application become one.
@@ -276,8 +321,7 @@ impl AppRecord {
             };
             let open = &mut list[index];
             if let Some(new) = state.take_if(|new| continues(open, new)) {
-                *open =
-                    AppOutage { from: open.from, node: open.node.take(), is_overdue: open.is_overdue, ..new };
+                *open = prolonged(open, new);
                 return;
             }
 
@@ -308,11 +352,26 @@ impl AppRecord {
     }
 }
 
-/// An application that is down stays in one period, even if its unready pod is evicted again.
+/// An unbroken shortage is one period, even if other pods are missing by now, because of another node.
 fn continues(open: &AppOutage, new: &AppOutage) -> bool {
-    let has_same_cause =
-        if new.is_down() { open.node.is_some() == new.node.is_some() } else { open.node == new.node };
-    open.is_down() == new.is_down() && has_same_cause
+    open.is_down() == new.is_down() && open.node.is_some() == new.node.is_some()
+}
+
+/// Returns the period `open` with the state `new`.
+fn prolonged(open: &AppOutage, new: AppOutage) -> AppOutage {
+    // An application goes down once, but each node can keep it short of pods.
+    let node = if open.is_down() { open.node.clone() } else { new.node.clone() };
+    let first_node = open.first_node.clone().or(open.node.clone());
+    let has_regained = new.majority == Majority::Kept && open.majority != Majority::Kept;
+    AppOutage {
+        from: open.from,
+        first_node: first_node.filter(|first| Some(first) != node.as_ref()),
+        node,
+        is_overdue: open.is_overdue,
+        lowest_ready: open.lowest_ready.into_iter().chain(new.lowest_ready).min(),
+        majority: if has_regained { Majority::Regained } else { new.majority },
+        ..new
+    }
 }
 
 fn worst_first<'a>(outages: impl Iterator<Item = &'a AppOutage>) -> Vec<&'a AppOutage> {
@@ -334,8 +393,10 @@ fn condense(outages: &[&AppOutage]) -> Vec<String> {
                 if all[0].from == outage.from {
                     let total = whole_seconds(all.iter().map(|it| it.duration()).sum());
                     let periods = pluralize(all.len(), "period");
+                    let worst = all.iter().min_by_key(|it| (it.majority == Majority::Kept, it.lowest_ready));
+                    let lowest = worst.map(|it| it.describe_lowest()).unwrap_or_default();
                     statements.push(format!(
-                        "{} was {} for {total} in {periods}",
+                        "{} was {} for {total} in {periods}{lowest}",
                         outage.app,
                         outage.state()
                     ));

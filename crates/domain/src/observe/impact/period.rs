@@ -3,7 +3,7 @@
 use super::replica::{Blame, LostReplica};
 use super::sample::Sample;
 use super::shortfall::Shortfall;
-use super::{AppOutage, Loss, Prospect, reason};
+use super::{AppOutage, Loss, Majority, Prospect, reason};
 use crate::base::text::prefixed;
 use crate::base::time::Stamp;
 use crate::cluster::pod::PodRow;
@@ -32,7 +32,26 @@ impl Moment<'_> {
         // Of several pods that a drain evicts together, the last may not be confirmed yet.
         let unconfirmed: Vec<&LostReplica> =
             self.shortfall.lost.iter().filter(|it| !it.is_wanted && it.node().is_some()).collect();
-        Some(AppOutage { displaced: displaced.len(), ..self.lacking(&displaced, &unconfirmed)? })
+        let outage = AppOutage { displaced: displaced.len(), ..self.lacking(&displaced, &unconfirmed)? };
+        Some(AppOutage { majority: self.judge_majority(&outage), ..outage })
+    }
+
+    fn judge_majority(&self, outage: &AppOutage) -> Majority {
+        let is_majority = |pods: usize| pods * 2 > outage.desired;
+        let has_members = outage.app.kind == "StatefulSet" && outage.desired >= 3 && !outage.is_down();
+        let is_lost = !is_majority(outage.ready) && is_majority(outage.ready + outage.displaced);
+        if !has_members || !is_lost {
+            return Majority::Kept;
+        }
+        let Some(cluster) = self.sample.maintenance.cluster() else { return Majority::Kept };
+
+        // The status of a PDB lags behind its pods.
+        let mut budgets = self.pods.iter().flat_map(|pod| cluster.budgets_covering(pod));
+        let is_allowed = budgets.any(|budget| {
+            let ready = cluster.pods_covered_by(budget).filter(|pod| pod.ready && pod.is_active()).count();
+            budget.has_valid_status() && usize::try_from(budget.desired).is_ok_and(|desired| ready >= desired)
+        });
+        if is_allowed { Majority::Kept } else { Majority::Lost }
     }
 
     fn lacking(&self, replicas: &[&LostReplica], unconfirmed: &[&LostReplica]) -> Option<AppOutage> {
@@ -76,7 +95,8 @@ impl Moment<'_> {
 
     fn since(&self, from: Stamp) -> AppOutage {
         let period = AppOutage::new(self.shortfall.app.clone(), from);
-        AppOutage { until: self.sample.now, ready: self.ready, ..period }
+        let lowest_ready = (self.ready > 0).then_some(self.ready);
+        AppOutage { until: self.sample.now, ready: self.ready, lowest_ready, ..period }
     }
 
     fn terminating(&self, replica: &LostReplica) -> Option<&PodRow> {

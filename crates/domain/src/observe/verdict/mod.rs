@@ -16,6 +16,7 @@ use crate::cluster::state::ClusterState;
 use crate::cluster::workload::apps::{Application, unready_since};
 use crate::cluster::workload::outlook::has_failed;
 use crate::health::closing::{Fault, FaultKind, Link};
+use crate::observe::impact::Majority;
 use serde::Serialize;
 
 enum_table! {
@@ -233,6 +234,7 @@ impl Judge<'_> {
 
         match Extent::of(outage) {
             Extent::AllReplicas => Some(UpdateVerdict::Failing),
+            Extent::SomeReplicas if outage.majority == Majority::Lost => Some(UpdateVerdict::Failing),
             // A pod may exit until its sidecar or its database is up.
             Extent::SomeReplicas if !has_lasted && pod.is_some_and(has_restarted_briefly) => None,
             _ if outage.is_overdue && self.is_broken(outage, pod) => Some(UpdateVerdict::Failing),
