@@ -67,6 +67,11 @@ pub trait Maintenance {
     /// Returns whether the work on `node` explains that a pod there was lost at that time.
     fn explains(&self, node: &NodeName, loss: Loss, at: Stamp) -> bool;
 
+    /// Returns whether `pod` came to its node after the work there, which therefore has not stopped it.
+    fn precedes(&self, _pod: &PodRow) -> bool {
+        false
+    }
+
     /// For a pod that is not Ready when it is first seen, returns the node that it must have come from.
     fn origin_of(&self, _pod: &PodRow) -> Option<NodeName> {
         None

@@ -54,6 +54,10 @@ impl Sample<'_> {
             return (priority > pod.priority && self.now.since(replica.seen) < BLIP).then_some(node);
         }
 
+        if self.maintenance.precedes(pod) {
+            return None;
+        }
+
         // The cluster's clocks may differ from ours.
         let times = [replica.since, replica.seen];
         pod.node

@@ -126,6 +126,23 @@ impl Maintenance for UpdateWork<'_> {
         }
     }
 
+    fn precedes(&self, pod: &PodRow) -> bool {
+        let Some(row) = self.cluster.node_of(pod).filter(|row| row.is_ready() && !row.cordoned) else {
+            return false;
+        };
+        let Some(track) = self.update.track(&row.name).filter(|track| !track.is_unschedulable) else {
+            return false;
+        };
+
+        // A new node inherits the phases of the one that it replaces, but has not been through them.
+        let is_new = track.replaces.is_some() || track.is_extra;
+        let returned = if is_new { row.created } else { self.returned_at(&row.name) };
+        let waited = Duration::from_secs(pod.unscheduled_secs.unwrap_or(0).into());
+        // A pod's times are rounded down.
+        let scheduled = pod.created.map(|at| at.plus(waited + Duration::from_secs(1)));
+        returned.is_some() && scheduled > returned
+    }
+
     fn origin_of(&self, pod: &PodRow) -> Option<NodeName> {
         let created = pod.created.filter(|_| !pod.is_daemon())?;
         let was_draining =
