@@ -87,7 +87,8 @@ fn delay_suffix(update: &WatchedUpdate) -> String {
 pub(crate) fn idle_for(update: &WatchedUpdate, now: Stamp) -> Option<Duration> {
     let totals = update.fleet.totals();
     let is_between_nodes = totals.pending() > 0 && update.fleet.unfinished().next().is_none();
-    let idle = update.coverage.gaps.observed_time(totals.changed?, now);
+    let changed = totals.changed?;
+    let idle = update.coverage.gaps.observed_time(changed.max(update.began().unwrap_or(changed)), now);
     (update.is_rolling() && is_between_nodes && update.is_recognized() && idle >= POD_MOVE * 2)
         .then_some(idle)
 }
