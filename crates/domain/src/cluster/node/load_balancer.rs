@@ -2,6 +2,7 @@
 
 use super::NodeRow;
 use crate::base::ids::NodeName;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The label that makes load balancer controllers deregister a node. A cordon does not.
@@ -10,7 +11,7 @@ pub const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-b
 pub const EXCLUDED_BY_PITSTOP: &str = "pitstop";
 
 /// A Service of type `LoadBalancer`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BalancedService {
     /// `namespace/name`.
     pub name: String,
@@ -21,6 +22,15 @@ pub struct BalancedService {
 }
 
 impl BalancedService {
+    /// Returns whether the load balancer could send traffic to the node, unless that is excluded.
+    pub fn can_use(&self, row: &NodeRow) -> bool {
+        row.is_ready() && self.local_nodes.as_ref().is_none_or(|local| local.contains(&row.name))
+    }
+
+    pub fn has_backend(&self, row: &NodeRow) -> bool {
+        self.can_use(row) && !row.labels.contains_key(EXCLUDE_LABEL)
+    }
+
     pub fn selects(&self, pod: &crate::cluster::pod::PodRow) -> bool {
         let is_in_namespace =
             self.name.split_once('/').is_some_and(|(namespace, _)| pod.key.namespace == namespace);
@@ -50,16 +60,10 @@ pub fn exclusion<'a>(
         return Exclusion::AlreadyLabeled;
     }
 
-    let is_backend = |row: &NodeRow, service: &BalancedService| {
-        row.is_ready()
-            && !row.labels.contains_key(EXCLUDE_LABEL)
-            && service.local_nodes.as_ref().is_none_or(|local| local.contains(&row.name))
-    };
-
     let others = || nodes.iter().filter(|row| row.name != node.name && !unavailable.contains(&row.name));
     let dependent = services
         .iter()
-        .find(|service| is_backend(node, service) && !others().any(|row| is_backend(row, service)));
+        .find(|service| service.has_backend(node) && !others().any(|row| service.has_backend(row)));
     dependent.map_or(Exclusion::Needed, |service| Exclusion::LastNodeOf(&service.name))
 }
 

@@ -6,6 +6,7 @@ use crate::base::ids::Text;
 use crate::base::time::Stamp;
 use crate::cluster::actor::DaemonRow;
 use crate::cluster::node::NodeRow;
+use crate::cluster::node::load_balancer::BalancedService;
 use crate::cluster::owner_status::OwnerStatus;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::{ClusterState, Pods};
@@ -40,6 +41,9 @@ pub struct Survey {
     pub request: SurveyRequest,
     pub daemon_sets: Option<Vec<DaemonRow>>,
     pub services: Option<Vec<ServiceEndpoints>>,
+    /// Only the opening survey reads them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load_balancers: Option<Vec<BalancedService>>,
     pub faulty_owners: Vec<OwnerStatus>,
     pub has_all_owners: bool,
     /// Why a closing survey could not confirm that the watched nodes and pods are current.

@@ -4,6 +4,7 @@ use super::fault::{Fault, FaultKind, Link};
 use super::survey::{Survey, SurveyRequest};
 use crate::base::shared::Unstored;
 use crate::base::time::Stamp;
+use crate::cluster::node::load_balancer::BalancedService;
 use crate::cluster::state::ClusterState;
 use crate::cluster::workload::apps::Application;
 use crate::health::record::ServiceKey;
@@ -60,9 +61,11 @@ impl Surveys {
             if survey.services.is_some() {
                 taken.serving.get_or_insert_default().extend(survey.serving(cluster));
             }
+            let load_balancers = survey.load_balancers.clone().or(taken.before.load_balancers.take());
             if survey.daemon_sets.is_some() {
                 taken.before = survey;
             }
+            taken.before.load_balancers = load_balancers;
         } else if taken.closing_since.is_some_and(|since| since <= survey.request.at) {
             taken.after = Some(survey);
         }
@@ -113,6 +116,11 @@ impl Surveys {
             self.faults.push(Fault { next: Some(owner.command()), ..fault });
         }
         true
+    }
+
+    /// Returns the Services of type `LoadBalancer` that the opening survey has found.
+    pub fn load_balancers(&self) -> &[BalancedService] {
+        self.taken.before.load_balancers.as_deref().unwrap_or_default()
     }
 
     /// Returns the opening survey and the closing one.

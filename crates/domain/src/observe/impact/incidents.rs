@@ -2,6 +2,7 @@
 
 use crate::base::ids::{BudgetKey, NodeName, PodKey, Text};
 use crate::base::text::{abbreviate, pluralize, prefixed};
+use crate::base::time::Stamp;
 use crate::cluster::workload::apps::Application;
 use serde::{Deserialize, Serialize};
 
@@ -64,3 +65,32 @@ impl std::fmt::Display for ForcedDeletion {
         write!(f, " that PDB {} protected", abbreviate(&self.budgets, 3))
     }
 }
+
+/// A period in which the maintenance's labels left the load balancer of a Service without a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BalancerOutage {
+    /// `namespace/name`.
+    pub service: String,
+    pub from: Stamp,
+    /// The end of the outage or, unless it `is_over`, of its observation.
+    pub until: Stamp,
+    pub is_over: bool,
+}
+
+impl BalancerOutage {
+    /// Describes a current outage.
+    pub fn summary(&self) -> String {
+        format!(
+            "Service {} has no node for its load balancer: each that could serve it is excluded",
+            self.service
+        )
+    }
+}
+
+impl_display!(
+    BalancerOutage,
+    |it| "Service {} had no node for its load balancer for {}{}",
+    it.service,
+    super::whole_seconds(it.until.since(it.from)),
+    if it.is_over { "" } else { ", and still had none when last observed" }
+);

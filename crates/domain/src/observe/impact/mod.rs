@@ -24,7 +24,7 @@ mod tests;
 mod tracker;
 
 pub use bystanders::Source;
-pub use incidents::{ForcedDeletion, UnstableApp};
+pub use incidents::{BalancerOutage, ForcedDeletion, UnstableApp};
 pub use jobs::{FailedJob, StoppedJob};
 pub use merge::merge_records;
 pub use nodes::{NodeOutage, NodeOutageTracker, NodeReadiness, describe_node_outages};

@@ -213,6 +213,8 @@ pub struct AppRecord {
     pub unstable: Vec<super::UnstableApp>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub forced_deletions: Vec<super::ForcedDeletion>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub load_balancers: Vec<super::BalancerOutage>,
     /// The removed pods whose application turned out not to need a replacement.
     #[serde(skip)]
     pub surplus: Unstored<BTreeSet<PodKey>>,
@@ -231,6 +233,10 @@ impl AppRecord {
     /// Returns what the maintenance has caused and has not recovered, worst first.
     pub fn current(&self) -> Vec<&AppOutage> {
         worst_first(self.caused().filter(|outage| !outage.is_over))
+    }
+
+    pub fn current_balancer_outages(&self) -> impl Iterator<Item = &super::BalancerOutage> {
+        self.load_balancers.iter().filter(|outage| !outage.is_over)
     }
 
     /// Returns the failed Jobs whose work no later run has taken over.
@@ -260,6 +266,7 @@ impl AppRecord {
     /// Returns one statement per notable period, worst first. Many short ones of an application become one.
     pub fn statements(&self) -> Vec<String> {
         let mut statements: Vec<String> = self.unstable.iter().map(ToString::to_string).collect();
+        statements.extend(self.load_balancers.iter().map(ToString::to_string));
         statements.extend(condense(&self.notable()));
         statements.extend(self.forced_deletions.iter().map(ToString::to_string));
         statements.extend(self.failed_jobs.iter().map(ToString::to_string));

@@ -91,6 +91,7 @@ use nodes::node_health::NodeHealthLog;
 use prediction::ahead::Outlook;
 use prediction::estimate::Estimator;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use summary::ending::Ending;
 
@@ -194,6 +195,9 @@ pub struct WatchedUpdate {
     surveys: Surveys,
     #[serde(skip)]
     deleted: Unstored<DeletedNodes>,
+    /// The nodes that were excluded from load balancers at the first observation, and not for an update.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    lasting_exclusions: BTreeSet<NodeName>,
 }
 
 impl WatchedUpdate {

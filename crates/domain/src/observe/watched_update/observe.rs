@@ -241,6 +241,7 @@ impl WatchedUpdate {
             }
         }
 
+        self.lasting_exclusions = super::harm::load_balancers::find_lasting_exclusions(cluster);
         let is_mixed = self.fleet.has_mixed_versions();
         let is_marked = self.fleet.tracks.values().any(|track| track.is_marked());
         // Pools can differ in version for a long time, so only a difference within a pool explains its old

@@ -156,6 +156,7 @@ impl Applications {
         }
 
         let mut entries = self.announced.update(&self.record, now);
+        entries.extend(super::load_balancers::observe(&mut self.record.load_balancers, work, now));
         for pod in &self.record.unmanaged[known_unmanaged..] {
             let text = format!("{pod} was removed, and has no controller to recreate it");
             entries.push(TimelineEntry::new(now, TimelineEvent::PodLost, text));

@@ -73,6 +73,10 @@ pub(crate) fn findings(update: &WatchedUpdate) -> Vec<Fault> {
         found.push(Fault::of_app(&job.app, Link::Update, format!("{} failed", job.app), None));
     }
 
+    for outage in record.current_balancer_outages() {
+        found.push(Fault::new(FaultKind::Service, Link::Update, outage.summary()));
+    }
+
     let mut losses = Vec::new();
     if let [first, others @ ..] = &record.forced_deletions[..] {
         losses.push(format!("{first}{}", and_more(others.len())));
