@@ -1,6 +1,7 @@
 //! Formats the kubectl commands that correspond to a remedy's actions.
 
 use super::facts::{BudgetFacts, Workload};
+use crate::base::ids::BudgetKey;
 use crate::base::ids::PodKey;
 use crate::cluster::temporary_change::{BudgetSpec, TemporaryChange};
 use serde_json::json;
@@ -49,22 +50,20 @@ pub fn scale(workload: &Workload, from: i32, to: i32) -> String {
     crate::cmd!("kubectl -n {} scale {} --current-replicas={} --replicas={}", namespace, name, from, to)
 }
 
-/// Formats a command that waits for a workload's rollout.
+/// Formats a command that waits for a Deployment's rollout.
 pub fn rollout_status(workload: &Workload) -> String {
-    if workload.key.kind != "Deployment" {
-        return crate::cmd!("kubectl -n {} get {} -w", workload.key.namespace, workload.kubectl_name());
-    }
-    crate::cmd!("kubectl -n {} rollout status {}", workload.key.namespace, workload.kubectl_name())
+    crate::cmd!(
+        "kubectl -n {} rollout status {} --timeout=10m",
+        workload.key.namespace,
+        workload.kubectl_name()
+    )
 }
 
-/// Formats a command that watches the PDB.
-pub fn watch(facts: &BudgetFacts) -> String {
-    crate::cmd!("kubectl -n {} get pdb {} -w", facts.budget.key.namespace, facts.budget.key.name)
-}
-
-/// Formats a command that ends once the PDB allows one disruption.
-pub fn wait_for_disruption(facts: &BudgetFacts) -> String {
-    let key = &facts.budget.key;
-    let condition = "--for=jsonpath={.status.disruptionsAllowed}=1";
-    crate::cmd!("kubectl -n {} wait pdb {} {}", key.namespace, key.name, condition)
+/// Formats a command that ends once the PDB allows a disruption.
+pub fn wait_for_disruption(budget: &BudgetKey) -> String {
+    crate::cmd!(
+        "kubectl -n {} wait pdb {} --for=condition=DisruptionAllowed --timeout=10m",
+        budget.namespace,
+        budget.name
+    )
 }

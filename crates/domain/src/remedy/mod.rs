@@ -14,7 +14,7 @@ pub mod facts;
 #[cfg(test)]
 mod fixtures;
 mod impact;
-mod kubectl;
+pub mod kubectl;
 pub mod later;
 mod losses;
 pub mod managers;

@@ -239,6 +239,7 @@ pub(super) fn offer_last_resort(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     let offer = Offer::new(Remedy::DeleteBudget, "Removes the protection, including for all later drains")
         .with_command(cmd!("kubectl -n {} get pdb {} -o yaml > {}.yaml", key.namespace, key.name, key.name))
         .with_command(cmd!("kubectl -n {} delete pdb {}", key.namespace, key.name))
+        .with_commands(diagnosis.targets().map(|pod| crate::remedy::kubectl::evict(&pod.row.key)))
         .with_command(cmd!("kubectl create -f {}.yaml", key.name))
         .with_warning("pitstop does not delete PDBs; this is the PDB owner's decision")
         .with_undo("restore it manually from the saved manifest");

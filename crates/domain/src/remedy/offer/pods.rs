@@ -155,7 +155,10 @@ pub(super) fn offer_disable_eviction(diagnosis: &Diagnosis<'_>) -> Option<Offer>
     let down = down.join(", ");
     let offer = offer
         .downtime_if(!down.is_empty(), &format!("for {down}: deletes the node's pods, bypassing all PDBs"))
-        .with_command(crate::cmd!("kubectl drain {} --ignore-daemonsets --disable-eviction", node))
+        .with_command(crate::cmd!(
+            "kubectl drain {} --ignore-daemonsets --disable-eviction --timeout=10m",
+            node
+        ))
         .with_warning("bypasses all PDBs for pods on the node, not only this one")
         .removing(diagnosis, &removed);
     Some(offer)

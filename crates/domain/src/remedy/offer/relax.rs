@@ -85,7 +85,7 @@ pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         .with_condition(controller)
         .with_condition(check_no_concurrent_eviction(diagnosis))
         .with_manager_check(&facts.ownership, field, &facts.budget.key.namespace)
-        .with_commands([apply, kubectl::wait_for_disruption(facts)])
+        .with_commands([apply, kubectl::wait_for_disruption(&facts.budget.key)])
         .with_commands(target.map(|pod| kubectl::evict(&pod.row.key)))
         .with_command(revert)
         .with_warning("a concurrent drain could use the extra disruption")

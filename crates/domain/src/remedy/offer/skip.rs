@@ -22,7 +22,11 @@ pub(super) fn skip_offers(diagnosis: &Diagnosis<'_>) -> Vec<Offer> {
     let mut pod_offer = diagnosis
         .eviction_offer(Remedy::SkipPod, "Leaves the pod; it stops when the node goes down")
         .downtime_if(is_down, "when the node goes down; leaves the pod until then")
-        .with_command(crate::cmd!("kubectl drain {} --ignore-daemonsets --pod-selector {}", node, selector))
+        .with_command(crate::cmd!(
+            "kubectl drain {} --ignore-daemonsets --pod-selector {} --timeout=10m",
+            node,
+            selector
+        ))
         .with_command(upgrade)
         .with_warning("the pod stays on the node; a reboot stops it regardless of its PDB");
 

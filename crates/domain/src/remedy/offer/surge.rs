@@ -52,16 +52,19 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
         Err(reason) => offer.with_condition(Condition::new(no_autoscaler, Met::Unknown, reason)),
         Ok(None) => offer
             .require(no_autoscaler, true, "no autoscaler targets it")
-            .with_commands([kubectl::scale(workload, replicas, surged), kubectl::rollout_status(workload)]),
-        Ok(Some(autoscaler)) => raise_min_replicas(offer, workload, autoscaler, surged),
+            .with_command(kubectl::scale(workload, replicas, surged)),
+        Ok(Some(autoscaler)) => raise_min_replicas(offer, autoscaler, surged),
     };
 
     let (revert, restored) = match &workload.autoscaler {
         Ok(Some(autoscaler)) => (min_replicas_command(autoscaler, autoscaler.min), "minReplicas"),
         _ => (kubectl::scale(workload, surged, replicas), "the replica count"),
     };
+    // An autoscaler acts later, so the workload looks complete until then. Only the PDB shows the new pod.
+    let evictions =
+        targets.iter().flat_map(|pod| [kubectl::wait_for_disruption(&row.key), kubectl::evict(&pod.key)]);
     let offer = offer
-        .with_commands(diagnosis.targets().map(|pod| kubectl::evict(&pod.row.key)))
+        .with_commands(evictions)
         .with_command(revert)
         .with_undo(format!("{restored} is restored when the new pod is Ready"));
     Some(offer.with_warning("the controller chooses which pod to remove on scale-down"))
@@ -85,10 +88,10 @@ fn min_replicas_command(autoscaler: &Autoscaler, min: Option<i32>) -> String {
 
 /// Amends the offer to raise the autoscaler's minimum, because the autoscaler would undo manual scaling at
 /// its next sync (15s).
-fn raise_min_replicas(offer: Offer, workload: &Workload, autoscaler: &Autoscaler, desired: i32) -> Offer {
+fn raise_min_replicas(offer: Offer, autoscaler: &Autoscaler, desired: i32) -> Offer {
     let has_operator = autoscaler.ownership.operator().is_some();
     offer
-        .with_commands([min_replicas_command(autoscaler, Some(desired)), kubectl::rollout_status(workload)])
+        .with_command(min_replicas_command(autoscaler, Some(desired)))
         .warn_if(has_operator, "with KEDA, raise minReplicaCount on the ScaledObject instead")
         .with_warning(
             "the autoscaler would undo manual scaling, so minReplicas is raised temporarily instead; it removes the \

@@ -48,7 +48,7 @@ pub(super) fn offer_wait(diagnosis: &Diagnosis<'_>) -> Offer {
 
     Offer { advice, ..Offer::new(Remedy::Wait, "Waits until the pod can leave; changes nothing") }
         .with_condition(Condition::new("waiting can help", met, reason))
-        .with_command(kubectl::watch(diagnosis.facts))
+        .with_command(kubectl::wait_for_disruption(&diagnosis.facts.budget.key))
         .with_warning(if diagnosis.facts.describe_awaited_node().is_some() {
             "stops if no node comes within 15m"
         } else {

@@ -57,7 +57,7 @@ pub(super) fn steps(resolution: &Resolution, options: &DrainOptions) -> Vec<Step
     }
 
     let what = format!("wait for the pods of {budget} to become Ready");
-    let command = cmd!("kubectl -n {} get pdb {} -w", budget.namespace, budget.name);
+    let command = pitstop_domain::remedy::kubectl::wait_for_disruption(budget);
     let recovery = Step { may_skip: true, ..step(StepKind::WorkloadRecovery, what, command, step_timeout()) };
 
     let mut steps = vec![diagnose];

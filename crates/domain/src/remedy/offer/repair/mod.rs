@@ -45,7 +45,7 @@ pub(super) fn offer_capacity(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Opt
         // If the new pod will not be enough, the choice of a remedy must still wait for it.
         let needs_more = diagnosis.findings.iter().any(|finding| finding.waiting == Waiting::Never);
         let title = "wait for the new node, then review the remedies again";
-        let commands = vec![crate::remedy::kubectl::watch(facts)];
+        let commands = vec![crate::remedy::kubectl::wait_for_disruption(&facts.budget.key)];
         return needs_more.then(|| Repair { title, advice: node, commands }.into());
     }
 
