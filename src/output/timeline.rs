@@ -37,8 +37,10 @@ impl TimelineFormatter {
         match &event.change {
             RunChange::Probed { .. } => self.probes.is_due(event.at),
             // Used only to build the run's views.
-            RunChange::Recorded { .. } => false,
-            RunChange::Child { child, .. } => !matches!(child.change, RunChange::Recorded { .. }),
+            RunChange::Recorded { .. } | RunChange::Down { .. } => false,
+            RunChange::Child { child, .. } => {
+                !matches!(child.change, RunChange::Recorded { .. } | RunChange::Down { .. })
+            }
             _ => true,
         }
     }

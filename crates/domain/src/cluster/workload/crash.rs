@@ -43,6 +43,11 @@ impl PodRow {
         self.crash.as_ref().is_some_and(|crash| crash.restarts >= LOOP_RESTARTS && crash.ran < STABLE_RUN)
     }
 
+    /// Returns whether a container has exited or restarted, but not yet as in a crash loop.
+    pub fn has_restarted_briefly(&self) -> bool {
+        (self.restarts > 0 || self.crash.is_some()) && !self.has_crashed_repeatedly()
+    }
+
     /// Returns whether a container has crashed several times, and is likely to do so again.
     pub(super) fn keeps_crashing(&self, now: Stamp) -> bool {
         match &self.crash {

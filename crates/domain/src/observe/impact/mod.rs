@@ -28,7 +28,7 @@ pub use incidents::{BalancerOutage, ForcedDeletion, UnstableApp};
 pub use jobs::{FailedJob, StoppedJob};
 pub use merge::merge_records;
 pub use nodes::{NodeOutage, NodeOutageTracker, NodeReadiness, describe_node_outages};
-pub use outage::{AppOutage, AppRecord, Majority, Prospect, whole_seconds};
+pub use outage::{AppOutage, AppRecord, Majority, Prospect, Sign, whole_seconds};
 pub use quorum::QuorumOutage;
 pub use report::{EndpointOutage, OutageReport, Unobserved, describe_unobserved};
 pub use run::{RunImpactTracker, RunScope};

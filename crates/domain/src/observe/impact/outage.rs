@@ -70,6 +70,22 @@ pub struct AppOutage {
     pub first_node: Option<NodeName>,
     #[serde(default, skip_serializing_if = "Majority::is_kept")]
     pub majority: Majority,
+    /// What that pod shows, while the period lasts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sign: Option<Sign>,
+}
+
+/// Why a pod is not Ready.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Sign {
+    /// It crashes, or cannot be created or started.
+    Fault,
+    /// No node takes it, or its node is down.
+    NoNode,
+    Starting,
+    /// It runs and was Ready before, as a client does whose database has gone.
+    LostReadiness,
 }
 
 /// Whether the maintenance has left a StatefulSet without a Ready majority, which no PDB of it allows.
@@ -120,6 +136,18 @@ impl AppOutage {
     pub fn describe_count(&self) -> String {
         let remark = if self.majority == Majority::Lost { " (no majority)" } else { "" };
         format!("{}/{} Ready{remark}", self.ready, self.desired)
+    }
+
+    /// Describes a current outage with its start and its cause, for a line that may be cut off.
+    pub fn headline(&self) -> String {
+        let state =
+            if self.is_down() { "is down".to_owned() } else { format!("has {}", self.describe_count()) };
+        let duration = whole_seconds(self.duration());
+        let since = match self.first_node.as_ref().or(self.node.as_ref()) {
+            Some(node) => format!("since the maintenance of {node} ({duration})"),
+            None => format!("for {duration}"),
+        };
+        format!("{} {state} {since}{}", self.app.path(), prefixed(": ", self.why.as_ref()))
     }
 
     fn describe_lowest(&self) -> String {
@@ -340,6 +368,7 @@ impl AppRecord {
                 is_over: true,
                 why: None,
                 pod: None,
+                sign: None,
                 prospect: Prospect::Starting,
                 ..open.clone()
             };

@@ -3,10 +3,11 @@
 use super::replica::{Blame, LostReplica};
 use super::sample::Sample;
 use super::shortfall::Shortfall;
-use super::{AppOutage, Loss, Majority, Prospect, reason};
+use super::{AppOutage, Loss, Majority, Prospect, Sign, reason};
 use crate::base::text::prefixed;
 use crate::base::time::Stamp;
 use crate::cluster::pod::PodRow;
+use crate::cluster::workload::outlook::has_lost_readiness;
 
 /// An application at one moment.
 pub(super) struct Moment<'a> {
@@ -62,15 +63,21 @@ impl Moment<'_> {
             replicas.iter().min_by_key(|it| it.since)?
         };
 
-        let reasons = replicas.iter().rev().map(|it| (self.explain(it), it.pod()));
-        let ((prospect, why), pod) = reasons.max_by_key(|((prospect, _), pod)| (*prospect, pod.is_some()))?;
+        let explain = |replica: &&LostReplica| {
+            let (prospect, why) = self.explain(replica);
+            (prospect, self.sign_of(replica, prospect), why, replica.pod().cloned())
+        };
+        let reasons = replicas.iter().rev().map(explain);
+        let (prospect, sign, why, pod) = reasons
+            .max_by_key(|(prospect, sign, _, pod)| (*prospect, *sign == Sign::Fault, pod.is_some()))?;
         let lost = self.shortfall.lost.iter().filter(|it| it.is_wanted).count() + unconfirmed.len();
         Some(AppOutage {
             desired: self.shortfall.inquiry.desired().unwrap_or(self.ready + lost),
             node: decisive.node().cloned(),
             prospect,
             why: Some(why),
-            pod: pod.or(self.terminating(decisive).map(|pod| &pod.key)).cloned(),
+            sign: Some(sign),
+            pod: pod.or(self.terminating(decisive).map(|pod| pod.key.clone())),
             ..self.since(decisive.since)
         })
     }
@@ -87,6 +94,7 @@ impl Moment<'_> {
             node: Some(node.clone()),
             is_overdue: true,
             prospect: Prospect::Failing,
+            sign: Some(Sign::Fault),
             why: Some(format!("a moved pod keeps failing{}", event.unwrap_or_default())),
             pod: Some(recovery.pod.clone()),
             ..self.since(recovery.at)
@@ -101,6 +109,32 @@ impl Moment<'_> {
 
     fn terminating(&self, replica: &LostReplica) -> Option<&PodRow> {
         self.sample.pods.get(&replica.original.as_ref()?.key)
+    }
+
+    fn sign_of(&self, replica: &LostReplica, prospect: Prospect) -> Sign {
+        let Some(pod) = replica.pod().and_then(|key| self.sample.pods.get(key)) else {
+            return if prospect == Prospect::Starting { Sign::Starting } else { Sign::Fault };
+        };
+        let cluster = self.sample.maintenance.cluster();
+        let is_node_down =
+            cluster.is_some_and(|cluster| cluster.node_of(pod).is_none_or(|row| !row.is_ready()));
+        // A reboot restarts the pods that it finds, and any pod may exit until its sidecar or database is up.
+        let has_stayed = replica.original.as_ref().is_some_and(|original| original.key == pod.key);
+        let is_excused =
+            pod.has_restarted_briefly() && (self.ready > 0 || (has_stayed && replica.relapses == 0));
+        let has_fault = prospect == Prospect::Failing || pod.is_unstable(self.sample.now);
+
+        if prospect == Prospect::Stranded {
+            Sign::Fault
+        } else if pod.node.is_none() || is_node_down {
+            Sign::NoNode
+        } else if has_fault && !is_excused {
+            Sign::Fault
+        } else if has_lost_readiness(pod) {
+            Sign::LostReadiness
+        } else {
+            Sign::Starting
+        }
     }
 
     fn explain(&self, replica: &LostReplica) -> (Prospect, String) {

@@ -236,7 +236,7 @@ impl Judge<'_> {
             Extent::AllReplicas => Some(UpdateVerdict::Failing),
             Extent::SomeReplicas if outage.majority == Majority::Lost => Some(UpdateVerdict::Failing),
             // A pod may exit until its sidecar or its database is up.
-            Extent::SomeReplicas if !has_lasted && pod.is_some_and(has_restarted_briefly) => None,
+            Extent::SomeReplicas if !has_lasted && pod.is_some_and(PodRow::has_restarted_briefly) => None,
             _ if outage.is_overdue && self.is_broken(outage, pod) => Some(UpdateVerdict::Failing),
             _ if has_lasted => Some(UpdateVerdict::Slow),
             Extent::OnlyReplica if outage.is_overdue => Some(UpdateVerdict::Slow),
@@ -316,10 +316,6 @@ impl Judge<'_> {
         let command = crate::cmd!("pitstop plan resolve {} --ahead", block.budget);
         format!("{}; to prevent that, run {command}", block.headline(self.now))
     }
-}
-
-fn has_restarted_briefly(pod: &PodRow) -> bool {
-    (pod.restarts > 0 || pod.crash.is_some()) && !pod.has_crashed_repeatedly()
 }
 
 #[cfg(test)]

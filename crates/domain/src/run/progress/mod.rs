@@ -342,6 +342,10 @@ pub enum RunChange {
         step: usize,
         pods: Vec<PodKey>,
     },
+    /// The applications that the run has left without a Ready pod have changed. Not stored in the journal.
+    Down {
+        apps: Vec<String>,
+    },
     /// Pods have left these volumes behind.
     DataLost {
         step: usize,

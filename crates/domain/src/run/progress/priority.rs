@@ -47,6 +47,7 @@ impl RunChange {
             | Self::Probed { .. }
             | Self::Measured { .. }
             | Self::Counted { .. }
+            | Self::Down { .. }
             | Self::Queried { .. } => Priority::Timeline,
         }
     }

@@ -55,6 +55,9 @@ pub struct RunView {
     /// The volumes that the run's pods have left behind.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_data: Vec<crate::health::acceptance::DataLoss>,
+    /// The applications that the run has left without a Ready pod, as `NAMESPACE/NAME`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub down: Vec<String>,
     /// The reason why the run stopped advancing automatically. Cleared when the next step starts.
     pub held: Option<String>,
     #[serde(default, skip_serializing_if = "Unanswered::is_empty")]
@@ -148,6 +151,7 @@ impl RunView {
             window: WindowState::Always,
             temporary_changes: Vec::new(),
             lost_data: Vec::new(),
+            down: Vec::new(),
             recorded: RecordedChanges::default(),
             absence: Unstored::default(),
             patch: None,
@@ -253,6 +257,7 @@ impl RunView {
         self.goal = None;
         self.outages = None;
         self.compared.clear();
+        self.down.clear();
 
         for view in &mut self.steps {
             let is_open = !view.state.is_done_or_skipped();
@@ -383,6 +388,7 @@ impl RunView {
             RunChange::Deleted { step, pods } => {
                 self.update_step(*step, |view| view.deleted.extend(pods.clone()));
             }
+            RunChange::Down { apps } => self.down.clone_from(apps),
             RunChange::DataLost { losses, .. } => self.lost_data.extend_from_slice(losses),
             RunChange::StepStarted { step, attempt } => {
                 self.held = None;

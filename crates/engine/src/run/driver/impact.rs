@@ -1,5 +1,6 @@
 //! Watches the cluster while a run disrupts it, for the run's record of impact.
 
+use super::harm_notices::HarmNotices;
 use super::impact_feeds::{Feed, Feeds, Observed, choose_source};
 use super::impact_probe::record_silences;
 use super::quorum::record_losses;
@@ -160,6 +161,7 @@ async fn follow(
     let mut quorum = record_losses(&shared).boxed();
     let mut has_pods = false;
     let mut journaled = Vec::new();
+    let mut notices = HarmNotices::default();
     loop {
         tokio::select! {
             biased;
@@ -192,6 +194,7 @@ async fn follow(
                 shared.with_impact(|impact| tracker.lock().evaluate(now(), impact));
             }
             listed.cancel();
+            notices.update(&shared).await;
         }
     }
 }

@@ -22,6 +22,7 @@ mod crowding;
 mod finish;
 mod goal;
 mod handover;
+mod harm_notices;
 mod impact;
 mod impact_feeds;
 mod impact_probe;

@@ -55,7 +55,10 @@ fn topic(event: &RunEvent) -> Option<Topic<'_>> {
         RunChange::Child { child, .. } => return topic(child),
         RunChange::Progressed { step, .. } => (*step, None),
         RunChange::GateRead { step, gate } => (*step, Some(&gate.name)),
-        RunChange::Probed { .. } | RunChange::Paced { .. } | RunChange::TemporaryChanges { .. } => (0, None),
+        RunChange::Probed { .. }
+        | RunChange::Down { .. }
+        | RunChange::Paced { .. }
+        | RunChange::TemporaryChanges { .. } => (0, None),
         _ => return None,
     };
     Some((&event.run, discriminant(&event.change), step, gate))

@@ -344,6 +344,7 @@ impl Journal {
             // Node runs have their own journals.
             RunChange::Progressed { .. }
             | RunChange::Probed { .. }
+            | RunChange::Down { .. }
             | RunChange::Recorded { patch: None, .. }
             | RunChange::Paced { .. }
             | RunChange::Child { .. } => return Ok(()),
