@@ -246,7 +246,11 @@ impl RunFollower {
 
         let is_irreversible = action.as_ref().is_some_and(|action| action.is_irreversible);
         let target = self.view().filter(|_| is_irreversible).map(|view| view.decision_target());
-        let risks = target.and_then(|(run, index)| Some(run.known_risks(index?))).unwrap_or_default();
+        let mut risks = target.and_then(|(run, index)| Some(run.known_risks(index?))).unwrap_or_default();
+        // The last question names them itself.
+        if self.step(index).is_some_and(|step| step.kind != StepKind::Unlock) {
+            risks.extend(self.view().and_then(|view| view.decision_target().0.describe_down()));
+        }
         let risks: String = risks.iter().flat_map(|risk| ["warning: ", risk, "\n"]).collect();
 
         let question = format!(

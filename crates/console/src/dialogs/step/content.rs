@@ -254,7 +254,12 @@ fn withheld_facts(gate: &Gate) -> Vec<Fact> {
 fn is_stated_by_question(kind: StepKind) -> bool {
     matches!(
         kind,
-        StepKind::Backup | StepKind::Cordon | StepKind::Drain | StepKind::Reboot | StepKind::Uncordon
+        StepKind::Backup
+            | StepKind::Cordon
+            | StepKind::Drain
+            | StepKind::Reboot
+            | StepKind::Uncordon
+            | StepKind::Unlock
     )
 }
 

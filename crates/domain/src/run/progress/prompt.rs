@@ -2,7 +2,9 @@
 
 use super::{Outcome, RunView, StepState, StepView};
 use crate::base::text::capitalize;
+use crate::base::text::{abbreviate, prefixed};
 use crate::health::gate::Verdict;
+use crate::run::kinds::Kind;
 use crate::run::plan::StepKind;
 use crate::run::roll::RollAction;
 
@@ -39,7 +41,10 @@ impl ActionPrompt {
             K::Cordon => (format!("Cordon {node}"), "cordon", false),
             K::Uncordon => (format!("Uncordon {node}"), "uncordon", false),
             K::Lock => ("Acquire the maintenance lock".to_owned(), "lock", false),
-            K::Unlock => ("Release the maintenance lock".to_owned(), "unlock", false),
+            K::Unlock if run.kind == Kind::Unlock => {
+                ("Release the maintenance lock".to_owned(), "unlock", false)
+            }
+            K::Unlock => (describe_finish(run, view), "finish", false),
             K::NodeRun => (format!("Undo the changes to {node}"), "undo", false),
             // An undo only waits for a patch or an upgrade that is still running.
             _ if view.is_undo => (capitalize(kind.label()), "continue", false),
@@ -67,7 +72,22 @@ impl ActionPrompt {
     }
 }
 
+/// The release of the lock is only the last step of a run, so its question is about the state in which that ends.
+fn describe_finish(run: &RunView, view: &StepView) -> String {
+    let work = if view.is_undo { "abort".to_owned() } else { run.operation_name() };
+    match run.describe_down() {
+        Some(down) => format!("Finish the {work} while {down}"),
+        None => format!("Finish the {work}{}", prefixed(" of ", run.single_node())),
+    }
+}
+
 impl RunView {
+    /// Names the applications that the run has left without a Ready pod, such as `shop/db is down`.
+    pub fn describe_down(&self) -> Option<String> {
+        let verb = if self.down.len() == 1 { "is" } else { "are" };
+        (!self.down.is_empty()).then(|| format!("{} {verb} down", abbreviate(&self.down, 2)))
+    }
+
     /// Returns the warnings and the accepted failures of the last checks before step `index`.
     pub fn known_risks(&self, index: usize) -> Vec<String> {
         let is_check = |view: &&StepView| matches!(view.step.kind, StepKind::Preflight | StepKind::Recheck);
