@@ -52,8 +52,13 @@ impl Cluster {
         Ok(lines.max_by_key(priority).map(|line| line.text))
     }
 
-    /// Returns how a pod's failing container last ended, and its latest Event.
-    pub async fn explain_unready(&self, pod: &pitstop_domain::PodKey) -> Option<String> {
+    /// Returns how a pod's failing container last ended, and its latest Event. `origin` is the node that its
+    /// application has left.
+    pub async fn explain_unready(
+        &self,
+        pod: &pitstop_domain::PodKey,
+        origin: Option<&pitstop_domain::NodeName>,
+    ) -> Option<String> {
         let (detail, event) = futures::join!(
             self.fetch_pod_detail(pod),
             self.fetch_event_text("Pod", &pod.namespace, &pod.name)
@@ -75,7 +80,8 @@ impl Cluster {
             never_started.find_map(|container| container.state.splitn(3, ": ").nth(2)).map(without_wrappers);
         let event = event.ok().flatten().map(|text| without_wrappers(&text.replace(&format!(" {pod}"), "")));
 
-        let parts: Vec<String> = exit.into_iter().chain(obstacle.or(event)).collect();
+        let copy = Box::pin(self.describe_image_copy(&containers, origin)).await;
+        let parts: Vec<String> = [copy, exit, obstacle.or(event)].into_iter().flatten().collect();
         (!parts.is_empty()).then(|| parts.join("; "))
     }
 

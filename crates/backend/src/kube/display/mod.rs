@@ -4,6 +4,7 @@ pub(super) mod describe;
 pub(super) mod diagnostics;
 pub(super) mod events;
 pub(super) mod health;
+mod images;
 pub(super) mod inspect;
 pub(super) mod manifest;
 pub(super) mod observe;

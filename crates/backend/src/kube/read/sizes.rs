@@ -125,7 +125,7 @@ impl Cluster {
 
     /// Reads what the record of impact needs to know about an application. What cannot be read is left out.
     pub async fn read_app(&self, query: AppQuery) -> AppReading {
-        let event = async { self.explain_unready(query.pod.as_ref()?).await };
+        let event = async { self.explain_unready(query.pod.as_ref()?, query.origin.as_ref()).await };
         let own_restart = async {
             if query.wants_own_restart {
                 Box::pin(self.fetch_own_restart(&query.app)).await.ok()

@@ -77,6 +77,7 @@ impl Inquiry {
             app,
             api_version,
             pod: self.suspect.clone().filter(|_| is_overdue),
+            origin: None,
             at: now,
             wants_own_restart: false,
         }

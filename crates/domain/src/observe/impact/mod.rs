@@ -96,6 +96,9 @@ pub struct AppQuery {
     pub api_version: Option<Text>,
     /// The pod whose latest warning is wanted.
     pub pod: Option<PodKey>,
+    /// The node that the application has left, which may still have its image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<NodeName>,
     pub at: Stamp,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub wants_own_restart: bool,

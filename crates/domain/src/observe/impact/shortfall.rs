@@ -407,6 +407,7 @@ impl Shortfall {
     }
 
     pub fn query(&mut self, now: Stamp) -> AppQuery {
-        self.inquiry.query(self.app.clone(), self.api_version.clone(), now)
+        let origin = self.lost.iter().find_map(LostReplica::node).cloned();
+        AppQuery { origin, ..self.inquiry.query(self.app.clone(), self.api_version.clone(), now) }
     }
 }

@@ -168,7 +168,7 @@ pub(super) async fn inspect_replacements(cluster: &Cluster, facts: &mut BudgetFa
         !pod.ready && pod.is_active() && pod.node.is_some() && pod.container_error().is_none()
     };
     if let Some(pod) = pods.iter().find(runs_unready) {
-        let report = Box::pin(cluster.explain_unready(&pod.key)).await;
+        let report = Box::pin(cluster.explain_unready(&pod.key, None)).await;
         facts.unready_report = report.map(|text| format!("{} is not Ready: {text}", pod.key.name));
     }
 

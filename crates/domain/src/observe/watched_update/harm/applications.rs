@@ -104,7 +104,14 @@ impl Applications {
 
     pub fn take_queries(&mut self, now: Stamp) -> Vec<AppQuery> {
         let released = self.baseline.iter_mut().flat_map(|baseline| baseline.origins.take_queries(now));
-        let query = |app| AppQuery { app, api_version: None, pod: None, at: now, wants_own_restart: true };
+        let query = |app| AppQuery {
+            app,
+            api_version: None,
+            pod: None,
+            origin: None,
+            at: now,
+            wants_own_restart: true,
+        };
         released.map(query).chain(self.working.tracker.take_queries(now)).collect()
     }
 
