@@ -62,7 +62,11 @@ async fn finding(ctx: &StepContext, offenders: Vec<Offender>, details: &mut Deta
     }
     let mut gates = [GateId::Applications.failed(offenders, now())];
     details.annotate(ctx.cluster(), &mut gates).await;
-    let [gate] = gates;
+    let [mut gate] = gates;
+    // The journal stores the finding, and an application's output may hold anything. The console reads that itself.
+    for offender in &mut gate.offenders {
+        offender.log = None;
+    }
     gate
 }
 
@@ -133,9 +137,8 @@ async fn handle_timeout(ctx: &StepContext, gate: Gate) -> StepResult {
     Ok(if submit(ctx, gate).await { Outcome::Done(lines) } else { Outcome::Warned(lines) })
 }
 
-/// A notification quotes this, and its readers may not be allowed to read a pod's log.
 fn describe_offenders(gate: &Gate) -> String {
-    join(gate.offenders.iter().map(|entry| Offender { log: None, ..entry.clone() }.line(gate.at)), "; ")
+    join(gate.offenders.iter().map(|entry| entry.line(gate.at)), "; ")
 }
 
 /// Publishes the finding, and returns whether the user has accepted it. Its applications then hold no later node.
