@@ -103,6 +103,13 @@ pub struct UnreachableHost {
     pub report: Failure,
 }
 
+/// The end of the log of a container that has crashed.
+#[derive(Debug, Clone)]
+pub struct LastLine {
+    pub requested: Stamp,
+    pub text: Option<String>,
+}
+
 /// The data observed from the current cluster and its hosts.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ClusterData {
@@ -144,6 +151,9 @@ pub struct ClusterData {
     pub sources: BTreeMap<Source, Liveness>,
     #[serde(default, rename = "past")]
     pub history: RunHistory,
+    /// The last log lines of the crashed pods that the maintenance has moved. They are never stored.
+    #[serde(skip)]
+    pub last_lines: Unstored<BTreeMap<PodKey, LastLine>>,
     /// The cluster's problems, most serious first, as `pitstop check` lists them.
     #[serde(default)]
     pub findings: Vec<Finding>,

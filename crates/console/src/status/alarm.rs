@@ -1,6 +1,7 @@
 //! Passes the console's observations to the assessment, and adds the key that leads on from its first
 //! problem.
 
+use super::ranking::{self, Ranked};
 use crate::dialogs::dead_node::is_dead;
 use crate::model::{Model, Pane};
 use pitstop_domain::health::assessment::{Observations, Problem, ProblemKind, Urgency, assess};
@@ -62,15 +63,20 @@ pub fn dead_endpoint(model: &Model) -> Option<&str> {
 
 /// Returns the problem in the banner.
 pub fn top_problem(model: &Model) -> Option<TopProblem> {
-    let problem = problems(model).into_iter().find(Problem::is_alarm)?;
+    lead(model, &ranking::problems(model))
+}
+
+/// Returns the first of the `ranked` problems that raises an alarm.
+pub fn lead(model: &Model, ranked: &[Ranked]) -> Option<TopProblem> {
+    let problem = &ranked.iter().find(|entry| entry.may_lead_banner())?.problem;
     Some(TopProblem {
         is_critical: problem.urgency == Urgency::Critical,
-        keys: key_hints(model, &problem),
-        text: problem.text,
+        keys: key_hints(model, problem),
+        text: problem.text.clone(),
     })
 }
 
-/// Returns the node that the problem in the banner concerns, if any.
+/// Returns the node of the most serious problem, if that has one.
 pub fn affected_node(model: &Model) -> Option<NodeName> {
     let problem = problems(model).into_iter().find(Problem::is_alarm)?;
     problem.nodes.into_iter().next().or(problem.offender.and_then(|offender| offender.node))

@@ -2,9 +2,10 @@
 //! has to be evicted.
 
 use super::blocks;
+use super::service::with_node_runs;
 use crate::model::Model;
 use pitstop_domain::observe::impact::pods_of;
-use pitstop_domain::run::progress::{EvictionStatus, PodProgress};
+use pitstop_domain::run::progress::EvictionStatus;
 use pitstop_domain::{BudgetKey, PodKey, PodRow, RunView};
 
 /// Returns the pod of `budget` that most likely keeps it from allowing a disruption: a failing one, or else
@@ -22,10 +23,7 @@ fn least_healthy<'m>(pods: impl Iterator<Item = &'m PodRow>) -> Option<&'m PodRo
 pub fn current(model: &Model) -> Option<PodKey> {
     let budgets = blocks::pdb_to_open(model).into_iter().chain(blocks::pdbs_to_resolve(model));
     let of_budget = budgets.into_iter().find_map(|budget| unhealthy_pod(model, &budget));
-    let of_run = || {
-        let stuck = stuck_pod(model.open_run().filter(|run| !run.state.is_terminal())?)?;
-        Some(unhealthy_sibling(model, stuck).unwrap_or(stuck))
-    };
+    let of_run = || of_run(model, model.open_run()?);
     let of_update = || {
         let mut active = model.watch.update.active_nodes().into_iter();
         active.find_map(|track| {
@@ -38,13 +36,23 @@ pub fn current(model: &Model) -> Option<PodKey> {
     };
 
     let replacement = || model.evicted_pods.get(&model.open?)?.waiting.first();
-    of_budget
-        .map(|pod| &pod.key)
-        .or_else(of_run)
-        .or_else(of_update)
-        .or_else(replacement)
-        .or_else(|| model.watch.update.worst_outage()?.pod.as_ref())
-        .cloned()
+    of_budget.map(|pod| &pod.key).or_else(of_run).or_else(of_update).or_else(replacement).cloned()
+}
+
+/// Returns the pod that holds up the drains of `run`, other than through a PDB.
+pub(super) fn of_run<'m>(model: &'m Model, run: &'m RunView) -> Option<&'m PodKey> {
+    if run.state.is_terminal() {
+        return None;
+    }
+    let steps = with_node_runs(run).filter_map(|run| run.steps.get(run.current()?));
+    let pods = steps.flat_map(|step| &step.progress).flat_map(|progress| &progress.pods);
+    pods.filter(|pod| pod.budget.is_none()).find_map(|pod| match pod.status {
+        EvictionStatus::Blocked | EvictionStatus::Stuck => {
+            unhealthy_sibling(model, &pod.pod).or(Some(&pod.pod))
+        }
+        EvictionStatus::Waiting => unhealthy_sibling(model, &pod.pod),
+        _ => None,
+    })
 }
 
 /// Returns the replica for which a drain keeps the Ready pod `kept`.
@@ -52,16 +60,6 @@ fn unhealthy_sibling<'m>(model: &'m Model, kept: &PodKey) -> Option<&'m PodKey> 
     let pods = model.known.cluster.pods().rows();
     let kept = pods.get(kept).filter(|pod| pod.ready && pod.is_active())?;
     least_healthy(pods_of(kept, pods).into_iter()).map(|pod| &pod.key)
-}
-
-/// Returns a pod of the run's drains that is held up by something other than a PDB.
-fn stuck_pod(run: &RunView) -> Option<&PodKey> {
-    let is_stuck = |pod: &&PodProgress| pod.status <= EvictionStatus::Stuck && pod.budget.is_none();
-    let progress = run.current().and_then(|index| run.steps.get(index)?.progress.as_ref());
-    let own = progress.and_then(|progress| progress.pods.iter().find(is_stuck));
-    let mut children =
-        run.roll.iter().flat_map(|roll| roll.running(run)).filter_map(|node| node.child.as_deref());
-    own.map(|pod| &pod.pod).or_else(|| children.find_map(stuck_pod))
 }
 
 #[cfg(test)]

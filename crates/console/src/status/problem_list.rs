@@ -1,7 +1,8 @@
 //! The list under `!`: the problems of the cluster, of a watched update and of the runs.
 
+use super::ranking::{self, Rank, Ranked};
 use super::targets::Targets;
-use super::{alarm, run_problems, update_problems};
+use super::{run_problems, update_problems};
 use crate::model::Model;
 use crate::pages::state::Subject;
 use pitstop_domain::health::assessment::{Problem, ProblemKind};
@@ -12,6 +13,7 @@ use std::collections::BTreeMap;
 pub struct ListedProblem {
     /// Stays the same while the problem's text and its place in the list change.
     pub id: String,
+    pub rank: Rank,
     pub problem: Problem,
     pub targets: Targets,
     /// The page that has its evidence, if that is not read from the targets.
@@ -45,14 +47,13 @@ impl ListedProblem {
 
 pub fn all(model: &Model) -> Vec<ListedProblem> {
     let _target = CommandTarget::current().for_console().enter();
-    let of_update = update_problems::problems(model);
-    let mut problems = alarm::problems(model);
+    let mut problems = ranking::problems(model);
     problems
-        .retain(|known| known.offender.is_none() || of_update.iter().all(|it| object(it) != object(known)));
+        .extend(update_problems::problems(model).into_iter().map(|problem| Ranked::new(Rank::Work, problem)));
 
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     let mut list = Vec::new();
-    for problem in problems.into_iter().chain(of_update) {
+    for Ranked { rank, problem } in problems {
         // The kind of a node's problem changes once its host has been read.
         let subject = if problem.is_of_nodes() { None } else { Some((problem.kind, object(&problem))) };
         let name = format!(
@@ -63,6 +64,7 @@ pub fn all(model: &Model) -> Vec<ListedProblem> {
         *count += 1;
         list.push(ListedProblem {
             id: format!("{name} {count}"),
+            rank,
             targets: Targets::of(model, &problem),
             problem,
             page: None,
@@ -70,7 +72,7 @@ pub fn all(model: &Model) -> Vec<ListedProblem> {
     }
 
     list.extend(run_problems::list(model));
-    list.sort_by_key(|entry| !entry.problem.is_alarm());
+    list.sort_by_key(|entry| entry.rank);
     list
 }
 

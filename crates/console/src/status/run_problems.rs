@@ -3,6 +3,7 @@
 use super::handover::describe_stop;
 use super::outcome::summarize_run;
 use super::problem_list::ListedProblem;
+use super::ranking::Rank;
 use super::targets::Targets;
 use crate::model::{Model, history};
 use crate::pages::state::Subject;
@@ -17,6 +18,7 @@ pub(super) fn list(model: &Model) -> Vec<ListedProblem> {
         let text = run.summary(&model.setup.policy.context);
         list.push(ListedProblem {
             id: run.run.to_string(),
+            rank: Rank::New,
             problem: advised(Urgency::Warning, text, "press Enter to resume or abort it"),
             targets: Targets::default(),
             page: Some(Subject::Unfinished),
@@ -32,10 +34,14 @@ pub(super) fn list(model: &Model) -> Vec<ListedProblem> {
         let budget = model.stalled_drains.get(&run.op).and_then(|drain| drain.budgets.first().cloned());
         let warned = run.steps.iter().rposition(|step| step.warning().is_some());
         let step = run.current().or(warned).filter(|_| budget.is_none());
+        let mut targets =
+            Targets::of_node(model, crate::panes::run::roll::featured_node(run).cloned(), budget);
+        targets.pod = targets.pod.or_else(|| super::cause::of_run(model, run).cloned());
         list.push(ListedProblem {
             id: run.op.to_string(),
+            rank: if problem.is_alarm() { Rank::Work } else { Rank::NoAlarm },
             problem,
-            targets: Targets::of_node(model, crate::panes::run::roll::featured_node(run).cloned(), budget),
+            targets,
             page: step.map(|step| Subject::Step(run.op, step)),
         });
     }

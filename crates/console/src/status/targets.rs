@@ -116,12 +116,13 @@ fn readable_chain<'m>(model: &'m Model, node: &NodeName) -> Option<&'m StartupCh
 }
 
 /// Returns the pod that `offender` is or blames, if it still exists.
-fn offending_pod<'m>(model: &'m Model, offender: &Offender) -> Option<&'m PodRow> {
+pub(super) fn offending_pod<'m>(model: &'m Model, offender: &Offender) -> Option<&'m PodRow> {
     let name =
         offender.pod.as_deref().or((offender.kind == OffenderKind::Pod).then_some(offender.name.as_str()))?;
-    let namespace = Text::from(offender.namespace.as_deref()?);
-    let mut pods = model.known.cluster.pods().in_namespace(&namespace);
-    pods.find(|pod| pod.key.name == name).map(|pod| &**pod)
+    let first =
+        PodKey { namespace: offender.namespace.as_deref()?.into(), name: name.into(), uid: Text::default() };
+    let pod = model.known.cluster.pods().rows().starting_at(&first).next()?;
+    (pod.key.namespace == first.namespace && pod.key.name == first.name).then_some(pod)
 }
 
 fn offending_node(model: &Model, offender: &Offender) -> Option<NodeName> {

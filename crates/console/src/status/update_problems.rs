@@ -3,24 +3,52 @@
 use crate::model::Model;
 use pitstop_domain::base::time::format_age;
 use pitstop_domain::health::assessment::{Problem, ProblemKind, Urgency};
-use pitstop_domain::observe::impact::{AppOutage, UnstableApp};
+use pitstop_domain::observe::impact::UnstableApp;
 use pitstop_domain::{BudgetKey, Offender, PodKey, UpdatePace, UpdateStage};
 
 const MAX_OF_A_KIND: usize = 5;
 
+/// Returns the harm that no application's count of Ready pods shows.
+pub fn lasting_harm(model: &Model) -> Vec<Problem> {
+    let update = &model.watch.update;
+    let balancers = update.applications().current_balancer_outages().take(MAX_OF_A_KIND);
+    let mut problems: Vec<Problem> = balancers
+        .map(|outage| Problem::new(ProblemKind::Update, Urgency::Critical, outage.summary()))
+        .collect();
+    if update.is_rolling() {
+        problems.extend(failures(model));
+    }
+    problems
+}
+
+pub fn has_any(model: &Model) -> bool {
+    !problems(model).is_empty() || !lasting_harm(model).is_empty()
+}
+
+fn failures(model: &Model) -> impl Iterator<Item = Problem> {
+    let record = model.watch.update.applications();
+    let has_own_entry =
+        |it: &&UnstableApp| record.caused().any(|outage| !outage.is_over && outage.app == it.app);
+    let unstable = record.unstable.iter().filter(move |it| !has_own_entry(it));
+    let jobs = record.lasting_job_failures().take(MAX_OF_A_KIND).map(|job| warning(job.to_string()));
+    unstable.take(MAX_OF_A_KIND).map(unstable_problem).chain(jobs)
+}
+
+/// Returns what holds the update, what it has left behind, and what it will run into.
 pub fn problems(model: &Model) -> Vec<Problem> {
     let update = &model.watch.update;
     if update.stage == UpdateStage::Idle || update.is_incidental() {
-        return Vec::from_iter(model.watch.outage().map(outage_problem));
+        return Vec::new();
     }
 
-    let mut problems = standstill(model);
+    // A run reports what holds it.
+    let has_run = model.live_runs().any(|run| run.roll.is_some());
+    let mut problems = if has_run { Vec::new() } else { standstill(model) };
+    if !update.is_rolling() {
+        problems.extend(failures(model));
+    }
+
     let record = update.applications();
-    let outages =
-        record.current().into_iter().filter(|it| it.is_notable()).chain(record.current_unexplained());
-    problems.extend(outages.take(MAX_OF_A_KIND).map(outage_problem));
-    problems.extend(record.unstable.iter().take(MAX_OF_A_KIND).map(unstable_problem));
-    problems.extend(record.lasting_job_failures().take(MAX_OF_A_KIND).map(|job| warning(job.to_string())));
     let exists = |pod: &PodKey| {
         model.known.cluster.pods().in_namespace(&pod.namespace).any(|it| it.key.name == pod.name)
     };
@@ -94,16 +122,5 @@ fn unstable_problem(unstable: &UnstableApp) -> Problem {
         details: vec![unstable.to_string()],
         offender: Some(Offender { pod: Some(unstable.pod.name.to_string()), ..offender }),
         ..Problem::new(ProblemKind::Other, Urgency::Warning, unstable.summary())
-    }
-}
-
-fn outage_problem(outage: &AppOutage) -> Problem {
-    let app = &outage.app;
-    let offender = Offender::new(app.kind.as_str(), app.name.as_str(), "").in_namespace(&app.namespace);
-    let urgency = if outage.is_down() { Urgency::Critical } else { Urgency::Warning };
-    Problem {
-        details: Vec::from_iter(outage.node.as_ref().map(|node| format!("since the maintenance of {node}"))),
-        offender: Some(Offender { pod: outage.pod.as_ref().map(|pod| pod.name.to_string()), ..offender }),
-        ..Problem::new(ProblemKind::Other, urgency, format!("{} {}", app.path(), outage.status()))
     }
 }

@@ -362,9 +362,7 @@ fn open_page(model: &mut Model) {
             index.or(keys.len().checked_sub(1)).and_then(|index| keys.get(index).copied()).map(Subject::Line)
         }
         Pane::Run => index.and_then(|index| Some(Subject::Step(model.open?, index))),
-        Pane::WatchedUpdate
-            if index.is_none() && !crate::status::update_problems::problems(model).is_empty() =>
-        {
+        Pane::WatchedUpdate if index.is_none() && crate::status::update_problems::has_any(model) => {
             Some(Subject::Problems)
         }
         Pane::WatchedUpdate => {

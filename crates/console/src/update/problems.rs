@@ -11,6 +11,7 @@ use crate::pages::evidence::OpenProblem;
 use crate::pages::state::{Page, Subject};
 use crate::status::alarm;
 use crate::status::problem_list::{self, ListedProblem};
+use crate::status::ranking::Rank;
 use crate::status::targets::Targets;
 use pitstop_domain::{Level, NodeName};
 
@@ -46,7 +47,9 @@ pub(crate) fn select(model: &mut Model, next: impl FnOnce(usize) -> usize) {
 }
 
 pub(crate) fn open_selected(model: &mut Model) {
-    let Some(ListedProblem { id, problem, targets, page }) = problem_list::selected(model) else { return };
+    let Some(ListedProblem { id, problem, targets, page, .. }) = problem_list::selected(model) else {
+        return;
+    };
     model.page.problem = Some(id.clone());
     if let Some(index) = model.known.unfinished.iter().position(|run| run.run.as_str() == id) {
         model.unfinished_at = index;
@@ -66,15 +69,39 @@ pub(super) fn refresh(model: &mut Model) {
     }
 }
 
-/// Opens the log behind a broken node or, failing that, behind a blocked drain.
+/// Opens the log behind the first alarm that has one. A selected node that is known to be broken comes first.
 pub(super) fn open_cause(model: &mut Model) -> Vec<Effect> {
-    let node = startup::node_to_explain(model);
-    let is_broken = node.as_ref().is_some_and(|node| model.known.startups.broken(node).is_some());
-    match (crate::status::cause::current(model), node) {
-        (Some(pod), _) if !is_broken => pods::open_cause(model, pod),
-        (_, Some(node)) => open_log(model, &node).unwrap_or_else(|| open_startup(model, Some(node))),
-        (_, None) => Vec::new(),
+    let selected = startup::selected_node(model).filter(|node| model.known.startups.broken(node).is_some());
+    if let Some(node) = selected.cloned() {
+        return explain_node(model, node);
     }
+
+    let list = problem_list::all(model);
+    for entry in list.iter().filter(|entry| entry.rank < Rank::NoAlarm) {
+        let is_of_host = entry.problem.is_of_nodes() || entry.targets.host_log.is_some();
+        match (&entry.targets.pod, &entry.targets.node) {
+            (Some(pod), _) if !is_of_host => return pods::open_cause(model, pod.clone()),
+            (_, Some(node))
+                if is_of_host || (entry.rank != Rank::Work && !entry.problem.nodes.is_empty()) =>
+            {
+                return explain_node(model, node.clone());
+            }
+            _ => {}
+        }
+    }
+
+    if let Some(pod) = crate::status::cause::current(model) {
+        pods::open_cause(model, pod)
+    } else if let Some(node) = startup::node_to_explain(model) {
+        explain_node(model, node)
+    } else {
+        let pod = list.into_iter().find_map(|entry| entry.targets.pod);
+        pod.map(|pod| pods::open_cause(model, pod)).unwrap_or_default()
+    }
+}
+
+fn explain_node(model: &mut Model, node: NodeName) -> Vec<Effect> {
+    open_log(model, &node).unwrap_or_else(|| open_startup(model, Some(node)))
 }
 
 pub(super) fn open_startup(model: &mut Model, node: Option<NodeName>) -> Vec<Effect> {

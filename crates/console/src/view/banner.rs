@@ -6,14 +6,16 @@
 use crate::input::keymap::{self, Command};
 use crate::model::{Model, Pane, history};
 use crate::panes::layout::MAX_BANNERS;
-use crate::status::alarm::{TopProblem, top_problem};
+use crate::status::alarm::{TopProblem, lead};
 use crate::status::handover::describe_stop;
 use crate::status::outcome::summarize_run;
+use crate::status::ranking::{self, Rank};
 use crate::widgets::cell::Tone;
 use crate::widgets::labels;
 use crate::widgets::style::FrameStyle;
 use crate::widgets::text::{shorten_uuids, width};
 use pitstop_domain::base::text::and_more;
+use pitstop_domain::base::text::pluralize;
 use pitstop_domain::base::time::{format_age, format_timer};
 use pitstop_domain::run::attention::BlockedDrain;
 use pitstop_domain::run::progress::phase::describe_activity;
@@ -35,11 +37,13 @@ pub struct Banner {
     keys: Vec<String>,
     /// The hint for aborting the run, which no other hint displaces.
     abort: Option<String>,
+    /// Follows the text, if that leaves space.
+    remark: Option<String>,
 }
 
 impl Banner {
     fn new(tone: Tone, text: impl Into<String>, keys: Vec<String>) -> Self {
-        Self { urgent: false, tone, text: text.into(), keys, abort: None }
+        Self { urgent: false, tone, text: text.into(), keys, abort: None, remark: None }
     }
 
     fn urgent(self) -> Self {
@@ -61,7 +65,8 @@ impl Banner {
 /// Returns the banners to show, worst first. An active run's banner is never left out, unless the run needs
 /// no attention and its pane is on screen, or its pane holds the question.
 pub fn collect(style: &FrameStyle, model: &Model, single_pane: Option<Pane>) -> Vec<Banner> {
-    let problem = top_problem(model).map(|TopProblem { is_critical, text, keys }| {
+    let ranked = ranking::problems(model);
+    let problem = lead(model, &ranked).map(|TopProblem { is_critical, text, keys }| {
         let (tone, glyph) =
             if is_critical { (Tone::Bad, style.glyphs.bad) } else { (Tone::Warn, style.glyphs.warn) };
         Banner::new(tone, format!("{glyph} {text}"), keys.into_iter().map(str::to_owned).collect())
@@ -89,6 +94,7 @@ pub fn collect(style: &FrameStyle, model: &Model, single_pane: Option<Pane>) -> 
     banners.truncate(usize::from(MAX_BANNERS) - usize::from(active.is_some()));
     banners.extend(active);
     banners.sort_by_key(Banner::rank);
+    count_older(model, &mut banners, ranked.iter().filter(|entry| entry.rank == Rank::Older).count());
 
     // An open dialog receives the keys.
     if !model.dialogs.is_empty() {
@@ -98,6 +104,20 @@ pub fn collect(style: &FrameStyle, model: &Model, single_pane: Option<Pane>) -> 
         }
     }
     banners
+}
+
+/// Counts the applications that were broken before the maintenance, beside the last banner or in place of one.
+fn count_older(model: &Model, banners: &mut Vec<Banner>, count: usize) {
+    if count == 0 {
+        return;
+    }
+    let text = pluralize(count, "older problem");
+    match banners.last_mut() {
+        Some(banner) => banner.remark = Some(text),
+        None => {
+            banners.push(Banner::new(Tone::Muted, text, key_hints(model, &[(Command::Problem, "details")])));
+        }
+    }
 }
 
 /// Draws one banner per row of `area`.
@@ -120,7 +140,10 @@ pub fn draw(style: &FrameStyle, buf: &mut Buffer, area: Rect, banners: Vec<Banne
         let text_width = row_width.saturating_sub(width(&keys) + 3);
         let text = style.names.fit_sentence(&shorten_uuids(&banner.text), text_width);
         let tone = if banner.urgent { Tone::Call } else { banner.tone };
-        style.draw_line(buf, row, style.line(tone, format!(" {text}")));
+        let remark = banner.remark.filter(|remark| width(&text) + width(remark) + 3 <= text_width);
+        let mut line = style.line(tone, format!(" {text}"));
+        line.spans.extend(remark.map(|remark| style.span(Tone::Muted, format!("   {remark}"))));
+        style.draw_line(buf, row, line);
         style.draw_line_right(buf, row, Line::from(vec![style.span(Tone::Accent, keys), Span::raw(" ")]));
         if banner.urgent {
             buf.set_style(row, style.theme.style(Tone::Call));
@@ -192,7 +215,9 @@ pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner
         return Some(Banner::new(Tone::Warn, text, key_hints(model, &hints)));
     }
 
-    if let Some(outage) = model.watch.outage().filter(|_| message.is_some()) {
+    // An alarm is in the banner of the problems.
+    let has_alarm = || crate::status::harm::current(model).iter().any(|harm| harm.is_alarm());
+    if let Some(outage) = model.watch.outage().filter(|_| message.is_some() && !has_alarm()) {
         let (tone, glyph) =
             if outage.is_down() { (Tone::Bad, style.glyphs.bad) } else { (Tone::Warn, style.glyphs.warn) };
         let text = format!("{glyph} {} {}", outage.app.path(), outage.status());

@@ -71,7 +71,7 @@ pub(crate) fn act(model: &mut Model, action: Action) -> Vec<Effect> {
                 model.focus = Pane::Nodes;
             }
             // The question returns once the page is closed.
-            if matches!(command, Command::Help | Command::Problem) {
+            if matches!(command, Command::Help | Command::Problem | Command::Cause) {
                 model.prompted = None;
             }
             crate::update::keys::execute(model, command, None)
@@ -83,7 +83,7 @@ pub(crate) fn act(model: &mut Model, action: Action) -> Vec<Effect> {
 fn redirects_keys(command: Command) -> bool {
     use Command as C;
 
-    matches!(command, C::Focus(_) | C::PriorPane | C::Filter | C::Palette | C::Help | C::Problem)
+    matches!(command, C::Focus(_) | C::PriorPane | C::Filter | C::Palette | C::Help | C::Problem | C::Cause)
 }
 
 fn decides_otherwise(command: Command) -> bool {

@@ -221,7 +221,8 @@ pub fn rejection_reason(model: &Model, command: Command) -> Option<String> {
         }
         C::Cause
             if crate::status::cause::current(model).is_none()
-                && crate::model::startup::node_to_explain(model).is_none() =>
+                && crate::model::startup::node_to_explain(model).is_none()
+                && !crate::status::ranking::has_failing_pod(model) =>
         {
             Some("no unhealthy node or blocking pod".to_owned())
         }

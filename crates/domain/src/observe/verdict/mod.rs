@@ -119,10 +119,11 @@ impl Judgment {
     }
 }
 
-struct Judge<'a> {
-    update: &'a WatchedUpdate,
-    cluster: &'a ClusterState,
-    now: Stamp,
+#[derive(Clone, Copy)]
+pub struct Judge<'a> {
+    pub update: &'a WatchedUpdate,
+    pub cluster: &'a ClusterState,
+    pub now: Stamp,
 }
 
 impl Judge<'_> {
@@ -223,8 +224,8 @@ impl Judge<'_> {
     }
 
     /// Returns `None` for the ordinary effect of a drain.
-    fn weigh(&self, outage: &AppOutage) -> Option<UpdateVerdict> {
-        let pod = outage.pod.as_ref().and_then(|key| self.cluster.pods().rows().get(key));
+    pub fn weigh(&self, outage: &AppOutage) -> Option<UpdateVerdict> {
+        let pod = self.pod_of(outage);
         // A period begins anew whenever its state changes, so the pod may have waited for longer.
         let has_had_no_node = pod.is_some_and(|pod| {
             pod.unschedulable_reason().is_some()
@@ -237,7 +238,7 @@ impl Judge<'_> {
             Extent::SomeReplicas if outage.majority == Majority::Lost => Some(UpdateVerdict::Failing),
             // A pod may exit until its sidecar or its database is up.
             Extent::SomeReplicas if !has_lasted && pod.is_some_and(PodRow::has_restarted_briefly) => None,
-            _ if outage.is_overdue && self.is_broken(outage, pod) => Some(UpdateVerdict::Failing),
+            _ if self.is_broken(outage) => Some(UpdateVerdict::Failing),
             _ if has_lasted => Some(UpdateVerdict::Slow),
             Extent::OnlyReplica if outage.is_overdue => Some(UpdateVerdict::Slow),
             Extent::OnlyReplica => Some(UpdateVerdict::Ok),
@@ -246,11 +247,15 @@ impl Judge<'_> {
     }
 
     /// Returns whether neither time nor the return of a node is expected to end the outage.
-    fn is_broken(&self, outage: &AppOutage, pod: Option<&PodRow>) -> bool {
+    pub fn is_broken(&self, outage: &AppOutage) -> bool {
+        if !outage.is_overdue {
+            return false;
+        }
+
         // The pods of a node that was down need a moment after its return.
         let is_settled =
             |row: &NodeRow| row.is_ready() && row.ready_since.is_none_or(|at| self.now.since(at) >= QUIET);
-        let has_pod_failed = pod.is_some_and(|pod| {
+        let has_pod_failed = self.pod_of(outage).is_some_and(|pod| {
             (has_failed(pod, None, self.now) || pod.is_unstable(self.now))
                 && self.cluster.node_of(pod).is_some_and(is_settled)
         });
@@ -259,6 +264,10 @@ impl Judge<'_> {
             Prospect::Failing => has_pod_failed || !self.may_await_its_node(outage),
             Prospect::Starting => has_pod_failed,
         }
+    }
+
+    fn pod_of(&self, outage: &AppOutage) -> Option<&PodRow> {
+        self.cluster.pods().rows().get(outage.pod.as_ref()?)
     }
 
     /// A pod with a local volume or an anti-affinity has no place until its node is back.

@@ -73,6 +73,7 @@ use crate::base::table::Table;
 use crate::base::time::Stamp;
 use crate::cluster::node::NodeRow;
 use crate::cluster::state::ClusterState;
+use crate::cluster::workload::apps::Application;
 use crate::health::checklist::ComponentSpec;
 use crate::health::closing::{Fault, Surveys};
 use crate::observe::impact::{AppOutage, AppRecord, NodeOutage};
@@ -434,6 +435,11 @@ impl WatchedUpdate {
     /// Returns what the update has done to the applications.
     pub fn applications(&self) -> &AppRecord {
         &self.apps.record
+    }
+
+    /// Returns whether other workloads depend on `app`, so that its failure may explain theirs.
+    pub fn is_system(&self, app: &Application) -> bool {
+        self.apps.is_system(app)
     }
 
     /// Returns whether the pods cannot be read, so that [`Self::applications`] proves nothing.

@@ -103,7 +103,7 @@ pub struct NodeTracker {
     /// Whether the update is a single-node pitstop run.
     #[serde(default, rename = "is_single")]
     pub is_single_node_run: bool,
-    pub(crate) had_cordon: bool,
+    pub had_cordon: bool,
     pub(crate) has_drained: bool,
     #[serde(rename = "is_block_told")]
     pub(crate) is_block_reported: bool,

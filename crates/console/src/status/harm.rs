@@ -1,0 +1,118 @@
+//! The applications that are down or degraded during maintenance, and which of them are an alarm.
+//!
+//! The watched update follows every cordon and reboot, so this serves the console's own runs too.
+
+use super::service;
+use crate::model::Model;
+use pitstop_domain::base::offender::Offender;
+use pitstop_domain::health::assessment::{Problem, ProblemKind, Service, Urgency};
+use pitstop_domain::observe::impact::{AppOutage, Sign};
+use pitstop_domain::observe::timing::BLIP;
+use pitstop_domain::observe::verdict::{Judge, UpdateVerdict};
+use pitstop_domain::{NodeName, RunState, RunView};
+
+/// Each frame ranks them, so the rest are left to the update's pane.
+const MAX_LISTED: usize = 20;
+
+#[derive(Debug, Clone, Copy)]
+pub struct Harm<'m> {
+    pub outage: &'m AppOutage,
+    pub urgency: Urgency,
+}
+
+/// Returns what the maintenance has caused, and then what has failed meanwhile. Causes precede their symptoms.
+pub fn current(model: &Model) -> Vec<Harm<'_>> {
+    let update = &model.watch.update;
+    let record = update.applications();
+    let outages = record.current().into_iter().chain(record.current_unexplained());
+    let mut harms: Vec<Harm<'_>> =
+        outages.map(|outage| Harm { outage, urgency: urgency(model, outage) }).collect();
+
+    harms.sort_by_key(|Harm { outage, urgency }| {
+        // Nothing shows what depends on what. A pod that only waits, a client and a later failure are the likelier
+        // symptoms.
+        let is_waiting = matches!(outage.sign, Some(Sign::Starting | Sign::LostReadiness));
+        let likelihood =
+            (is_waiting, !update.is_system(&outage.app), !outage.is_down(), outage.app.kind != "StatefulSet");
+        ((*urgency).max(Urgency::Warning), outage.node.is_none(), likelihood, outage.from)
+    });
+    harms.truncate(MAX_LISTED);
+    harms
+}
+
+fn urgency(model: &Model, outage: &AppOutage) -> Urgency {
+    let alarm = if outage.is_down() { Urgency::Critical } else { Urgency::Warning };
+    let Some(node) = &outage.node else {
+        return if outage.duration() >= BLIP { alarm } else { Urgency::Pending };
+    };
+
+    let judge = Judge { update: &model.watch.update, cluster: &model.known.cluster, now: model.now };
+    let mut runs = model.live_runs().chain(service::colleagues_run(model));
+    let Some(run) = runs.find(|run| run.nodes.contains(node)) else {
+        return match judge.weigh(outage) {
+            Some(UpdateVerdict::Failing) => alarm,
+            Some(UpdateVerdict::Slow) if outage.is_down() => Urgency::Warning,
+            Some(UpdateVerdict::Slow) => Urgency::Pending,
+            _ => Urgency::Expected,
+        };
+    };
+
+    if outage.sign == Some(Sign::Fault) || judge.is_broken(outage) {
+        alarm
+    } else if outage.sign != Some(Sign::LostReadiness) && is_on_time(model, run, node) {
+        // The plan has shown the pods that start elsewhere, and those that wait for their node.
+        Urgency::Expected
+    } else if outage.is_down() {
+        alarm
+    } else {
+        Urgency::Pending
+    }
+}
+
+fn is_on_time(model: &Model, run: &RunView, node: &NodeName) -> bool {
+    let target = run.decision_target().0;
+    let has_stopped = target.state == RunState::Failed || target.held.is_some();
+    !has_stopped
+        && !model.stalled_drains.contains_key(&run.op)
+        && service::of(model, node) != Some(Service::Overdue)
+}
+
+impl Harm<'_> {
+    pub fn is_alarm(self) -> bool {
+        self.urgency <= Urgency::Warning
+    }
+
+    /// Returns the last line of the log of the container that has crashed, once that is read.
+    pub fn last_line(self, model: &Model) -> Option<&str> {
+        model.known.last_lines.get(self.outage.pod.as_ref()?)?.text.as_deref()
+    }
+
+    /// `all` are the results of [`current`].
+    pub fn to_problem(self, model: &Model, all: &[Self]) -> Problem {
+        let AppOutage { app, pod, .. } = self.outage;
+        let offender = Offender::new(app.kind.as_str(), app.name.as_str(), "").in_namespace(&app.namespace);
+        Problem {
+            details: Vec::from_iter(self.last_line(model).map(|line| format!("log: {line}"))),
+            offender: Some(Offender { pod: pod.as_ref().map(|pod| pod.name.to_string()), ..offender }),
+            ..Problem::new(ProblemKind::Other, self.urgency, self.describe(all))
+        }
+    }
+
+    /// A planned outage raises no alarm and is listed late, so an alarm that it may explain names it.
+    pub fn describe(self, all: &[Self]) -> String {
+        let outage = self.outage;
+        let may_explain = |other: &&Self| {
+            let is_planned = other.urgency == Urgency::Expected && other.outage.sign == Some(Sign::NoNode);
+            is_planned && other.outage.is_down() && other.outage.from <= outage.from
+        };
+        match all.iter().find(may_explain) {
+            Some(planned) if self.is_alarm() && outage.sign == Some(Sign::LostReadiness) => format!(
+                "{} has {} while {} is down as planned",
+                outage.app.path(),
+                outage.describe_count(),
+                planned.outage.app.path()
+            ),
+            _ => outage.headline(),
+        }
+    }
+}
