@@ -73,6 +73,13 @@ async fn containers_and_log(
     }
 }
 
+/// Returns the last line that the failing container of `pod` has logged.
+pub(super) async fn read_last_line(cluster: &Cluster, pod: &PodKey) -> Option<String> {
+    let detail = briefly(cluster.fetch_pod_detail(pod)).await.ok()?;
+    let lines = pod_log(cluster, pod, &detail).await.lines.ok()?;
+    lines.into_iter().rfind(|line| !line.trim().is_empty())
+}
+
 /// Reads the container that fails. If it has crashed, its last attempt has the reason.
 async fn pod_log(cluster: &Cluster, pod: &PodKey, detail: &PodDetail) -> LogExcerpt {
     let unready = || detail.containers.iter().filter(|container| !container.ready);

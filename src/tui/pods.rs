@@ -19,7 +19,7 @@ pub(super) struct PodReader {
 }
 
 impl PodReader {
-    /// Executes `Effect::Fetch`, `Effect::Inspect` or `Effect::ReadLog` in the background. Any other effect
+    /// Executes `Effect::Fetch`, `Effect::Inspect` or a read of a log in the background. Any other effect
     /// stops the log stream.
     pub(super) fn execute(
         &mut self,
@@ -60,6 +60,14 @@ impl PodReader {
                         None => Err(not_connected()),
                     };
                     let _ = tx.send(Msg::Inspected(generation, pod, Box::new(result))).await;
+                });
+            }
+            Effect::ReadLastLine(pod) => {
+                let Some(cluster) = cluster else { return };
+                tokio::spawn(async move {
+                    if let Some(line) = Box::pin(super::evidence::read_last_line(&cluster, &pod)).await {
+                        let _ = tx.send(Msg::LastLine(generation, pod, line)).await;
+                    }
                 });
             }
             Effect::ReadLog { reading: stream_id, pod, container, previous } => {

@@ -297,7 +297,11 @@ impl Executor {
                 self.timeline_store.load(context, self.tx.clone());
                 None
             }
-            Effect::Fetch(_) | Effect::Inspect(_) | Effect::ReadLog { .. } | Effect::CloseLog => {
+            Effect::Fetch(_)
+            | Effect::Inspect(_)
+            | Effect::ReadLastLine(_)
+            | Effect::ReadLog { .. }
+            | Effect::CloseLog => {
                 self.pod_reader.execute(effect, self.connection.as_ref(), model, &self.tx);
                 None
             }

@@ -59,6 +59,9 @@ pub(super) fn mask_message(model: &Model, msg: &Msg) -> RecordedEvent {
             let masked = vec!["(logs are not recorded)".to_owned(); lines.len()];
             RecordedEvent::Msg(Msg::ContainerLog(*stream_id, LogUpdate::Lines(masked)))
         }
+        Msg::LastLine(generation, pod, _) => {
+            RecordedEvent::Msg(Msg::LastLine(*generation, pod.clone(), "(logs are not recorded)".to_owned()))
+        }
         // Redaction is a heuristic, so YAML, annotations and reports are not recorded either.
         Msg::Fetched(generation, request, result) => {
             let mut result = result.clone();

@@ -82,6 +82,10 @@ impl Harm<'_> {
         self.urgency <= Urgency::Warning
     }
 
+    pub fn has_fault(self) -> bool {
+        self.outage.sign == Some(Sign::Fault)
+    }
+
     /// Returns the last line of the log of the container that has crashed, once that is read.
     pub fn last_line(self, model: &Model) -> Option<&str> {
         model.known.last_lines.get(self.outage.pod.as_ref()?)?.text.as_deref()

@@ -9,6 +9,7 @@ pub(crate) mod feeds;
 mod forecasts;
 mod hosts;
 pub(crate) mod keys;
+mod last_lines;
 mod mouse;
 pub mod msg;
 mod needs;
@@ -91,6 +92,7 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
         | Msg::Forecasts(..)
         | Msg::Fetched(..)
         | Msg::Inspected(..)
+        | Msg::LastLine(..)
         | Msg::ContainerLog(..)) => handle_detail_msg(model, msg),
         Msg::Masked(dots) => passphrase::set_passphrase_length(model, dots),
         Msg::Unlocked(path, outcome) => passphrase::handle_unlock_result(model, &path, outcome),
@@ -234,6 +236,7 @@ fn tick(model: &mut Model, at: Stamp) -> Vec<Effect> {
     effects.extend(probes::probe_visible(model));
     effects.extend(forecasts::refresh(model));
     effects.extend(pods::refresh(model));
+    effects.extend(last_lines::refresh(model));
     effects.extend(crate::model::startup::refresh(model));
     effects
 }
@@ -252,6 +255,9 @@ fn handle_detail_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
         }
         Msg::Inspected(generation, pod, result) => {
             when_current(model, generation, |model| pods::handle_details(model, &pod, *result))
+        }
+        Msg::LastLine(generation, pod, text) => {
+            when_current(model, generation, |model| last_lines::store(model, &pod, text))
         }
         Msg::ContainerLog(stream_id, log_update) => {
             container_log::handle_log_update(model, stream_id, log_update);

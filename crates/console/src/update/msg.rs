@@ -184,6 +184,8 @@ pub enum Msg {
     /// The content that a page requested.
     Fetched(Generation, FetchRequest, Box<Result<Content, Failure>>),
     Inspected(Generation, PodKey, Box<Result<PodDetail, Failure>>),
+    /// The answer to `Effect::ReadLastLine`.
+    LastLine(Generation, PodKey, String),
     /// An update from a container log stream, identified by its stream number.
     #[serde(rename = "heard")]
     ContainerLog(u64, LogUpdate),
@@ -264,6 +266,8 @@ pub enum Effect {
     /// Loads the content of a page, cancelling the previous request.
     Fetch(FetchRequest),
     Inspect(PodKey),
+    /// Reads the last line that the failing container of a pod has logged.
+    ReadLastLine(PodKey),
     /// Streams a container's log, replacing the current stream.
     ReadLog {
         reading: u64,

@@ -85,6 +85,19 @@ impl FrameStyle {
         self.draw_line(buf, area, self.shorten_names(line, area.width.into()));
     }
 
+    /// Shortens a sentence so that it wraps to at most `rows` lines.
+    pub fn fit_rows(&self, sentence: &str, columns: usize, rows: usize) -> String {
+        let mut lines = self.wrap_sentence(sentence, columns);
+        if rows <= 1 {
+            return self.names.fit_sentence(sentence, columns);
+        }
+        if lines.len() > rows {
+            let rest = lines.split_off(rows - 1).join(" ");
+            lines.push(self.names.fit_sentence(&rest, columns));
+        }
+        lines.join(" ")
+    }
+
     /// Wraps a sentence, with short names if it needs more than one line.
     pub fn wrap_sentence(&self, sentence: &str, columns: usize) -> Vec<String> {
         text::wrap(&self.names.shorten_to(sentence, columns), columns)

@@ -60,6 +60,9 @@ fn draw_keys(style: &FrameStyle, model: &Model, buf: &mut Buffer, mut row: Rect,
         |key: Key, label: &str| keys.push((style.span(Tone::Muted, format!("{key} {label}")), Some(key)));
 
     if prompt.command == Command::Confirm {
+        if crate::status::harm::current(model).iter().any(|harm| harm.is_alarm()) {
+            add(Key::char('v'), "log");
+        }
         let others = [
             (Command::Automatic, 'A', "run all"),
             (Command::Skip, 'K', "skip"),

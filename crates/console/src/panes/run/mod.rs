@@ -4,6 +4,7 @@
 mod action;
 mod checks;
 mod drain;
+mod harm;
 mod probes;
 pub(crate) mod roll;
 mod steps;
@@ -33,6 +34,9 @@ use ratatui::text::{Line, Span};
 pub(super) const MAX_HEIGHT: u16 = 16;
 /// The rows that the current action keeps beside a chart.
 const ACTION_HEIGHT: u16 = 9;
+
+/// The rows that a prompt keeps for its question, one fact and its keys.
+const PROMPT_HEIGHT: u16 = 3;
 
 /// Draws the open run, or a placeholder if there is none.
 pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea) {
@@ -92,6 +96,11 @@ fn draw_prompt(
     let (row, body) = first_row(body);
     style.draw_line(buf, row, phase_line(style, model, run.decision_target().0, body.width.into()));
 
+    let harm = harm::lines(style, model, run, body.width.into());
+    let (top, body) =
+        split_top(body, saturating_u16(harm.len()).min(body.height.saturating_sub(PROMPT_HEIGHT)));
+    style.draw_lines(buf, top, harm);
+
     let probes = run.watched.probes.as_slice();
     let (strip, body) = split_top(body, probes::height(probes, usize::from(model.size.1 / 3)));
     probes::draw(style, buf, strip, probes);
@@ -132,6 +141,7 @@ fn draw_body(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea
             );
         }
         summary.extend(roll::summary(style, model, run, max_width));
+        summary.extend(harm::lines(style, model, run, max_width));
         let (top, body) = split_top(body, saturating_u16(summary.len()));
         style.draw_lines(buf, top, summary.into_iter().map(|line| style.shorten_names(line, max_width)));
         let body = draw_chart(style, model, buf, body, run);

@@ -118,6 +118,7 @@ fn assert_effect_allowed(effect: &Effect, key: Key, before: &BeforeKey) {
         | Effect::Reconnect
         | Effect::Record
         | Effect::Inspect(_)
+        | Effect::ReadLastLine(_)
         | Effect::Fetch(_)
         | Effect::ReadLog { .. }
         | Effect::CloseLog
@@ -155,6 +156,7 @@ fn only_reads(effect: &Effect) -> bool {
             | Effect::Forecast(_)
             | Effect::Probe(_)
             | Effect::Inspect(_)
+            | Effect::ReadLastLine(_)
             | Effect::Fetch(_)
             | Effect::Prepare(_)
     )
