@@ -42,16 +42,19 @@ pub(crate) fn render<'a>(
         return lines;
     }
 
-    // The warnings move up and, if they still do not fit, get one line each, starting with the last.
+    // The warnings move up and, if they still do not fit, lose as few rows as they must, starting with the last.
     let mut facts = sorted(&facts, |group| !group.iter().any(is_essential));
     let essential = facts.iter().rposition(is_essential).map_or(0, |last| last + 1);
     for index in (0..essential).rev() {
-        if fact_list::render(style, &facts[..essential], max_width).len() < height {
+        let excess =
+            (fact_list::render(style, &facts[..essential], max_width).len() + 1).saturating_sub(height);
+        if excess == 0 {
             break;
         }
         let fact = &mut facts[index];
         if fact.tone == FactTone::Attention && !fact.is_headline() {
-            fact.text = style.names.fit_sentence(&fact.text, text_width);
+            let rows = style.wrap_sentence(&fact.text, text_width).len();
+            fact.text = style.fit_rows(&fact.text, text_width, rows.saturating_sub(excess));
         }
     }
     fact_list::render(style, &facts, max_width)
