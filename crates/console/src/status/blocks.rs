@@ -1,9 +1,11 @@
 //! Finds the PDBs that currently block a run of this console or, failing that, any rolling update.
 
 use super::obstacles;
+use super::service::with_node_runs;
 use crate::dialogs::Dialog;
 use crate::model::{Model, Pane};
 use crate::panes;
+use pitstop_domain::StepKind;
 use pitstop_domain::observe::watched_update::ExpectedBlock;
 use pitstop_domain::remedy::{PendingNodes, budgets_blocking, budgets_on_dead_nodes};
 use pitstop_domain::{BudgetKey, NodeName, RunView};
@@ -15,14 +17,19 @@ pub fn blocking_pdbs(model: &Model) -> Vec<BudgetKey> {
     if !run_pdbs.is_empty() {
         return run_pdbs;
     }
+    // Only the run knows which pods it waits for.
+    let is_own =
+        |node: &NodeName| model.live_runs().any(|run| run.kind.rules().drains && run.nodes.contains(node));
 
     let roll = &model.watch.update;
-    let stalls = roll.stalls(model.now).into_iter().filter_map(|stall| stall.budget);
-    let active =
-        roll.active_nodes().into_iter().filter_map(|track| Some(track.load.block.as_ref()?.budget.clone()));
+    let stalls = roll.stalls(model.now).into_iter().filter(|stall| !stall.node.as_ref().is_some_and(is_own));
+    let stalls = stalls.filter_map(|stall| stall.budget);
+    let mut tracks = roll.active_nodes();
+    tracks.retain(|track| !is_own(&track.name));
+    let active = tracks.iter().filter_map(|track| Some(track.load.block.as_ref()?.budget.clone()));
 
     // A watched update records only the main block of each node.
-    let blocked = roll.active_nodes().into_iter().filter(|track| track.load.block.is_some());
+    let blocked = tracks.iter().filter(|track| track.load.block.is_some());
     let others = blocked.flat_map(|track| budgets_blocking(&model.known.cluster, &track.name));
     let mut pdbs: Vec<BudgetKey> = Vec::new();
     for budget in stalls.chain(active).chain(others) {
@@ -97,8 +104,7 @@ pub fn pdbs_in_way_of(model: &Model, node: &NodeName) -> Vec<BudgetKey> {
     obstacles::of_drain(model, node).iter().flat_map(|drain| drain.budgets.iter().cloned()).collect()
 }
 
-/// Returns the PDB that the remedy key opens: the one in the banner, unless the selected row has a blocking
-/// PDB of its own.
+/// Returns the PDB that the remedy key opens: that of the selected row, or else the one in the banner.
 pub fn pdb_to_open(model: &Model) -> Option<BudgetKey> {
     let lists = &model.lists;
     let first_blocking = pdbs_to_resolve(model).into_iter().next();
@@ -116,12 +122,7 @@ pub fn pdb_to_open(model: &Model) -> Option<BudgetKey> {
             });
             of_node.or(first_blocking)
         }
-        Pane::Budgets => {
-            let selected = lists.budgets.current(&panes::budget_keys(model)).cloned();
-            let row = selected.as_ref().and_then(|key| model.known.cluster.budgets().get(key));
-            let is_blocking = row.is_some_and(|row| panes::block_reason(model, row).is_some());
-            selected.clone().filter(|_| is_blocking).or(first_blocking).or(selected)
-        }
+        Pane::Budgets => lists.budgets.current(&panes::budget_keys(model)).cloned().or(first_blocking),
         Pane::Nodes => match node_to_preview(model) {
             Some(node) => pdbs_in_way_of(model, node).into_iter().next(),
             None => first_blocking,
@@ -153,7 +154,7 @@ pub fn node_to_preview(model: &Model) -> Option<&NodeName> {
     if has_urgent_use { None } else { Some(node) }
 }
 
-/// Returns the PDBs that allow no disruptions and cover a pod that a run of this console still has to evict.
+/// Returns the PDBs that are in the way of a run of this console.
 /// Uses the open run or, failing that, a blocked one.
 fn pdbs_blocking_run(model: &Model) -> Vec<BudgetKey> {
     let run = current_run(model);
@@ -166,9 +167,39 @@ fn pdbs_blocking_run(model: &Model) -> Vec<BudgetKey> {
             blocked.budgets.clone()
         };
     }
-    let blocking: BTreeSet<BudgetKey> =
-        nodes.into_iter().flat_map(|node| budgets_blocking(cluster, node)).collect();
+    let blocking: BTreeSet<BudgetKey> = run
+        .into_iter()
+        .flat_map(|run| nodes.iter().flat_map(move |node| pdbs_in_way_of_run(model, run, node)))
+        .collect();
     blocking.into_iter().filter(|budget| !has_only_skipped_pods(model, budget)).collect()
+}
+
+/// Returns the PDBs that the drain of `node` waits for or, before it, those that the run's forecast has named.
+fn pdbs_in_way_of_run(model: &Model, run: &RunView, node: &NodeName) -> BTreeSet<BudgetKey> {
+    let cluster = &model.known.cluster;
+    let own = with_node_runs(run).filter(|run| run.nodes.contains(node)).last().unwrap_or(run);
+    let drains = own.steps.iter().filter(|view| view.step.kind == StepKind::Drain);
+    let mut begun = drains.filter(|view| view.step.node.as_ref().is_none_or(|it| it == node));
+    if let Some(progress) = begun.find_map(|view| view.progress.as_ref().filter(|it| !it.pods.is_empty())) {
+        return progress
+            .waits
+            .iter()
+            .filter(|wait| wait.node == *node)
+            .map(|wait| wait.budget.clone())
+            .collect();
+    }
+
+    // A PDB may have been resolved since the forecast.
+    let blocking_now = budgets_blocking(cluster, node);
+    match own.blocks.get(node).or(run.blocks.get(node)) {
+        Some(blocks) => {
+            let open = blocks.iter().filter(|block| block.is_later || blocking_now.contains(&block.budget));
+            open.map(|block| block.budget.clone()).collect()
+        }
+        // Only a forecast shows which of them a surge gets past.
+        None if run.drain.surge && run.contact.is_none() => BTreeSet::new(),
+        None => blocking_now,
+    }
 }
 
 /// Returns the pods that the user chose to leave on their node.

@@ -47,7 +47,8 @@ impl RunView {
         for wave in queue.chunks(active.max(1)) {
             let end = free_at.plus(typical.unwrap_or_default());
             for node in wave {
-                let blocker = observed.expected_block_at(&node.node).map(|block| &block.budget);
+                let blocker =
+                    self.blocks.get(&node.node).and_then(|blocks| blocks.first()).map(|block| &block.budget);
                 let state = if blocker.is_some() { RowState::WillBlock } else { RowState::Pending };
                 let mut row = ChartRow::new(&node.node, node.group.name(), state);
                 row.push(BarKind::Expected, free_at, end);

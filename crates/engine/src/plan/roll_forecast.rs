@@ -134,7 +134,7 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     forecast.apply(&ctx.shared.accepted, &ctx.shared.plan.drain);
     log_notes(ctx, &forecast).await;
     let notable: Vec<&Forecast> = forecast.pods().filter(|pod| is_notable(pod)).take(MAX_RECORDED).collect();
-    emit_forecast(ctx, notable.into_iter()).await;
+    emit_forecast(ctx, &forecast, notable.into_iter()).await;
     for finding in erasures(&forecast, &ctx.shared.plan.drain) {
         ctx.is_finding_accepted(&finding.id, &finding.harm.to_string()).await;
     }

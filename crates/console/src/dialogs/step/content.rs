@@ -313,6 +313,16 @@ fn impact_facts(model: &Model, run: &RunView, view: &StepView, is_irreversible: 
         }
         (StepKind::Defragment, Some(_)) => facts.extend(etcd_facts::defragmentation(model, node)),
         (StepKind::Cordon | StepKind::Drain, _) => facts.extend(forecast_facts(run)),
+        (StepKind::NodeRun, Some(node)) => {
+            let budgets = run.blocks.get(node).into_iter().flatten().map(|block| &block.budget);
+            let warn = |budget| {
+                Fact::with_tone(FactTone::Attention, "forecast", format!("PDB {budget} will block its drain"))
+            };
+            facts.extend(budgets.map(warn));
+            if is_irreversible {
+                facts.extend(etcd_facts::without_node(model, node, false));
+            }
+        }
         (StepKind::RemoveMember, Some(node)) => facts.extend(etcd_facts::without_node(model, node, true)),
         (StepKind::Uncordon, Some(node)) if found_cordoned(run) => {
             let text = format!("{node} stays cordoned, because this run did not cordon it");

@@ -107,6 +107,11 @@ impl DrainVerdict {
         matches!(self, Self::Blocked { .. })
     }
 
+    pub fn blocking_budgets(&self) -> BTreeSet<&BudgetKey> {
+        let Self::Blocked { by } = self else { return BTreeSet::new() };
+        by.iter().filter_map(|block| block.budget.as_ref()).collect()
+    }
+
     /// Combines the verdicts of several drains into the most severe one, merging the details of that
     /// severity.
     pub fn combine<'v>(verdicts: impl IntoIterator<Item = &'v DrainVerdict>) -> DrainVerdict {

@@ -381,6 +381,9 @@ pub enum RunChange {
     Forecast {
         step: usize,
         pods: Vec<PodForecast>,
+        /// The PDBs that will block each node. A roll omits the nodes that have none.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        blocks: BTreeMap<NodeName, Vec<ForecastBlock>>,
     },
     /// The set of temporary changes that must be reverted has changed.
     #[serde(rename = "owes")]
@@ -505,6 +508,14 @@ pub struct PodForecast {
     pub pod: PodKey,
     #[serde(rename = "words")]
     pub description: String,
+}
+
+/// A PDB that the forecast of a run has found in the way of a drain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForecastBlock {
+    pub budget: BudgetKey,
+    /// Whether it allows a disruption until the drain has used that.
+    pub is_later: bool,
 }
 
 /// A timestamped event of a run.

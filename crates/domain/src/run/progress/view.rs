@@ -21,6 +21,7 @@ use crate::run::state_diff::StateDiff;
 use crate::run::undo::Leftover;
 use crate::run::window::WindowState;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A request to end a run early.
@@ -55,6 +56,9 @@ pub struct RunView {
     /// The volumes that the run's pods have left behind.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_data: Vec<crate::health::acceptance::DataLoss>,
+    /// What the run's latest forecast of each node has found.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub blocks: BTreeMap<NodeName, Vec<super::ForecastBlock>>,
     /// The applications that the run has left without a Ready pod, as `NAMESPACE/NAME`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub down: Vec<String>,
@@ -152,6 +156,7 @@ impl RunView {
             temporary_changes: Vec::new(),
             lost_data: Vec::new(),
             down: Vec::new(),
+            blocks: BTreeMap::new(),
             recorded: RecordedChanges::default(),
             absence: Unstored::default(),
             patch: None,
@@ -352,7 +357,6 @@ impl RunView {
             RunChange::Planned { .. }
             | RunChange::Noted { .. }
             | RunChange::Queried { .. }
-            | RunChange::Forecast { .. }
             | RunChange::NodeRunStarted { .. }
             | RunChange::Child { .. }
             | RunChange::Queued { postponed: None, .. }
@@ -388,6 +392,8 @@ impl RunView {
             RunChange::Deleted { step, pods } => {
                 self.update_step(*step, |view| view.deleted.extend(pods.clone()));
             }
+            RunChange::Forecast { blocks, .. } if self.roll.is_some() => self.blocks.clone_from(blocks),
+            RunChange::Forecast { blocks, .. } => self.blocks.extend(blocks.clone()),
             RunChange::Down { apps } => self.down.clone_from(apps),
             RunChange::DataLost { losses, .. } => self.lost_data.extend_from_slice(losses),
             RunChange::StepStarted { step, attempt } => {

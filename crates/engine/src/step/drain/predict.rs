@@ -7,12 +7,15 @@ use crate::check::owners;
 use crate::check::scaling::{self, SurgePreview};
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::clock::now;
+use pitstop_domain::BudgetKey;
 use pitstop_domain::base::text::{abbreviate, join, pluralize};
 use pitstop_domain::cluster::inspection::Hazard;
 use pitstop_domain::forecast::drain::{ForecastInput, WarningKind};
 use pitstop_domain::forecast::last_pod::Harm;
 use pitstop_domain::health::drain_findings::{AppFinding, app_findings, findings};
+use pitstop_domain::remedy::block::budgets_blocking;
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
+use pitstop_domain::run::progress::ForecastBlock;
 use pitstop_domain::run::progress::PodForecast;
 use pitstop_domain::run::summary::describe_limit;
 use pitstop_domain::{
@@ -141,7 +144,7 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     let text = format!("{} on {node}", pluralize(pods.len(), "pod"));
     let items = pods.iter().map(|pod| format_pod_line(pod)).collect();
     ctx.progress(Progress { text, items, ..Progress::default() });
-    emit_forecast(ctx, pods.iter().copied()).await;
+    emit_forecast(ctx, &prediction, pods.iter().copied()).await;
 
     if !prediction.stuck_attachments.is_empty() {
         ctx.save(|checkpoint| checkpoint.stuck_attachments.extend(prediction.stuck_attachments.clone()))?;
@@ -364,9 +367,26 @@ async fn evaluate_forecast(ctx: &StepContext, prediction: &DrainForecast) -> Ste
 }
 
 /// Records the predicted outcome of `pods`, for comparison with the actual one.
-pub(crate) async fn emit_forecast(ctx: &StepContext, pods: impl Iterator<Item = &Forecast>) {
+pub(crate) async fn emit_forecast(
+    ctx: &StepContext,
+    prediction: &DrainForecast,
+    pods: impl Iterator<Item = &Forecast>,
+) {
     let pods = pods.map(|pod| PodForecast { pod: pod.pod.clone(), description: describe_pod(pod) }).collect();
-    ctx.shared.events.emit(RunChange::Forecast { step: ctx.index, pods }).await;
+
+    let mut blocks = BTreeMap::new();
+    for drain in &prediction.nodes {
+        let blocking = budgets_blocking(&prediction.cluster, &drain.node);
+        let to_block = |budget: &BudgetKey| ForecastBlock {
+            budget: budget.clone(),
+            is_later: !blocking.contains(budget),
+        };
+        let budgets = drain.verdict.blocking_budgets();
+        if !budgets.is_empty() || ctx.shared.plan.roll.is_none() {
+            blocks.insert(drain.node.clone(), budgets.into_iter().map(to_block).collect());
+        }
+    }
+    ctx.shared.events.emit(RunChange::Forecast { step: ctx.index, pods, blocks }).await;
 }
 
 /// Adds the forecast's findings to the message `parts`. The outcome is a warning unless `all_accepted` is set

@@ -92,7 +92,11 @@ fn unfinished_journal(dir: &Path) -> Journal {
     let forecast = |name: &str, message: &str| PodForecast { pod: pod(name), description: message.into() };
     let pods =
         vec![forecast("a", "moves"), forecast("b", "waits"), forecast("c", "stays"), forecast("d", "moves")];
-    write_event(&journal, 1041, RunChange::Forecast { step: 1, pods });
+    write_event(
+        &journal,
+        1041,
+        RunChange::Forecast { step: 1, pods, blocks: std::collections::BTreeMap::new() },
+    );
     write_event(&journal, 1050, RunChange::StepStarted { step: 1, attempt: 1 });
     write_request(&journal, 1051, "evict shop/a (u-a)", Some(Ok(())));
     write_request(&journal, 1052, "evict shop/b (u-b)", Some(Err("no room")));

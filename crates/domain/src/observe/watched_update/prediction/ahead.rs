@@ -136,7 +136,11 @@ impl Outlook {
         let is_drained = |track: &NodeTracker| {
             track.has_evidence && !track.is_single_node_run && !track.may_be_scaled_down()
         };
-        if !update.is_rolling() || !(update.is_recognized() || update.fleet.touched().any(is_drained)) {
+        // A roll of pitstop's forecasts its own nodes, with options that only it knows.
+        if !update.is_rolling()
+            || update.driver.is_own_roll
+            || !(update.is_recognized() || update.fleet.touched().any(is_drained))
+        {
             *self = Self::default();
             return;
         }
