@@ -8,12 +8,14 @@ use crate::check::scaling::{self, SurgePreview};
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::clock::now;
 use pitstop_domain::BudgetKey;
+use pitstop_domain::PodRow;
 use pitstop_domain::base::text::{abbreviate, join, pluralize};
 use pitstop_domain::cluster::inspection::Hazard;
+use pitstop_domain::cluster::workload::outlook::is_newly_unready;
 use pitstop_domain::forecast::drain::{ForecastInput, WarningKind};
 use pitstop_domain::forecast::last_pod::Harm;
 use pitstop_domain::health::drain_findings::{AppFinding, app_findings, findings};
-use pitstop_domain::remedy::block::budgets_blocking;
+use pitstop_domain::remedy::budgets_blocking;
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::run::progress::ForecastBlock;
 use pitstop_domain::run::progress::PodForecast;
@@ -114,7 +116,8 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
         // They may also have just evicted the pod of a webhook.
         let is_transient =
             prediction.inspection.hazards.values().any(|hazard| matches!(hazard, Hazard::Transient(_)));
-        if !follows_other_drains(ctx) || !(waiting_helps || is_transient) || Instant::now() >= deadline {
+        let may_change = is_transient || (waiting_helps && is_anything_moving(ctx, &prediction));
+        if !follows_other_drains(ctx) || !may_change || Instant::now() >= deadline {
             break prediction;
         }
 
@@ -260,6 +263,20 @@ async fn log_pod_warnings(ctx: &StepContext, pods: &[&Forecast]) {
         let causes = of_kind.into_iter().map(|(warning, pods)| format!("{}: {warning}", join(pods, ", ")));
         ctx.warn(join(causes, ". ")).await;
     }
+}
+
+/// Returns whether another node is in progress, or a pod is about to free capacity or to count for a blocking PDB.
+fn is_anything_moving(ctx: &StepContext, prediction: &DrainForecast) -> bool {
+    let (pods, now) = (prediction.cluster.pods(), now());
+    let verdict = prediction.verdict();
+    let mut covered = verdict.blocking_budgets().into_iter().flat_map(|budget| pods.covered_by(budget));
+    let is_recovering = |pod: &PodRow| {
+        !pod.ready && pod.is_active() && is_newly_unready(pod, now) && !pod.has_crashed_repeatedly()
+    };
+
+    !ctx.shared.siblings().is_empty()
+        || covered.any(|pod| is_recovering(pod))
+        || pods.all().any(|pod| pod.deleting.is_some_and(|deadline| now < deadline))
 }
 
 /// Returns whether this is a node run whose roll may have evicted pods already.
