@@ -80,6 +80,8 @@ pub(super) struct DrainSimulation<'a, 's> {
     pub(super) pending: Vec<PendingPod<'a>>,
     /// The IDs of the pods whose replacements are scheduled before the others.
     pub(super) first_in_line: BTreeSet<usize>,
+    /// The IDs of the pods whose replacements a PDB needs before it lets another pod of their node go.
+    awaited: BTreeSet<usize>,
     pub(super) starting: Vec<StartingPod<'a>>,
     pub(super) successors: Successors<'a>,
     /// The Ready replacements that got a new node of their own.
@@ -148,6 +150,7 @@ impl<'a, 's> DrainSimulation<'a, 's> {
             stranded: Vec::new(),
             pending: Vec::new(),
             first_in_line: BTreeSet::new(),
+            awaited: BTreeSet::new(),
             starting: Vec::new(),
             successors: Successors::default(),
             on_new_nodes: Vec::new(),
@@ -212,6 +215,7 @@ impl<'a, 's> DrainSimulation<'a, 's> {
         let mut targets = self.targets_on(node_index);
         let exposed = self.find_exposed_apps(&targets);
         self.put_first_in_line(&exposed, &targets);
+        self.awaited = self.find_awaited(&targets);
         loop {
             // The extra pods of a surge race the other pods' replacements, and win in the favorable case.
             let mut has_changed = self.assumptions.recovers && self.start_surges(&mut targets);
@@ -229,6 +233,16 @@ impl<'a, 's> DrainSimulation<'a, 's> {
             self.rule_on_last_pods(exposed, &mut pods);
         }
         pods
+    }
+
+    fn find_awaited(&self, targets: &[DrainedPod<'a>]) -> BTreeSet<usize> {
+        let mut by_budget: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+        for target in targets.iter().filter(|target| !target.is_done && self.budgets.covers(target.row)) {
+            for budget in self.input.cluster.budgets_covering(target.row) {
+                by_budget.entry(&budget.key).or_default().push(target.id);
+            }
+        }
+        by_budget.into_values().filter(|ids| ids.len() > 1).flatten().collect()
     }
 
     /// Evicts the pods that can leave now. Returns whether there were any.
@@ -429,7 +443,14 @@ impl<'a, 's> DrainSimulation<'a, 's> {
         // A StatefulSet waits until the old pod is gone, so other replacements get ahead of its pods.
         queue.sort_by_key(|pending| {
             let is_behind = !self.first_in_line.contains(&pending.origin);
-            (is_behind, pending.row.owner_kind() == "StatefulSet", std::cmp::Reverse(pending.row.priority))
+            // Equals race for the last capacity. In the favorable case, those win that the drain waits for.
+            let loses = self.awaited.contains(&pending.origin) != self.assumptions.recovers;
+            (
+                is_behind,
+                pending.row.owner_kind() == "StatefulSet",
+                std::cmp::Reverse(pending.row.priority),
+                loses,
+            )
         });
 
         for mut pending in queue {
@@ -437,6 +458,7 @@ impl<'a, 's> DrainSimulation<'a, 's> {
                 Ok(()) => has_changed = true,
                 Err(Unscheduled::Retry(why)) => self.pending.push(PendingPod { reason: why, ..pending }),
                 Err(Unscheduled::NoCapacity) => {
+                    self.is_uncertain |= has_changed && self.awaited.contains(&pending.origin);
                     self.parked.park_until_capacity(pending, self.space.capacity_generation());
                 }
                 Err(Unscheduled::Unknown(why)) => self.parked.park_unknown(&pending, why),
