@@ -37,17 +37,17 @@ async fn assert_needs_consent(fields: &str) {
 
 #[tokio::test(start_paused = true)]
 async fn bare_pod_needs_force() {
-    assert_needs_consent(BARE_POD).await;
+    Box::pin(assert_needs_consent(BARE_POD)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn failing_a_job_needs_acceptance() {
-    assert_needs_consent(JOB).await;
+    Box::pin(assert_needs_consent(JOB)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn emptydir_data_needs_its_flag() {
-    assert_needs_consent(SCRATCH_DATA).await;
+    Box::pin(assert_needs_consent(SCRATCH_DATA)).await;
 }
 
 #[tokio::test(start_paused = true)]

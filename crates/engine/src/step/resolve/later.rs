@@ -5,13 +5,27 @@ use pitstop_backend::{Cluster, Error};
 use pitstop_domain::remedy::facts::BudgetFacts;
 use pitstop_domain::remedy::later::{LaterBlock, add_later_blocks};
 use pitstop_domain::remedy::{Analysis, Block, NodeChoice, Targets};
+use pitstop_domain::{BudgetKey, Expectation};
 use pitstop_domain::{DrainOptions, FailureKind, NodeName};
 
 /// Returns `None` if the user may diagnose a PDB, but not read what a forecast needs.
-async fn forecast(cluster: &Cluster, node: &NodeName) -> Result<Option<DrainForecast>, Error> {
+async fn forecast(
+    cluster: &Cluster,
+    node: &NodeName,
+    diagnosed: Option<&BudgetKey>,
+) -> Result<Option<DrainForecast>, Error> {
     // A drain starts only with the flags that its pods need, and all of them compete for room.
     let options = DrainOptions { force: true, delete_emptydir_data: true, ..DrainOptions::default() };
-    match forecast_later(cluster, node, &options).await {
+    let mut forecast = forecast_later(cluster, node, &options).await;
+    // However the drain gets past a PDB, the pods of that compete too. A surge is the harmless way.
+    if let Ok(plain) = &forecast
+        && !plain.verdict().blocking_budgets().is_empty()
+        && diagnosed.is_some_and(|budget| !plain.verdict().blocking_budgets().contains(budget))
+    {
+        forecast = forecast_later(cluster, node, &DrainOptions { surge: true, ..options }).await;
+    }
+
+    match forecast {
         Err(error) if error.kind == FailureKind::Forbidden => Ok(None),
         forecast => forecast.map(Some),
     }
@@ -31,7 +45,7 @@ pub(super) async fn diagnose(
         Targets::OnNodes(_) | Targets::Named(_) | Targets::Exact(_) => None,
     };
     let Some(node) = node.filter(|_| !facts.is_unprotected()) else { return Ok(()) };
-    let Some(forecast) = forecast(cluster, &node.name).await? else {
+    let Some(forecast) = Box::pin(forecast(cluster, &node.name, Some(&facts.budget.key))).await? else {
         analysis
             .notes
             .push("only the next eviction was checked; a forecast needs more permissions".to_owned());
@@ -43,7 +57,16 @@ pub(super) async fn diagnose(
         block.apply_to(analysis);
         analysis.node_choice = NodeChoice::Certain;
         analysis.is_node_schedulable = !node.cordoned && node.is_ready();
+        return Ok(());
     }
+
+    let doubt = forecast.pods().find_map(|pod| match &pod.expectation {
+        Expectation::Unclear { budget: Some(budget), why } if *budget == facts.budget.key => Some(why),
+        _ => None,
+    });
+    analysis
+        .notes
+        .extend(doubt.map(|why| format!("it may block once the drain of {} has begun: {why}", node.name)));
     Ok(())
 }
 
@@ -53,7 +76,7 @@ pub(super) async fn add_blocks(
     node: &NodeName,
     blocks: &mut Vec<Block>,
 ) -> Result<(), Error> {
-    if let Some(forecast) = forecast(cluster, node).await? {
+    if let Some(forecast) = Box::pin(forecast(cluster, node, None)).await? {
         for drain in &forecast.nodes {
             add_later_blocks(blocks, drain, &forecast.cluster);
         }
