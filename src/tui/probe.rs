@@ -9,6 +9,7 @@
 use crate::backend::clock::now;
 use crate::backend::{Cluster, Error, Hosts};
 use crate::console::Msg;
+use crate::domain::LoginFailure;
 use crate::domain::{Generation, HostFacts, Liveness, NodeName, NodeRow, Source, Stamp};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -178,7 +179,10 @@ impl Prober {
                     return false;
                 }
 
-                if attempts < MAX_ATTEMPTS {
+                // A host that says that it is booting will accept the login, however long that takes.
+                if error.no_login == Some(LoginFailure::Booting) {
+                    self.retries.push((row, 0));
+                } else if attempts < MAX_ATTEMPTS {
                     self.retries.push((row, attempts));
                 }
 

@@ -102,6 +102,8 @@ impl std::error::Error for Failure {}
 pub enum LoginFailure {
     /// The SSH server rejected the login, or its host key is not trusted.
     NotAccepted,
+    /// The host refuses all users for now, because it is booting or shutting down.
+    Booting,
     /// The machine refused the connection, because of a firewall or because nothing listens on the port.
     Refused,
     /// There is no route to the host, or its name does not resolve. A VPN or jump host may be missing.

@@ -225,6 +225,7 @@ pub(super) fn select_error(
 ) -> Error {
     let rank = |(route, error): &(&HostRoute, Error)| {
         let score = match error.no_login {
+            Some(LoginFailure::Booting) => 7,
             Some(LoginFailure::NotAccepted) if error.kind != FailureKind::Identity => 6,
             Some(LoginFailure::NotAccepted) if error.is_host_key_changed => 5,
             Some(LoginFailure::NotAccepted) => 4,

@@ -95,6 +95,7 @@ impl HostSession {
             Arc::new(client_config(&known.algorithms(hop.all_names()), known.has_authority(hop.all_names())));
         let refused = RejectedKey::default();
         let guard = HostKeyVerifier::new(known_hosts, hop, Arc::clone(&refused));
+        let closure = Arc::clone(&guard.closure);
 
         // A tunnel that closes indicates nothing about the host at its far end. A port on this machine is
         // usually the near end of one.
@@ -114,7 +115,14 @@ impl HostSession {
             })?;
 
         let logged_in = authenticate(&mut handle, hop, prompts).await;
-        logged_in.map_err(|error| error.with_login_problem(Some(LoginFailure::NotAccepted)))?;
+        logged_in.map_err(|error| match closure.lock().take() {
+            Some(notice) => {
+                let message = format!("the host refuses logins for now: {notice}");
+                Error::new(FailureKind::Unauthorized, "log in to", target.label(), message)
+                    .with_login_problem(Some(LoginFailure::Booting))
+            }
+            None => error.with_login_problem(Some(LoginFailure::NotAccepted)),
+        })?;
         Ok(handle)
     }
 

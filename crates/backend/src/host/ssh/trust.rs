@@ -42,6 +42,8 @@ pub(super) struct HostKeyVerifier {
     revoked_keys_file: Option<PathBuf>,
     command: Option<(String, SshTokens)>,
     rejected: RejectedKey,
+    /// The line with which the host has refused all logins.
+    pub(super) closure: Arc<Mutex<Option<String>>>,
 }
 
 impl HostKeyVerifier {
@@ -49,6 +51,7 @@ impl HostKeyVerifier {
         Self {
             known_hosts,
             accepted: None,
+            closure: Arc::default(),
             names: hop.all_names().cloned().collect(),
             revoked_keys_file: hop.revoked_keys_file.clone(),
             command: hop.known_hosts_command.clone(),
@@ -123,6 +126,15 @@ impl HostKeyVerifier {
 
 impl client::Handler for HostKeyVerifier {
     type Error = russh::Error;
+
+    async fn auth_banner(&mut self, banner: &str, _: &mut client::Session) -> Result<(), Self::Error> {
+        // PAM passes on what systemd has written to /run/nologin. Any other banner is shown at every login.
+        const NOTICES: [&str; 2] = ["System is booting up", "System is going down"];
+        if let Some(notice) = NOTICES.iter().find(|notice| banner.contains(**notice)) {
+            *self.closure.lock() = Some((*notice).to_owned());
+        }
+        Ok(())
+    }
 
     async fn check_server_key(&mut self, presented: &PublicKeyOrCertificate) -> Result<bool, Self::Error> {
         let key = presented.public_key();

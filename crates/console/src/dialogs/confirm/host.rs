@@ -16,9 +16,9 @@ pub fn unreachable_fact(model: &Model, node: &NodeName) -> Option<Fact> {
     let is_ready =
         model.known.cluster.nodes.get(node).is_some_and(pitstop_domain::cluster::node::NodeRow::is_ready);
     // If other hosts accept the login, the configuration is not the problem.
-    let text = if is_ready
-        && model.known.hosts.keys().any(|other| !model.known.unreachable.contains_key(other))
-    {
+    let text = if unreachable.report.no_login == Some(pitstop_domain::LoginFailure::Booting) {
+        format!("{node} refuses SSH logins while it boots or shuts down; wait until that has finished")
+    } else if is_ready && model.known.hosts.keys().any(|other| !model.known.unreachable.contains_key(other)) {
         let report = &unreachable.report;
         let hint = report.hint.as_deref().unwrap_or("try to log in with ssh");
         format!(

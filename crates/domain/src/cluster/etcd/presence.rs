@@ -20,9 +20,10 @@ impl MemberRow {
         use FailureKind::{Forbidden, Local, Unauthorized};
 
         let MemberHealth::Silent(failure) = &self.health else { return None };
-        let is_turned_away =
-            matches!(failure.no_login, Some(LoginFailure::NotAccepted | LoginFailure::Refused))
-                || matches!(failure.kind, Unauthorized | Forbidden | Local);
+        let is_turned_away = matches!(
+            failure.no_login,
+            Some(LoginFailure::NotAccepted | LoginFailure::Booting | LoginFailure::Refused)
+        ) || matches!(failure.kind, Unauthorized | Forbidden | Local);
         is_turned_away.then_some(failure)
     }
 

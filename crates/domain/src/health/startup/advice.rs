@@ -130,6 +130,9 @@ fn for_unread_host(node: &NodeName, failure: &Failure) -> Option<String> {
         LoginFailure::NotAccepted => {
             format!("{node} is running; to see its components, restore the SSH login")
         }
+        LoginFailure::Booting => {
+            format!("on the console of {node}, check which service delays its boot or shutdown")
+        }
         LoginFailure::Refused => format!(
             "{node} refuses SSH connections; on its console, check that it has finished booting and that sshd runs"
         ),

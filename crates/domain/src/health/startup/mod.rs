@@ -317,6 +317,7 @@ impl StartupChain {
         let what = match failure.no_login {
             Some(LoginFailure::Silent | LoginFailure::NoRoute) => "does not respond",
             Some(LoginFailure::Refused) => "refuses SSH connections",
+            Some(LoginFailure::Booting) => "refuses logins while it boots or shuts down",
             Some(LoginFailure::NotAccepted) => "responds, but the SSH login fails",
             None => "cannot be read",
         };

@@ -9,6 +9,7 @@ use crate::step::boot::boot_trace::BootTrace;
 use crate::step::node::lookup::last_known_node;
 use crate::store::checkpoint::Checkpoint;
 use pitstop_backend::clock::{ago, now};
+use pitstop_domain::LoginFailure;
 use pitstop_domain::base::answer::Answer;
 use pitstop_domain::base::text::{prefixed, short_boot_id};
 use pitstop_domain::base::time::{format_duration, format_timer};
@@ -101,6 +102,9 @@ async fn wait_for_new_boot(
             }
             Ok(boot) if boot != before => return Ok(boot.clone()),
             Ok(_) => format!("{} has not rebooted yet, {elapsed}", row.name),
+            Err(error) if error.no_login == Some(LoginFailure::Booting) => {
+                format!("{}: {}, {elapsed}", row.name, error.message)
+            }
             Err(error) if error.kind.is_transient() && has_ssh(ctx, row) => {
                 format!("waiting for SSH on {}", row.name)
             }
@@ -118,7 +122,8 @@ async fn wait_for_new_boot(
             return Err(add_diagnostics(ctx, row, failure.with_cause(text)).await);
         }
 
-        ctx.progress(Progress { text, deadline: Some(deadline), ..Progress::default() });
+        let is_host_up = result.is_err_and(|error| error.no_login == Some(LoginFailure::Booting));
+        ctx.progress(Progress { text, deadline: Some(deadline), is_host_up, ..Progress::default() });
         pace.wait(ctx).await;
     }
 }
