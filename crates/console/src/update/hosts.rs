@@ -9,6 +9,7 @@ use crate::model::{Model, UnreachableHost};
 use crate::panes::{self, navigation};
 use pitstop_domain::cluster::host::power::PowerReading;
 use pitstop_domain::{Failure, HostFacts, Level, NodeName, RunCommand, SshPrompt};
+use pitstop_domain::{Outcome, RunChange, RunEvent, StepKind};
 use std::time::Duration;
 
 const TIMEOUT_EXTENSION: Duration = Duration::from_mins(5);
@@ -26,6 +27,24 @@ pub(super) fn handle_facts(model: &mut Model, node: NodeName, facts: HostFacts) 
     }
     model.known.hosts.insert(node, facts);
     Vec::new()
+}
+
+/// Forgets an earlier failure of SSH to `node`, because another login has succeeded, and probes the host again.
+pub(super) fn handle_login(model: &mut Model, node: &NodeName) {
+    if model.known.unreachable.remove(node).is_some() {
+        model.known.probed_boots.remove(node);
+    }
+}
+
+/// Passes on the logins that the steps of a run imply.
+pub(super) fn handle_run_event(model: &mut Model, event: &RunEvent) {
+    let Some(run) = model.run(event.op).filter(|run| run.contact.is_none()) else { return };
+    let (run, event) = super::run_log::unwrap_node_event(run, event).unwrap_or((run, event));
+    let RunChange::StepEnded { step, outcome: Outcome::Done(_), .. } = &event.change else { return };
+    let step = run.steps.get(*step).map(|view| &view.step);
+    if let Some(node) = step.filter(|step| step.kind == StepKind::Back).and_then(|step| step.node.clone()) {
+        handle_login(model, &node);
+    }
 }
 
 /// Marks a host as unreachable. Each kind of failure is logged once.

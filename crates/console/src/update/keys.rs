@@ -231,7 +231,15 @@ pub(crate) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
         C::Accept | C::Settle => text_input::open(model, command),
         C::NextRun => next_run(model),
         C::Quit => return quit::quit(model),
-        C::Run(kind) => confirm::open(model, kind, target),
+        C::Run(kind) => {
+            // The dialog warns of a host that has failed, which may be long ago.
+            for node in target.clone().map_or_else(|| navigation::target_nodes(model), |node| vec![node]) {
+                if model.known.unreachable.contains_key(&node) {
+                    model.known.probed_boots.remove(&node);
+                }
+            }
+            confirm::open(model, kind, target);
+        }
         C::Confirm | C::Automatic | C::Pause | C::HandOver | C::Retry | C::Skip | C::Last | C::Abort => {
             return runs::handle_command(model, command);
         }

@@ -276,6 +276,9 @@ fn handle_host_msg(model: &mut Model, msg: Msg) -> Vec<Effect> {
             when_current(model, generation, |model| hosts::handle_unreachable(model, node, report))
         }
         Msg::Traced(generation, node, chain) => when_current(model, generation, |model| {
+            if chain.unreadable.is_none() {
+                hosts::handle_login(model, &node);
+            }
             model.known.startups.store(node, chain, model.now);
             Vec::new()
         }),

@@ -34,7 +34,10 @@ pub(super) fn log_event(model: &mut Model, event: &RunEvent) {
 }
 
 /// Returns the node run and its own event if `event` wraps one for a roll.
-fn unwrap_node_event<'a>(run: &'a RunView, event: &'a RunEvent) -> Option<(&'a RunView, &'a RunEvent)> {
+pub(super) fn unwrap_node_event<'a>(
+    run: &'a RunView,
+    event: &'a RunEvent,
+) -> Option<(&'a RunView, &'a RunEvent)> {
     let RunChange::Child { step, child } = &event.change else { return None };
     Some((run.roll.as_ref()?.node_run(*step)?.child.as_deref()?, child))
 }

@@ -73,6 +73,7 @@ pub(super) fn handle_event(model: &mut Model, event: &RunEvent) -> Vec<Effect> {
     }
 
     super::needs::handle_run_event(model, event);
+    super::hosts::handle_run_event(model, event);
     run_log::log_event(model, event);
     notices::handle_event(model, event).into_iter().chain(takeover).collect()
 }
