@@ -4,6 +4,7 @@ use super::steps::labeled_lines;
 use crate::model::Model;
 use crate::widgets::cell::Tone;
 use crate::widgets::style::FrameStyle;
+use pitstop_domain::base::offender::Offender;
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{Gate, GateId, StepState, StepView, Verdict};
@@ -42,27 +43,38 @@ pub fn blocking_lines<'a>(
         let is_stale = is_waiting && age > STALE_GATE_AGE;
         let note = if is_stale { format!(" (checked {} ago)", format_duration(age)) } else { String::new() };
         if !is_detailed {
-            // Evidence that names no object needs the condition to make sense.
-            let subject =
-                if gate.offenders.is_empty() { format!("{}: ", gate.condition) } else { String::new() };
-            let line = style.line(tone, format!("{glyph} {subject}{}{note}", gate.evidence));
+            // Evidence that names no object needs its check to make sense.
+            let name = if gate.offenders.is_empty() { format!(" ({})", gate.name) } else { String::new() };
+            let line = style.line(tone, format!("{glyph} {}{name}{note}", gate.evidence));
             if !lines.contains(&line) {
                 lines.push(line);
             }
             continue;
         }
 
-        lines.extend(labeled_lines(
-            style,
-            tone,
-            &format!("{glyph} "),
-            &format!("{}{}{note}", if is_waiting { "waiting until " } else { "" }, gate.condition),
-            max_width,
-        ));
+        let describe = |offender: &Offender| {
+            if view.awaits_boot(gate, model.now) { offender.describe() } else { offender.line(model.now) }
+        };
+        let mut failures: Vec<String> = gate.offenders.iter().map(describe).collect();
+        if failures.is_empty() {
+            failures.push(format!("{} ({})", gate.evidence, gate.name));
+        }
 
-        let offenders = gate.offenders.iter().map(|offender| offender.line(model.now));
-        for text in offenders.chain(gate.offenders.is_empty().then(|| gate.evidence.clone())) {
-            lines.extend(labeled_lines(style, Tone::Text, "  ", &text, max_width));
+        // The condition of a check that has failed would read as its opposite.
+        let mut label = format!("{glyph} ");
+        if is_waiting {
+            let text = format!("waiting until {}{note}", gate.condition);
+            lines.extend(labeled_lines(style, tone, &label, &text, max_width));
+            "  ".clone_into(&mut label);
+        }
+        for text in failures {
+            lines.extend(labeled_lines(
+                style,
+                if is_waiting { Tone::Text } else { tone },
+                &label,
+                &text,
+                max_width,
+            ));
         }
     }
     lines

@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+/// How long the components of a node usually take at most to pass the checks after its return.
+pub const USUAL_RECOVERY: Duration = Duration::from_secs(45);
+
 /// The execution state of a step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -54,6 +57,14 @@ impl StepView {
     pub fn has_remaining_pods(&self) -> bool {
         self.step.kind == StepKind::Drain
             && self.progress.as_ref().is_some_and(|progress| progress.done < progress.total)
+    }
+
+    /// Returns whether `gate` fails only as checks do while a node starts its components, which needs no advice.
+    pub fn awaits_boot(&self, gate: &Gate, now: Stamp) -> bool {
+        let StepState::Running(began) = self.state else { return false };
+        self.step.kind == StepKind::Verify
+            && !gate.verdict.allows_progress()
+            && now.since(began) < USUAL_RECOVERY
     }
 
     pub(super) fn start(&mut self, at: Stamp, attempt: u32) {

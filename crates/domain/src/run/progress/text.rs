@@ -110,6 +110,11 @@ fn log_entry(run: &RunView, event: &RunEvent) -> Option<LogEntry> {
         RunChange::Progressed { step, progress } => {
             LogEntry::for_step(*step, &progress.text).with_lines(progress.items.clone())
         }
+        RunChange::GateRead { step, gate }
+            if run.steps.get(*step).is_some_and(|view| view.awaits_boot(gate, event.at)) =>
+        {
+            LogEntry::for_step(*step, format!("waiting for {}: {}", gate.name, gate.evidence)).into_detail()
+        }
         RunChange::GateRead { step, gate } => gate_entry(*step, gate),
         RunChange::RequestSent { step, is_withdrawn: true } => {
             LogEntry::for_step(*step, "the request was not sent")

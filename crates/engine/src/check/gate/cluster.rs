@@ -118,6 +118,11 @@ impl ApiServers {
                 Err(failure) if matches!(failure.kind, FailureKind::Unreachable | FailureKind::Timeout) => {
                     servers.unreachable.push(server_offender(input, address, "is unreachable"));
                 }
+                // Anyone may read /readyz, but not before the server has loaded the roles.
+                Err(failure) if failure.kind == FailureKind::Forbidden => {
+                    let offender = server_offender(input, address, "is starting, or denies /readyz");
+                    servers.offenders.push(offender.hint("if that lasts, allow this user to get /readyz"));
+                }
                 Err(failure) => {
                     let problem = format!("is not ready: {}", failure.to_line());
                     servers.offenders.push(server_offender(input, address, &problem));

@@ -15,13 +15,11 @@ use crate::step::checks::gates::{
 use pitstop_domain::base::text::prefixed;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::health::startup::NodeReports;
+use pitstop_domain::run::progress::step_view::USUAL_RECOVERY;
 use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Stamp, Step, StepKind, cmd};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
-
-/// If the checks still fail after this time, the host is read for the cause.
-const USUAL_RECOVERY: Duration = Duration::from_secs(45);
 
 /// Plans the verification step for `node`.
 pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> Step {
