@@ -28,8 +28,7 @@ impl RunOutcome {
 
 /// Evaluates the outcome of `run` against the current cluster state.
 pub fn summarize_run(model: &Model, run: &RunView) -> RunOutcome {
-    let result =
-        RunResult::with_cordons(run, |node| model.known.cluster.nodes.get(node).map(|row| row.cordoned));
+    let result = RunResult::of(run);
     let mut problems: Vec<String> =
         run.nodes.iter().filter_map(|node| node_problem(model, run, node)).collect();
     problems.splice(..0, run.goal_failure().map(|failure| failure.message.clone()));
@@ -56,7 +55,8 @@ fn node_problem(model: &Model, run: &RunView, node: &NodeName) -> Option<String>
     let targets_nodes = !matches!(run.kind.rules().nodes, NodeScope::None | NodeScope::FromPods);
     // What happens to the node later is not the run's result.
     let row = model.known.cluster.nodes.get(node);
-    let is_later = run.state == RunState::Done && row.is_none_or(|row| row.ready_since > run.ended);
+    let is_later =
+        row.map_or(run.state == RunState::Done, |row| run.ended.is_some() && row.ready_since > run.ended);
     if is_later || !targets_nodes || !model.known.cluster.was_listed(TableKind::Nodes) {
         return None;
     }

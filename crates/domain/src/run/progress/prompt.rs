@@ -4,6 +4,7 @@ use super::{Outcome, RunView, StepState, StepView};
 use crate::base::text::capitalize;
 use crate::base::text::{abbreviate, prefixed};
 use crate::health::gate::Verdict;
+use crate::health::gate::{Gate, GateId};
 use crate::run::kinds::Kind;
 use crate::run::plan::StepKind;
 use crate::run::roll::RollAction;
@@ -93,8 +94,13 @@ impl RunView {
         let is_check = |view: &&StepView| matches!(view.step.kind, StepKind::Preflight | StepKind::Recheck);
         let checks = self.steps.iter().take(index).rfind(is_check);
 
+        // The preflight of a roll has read the host of its first node.
+        let has_begun =
+            self.steps.iter().any(|view| view.step.kind == StepKind::NodeRun && view.attempts > 0);
+        let is_past = |gate: &&Gate| has_begun && gate.name == GateId::NextBoot;
+
         let mut risks = Vec::new();
-        for gate in checks.iter().flat_map(|view| &view.gates) {
+        for gate in checks.iter().flat_map(|view| &view.gates).filter(|gate| !is_past(gate)) {
             if matches!(gate.verdict, Verdict::Accepted(_)) && !gate.offenders.is_empty() {
                 risks.push(format!("accepted: {}", gate.evidence));
             }
