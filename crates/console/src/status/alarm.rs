@@ -101,7 +101,7 @@ fn key_hints(model: &Model, problem: &Problem) -> Vec<&'static str> {
         return vec![DETAILS];
     }
     if list.selected.as_ref() != Some(node) {
-        return vec!["1 select", DETAILS];
+        return vec![DETAILS];
     }
     vec![if is_dead(model, node) { "Enter remedies" } else { "R reboot" }, DETAILS]
 }
@@ -144,17 +144,18 @@ mod tests {
     }
 
     #[test]
-    fn key_hint_selects_node_then_suggests_action() {
+    fn key_hint_suggests_an_action_once_the_node_is_selected() {
         let mut model = samples::model();
         let node = |name: &str| finding("workers", Offender::new(OffenderKind::Node, name, "is not Ready"));
         model.known.findings = vec![node("worker-2")];
 
         let key = |model: &Model| top_problem(model).map(|alarm| alarm.keys[0]);
         model.lists.nodes.selected = Some("cp-1".into());
-        assert_eq!(key(&model), Some("1 select"));
+        assert_eq!(key(&model), Some("! details"));
 
         update(&mut model, Msg::Key(Key::char('1'), samples::NOW));
-        assert_eq!(model.lists.nodes.selected, Some("worker-2".into()));
+        assert_eq!(model.lists.nodes.selected, Some("cp-1".into()));
+        model.lists.nodes.selected = Some("worker-2".into());
         assert_eq!(key(&model), Some("R reboot"));
 
         let unreachable = UnreachableHost {

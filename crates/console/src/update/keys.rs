@@ -13,7 +13,6 @@ use crate::pages::state::{Page, Subject};
 use crate::panes::layout::is_large_enough;
 use crate::panes::watched_update::applications;
 use crate::panes::{self, navigation};
-use crate::status::alarm;
 use pitstop_domain::cluster::detail::ObjectRef;
 use pitstop_domain::{Kind, Level, NodeName, NodeScope, OpId, RunState, RunView, Source};
 use std::time::Duration;
@@ -255,20 +254,6 @@ fn show_events(model: &mut Model) {
 
 /// Moves the focus to `pane`. The run pane only takes it if there is a run to show.
 pub(crate) fn focus(model: &mut Model, pane: Pane) {
-    // Pressing the key again in the node pane jumps to the node that has a problem.
-    if (pane, model.focus) == (Pane::Nodes, Pane::Nodes)
-        && let Some(node) = alarm::affected_node(model)
-    {
-        model.lists.nodes.query.filter.clear();
-        let index = panes::node_keys(model).iter().position(|key| *key == node);
-        if let Some(index) = index {
-            navigation::select(model, pane, index);
-        }
-    }
-
-    if pane == Pane::Budgets && model.focus != pane {
-        remedies::select_blocking(model);
-    }
     if pane == Pane::Run && model.open_run().is_none() {
         model.open = default_run(model);
     }

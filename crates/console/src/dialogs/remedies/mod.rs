@@ -10,7 +10,6 @@ use super::{Dialog, confirm, message};
 use crate::input::keymap::Command;
 use crate::model::Model;
 use crate::pages::state::{Page, Subject};
-use crate::panes;
 use crate::status::blocks;
 use crate::update::msg::Effect;
 use pitstop_domain::remedy::NodeChoice;
@@ -39,15 +38,6 @@ fn open_for_node(model: &mut Model, budget: BudgetKey, node: NodeName) -> Vec<Ef
     let menu = RemedyMenu { budget, node: Some(node), is_forecast: true, at: 0, scroll: 0 };
     model.dialogs.push(Dialog::Remedies(menu));
     refresh(model)
-}
-
-/// Selects the first blocking PDB in the PDB pane.
-pub(crate) fn select_blocking(model: &mut Model) {
-    let first = blocks::blocking_pdbs(model).into_iter().next();
-    let keys = panes::budget_keys(model);
-    if let Some(index) = first.and_then(|budget| keys.iter().position(|key| *key == budget)) {
-        model.lists.budgets.select(&keys, index);
-    }
 }
 
 /// Opens the remedy page for `budget` and requests a new diagnosis.
