@@ -289,7 +289,7 @@ impl Grid<'_> {
             _ if top == Pane::WatchedUpdate => (22, 28),
             _ if self.input.has_prompt => (self.input.run_height, self.input.run_height),
             (false, _) => (0, 0),
-            (true, false) if self.input.has_chart && self.is_large && self.is_tall => (22, 28),
+            (true, false) if self.input.has_chart && self.is_large && self.is_tall => (16, 28),
             (true, false) => (self.input.run_height.min(7), self.input.run_height),
             (true, true) => (7, 28),
         };
@@ -309,8 +309,14 @@ impl Grid<'_> {
             [run, nodes, etcd, pdbs, log]
         } else if has_open_run {
             let tables = beside(nodes, (etcd.0 + pdbs.0, etcd.1.saturating_add(pdbs.1)));
-            let turns: &[usize] =
-                if self.input.lists_steps { &[0, 0, 0, 0, 0, 0, 2] } else { &[0, 0, 0, 2, 2, 1] };
+            let turns: &[usize] = if self.input.lists_steps {
+                &[0, 0, 0, 0, 0, 0, 2]
+            } else if self.input.has_chart && self.is_tall {
+                // A chart of few nodes leaves rows empty.
+                &[0, 1, 0, 1, 0, 2]
+            } else {
+                &[0, 0, 0, 2, 2, 1]
+            };
             let [run, tables, log] = stack(body, [run, tables, log], turns);
             let (nodes, right) = split_left(tables, body.width / 2);
             let (etcd, pdbs) = split_top(right, etcd.0);

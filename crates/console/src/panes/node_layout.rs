@@ -4,6 +4,7 @@ use super::layout::{Border, PaneArea};
 use super::nodes::{NodeColumn, node_columns, state_badge};
 use super::{ColumnWidth, forecast_column};
 use crate::model::Model;
+use crate::model::usage;
 use crate::status::no_etcd::has_no_members;
 use crate::status::phase::{NodePhase, node_phase};
 use crate::widgets::cell::{Cell, Tone};
@@ -23,6 +24,13 @@ pub(super) fn columns(model: &Model, visible: &[&NodeRow], area: PaneArea) -> Ve
 
     if visible.iter().any(|row| row.pool().is_some() || row.zone().is_some()) {
         columns.iter_mut().for_each(prefer_placement);
+    }
+    // Of the two resources, the scarcer one decides where pods fit.
+    let loads = || visible.iter().filter_map(|row| usage::displayed(model, row));
+    if loads().map(|load| load.memory.percent()).max() > loads().map(|load| load.cpu.percent()).max() {
+        for column in columns.iter_mut().filter(|column| column.name() == "cpu") {
+            column.width = column.width.minor(column.width.drop_order + 1);
+        }
     }
     if model.open_run().is_some_and(|run| !model.is_quiet(run)) {
         // The etcd pane is beside the table then.
