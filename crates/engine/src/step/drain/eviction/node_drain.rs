@@ -169,6 +169,7 @@ impl NodeDrain {
                 entry.state = EvictionState::Terminating(now);
             }
             entry.row = row.clone();
+            entry.had_finished |= class == PodClass::Finished;
             entry.class = class;
             return;
         }
@@ -247,7 +248,7 @@ impl NodeDrain {
         self.newly_moved.push(key.uid.clone().into());
         self.lost.extend(entry.is_unmanaged().then(|| key.clone()));
 
-        let is_permanent = entry.class == PodClass::Finished || entry.row.runs_once();
+        let is_permanent = entry.had_finished || entry.row.runs_once();
         self.removed.push(RemovedPod { row: entry.row, is_permanent });
     }
 

@@ -55,6 +55,8 @@ pub(super) enum EvictionState {
 pub(super) struct PodDrain {
     pub(super) row: PodRow,
     pub(super) class: PodClass,
+    /// Whether it had finished before its deletion, which ends any pod.
+    pub(super) had_finished: bool,
     pub(super) wave: Wave,
     pub(super) state: EvictionState,
     pub(super) hold: Option<PodHold>,
@@ -82,6 +84,7 @@ impl PodDrain {
 
         Self {
             wave,
+            had_finished: class == PodClass::Finished,
             row,
             class,
             state,
