@@ -103,7 +103,7 @@ pub struct DrainObstacles {
     pub found: Vec<DrainObstacle>,
     /// The PDBs that block.
     pub budgets: BTreeSet<BudgetKey>,
-    /// The pods that would be evicted, except those that run once per node.
+    /// The pods that would be evicted, except those that are pinned or run once per node.
     pub moving: Vec<PodKey>,
     /// The number of pods that a drain skips.
     pub skipped: usize,
@@ -218,6 +218,9 @@ impl DrainObstacles {
             self.add(ObstacleKind::OnePerNode, &pod.pod, "runs once per node, and the others have theirs");
         } else {
             self.add_replacement(pod);
+            if is_pinned(&pod.replacement) {
+                self.moving.retain(|key| *key != pod.pod);
+            }
         }
     }
 
@@ -290,18 +293,14 @@ impl DrainObstacles {
 
     fn add_replacement(&mut self, pod: &Forecast) {
         let kind = match &pod.replacement {
-            Replacement::Nowhere { tied_to: None, .. } => ObstacleKind::Capacity,
-            Replacement::Nowhere { tied_to: Some(_), .. } | Replacement::Returns { names_node: true, .. } => {
-                ObstacleKind::Pinned
-            }
+            replacement if is_pinned(replacement) => ObstacleKind::Pinned,
+            Replacement::Nowhere { .. } => ObstacleKind::Capacity,
             Replacement::CannotStart { .. }
             | Replacement::FailsJob { .. }
             | Replacement::Behind { .. }
             | Replacement::Untested { .. }
             | Replacement::Lost => ObstacleKind::Loss,
-            Replacement::Unclear { .. } | Replacement::Returns { names_node: false, .. } => {
-                ObstacleKind::Unclear
-            }
+            Replacement::Unclear { .. } | Replacement::Returns { .. } => ObstacleKind::Unclear,
             Replacement::NewNode => {
                 return self.add(ObstacleKind::NewNode, &pod.pod, "no other node fits it");
             }
@@ -310,4 +309,11 @@ impl DrainObstacles {
         let why = pod.replacement.warning().unwrap_or_else(|| "nothing recreates it".to_owned());
         self.add(kind, &pod.pod, &why);
     }
+}
+
+fn is_pinned(replacement: &Replacement) -> bool {
+    matches!(
+        replacement,
+        Replacement::Nowhere { tied_to: Some(_), .. } | Replacement::Returns { names_node: true, .. }
+    )
 }
