@@ -8,7 +8,7 @@ const MAX_ROWS: usize = 22;
 const MAX_ROLL_ROWS: usize = 35;
 
 /// The rows that bear on no decision, least important first. The run's own summary has them again.
-const DEFERRABLE: [&str; 6] = ["Checks", "Owners", "No wait", "Safeguards", "Traffic", "Time"];
+const DEFERRABLE: [&str; 6] = ["Checks", "Owners", "Unchecked", "Safeguards", "Traffic", "Time"];
 
 /// The sections of a plan, in their order.
 pub(super) struct Page {

@@ -184,15 +184,16 @@ impl OwnerSurvey {
             } else if waits && system.will_be_read_again() {
                 awaited.push(format!("{}; the run reads it again", system.status()));
             } else if system.status().health != OwnerHealth::Unhealthy {
-                others.push(system.status().to_string());
+                let caveat = if waits { "; the run does not wait for it" } else { "" };
+                others.push(format!("{}{caveat}", system.status()));
             }
         }
 
         let mut rows = labeled("Waits for", awaited, limit);
-        rows.extend(labeled(if waits { "No wait" } else { "Owners" }, others, limit));
+        rows.extend(labeled("Owners", others, limit));
         if waits && !self.unowned.is_empty() {
             let names = abbreviate(&self.unowned, limit);
-            rows.push(("No wait", format!("{names} (no operator, so only Ready pods count)")));
+            rows.push(("Unchecked", format!("the members' own health in {names}: no operator reports it")));
         }
         rows
     }
@@ -212,7 +213,7 @@ mod tests {
 
     #[test]
     fn one_failed_read_does_not_announce_that_a_roll_will_not_wait() {
-        for (is_transient, label) in [(true, "Waits for"), (false, "No wait")] {
+        for (is_transient, label) in [(true, "Waits for"), (false, "Owners")] {
             let key = OwnerReport::sample(&serde_json::Value::Null).status.key;
             let system = OwnedSystem {
                 report: OwnerReport::unreadable(key, "cannot be read".to_owned(), is_transient),

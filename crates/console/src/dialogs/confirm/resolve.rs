@@ -183,9 +183,8 @@ pub fn offer_facts(offer: &Offer) -> Vec<Fact> {
 
     let (met, unmet): (Vec<_>, Vec<_>) = offer.conditions.iter().partition(|one| one.met == Met::Yes);
     for condition in unmet {
-        let reason = if condition.why.is_empty() { String::new() } else { format!(": {}", condition.why) };
         facts.push(match condition.met {
-            Met::No => Fact::with_tone(FactTone::Bad, "not met", format!("{}{reason}", condition.what)),
+            Met::No => Fact::with_tone(FactTone::Bad, "not met", condition.unmet_reason()),
             _ => Fact::with_tone(FactTone::Attention, "warning", condition.describe_doubt()),
         });
     }
