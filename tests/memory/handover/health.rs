@@ -8,7 +8,9 @@ use pitstop::engine::plan::restore::review;
 use pitstop::engine::prepare::Readiness;
 use pitstop::engine::setup::health_options::HealthCheck;
 use pitstop::engine::{Backends, Caller, PlanInput, plan, prepare};
+use pitstop::sim::store::resources::JOBS;
 use pitstop_testkit::env::TestEnv;
+use serde_json::json;
 use std::time::Duration;
 
 const CLUSTER: &str = "[size]\ncontrol_planes = 1\nworkers = 3\n";
@@ -172,4 +174,23 @@ async fn accepting_a_drained_node_does_not_waive_later_checks() {
         (continue_run(&env, &env.backends, &id, false).await, reboots(&env)),
         (RunState::Failed, [1, 0])
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_is_not_disrupted_when_its_drain_repeats_the_checks() {
+    let env = checked("test ! -e broken");
+    let annotations = json!({"sim.pitstop.dev/runs": "3m", "karpenter.sh/do-not-disrupt": "true"});
+    let pod = json!({"nodeName": "worker-1", "restartPolicy": "Never", "containers": [{"name": "main", "image": "i"}]});
+    let spec = json!({"template": {"metadata": {"annotations": annotations}, "spec": pod}});
+    let job = json!({"metadata": {"name": "train", "namespace": "ci"}, "spec": spec});
+    env.sim.store().create(&JOBS, job).expect("a Job");
+    tokio::time::sleep(Duration::from_secs(20)).await;
+
+    let request = accepting("already-disrupted", request(Kind::Drain, &["worker-1"]));
+    let break_check = async {
+        tokio::time::sleep(Duration::from_mins(1)).await;
+        touch(&env, "broken");
+    };
+    let (state, ()) = tokio::join!(run(&env, &request), break_check);
+    assert_eq!((state, trace(&env).as_str()), (RunState::Failed, ""));
 }

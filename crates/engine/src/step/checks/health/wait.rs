@@ -117,7 +117,9 @@ impl Scope {
         let is_down = nodes.iter().all(|node| row(node).is_some_and(|row| !row.is_ready()))
             || rows.is_empty() && plan.kind.rules().cuts_power;
         let has_begun = |kind| {
-            ctx.shared.events.any_step(kind, |view| view.attempts > 0 && view.step.node == ctx.step.node)
+            // A step that repeats the checks at its start has done nothing yet.
+            let own = u32::from(kind == ctx.step.kind);
+            ctx.shared.events.any_step(kind, |view| view.attempts > own && view.step.node == ctx.step.node)
         };
         let state = match is_down {
             _ if is_after => None,
