@@ -11,6 +11,7 @@ mod agreement;
 mod aim;
 mod autoscaler;
 mod availability;
+mod banner;
 mod beside;
 mod case;
 mod column;
@@ -224,6 +225,25 @@ fn incidents_are_shown_and_none_is_invented() {
     let seeds: Vec<u64> = (first..first + option("SEEDS").unwrap_or(incidents::KINDS)).collect();
     let violations = in_parallel(&seeds, |seed| incidents::play(*seed)).concat();
     assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+fn assert_banner_follows_the_harm(maintenance: banner::Maintenance) {
+    const CASES: u64 = 6;
+    let first = option("SEED").unwrap_or(0);
+    let seeds: Vec<u64> = (first..first + option("SEEDS").unwrap_or(CASES)).collect();
+    let violations: Vec<_> =
+        in_parallel(&seeds, |seed| banner::play(*seed, maintenance)).into_iter().flatten().collect();
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+#[test]
+fn incidents_are_led_by_what_a_run_has_broken() {
+    assert_banner_follows_the_harm(banner::Maintenance::Run);
+}
+
+#[test]
+fn watched_outages_lead_the_banner() {
+    assert_banner_follows_the_harm(banner::Maintenance::Update);
 }
 
 #[test]
