@@ -3,6 +3,7 @@
 mod closing;
 mod facts;
 pub(super) mod late_arrival;
+mod partial;
 mod proof;
 pub(super) mod rolling_update;
 mod status;
