@@ -6,6 +6,7 @@ mod cloud;
 mod demo;
 mod forecasts;
 mod handover;
+mod harm;
 mod impact;
 mod incident;
 mod long_names;
