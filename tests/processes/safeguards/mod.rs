@@ -15,6 +15,7 @@ mod kubeconfig;
 mod leftovers;
 mod lost_settings;
 mod previews;
+mod printed_remedies;
 mod read_only;
 mod remedies;
 mod repeated;
