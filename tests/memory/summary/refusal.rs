@@ -113,3 +113,12 @@ async fn roll_that_lacks_only_the_consent_to_erase_is_refused_before_it_starts()
     assert!(exit == Exit::Findings && !output.contains("Run ID"), "{output}");
     assert_eq!(count_writes(&env, "/nodes/"), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn stopped_drain_leaves_its_warnings_to_the_summary() {
+    for (flags, expected) in [("", Exit::Findings), ("--delete-emptydir-data", Exit::Done)] {
+        let env = with_workload(2, "empty_dir = true");
+        let (exit, output) = execute(&env, &format!("drain {} {flags} --yes", node_of_web(&env))).await;
+        assert_eq!((exit, output.contains("single replica")), (expected, expected == Exit::Done), "{output}");
+    }
+}

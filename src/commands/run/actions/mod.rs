@@ -55,7 +55,7 @@ pub(super) struct ActionFormatter {
     notes: Vec<String>,
     /// The warnings that the current step has printed.
     warned: BTreeSet<String>,
-    /// The drain's warnings that are being held back.
+    /// The warnings that are being held back.
     delayed: Vec<Warning>,
     /// The pods that have waited for a PDB in the current step.
     waiting_pods: BTreeSet<PodKey>,
@@ -91,18 +91,21 @@ impl ActionFormatter {
             }
             RunChange::StepStarted { step, .. } => self.start_step(run, *step),
             RunChange::StepEnded { step, outcome, .. } => {
+                let is_finding = is_step(run, *step, StepKind::Predict)
+                    && matches!(outcome, Outcome::Failed(failure) if failure.kind == FailureKind::Denied);
                 let mut lines = self.release_warnings(run, None);
+                if let Some(omitted) = self.omitted.as_mut().filter(|_| is_finding) {
+                    omitted.extend(lines.drain(..).map(|line| format!("warning: {}", line.text)));
+                }
+
                 let accepted = describe_accepted(&std::mem::take(&mut self.accepted), false).into_iter();
                 lines.extend(accepted.map(|text| {
                     Line::new(Mark::Warning, &step_label(run, *step), format!("accepted {text}"))
                 }));
 
                 let mut end = self.end_step(run, *step, outcome, event.at);
-                let is_finding =
-                    matches!(outcome, Outcome::Failed(failure) if failure.kind == FailureKind::Denied);
                 if let (Some(omitted), Some(end)) = (&mut self.omitted, &mut end)
                     && is_finding
-                    && is_step(run, *step, StepKind::Predict)
                 {
                     omitted.append(&mut end.details);
                 }
@@ -220,7 +223,8 @@ impl ActionFormatter {
         if !is_new {
             return Vec::new();
         }
-        if is_step(run, warning.step, StepKind::Drain) {
+        let may_be_summarized = self.omitted.is_some() && is_step(run, warning.step, StepKind::Predict);
+        if may_be_summarized || is_step(run, warning.step, StepKind::Drain) {
             self.delayed.push(warning);
             return Vec::new();
         }
