@@ -2,7 +2,7 @@
 
 use super::*;
 use pitstop::domain::{DrainVerdict, GateId, Replacement};
-use pitstop::sim::store::resources::{CONFIG_MAPS, NODES};
+use pitstop::sim::store::resources::{CONFIG_MAPS, NODES, PERSISTENT_VOLUMES};
 use serde_json::json;
 
 async fn verdict(env: &TestEnv) -> DrainVerdict {
@@ -192,4 +192,31 @@ async fn plan_after_a_failed_scale_up_states_that_the_last_replica_stays() {
 
     let accept = [(GateId::LastReplica.as_str().to_owned(), "test".to_owned())].into();
     assert_eq!(observe(&env, Request { accept, ..drain() }).await.fewest_ready["web"], 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn assumed_node_is_said_to_need_the_zone_of_a_volume() {
+    const ZONE: &str = "topology.kubernetes.io/zone";
+    for (zones, is_named) in [(json!(["north"]), true), (json!(["north", "south"]), false)] {
+        let env = cluster(
+            Some(KINDS[0]),
+            &app("solo", "claim = true\nlocal = true").replace("Deployment", "StatefulSet"),
+        )
+        .await;
+        let store = env.sim.store();
+        store
+            .modify(&NODES, "", "worker-1", |node| node["metadata"]["labels"][ZONE] = "north".into())
+            .unwrap();
+        let terms = json!([{"matchExpressions": [{"key": ZONE, "operator": "In", "values": zones}]}]);
+        let confine = |volume: &mut Value| {
+            volume["spec"]["nodeAffinity"] = json!({"required": {"nodeSelectorTerms": terms}});
+        };
+        let volumes = store.list(&PERSISTENT_VOLUMES, None);
+        store
+            .modify(&PERSISTENT_VOLUMES, "", volumes[0]["metadata"]["name"].as_str().unwrap(), confine)
+            .unwrap();
+
+        let summary = format!("{:?}", plan(&env, &drain()).await.summary);
+        assert_eq!(summary.contains("must be in north"), is_named, "{summary}");
+    }
 }

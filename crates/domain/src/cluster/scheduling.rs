@@ -251,6 +251,12 @@ impl VolumeRow {
         self.terms.is_empty() || self.terms.iter().any(|term| term.matches(node.name.as_str(), &node.labels))
     }
 
+    /// Returns whether only nodes of `zone` have access. Storage drivers have their own labels for it.
+    pub fn is_confined_to(&self, zone: &str) -> bool {
+        let names_zone = |term: &NodeTerm| term.expressions.iter().any(|it| it.values == [zone]);
+        !self.terms.is_empty() && self.terms.iter().all(names_zone)
+    }
+
     /// Returns whether the volume is on the disk of `node`, or of a few nodes that include it.
     pub fn is_local_to(&self, node: &NodeRow) -> bool {
         all_name_hosts(&self.terms) && self.is_accessible_from(node)

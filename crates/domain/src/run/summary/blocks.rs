@@ -4,6 +4,7 @@ use super::decisions::{lacks_capacity, needs_option};
 use super::names::shorten;
 use super::{Entry, Findings, Topic};
 use crate::base::ids::BudgetKey;
+use crate::base::ids::PodKey;
 use crate::base::text::{abbreviate, pluralize};
 use crate::cluster::autoscaler::Growth;
 use crate::cluster::budget::BudgetRow;
@@ -117,7 +118,17 @@ fn describe_growth(pods: &[&Forecast], cluster: &ClusterState) -> Option<String>
         [only] => only.to_string(),
         _ => pluralize(unplaced.len(), "pod"),
     };
-    Some(format!("no node fits {subject}; that {} adds one is an assumption", Growth::of(cluster)?))
+    let needs = unplaced.iter().find_map(|pod| describe_zonal_volume(pod, cluster)).unwrap_or_default();
+    Some(format!("no node fits {subject}; that {} adds one is an assumption{needs}", Growth::of(cluster)?))
+}
+
+/// An autoscaler may have headroom only in other zones.
+fn describe_zonal_volume(pod: &PodKey, cluster: &ClusterState) -> Option<String> {
+    let row = cluster.pods().rows().get(pod)?;
+    let zone = cluster.node_of(row)?.zone()?;
+    let volume = cluster.volumes.values().find(|it| it.is_claimed_by(row) && it.is_confined_to(zone))?;
+    let (namespace, claim) = volume.claim.as_ref()?;
+    Some(format!("; it must be in {zone}, where the volume {namespace}/{claim} is"))
 }
 
 /// Says why no node is added for the pods that lack capacity, unless the block of a last pod does.
