@@ -122,3 +122,13 @@ async fn stopped_drain_leaves_its_warnings_to_the_summary() {
         assert_eq!((exit, output.contains("single replica")), (expected, expected == Exit::Done), "{output}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn roll_of_workers_finishes_without_access_to_etcd() {
+    for (nodes, finishes) in [("worker-1 worker-2", true), ("cp-1 worker-1", false)] {
+        let mut env = cluster("size = { control_planes = 3, workers = 3 }\n");
+        env.backends.etcd = None;
+        let (exit, output) = execute(&env, &format!("roll {nodes} {FAST} --yes")).await;
+        assert_eq!((exit == Exit::Done, env.reboots("cp-1")), (finishes, 0), "{output}");
+    }
+}

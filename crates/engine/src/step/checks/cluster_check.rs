@@ -45,8 +45,18 @@ fn drained_node(ctx: &StepContext) -> Option<&NodeName> {
     ctx.shared.plan.parent.as_ref().and(ctx.step.node.as_ref())
 }
 
-fn is_applicable(ctx: &StepContext, gate: &Gate) -> bool {
-    gate.name != GateId::Cordons || !ctx.shared.leaves_nodes_cordoned()
+fn is_applicable(ctx: &StepContext, input: &GateInput, gate: &Gate) -> bool {
+    match gate.name {
+        GateId::Cordons => !ctx.shared.leaves_nodes_cordoned(),
+        // Without access to etcd these can never pass, and the maintenance of a worker does not require access.
+        GateId::EtcdQuorum | GateId::EtcdHealthy if ctx.backends().etcd.is_none() => {
+            let is_worker = |node| {
+                input.cluster.nodes.contains_key(node) && !input.cluster.hosts_control_plane_or_etcd(node)
+            };
+            gate.verdict.allows_progress() || !ctx.shared.plan.nodes.iter().all(is_worker)
+        }
+        _ => true,
+    }
 }
 
 /// Returns the state before the first node, preferring the roll's baseline to this run's.
@@ -111,7 +121,8 @@ pub(in crate::step) async fn wait_for_next_pass(ctx: &StepContext, until: Instan
         let purpose = CheckPurpose::Between { is_node_run: false, baseline, steady: None, concurrent };
         if let Ok(input) = timeout_at(until, GateInput::fetch(ctx.backends(), None, purpose)).await {
             // The node is still cordoned, so only the second pass can check the cordons.
-            let mut gates = evaluate_checks(&input).into_iter().filter(|gate| gate.name != GateId::Cordons);
+            let is_due = |gate: &Gate| gate.name != GateId::Cordons && is_applicable(ctx, &input, gate);
+            let mut gates = evaluate_checks(&input).into_iter().filter(is_due);
             if gates
                 .all(|gate| ctx.shared.accepted.apply(gate, StepKind::Components).verdict.allows_progress())
             {
@@ -146,7 +157,7 @@ async fn check_cluster_once(
     let input = GateInput::fetch(ctx.backends(), None, purpose).await;
     let apply_overrides =
         |gate: Gate| ctx.shared.accepted.apply(gate, ctx.step.kind).with_deadline(ctx.deadline);
-    let gates = evaluate_checks(&input).into_iter().filter(|gate| is_applicable(ctx, gate));
+    let gates = evaluate_checks(&input).into_iter().filter(|gate| is_applicable(ctx, &input, gate));
     let mut gates: Vec<Gate> = gates.map(apply_overrides).collect();
     details.annotate(ctx.cluster(), &mut gates).await;
     ctx.emit_gates(&gates).await;
