@@ -5,6 +5,7 @@
 use super::service;
 use crate::model::Model;
 use pitstop_domain::base::offender::Offender;
+use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::health::assessment::{Problem, ProblemKind, Service, Urgency};
 use pitstop_domain::observe::impact::{AppOutage, Sign};
 use pitstop_domain::observe::timing::BLIP;
@@ -24,7 +25,9 @@ pub struct Harm<'m> {
 pub fn current(model: &Model) -> Vec<Harm<'_>> {
     let update = &model.watch.update;
     let record = update.applications();
-    let outages = record.current().into_iter().chain(record.current_unexplained());
+    let unexplained =
+        record.current_unexplained().into_iter().filter(|it| !was_broken_before(model, &it.app));
+    let outages = record.current().into_iter().chain(unexplained);
     let mut harms: Vec<Harm<'_>> =
         outages.map(|outage| Harm { outage, urgency: urgency(model, outage) }).collect();
 
@@ -38,6 +41,21 @@ pub fn current(model: &Model) -> Vec<Harm<'_>> {
     });
     harms.truncate(MAX_LISTED);
     harms
+}
+
+/// Returns whether `app` has been failing since before the maintenance.
+///
+/// A console that opens soon after other maintenance suspects that of every failure. That says nothing about a run
+/// that starts later.
+pub fn was_broken_before(model: &Model, app: &Application) -> bool {
+    let update = &model.watch.update;
+    let mut periods = update.applications().unrelated.iter().filter(|outage| outage.app == *app);
+    let Some(last) = periods.clone().next_back() else { return false };
+
+    let is_current = |run: &&RunView| run.ended.is_none() || run.ended >= update.began();
+    let runs = model.runs.iter().filter(|run| run.kind.rules().drains).filter(is_current);
+    let started = runs.map(|run| run.started).min();
+    last.is_earlier || (last.is_suspected && periods.any(|outage| Some(outage.from) < started))
 }
 
 fn urgency(model: &Model, outage: &AppOutage) -> Urgency {

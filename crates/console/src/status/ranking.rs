@@ -5,7 +5,6 @@ use crate::model::Model;
 use pitstop_domain::base::offender::OffenderKind;
 use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::health::assessment::{Problem, ProblemKind, Urgency};
-use pitstop_domain::observe::impact::AppOutage;
 use pitstop_domain::{NodeName, Stamp};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,6 +64,17 @@ pub fn problems(model: &Model) -> Vec<Ranked> {
             (None, false) => Rank::New,
         };
         of_apps.push(Ranked::new(rank, problem));
+    }
+
+    // The checks lose sight of an old failure while its evicted pod starts again.
+    for outage in model.watch.update.applications().unrelated.iter().filter(|it| !it.is_over && it.is_down())
+    {
+        let is_listed = harms.iter().any(|harm| harm.outage.app == outage.app)
+            || assessed.iter().any(|known| application_of(model, known).as_ref() == Some(&outage.app));
+        if !is_listed && harm::was_broken_before(model, &outage.app) {
+            let old = harm::Harm { outage, urgency: Urgency::Pending };
+            of_apps.push(Ranked::new(Rank::Older, old.to_problem(model, &[])));
+        }
     }
 
     // Within a rank, a node thus precedes the applications that it explains.
@@ -128,8 +138,8 @@ fn is_older(model: &Model, problem: &Problem, began: Stamp) -> bool {
 
     // A crash loop renews the times of its pod, and an eviction replaces that, so the record decides if it can.
     let unrelated = &model.watch.update.applications().unrelated;
-    if let Some(AppOutage { is_earlier, .. }) = unrelated.iter().rfind(|outage| outage.app == app) {
-        return *is_earlier;
+    if unrelated.iter().any(|outage| outage.app == app) {
+        return harm::was_broken_before(model, &app);
     }
     let pod = super::targets::offending_pod(model, offender);
     let is_old_loop = pod.is_some_and(|pod| pod.has_crashed_repeatedly() && pod.created < Some(began));
