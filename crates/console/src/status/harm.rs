@@ -55,7 +55,7 @@ pub fn was_broken_before(model: &Model, app: &Application) -> bool {
     let is_current = |run: &&RunView| run.ended.is_none() || run.ended >= update.began();
     let runs = model.runs.iter().filter(|run| run.kind.rules().drains).filter(is_current);
     let started = runs.map(|run| run.started).min();
-    last.is_earlier || (last.is_suspected && periods.any(|outage| Some(outage.from) < started))
+    last.is_earlier || periods.any(|outage| outage.is_suspected && Some(outage.from) < started)
 }
 
 fn urgency(model: &Model, outage: &AppOutage) -> Urgency {

@@ -107,6 +107,17 @@ fn maintenance_start(model: &Model) -> Option<Stamp> {
 
 fn rank_of(model: &Model, problem: &Problem, began: Stamp) -> Rank {
     let cluster = &model.known.cluster;
+    let is_arriving = |node| {
+        cluster
+            .nodes
+            .get(node)
+            .is_none_or(|row| row.is_starting(model.now) && !row.hosts_control_plane_or_etcd())
+    };
+    let is_of_worker = matches!(problem.kind, ProblemKind::Worker | ProblemKind::Other);
+    if is_of_worker && !problem.nodes.is_empty() && problem.nodes.iter().all(is_arriving) {
+        return Rank::New;
+    }
+
     let is_of_control_plane = problem.nodes.iter().any(|node| cluster.hosts_control_plane_or_etcd(node))
         || problem.offender.as_ref().is_some_and(|offender| {
             offender.kind.is_etcd()
