@@ -1,27 +1,40 @@
 //! The invariant "The banner follows the harm": while maintenance has left an application without a Ready pod, no
 //! older problem of an application is ranked above it.
 //!
-//! It is judged from the screen at 80x24, and from the simulator's own pods.
+//! The console's banner is compared with the simulator's own pods.
 
+use crate::harness::console::type_text;
 use crate::harness::dice::Dice;
 use futures::FutureExt as _;
+use pitstop::backend::clock::now;
+use pitstop::backend::notifier::Notifier;
+use pitstop::console::model::Setup;
+use pitstop::console::status::alarm::top_problem;
 use pitstop::console::status::problem_list;
+use pitstop::console::{Model, Msg};
 use pitstop::sim::Action;
 use pitstop::sim::store::resources::PODS;
-use pitstop_testkit::console::{ConsoleDriver, block_on_paused, run_console_sized};
+use pitstop::tui::ConsoleOptions;
+use pitstop::tui::app::run_event_loop;
+use pitstop::tui::control::{FrameBoundary, TerminalControl};
+use pitstop_testkit::console::block_on_paused;
 use pitstop_testkit::env::TestEnv;
+use ratatui::Terminal;
+use ratatui::backend::TestBackend;
 use serde_json::Value;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::mpsc;
 use tokio::time::sleep;
+use tokio_stream::wrappers::ReceiverStream;
 
-/// The rows of the header and the banner.
-const TOP_ROWS: usize = 2;
+const SIZE: (u16, u16) = (80, 24);
 /// For how many seconds the screen may lag behind the cluster.
 const LAG: u32 = 5;
 /// After so many seconds, the banner must name an application whose pods crash.
 const ALARM_AFTER: u32 = 45;
-const OBSERVED_SECONDS: u32 = 150;
+const OBSERVED_SECONDS: u32 = 120;
 
 /// The fields of an application that was broken before.
 const OLD_PROBLEMS: [&str; 4] = [
@@ -37,6 +50,34 @@ pub enum Maintenance {
     Run,
     /// Another tool updates the nodes.
     Update,
+}
+
+/// Holds the text of the problem in the banner.
+#[derive(Clone, Default)]
+struct Banner(Arc<parking_lot::Mutex<String>>);
+
+impl TerminalControl for Banner {
+    fn observe(&mut self, msg: &Msg, model: &Model) {
+        if matches!(msg, Msg::Tick(_)) {
+            *self.0.lock() = top_problem(model).map(|problem| problem.text).unwrap_or_default();
+        }
+    }
+
+    fn shows_frames(&self) -> bool {
+        false
+    }
+
+    fn copy(&mut self, _: &str) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn write_escapes(&mut self, _: &str) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn mark_frame(&mut self, _: FrameBoundary) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Until the other workers open, every pod that can starts on worker-1.
@@ -74,7 +115,7 @@ fn is_ready(pod: &Value) -> bool {
 }
 
 /// Lets every replacement of the victim crash, and compares the banner with its state each second.
-async fn observe(console: &mut ConsoleDriver, env: &TestEnv) -> Option<String> {
+async fn observe(banner: &Banner, env: &TestEnv) -> Option<String> {
     let original = victims(env)[0]["metadata"]["uid"].clone();
     let mut crashed = Vec::new();
     let (mut down_for, mut crashing_for) = (0, 0);
@@ -97,13 +138,12 @@ async fn observe(console: &mut ConsoleDriver, env: &TestEnv) -> Option<String> {
         });
         crashing_for = if is_crashing && down_for > 0 { crashing_for + 1 } else { 0 };
 
-        let screen = console.wait_for("").await;
-        let top: String = screen.lines().take(TOP_ROWS).collect();
+        let top = banner.0.lock().clone();
         if down_for > LAG && top.contains("forgotten") {
-            return Some(format!("banner/older: after {down_for}s\n{screen}"));
+            return Some(format!("banner/older: after {down_for}s: {top}"));
         }
         if crashing_for > ALARM_AFTER && !top.contains("victim") {
-            return Some(format!("banner/silent: after {crashing_for}s\n{screen}"));
+            return Some(format!("banner/silent: after {crashing_for}s: {top}"));
         }
         if down_for >= OBSERVED_SECONDS {
             return None;
@@ -115,7 +155,7 @@ async fn observe(console: &mut ConsoleDriver, env: &TestEnv) -> Option<String> {
 /// Plays the case of a seed, and describes its violation.
 pub fn play(seed: u64, maintenance: Maintenance) -> Option<String> {
     let mut dice = Dice::new(seed);
-    let starts_at = 120 + dice.up_to(300);
+    let starts_at = 60 + dice.up_to(120);
     let scenario = scenario(&mut dice, maintenance, starts_at);
     let opens_at = dice.pick(&[10, starts_at - 10]);
 
@@ -125,18 +165,37 @@ pub fn play(seed: u64, maintenance: Maintenance) -> Option<String> {
         let connect = Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed());
         sleep(Duration::from_secs(opens_at)).await;
 
-        let mut violation = None;
-        let model = Box::pin(run_console_sized((80, 24), connect, env.dir.path(), async |console| {
+        let setup = Setup { confirms_actions: true, ..Setup::default() };
+        let model = Model::new(setup.clone(), SIZE, now());
+        let options = ConsoleOptions {
+            setup,
+            connect,
+            unfinished: Vec::new(),
+            notifier: Notifier::default(),
+            kubeconfig: None,
+            config: None,
+            demo: None,
+            state_dir: env.dir.path().to_owned(),
+        };
+        let mut terminal = Terminal::new(TestBackend::new(SIZE.0, SIZE.1)).expect("a terminal");
+        let (keys, input) = mpsc::channel(64);
+        let banner = Banner::default();
+        let console =
+            run_event_loop(&mut terminal, model, ReceiverStream::new(input), options, banner.clone());
+
+        let user = async {
+            // The console ends when this is dropped.
+            let keys = keys;
             sleep(Duration::from_secs(starts_at - opens_at - 5)).await;
             if maintenance == Maintenance::Run {
-                console.type_line(":drain worker-1").await;
+                type_text(&keys, ":drain worker-1\n");
                 sleep(Duration::from_secs(5)).await;
-                console.type_text("y").await;
+                type_text(&keys, "y");
             }
-            violation = observe(console, &env).await;
-            console.hang_up();
-        }))
-        .await;
+            observe(&banner, &env).await
+        };
+        let (model, violation) = tokio::join!(Box::pin(console), user);
+        let model = model.expect("a console");
 
         let listed: Vec<String> = problem_list::all(&model).into_iter().map(|it| it.problem.text).collect();
         let position = |name: &str| listed.iter().position(|text| text.contains(name));

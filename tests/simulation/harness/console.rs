@@ -94,6 +94,17 @@ pub async fn operate(process: &Arc<Process>, backends: Backends, dice: Dice) {
     Box::pin(run_event_loop(&mut terminal, model, input, options, user)).await.expect("a console");
 }
 
+pub fn type_text(keys: &mpsc::Sender<io::Result<Event>>, text: &str) {
+    for character in text.chars() {
+        let code = match character {
+            '\n' => KeyCode::Enter,
+            '\x1b' => KeyCode::Esc,
+            other => KeyCode::Char(other),
+        };
+        drop(keys.try_send(Ok(Event::Key(KeyEvent::new(code, KeyModifiers::NONE)))));
+    }
+}
+
 /// Returns the run of the process's command, as opposed to its remedies.
 fn own_run(model: &Model) -> Option<&RunView> {
     model.runs.iter().find(|run| run.kind != Kind::Resolve)
@@ -143,14 +154,7 @@ impl Operator {
             self.process.print(&format!("types {text:?}"));
         }
 
-        for character in text.chars() {
-            let code = match character {
-                '\n' => KeyCode::Enter,
-                '\x1b' => KeyCode::Esc,
-                other => KeyCode::Char(other),
-            };
-            drop(self.keys.try_send(Ok(Event::Key(KeyEvent::new(code, KeyModifiers::NONE)))));
-        }
+        type_text(&self.keys, &text);
     }
 
     fn keys_to_start(&self, model: &Model) -> String {
