@@ -80,6 +80,9 @@ impl Cluster {
             never_started.find_map(|container| container.state.splitn(3, ": ").nth(2)).map(without_wrappers);
         let event = event.ok().flatten().map(|text| without_wrappers(&text.replace(&format!(" {pod}"), "")));
 
+        // The back-off that follows an exit adds nothing to it.
+        let event = event.filter(|text| exit.is_none() || !text.starts_with("BackOff"));
+
         let copy = Box::pin(self.describe_image_copy(&containers, origin)).await;
         let parts: Vec<String> = [copy, exit, obstacle.or(event)].into_iter().flatten().collect();
         (!parts.is_empty()).then(|| parts.join("; "))
