@@ -16,6 +16,8 @@ use futures::future::join_all;
 use std::time::Duration;
 
 const LOG_LINES: usize = 8;
+/// The kubelet sends this in place of the log of a container that it has already removed.
+const LOG_IS_GONE: &str = "unable to retrieve container logs for";
 const MAX_EVENTS: usize = 6;
 /// A host's log must not wait for an API server that does not respond.
 const API_TIMEOUT: Duration = Duration::from_secs(5);
@@ -89,6 +91,7 @@ async fn pod_log(cluster: &Cluster, pod: &PodKey, detail: &PodDetail) -> LogExce
 
     if crashed.is_some()
         && let Ok(lines) = briefly(cluster.fetch_log_tail(&request(true), LOG_LINES)).await
+        && !lines.first().is_some_and(|line| line.starts_with(LOG_IS_GONE))
     {
         return LogExcerpt { source: format!("{container} before its last exit"), lines: Ok(lines) };
     }
