@@ -4,11 +4,13 @@ use super::checks;
 use super::rows::Rows;
 use super::state::Subject;
 use crate::model::Model;
+use crate::status::outcome::summarize_run;
 use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::health::probe::compare;
 use pitstop_domain::health::startup::HostLogLines;
+use pitstop_domain::run::progress::text::describe_outages;
 use pitstop_domain::{GateId, OpId, Outcome, RunView, StepKind, StepState, StepView};
 
 /// Writes a step's page: its state, its checks and then its other details.
@@ -17,7 +19,8 @@ pub(super) fn write(out: &mut Rows, model: &Model, op: OpId, index: usize) {
     let Some(view) = model.run(op).and_then(|run| resolve_step(run, index)) else {
         return out.facts(&details);
     };
-    let mut summary = vec![Fact::plain("step", view.step.kind.label())];
+    let mut summary = result_facts(model, op, index);
+    summary.push(Fact::plain("step", view.step.kind.label()));
     summary.extend(state_facts(model, view));
 
     let is_pending = |name: &&GateId| view.gates.iter().all(|gate| gate.name != **name);
@@ -30,6 +33,14 @@ pub(super) fn write(out: &mut Rows, model: &Model, op: OpId, index: usize) {
     checks::checklist(out, model, &view.gates, &pending, model.now);
     out.gap();
     out.facts(&details);
+}
+
+/// The last step of a finished run also has its result, of which the pane may have cut off some lines.
+fn result_facts(model: &Model, op: OpId, index: usize) -> Vec<Fact> {
+    let is_last = |run: &&RunView| run.state.is_terminal() && index + 1 == run.steps.len();
+    let Some(run) = model.run(op).filter(is_last) else { return Vec::new() };
+    let lines = summarize_run(model, run).problems.into_iter().chain(describe_outages(run));
+    lines.enumerate().map(|(at, line)| Fact::plain(if at == 0 { "result" } else { "" }, line)).collect()
 }
 
 /// Returns a step's details other than its state and checks, or `None` if the step does not exist.
