@@ -122,30 +122,34 @@ fn number_of_a_pane_leaves_its_selection() {
 }
 
 #[test]
-fn crash_loop_that_earlier_maintenance_has_moved_is_older_than_a_new_run() {
+fn crash_loop_that_earlier_maintenance_has_moved_is_older_than_new_work() {
     let scenario = "size = { control_planes = 1, workers = 3 }\n\
         workload = [{ kind = 'Deployment', namespace = 'attic', name = 'forgotten', crash = true }]\n\
         actor = [{ kind = 'hand', work = 'reboot', at = '5s', interval = '5s', nodes = ['worker-1', 'worker-2'] }]";
-    block_on_paused(async {
-        let env = TestEnv::new(scenario);
-        sleep(Duration::from_mins(5)).await;
-        let backends = env.backends.clone();
-        let connect = Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed());
-        Box::pin(run_console_sized((80, 24), connect, env.dir.path(), async |console| {
-            sleep(Duration::from_secs(10)).await;
-            console.type_line(":drain worker-3").await;
-            sleep(Duration::from_secs(5)).await;
-            console.type_text("y").await;
-            for _ in 0..3 {
-                sleep(Duration::from_secs(1)).await;
-                let screen = console.wait_for("").await;
-                assert!(
-                    screen.contains("5 Drain worker-3") && !screen.contains("forgotten is down"),
-                    "{screen}"
-                );
-            }
-            console.hang_up();
-        }))
-        .await;
-    });
+    for is_own_run in [true, false] {
+        block_on_paused(async {
+            let env = TestEnv::new(scenario);
+            sleep(Duration::from_mins(5)).await;
+            let backends = env.backends.clone();
+            let connect = Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed());
+            Box::pin(run_console_sized((80, 24), connect, env.dir.path(), async |console| {
+                sleep(Duration::from_secs(10)).await;
+                if is_own_run {
+                    console.type_line(":drain worker-3").await;
+                    sleep(Duration::from_secs(5)).await;
+                    console.type_text("y").await;
+                } else {
+                    env.sim.act(Action::Cordon { node: "worker-3".into() }).await;
+                    env.sim.act(Action::Reboot { node: "worker-3".into() }).await;
+                }
+                for _ in 0..10 {
+                    sleep(Duration::from_secs(1)).await;
+                    let screen = console.wait_for("").await;
+                    assert!(!screen.contains("forgotten is down"), "{screen}");
+                }
+                console.hang_up();
+            }))
+            .await;
+        });
+    }
 }

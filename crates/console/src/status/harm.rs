@@ -45,7 +45,7 @@ pub fn current(model: &Model) -> Vec<Harm<'_>> {
 
 /// Returns whether `app` has been failing since before the maintenance.
 ///
-/// A console that opens soon after other maintenance suspects that of every failure. That says nothing about a run
+/// A console that opens soon after other maintenance suspects that of every failure. That says nothing about work
 /// that starts later.
 pub fn was_broken_before(model: &Model, app: &Application) -> bool {
     let update = &model.watch.update;
@@ -54,7 +54,7 @@ pub fn was_broken_before(model: &Model, app: &Application) -> bool {
 
     let is_current = |run: &&RunView| run.ended.is_none() || run.ended >= update.began();
     let runs = model.runs.iter().filter(|run| run.kind.rules().drains).filter(is_current);
-    let started = runs.map(|run| run.started).min();
+    let started = runs.map(|run| run.started).chain(update.began_from_rest()).min();
     last.is_earlier || periods.any(|outage| outage.is_suspected && Some(outage.from) < started)
 }
 

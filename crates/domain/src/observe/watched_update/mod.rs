@@ -437,6 +437,13 @@ impl WatchedUpdate {
         &self.apps.record
     }
 
+    /// Returns when the update began, if the cluster was seen at rest before. Nodes may have been rebooted shortly
+    /// before that, but nothing else suggests that it was the same update.
+    pub fn began_from_rest(&self) -> Option<Stamp> {
+        let follows_first_sight = |began: &Stamp| self.coverage.missed.is_none_or(|it| it.until < *began);
+        if self.fleet.was_mixed { None } else { self.began().filter(follows_first_sight) }
+    }
+
     /// Returns whether other workloads depend on `app`, so that its failure may explain theirs.
     pub fn is_system(&self, app: &Application) -> bool {
         self.apps.is_system(app)
