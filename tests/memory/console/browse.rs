@@ -113,7 +113,7 @@ fn pod_description_and_yaml_hide_secrets() {
 #[test]
 fn check_page_agrees_with_check_command() {
     with_console("ailing", async |driver, env| {
-        driver.wait_for("CPU USE").await;
+        driver.wait_for("IF DRAINED").await;
         driver.type_line(":check").await;
         driver.wait_for("Checks: ").await;
         driver.type_text("c").await;

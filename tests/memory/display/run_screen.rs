@@ -112,7 +112,7 @@ fn failed_checks_come_before_passed_ones() {
     let mut model = runs::failed();
     model.lists.run.selected = model.runs[0].current();
     let screen = frame_text(&render_frame(&model, 160, 60));
-    let order = ["✗ etcd keeps its quorum", "? etcd has settled", "✓ every other control-plane node"];
+    let order = ["✗ 2 of 3 voters healthy", "? cp-3 did not respond", "✓ every other control-plane node"];
     assert!(order.map(|text| line_of(&screen, text)).is_sorted(), "{screen}");
 }
 
@@ -200,7 +200,7 @@ fn worst_news_comes_first() {
     }];
 
     let failed = screen(&model);
-    assert_eq!(["T retry", "3 of 4 pods"].map(|text| line_of(&failed, text)), [1, 2], "{failed}");
+    assert_eq!(["payments/ledger is down", "T retry"].map(|text| line_of(&failed, text)), [1, 2], "{failed}");
 
     let mut model = rolling_update::stuck();
     let mut finished = runs::finished().runs.remove(0);
