@@ -38,6 +38,11 @@ impl Targets {
         if let Some(pod) = pod {
             targets.pod = Some(pod.key.clone());
             targets.host_log.take_if(|_| !pod.mirror);
+            // Only the kubelet's log says why it cannot create a sandbox.
+            if pod.has_lost_sandbox && targets.host_log.is_none() {
+                let chain = pod.node.as_ref().and_then(|node| readable_chain(model, node));
+                targets.host_log = chain.and_then(|chain| chain.links.last()?.log.clone());
+            }
             targets.component = component_of(pod).map(str::to_owned);
             return targets;
         }

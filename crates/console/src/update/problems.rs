@@ -80,6 +80,13 @@ pub(super) fn open_cause(model: &mut Model) -> Vec<Effect> {
     for entry in list.iter().filter(|entry| entry.rank < Rank::NoAlarm) {
         let is_of_host = entry.problem.is_of_nodes() || entry.targets.host_log.is_some();
         match (&entry.targets.pod, &entry.targets.node) {
+            (Some(_), Some(node))
+                if let Some(log) = &entry.targets.host_log
+                    && !entry.problem.is_of_nodes() =>
+            {
+                pages::open(model, Subject::HostLog(node.clone(), log.clone()));
+                return Vec::new();
+            }
             (Some(pod), _) if !is_of_host => return pods::open_cause(model, pod.clone()),
             (_, Some(node))
                 if is_of_host || (entry.rank != Rank::Work && !entry.problem.nodes.is_empty()) =>

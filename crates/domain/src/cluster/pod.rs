@@ -103,6 +103,9 @@ pub struct PodRow {
     /// Whether the scheduler is removing the pod in favor of one with a higher priority.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_preempted: bool,
+    /// Whether the pod has run, and now has no sandbox, which includes its network. A reboot removes that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_lost_sandbox: bool,
     /// Whether the pod has no node yet, and the scheduler is making space for it on one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_nominated: bool,

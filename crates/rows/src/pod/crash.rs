@@ -4,14 +4,20 @@ use super::{ContainerStatusWire, PodWireStatus};
 use pitstop_domain::Stamp;
 use pitstop_domain::cluster::workload::crash::{BRIEF_RUN, Crash, STABLE_RUN};
 
+const SANDBOX_CONDITION: &str = "PodReadyToStartContainers";
+
 impl PodWireStatus {
+    pub(super) fn has_lost_sandbox(&self) -> bool {
+        self.phase.as_str() == "Running"
+            && self.conditions.iter().any(|it| it.kind == SANDBOX_CONDITION && it.status == "False")
+    }
+
     /// Returns the crash that matters most. With `may_exit`, the pod's own containers may end with a success.
     pub(super) fn crash(&self, may_exit: bool) -> Option<Crash> {
         if matches!(self.phase.as_str(), "Succeeded" | "Failed") {
             return None;
         }
-        let sandbox =
-            self.conditions.iter().find(|it| it.kind == "PodReadyToStartContainers" && it.status == "True");
+        let sandbox = self.conditions.iter().find(|it| it.kind == SANDBOX_CONDITION && it.status == "True");
         let booted = sandbox.and_then(|condition| condition.last_transition_time);
         let of_init = self.init_container_statuses.iter().filter_map(|status| crash_of(status, true, booted));
         let of_main = self.container_statuses.iter().filter_map(|status| crash_of(status, may_exit, booted));

@@ -221,6 +221,7 @@ impl Wire for PodWire {
         let started_after =
             status.start_time.zip(metadata.creation_timestamp).map(|(at, created)| at.since(created));
         let may_exit = matches!(spec.restart_policy.as_deref(), Some("Never" | "OnFailure"));
+        let has_lost_sandbox = status.has_lost_sandbox();
         let spec_grace = spec.termination_grace_period_seconds.unwrap_or(30);
 
         let owner = metadata.owner_references.into_iter().find(|owner| owner.controller == Some(true));
@@ -232,6 +233,7 @@ impl Wire for PodWire {
             deleting: metadata.deletion_timestamp,
             owner: owner.map(|wire| convert_owner(wire).into()),
             may_exit,
+            has_lost_sandbox,
             is_preempted: status
                 .conditions
                 .iter()

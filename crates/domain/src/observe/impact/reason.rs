@@ -46,6 +46,11 @@ pub(super) fn explain(
         // Without a visible fault, the pod gets the whole recovery wait.
         PodOutlook::Ready | PodOutlook::Starting { .. } | PodOutlook::Unexplained => Prospect::Starting,
     };
+    // Its latest Event is from before the boot, or only says that the sandbox is being created again.
+    if pod.has_lost_sandbox {
+        return (prospect, format!("has no network sandbox on {node}"));
+    }
+
     let is_starting = prospect == Prospect::Starting && pod.phase == PodPhase::Pending;
     let state = if is_starting { "starting" } else { pod.waiting.as_deref().unwrap_or("not Ready") };
     let event = event.map(|event| format!(" ({event})")).unwrap_or_default();
