@@ -131,7 +131,15 @@ fn rank_of(model: &Model, problem: &Problem, began: Stamp) -> Rank {
     let is_serviced = |node: &NodeName| {
         model.watch.update.touched_nodes().any(|track| track.name == *node && track.had_cordon)
     };
-    if problem.nodes.iter().any(is_serviced) {
+    // A cordon, or the outages of earlier reboots, explain no application's failure.
+    let is_unwell = |node: &NodeName| {
+        cluster.nodes.get(node).is_none_or(|row| !row.is_ready() || !row.pressure.is_empty())
+            || model.known.startups.broken(node).is_some()
+    };
+    let is_of_node = problem.offender.as_ref().is_some_and(|offender| offender.kind == OffenderKind::Node);
+    if is_of_node && problem.urgency != Urgency::Critical && !problem.nodes.iter().any(is_unwell) {
+        Rank::New
+    } else if problem.nodes.iter().any(is_serviced) {
         Rank::Broken
     } else if is_older(model, problem, began) {
         Rank::Older
