@@ -6,6 +6,7 @@ use crossterm::event::{KeyCode, KeyModifiers};
 use futures::FutureExt as _;
 use pitstop::domain::{Exit, Kind, Request};
 use pitstop::sim::Action;
+use pitstop::sim::store::resources::PODS;
 use pitstop_testkit::console::{ConsoleDriver, block_on_paused, run_console_sized, with_console_sized};
 use pitstop_testkit::env::TestEnv;
 use std::sync::Arc;
@@ -150,6 +151,35 @@ fn crash_loop_that_earlier_maintenance_has_moved_is_older_than_new_work() {
                 console.hang_up();
             }))
             .await;
+        });
+    }
+}
+
+#[test]
+fn outage_of_a_worker_is_no_alarm_only_if_someone_has_drained_it() {
+    let scenario = "size = { control_planes = 1, workers = 3 }\n\
+        workload = [{ kind = 'Deployment', namespace = 'shop', name = 'web', replicas = 3, spread = true }]";
+    for is_drained in [true, false] {
+        with_console_sized((80, 24), scenario, async |console, env| {
+            sleep(Duration::from_secs(10)).await;
+            env.sim.act(Action::Cordon { node: "worker-1".into() }).await;
+            sleep(Duration::from_secs(5)).await;
+            let pods = env.sim.store().list(&PODS, None);
+            let moving = pods.iter().filter(|pod| {
+                pod["spec"]["nodeName"] == "worker-1"
+                    && pod["metadata"]["ownerReferences"][0]["kind"] == "ReplicaSet"
+            });
+            for pod in moving.filter(|_| is_drained) {
+                let field = |name: &str| pod["metadata"][name].as_str().unwrap().to_owned();
+                env.sim.act(Action::DeletePod { namespace: field("namespace"), name: field("name") }).await;
+            }
+
+            sleep(Duration::from_secs(15)).await;
+            env.sim.act(Action::MachineOff { node: "worker-1".into() }).await;
+            sleep(Duration::from_secs(70)).await;
+            let screen = console.wait_for("").await;
+            assert_eq!(banner(&screen).contains("✗ worker-1"), !is_drained, "{screen}");
+            console.hang_up();
         });
     }
 }

@@ -95,7 +95,15 @@ fn of_step(model: &Model, run: &RunView, node: &NodeName) -> Option<Service> {
 
 fn of_other_tool(model: &Model, node: &NodeName) -> Option<Service> {
     let update = &model.watch.update;
-    let track = update.track(node).filter(|track| update.is_recognized() && !track.was_unready)?;
+    let track = update.track(node).filter(|track| !track.was_unready)?;
+    // One worker that someone has drained is no rolling update yet, but its reboot is expected too.
+    let is_drained_worker = track.had_cordon
+        && track.load.evicted() > 0
+        && !model.known.cluster.hosts_control_plane_or_etcd(node);
+    if !update.is_recognized() && !is_drained_worker {
+        return None;
+    }
+
     let is_empty = || !model.known.cluster.pods().on_node(node).iter().any(|pod| pod.needs_eviction());
     let is_untouched = track.marks.at_work.is_none() && track.load.evicted() == 0;
 
