@@ -173,7 +173,10 @@ impl AppBefore {
         let replaced = origin.failing.len().saturating_sub(remaining);
         let had_failures = !origin.failing.is_empty();
         let is_only_replacing = bad.len() <= replaced;
-        if had_failures && (is_only_replacing || !self.is_short(pods)) { Vec::new() } else { bad }
+        // A pod that has recovered, as when its node returns, does not make up for a new failure.
+        let recovered = pods.ready.iter().filter(|pod| origin.failing.contains(&pod.key.name)).count();
+        let is_short = pods.ready.len() < self.ready + recovered;
+        if had_failures && (is_only_replacing || !is_short) { Vec::new() } else { bad }
     }
 }
 
@@ -290,6 +293,7 @@ mod tests {
     fn earlier_failure_excuses_only_its_replacement() {
         assert_eq!(relapse(&["a1+x a2-d", "a3-u a2-d"]).as_deref(), Some("a3"));
         assert_eq!(relapse(&["a1+x a2-d", "a1+x a3-u"]), None);
+        assert_eq!(relapse(&["a1+x a2-d", "a2+d a3-u"]).as_deref(), Some("a3"));
     }
 
     #[test]
