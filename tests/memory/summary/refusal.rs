@@ -132,3 +132,12 @@ async fn roll_of_workers_finishes_without_access_to_etcd() {
         assert_eq!((exit == Exit::Done, env.reboots("cp-1")), (finishes, 0), "{output}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn command_of_a_plan_covers_the_later_nodes_of_a_full_cluster() {
+    let env = cluster("ordinary");
+    let (_, output) = execute(&env, &format!("roll worker-1 worker-2 {FAST} --dry-run")).await;
+    let (_, command) = split_command(&output);
+    let (_, output) = execute(&env, &format!("{command} --yes")).await;
+    assert_eq!((env.reboots("worker-1"), env.reboots("worker-2")), (1, 1), "{command}\n{output}");
+}

@@ -47,6 +47,13 @@ fn find_harmless_way(prepared: &Prepared) -> Option<Consent> {
     (is_stopped && rows.any(|row| prepared.surge.covered.contains(&app_path(row)))).then_some(Consent::Surge)
 }
 
+/// Where capacity is short, a successor may get no node, which would stop the run at its pod. A surge is then
+/// advised only if the run could not start without one.
+fn does_surge_help(original: &Prepared, surging: &Prepared) -> bool {
+    let lacks_capacity = surging.summary.find(Topic::NoCapacity).is_some();
+    !is_obstructed(surging) && (!lacks_capacity || original.has_open_obstacle())
+}
+
 fn is_obstructed(prepared: &Prepared) -> bool {
     prepared.has_open_obstacle() || !prepared.other_reasons().is_empty()
 }
@@ -86,7 +93,8 @@ pub async fn find_way(
     };
     if let Some(harmless) = find_harmless_way(prepared) {
         let with_it = [options.clone(), vec![harmless.clone()]].concat();
-        amended = amend(&with_it).await.filter(|it| harmless == Consent::NoDrain || !is_obstructed(it));
+        amended =
+            amend(&with_it).await.filter(|it| harmless == Consent::NoDrain || does_surge_help(prepared, it));
         if amended.is_some() {
             options = with_it;
         }
