@@ -78,3 +78,19 @@ fn pod_that_no_node_is_meant_for_lacks_no_resource() {
     pods[0].node_selector.insert("disk".into(), "ssd".into());
     assert_eq!(shortage_of(&pods), None);
 }
+
+#[test]
+fn drain_is_unclear_if_an_awaited_replacement_races_for_the_last_place() {
+    // Without a pod that stays, the drain would let the application go first.
+    let staying = |name, app| PodRow { node: Some("worker-2".into()), ..pod(name, app) };
+    let pods = [pod("a", "web"), pod("b", "web"), pod("c", "api"), staying("d", "api"), staying("e", "web")];
+    for (capacity, is_race) in [(3, true), (5, false)] {
+        let nodes = [node("worker-1"), NodeRow { pod_capacity: Some(capacity), ..node("worker-2") }];
+        let cluster = cluster(&nodes, &pods, &[budget("web", 1, 3, 2, 3)]);
+        let verdict =
+            single(forecast(&forecast_input(&cluster), &["worker-1".into()], &DrainOptions::default()))
+                .verdict;
+        assert_eq!(matches!(verdict, DrainVerdict::Unclear { .. }), is_race, "{verdict:?}");
+        assert!(!verdict.is_blocked(), "{verdict:?}");
+    }
+}
