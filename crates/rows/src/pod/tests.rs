@@ -192,3 +192,15 @@ fn startup_time_ignores_the_time_without_a_node() {
     let pods = pitstop_domain::cluster::workload::apps::AppPods { ready: vec![&row], unready: Vec::new() };
     assert_eq!(pods.startup_time().as_secs(), 20);
 }
+
+#[test]
+fn only_a_pod_that_has_run_can_have_lost_its_sandbox() {
+    for (phase, status, expected) in
+        [("Running", "False", true), ("Running", "True", false), ("Pending", "False", false)]
+    {
+        let mut pod = typical_pod();
+        pod["status"] =
+            json!({"phase": phase, "conditions": [{"type": "PodReadyToStartContainers", "status": status}]});
+        assert_eq!(parse_row(pod).has_lost_sandbox, expected, "{phase} {status}");
+    }
+}
