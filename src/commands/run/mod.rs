@@ -76,6 +76,16 @@ pub struct RunOptions {
 }
 
 impl RunOptions {
+    fn caller(&self) -> Caller {
+        if self.is_dry_run {
+            Caller::Plan
+        } else if self.is_confirmed || !prompt::is_interactive() {
+            Caller::Unattended
+        } else {
+            Caller::Prompt
+        }
+    }
+
     /// Returns the options of a dry run.
     pub(crate) fn preview(&self) -> plan::PreviewOptions {
         plan::PreviewOptions {
@@ -150,6 +160,7 @@ pub(super) async fn execute(global: &GlobalFlags, args: RunArgs) -> Result<Exit,
     if request.nodes.is_empty() && request.kind.rules().nodes != NodeScope::None {
         return Ok(no_resources_found());
     }
+    crate::engine::prepare::send_first_reads(&backends, &request, &options.caller());
     run(backends, &policy, request, &options).await
 }
 
@@ -198,8 +209,7 @@ async fn start_new(
     rows: Vec<(&'static str, String)>,
     mut prompt: LinePrompt,
 ) -> Result<Exit, Failure> {
-    let caller =
-        if options.is_confirmed || !prompt::is_interactive() { Caller::Unattended } else { Caller::Prompt };
+    let caller = options.caller();
     let prepared = Box::pin(prepare_selected(&backends, policy, &request, &caller)).await?;
     if policy.read_only || prepared.has_nothing_to_do() {
         prepared.selection.iter().for_each(|line| crate::output::print_notice(line));

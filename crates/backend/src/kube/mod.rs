@@ -121,6 +121,7 @@ struct ClusterInner {
     request_timeout: Option<Duration>,
     read_only: bool,
     cache: client::cache::ListCache,
+    ahead: client::read_ahead::ReadsAhead,
     auth_errors: client::hedge::AuthErrorState,
     outages: client::outage_memory::OutageMemory,
     /// Whether its responses correct the process's clock.
@@ -134,13 +135,14 @@ impl ClusterInner {
         timeout: Option<Duration>,
         read_only: bool,
     ) -> Arc<Self> {
-        let (cache, auth_errors, outages, sets_clock) = Default::default();
+        let (cache, ahead, auth_errors, outages, sets_clock) = Default::default();
         Arc::new(Self {
             routes,
             identity,
             request_timeout: timeout,
             read_only,
             cache,
+            ahead,
             auth_errors,
             outages,
             sets_clock,

@@ -75,6 +75,10 @@ impl ClusterInner {
             return Err(error.hint("start pitstop without --read-only"));
         }
 
+        if request.is_write() {
+            self.ahead.discard();
+        }
+
         let started = Instant::now();
         loop {
             let response = self.send_hedged(request).await;

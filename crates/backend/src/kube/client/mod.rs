@@ -12,6 +12,7 @@ pub(super) mod hedge;
 pub(super) mod list;
 pub(super) mod outage_memory;
 pub(super) mod port_forward;
+pub(super) mod read_ahead;
 pub(super) mod request;
 pub(super) mod service;
 pub(super) mod shapes;

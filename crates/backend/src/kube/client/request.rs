@@ -204,6 +204,11 @@ impl ApiRequest {
         Self::post(op, "", path, body).with_hedge_delay(READ_HEDGE_DELAY)
     }
 
+    pub(super) fn is_same_as(&self, other: &Self) -> bool {
+        (&self.method, &self.path, self.accept, &self.body)
+            == (&other.method, &other.path, other.accept, &other.body)
+    }
+
     /// Returns whether the request modifies the cluster. Reviews and dry runs do not.
     pub(super) fn is_write(&self) -> bool {
         self.method != Method::GET

@@ -7,12 +7,13 @@ use crate::kube::client::request::{ApiRequest, path};
 use crate::kube::client::watch::ListScope;
 use crate::kube::rows::DaemonSetWire;
 use pitstop_domain::FailureKind;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::time::Instant;
 
 impl Cluster {
-    /// Returns whether an `apps/v1` DaemonSet exists, consulting the cached list before fetching it by name.
-    pub async fn daemonset_exists(&self, namespace: &str, name: &str) -> Result<bool> {
+    /// Returns the namespaces and names of the DaemonSets from a cached list, or `None` if that is forbidden.
+    pub async fn list_daemonset_names(&self) -> Result<Option<Arc<BTreeSet<(String, String)>>>> {
         let cache = &self.inner.cache.daemonsets;
         let started = Instant::now();
         if cache.get().is_none() {
@@ -27,8 +28,13 @@ impl Cluster {
                 Err(error) => return Err(error),
             }
         }
+        Ok(cache.get())
+    }
 
-        if cache.get().is_some_and(|names| names.contains(&(namespace.to_owned(), name.to_owned()))) {
+    /// Returns whether an `apps/v1` DaemonSet exists, consulting the cached list before fetching it by name.
+    pub async fn daemonset_exists(&self, namespace: &str, name: &str) -> Result<bool> {
+        let names = self.list_daemonset_names().await?;
+        if names.is_some_and(|names| names.contains(&(namespace.to_owned(), name.to_owned()))) {
             return Ok(true);
         }
 

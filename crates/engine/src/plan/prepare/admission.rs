@@ -244,6 +244,15 @@ fn check_window(backends: &Backends, kind: Kind, is_detached: bool, at: Stamp) -
     Err(failure.with_hint(format!("{opens}to run now, omit {flags} and confirm each step manually")))
 }
 
+pub(super) fn permissions_to_review(request: &Request, caller: &Caller) -> Vec<access::Permission> {
+    let mut needed = access::required(request.kind, request.lock);
+    if request.kind == Kind::Drain && !matches!(caller, Caller::Plan) {
+        // the drain exercises these before its first change, so a review would only add requests
+        needed.retain(|permission| !permission.is_used_before_changes());
+    }
+    needed
+}
+
 /// Reviews the RBAC permissions of the run. If the reviews fail, the run's `permissions` check reports that.
 ///
 /// If only the lock is forbidden and an operator is present, switches the request to run unlocked and returns
@@ -258,12 +267,7 @@ async fn check_permissions(
         return Ok(None);
     }
 
-    let mut needed = access::required(request.kind, request.lock);
-    if request.kind == Kind::Drain && !matches!(caller, Caller::Plan) {
-        // the drain exercises these before its first change, so a review would only add requests
-        needed.retain(|permission| !permission.is_used_before_changes());
-    }
-
+    let needed = permissions_to_review(request, caller);
     let Ok(answers) = backends.cluster.review_permissions(needed).await else { return Ok(None) };
     if let Some(failure) = access::denial_failure(&answers, request.kind) {
         // The lock's permissions come last, so the first denial is the one in the message.

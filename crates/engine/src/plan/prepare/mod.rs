@@ -13,6 +13,7 @@ mod admission;
 pub(crate) mod checks;
 mod detached;
 mod first_node;
+mod first_reads;
 mod limits;
 mod summary;
 mod way;
@@ -20,6 +21,7 @@ mod way;
 pub use admission::lock_holder;
 pub use detached::find_later_obstacles;
 pub use first_node::find_first_stop;
+pub use first_reads::send_first_reads;
 pub use way::{WayToStart, find_way, needs_outage};
 
 use super::estimate::RollEstimate;

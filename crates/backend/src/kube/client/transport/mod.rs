@@ -34,7 +34,7 @@ const MAX_READ_RETRIES: usize = 5;
 const MAX_UPDATE_ATTEMPTS: usize = 4;
 
 /// A successful (2xx) response with its complete body.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(in crate::kube) struct ApiResponse {
     pub body: Vec<u8>,
     /// The server's time, from the `Date` header.
@@ -133,12 +133,20 @@ impl ClusterInner {
         Err(first_error)
     }
 
+    /// Returns the response to a request, which may have been sent ahead. A non-2xx status is an error.
+    pub(in crate::kube) async fn execute(&self, request: &ApiRequest) -> Result<ApiResponse> {
+        match Box::pin(self.ahead.take(request)).await {
+            Some(response) => response,
+            None => self.exchange(request).await,
+        }
+    }
+
     /// Sends a request and reads the whole response within the request's timeout. A non-2xx status is an
     /// error.
     ///
     /// Reads are retried after a lost connection, because an API server that shuts down drops its connections
     /// before the load balancer notices.
-    pub(in crate::kube) async fn execute(&self, request: &ApiRequest) -> Result<ApiResponse> {
+    pub(super) async fn exchange(&self, request: &ApiRequest) -> Result<ApiResponse> {
         let exchange = Box::pin(async {
             let mut is_lost = false;
             let mut retries_left = if request.is_write() { 0 } else { MAX_READ_RETRIES };

@@ -40,13 +40,12 @@ impl From<PodObject> for ControlPod {
 impl Cluster {
     /// Lists the etcd and kube-apiserver pods.
     pub async fn list_control_plane_pods(&self) -> Result<Vec<ControlPod>> {
-        let mut pods = Vec::new();
-        for (namespace, labels) in POD_SELECTORS {
+        let lists = POD_SELECTORS.map(|(namespace, labels)| async move {
             let request = ApiRequest::list("list control-plane pods", core_path(namespace, &["pods"]));
-            let found = self.fetch_items::<PodObject>(&request.query("labelSelector", labels)).await?;
-            pods.extend(found.into_iter().map(ControlPod::from));
-        }
-        Ok(pods)
+            self.fetch_items::<PodObject>(&request.query("labelSelector", labels)).await
+        });
+        let found = futures::future::try_join_all(lists).await?;
+        Ok(found.into_iter().flatten().map(ControlPod::from).collect())
     }
 
     /// Lists the static pods of one component, such as `kube-scheduler`.

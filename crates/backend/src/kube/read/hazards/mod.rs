@@ -48,6 +48,15 @@ struct Inspector<'a> {
 }
 
 impl Cluster {
+    /// Reads what most inspections need whatever their pods are, for [`Self::read_ahead`].
+    pub async fn prepare_inspection(&self) {
+        use ObjectKind::{ConfigMap, Namespace, PersistentVolumeClaim, Pod, Secret, ServiceAccount};
+        let kinds = [Namespace, Pod, ServiceAccount, ConfigMap, Secret, PersistentVolumeClaim];
+        let inspector = Inspector::new(self);
+        let reviews = inspector.review(kinds.map(|kind| (kind, Text::new())).into());
+        drop(futures::join!(reviews, self.list_quotas(None)));
+    }
+
     /// Finds the hazards of evicting `pods`. Whatever the user may not read is reported in the notes.
     pub async fn inspect_pods(&self, pods: &[PodRow]) -> Result<Inspection> {
         let inspector = Inspector::new(self);

@@ -50,6 +50,17 @@ impl Cluster {
         Ok(inspection)
     }
 
+    /// Lists the quotas of one namespace, or of all. Returns `None` if the user may not.
+    pub(super) async fn list_quotas(&self, namespace: Option<&Text>) -> Result<Option<Vec<Quota>>> {
+        let url = match namespace {
+            Some(namespace) => core_path(namespace, &["resourcequotas"]),
+            None => "/api/v1/resourcequotas".to_owned(),
+        };
+        let objects =
+            ignore_permanent(self.fetch_items(&ApiRequest::list("list ResourceQuotas", url)).await)?;
+        Ok(objects.map(|all| all.into_iter().map(to_quota).collect()))
+    }
+
     /// Adds the quotas of the inspected pods and, if a pod selects namespaces, their labels. What the user
     /// may not list stays unknown.
     pub async fn inspect_namespaces(&self, inspection: &mut Inspection, all: &Pods) -> Result<()> {
@@ -59,16 +70,9 @@ impl Cluster {
             return Ok(());
         };
 
-        let url = if namespaces.len() == 1 {
-            core_path(first, &["resourcequotas"])
-        } else {
-            "/api/v1/resourcequotas".to_owned()
-        };
-        let objects =
-            ignore_permanent(self.fetch_items(&ApiRequest::list("list ResourceQuotas", url)).await)?;
-        inspection.quotas = objects.map(|all| {
-            all.into_iter().map(to_quota).filter(|quota| namespaces.contains(&quota.namespace)).collect()
-        });
+        let objects = self.list_quotas((namespaces.len() == 1).then_some(*first)).await?;
+        inspection.quotas = objects
+            .map(|all| all.into_iter().filter(|quota| namespaces.contains(&quota.namespace)).collect());
 
         let pods =
             inspection.new_pods.values().map(|new| &new.row).chain(all.with_cross_namespace_anti_affinity());
