@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-const MAX_CONCURRENT_LISTS: usize = 4;
+const MAX_CONCURRENT_LISTS: usize = 16;
 
 /// Collects the pages of a list, and reports how far it has come.
 #[derive(Default)]

@@ -31,7 +31,7 @@ use template::Template;
 
 /// The most owners that one inspection covers. A run inspects each node again before its drain.
 pub const MAX_INSPECTED_OWNERS: usize = 256;
-const MAX_CONCURRENT_REQUESTS: usize = 16;
+const MAX_CONCURRENT_REQUESTS: usize = 32;
 const NO_PERMISSION: &str = "no RBAC permission; see the pitstop-inspector role";
 
 /// A kind of object and a namespace, which is empty for the whole cluster.

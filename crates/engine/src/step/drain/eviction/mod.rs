@@ -68,7 +68,7 @@ use pitstop_domain::{Kind, StepKind, cmd};
 use std::time::Duration;
 
 /// Maximum number of concurrent eviction requests.
-pub const MAX_IN_FLIGHT: usize = 16;
+pub const MAX_IN_FLIGHT: usize = 32;
 
 /// The hint attached to a drain that did not finish, regardless of which PDB blocked it.
 pub const REMEDY_HINT: LazyText = LazyText(|| {

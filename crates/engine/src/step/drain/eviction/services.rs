@@ -8,7 +8,7 @@ use pitstop_backend::{Cluster, Error};
 use pitstop_domain::{NodeName, PodRow};
 use std::collections::{BTreeMap, BTreeSet};
 
-const MAX_CONCURRENT_REQUESTS: usize = 8;
+const MAX_CONCURRENT_REQUESTS: usize = 32;
 
 /// The ready endpoints of each Service, keyed by `namespace/name`.
 type ReadyEndpoints = BTreeMap<String, Vec<ReadyEndpoint>>;
