@@ -29,6 +29,7 @@ const NAMESPACES_TTL: Duration = Duration::from_mins(10);
 /// How long a cached list is used. An object that it lacks is always fetched by name.
 const DAEMONSETS_TTL: Duration = Duration::from_mins(1);
 const ACCEPTANCES_TTL: Duration = Duration::from_mins(1);
+const PERMISSIONS_TTL: Duration = Duration::from_mins(1);
 const MAX_CACHED_ROWS: usize = 5_000;
 
 type PodPrefetch = AbortOnDropHandle<Result<Pods>>;
@@ -90,6 +91,8 @@ pub(in crate::kube) struct ListCache {
     pub node_readiness: Cached<Snapshot<NodeReadiness>>,
     /// The applications whose annotations the node table has read, and since when.
     pub acceptances: Cached<(Instant, BTreeSet<Application>, Annotations)>,
+    /// The kinds that an inspection may access in every namespace.
+    pub inspectable: Cached<BTreeSet<crate::kube::read::hazards::Scope>>,
     /// The admission webhook selectors.
     pub admission: Cached<WebhookBackends>,
     /// The namespaces and names from the last list.
@@ -113,6 +116,7 @@ impl Default for ListCache {
             node: Cached::new(PATCHED_NODE_TTL),
             nodes: Cached::new(NODE_LIST_TTL),
             node_readiness: Cached::new(LIST_TTL),
+            inspectable: Cached::new(PERMISSIONS_TTL),
             admission: Cached::new(LIST_TTL),
             daemonsets: Cached::new(DAEMONSETS_TTL),
         }

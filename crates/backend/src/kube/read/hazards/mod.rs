@@ -28,6 +28,7 @@ use references::{ObjectKind, Reference};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
 use template::Template;
+use tokio::time::Instant;
 
 /// The most owners that one inspection covers. A run inspects each node again before its drain.
 pub const MAX_INSPECTED_OWNERS: usize = 256;
@@ -35,7 +36,7 @@ const MAX_CONCURRENT_REQUESTS: usize = 32;
 const NO_PERMISSION: &str = "no RBAC permission; see the pitstop-inspector role";
 
 /// A kind of object and a namespace, which is empty for the whole cluster.
-type Scope = (ObjectKind, Text);
+pub(in crate::kube) type Scope = (ObjectKind, Text);
 
 /// The state of one inspection.
 struct Inspector<'a> {
@@ -175,7 +176,15 @@ impl<'a> Inspector<'a> {
     /// audit logs.
     async fn permitted(&self, scopes: BTreeSet<Scope>) -> BTreeSet<Scope> {
         let kinds: BTreeSet<Scope> = scopes.iter().map(|(kind, _)| (*kind, Text::new())).collect();
-        let everywhere = self.review(kinds).await;
+        // A permission that was withdrawn meanwhile only costs a denied request.
+        let cache = &self.cluster.inner.cache.inspectable;
+        let mut everywhere = cache.get().unwrap_or_default();
+        let unknown = &kinds - &everywhere;
+        if !unknown.is_empty() {
+            let started = Instant::now();
+            everywhere.extend(self.review(unknown).await);
+            cache.set(started, Some(everywhere.clone()));
+        }
         let (mut permitted, mut rest): (BTreeSet<Scope>, BTreeSet<Scope>) =
             scopes.iter().cloned().partition(|(kind, _)| everywhere.contains(&(*kind, Text::new())));
         rest.retain(|(_, namespace)| !namespace.is_empty());

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A kind of object that an inspection accesses. The debug name is the Kubernetes kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum ObjectKind {
+pub(in crate::kube) enum ObjectKind {
     Namespace,
     ServiceAccount,
     PersistentVolumeClaim,
