@@ -4,6 +4,7 @@
 use super::body::BodyReader;
 use super::request::ApiRequest;
 use super::splitter::ListSplitter;
+use super::transport::ApiResponse;
 use super::transport::decode_error;
 use super::watch::ListScope;
 use crate::kube::ClusterInner;
@@ -12,11 +13,16 @@ use crate::{Error, Result};
 use parking_lot::Mutex;
 use pitstop_domain::FailureKind;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 
-/// The number of objects per page.
+/// The number of objects per page, unless the server is far away.
 pub(in crate::kube) const PAGE_SIZE: usize = 500;
+/// If the first page takes this long, the others are larger, because each costs a round trip.
+const SLOW_PAGE: Duration = Duration::from_millis(150);
+const LARGE_PAGE_BYTES: usize = 12 << 20;
+const MAX_PAGE_SIZE: usize = 8_000;
 /// The number of pages requested ahead of the one that is being read. Each is in memory as JSON until it is
 /// parsed.
 const MAX_PREFETCH: usize = 1;
@@ -69,7 +75,7 @@ impl ClusterInner {
         scope: &ListScope,
     ) -> Result<(Rows, String)> {
         let request = scope.apply_selectors(ApiRequest::list(scope.list_op, scope.path.clone()));
-        match self.fetch_pages::<W, Rows>(request.clone().query("limit", &PAGE_SIZE.to_string())).await {
+        match self.fetch_pages::<W, Rows>(request.clone()).await {
             // The continue token expired, so list again without pagination.
             Err(error) if error.kind == FailureKind::Gone => {
                 let request = request.unpaginated();
@@ -101,13 +107,19 @@ impl ClusterInner {
     /// Fetches all pages. No task is spawned for the common case of a single page.
     async fn fetch_pages<W: Wire, Rows: Default + Extend<W::Row>>(
         self: &Arc<Self>,
-        first: ApiRequest,
+        request: ApiRequest,
     ) -> Result<(Rows, String)> {
         let mut rows = Rows::default();
-        let op = first.op;
-        let (mut page, mut meta) = self.clone().fetch_page::<W>(first.clone()).await?;
+        let op = request.op;
+        let first = request.clone().query("limit", &PAGE_SIZE.to_string());
+        let response = self.execute(&first).await?;
+        let (mut page, mut meta) =
+            W::parse_page(&response.body).map_err(|error| decode_error(&first, &error))?;
+        let later = request.query("limit", &later_page_size(&response).to_string());
+        drop(response);
+
         let (tx, mut pending) = mpsc::channel(MAX_PREFETCH);
-        let prefetch = self.clone().prefetch_pages::<W>(first, meta.r#continue.clone(), tx);
+        let prefetch = self.clone().prefetch_pages::<W>(later, meta.r#continue.clone(), tx);
         let _prefetch = (!meta.r#continue.is_empty()).then(|| AbortOnDropHandle::new(tokio::spawn(prefetch)));
 
         loop {
@@ -128,7 +140,7 @@ impl ClusterInner {
 
     async fn prefetch_pages<W: Wire>(
         self: Arc<Self>,
-        first: ApiRequest,
+        later: ApiRequest,
         mut token: String,
         pending: mpsc::Sender<PendingPage<W>>,
     ) {
@@ -136,7 +148,7 @@ impl ClusterInner {
             && let Ok(slot) = pending.reserve().await
         {
             let (tx, rx) = oneshot::channel();
-            let mut request = first.clone().query("continue", &token);
+            let mut request = later.clone().query("continue", &token);
             request.continue_sender = Some(ContinueTokenSender(Arc::new(Mutex::new(Some(tx)))));
             slot.send(AbortOnDropHandle::new(tokio::spawn(self.clone().fetch_page::<W>(request))));
             token = rx.await.unwrap_or_default();
@@ -148,11 +160,19 @@ impl ClusterInner {
         let op = request.op;
         let next = request.continue_sender.clone();
         let parse = move || W::parse_page(&body).map_err(|error| decode_error(&request, &error));
-        let Some(next) = next else { return parse() };
         let page = crate::entropy::blocking(parse).await.map_err(|error| page_task_error(op, error))??;
-        next.send(page.1.r#continue.clone());
+        if let Some(next) = next {
+            next.send(page.1.r#continue.clone());
+        }
         Ok(page)
     }
+}
+
+fn later_page_size(first: &ApiResponse) -> usize {
+    if first.took < SLOW_PAGE {
+        return PAGE_SIZE;
+    }
+    (PAGE_SIZE * LARGE_PAGE_BYTES / first.body.len().max(1)).clamp(PAGE_SIZE, MAX_PAGE_SIZE)
 }
 
 /// Returns the error for a page whose task failed or never delivered it.

@@ -39,6 +39,8 @@ pub(in crate::kube) struct ApiResponse {
     pub body: Vec<u8>,
     /// The server's time, from the `Date` header.
     pub date: Option<Stamp>,
+    /// The time from the request until the end of the body, if it was measured.
+    pub took: Duration,
 }
 
 impl Cluster {
@@ -161,7 +163,9 @@ impl ClusterInner {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         });
-        self.with_total_timeout(request, exchange).await
+        let started = Instant::now();
+        let response = self.with_total_timeout(request, exchange).await?;
+        Ok(ApiResponse { took: started.elapsed(), ..response })
     }
 
     /// Sends a request and returns the successful response before its body is read.
@@ -223,7 +227,7 @@ impl ClusterInner {
         if let Some(date) = date.filter(|_| self.sets_clock.load(std::sync::atomic::Ordering::Relaxed)) {
             crate::clock::follow_server(date);
         }
-        Ok(ApiResponse { body: self.read_body(request, response).await?, date })
+        Ok(ApiResponse { body: self.read_body(request, response).await?, date, took: Duration::ZERO })
     }
 
     /// Converts a non-2xx response into an error.
