@@ -94,12 +94,17 @@ pub async fn run(ctx: &StepContext) -> StepResult {
         nodes.extend(undrained);
     }
 
-    let endpoints_before = services::fetch_affected_endpoints(ctx.cluster(), &nodes).await;
     let options = &ctx.shared.plan.drain;
-    let cleared = Box::pin(super::local_data::clear(ctx, &nodes)).await?;
-    if may_leave_data_behind(ctx.shared.plan.kind) {
-        Box::pin(crate::step::node::autoscaler_guard::protect_volumes(ctx, &nodes)).await?;
-    }
+    let preparation = async {
+        let cleared = Box::pin(super::local_data::clear(ctx, &nodes)).await?;
+        if may_leave_data_behind(ctx.shared.plan.kind) {
+            Box::pin(crate::step::node::autoscaler_guard::protect_volumes(ctx, &nodes)).await?;
+        }
+        Ok::<_, pitstop_domain::Failure>(cleared)
+    };
+    let endpoints = services::fetch_affected_endpoints(ctx.cluster(), &nodes);
+    let (cleared, endpoints_before) = futures::join!(Box::pin(preparation), Box::pin(endpoints));
+    let cleared = cleared?;
     let drain = nodes::Drain::new(ctx, nodes.clone(), options.clone()).with_cleared(&cleared);
     let evictions =
         async { if options.surge { Box::pin(surge::run(ctx, drain)).await } else { drain.run(None).await } };
