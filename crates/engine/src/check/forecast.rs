@@ -5,6 +5,7 @@ use futures::{FutureExt, StreamExt};
 use pitstop_backend::clock::now;
 use pitstop_backend::progress::{Meter, Progress};
 use pitstop_backend::{Cluster, Error};
+use pitstop_domain::TableKind;
 use pitstop_domain::cluster::accept_annotation::Annotations;
 use pitstop_domain::cluster::feed::apply;
 use pitstop_domain::cluster::inspection::{EvictionAnswers, Inspection};
@@ -153,7 +154,7 @@ pub async fn forecast_in_waves(
     options: &DrainOptions,
 ) -> Result<DrainForecast, Error> {
     let nodes = waves.concat();
-    let depth = Depth { inspected: &nodes, next: nodes.first(), drain: None };
+    let depth = Depth { inspected: &nodes, next: nodes.first(), ..Depth::default() };
     Box::pin(forecast_inspecting(cluster, waves, depth, options)).await
 }
 
@@ -166,6 +167,8 @@ pub(crate) struct Depth<'a> {
     pub next: Option<&'a NodeName>,
     /// Set if the drain has begun.
     pub drain: Option<&'a InProgress>,
+    /// A state that has just been read for the same decision. Its pods and volumes are not listed again.
+    pub known: Option<&'a ClusterState>,
 }
 
 /// What a drain knows that the cluster does not show.
@@ -196,7 +199,7 @@ pub(crate) async fn forecast_later(
     node: &NodeName,
     options: &DrainOptions,
 ) -> Result<DrainForecast, Error> {
-    let depth = Depth { inspected: std::slice::from_ref(node), next: None, drain: None };
+    let depth = Depth { inspected: std::slice::from_ref(node), ..Depth::default() };
     Box::pin(forecast_inspecting(cluster, &[vec![node.clone()]], depth, options)).await
 }
 
@@ -204,13 +207,19 @@ pub(crate) async fn forecast_later(
 pub(crate) async fn forecast_inspecting(
     cluster: &Cluster,
     waves: &[Vec<NodeName>],
-    Depth { inspected, next, drain }: Depth<'_>,
+    Depth { inspected, next, drain, known }: Depth<'_>,
     options: &DrainOptions,
 ) -> Result<DrainForecast, Error> {
     let targets: Vec<NodeName> = waves.concat();
+    let pods = async {
+        match known {
+            Some(state) => (Ok(state.pods().clone()), None),
+            None => list_pods_and_inspect(cluster, inspected, options).boxed().await,
+        }
+    };
     let (nodes, (pods, early), budgets, admission, attachments, autoscaling) = futures::join!(
         cluster.list_node_objects_cached(),
-        list_pods_and_inspect(cluster, inspected, options).boxed(),
+        pods,
         cluster.list_budgets(),
         cluster.fetch_admission(),
         cluster.list_attachments(&targets),
@@ -233,7 +242,13 @@ pub(crate) async fn forecast_inspecting(
     // An autoscaler would also destroy a volume whose pod has left already.
     let needs_volumes = has_claims || state.find_autoscaler().is_some();
     let note = "could not check volume node affinity";
-    let volumes = fetch_optional(needs_volumes, cluster.list_volumes(), note, &mut notes).await?;
+    let volumes = async {
+        match known.filter(|state| state.is_available(TableKind::Volumes)) {
+            Some(state) => Ok(state.volumes.values().cloned().collect()),
+            None => cluster.list_volumes().await,
+        }
+    };
+    let volumes = fetch_optional(needs_volumes, volumes, note, &mut notes).await?;
     let mut warnings = Vec::new();
     let sentences = if attachments.is_ok() { &mut warnings } else { &mut notes };
     let stuck_attachments = crate::check::attachments::note_stuck(attachments, has_claims, sentences);

@@ -73,7 +73,7 @@ pub(crate) async fn clear(ctx: &StepContext, nodes: &[NodeName]) -> Result<Clear
 async fn judge(ctx: &StepContext, nodes: &[NodeName]) -> Result<BTreeSet<Text>, Failure> {
     let options = DrainOptions { surge: false, ..ctx.shared.plan.drain.without_waits() };
     let waves = [nodes.to_vec()];
-    let depth = Depth { inspected: nodes, next: None, drain: None };
+    let depth = Depth { inspected: nodes, ..Depth::default() };
     let read = || Box::pin(forecast_inspecting(ctx.cluster(), &waves, depth, &options));
     let mut forecast = ctx.retry("reading the volumes of the pods", read).await?;
 

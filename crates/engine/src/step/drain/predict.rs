@@ -97,7 +97,7 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     let deadline = Instant::now() + BUDGET_RECOVERY_GRACE;
     let waves = [targets.to_vec()];
     let next = (targets.first() == Some(node)).then_some(node);
-    let depth = Depth { inspected: std::slice::from_ref(node), next, drain: None };
+    let depth = Depth { inspected: std::slice::from_ref(node), next, ..Depth::default() };
     let mut lag = StatusLag::new();
     let mut prediction = loop {
         let read = || Box::pin(forecast_inspecting(cluster, &waves, depth, options));

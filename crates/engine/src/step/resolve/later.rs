@@ -1,28 +1,33 @@
 //! Forecasts a drain for a diagnosis, to find the blocks that arise only after its first evictions.
 
-use crate::check::forecast::{DrainForecast, forecast_later};
+use crate::check::forecast::{Depth, DrainForecast, forecast_inspecting};
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::remedy::facts::BudgetFacts;
 use pitstop_domain::remedy::later::{LaterBlock, add_later_blocks};
 use pitstop_domain::remedy::{Analysis, Block, NodeChoice, Targets};
-use pitstop_domain::{BudgetKey, Expectation};
-use pitstop_domain::{DrainOptions, FailureKind, NodeName};
+use pitstop_domain::{DrainOptions, Expectation, FailureKind, NodeName};
 
 /// Returns `None` if the user may diagnose a PDB, but not read what a forecast needs.
 async fn forecast(
     cluster: &Cluster,
     node: &NodeName,
-    diagnosed: Option<&BudgetKey>,
+    facts: Option<&BudgetFacts>,
 ) -> Result<Option<DrainForecast>, Error> {
+    let diagnosed = facts.map(|facts| &facts.budget.key);
+    let known = facts.and_then(|facts| facts.cluster.as_deref().ok());
+    let waves = [vec![node.clone()]];
+    let depth = Depth { inspected: &waves[0], known, ..Depth::default() };
+
     // A drain starts only with the flags that its pods need, and all of them compete for room.
     let options = DrainOptions { force: true, delete_emptydir_data: true, ..DrainOptions::default() };
-    let mut forecast = forecast_later(cluster, node, &options).await;
+    let mut forecast = Box::pin(forecast_inspecting(cluster, &waves, depth, &options)).await;
     // However the drain gets past a PDB, the pods of that compete too. A surge is the harmless way.
     if let Ok(plain) = &forecast
         && !plain.verdict().blocking_budgets().is_empty()
         && diagnosed.is_some_and(|budget| !plain.verdict().blocking_budgets().contains(budget))
     {
-        forecast = forecast_later(cluster, node, &DrainOptions { surge: true, ..options }).await;
+        let surging = DrainOptions { surge: true, ..options };
+        forecast = Box::pin(forecast_inspecting(cluster, &waves, depth, &surging)).await;
     }
 
     match forecast {
@@ -45,7 +50,7 @@ pub(super) async fn diagnose(
         Targets::OnNodes(_) | Targets::Named(_) | Targets::Exact(_) => None,
     };
     let Some(node) = node.filter(|_| !facts.is_unprotected()) else { return Ok(()) };
-    let Some(forecast) = Box::pin(forecast(cluster, &node.name, Some(&facts.budget.key))).await? else {
+    let Some(forecast) = Box::pin(forecast(cluster, &node.name, Some(facts))).await? else {
         analysis
             .notes
             .push("only the next eviction was checked; a forecast needs more permissions".to_owned());

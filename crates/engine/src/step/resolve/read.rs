@@ -2,6 +2,7 @@
 //!
 //! Only the PDB and its pods must be readable. Anything else that cannot be read is recorded as unknown.
 
+use futures::FutureExt as _;
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::BudgetDetail;
 use pitstop_backend::{Cluster, Error};
@@ -207,9 +208,13 @@ pub(super) async fn inspect_replacements(cluster: &Cluster, facts: &mut BudgetFa
 ///
 /// What cannot be listed in the whole cluster is listed in the PDB's namespace.
 async fn fetch_state(cluster: &Cluster, key: &BudgetKey) -> Result<(ClusterState, Result<(), Error>), Error> {
-    let (nodes, pods, budgets) =
-        futures::join!(cluster.list_nodes(), cluster.list_pods(), cluster.list_budgets());
-    let (volumes, slots) = futures::join!(cluster.list_volumes(), cluster.list_csi_nodes());
+    let (nodes, pods, budgets, volumes, slots) = futures::join!(
+        cluster.list_nodes().boxed(),
+        cluster.list_pods().boxed(),
+        cluster.list_budgets().boxed(),
+        cluster.list_volumes().boxed(),
+        cluster.list_csi_nodes().boxed()
+    );
     let sight = nodes.as_ref().and(pods.as_ref()).map(drop).map_err(Clone::clone);
     let mut state = ClusterState::default();
     state.store_result(TableKind::Nodes, nodes, |state, rows| state.nodes = rows.into_iter().collect());

@@ -125,7 +125,7 @@ impl Forecasts {
         let options = DrainOptions { surge: false, ..ctx.shared.plan.drain.without_waits() };
         let shared = ctx.shared.clone();
         let forecast = async move {
-            let depth = Depth { inspected: &nodes, next: None, drain: Some(&drain) };
+            let depth = Depth { inspected: &nodes, drain: Some(&drain), ..Depth::default() };
             forecast_inspecting(&cluster, std::slice::from_ref(&nodes), depth, &options)
                 .await
                 .inspect(|forecast| drop(forecast.grant(&shared.accepted, &options)))
