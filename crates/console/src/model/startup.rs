@@ -100,8 +100,13 @@ fn suspects(model: &Model) -> Vec<NodeName> {
         .flat_map(|problem| problem.nodes.into_iter().take(MAX_TRACED))
         .filter(|node| !is_booting(node));
 
+    // The node looks healthy, but only its kubelet's log says why a pod gets no sandbox.
+    let harms = crate::status::harm::current(model).into_iter().filter(|harm| harm.is_alarm());
+    let pods = harms.filter_map(|harm| model.known.cluster.pods().rows().get(harm.outage.pod.as_ref()?));
+    let without_sandbox = pods.filter(|pod| pod.has_lost_sandbox).filter_map(|pod| pod.node.clone());
+
     let mut nodes = Vec::new();
-    for node in shown.chain(awaited).chain(unhealthy) {
+    for node in shown.chain(awaited).chain(unhealthy).chain(without_sandbox) {
         if nodes.len() < MAX_TRACED && !nodes.contains(&node) {
             nodes.push(node);
         }

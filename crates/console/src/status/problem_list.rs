@@ -30,7 +30,7 @@ impl ListedProblem {
         };
         let is_of_pod =
             offender.pod.is_some() || matches!(offender.kind, OffenderKind::Pod | OffenderKind::Lease);
-        is_of_pod && self.targets.pod.is_some()
+        is_of_pod && self.targets.pod.is_some() && self.targets.host_log.is_none()
     }
 
     /// Returns the next steps, with the console's keys.

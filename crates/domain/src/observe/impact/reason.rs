@@ -48,7 +48,7 @@ pub(super) fn explain(
     };
     // Its latest Event is from before the boot, or only says that the sandbox is being created again.
     if pod.has_lost_sandbox {
-        return (prospect, format!("has no network sandbox on {node}"));
+        return (prospect, format!("no network sandbox on {node}"));
     }
 
     let is_starting = prospect == Prospect::Starting && pod.phase == PodPhase::Pending;
