@@ -113,28 +113,34 @@ impl Harm<'_> {
     pub fn to_problem(self, model: &Model, all: &[Self]) -> Problem {
         let AppOutage { app, pod, .. } = self.outage;
         let offender = Offender::new(app.kind.as_str(), app.name.as_str(), "").in_namespace(&app.namespace);
+        let log = self.last_line(model).map(|line| format!("log: {line}"));
+        let text = self.as_symptom(all).unwrap_or_else(|| self.outage.short_headline());
         Problem {
-            details: Vec::from_iter(self.last_line(model).map(|line| format!("log: {line}"))),
+            details: log.into_iter().chain(self.outage.describe_start()).collect(),
             offender: Some(Offender { pod: pod.as_ref().map(|pod| pod.name.to_string()), ..offender }),
-            ..Problem::new(ProblemKind::Other, self.urgency, self.describe(all))
+            ..Problem::new(ProblemKind::Other, self.urgency, text)
         }
     }
 
-    /// A planned outage raises no alarm and is listed late, so an alarm that it may explain names it.
     pub fn describe(self, all: &[Self]) -> String {
+        self.as_symptom(all).unwrap_or_else(|| self.outage.headline())
+    }
+
+    /// A planned outage raises no alarm and is listed late, so an alarm that it may explain names it.
+    fn as_symptom(self, all: &[Self]) -> Option<String> {
         let outage = self.outage;
         let may_explain = |other: &&Self| {
             let is_planned = other.urgency == Urgency::Expected && other.outage.sign == Some(Sign::NoNode);
             is_planned && other.outage.is_down() && other.outage.from <= outage.from
         };
-        match all.iter().find(may_explain) {
-            Some(planned) if self.is_alarm() && outage.sign == Some(Sign::LostReadiness) => format!(
+        let planned = all.iter().find(may_explain)?;
+        (self.is_alarm() && outage.sign == Some(Sign::LostReadiness)).then(|| {
+            format!(
                 "{} has {} while {} is down as planned",
                 outage.app.path(),
                 outage.describe_count(),
                 planned.outage.app.path()
-            ),
-            _ => outage.headline(),
-        }
+            )
+        })
     }
 }

@@ -140,13 +140,25 @@ impl AppOutage {
 
     /// Describes a current outage with its start and its cause, for a line that may be cut off.
     pub fn headline(&self) -> String {
+        match self.describe_start() {
+            Some(start) => self.describe_since(&format!("{start} ({})", whole_seconds(self.duration()))),
+            None => self.short_headline(),
+        }
+    }
+
+    /// Leaves out the node, so that the cause fits on a narrow line.
+    pub fn short_headline(&self) -> String {
+        self.describe_since(&format!("for {}", whole_seconds(self.duration())))
+    }
+
+    pub fn describe_start(&self) -> Option<String> {
+        let node = self.first_node.as_ref().or(self.node.as_ref())?;
+        Some(format!("since the maintenance of {node}"))
+    }
+
+    fn describe_since(&self, since: &str) -> String {
         let state =
             if self.is_down() { "is down".to_owned() } else { format!("has {}", self.describe_count()) };
-        let duration = whole_seconds(self.duration());
-        let since = match self.first_node.as_ref().or(self.node.as_ref()) {
-            Some(node) => format!("since the maintenance of {node} ({duration})"),
-            None => format!("for {duration}"),
-        };
         format!("{} {state} {since}{}", self.app.path(), prefixed(": ", self.why.as_ref()))
     }
 
