@@ -1,4 +1,4 @@
-//! An HTTP proxy that limits the bandwidth to the API server and counts the bytes.
+//! An HTTP proxy that delays and limits the traffic to the API server, and counts the bytes.
 //!
 //! Clients use it through `proxy-url`, which also keeps them from failing over to an API server's direct
 //! address.
@@ -10,13 +10,16 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 /// How much unused time a direction can make up for, which compensates for the timer's resolution.
 const BURST: Duration = Duration::from_millis(5);
+const MAX_CHUNKS_IN_TRANSIT: usize = 1024;
 
 /// One direction of the link, shared by all connections.
 struct Direction {
+    delay: Duration,
     time_per_byte: Duration,
     /// When the bytes accepted so far will have been sent.
     busy_until: Mutex<Instant>,
@@ -25,21 +28,38 @@ struct Direction {
 
 impl Direction {
     async fn forward(&self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) -> std::io::Result<()> {
-        let mut buffer = vec![0; 16 << 10];
-        while let length @ 1.. = from.read(&mut buffer).await? {
-            let count = u32::try_from(length).expect("a small buffer");
-            let sent_at = {
-                let mut busy_until = self.busy_until.lock().expect("the schedule");
-                *busy_until = (*busy_until).max(Instant::now() - BURST) + self.time_per_byte * count;
-                *busy_until
-            };
-            if sent_at > Instant::now() {
-                tokio::time::sleep_until(sent_at).await;
+        let (sender, mut in_transit) = mpsc::channel(MAX_CHUNKS_IN_TRANSIT);
+        let send = async move {
+            let mut buffer = vec![0; 16 << 10];
+            while let length @ 1.. = from.read(&mut buffer).await? {
+                let count = u32::try_from(length).expect("a small buffer");
+                let sent_at = {
+                    let mut busy_until = self.busy_until.lock().expect("the schedule");
+                    *busy_until = (*busy_until).max(Instant::now() - BURST) + self.time_per_byte * count;
+                    *busy_until
+                };
+                wait_until(sent_at).await;
+                self.bytes.fetch_add(count, Ordering::Relaxed);
+                let chunk = (Instant::now() + self.delay, buffer[..length].to_vec());
+                sender.send(chunk).await.expect("the receiver");
             }
-            to.write_all(&buffer[..length]).await?;
-            self.bytes.fetch_add(count, Ordering::Relaxed);
-        }
-        Ok(())
+            Ok(())
+        };
+        let deliver = async move {
+            while let Some((arrival, bytes)) = in_transit.recv().await {
+                wait_until(arrival).await;
+                to.write_all(&bytes).await?;
+            }
+            Ok(())
+        };
+        tokio::try_join!(send, deliver).map(drop)
+    }
+}
+
+/// A timer that is already due would still take a tick.
+async fn wait_until(time: Instant) {
+    if time > Instant::now() {
+        tokio::time::sleep_until(time).await;
     }
 }
 
@@ -54,7 +74,7 @@ impl Link {
     /// Starts a proxy to the first server in `kubeconfig`, with `mbit` Mbit/s in each direction.
     ///
     /// Without `mbit`, the link is unlimited and its kubeconfig disables compression.
-    pub async fn start(kubeconfig: &Path, mbit: Option<u32>) -> Self {
+    pub async fn start(kubeconfig: &Path, mbit: Option<u32>, round_trip: Duration) -> Self {
         let text = std::fs::read_to_string(kubeconfig).expect("a kubeconfig");
         let server = text.lines().find_map(|line| line.trim().strip_prefix("server: https://"));
         let server = server.expect("a server").to_owned();
@@ -66,6 +86,7 @@ impl Link {
         std::fs::write(&kubeconfig, text.replacen("server:", &settings, 1)).expect("a file");
 
         let directions = Arc::new([(); 2].map(|()| Direction {
+            delay: round_trip / 2,
             time_per_byte: mbit.map_or(Duration::ZERO, |mbit| Duration::from_micros(8) / mbit),
             busy_until: Mutex::new(Instant::now()),
             bytes: AtomicU32::new(0),
@@ -104,6 +125,8 @@ async fn tunnel(
     let server = TcpStream::connect(server).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
+    // This stands for the handshake of TCP.
+    wait_until(Instant::now() + directions[0].delay * 2).await;
     client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?;
 
     let (from_client, to_client) = client.into_split();

@@ -5,9 +5,10 @@
 //! cargo bench --bench large                                  # 5,000 nodes, 150,000 pods
 //! cargo bench --bench large -- console                       # only the console, with its targets
 //! cargo bench --bench large -- outage                        # only the console, with one zone of three down
+//! cargo bench --bench large -- latency                       # only with 200ms to the API server
 //! cargo bench --bench large -- link loopback                 # only over 50 Mbit/s, and without a limit
 //! cargo bench --bench large -- runner                        # only a roll in a Job
-//! cargo bench --bench large -- shapes                        # only the CPU time on four shapes of three sizes
+//! cargo bench --bench large -- shapes                        # only the CPU time on six shapes of three sizes
 //! cargo bench --bench large -- update                        # only the console during another tool's update
 //! cargo bench --bench large -- big:workers=1000,pods=30000
 //! ```
@@ -16,11 +17,13 @@
 //! | --- | --- |
 //! | `PITSTOP_BENCH_SCENARIO` | The default scenario |
 //! | `PITSTOP_BENCH_SHAPES`, `PITSTOP_BENCH_SIZES` | The shapes and their numbers of nodes, separated by spaces |
+//! | `PITSTOP_BENCH_ROUND_TRIP` | The milliseconds to the API server and back |
 //! | `PITSTOP_BENCH_BINARY` | The pitstop binary to measure |
 //! | `PITSTOP_BENCH_SIMULATOR` | The binary that serves the cluster, which defaults to the measured one |
 
 #![expect(clippy::expect_used, reason = "a benchmark fails by panicking")]
 
+mod latency;
 mod link;
 mod runner;
 mod shapes;
@@ -35,7 +38,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const DEFAULT_SCENARIO: &str = "big:workers=5000,pods=150000,zones=3";
-const SECTIONS: [&str; 7] = ["console", "link", "loopback", "outage", "runner", "shapes", "update"];
+const SECTIONS: [&str; 8] =
+    ["console", "latency", "link", "loopback", "outage", "runner", "shapes", "update"];
 /// The node whose drain is planned.
 const NODE: &str = "worker-2";
 const KEY_TARGET: Duration = Duration::from_millis(16);
@@ -408,6 +412,9 @@ fn main() {
 
     if is_selected("shapes") {
         shapes::bench();
+    }
+    if is_selected("latency") {
+        latency::bench();
     }
     if is_selected("outage") {
         bench_outage();

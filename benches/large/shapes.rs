@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-const SHAPES: &str = "plain busy large-apps stateful";
+const SHAPES: &str = "plain busy large-apps stateful priorities volumes";
 const SIZES: &str = "50 500 5000";
 const PODS_PER_NODE: u32 = 30;
 /// The ratios apply from this many nodes.
@@ -34,13 +34,22 @@ fn scenario(shape: &str, nodes: u32) -> String {
         "busy" => (10, format!("kind = 'Deployment', cpu = '260m', spread = true, {zones}, {budget}")),
         "large-apps" => (nodes, format!("kind = 'Deployment', cpu = '200m', {budget}")),
         "stateful" => (3, format!("kind = 'StatefulSet', cpu = '200m', spread = true, {budget}")),
+        "priorities" => (10, format!("kind = 'Deployment', cpu = '260m', {budget}")),
+        "volumes" => (3, format!("kind = 'StatefulSet', claim = true, local = true, {budget}")),
         other => unreachable!("{other} is not one of: {SHAPES}"),
     };
 
     let workload = |app: u32| {
         let is_shared = app == 0 || (shape != "plain" && app.is_multiple_of(2));
         let namespace = if is_shared { "shared".to_owned() } else { format!("team-{}", app / 20) };
-        format!("{{ namespace = '{namespace}', name = 'app-{app}', replicas = {replicas}, {fields} }},\n")
+        let priority = match (shape, app % 3) {
+            ("priorities", 1) => ", priority_class = 'system-cluster-critical'",
+            ("priorities", 2) => ", priority_class = 'system-node-critical'",
+            _ => "",
+        };
+        format!(
+            "{{ namespace = '{namespace}', name = 'app-{app}', replicas = {replicas}, {fields}{priority} }},\n"
+        )
     };
     let workloads: String = (0..nodes * PODS_PER_NODE / replicas).map(workload).collect();
     format!("size = {{ control_planes = 3, workers = {nodes}, zones = 3 }}\nworkload = [\n{workloads}]\n")

@@ -80,13 +80,13 @@ fn report_console(home: &Path, link: &Link) {
 /// Runs the measurements, and compares the medians with their targets.
 pub fn bench(home: &Path, runtime: &Runtime) {
     let kubeconfig = home.join("sim/kubeconfig");
-    let unlimited = runtime.block_on(Link::start(&kubeconfig, None));
+    let unlimited = runtime.block_on(Link::start(&kubeconfig, None, Duration::ZERO));
     let result = plan_drain(home, &unlimited);
     let uncompressed = unlimited.take_megabytes();
     print_row("plan without gzip, unlimited", uncompressed, &result);
     print_line(&format!("link: limited to {LINK_MBIT} Mbit/s"));
 
-    let link = runtime.block_on(Link::start(&kubeconfig, Some(LINK_MBIT)));
+    let link = runtime.block_on(Link::start(&kubeconfig, Some(LINK_MBIT), Duration::ZERO));
     let rounds: Vec<Round> = (0..ROUNDS).map(|_| run_round(home, runtime, &link)).collect();
     report_console(home, &link);
 
