@@ -4,6 +4,7 @@ use super::blocked::bound_replacement;
 use super::budgets::{BlockReason, BudgetModel};
 use super::facts::ClusterFacts;
 use super::health::Health;
+use super::preemption::Surveys;
 use super::quota::QuotaModel;
 use super::scheduling::{ParkedPods, PendingPod, UnschedulableCache, Unscheduled};
 use super::starting::StartingPod;
@@ -88,6 +89,7 @@ pub(super) struct DrainSimulation<'a, 's> {
     pub(super) on_new_nodes: Vec<&'a PodRow>,
     /// The pods that could be preempted, by the ID of the pod whose eviction leads to that.
     pub(super) victims: BTreeMap<usize, BTreeSet<Victim>>,
+    pub(super) surveys: Surveys<'a>,
     pub(super) parked: ParkedPods<'a>,
     pub(super) replacement_outcomes: BTreeMap<usize, Replacement>,
     /// The nodes of the current wave.
@@ -155,6 +157,7 @@ impl<'a, 's> DrainSimulation<'a, 's> {
             successors: Successors::default(),
             on_new_nodes: Vec::new(),
             victims: BTreeMap::new(),
+            surveys: Surveys::default(),
             parked: ParkedPods::default(),
             replacement_outcomes: BTreeMap::new(),
             targets: BTreeSet::new(),

@@ -33,11 +33,13 @@ pub(super) struct NodeUse<'a> {
     slots: Option<&'a SlotRow>,
     /// The volumes of its pods, with one entry for each pod that uses a volume.
     attached: Vec<&'a VolumeRow>,
+    /// How many pods have come or gone in this forecast.
+    changes: u64,
 }
 
 impl<'a> NodeUse<'a> {
     fn new(row: &'a NodeRow, load: Load) -> Self {
-        Self { row, load, slots: None, attached: Vec::new() }
+        Self { row, load, slots: None, attached: Vec::new(), changes: 0 }
     }
 
     /// A limit that the node has not reported is effectively none.
@@ -61,6 +63,7 @@ impl<'a> NodeUse<'a> {
     }
 
     pub(super) fn adjust(&mut self, row: &PodRow, volumes: &[&'a VolumeRow], is_taken: bool) {
+        self.changes += 1;
         if is_taken {
             self.load.add(row);
             self.attached.extend(volumes);
@@ -167,6 +170,10 @@ impl<'a> Capacity<'a> {
                 self.nodes[node].attached.extend(volumes);
             }
         }
+    }
+
+    pub(super) fn changes(&self, node: usize) -> u64 {
+        self.nodes[node].changes
     }
 
     pub(super) fn usage(&self, node: usize) -> NodeUse<'a> {

@@ -5,7 +5,7 @@ use super::super::sieve::Sieve;
 use super::SchedulingModel;
 use super::search::Hosts;
 use crate::cluster::pod::PodRow;
-use crate::cluster::scheduling::VolumeRow;
+use crate::cluster::scheduling::{VolumeRow, ports};
 
 /// One node, with some of its pods taken away on trial.
 struct Trial<'a> {
@@ -19,6 +19,27 @@ struct Trial<'a> {
 }
 
 impl<'a> SchedulingModel<'a> {
+    /// Returns a counter that increases whenever a pod comes to `node` or leaves it.
+    pub(crate) fn changes_on(&self, node: usize) -> u64 {
+        self.capacity.changes(node)
+    }
+
+    /// Returns whether the victims of `pod` on a node depend only on its requests and on that node's pods.
+    pub(crate) fn needs_only_resources(&mut self, pod: &'a PodRow) -> bool {
+        !self.has_rules(pod) && self.limited_volumes(pod).is_empty() && ports(pod).next().is_none()
+    }
+
+    fn has_rules(&mut self, pod: &'a PodRow) -> bool {
+        self.pods.load(&pod.key.namespace);
+        let rules = pod.rules.as_deref();
+        rules.is_some_and(|it| !(it.apart.is_empty() && it.near.is_empty() && it.spread.is_empty()))
+            || self.pods.templates.repelling(pod).next().is_some()
+    }
+
+    fn limited_volumes(&self, pod: &'a PodRow) -> Vec<&'a VolumeRow> {
+        if self.scope.has_volume_limits { self.capacity.volumes_of(pod) } else { Vec::new() }
+    }
+
     /// Takes all `residents` away from one of the [`Self::crowded_nodes`], and spares as many as possible, in their
     /// order. Returns the positions of the others, or `None` if `pod` does not fit even without any.
     pub(crate) fn find_victims(
@@ -27,16 +48,12 @@ impl<'a> SchedulingModel<'a> {
         node: usize,
         residents: &[usize],
     ) -> Option<Vec<usize>> {
-        self.pods.load(&pod.key.namespace);
-        let rules = pod.rules.as_deref();
         let mut trial = Trial {
             pod,
             node,
             usage: self.capacity.usage(node),
-            volumes: if self.scope.has_volume_limits { self.capacity.volumes_of(pod) } else { Vec::new() },
-            has_rules: rules
-                .is_some_and(|it| !(it.apart.is_empty() && it.near.is_empty() && it.spread.is_empty()))
-                || self.pods.templates.repelling(pod).next().is_some(),
+            volumes: self.limited_volumes(pod),
+            has_rules: self.has_rules(pod),
         };
         let rows: Vec<&PodRow> =
             residents.iter().map(|id| Some(self.pod(*id)?.row)).collect::<Option<_>>()?;
@@ -53,8 +70,10 @@ impl<'a> SchedulingModel<'a> {
             }
         }
 
-        for (id, _) in residents() {
-            self.pods.set_present(id, true);
+        if trial.has_rules {
+            for (id, _) in residents() {
+                self.pods.set_present(id, true);
+            }
         }
         can_fit.then_some(victims)
     }
