@@ -5,6 +5,7 @@ use super::{Choice, ConfirmDialog, NodeSnapshot, Toggle, decisions, host};
 use crate::dialogs::etcd_facts;
 use crate::dialogs::prompt::Prompt;
 use crate::model::Model;
+use crate::status::no_etcd::{NoEtcd, has_no_members};
 use crate::status::phase::{describe_quorum, node_phase, source_state};
 use crate::widgets::fact::{COMMAND, Fact, FactTone, IMPACT, TARGET};
 use pitstop_domain::base::text::pluralize;
@@ -405,8 +406,11 @@ fn etcd_facts(model: &Model, node: &NodeName) -> Vec<Fact> {
             let text = format!("{observed}; without {node}: {}", without.join("; "));
             facts.push(Fact::plain("quorum", text));
         }
-        None if is_control_plane => {
-            let text = "etcd status is not loaded yet; the run will wait for it";
+        None if is_control_plane && !has_no_members(model) => {
+            let text = match NoEtcd::of(model) {
+                Some(why) => format!("unknown; etcd is {}", why.describe()),
+                None => "etcd status is not loaded yet; the run will wait for it".to_owned(),
+            };
             facts.push(Fact::with_tone(FactTone::Attention, "quorum", text));
         }
         None => {}
