@@ -58,6 +58,14 @@ impl ProbeTarget {
                 if host.is_empty() || host.starts_with(':') {
                     return Err(format!("{scheme}:// requires a host"));
                 }
+                // An unescaped character in a password ends the authority early, and the rest would be shown.
+                let port = host.rsplit_once(':').map(|(_, port)| port).filter(|_| !host.ends_with(']'));
+                if port.is_some_and(|port| port.parse::<u16>().is_err()) {
+                    return Err(
+                        "the URL has an invalid port; in a password, write /, ? and # as %2F, %3F and %23"
+                            .to_owned(),
+                    );
+                }
                 let url = text.split('#').next().unwrap_or_default().to_owned();
                 Ok(Self::Http { url })
             }
@@ -185,6 +193,7 @@ mod tests {
             ("http://web.example.org", "web.example.org", "http://web.example.org"),
             ("https://ann:pw@web:8443/a/b?token=x#y", "web:8443", "https://web:8443/a/b?…"),
             ("http://[::1]:80/x", "[::1]:80", "http://[::1]:80/x"),
+            ("http://[::1]/@x", "[::1]", "http://[::1]/@x"),
             ("tcp://db:5432", "db:5432", "tcp://db:5432"),
             ("dns://example.org", "example.org", "dns://example.org"),
             (
@@ -226,6 +235,10 @@ mod tests {
             "http://",
             "http:///x",
             "https://topsecret:pw@/x",
+            "https://ann:topsecret/x@web/",
+            "https://ann:topsecret?x@web/",
+            "https://ann:topsecret#x@web/",
+            "http://web:65536/",
             "tcp://db",
             "tcp://db:0",
             "tcp://:80",
