@@ -132,7 +132,8 @@ impl FieldManager {
         let namespace = namespace.to_owned();
         let is_release = self.manager.to_lowercase().starts_with("helm");
         match self.tool {
-            DeployTool::ArgoCd => Some(Reconciler::Application { name }),
+            // Outside its own namespace, Argo CD tracks `NAMESPACE_NAME`, but its CLI takes `NAMESPACE/NAME`.
+            DeployTool::ArgoCd => Some(Reconciler::Application { name: name.replacen('_', "/", 1) }),
             DeployTool::Flux if is_release => Some(Reconciler::HelmRelease { name, namespace }),
             DeployTool::Flux => Some(Reconciler::Kustomization { name, namespace }),
             DeployTool::Helm | DeployTool::Controller => None,

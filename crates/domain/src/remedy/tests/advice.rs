@@ -172,6 +172,9 @@ fn gitops_is_suspended_if_nothing_else_avoids_downtime() {
     assert_recommends(&facts, Remedy::Surge, "argocd app set 'a; b' --self-heal=false");
     assert_recommends(&facts, Remedy::Surge, "argocd app set 'a; b' --self-heal  # only if it was on");
 
+    facts.workloads.as_mut().unwrap()[0].ownership.trackers.insert(DeployTool::ArgoCd, "team-a_shop".into());
+    assert_recommends(&facts, Remedy::Surge, "argocd app set team-a/shop --self-heal=false");
+
     let ownership = &mut facts.workloads.as_mut().unwrap()[0].ownership;
     ownership.managers.insert("spec.replicas".into(), vec!["helm-controller".into()]);
     ownership.trackers = [(DeployTool::Flux, "web".into())].into();
