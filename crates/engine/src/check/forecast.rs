@@ -9,6 +9,7 @@ use pitstop_domain::TableKind;
 use pitstop_domain::cluster::accept_annotation::Annotations;
 use pitstop_domain::cluster::feed::apply;
 use pitstop_domain::cluster::inspection::{EvictionAnswers, Inspection};
+use pitstop_domain::cluster::scheduling::VolumeRow;
 use pitstop_domain::forecast::drain::{
     ForecastInput, Forecaster, NodeForecast, needs_inspection, uncounted_ready_pods,
 };
@@ -242,13 +243,7 @@ pub(crate) async fn forecast_inspecting(
     // An autoscaler would also destroy a volume whose pod has left already.
     let needs_volumes = has_claims || state.find_autoscaler().is_some();
     let note = "could not check volume node affinity";
-    let volumes = async {
-        match known.filter(|state| state.is_available(TableKind::Volumes)) {
-            Some(state) => Ok(state.volumes.values().cloned().collect()),
-            None => cluster.list_volumes().await,
-        }
-    };
-    let volumes = fetch_optional(needs_volumes, volumes, note, &mut notes).await?;
+    let volumes = fetch_optional(needs_volumes, list_volumes(cluster, known), note, &mut notes).await?;
     let mut warnings = Vec::new();
     let sentences = if attachments.is_ok() { &mut warnings } else { &mut notes };
     let stuck_attachments = crate::check::attachments::note_stuck(attachments, has_claims, sentences);
@@ -278,14 +273,8 @@ pub(crate) async fn forecast_inspecting(
     state.set_budgets(budgets);
 
     if let Some(rows) = volumes {
-        let are_attached = rows.iter().any(|volume| volume.driver.is_some());
-        state.observe(Observation::Volumes(Delta::Reset(rows)));
-        let note = "could not check node volume limits";
-        if let Some(rows) = fetch_optional(are_attached, cluster.list_csi_nodes(), note, &mut notes).await? {
-            state.observe(Observation::Slots(Delta::Reset(rows)));
-        }
+        add_volumes(cluster, &mut state, rows, &mut notes).boxed().await?;
     }
-
     if let Some(rows) = jobs {
         state.observe(Observation::Jobs(Delta::Reset(rows)));
     }
@@ -463,6 +452,29 @@ async fn wait_for_budget_status(
         }
     }
     table.values().cloned().collect()
+}
+
+async fn list_volumes(cluster: &Cluster, known: Option<&ClusterState>) -> Result<Vec<VolumeRow>, Error> {
+    match known.filter(|state| state.is_available(TableKind::Volumes)) {
+        Some(state) => Ok(state.volumes.values().cloned().collect()),
+        None => cluster.list_volumes().await,
+    }
+}
+
+/// Adds the volumes to `state`, and the nodes' limits if any volume counts toward one.
+async fn add_volumes(
+    cluster: &Cluster,
+    state: &mut ClusterState,
+    rows: Vec<VolumeRow>,
+    notes: &mut Vec<String>,
+) -> Result<(), Error> {
+    let are_attached = rows.iter().any(|volume| volume.driver.is_some());
+    state.observe(Observation::Volumes(Delta::Reset(rows)));
+    let note = "could not check node volume limits";
+    if let Some(rows) = fetch_optional(are_attached, cluster.list_csi_nodes(), note, notes).await? {
+        state.observe(Observation::Slots(Delta::Reset(rows)));
+    }
+    Ok(())
 }
 
 /// Awaits `rows` if `is_needed` is set. If listing them is forbidden, adds a note and returns `None`.
