@@ -44,7 +44,13 @@ async fn with_discovery(fixture: &Fixture, etcd: Etcd, cluster: &Cluster) -> Etc
 #[tokio::test]
 async fn reaches_each_member_through_port_forward() {
     let fixture = Fixture::new();
-    let (_served, cluster) = serve_api(&fixture).await;
+    let (served, balanced) = serve_api(&fixture).await;
+    // The API server of cp-3 stalls once its member stops, and the balancer would still send connections to it.
+    let servers = balanced.discover_endpoints().await.expect("the API servers");
+    let mut kube = KubeOptions { kubeconfig: Some(served.kubeconfig.clone()), ..KubeOptions::default() };
+    kube.overrides.server = Some(format!("https://{}", servers[0]));
+    let cluster = Cluster::connect(&kube).await.expect("a kubeconfig");
+
     let etcd =
         Etcd::new(options_with_cert_files(&fixture, Access::PortForward), dialer(&fixture.cluster), None);
     let error = etcd.fetch_status().await.expect_err("no API server");
