@@ -106,7 +106,8 @@ async fn remedy_that_has_just_failed_is_not_recommended_again() {
     for (minutes, expected) in [(1, "--remedy restart"), (60, "--remedy surge")] {
         tokio::time::sleep(Duration::from_mins(minutes)).await;
         let (_, lines) =
-            printed(resolve::run(fixture.env.backends.clone(), &Policy::default(), &args, &yes())).await;
+            Box::pin(printed(resolve::run(fixture.env.backends.clone(), &Policy::default(), &args, &yes())))
+                .await;
         assert!(lines.concat().contains(expected), "{lines:#?}");
     }
 }

@@ -32,7 +32,8 @@ fn tenant(fields: &str, is_viewer: bool) -> Fixture {
 
 async fn resolve(fixture: &Fixture, args: ResolveArgs) -> (Option<Exit>, String) {
     let (policy, options) = (Policy::default(), crate::interrupted::repeated::yes());
-    let (result, lines) = printed(resolve::run(fixture.env.backends.clone(), &policy, &args, &options)).await;
+    let (result, lines) =
+        Box::pin(printed(resolve::run(fixture.env.backends.clone(), &policy, &args, &options))).await;
     (result.ok(), lines.join("\n"))
 }
 
