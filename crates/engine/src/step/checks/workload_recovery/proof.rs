@@ -6,7 +6,7 @@ use pitstop_domain::cluster::workload::apps::{AppBefore, AppPods, Application};
 use pitstop_domain::{PodRow, Text};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The applications that the drains in progress have displaced. Those of earlier nodes have recovered since.
+/// The applications that the drains in progress have displaced.
 pub(super) struct Displaced {
     apps: BTreeSet<Application>,
     /// Those of which the plan has shown that a pod cannot move.

@@ -182,12 +182,17 @@ impl Relapses {
             found.take_if(|found| reach != Reach::AllNodes && found.suspect.is_none());
             let has_failed = found.is_some();
 
-            let is_on_trial = wants_proof && displaced.as_ref().is_some_and(|it| it.contains(app));
-            if !has_failed && is_on_trial {
+            // Not only the drains in progress count: one that was aborted has left its pods without a proof too.
+            if !has_failed
+                && wants_proof
+                && let Some(displaced) = &displaced
+            {
                 found = Box::pin(judge.find_unproved(ctx, before, &pods)).await;
                 let lacks_pod = pods.all().count() < before.ready && !pods.all().any(PodRow::is_daemon);
-                relapses.lacks_replacement |=
-                    lacks_pod && stranded.is_none() && !judge.nodes.has_proof(&pods);
+                relapses.lacks_replacement |= lacks_pod
+                    && displaced.contains(app)
+                    && stranded.is_none()
+                    && !judge.nodes.has_proof(&pods);
             }
 
             let Some(found) = found else { continue };
