@@ -16,13 +16,16 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Checks all cases concurrently, since each one spawns processes.
+/// Checks a few cases at a time, since each one spawns processes. All at once would keep a development build of the
+/// simulator from accepting their connections in time.
 fn each<T: Sync>(cases: &[T], check: impl Fn(&T) + Sync) {
-    std::thread::scope(|scope| {
-        for case in cases {
-            scope.spawn(|| check(case));
-        }
-    });
+    for batch in cases.chunks(3) {
+        std::thread::scope(|scope| {
+            for case in batch {
+                scope.spawn(|| check(case));
+            }
+        });
+    }
 }
 
 #[test]
