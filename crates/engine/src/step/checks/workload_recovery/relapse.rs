@@ -182,17 +182,14 @@ impl Relapses {
             found.take_if(|found| reach != Reach::AllNodes && found.suspect.is_none());
             let has_failed = found.is_some();
 
-            // Not only the drains in progress count: one that was aborted has left its pods without a proof too.
-            if !has_failed
-                && wants_proof
-                && let Some(displaced) = &displaced
-            {
+            // A drain that was aborted is no longer in progress, but may have left an application short.
+            let is_moving = displaced.as_ref().is_some_and(|it| it.contains(app));
+            let is_on_trial = wants_proof && reach == Reach::Proof && (is_moving || before.is_short(&pods));
+            if !has_failed && is_on_trial {
                 found = Box::pin(judge.find_unproved(ctx, before, &pods)).await;
                 let lacks_pod = pods.all().count() < before.ready && !pods.all().any(PodRow::is_daemon);
-                relapses.lacks_replacement |= lacks_pod
-                    && displaced.contains(app)
-                    && stranded.is_none()
-                    && !judge.nodes.has_proof(&pods);
+                relapses.lacks_replacement |=
+                    is_moving && lacks_pod && stranded.is_none() && !judge.nodes.has_proof(&pods);
             }
 
             let Some(found) = found else { continue };
