@@ -5,6 +5,7 @@
 
 use crate::harness::console::type_text;
 use crate::harness::dice::Dice;
+use crate::harness::play::in_virtual_time;
 use futures::FutureExt as _;
 use pitstop::backend::clock::now;
 use pitstop::backend::notifier::Notifier;
@@ -17,7 +18,6 @@ use pitstop::sim::store::resources::PODS;
 use pitstop::tui::ConsoleOptions;
 use pitstop::tui::app::run_event_loop;
 use pitstop::tui::control::{FrameBoundary, TerminalControl};
-use pitstop_testkit::console::block_on_paused;
 use pitstop_testkit::env::TestEnv;
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
@@ -159,7 +159,7 @@ pub fn play(seed: u64, maintenance: Maintenance) -> Option<String> {
     let scenario = scenario(&mut dice, maintenance, starts_at);
     let opens_at = dice.pick(&[10, starts_at - 10]);
 
-    let violation = block_on_paused(async {
+    let violation = in_virtual_time(seed, || async {
         let env = TestEnv::new(&scenario);
         let backends = env.backends.clone();
         let connect = Arc::new(move |_| std::future::ready(Ok(backends.clone())).boxed());
@@ -202,5 +202,5 @@ pub fn play(seed: u64, maintenance: Maintenance) -> Option<String> {
         let is_first = position("victim").is_some_and(|at| position("forgotten").is_none_or(|old| at < old));
         violation.or_else(|| (!is_first).then(|| format!("banner/list: {listed:#?}")))
     });
-    violation.map(|violation| format!("seed {seed} ({maintenance:?}): {violation}"))
+    violation.expect("no panic").map(|violation| format!("seed {seed} ({maintenance:?}): {violation}"))
 }
