@@ -55,14 +55,14 @@ pub fn send_first_reads(backends: &Backends, request: &Request, caller: &Caller)
         reads.add(cluster.prepare_inspection());
     }
 
-    // The record of the state before the run, and the cordon.
     if let [node] = &request.nodes[..]
         && is_unattended
         && (rules.only_schedulability || request.kind == Kind::Drain)
     {
         reads.add(cluster.read_uid());
-        reads.add(cluster.fetch_node_object(node));
-        if rules.only_schedulability {
+        // The record of the state before the run, the cordon's step, and its patch. That fails with a conflict and is
+        // repeated if the node has changed meanwhile.
+        for _ in 0..3 {
             reads.add(cluster.fetch_node_object(node));
         }
     }
