@@ -101,7 +101,10 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     let mut lag = StatusLag::new();
     let mut prediction = loop {
         let read = || Box::pin(forecast_inspecting(cluster, &waves, depth, options));
-        let mut prediction = ctx.retry("reading nodes, pods and PDBs", read).await?;
+        // The baseline below needs the server's time, which the run reads only once.
+        let (prediction, _) =
+            futures::join!(ctx.retry("reading nodes, pods and PDBs", read), ctx.server_now());
+        let mut prediction = prediction?;
         prediction.nodes.retain(|entry| entry.node == *node);
         if lag.wait(&prediction).await {
             continue;

@@ -4,6 +4,7 @@
 //! meanwhile.
 
 use super::node_drain::NodeDrain;
+use crate::context::StepContext;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pitstop_backend::clock::now;
@@ -95,8 +96,8 @@ impl PodFreshness {
 
 /// Records the offset of the local clock from the API server's, which dates the end of each grace period.
 /// Assumes no offset if the server's time is unavailable.
-pub(super) async fn measure_clock_offset(cluster: &Cluster, drains: &mut [NodeDrain]) {
-    let Ok(Ok(server)) = tokio::time::timeout(SLOW, cluster.server_time().boxed()).await else { return };
+pub(super) async fn measure_clock_offset(ctx: &StepContext, drains: &mut [NodeDrain]) {
+    let Ok(server) = tokio::time::timeout(SLOW, ctx.server_now()).await else { return };
     let offset = now().0.saturating_sub(server.0);
     if offset.saturating_abs() >= MIN_CLOCK_OFFSET_MS {
         for drain in drains {

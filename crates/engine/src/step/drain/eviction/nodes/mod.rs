@@ -151,7 +151,7 @@ impl<'a> Drain<'a> {
         // One pod needs no order, and its termination is not awaited.
         if self.selection.is_none() {
             self.load_admission_webhooks().await?;
-            measure_clock_offset(&cluster, &mut self.drains).await;
+            measure_clock_offset(self.ctx, &mut self.drains).await;
         }
 
         loop {
