@@ -83,6 +83,8 @@ pub struct RunContext {
     pub(crate) steady_owners: Mutex<Option<SteadyOwners>>,
     /// How many milliseconds the API server's clock is ahead of this machine's.
     clock_offset: OnceLock<i64>,
+    /// Set when the run begins to watch its impact. The token is cancelled once that has listed the pods.
+    pub(crate) first_observation: Mutex<Option<CancellationToken>>,
     pub silencer: Silencer,
     pub(crate) remedy_ticket: Mutex<RemedyTicket>,
     /// The last step whose intent a Job has stored in the cluster.
@@ -133,6 +135,7 @@ impl RunContext {
             apps_checked: Mutex::default(),
             steady_owners: Mutex::default(),
             clock_offset: OnceLock::new(),
+            first_observation: Mutex::default(),
             silencer: Silencer::default(),
             stored_step: Mutex::default(),
             selection: Mutex::default(),

@@ -40,10 +40,15 @@ impl ImpactWatch {
                 .events
                 .with_view(|view| view.steps.iter().any(|it| affects_pods(it.step.kind) && it.attempts > 0));
             let listed = self.start(shared, has_begun == Some(true));
-
-            let is_late = has_begun == Some(true)
-                || tokio::time::timeout(START_TIMEOUT, listed.cancelled()).await.is_err();
-            shared.with_impact(|impact| impact.has_gap |= is_late);
+            if has_begun == Some(true) {
+                shared.with_impact(|impact| impact.has_gap = true);
+            } else {
+                *shared.first_observation.lock() = Some(listed);
+            }
+        }
+        // A drain waits for it beside its own first reads.
+        if steps[index].kind != StepKind::Drain {
+            shared.wait_until_observed().await;
         }
 
         if matches!(steps[index].kind, StepKind::Reboot | StepKind::Command) {
@@ -115,6 +120,16 @@ impl ImpactWatch {
         let current = shared.with_impact(|impact| impact.clone());
         if current != self.journaled && shared.save(|_| {}).is_ok() {
             self.journaled = current;
+        }
+    }
+}
+
+impl RunContext {
+    /// Waits briefly for the first list of pods, so that the record of impact begins before the run affects any.
+    pub(crate) async fn wait_until_observed(&self) {
+        let Some(listed) = self.first_observation.lock().take() else { return };
+        if tokio::time::timeout(START_TIMEOUT, listed.cancelled()).await.is_err() {
+            self.with_impact(|impact| impact.has_gap = true);
         }
     }
 }

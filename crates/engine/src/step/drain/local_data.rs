@@ -6,7 +6,6 @@
 use super::predict::judge_findings;
 use crate::check::forecast::{Depth, fetch_optional, forecast_inspecting};
 use crate::context::StepContext;
-use futures::future::try_join_all;
 use pitstop_backend::clock::now;
 use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::forecast::last_pod::Harm;
@@ -43,13 +42,14 @@ impl Cleared {
     }
 }
 
-/// Fails unless every loss of a volume on `nodes` is accepted.
-pub(crate) async fn clear(ctx: &StepContext, nodes: &[NodeName]) -> Result<Cleared, Failure> {
+/// Fails unless every loss of a volume on `nodes` is accepted. `pods` have just been listed on them.
+pub(crate) async fn clear(
+    ctx: &StepContext,
+    nodes: &[NodeName],
+    pods: &[PodRow],
+) -> Result<Cleared, Failure> {
     let cluster = ctx.cluster();
     let options = ctx.shared.plan.drain.without_waits();
-    let list = || try_join_all(nodes.iter().map(|node| cluster.list_pods_on_node(node)));
-    let pods: Vec<PodRow> = ctx.retry("reading the volumes of the pods", list).await?.concat();
-
     let has_claims = pods.iter().any(|pod| !pod.claims.is_empty());
     // The forecast step has reported a missing permission.
     let list = || async { fetch_optional(has_claims, cluster.list_volumes(), "", &mut Vec::new()).await };

@@ -6,7 +6,7 @@
 use crate::check::forecast::{DrainForecast, fetch_optional};
 use crate::context::StepContext;
 use pitstop_backend::{Cluster, Error};
-use pitstop_domain::cluster::autoscaler::NodeAutoscaler;
+use pitstop_domain::cluster::autoscaler::{Autoscaling, NodeAutoscaler};
 use pitstop_domain::{
     Change, ClusterState, Delta, Failure, FailureKind, Kind, NodeName, NodeRow, Observation, StepKind, cmd,
 };
@@ -39,9 +39,22 @@ pub(in crate::step) async fn after_cordon(ctx: &StepContext) -> Result<bool, Fai
 
 /// Protects those of `nodes` that are cordoned and have data, before pods leave them.
 pub(in crate::step) async fn protect_volumes(ctx: &StepContext, nodes: &[NodeName]) -> Result<(), Failure> {
+    protect(ctx, &find_unprotected(ctx, nodes).await?).await
+}
+
+/// Returns those of `nodes` that are cordoned and have data which an autoscaler could destroy.
+pub(in crate::step) async fn find_unprotected(
+    ctx: &StepContext,
+    nodes: &[NodeName],
+) -> Result<Vec<NodeRow>, Failure> {
     let cluster = ctx.cluster();
+    let mut unprotected = Vec::new();
     for node in nodes {
-        let row = match ctx.retry("reading the node", || cluster.fetch_node_object(node)).await {
+        let (row, autoscaling) = futures::join!(
+            ctx.retry("reading the node", || cluster.fetch_node_object(node)),
+            ctx.retry("reading the autoscalers", || Box::pin(cluster.read_autoscaling(false)))
+        );
+        let row = match row {
             // A user who is confined to a namespace sees no autoscaler either.
             Err(failure) if matches!(failure.kind, FailureKind::Forbidden | FailureKind::NotFound) => {
                 continue;
@@ -52,14 +65,22 @@ pub(in crate::step) async fn protect_volumes(ctx: &StepContext, nodes: &[NodeNam
             continue;
         }
 
-        let state = ctx.retry("reading the autoscalers", || Box::pin(read_state(cluster, &row))).await?;
-        if state.must_keep_from_autoscalers(node) {
-            annotate(ctx, &row, &Change::GuardVolumes(node.clone())).await?;
-            ctx.note(format!(
-                "{node} is protected from autoscalers until its uncordon, because of its volumes"
-            ))
-            .await;
+        let autoscaling = autoscaling?;
+        let read = || Box::pin(read_data(cluster, &row, autoscaling.clone()));
+        if ctx.retry("reading the volumes", read).await?.must_keep_from_autoscalers(node) {
+            unprotected.push(row);
         }
+    }
+    Ok(unprotected)
+}
+
+/// Protects the results of [`find_unprotected`].
+pub(in crate::step) async fn protect(ctx: &StepContext, nodes: &[NodeRow]) -> Result<(), Failure> {
+    for row in nodes {
+        let node = &row.name;
+        annotate(ctx, row, &Change::GuardVolumes(node.clone())).await?;
+        ctx.note(format!("{node} is protected from autoscalers until its uncordon, because of its volumes"))
+            .await;
     }
     Ok(())
 }
@@ -109,8 +130,17 @@ pub(crate) async fn tidy(ctx: &StepContext, row: &NodeRow) -> Result<(), Error> 
 
 /// Reads the autoscalers and, if one is visible, what shows whether the node has data.
 async fn read_state(cluster: &Cluster, row: &NodeRow) -> Result<ClusterState, Error> {
+    let autoscaling = Box::pin(cluster.read_autoscaling(false)).await?;
+    read_data(cluster, row, autoscaling).await
+}
+
+async fn read_data(
+    cluster: &Cluster,
+    row: &NodeRow,
+    autoscaling: Autoscaling,
+) -> Result<ClusterState, Error> {
     let mut state = ClusterState::from_nodes([row.clone()]);
-    state.autoscaling = Some(Box::pin(cluster.read_autoscaling(false)).await?.into());
+    state.autoscaling = Some(autoscaling.into());
     if state.find_autoscaler().is_none() {
         return Ok(state);
     }

@@ -35,25 +35,6 @@ mod selection;
 mod services;
 mod stop_times;
 mod surge;
-/// Returns whether the run can leave a cordoned node with data to an autoscaler. A reboot's cordon protects its node.
-fn may_leave_data_behind(kind: Kind) -> bool {
-    match kind {
-        Kind::Drain | Kind::Resolve => true,
-        Kind::Cordon
-        | Kind::Uncordon
-        | Kind::Reboot
-        | Kind::Roll
-        | Kind::PowerCycle
-        | Kind::PowerOff
-        | Kind::Replace
-        | Kind::Snapshot
-        | Kind::Defrag
-        | Kind::Unlock
-        | Kind::Move
-        | Kind::Query => false,
-    }
-}
-
 #[cfg(test)]
 mod tests;
 mod verification;
@@ -63,8 +44,10 @@ pub(crate) use selection::{Removal, Selection};
 pub(crate) use surge::{note_recorded_surges, record_unsurged, restore_counts};
 
 use crate::context::{StepContext, StepResult};
+use crate::step::node::autoscaler_guard;
+use futures::future::try_join_all;
 use pitstop_domain::base::command::LazyText;
-use pitstop_domain::{Kind, StepKind, cmd};
+use pitstop_domain::{Kind, NodeName, StepKind, cmd};
 use std::time::Duration;
 
 /// Maximum number of concurrent eviction requests.
@@ -95,24 +78,40 @@ pub async fn run(ctx: &StepContext) -> StepResult {
     }
 
     let options = &ctx.shared.plan.drain;
-    let preparation = async {
-        let cleared = Box::pin(super::local_data::clear(ctx, &nodes)).await?;
-        if may_leave_data_behind(ctx.shared.plan.kind) {
-            Box::pin(crate::step::node::autoscaler_guard::protect_volumes(ctx, &nodes)).await?;
-        }
-        Ok::<_, pitstop_domain::Failure>(cleared)
-    };
-    let endpoints = services::fetch_affected_endpoints(ctx.cluster(), &nodes);
-    let (cleared, endpoints_before) = futures::join!(Box::pin(preparation), Box::pin(endpoints));
-    let cleared = cleared?;
+    let cluster = ctx.cluster();
+    let feeds = feeds::Feeds::open(cluster, &nodes);
+    let list = || try_join_all(nodes.iter().map(|node| cluster.list_pods_on_node(node)));
+    let guarded: &[NodeName] = if may_leave_data_behind(ctx.shared.plan.kind) { &nodes } else { &[] };
+    let (pods, unprotected, endpoints, ()) = futures::join!(
+        Box::pin(ctx.retry("reading the volumes of the pods", list)),
+        Box::pin(autoscaler_guard::find_unprotected(ctx, guarded)),
+        Box::pin(services::fetch_planned_endpoints(ctx)),
+        ctx.shared.wait_until_observed()
+    );
+
+    let pods = pods?.concat();
+    let cleared = Box::pin(super::local_data::clear(ctx, &nodes, &pods)).await?;
+    Box::pin(autoscaler_guard::protect(ctx, &unprotected?)).await?;
+    let endpoints_before =
+        Box::pin(services::fetch_affected_endpoints(cluster, &pods, endpoints.unwrap_or_default())).await;
+
     let drain = nodes::Drain::new(ctx, nodes.clone(), options.clone()).with_cleared(&cleared);
-    let evictions =
-        async { if options.surge { Box::pin(surge::run(ctx, drain)).await } else { drain.run(None).await } };
+    let evictions = async {
+        if options.surge {
+            Box::pin(surge::run(ctx, drain, feeds)).await
+        } else {
+            drain.run(feeds, None).await
+        }
+    };
     let (result, inherited) =
         futures::join!(Box::pin(evictions), Box::pin(surge::InheritedSurges::find(ctx, &nodes)));
     Box::pin(inherited.restore(ctx)).await;
 
     if result.is_ok() {
+        // Such a run waits for the volumes next.
+        if ctx.shared.plan.kind == Kind::Drain {
+            cluster.read_ahead(cluster.list_attachments(&nodes));
+        }
         services::warn_about_lost_endpoints(ctx, endpoints_before).await;
     }
     result
@@ -121,5 +120,26 @@ pub async fn run(ctx: &StepContext) -> StepResult {
 /// Removes one pod without waiting for it to terminate. The outcome is `Skipped`, with the reason, if it has
 /// to wait.
 pub(crate) async fn remove(ctx: &StepContext, selection: Selection) -> StepResult {
-    Box::pin(nodes::Drain::for_selection(ctx, selection).run(None)).await
+    let drain = nodes::Drain::for_selection(ctx, selection);
+    let feeds = feeds::Feeds::open(ctx.cluster(), drain.nodes());
+    Box::pin(drain.run(feeds, None)).await
+}
+
+/// Returns whether the run can leave a cordoned node with data to an autoscaler. A reboot's cordon protects its node.
+fn may_leave_data_behind(kind: Kind) -> bool {
+    match kind {
+        Kind::Drain | Kind::Resolve => true,
+        Kind::Cordon
+        | Kind::Uncordon
+        | Kind::Reboot
+        | Kind::Roll
+        | Kind::PowerCycle
+        | Kind::PowerOff
+        | Kind::Replace
+        | Kind::Snapshot
+        | Kind::Defrag
+        | Kind::Unlock
+        | Kind::Move
+        | Kind::Query => false,
+    }
 }

@@ -5,7 +5,7 @@ use crate::context::StepContext;
 use futures::{StreamExt, TryStreamExt};
 use pitstop_backend::kube::ReadyEndpoint;
 use pitstop_backend::{Cluster, Error};
-use pitstop_domain::{NodeName, PodRow};
+use pitstop_domain::PodRow;
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_CONCURRENT_REQUESTS: usize = 32;
@@ -13,19 +13,33 @@ const MAX_CONCURRENT_REQUESTS: usize = 32;
 /// The ready endpoints of each Service, keyed by `namespace/name`.
 type ReadyEndpoints = BTreeMap<String, Vec<ReadyEndpoint>>;
 
-/// Fetches the ready endpoints in every namespace that has pods to evict from `nodes`, except for those of
-/// the pods on `nodes` that run to completion.
+/// The ready endpoints of some namespaces.
+#[derive(Default)]
+pub(super) struct Endpoints {
+    namespaces: BTreeSet<String>,
+    ready: ReadyEndpoints,
+}
+
+/// Fetches the ready endpoints in the namespaces whose pods the forecast has seen on the run's nodes.
+pub(super) async fn fetch_planned_endpoints(ctx: &StepContext) -> Result<Endpoints, Error> {
+    let apps = ctx.checkpoint().apps;
+    let namespaces: BTreeSet<String> = apps.iter().map(|before| before.app.namespace.to_string()).collect();
+    Ok(Endpoints { ready: fetch_endpoints(ctx.cluster(), namespaces.clone()).await?, namespaces })
+}
+
+/// Returns the ready endpoints in every namespace that has one of `pods` to evict, except for those of the pods that
+/// run to completion.
 pub(super) async fn fetch_affected_endpoints(
     cluster: &Cluster,
-    nodes: &[NodeName],
+    pods: &[PodRow],
+    planned: Endpoints,
 ) -> Result<ReadyEndpoints, Error> {
-    let mut leaving = Vec::new();
-    for node in nodes {
-        leaving.extend(cluster.list_pods_on_node(node).await?.into_iter().filter(PodRow::needs_eviction));
-    }
-    let mut ready =
-        fetch_endpoints(cluster, leaving.iter().map(|pod| pod.key.namespace.to_string()).collect()).await?;
-    remove_endpoints(&mut ready, leaving.iter().filter(|pod| pod.runs_to_completion()));
+    let leaving = || pods.iter().filter(|pod| pod.needs_eviction());
+    let namespaces: BTreeSet<String> = leaving().map(|pod| pod.key.namespace.to_string()).collect();
+    let mut ready = planned.ready;
+    ready.retain(|service, _| namespaces.contains(namespace_of(service)));
+    ready.extend(fetch_endpoints(cluster, &namespaces - &planned.namespaces).await?);
+    remove_endpoints(&mut ready, leaving().filter(|pod| pod.runs_to_completion()));
     Ok(ready)
 }
 

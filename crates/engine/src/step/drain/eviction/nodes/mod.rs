@@ -130,10 +130,14 @@ impl<'a> Drain<'a> {
         self
     }
 
-    /// Runs the drain until it finishes, fails or is cancelled.
-    pub(super) async fn run(mut self, surges: Option<Surges<'a>>) -> StepResult {
+    pub(super) fn nodes(&self) -> &[NodeName] {
+        &self.nodes
+    }
+
+    /// Runs the drain until it finishes, fails or is cancelled. `feeds` are those of its nodes.
+    pub(super) async fn run(mut self, feeds: Feeds, surges: Option<Surges<'a>>) -> StepResult {
         let mut in_flight = PendingEvictions::new();
-        let result = self.evict(surges, &mut in_flight).await;
+        let result = self.evict(feeds, surges, &mut in_flight).await;
         // However the drain fails, its journal must show which of its last requests have removed a pod.
         if result.is_err() && (self.ctx.cancel.is_cancelled() || !in_flight.is_empty()) {
             self.await_responses(in_flight).await;
@@ -141,10 +145,14 @@ impl<'a> Drain<'a> {
         result
     }
 
-    async fn evict(&mut self, surges: Option<Surges<'a>>, in_flight: &mut PendingEvictions) -> StepResult {
+    async fn evict(
+        &mut self,
+        mut feeds: Feeds,
+        surges: Option<Surges<'a>>,
+        in_flight: &mut PendingEvictions,
+    ) -> StepResult {
         let cluster = self.ctx.cluster().clone();
         let mut reservations = self.ctx.backends().reserved.subscribe();
-        let mut feeds = Feeds::open(&cluster, &self.nodes);
         let mut freshness = PodFreshness::default();
         let mut safeguards = Safeguards::new(self.ctx, surges);
 

@@ -18,6 +18,7 @@ pub(super) use inherited::InheritedSurges;
 pub(crate) use inherited::note_recorded_surges;
 pub(crate) use restore::restore_counts;
 
+use super::feeds::Feeds;
 use super::nodes::Drain;
 use crate::check::forecast::DrainForecast;
 use crate::context::{StepContext, StepResult};
@@ -61,14 +62,14 @@ pub(crate) async fn record_unsurged(
 }
 
 /// Runs `drain` with surges. No count stays raised, unless the result says so.
-pub(super) async fn run(ctx: &StepContext, drain: Drain<'_>) -> StepResult {
+pub(super) async fn run(ctx: &StepContext, drain: Drain<'_>, feeds: Feeds) -> StepResult {
     // Each change records the original value, so a second one on top could not be reverted.
     restore_counts(ctx).await?;
 
     let earlier = ctx.checkpoint().successors;
     let (surges, tasks) = Surges::new(ctx);
     let tasks = tasks.buffer_unordered(usize::MAX).collect::<Vec<_>>().boxed();
-    let work = futures::future::join(Box::pin(drain.run(Some(surges))), tasks);
+    let work = futures::future::join(Box::pin(drain.run(feeds, Some(surges))), tasks);
     let (result, stages) = renewing(ctx, work).await;
     let outcome = match (result, restore_counts(ctx).await) {
         (result, Ok(())) => result?,
