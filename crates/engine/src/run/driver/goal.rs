@@ -59,24 +59,32 @@ impl Driver {
                 Box::pin(host_access::prepare_step(&ctx)).await?;
             }
             let run = RecordedRun { plan: &shared.plan, view: &view, checkpoint: &checkpoint };
-            goal::compare(&shared.backends, run, is_included).await
+            let (deviations, autoscaling) = futures::join!(
+                Box::pin(goal::compare(&shared.backends, run, is_included)),
+                Box::pin(self.report_autoscaling())
+            );
+            Ok::<_, Failure>((deviations?, autoscaling))
         };
         let interrupted = async {
             self.cancel.cancelled().await;
             tokio::time::sleep(SIGNAL_GRACE).await;
         };
 
-        let deviations = tokio::select! {
+        let result = tokio::select! {
             biased;
-            deviations = Box::pin(read) => deviations,
+            result = Box::pin(read) => result,
             () = interrupted => return None,
         };
-        let mut deviations = match deviations {
-            Ok(deviations) => deviations,
+        let (mut deviations, mut autoscaling) = match result {
+            Ok(found) => found,
             Err(error) => return Some(self.report_unknown(&error)),
         };
 
-        let GoalReport { notes, scaled_down, .. } = Box::pin(self.report_autoscaling()).await;
+        // The comparison may have waited for the API server, or seen a node go after that reading.
+        if autoscaling.is_none() || deviations.iter().any(|it| matches!(it, Deviation::Lost(..))) {
+            autoscaling = Box::pin(self.report_autoscaling()).await;
+        }
+        let GoalReport { notes, scaled_down, .. } = autoscaling.unwrap_or_default();
         deviations.retain(|it| !matches!(it, Deviation::Lost(node, _) if scaled_down.contains(node)));
         let mut report = report(deviations, !checkpoint.naming_node.is_empty());
         report.lost.extend(scaled_down.iter().cloned());
@@ -84,23 +92,21 @@ impl Driver {
     }
 
     /// Reports the run's nodes that an autoscaler has removed or may remove. The result does not depend on it,
-    /// so nothing is reported if the cluster cannot be read at once.
-    async fn report_autoscaling(&self) -> GoalReport {
+    /// so this returns `None` if the cluster cannot be read at once.
+    async fn report_autoscaling(&self) -> Option<GoalReport> {
         let plan = &self.shared.plan;
         let mut report = GoalReport::default();
         // A node run needs its node until the end, and its roll has the final word.
         if plan.parent.is_some() || plan.kind != Kind::Drain && plan.roll.is_none() {
-            return report;
+            return Some(report);
         }
 
         let cluster = &self.shared.backends.cluster;
         let read = futures::future::try_join(cluster.list_node_objects(), cluster.read_autoscaling(false));
-        let Ok(Ok((nodes, autoscaling))) = tokio::time::timeout(AUTOSCALER_TIMEOUT, read).await else {
-            return report;
-        };
+        let (nodes, autoscaling) = tokio::time::timeout(AUTOSCALER_TIMEOUT, read).await.ok()?.ok()?;
         let mut state = ClusterState::from_nodes(nodes);
         state.autoscaling = Some(autoscaling.into());
-        let Some(autoscaler) = state.find_autoscaler() else { return report };
+        let Some(autoscaler) = state.find_autoscaler() else { return Some(report) };
 
         // No autoscaler removes a control-plane node.
         let roll = self.shared.events.view().and_then(|view| view.roll.clone());
@@ -141,7 +147,7 @@ impl Driver {
         let is_cordoned = |node: &&NodeName| state.nodes.get(*node).is_some_and(|row| row.cordoned);
         let drained: Vec<NodeName> = plan.nodes.iter().filter(is_cordoned).cloned().collect();
         report.notes.extend(state.describe_removals(&drained));
-        report
+        Some(report)
     }
 
     fn report_unknown(&self, error: &Failure) -> GoalReport {
