@@ -79,12 +79,21 @@ impl<'a> Forecaster<'a> {
         // something was uncertain.
         let mut simulations: Vec<Vec<SimulatedDrain>> = Vec::new();
         for &preference in preferences {
+            let mut has_chosen = false;
             let mut run = |recovers| {
-                DrainSimulation::new(self, &leaving, options, Assumption { recovers, preference }).run(waves)
+                let result =
+                    DrainSimulation::new(self, &leaving, options, Assumption { recovers, preference })
+                        .run(waves);
+                has_chosen |= self.space.has_chosen();
+                result
             };
             let (drains, is_uncertain) = run(false);
             simulations.push(drains);
             simulations.extend(is_uncertain.then(|| run(true).0));
+            // No pod had several nodes, as on a full cluster, so every preference gives this result.
+            if !has_chosen {
+                break;
+            }
         }
 
         let final_replacements = verdict::stranded_replacements(&simulations);

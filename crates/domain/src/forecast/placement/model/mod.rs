@@ -32,6 +32,7 @@ pub struct SchedulingModel<'a> {
     /// The nodes that have a pod below each priority.
     preemptible: Memo<i32, Rc<NodeSet>>,
     capacity_generation: u64,
+    has_chosen: bool,
 }
 
 impl<'a> SchedulingModel<'a> {
@@ -47,6 +48,7 @@ impl<'a> SchedulingModel<'a> {
             scope: scope::Scope::default(),
             preemptible: Memo::default(),
             capacity_generation: 0,
+            has_chosen: false,
         }
     }
 
@@ -127,6 +129,11 @@ impl<'a> SchedulingModel<'a> {
     /// still does not.
     pub fn capacity_generation(&self) -> u64 {
         self.capacity_generation
+    }
+
+    /// Returns whether a [`Preference`] has decided between several nodes in this forecast.
+    pub(crate) fn has_chosen(&self) -> bool {
+        self.has_chosen
     }
 
     /// Iterates over the pods on a node. Those of namespaces that are not tracked may be missing.

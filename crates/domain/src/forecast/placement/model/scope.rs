@@ -26,6 +26,7 @@ impl<'a> SchedulingModel<'a> {
         self.capacity.undo();
         self.pods.undo();
         self.capacity_generation = 0;
+        self.has_chosen = false;
         self.scope = Scope::default();
 
         for pod in pods {

@@ -66,6 +66,7 @@ impl<'a> SchedulingModel<'a> {
         // A pod that tolerates the cordon may also run on cordoned nodes.
         let first = open.minimum()?;
         open.difference_with(&self.pods.cordoned);
+        self.has_chosen |= open.ones().nth(1).is_some();
         let best = match preference {
             Preference::Spread => {
                 let open = self.with_fewest_siblings(pod, open);
