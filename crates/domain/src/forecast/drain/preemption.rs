@@ -193,8 +193,9 @@ impl<'a> DrainSimulation<'a, '_> {
         lower.sort_by_cached_key(|(id, placed)| self.space.rank(*id, placed.row));
         for (id, placed) in lower {
             let is_ready = self.is_ready(id);
+            let budgets = if is_ready { self.facts.budgets_covering(placed.row) } else { Rc::default() };
             let mut violates = None;
-            for budget in self.facts.budgets_covering(placed.row).iter().filter(|_| is_ready) {
+            for budget in budgets.iter() {
                 let left = remaining.entry(address(*budget)).or_insert_with(|| {
                     let allowed = self.budgets.allowed(budget);
                     survey.allowances.push((budget, allowed));

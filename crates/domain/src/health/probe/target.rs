@@ -59,8 +59,10 @@ impl ProbeTarget {
                     return Err(format!("{scheme}:// requires a host"));
                 }
                 // An unescaped character in a password ends the authority early, and the rest would be shown.
-                let port = host.rsplit_once(':').map(|(_, port)| port).filter(|_| !host.ends_with(']'));
-                if port.is_some_and(|port| port.parse::<u16>().is_err()) {
+                if !host.ends_with(']')
+                    && let Some((_, port)) = host.rsplit_once(':')
+                    && port.parse::<u16>().is_err()
+                {
                     return Err(
                         "the URL has an invalid port; in a password, write /, ? and # as %2F, %3F and %23"
                             .to_owned(),
