@@ -31,8 +31,8 @@ pub(super) struct NodeUse<'a> {
     row: &'a NodeRow,
     load: Load,
     slots: Option<&'a SlotRow>,
-    /// The volumes of its pods, with one entry for each pod that uses a volume.
-    attached: Vec<&'a VolumeRow>,
+    /// The volumes of its pods, each with the number of those that use it.
+    attached: Vec<(&'a VolumeRow, u32)>,
     /// How many pods have come or gone in this forecast.
     changes: u64,
 }
@@ -57,7 +57,9 @@ impl<'a> NodeUse<'a> {
             }
             Measure::FreeVolumes(driver) => {
                 let limit = self.slots.and_then(|slots| slots.most.get(driver)).map(|most| *most as u64);
-                free(limit, names_of(&self.attached, driver).len() as u64)
+                let attached =
+                    self.attached.iter().filter(|(volume, _)| volume.driver.as_deref() == Some(driver));
+                free(limit, attached.count() as u64)
             }
         }
     }
@@ -66,15 +68,31 @@ impl<'a> NodeUse<'a> {
         self.changes += 1;
         if is_taken {
             self.load.add(row);
-            self.attached.extend(volumes);
+            self.attach(volumes);
             return;
         }
         self.load.subtract(row);
         for volume in volumes {
-            if let Some(position) = self.attached.iter().position(|other| other.name == volume.name) {
+            let Some(position) = self.position_of(volume) else { continue };
+            self.attached[position].1 -= 1;
+            if self.attached[position].1 == 0 {
                 self.attached.swap_remove(position);
             }
         }
+    }
+
+    fn attach(&mut self, volumes: &[&'a VolumeRow]) {
+        for volume in volumes {
+            match self.position_of(volume) {
+                Some(position) => self.attached[position].1 += 1,
+                None => self.attached.push((volume, 1)),
+            }
+        }
+    }
+
+    /// All volumes are rows of one table, so their addresses identify them.
+    fn position_of(&self, volume: &VolumeRow) -> Option<usize> {
+        self.attached.iter().position(|(other, _)| std::ptr::eq(*other, volume))
     }
 
     pub(super) fn has_resources(&self, pod: &PodRow) -> bool {
@@ -83,9 +101,10 @@ impl<'a> NodeUse<'a> {
 
     /// A volume that is attached already needs no further slot.
     pub(super) fn has_slots(&self, volumes: &[&VolumeRow]) -> bool {
-        volumes.iter().filter_map(|volume| volume.driver.as_deref()).all(|driver| {
-            let further = names_of(volumes, driver).difference(&names_of(&self.attached, driver)).count();
-            further as u64 <= self.measure(Measure::FreeVolumes(driver))
+        let mut further = volumes.to_vec();
+        further.retain(|volume| self.position_of(volume).is_none());
+        further.iter().filter_map(|volume| volume.driver.as_deref()).all(|driver| {
+            names_of(&further, driver).len() as u64 <= self.measure(Measure::FreeVolumes(driver))
         })
     }
 }
@@ -167,7 +186,7 @@ impl<'a> Capacity<'a> {
         for row in cluster.pods().all().filter(|row| !row.claims.is_empty() && !row.is_finished()) {
             if let Some(node) = row.node.as_ref().and_then(|node| index.index(node)) {
                 let volumes = self.note_attachments(row, node);
-                self.nodes[node].attached.extend(volumes);
+                self.nodes[node].attach(&volumes);
             }
         }
     }
