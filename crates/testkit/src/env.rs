@@ -49,6 +49,8 @@ impl TestEnv {
         } else {
             Scenario::load(scenario).expect("a built-in scenario")
         };
+        // The first reading ties pitstop's clock to tokio's. After a paused sleep, it would lag behind the cluster's.
+        pitstop::backend::clock::now();
         let sim = Arc::new(sim::Cluster::start(scenario, pace).expect("a cluster"));
         let dir = tempfile::tempdir().expect("a directory");
         let backends = build_backends(&sim, dir.path(), user, sim_dialer(sim.clone()));
