@@ -5,7 +5,7 @@
 
 mod app;
 
-use super::hold::{PodHold, Rule};
+use super::hold::{PodHold, Reading, Rule};
 use super::memory::{Memory, Release};
 use super::pinned::PinnedPods;
 use super::view::{DrainView, Progress, Target};
@@ -104,7 +104,9 @@ impl LastPods {
         let keys = |pods: &[&Target<'_>]| pods.iter().map(|pod| pod.row.key.clone()).collect();
         // Nothing is evicted while the number of replicas is unknown.
         let Some(replicas) = view.replicas(&app) else {
-            let hold = Rule::Pacing.wait(format!("counting the replicas of {app}"));
+            // That takes a moment, during which the pods can be inspected.
+            let hold =
+                Rule::Pacing.wait(format!("counting the replicas of {app}")).until(Reading::Inspection);
             self.first_in_line.insert(pods[0].row.key.clone(), (pods[0].wave, app.clone()));
             self.held.insert(app, (keys(&pods), hold));
             return;

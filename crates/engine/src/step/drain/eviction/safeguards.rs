@@ -38,7 +38,8 @@ const RESERVATION_TIME: Duration = Duration::from_secs(4);
 /// The response to a background request.
 pub(super) enum Fetched {
     Inspection(Result<Box<InspectionResult>, Error>),
-    Pods(Text, Result<Vec<PodRow>, Error>),
+    /// The pods of the namespaces that were listed together.
+    Pods(Vec<(Text, Result<Vec<PodRow>, Error>)>),
     /// The desired size of an application, if it could be read.
     Size(Application, Option<usize>),
     Prospects(Result<Prospects, Error>),
@@ -120,11 +121,7 @@ impl<'a> Safeguards<'a> {
     pub(super) fn apply(&mut self, fetched: Fetched) -> Result<(), Failure> {
         let now = Instant::now();
         match fetched {
-            Fetched::Inspection(Err(error))
-            | Fetched::Pods(_, Err(error))
-            | Fetched::Forecast(Err(error))
-                if !error.kind.is_transient() =>
-            {
+            Fetched::Inspection(Err(error)) | Fetched::Forecast(Err(error)) if !error.kind.is_transient() => {
                 return Err(error.into());
             }
             Fetched::Inspection(result) => self.inspections.store(result.map(|found| *found), now),
@@ -136,7 +133,14 @@ impl<'a> Safeguards<'a> {
             }
             Fetched::Size(app, Some(desired)) => self.memory.store_size(&app, desired),
             Fetched::Surge | Fetched::Size(_, None) => {}
-            Fetched::Pods(namespace, rows) => self.pods.store(namespace, rows.ok(), now),
+            Fetched::Pods(lists) => {
+                for (namespace, rows) in lists {
+                    match rows {
+                        Err(error) if !error.kind.is_transient() => return Err(error.into()),
+                        rows => self.pods.store(namespace, rows.ok(), now),
+                    }
+                }
+            }
         }
         Ok(())
     }
@@ -351,16 +355,20 @@ impl<'a> Safeguards<'a> {
         if moment.ledger.cluster.was_listed(TableKind::Pods) {
             return;
         }
+        let mut lists = Vec::new();
         for namespace in namespaces {
-            if !self.pods.begin_list(namespace, moment.now) {
-                continue;
+            if self.pods.begin_list(namespace, moment.now) {
+                let (cluster, namespace) = (self.ctx.cluster().clone(), namespace.clone());
+                lists.push(async move {
+                    let rows = cluster.list_pods_in_namespace(&namespace).await;
+                    (namespace, rows)
+                });
             }
-            let (cluster, namespace) = (self.ctx.cluster().clone(), namespace.clone());
-            let request = async move {
-                let rows = cluster.list_pods_in_namespace(&namespace).await;
-                Fetched::Pods(namespace, rows)
-            };
-            self.requests.push(request.boxed());
+        }
+        // An application that is not counted yet may need capacity first. If the others were known earlier, they would
+        // wait for a forecast of the whole cluster.
+        if !lists.is_empty() {
+            self.requests.push(futures::future::join_all(lists).map(Fetched::Pods).boxed());
         }
     }
 }
