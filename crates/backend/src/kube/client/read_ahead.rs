@@ -15,7 +15,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-const MAX_AGE: Duration = Duration::from_secs(3);
+/// Long enough for the pods of a large cluster, after which a forecast uses the other responses.
+const MAX_AGE: Duration = Duration::from_secs(5);
 
 tokio::task_local! {
     /// While this is set, reads are collected in it instead of being sent.

@@ -33,6 +33,10 @@ pub fn send_first_reads(backends: &Backends, request: &Request, caller: &Caller)
     reads.add(cluster.read_uid());
     reads.add(cluster.review_permissions(permissions_to_review(request, caller)));
     reads.add(cluster.fetch_lease(namespace));
+    // The preflight checks.
+    if is_unattended && request.kind == Kind::Reboot {
+        reads.add(cluster.review_permissions(permissions_to_review(request, caller)));
+    }
     if request.kind.is_worth_resuming() {
         reads.add(cluster.fetch_journal_copies());
         reads.add(cluster.fetch_lease(namespace));
