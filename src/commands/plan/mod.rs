@@ -142,6 +142,7 @@ pub(super) async fn execute(global: &GlobalFlags, args: PlanArgs) -> Result<Exit
     if request.nodes.is_empty() && request.kind.rules().nodes != NodeScope::None {
         return Ok(no_resources_found());
     }
+    crate::engine::prepare::send_first_reads(&backends, &request, &Caller::Plan);
     plan(&backends, &policy, &request, options).await
 }
 
