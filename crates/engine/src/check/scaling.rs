@@ -1,7 +1,9 @@
 //! Reads whether the workloads on a node may run extra pods, and whether a surge would help their drain.
 
 use super::forecast::DrainForecast;
+use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt};
+use parking_lot::Mutex;
 use pitstop_backend::clock::{now, rfc3339};
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::cluster::inspection::Scaling;
@@ -11,8 +13,10 @@ use pitstop_domain::forecast::surge::{Surge, candidates};
 use pitstop_domain::remedy::facts::Workload;
 use pitstop_domain::{ClusterState, DrainOptions, Failure, FailureKind, NodeName, Text};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::sync::OnceCell;
 
-const MAX_CONCURRENT_READS: usize = 8;
+const MAX_CONCURRENT_READS: usize = 32;
 
 /// What a plan or a dialog knows about `--surge`.
 #[derive(Debug, Clone, Default)]
@@ -27,6 +31,28 @@ pub struct SurgePreview {
     pub probed: BTreeSet<String>,
     /// Warns of those among them that have no readiness probe.
     pub unprobed: Option<String>,
+}
+
+/// Reviews the permissions for the workloads of one decision. A rule that holds for every object is reviewed once.
+#[derive(Default)]
+pub(crate) struct Permissions(Mutex<BTreeMap<String, Arc<OnceCell<bool>>>>);
+
+impl Permissions {
+    /// Returns `None` if `rule` is allowed for this object, or a description of the missing rule.
+    async fn review(
+        &self,
+        cluster: &Cluster,
+        rule: (&str, &str, &str),
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<String>, Error> {
+        let everywhere = self.0.lock().entry(format!("{rule:?}")).or_default().clone();
+        let review = || async { matches!(cluster.review_object_access(rule, "", "").await, Ok(None)) };
+        if *everywhere.get_or_init(review).await {
+            return Ok(None);
+        }
+        cluster.review_object_access(rule, namespace, name).await
+    }
 }
 
 /// The API group, resource and name of the object that a surge of `workload` edits.
@@ -50,6 +76,7 @@ pub(crate) async fn read_one(
     cluster: &Cluster,
     namespace: &str,
     owner: &Owner,
+    permissions: &Permissions,
 ) -> Result<(Option<Workload>, Scaling), Error> {
     let denied = |denial: String| Scaling { denial: Some(denial), ..Scaling::default() };
     let workload = match cluster.fetch_workload(namespace, owner).await {
@@ -76,7 +103,7 @@ pub(crate) async fn read_one(
 
     let mut scaling = workload.scaling(autoscaler);
     if scaling.choose(0, false).is_ok() {
-        scaling.denial = find_denial(cluster, &workload).await?;
+        scaling.denial = Box::pin(find_denial(cluster, &workload, permissions)).await?;
     }
     // A dry run that fails is no denial. The surge repeats it just before its edit.
     if scaling.denial.is_none() && scaling.choose(1, false).is_ok() {
@@ -84,7 +111,7 @@ pub(crate) async fn read_one(
     }
     if scaling.may_restart() {
         let rule = ("patch", "apps", "deployments");
-        if cluster.review_object_access(rule, namespace, &workload.key.name).await?.is_some() {
+        if Box::pin(permissions.review(cluster, rule, namespace, &workload.key.name)).await?.is_some() {
             scaling.no_restart = Some("your role may not patch Deployments".to_owned());
         } else {
             let restart = workload.restart_change(rfc3339(now()));
@@ -95,7 +122,11 @@ pub(crate) async fn read_one(
 }
 
 /// Returns the first permission that the user lacks to surge `workload`.
-async fn find_denial(cluster: &Cluster, workload: &Workload) -> Result<Option<String>, Error> {
+async fn find_denial(
+    cluster: &Cluster,
+    workload: &Workload,
+    permissions: &Permissions,
+) -> Result<Option<String>, Error> {
     let key = &workload.key;
     let scale = cluster.scale_resource(key).await?;
     let (group, resource, name) = edited_object(cluster, workload).await?;
@@ -106,12 +137,11 @@ async fn find_denial(cluster: &Cluster, workload: &Workload) -> Result<Option<St
         (("list", "discovery.k8s.io", "endpointslices"), ""),
     ]);
 
+    let mut reviews = Vec::new();
     for (rule, name) in rules {
-        if let Some(denial) = cluster.review_object_access(rule, &key.namespace, name).await? {
-            return Ok(Some(denial));
-        }
+        reviews.push(permissions.review(cluster, rule, &key.namespace, name));
     }
-    Ok(None)
+    Ok(try_join_all(reviews).await?.into_iter().flatten().next())
 }
 
 /// Reads the workloads on `nodes` that may need a surge.
@@ -121,11 +151,12 @@ pub(crate) async fn read_all(
     nodes: &[NodeName],
     options: &DrainOptions,
 ) -> Result<BTreeMap<Text, Scaling>, Error> {
+    let permissions = &Permissions::default();
     let mut reads = Vec::new();
     for pod in candidates(state, nodes, options, now()) {
         let Some(owner) = &pod.owner else { continue };
         reads.push(async move {
-            let (_, scaling) = Box::pin(read_one(cluster, &pod.key.namespace, owner)).await?;
+            let (_, scaling) = Box::pin(read_one(cluster, &pod.key.namespace, owner, permissions)).await?;
             Ok((owner.uid.clone(), scaling))
         });
     }

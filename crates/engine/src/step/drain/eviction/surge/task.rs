@@ -267,7 +267,8 @@ impl Task<'_> {
         loop {
             let Some((pod, _)) = self.sighting().need else { return Ok(None) };
             let Some(owner) = &pod.owner else { return Ok(None) };
-            let read = || scaling::read_one(ctx.cluster(), &pod.key.namespace, owner);
+            let permissions = scaling::Permissions::default();
+            let read = || scaling::read_one(ctx.cluster(), &pod.key.namespace, owner, &permissions);
             let (workload, scaling) = ctx.retry("reading the workload", read).await?;
 
             // The read can take long, as during an outage of the API server.
