@@ -11,7 +11,7 @@ use pitstop_domain::health::record::{ServiceKey, Trend};
 use pitstop_domain::{FailureKind, NodeName, Offender, Text, cmd};
 use std::collections::{BTreeMap, BTreeSet};
 
-const MAX_CONCURRENT_REQUESTS: usize = 8;
+pub(super) const MAX_CONCURRENT_REQUESTS: usize = 32;
 const MAX_RETRIES: u32 = 4;
 
 type Apps<'a> = BTreeMap<Application, AppPods<'a>>;

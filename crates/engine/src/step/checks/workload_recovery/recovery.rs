@@ -1,10 +1,13 @@
 //! Reads the applications that a run has touched, and compares them with its baseline.
 
+use super::endpoints::MAX_CONCURRENT_REQUESTS;
 use super::endpoints::{Compared, Recovered};
 use super::node_waits::NodeWaits;
 use super::relapse::Judge;
 use crate::context::StepContext;
 use crate::store::checkpoint::Checkpoint;
+use futures::FutureExt as _;
+use futures::future::{join_all, try_join_all};
 use pitstop_domain::base::text::{abbreviate, pluralize, prefixed};
 use pitstop_domain::cluster::autoscaler::NodeWaitState;
 use pitstop_domain::cluster::workload::apps::{
@@ -137,34 +140,46 @@ impl Recovery {
         let mut namespaces: BTreeSet<&Text> = apps.iter().map(|entry| &entry.app.namespace).collect();
         namespaces.extend(services.iter().map(|before| &before.service.namespace));
 
-        for namespace in namespaces {
-            let pods = list_pods(ctx, namespace).await?;
-            let pods_by_app = group_by_app(&pods, ctx.server_now().await);
-            let offender_count_before = recovery.offenders.len();
-            let mut recovered = Recovered { namespace, apps: &pods_by_app, reductions: BTreeMap::new() };
-            for entry in apps.iter().filter(|entry| entry.app.namespace == *namespace) {
-                let pods = pods_by_app.get(&entry.app).cloned().unwrap_or_default();
-                let state = AppState::read(ctx, entry, pods, waits).await;
-                if let Some(relapse) = Box::pin(judge.find(ctx, entry, &state.pods)).await {
-                    recovery.offenders.push(relapse.offender);
-                    recovery.suspects.extend(relapse.suspect);
-                } else if let Some(reduction) = recovery.add_app(ctx, &state, &judge.accepted) {
-                    recovered.reductions.insert(entry.app.clone(), reduction);
+        let namespaces = Vec::from_iter(namespaces);
+        for batch in namespaces.chunks(MAX_CONCURRENT_REQUESTS) {
+            let lists: Vec<_> = batch.iter().map(|namespace| list_pods(ctx, namespace).boxed()).collect();
+            let lists = try_join_all(lists).await?;
+            let now = ctx.server_now().await;
+            let groups: Vec<_> = lists.iter().map(|pods| group_by_app(pods, now)).collect();
+
+            let mut comparisons = Vec::new();
+            for (&namespace, pods_by_app) in batch.iter().zip(&groups) {
+                let offender_count_before = recovery.offenders.len();
+                let mut recovered = Recovered { namespace, apps: pods_by_app, reductions: BTreeMap::new() };
+                for entry in apps.iter().filter(|entry| entry.app.namespace == *namespace) {
+                    let pods = pods_by_app.get(&entry.app).cloned().unwrap_or_default();
+                    let state = AppState::read(ctx, entry, pods, waits).await;
+                    if let Some(relapse) = Box::pin(judge.find(ctx, entry, &state.pods)).await {
+                        recovery.offenders.push(relapse.offender);
+                        recovery.suspects.extend(relapse.suspect);
+                    } else if let Some(reduction) = recovery.add_app(ctx, &state, &judge.accepted) {
+                        recovered.reductions.insert(entry.app.clone(), reduction);
+                    }
+                }
+
+                for before in dependents.iter().filter(|before| before.app.namespace == *namespace) {
+                    let pods = pods_by_app.get(&before.app);
+                    recovery
+                        .offenders
+                        .extend(pods.and_then(|pods| super::dependents::judge(ctx, before, pods)));
+                }
+
+                // Endpoints follow the pods, so they add nothing while an application here lacks some.
+                if recovery.offenders.len() == offender_count_before {
+                    comparisons.push(async move { recovered.compare_services(ctx).await }.boxed());
                 }
             }
 
-            for before in dependents.iter().filter(|before| before.app.namespace == *namespace) {
-                let pods = pods_by_app.get(&before.app);
-                recovery.offenders.extend(pods.and_then(|pods| super::dependents::judge(ctx, before, pods)));
-            }
-
-            // Endpoints follow the pods, so they add nothing while an application here lacks some.
-            if recovery.offenders.len() > offender_count_before {
-                continue;
-            }
-            match Box::pin(recovered.compare_services(ctx)).await {
-                Compared::Offenders(offenders) => recovery.offenders.extend(offenders),
-                Compared::NotChecked(cause) => recovery.unchecked = Some(cause),
+            for compared in join_all(comparisons).await {
+                match compared {
+                    Compared::Offenders(offenders) => recovery.offenders.extend(offenders),
+                    Compared::NotChecked(cause) => recovery.unchecked = Some(cause),
+                }
             }
         }
         Ok(recovery)
