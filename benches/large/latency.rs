@@ -10,7 +10,8 @@ use tokio::time::Instant;
 
 const ROUND_TRIP_MS: u64 = 200;
 const LINK_MBIT: u32 = 50;
-const NODE: &str = "worker-1";
+/// The first two workers also run cluster DNS, which leaves after the other pods.
+const NODE: &str = "worker-3";
 const PODS_PER_NODE: u32 = 30;
 
 /// A command of both clients.
@@ -112,7 +113,7 @@ impl FarCluster {
         terminal.wait_for_text("/110");
         let counts = start.elapsed();
 
-        terminal.send_keys("jD");
+        terminal.send_keys("jjjD");
         let pressed = Instant::now();
         terminal.wait_for_text("Esc ");
         let opened = pressed.elapsed();
