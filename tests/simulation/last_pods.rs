@@ -121,6 +121,13 @@ impl LastPods {
 
     /// Judges the eviction of the last Ready pod of the application `name`.
     fn judge_eviction(&mut self, name: &str, pod: &Value) {
+        // The console's user checks the box of every decision.
+        let is_accepted =
+            |app| self.world.reached.lock().contains(&format!("accepted last-replica:shop/{app}"));
+        if is_accepted(name) || is_accepted("*") {
+            return;
+        }
+
         self.world.reached.lock().insert("compared needless-outage".to_owned());
         let store = self.world.sim.store();
         let is_other_worker = |node: &&pitstop::sim::Object| {

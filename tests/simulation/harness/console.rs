@@ -158,6 +158,11 @@ impl Operator {
     }
 
     fn keys_to_start(&self, model: &Model) -> String {
+        if let Some(Dialog::Confirm(confirm)) = model.dialog() {
+            let accepted = confirm.request.accept.keys().map(|finding| format!("accepted {finding}"));
+            self.process.world.reached.lock().extend(accepted);
+        }
+
         let words: Vec<&str> = self.process.invocation.command.split(' ').collect();
         match (model.dialog(), words[0]) {
             _ if !model.starting.is_empty() || !model.known.cluster.was_listed(TableKind::Pods) => {
