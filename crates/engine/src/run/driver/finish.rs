@@ -204,7 +204,7 @@ impl Driver {
         let outages = report_outages(shared).map(Box::new);
         shared.events.emit(RunChange::Finished { state: end, left, open, goal, outages }).await;
         shared.sync_journal_copy(step, false).await;
-        store_final_copy(shared).await;
+        store_final_copy(shared, end).await;
     }
 }
 
@@ -372,10 +372,11 @@ fn inherits(shared: &RunContext) -> bool {
         || has_roll_taken_over
 }
 
-/// Retries the last write of the copy, from which later pods learn that the run has ended.
-async fn store_final_copy(shared: &RunContext) {
-    let is_needed = shared.attendance.is_job() && shared.plan.parent.is_none();
-    if !is_needed {
+/// Retries the last write of the copy. From that, a Job's later pods learn that the run has ended, and so does a stalled
+/// process whose run someone has aborted.
+async fn store_final_copy(shared: &RunContext, end: RunState) {
+    let is_needed = shared.attendance.is_job() || (shared.is_resumed && end == RunState::Aborted);
+    if !is_needed || shared.plan.parent.is_some() {
         return;
     }
     let Some(copier) = shared.started_copier() else { return };
