@@ -8,8 +8,11 @@ pub(crate) mod journal_copy;
 pub(crate) mod output;
 pub(crate) mod roll_context;
 pub(crate) mod run_state;
+mod step_clock;
+mod wait;
 
 pub use change::{BeforeSend, Direction};
+pub(crate) use wait::{Limit, Wait};
 
 use crate::setup::backoff::backoff_delay;
 use crate::setup::overrides::Overrides;
@@ -41,7 +44,9 @@ use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use step_clock::StepClock;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// State shared by all steps of a run.
@@ -73,13 +78,13 @@ pub struct RunContext {
     /// earlier process.
     pub(crate) is_verified: AtomicBool,
     /// The boot in which this process has seen the node return, and when.
-    pub(crate) seen_ready: Mutex<Option<(String, tokio::time::Instant)>>,
+    pub(crate) seen_ready: Mutex<Option<(String, Instant)>>,
     /// The first pass of a roll's final check, if the last node's run has made it.
     pub(crate) first_pass: Mutex<Option<FirstPass>>,
     /// When the health checks passed, until the disruption that they guard has started.
     pub health_passed: Mutex<Option<Stamp>>,
     /// When the forecast of a roll's node has shown that no application has failed since an earlier node.
-    pub(crate) apps_checked: Mutex<Option<tokio::time::Instant>>,
+    pub(crate) apps_checked: Mutex<Option<Instant>>,
     pub(crate) steady_owners: Mutex<Option<SteadyOwners>>,
     /// How many milliseconds the API server's clock is ahead of this machine's.
     clock_offset: OnceLock<i64>,
@@ -244,7 +249,7 @@ impl RunContext {
             step,
             cancel,
             deadline,
-            extension: Arc::default(),
+            clock: Arc::default(),
             caveat: Arc::default(),
             timeout_finding: Arc::default(),
             held_by: watch::Sender::default(),
@@ -336,8 +341,7 @@ pub struct StepContext {
     pub step: Step,
     pub cancel: CancellationToken,
     pub deadline: Option<Stamp>,
-    /// Time added to the step's timeout.
-    pub extension: Arc<Mutex<Duration>>,
+    pub clock: Arc<Mutex<StepClock>>,
     /// What the result must say about this attempt, even if it succeeds.
     pub caveat: Arc<Mutex<Option<Caveat>>>,
     /// Set while the step waits for a safeguard, so that a timeout is that safeguard's stop.
@@ -357,12 +361,24 @@ impl StepContext {
 
     /// Returns the time added to the step's timeout so far.
     pub fn extra_time(&self) -> Duration {
-        *self.extension.lock()
+        self.clock.lock().extension
     }
 
     /// Extends the step's timeout.
     pub fn extend(&self, by: Duration) {
-        *self.extension.lock() += by;
+        self.clock.lock().extension += by;
+    }
+
+    /// Extends the step's timeout, and that of each wait in progress.
+    pub(crate) fn grant(&self, time: Duration) {
+        self.clock.lock().grant(time);
+    }
+
+    /// Records that a read which began at `began` has failed with `kind`, and is repeated after `delay`.
+    pub(crate) fn record_failed_read(&self, kind: FailureKind, began: Instant, delay: Duration) {
+        if matches!(kind, FailureKind::Unreachable | FailureKind::Timeout | FailureKind::Throttled) {
+            self.clock.lock().record_outage(began, Instant::now() + delay);
+        }
     }
 
     /// Returns `timeout` as the stop of the safeguard that the step was waiting for, if there is one.
@@ -374,8 +390,8 @@ impl StepContext {
 
     /// Extends the step's timeout to at least `total`.
     pub fn extend_to(&self, total: Duration) {
-        let mut extension = self.extension.lock();
-        *extension = (*extension).max(total.saturating_sub(self.step.timeout));
+        let mut clock = self.clock.lock();
+        clock.extension = clock.extension.max(total.saturating_sub(self.step.timeout));
     }
 
     pub fn backends(&self) -> &Backends {
@@ -424,7 +440,7 @@ impl StepContext {
 
     /// Reports `text` as the step's progress.
     pub fn set_status(&self, text: impl Into<String>) {
-        self.progress(Progress { text: text.into(), ..Progress::default() });
+        self.progress(text.into().into());
     }
 
     /// Records that the step is about to wait for `problem` to clear.
@@ -567,6 +583,7 @@ impl StepContext {
     {
         let mut tries = 0;
         loop {
+            let began = Instant::now();
             let error = match attempt().await {
                 Ok(value) => return Ok(value),
                 Err(error)
@@ -577,6 +594,7 @@ impl StepContext {
                 Err(error) => return Err(error.into()),
             };
             let delay = error.retry_after.unwrap_or_else(|| backoff_delay(tries));
+            self.record_failed_read(error.kind, began, delay);
 
             // One quick repeat, as after a conflict, is not a wait that the user would notice.
             if tries > 0 || error.retry_after.is_some() {

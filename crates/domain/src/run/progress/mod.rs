@@ -184,6 +184,12 @@ pub struct Progress {
     pub host_log: Option<Box<HostLogLines>>,
 }
 
+impl From<String> for Progress {
+    fn from(text: String) -> Self {
+        Self { text, ..Self::default() }
+    }
+}
+
 /// The state of one pod in a drain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodProgress {

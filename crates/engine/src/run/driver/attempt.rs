@@ -140,7 +140,7 @@ impl Driver {
                         self.set_settle_time(ctx.index, quiet).await;
                     }
                     Some(RunCommand::Extend { step, by }) if step == ctx.index && !timeout.is_zero() => {
-                        ctx.extend(by);
+                        ctx.grant(by);
                         self.record_decision(ctx.index, RunCommand::Extend { step, by }, ()).await;
                     }
                     Some(RunCommand::Skip) => {}

@@ -20,7 +20,7 @@ pub(super) async fn excluding_suspensions<T>(ctx: &StepContext, work: impl Futur
         while ticks.poll_tick(task).is_ready() {}
         let gap = now().since(last_poll);
         if gap > TICK * 2 {
-            ctx.extend(gap);
+            ctx.grant(gap);
         }
         last_poll = now();
         work.as_mut().poll(task)

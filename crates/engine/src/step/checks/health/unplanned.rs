@@ -60,6 +60,6 @@ async fn run_as(ctx: &StepContext, kind: StepKind) -> Result<(), Failure> {
     }
 
     // The step keeps its whole timeout for its own work.
-    *ctx.extension.lock() = granted + started.elapsed();
+    ctx.clock.lock().extension = granted + started.elapsed();
     Ok(())
 }

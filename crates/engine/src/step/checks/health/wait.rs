@@ -69,7 +69,7 @@ pub(crate) async fn recheck_if_stale(ctx: &StepContext) -> Result<(), Failure> {
         ctx.extend(step_timeout(&ctx.settings().service.health));
         wait_until_passing(ctx).await?;
         // The step keeps its whole timeout for its own work.
-        *ctx.extension.lock() = started.elapsed();
+        ctx.clock.lock().extension = started.elapsed();
         passed = now();
     }
 
