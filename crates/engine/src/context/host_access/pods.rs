@@ -1,5 +1,6 @@
 //! Starts and deletes the host pods of a run.
 
+use crate::context::Limit;
 use crate::context::{RunContext, StepContext};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -11,7 +12,7 @@ use pitstop_domain::cluster::host::HOST_POD_PREFIX;
 use pitstop_domain::{Change, Failure, FailureKind, NodeName, NodeRow, RunId, TemporaryChange, cmd};
 use sha2::{Digest, Sha256};
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 /// How long a pod may take to start, including the image pull. The step's timeout is extended by the time
 /// spent.
@@ -153,6 +154,39 @@ async fn start(
     Ok(())
 }
 
+/// Fails if waiting longer does not start a pod that is not running. `expired` is the timeout, once it has passed.
+fn ensure_may_start(
+    node: &NodeName,
+    status: &HostPodStatus,
+    expired: Option<Duration>,
+) -> Result<(), Failure> {
+    let failure =
+        |kind| Failure::new(kind, format!("the host pod on {node} did not start")).with_cause(&status.detail);
+    let describe = || format!("run {}", cmd!("kubectl describe node {}", node));
+    if status.is_stuck {
+        return Err(
+            failure(FailureKind::Refused).with_hint(format!("check that the node can pull it; {IMAGE_HINT}"))
+        );
+    }
+
+    // With a critical priority class, the kubelet would make room by killing a pod regardless of its PDB.
+    if status.is_node_full {
+        let drain = cmd!("pitstop drain {}", node);
+        let hint = format!("{node} is at its pod limit; move a pod off it, or run {drain} first");
+        return Err(failure(FailureKind::Refused).with_hint(hint));
+    }
+    if status.has_ended {
+        return Err(
+            failure(FailureKind::Refused).with_hint(format!("its kubelet rejected it; {}", describe()))
+        );
+    }
+
+    let Some(timeout) = expired else { return Ok(()) };
+    let waited = format!("timed out after {}", format_duration(timeout));
+    let hint = format!("a host pod needs a working kubelet and container runtime; {}", describe());
+    Err(failure(FailureKind::Timeout).with_cause(waited).with_hint(hint))
+}
+
 async fn wait_until_running(
     ctx: &StepContext,
     node: &NodeName,
@@ -160,41 +194,12 @@ async fn wait_until_running(
     limit: Duration,
 ) -> Result<(), Failure> {
     let key = status.key.clone();
-    let started = Instant::now();
+    let poll = ctx.settings().timing.poll;
+    let mut wait = ctx.wait(Limit::Extra(limit));
     while !status.is_running {
-        let detail = &status.detail;
-        let failure =
-            |kind| Failure::new(kind, format!("the host pod on {node} did not start")).with_cause(detail);
-        let describe = || format!("run {}", cmd!("kubectl describe node {}", node));
-        if status.is_stuck {
-            return Err(failure(FailureKind::Refused)
-                .with_hint(format!("check that the node can pull it; {IMAGE_HINT}")));
-        }
-
-        // With a critical priority class, the kubelet would make room by killing a pod regardless of its PDB.
-        if status.is_node_full {
-            let drain = cmd!("pitstop drain {}", node);
-            let hint = format!("{node} is at its pod limit; move a pod off it, or run {drain} first");
-            return Err(failure(FailureKind::Refused).with_hint(hint));
-        }
-
-        if status.has_ended {
-            return Err(
-                failure(FailureKind::Refused).with_hint(format!("its kubelet rejected it; {}", describe()))
-            );
-        }
-
-        if started.elapsed() >= limit {
-            let waited = format!("timed out after {}", format_duration(limit));
-            let hint = format!("a host pod needs a working kubelet and container runtime; {}", describe());
-            return Err(failure(FailureKind::Timeout).with_cause(waited).with_hint(hint));
-        }
-
-        ctx.set_status(format!("starting the host pod on {node}: {detail}"));
-        let poll = ctx.settings().timing.poll;
-        let delay = if started.elapsed() < USUAL_START { poll / EARLY_POLL_FACTOR } else { poll };
-        ctx.extend(delay);
-        tokio::time::sleep(delay).await;
+        ensure_may_start(node, &status, wait.is_over().then(|| wait.timeout()))?;
+        wait.set_interval(if wait.elapsed() < USUAL_START { poll / EARLY_POLL_FACTOR } else { poll });
+        wait.pause(format!("starting the host pod on {node}: {}", status.detail)).await?;
 
         let fetch = || ctx.cluster().fetch_host_pod(&key.namespace, &key.name);
         let current = ctx.retry("reading the host pod", fetch).await?.filter(|current| current.key == key);

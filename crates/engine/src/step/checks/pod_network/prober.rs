@@ -124,7 +124,12 @@ impl<'a> Prober<'a> {
     ) -> Option<BTreeMap<SocketAddr, Reach>> {
         let row = self.nodes.get(node)?;
         let hosts = self.ctx.backends().hosts_of(row)?;
-        hold_within(self.ctx, node, HOST_POD_TIMEOUT).await.ok()?;
+        let held = hold_within(self.ctx, node, HOST_POD_TIMEOUT).await;
+        // The driver drops a step that is stopped. Until then, it must not conclude that a path cannot be tested.
+        if self.ctx.cancel.is_cancelled() {
+            return std::future::pending().await;
+        }
+        held.ok()?;
 
         let result = tokio::time::timeout(HOST_TIMEOUT, hosts.reach(row, addresses)).await.ok()?;
         result.inspect_err(|error| tracing::warn!("could not test the pod network: {error}")).ok()
