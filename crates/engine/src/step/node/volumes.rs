@@ -1,6 +1,7 @@
 //! Tracks the volumes that are still attached to a drained node.
 
 use crate::check::attachments::{MAX_NAMED_VOLUMES, describe};
+use crate::context::Limit;
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::Attachment;
@@ -84,7 +85,8 @@ async fn fetch(ctx: &StepContext, nodes: &[NodeName]) -> Result<AttachedVolumes,
 pub(in crate::step) async fn wait_for_detach(ctx: &StepContext, outcome: Outcome) -> StepResult {
     let (Outcome::Done(drained) | Outcome::Warned(drained)) = &outcome else { return Ok(outcome) };
     let nodes = ctx.step.node.as_ref().map_or(ctx.shared.plan.nodes.as_slice(), std::slice::from_ref);
-    let started = now();
+    let left = ctx.deadline.map_or(Duration::MAX, |at| at.plus(ctx.extra_time()).since(now()));
+    let mut wait = ctx.wait(Limit::Within(DETACH_TIMEOUT.min(left.saturating_sub(TIMEOUT_MARGIN))));
     let last = ctx.shared.events.last_progress(ctx.index).unwrap_or_default();
     loop {
         let volumes = match fetch(ctx, nodes).await {
@@ -100,9 +102,7 @@ pub(in crate::step) async fn wait_for_detach(ctx: &StepContext, outcome: Outcome
             return Ok(outcome);
         }
 
-        let limit = ctx.deadline.map_or(Duration::MAX, |at| at.since(started).saturating_sub(TIMEOUT_MARGIN));
-        let deadline = started.plus(DETACH_TIMEOUT.min(limit) + ctx.extra_time());
-        if now() >= deadline || ctx.shared.accepted.contains(&GateId::VolumesAttached, ctx.step.kind) {
+        if wait.is_over() || ctx.shared.accepted.contains(&GateId::VolumesAttached, ctx.step.kind) {
             let names = volumes.pending.iter().map(|attachment| attachment.name.clone());
             ctx.save(|checkpoint| checkpoint.overdue_attachments.extend(names))?;
 
@@ -113,13 +113,13 @@ pub(in crate::step) async fn wait_for_detach(ctx: &StepContext, outcome: Outcome
             return Ok(if is_done { Outcome::Done(message) } else { Outcome::Warned(message) });
         }
 
-        ctx.progress(Progress {
+        wait.pause(Progress {
             text: format!("waiting for {} to detach", pluralize(volumes.pending.len(), "volume")),
             items: volumes.pending.iter().map(describe).collect(),
-            deadline: Some(deadline),
+            deadline: None,
             pods: Vec::new(),
             ..last.clone()
-        });
-        ctx.sleep_poll_interval().await;
+        })
+        .await?;
     }
 }
