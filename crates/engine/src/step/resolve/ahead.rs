@@ -3,6 +3,7 @@
 
 use super::access::analyze_for_user;
 use super::{load_facts, planned_resolution};
+use crate::context::Limit;
 use crate::context::{StepContext, StepResult};
 use crate::step::edit::temporary::ensure_intact;
 use pitstop_backend::Cluster;
@@ -14,7 +15,6 @@ use pitstop_domain::{
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tokio::time::Instant;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// A surge ends if the update has finished no node for this long. kured, the slowest tool, waits an hour by
@@ -46,43 +46,37 @@ pub async fn diagnose_ahead(
 pub(super) async fn keep_surge(ctx: &StepContext, surge: &TemporaryChange) -> StepResult {
     let resolution = planned_resolution(ctx)?;
     let mut update = UpdateProgress { pending: &resolution.pending, cordoned: BTreeSet::new() };
-    let mut last_count = (update.count_unchanged(ctx).await?, Instant::now());
+    let mut last_count = update.count_unchanged(ctx).await?;
+    // The step's timeout does not apply to the pace of another tool.
+    let mut wait = ctx.wait(Limit::Extra(IDLE_TIMEOUT)).every(POLL_INTERVAL);
     loop {
-        let round = Instant::now();
-        match update.read_remaining(ctx, &resolution.budget).await {
+        let status = match update.read_remaining(ctx, &resolution.budget).await {
             Ok(nodes) if nodes.is_empty() => {
                 return Ok(Outcome::Done(format!("the update has passed the pods of {}", resolution.budget)));
             }
             Ok(nodes) => {
                 let nodes = abbreviate(nodes, MAX_LISTED_NODES);
-                ctx.set_status(format!("keeping the extra pods until the update has drained {nodes}"));
                 ensure_intact(ctx, surge).await?;
+                format!("keeping the extra pods until the update has drained {nodes}")
             }
             // The update may be replacing an API server.
-            Err(failure) if failure.kind.is_transient() => ctx.set_status(failure.to_line()),
+            Err(failure) if failure.kind.is_transient() => failure.to_line(),
             Err(failure) => return Err(failure),
-        }
+        };
 
-        if last_count.1.elapsed() >= IDLE_TIMEOUT {
+        if wait.is_over() {
             let count = update.count_unchanged(ctx).await?;
-            if count == last_count.0 {
+            if count == last_count {
                 let idle = format_duration(IDLE_TIMEOUT);
                 let budget = &resolution.budget;
                 return Ok(Outcome::Warned(format!(
                     "no node was updated for {idle}; {budget} blocks again without the surge"
                 )));
             }
-            last_count = (count, Instant::now());
+            last_count = count;
+            wait.restart();
         }
-
-        tokio::select! {
-            biased;
-            () = ctx.cancel.cancelled() => bail!(Cancelled, "stopped while waiting for the update"),
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
-        }
-
-        // The step's timeout does not apply to the pace of another tool.
-        ctx.extend(round.elapsed());
+        wait.pause(status).await?;
     }
 }
 

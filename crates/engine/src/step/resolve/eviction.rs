@@ -1,6 +1,6 @@
 //! Hands the pods of a remedy to a drain, which removes or skips them.
 
-use super::wait::{PodState, Wait};
+use super::wait::{PodState, RemedyWait};
 use super::{WAIT_TIMEOUT, planned_resolution};
 use crate::context::{StepContext, StepResult};
 use crate::step::drain::eviction::{self, Removal, Selection};
@@ -23,7 +23,7 @@ pub(super) async fn remove(
     removal: Removal,
     timeout: Duration,
 ) -> Result<String, Failure> {
-    let mut wait = Wait::new(ctx, timeout);
+    let mut wait = RemedyWait::new(ctx, timeout);
     let mut first_attempt = None;
     loop {
         let status = match PodState::read(ctx, target).await? {

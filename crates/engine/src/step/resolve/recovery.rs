@@ -1,6 +1,6 @@
 //! The last step of a remedy: the recovery wait of every run, and then a reading of the PDB.
 
-use super::wait::{Wait, until_gone};
+use super::wait::{RemedyWait, until_gone};
 use super::{fetch_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
 use crate::step::checks::workload_recovery;
@@ -76,7 +76,7 @@ pub(super) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
         Some(other) => return other,
     }
 
-    let mut wait = Wait::new(ctx, recovery_timeout(MIN_STARTUP_TIME));
+    let mut wait = RemedyWait::new(ctx, recovery_timeout(MIN_STARTUP_TIME));
     loop {
         let facts = fetch_facts(ctx).boxed().await?;
         let Some(status) = outstanding(&facts, chosen) else {

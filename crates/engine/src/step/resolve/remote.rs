@@ -3,6 +3,7 @@
 //! The remedy runs here, with the user's permissions. The runner only has to cordon the node, so that evicted
 //! pods do not return to it, and to record who intervened.
 
+use crate::context::Limit;
 use crate::context::StepContext;
 use crate::setup::settings::Backends;
 use crate::store::attach::command::{Action, LIFETIME, send, send_action};
@@ -42,13 +43,11 @@ pub(crate) async fn live_view(backends: &Backends) -> Result<Option<RunView>, Fa
 
 /// Like [`live_view`], for a step. A user who may not read the lock or the status finds no run.
 async fn blocked_run(ctx: &StepContext) -> Result<Option<RunView>, Failure> {
-    let deadline = Instant::now() + LIFETIME;
+    let mut wait = ctx.wait(Limit::Within(LIFETIME));
     loop {
         match live_view(ctx.backends()).await {
             Err(failure) if failure.kind == FailureKind::Forbidden => return Ok(None),
-            Err(failure) if failure.kind.is_transient() && Instant::now() < deadline => {
-                ctx.sleep_poll_interval().await;
-            }
+            Err(failure) if failure.kind.is_transient() && !wait.is_over() => wait.pause_silently().await?,
             result => return result,
         }
     }
@@ -101,12 +100,9 @@ pub(crate) async fn announce_remedy(ctx: &StepContext) -> Result<(), Failure> {
 }
 
 async fn wait_for_cordon(ctx: &StepContext, node: &NodeName) -> Result<(), Failure> {
-    let started = Instant::now();
+    let mut wait = ctx.wait(Limit::Extra(CORDON_TIMEOUT));
     let mut last_running = Instant::now();
     while !ctx.fetch_node(node).await?.cordoned {
-        let round = Instant::now();
-        ctx.set_status(format!("waiting for the run to cordon {node}"));
-
         // There is no view while the run changes its runner.
         match blocked_run(ctx).await?.filter(|view| view.state != RunState::Running) {
             Some(view) if last_running.elapsed() > STOP_GRACE => {
@@ -123,11 +119,10 @@ async fn wait_for_cordon(ctx: &StepContext, node: &NodeName) -> Result<(), Failu
             None => last_running = Instant::now(),
         }
 
-        if started.elapsed() > CORDON_TIMEOUT {
-            bail!(Timeout, "the run did not cordon {node} within {}", format_duration(CORDON_TIMEOUT));
+        if wait.is_over() {
+            bail!(Timeout, "the run did not cordon {node} within {}", format_duration(wait.timeout()));
         }
-        ctx.sleep_poll_interval().await;
-        ctx.extend(round.elapsed());
+        wait.pause(format!("waiting for the run to cordon {node}")).await?;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 //! rolled back.
 
 use super::surge::target_workload;
-use super::wait::{self, Wait};
+use super::wait::{self, RemedyWait};
 use super::{WAIT_TIMEOUT, fetch_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
 use crate::step::edit::ownership;
@@ -52,7 +52,7 @@ pub(super) async fn finish(ctx: &StepContext, change: &TemporaryChange) -> StepR
 }
 
 async fn wait_for_rollout(ctx: &StepContext, key: &ObjectKey) -> StepResult {
-    let mut wait = Wait::new(ctx, WAIT_TIMEOUT);
+    let mut wait = RemedyWait::new(ctx, WAIT_TIMEOUT);
     let mut updated = 0;
     loop {
         let current = ctx.retry("reading the rollout status", || fetch(ctx, key)).await?;

@@ -1,7 +1,7 @@
 //! The surge remedy, which scales the owner up or raises its autoscaler's minimum, evicts the targets and
 //! scales back down.
 
-use super::wait::{self, Wait};
+use super::wait::{self, RemedyWait};
 use super::{WAIT_TIMEOUT, ahead, eviction, fetch_facts, planned_resolution};
 use crate::context::{StepContext, StepResult};
 use crate::step::drain::eviction::Removal;
@@ -69,7 +69,7 @@ async fn move_targets(ctx: &StepContext, facts: &BudgetFacts, temporary: &Tempor
 
     // The last replacement may not fit, and scaling down removes pods that are not Ready first.
     let needed = healthy.unwrap_or(facts.budget.desired);
-    let mut wait = Wait::new(ctx, WAIT_TIMEOUT);
+    let mut wait = RemedyWait::new(ctx, WAIT_TIMEOUT);
     loop {
         let row = ctx.retry("reading the PDB", || ctx.cluster().fetch_budget(key)).await?.row;
         if row.is_current() && row.healthy >= needed && row.disrupted.is_empty() {
@@ -97,7 +97,7 @@ async fn until_available(
     // A custom kind has no standard status, so the read starts at the pods' ReplicaSet.
     let Some(owner) = facts.targets().find_map(|pod| pod.row.owner.as_ref()) else { return Ok(()) };
 
-    let mut wait = Wait::new(ctx, WAIT_TIMEOUT + workload.min_ready);
+    let mut wait = RemedyWait::new(ctx, WAIT_TIMEOUT + workload.min_ready);
     ctx.extend(workload.min_ready);
     loop {
         let read = || ctx.cluster().fetch_workload(&workload.key.namespace, owner);

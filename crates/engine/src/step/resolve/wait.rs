@@ -3,6 +3,7 @@
 
 use super::{WAIT_TIMEOUT, fetch_facts, planned_resolution};
 use crate::check::autoscaling::{is_unschedulable, read_prospects};
+use crate::context::{Limit, Wait};
 use crate::context::{StepContext, StepResult};
 use crate::step::edit::temporary;
 use pitstop_backend::clock::now;
@@ -62,11 +63,10 @@ impl PodState {
     }
 }
 
-/// Paces a loop that polls the cluster.
-pub(super) struct Wait<'a> {
+/// A wait that also guards the remedy's temporary changes, and looks for the cause of a delay.
+pub(super) struct RemedyWait<'a> {
     ctx: &'a StepContext,
-    started: Instant,
-    timeout: Duration,
+    wait: Wait<'a>,
     interval: Duration,
     cause: Option<String>,
     cause_read: Instant,
@@ -76,16 +76,14 @@ pub(super) struct Wait<'a> {
     has_awaited_node: bool,
 }
 
-impl<'a> Wait<'a> {
+impl<'a> RemedyWait<'a> {
     pub(super) fn new(ctx: &'a StepContext, timeout: Duration) -> Self {
-        let started = Instant::now();
         Self {
             ctx,
-            started,
-            timeout,
+            wait: ctx.wait(Limit::Within(timeout)),
             interval: FIRST_INTERVAL,
             cause: None,
-            cause_read: started,
+            cause_read: Instant::now(),
             sightings: 0,
             new_node: NodeWait::default(),
             has_awaited_node: false,
@@ -94,8 +92,7 @@ impl<'a> Wait<'a> {
 
     /// Restarts the timeout after progress, and extends that of the step to match.
     pub(super) fn renew(&mut self) {
-        self.ctx.extend(self.started.elapsed());
-        self.started = Instant::now();
+        self.wait.restart();
     }
 
     /// Adds the cause of the delay to `failure`, if it is known.
@@ -109,8 +106,8 @@ impl<'a> Wait<'a> {
         for change in ctx.checkpoint().pending_reverts {
             Box::pin(temporary::ensure_intact(ctx, &change)).await?;
         }
-        if self.started.elapsed() >= self.timeout {
-            let failure = failure!(Timeout, "still waiting after {}", format_duration(self.timeout));
+        if self.wait.is_over() {
+            let failure = failure!(Timeout, "still waiting after {}", format_duration(self.wait.timeout()));
             return Err(self
                 .explain(failure.with_cause(status))
                 .with_hint(planned_resolution(ctx)?.review_hint()));
@@ -119,17 +116,10 @@ impl<'a> Wait<'a> {
         if self.cause_read.elapsed() >= CAUSE_INTERVAL {
             self.update_cause().await?;
         }
-        ctx.progress(Progress {
-            text: status,
-            items: Vec::from_iter(self.cause.clone()),
-            ..Progress::default()
-        });
 
-        if ctx.cancel.run_until_cancelled(tokio::time::sleep(self.interval)).await.is_none() {
-            bail!(Cancelled, "stopped while waiting");
-        }
+        self.wait.set_interval(self.interval);
         self.interval = (self.interval * 2).min(MAX_INTERVAL).min(ctx.settings().timing.poll);
-        Ok(())
+        self.wait.pause(Progress { items: Vec::from_iter(self.cause.clone()), ..status.into() }).await
     }
 
     /// Returns whether a node is coming for the unschedulable ones among `pods`, if there are any.
@@ -209,7 +199,7 @@ async fn find_cause(ctx: &StepContext, pods: &[PodRow]) -> Option<String> {
 
 /// Waits until `target` no longer exists.
 pub(super) async fn until_gone(ctx: &StepContext, target: &PodToMove) -> Result<(), Failure> {
-    let mut wait = Wait::new(ctx, WAIT_TIMEOUT);
+    let mut wait = RemedyWait::new(ctx, WAIT_TIMEOUT);
     loop {
         let status = match PodState::read(ctx, target).await? {
             PodState::Gone => return Ok(()),
@@ -227,7 +217,7 @@ pub(super) async fn until_unblocked(ctx: &StepContext) -> StepResult {
     let resolution = planned_resolution(ctx)?;
 
     // Time out before the driver does, whose failure message would lack the details.
-    let mut wait = Wait::new(ctx, WAIT_TIMEOUT.saturating_sub(DIAGNOSIS_INTERVAL * 2));
+    let mut wait = RemedyWait::new(ctx, WAIT_TIMEOUT.saturating_sub(DIAGNOSIS_INTERVAL * 2));
     let mut was_evictable = false;
     loop {
         wait.interval = DIAGNOSIS_INTERVAL;
