@@ -2,16 +2,14 @@
 //! etcd member, a new healthy voting member.
 
 use super::{current_node, lost_node};
+use crate::context::Limit;
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Settings;
 use crate::step::guard::preflight::member_baseline;
 use crate::store::checkpoint::{LostNode, MemberBefore};
-use pitstop_backend::clock::now;
 use pitstop_domain::base::text::short_boot_id;
 use pitstop_domain::base::time::{format_duration, format_timer};
-use pitstop_domain::{
-    EtcdView, Failure, FailureKind, NodeName, NodeRow, Outcome, Progress, Step, StepKind, cmd,
-};
+use pitstop_domain::{EtcdView, Failure, FailureKind, NodeName, NodeRow, Outcome, Step, StepKind, cmd};
 use std::time::Duration;
 
 /// Plans the step that waits for the replacement of `node`.
@@ -33,19 +31,16 @@ pub(crate) fn plan(node: &NodeName, has_member: bool, settings: &Settings) -> St
 pub(crate) async fn wait_for_join(ctx: &StepContext) -> StepResult {
     let node = ctx.node()?;
     let lost = lost_node(ctx)?;
-    let timing = &ctx.settings().timing;
 
     // Time out before the driver does, in order to report more detail.
-    let timeout = ctx.step.timeout.saturating_sub(Duration::from_mins(1));
-    let started = now();
+    let mut wait = ctx.wait(Limit::Within(ctx.step.timeout.saturating_sub(Duration::from_mins(1))));
     loop {
-        let deadline = started.plus(timeout + ctx.extra_time());
         let text = match check_joined(ctx, &lost).await? {
             Ok((row, members)) => return adopt_node(ctx, &lost, &row, members),
             Err(text) => text,
         };
-        if now() >= deadline {
-            let timeout = format_timer(timeout + ctx.extra_time());
+        if wait.is_over() {
+            let timeout = format_timer(wait.timeout());
             let failure = failure!(Timeout, "the new {node} did not join within {timeout}").with_cause(text);
             return Err(failure.with_hint(
                 "Check the machine's console (BMC) and kubelet, or provision it if it does not exist yet. Retry to \
@@ -53,9 +48,7 @@ pub(crate) async fn wait_for_join(ctx: &StepContext) -> StepResult {
             ));
         }
 
-        let text = format!("{text}, {}", format_timer(now().since(started)));
-        ctx.progress(Progress { text, deadline: Some(deadline), ..Progress::default() });
-        tokio::time::sleep(timing.poll).await;
+        wait.pause(format!("{text}, {}", format_timer(wait.elapsed()))).await?;
     }
 }
 

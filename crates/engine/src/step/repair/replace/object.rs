@@ -2,6 +2,7 @@
 
 use super::{NO_UNDO, current_node, loss_checks_timeout, lost_node};
 use crate::check::gate::verify_still_lost;
+use crate::context::Limit;
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Settings;
 use pitstop_backend::Error;
@@ -59,9 +60,9 @@ pub(crate) async fn delete_node_object(ctx: &StepContext) -> StepResult {
     };
 
     ctx.retry("deleting the Node object", attempt).await?;
+    let mut wait = ctx.wait(Limit::Step);
     while current_node(ctx).await?.is_some_and(|row| is_lost_uid(&row.uid)) {
-        ctx.set_status(format!("{node} is terminating; waiting for its finalizers to be removed"));
-        ctx.sleep_poll_interval().await;
+        wait.pause(format!("{node} is terminating; waiting for its finalizers to be removed")).await?;
     }
     Ok(Outcome::Done(format!("deleted Node {node} (UID {}); its pods will be garbage-collected", lost.uid)))
 }
