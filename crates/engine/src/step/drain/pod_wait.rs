@@ -5,6 +5,7 @@
 
 use super::predict::{ensure_pods_movable, findings_outcome};
 use crate::check::forecast::forecast;
+use crate::context::Limit;
 use crate::context::{StepContext, StepResult};
 use crate::step::node::node_check::{explain_not_found, uncordoned_failure};
 use pitstop_backend::clock::now;
@@ -68,30 +69,31 @@ pub(crate) async fn wait_for_pods(ctx: &StepContext) -> StepResult {
 
     let timeout = options.wait_timeout();
     let deadline = start_or_resume(ctx, timeout)?;
+    let limit = deadline.map_or(Limit::Step, |deadline| Limit::Within(deadline.since(now())));
+    let mut wait = ctx.wait(limit).every(POLL_INTERVAL);
     let mut seen: BTreeSet<PodKey> = BTreeSet::new();
     while !running.is_empty() {
-        let deadline = deadline.map(|deadline| deadline.plus(ctx.extra_time()));
-        if deadline.is_some_and(|deadline| now() >= deadline) {
+        if wait.is_over() {
             return Box::pin(handle_timeout(ctx, nodes, timeout + ctx.extra_time(), &running)).await;
         }
 
         let pods = pluralize(running.len(), "pod");
         if seen.is_empty() {
             // Round up, so that a wait of 60m is not announced as 59m.
-            let remaining = deadline.map(|at| format_duration(at.since(now()) + Duration::from_millis(999)));
+            let remaining =
+                wait.deadline().map(|at| format_duration(at.since(now()) + Duration::from_millis(999)));
             let names = abbreviate(running.iter().map(|pod| &pod.key), MAX_NAMED_PODS);
             ctx.warn(format!("waiting{} for {pods} to finish: {names}", prefixed(" up to ", remaining)))
                 .await;
         }
 
         seen.extend(running.iter().map(|pod| pod.key.clone()));
-        ctx.progress(Progress {
+        wait.pause(Progress {
             text: format!("waiting for {pods} to finish"),
             items: running.iter().map(describe_pod).collect(),
-            deadline,
             ..Progress::default()
-        });
-        tokio::time::sleep(POLL_INTERVAL).await;
+        })
+        .await?;
         running = list_running(ctx, nodes).await?;
     }
     Ok(Outcome::Done(format!(

@@ -5,6 +5,7 @@ use crate::check::forecast::{
 };
 use crate::check::owners;
 use crate::check::scaling::{self, SurgePreview};
+use crate::context::Limit;
 use crate::context::{StepContext, StepResult};
 use pitstop_backend::clock::now;
 use pitstop_domain::BudgetKey;
@@ -27,7 +28,6 @@ use pitstop_domain::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// Plans the drain forecast for `node`.
 pub(crate) fn plan(node: &NodeName, drain: &DrainOptions) -> Step {
@@ -94,7 +94,8 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     let plan = &ctx.shared.plan;
     let is_drain = plan.kind == Kind::Drain && plan.nodes.contains(node);
     let targets = if is_drain { plan.nodes.as_slice() } else { std::slice::from_ref(node) };
-    let deadline = Instant::now() + BUDGET_RECOVERY_GRACE;
+    let interval = ctx.settings().timing.poll.max(Duration::from_secs(1));
+    let mut wait = ctx.wait(Limit::Within(BUDGET_RECOVERY_GRACE)).every(interval);
     let waves = [targets.to_vec()];
     let next = (targets.first() == Some(node)).then_some(node);
     let depth = Depth { inspected: std::slice::from_ref(node), next, ..Depth::default() };
@@ -120,14 +121,13 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
         let is_transient =
             prediction.inspection.hazards.values().any(|hazard| matches!(hazard, Hazard::Transient(_)));
         let may_change = is_transient || (waiting_helps && is_anything_moving(ctx, &prediction));
-        if !follows_other_drains(ctx) || !may_change || Instant::now() >= deadline {
+        if !follows_other_drains(ctx) || !may_change || wait.is_over() {
             break prediction;
         }
 
         let message =
             format!("{}; rechecking because other nodes were just drained", prediction.verdict().describe());
-        ctx.set_status(message);
-        tokio::time::sleep(ctx.settings().timing.poll.max(Duration::from_secs(1))).await;
+        wait.pause(message).await?;
     };
 
     let surge = Box::pin(preview_surge(ctx, &prediction)).await;
