@@ -7,7 +7,6 @@ use super::{power_check, recheck, residual};
 use crate::check::gate::GateInput;
 use crate::context::host_access::reach_etcd;
 use crate::context::{BeforeSend, StepContext};
-use crate::step::checks::patience::Patience;
 use crate::step::checks::workload_recovery::relapse;
 use crate::step::checks::{defrag as defrag_checks, gates, stable_peers};
 use crate::step::node::node_check;
@@ -154,7 +153,7 @@ async fn wait_for_peers(
     disruption: Disruption<'_>,
     grace: Duration,
 ) -> Result<Round, Failure> {
-    let mut patience = Patience::new(ctx, grace);
+    let mut wait = ctx.wait_for_cluster(grace);
     loop {
         let mut started = now();
         if matches!(disruption, Disruption::Service | Disruption::Removal) {
@@ -175,7 +174,7 @@ async fn wait_for_peers(
         let read = now();
         match find_obstacle(ctx, disruption).boxed().await? {
             None => return Ok(Round { started, read }),
-            Some(failure) => patience.wait(failure).await?,
+            Some(failure) => wait.hold(failure).await?,
         }
     }
 }

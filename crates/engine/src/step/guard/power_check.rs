@@ -1,5 +1,6 @@
 //! The final check before a machine's power is cut.
 
+use crate::context::Limit;
 use crate::context::StepContext;
 use crate::setup::backoff::backoff_delay;
 use pitstop_backend::Error;
@@ -9,7 +10,7 @@ use pitstop_domain::{
     ClusterState, Failure, FailureKind, GuardInput, NodeName, NodeRow, PermitPurpose, Request, Stamp,
 };
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_RETRIES: u32 = 2;
@@ -23,7 +24,7 @@ const MAX_HEARTBEAT_AGE: Duration = Duration::from_secs(20);
 /// Those rules deny only what is known to be unsafe, so this also waits until enough is known.
 pub(in crate::step) async fn ensure_expendable(ctx: &StepContext) -> Result<(), Failure> {
     let node = ctx.node()?;
-    let deadline = Instant::now() + EVIDENCE_TIMEOUT;
+    let mut wait = ctx.wait(Limit::Within(EVIDENCE_TIMEOUT));
     loop {
         let reading = Reading::fetch(ctx).await;
         reading.apply_rules(ctx, node)?;
@@ -55,7 +56,7 @@ pub(in crate::step) async fn ensure_expendable(ctx: &StepContext) -> Result<(), 
         };
 
         let Some(doubt) = doubt else { return Ok(()) };
-        if Instant::now() >= deadline {
+        if wait.is_over() {
             let hint = if matches!(reading.nodes, NodeList::Unanswered) {
                 "retry once the API server responds; if it stays down, find the hung machine and use its BMC directly"
             } else {
@@ -65,8 +66,7 @@ pub(in crate::step) async fn ensure_expendable(ctx: &StepContext) -> Result<(), 
             return Err(Failure::new(FailureKind::Denied, message).with_hint(hint));
         }
 
-        ctx.set_status(format!("waiting to cut the power: {doubt}"));
-        ctx.sleep_poll_interval().await;
+        wait.pause(format!("waiting to cut the power: {doubt}")).await?;
     }
 }
 

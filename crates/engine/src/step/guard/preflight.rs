@@ -11,7 +11,6 @@ use crate::setup::settings::Timing;
 use crate::step::checks::gates::{
     POST_CHANGE_GRACE, checks, checks_failure, summarize_passed, wait_until_passing,
 };
-use crate::step::checks::patience::Patience;
 use crate::step::checks::stable_peers;
 use crate::store::checkpoint::{LostNode, MemberBefore};
 use pitstop_domain::cluster::node::baseline::NodeBaseline;
@@ -101,7 +100,7 @@ async fn ensure_no_dependents(ctx: &StepContext, input: &GateInput) -> Result<()
 
 /// Waits until the checks pass. A member in a crash loop then stops the run before its node is drained.
 async fn wait_for_checks(ctx: &StepContext) -> Result<(GateInput, Vec<Gate>), Failure> {
-    let mut patience = Patience::new(ctx, POST_CHANGE_GRACE);
+    let mut wait = ctx.wait_for_cluster(POST_CHANGE_GRACE);
     let mut is_announced = false;
     let mut balancer = crate::step::checks::api_backends::BalancerWait::default();
     loop {
@@ -123,7 +122,7 @@ async fn wait_for_checks(ctx: &StepContext) -> Result<(GateInput, Vec<Gate>), Fa
             is_announced = true;
             ctx.warn(format!("waiting because {}", failure.message)).await;
         }
-        patience.wait(failure).await?;
+        wait.hold(failure).await?;
     }
 }
 

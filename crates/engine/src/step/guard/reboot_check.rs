@@ -1,6 +1,7 @@
 //! Detects whether a host has already rebooted, either after a request with an unknown result or externally
 //! since the run started.
 
+use crate::context::Limit;
 use crate::context::StepContext;
 use crate::setup::service::RebootMethod;
 use crate::step::boot::boot_id::{BootEvidence, has_ssh};
@@ -108,6 +109,7 @@ async fn observe_request(
     let earliest = if has_ssh(ctx, &row) { now() } else { now().plus(timing.stale_after) };
     let deadline = requested.plus(timing.shutdown_timeout).max(earliest);
 
+    let mut wait = ctx.wait(Limit::Within(deadline.since(now())));
     let mut missed = 0;
     let mut evidence = BootEvidence::default();
     loop {
@@ -128,7 +130,8 @@ async fn observe_request(
             Err(error) => ctx.set_status(format!("{}: {error}", row.name)),
         }
 
-        let is_unknown = now() >= deadline && !evidence.is_confirmed(timing.stale_after);
+        let is_over = wait.is_over();
+        let is_unknown = is_over && !evidence.is_confirmed(timing.stale_after);
         // The node has gone down, or a pod could not deliver another request. The next steps wait for a new
         // boot ID.
         if evidence.is_unready || is_unknown && ctx.backends().host_pods().is_some() {
@@ -143,16 +146,16 @@ async fn observe_request(
         if is_unknown {
             return Err(unknown_state_failure(&row, requested));
         }
-        if now() >= deadline {
+        if is_over {
             return Ok(None);
         }
 
-        ctx.set_status(format!(
+        wait.pause(format!(
             "{} may have received a reboot request {} ago but is still up; waiting before resending",
             row.name,
             format_duration(now().since(requested))
-        ));
-        tokio::time::sleep(timing.poll).await;
+        ))
+        .await?;
     }
 }
 

@@ -5,7 +5,6 @@ use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Timing;
 use crate::step::checks::api_backends::BalancerWait;
 use crate::step::checks::gates::{POST_CHANGE_GRACE, concurrent_nodes, summarize_passed, wait_until_passing};
-use crate::step::checks::patience::Patience;
 use crate::step::node::node_check;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::time::format_duration;
@@ -34,7 +33,7 @@ pub(crate) async fn run_recheck(ctx: &StepContext) -> StepResult {
     Box::pin(crate::step::etcd::backup::refresh_snapshot(ctx)).await?;
     ctx.set_status("rerunning checks");
 
-    let mut patience = Patience::new(ctx, POST_CHANGE_GRACE);
+    let mut wait = ctx.wait_for_cluster(POST_CHANGE_GRACE);
     let mut balancer = BalancerWait::default();
     let (started, input, gates) = loop {
         let results = wait_until_passing(ctx).await?;
@@ -46,7 +45,7 @@ pub(crate) async fn run_recheck(ctx: &StepContext) -> StepResult {
         {
             Ok(()) => break results,
             // A kubelet may have lost contact with its API server only briefly.
-            Err(failure) => patience.wait(failure).await?,
+            Err(failure) => wait.hold(failure).await?,
         }
     };
 

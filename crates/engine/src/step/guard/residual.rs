@@ -2,6 +2,7 @@
 //! detached.
 
 use crate::check::attachments::describe;
+use crate::context::Limit;
 use crate::context::{StepContext, StepResult};
 use crate::step::node::volumes::AttachedVolumes;
 use pitstop_domain::base::selector;
@@ -42,6 +43,7 @@ pub(crate) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
     }
 
     crate::step::node::node_check::recheck_node(ctx).await?;
+    let mut wait = ctx.wait(Limit::Step);
     loop {
         let pods = ctx.retry("listing the node's pods", || cluster.list_pods_on_node(node)).await?;
         let (own, pods): (Vec<PodRow>, Vec<PodRow>) = pods.into_iter().partition(PodRow::is_pitstop);
@@ -83,8 +85,7 @@ pub(crate) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
         let pod_count = pluralize(leaving.len(), "pod");
         let volume_count = pluralize(volumes.len(), "volume");
         let text = format!("{pod_count} and {volume_count} remaining");
-        ctx.progress(Progress { text, items, ..Progress::default() });
-        ctx.sleep_poll_interval().await;
+        wait.pause(Progress { text, items, ..Progress::default() }).await?;
     }
 }
 
