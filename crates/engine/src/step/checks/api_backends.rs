@@ -3,14 +3,14 @@
 use super::gates::checks_failure;
 use crate::check::gate::GateInput;
 use crate::context::StepContext;
-use crate::step::checks::patience::Patience;
+use crate::context::Wait;
 use pitstop_domain::health::api_backends::judge_backends;
 use pitstop_domain::{Failure, Kind};
 
 /// The wait for a load balancer to use the rebooted servers again, over the readings of a step.
 #[derive(Default)]
 pub(in crate::step) struct BalancerWait<'a> {
-    patience: Option<Patience<'a>>,
+    wait: Option<Wait<'a>>,
 }
 
 impl<'a> BalancerWait<'a> {
@@ -33,7 +33,7 @@ impl<'a> BalancerWait<'a> {
 
         // A load balancer can need minutes of passing health checks before it uses a server.
         let timeout = ctx.settings().timing.verify_timeout;
-        self.patience.get_or_insert_with(|| Patience::new(ctx, timeout)).wait(failure).await?;
+        self.wait.get_or_insert_with(|| ctx.wait_for_cluster(timeout)).hold(failure).await?;
         Ok(false)
     }
 }

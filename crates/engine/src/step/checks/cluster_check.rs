@@ -11,6 +11,7 @@ use crate::check::gate::{
     CheckPurpose, DetailCache, GateInput, GatePhase, describe_gates, evaluate_checks, failed_gates,
     gate_names,
 };
+use crate::context::Limit;
 use crate::context::run_state::StabilitySnapshot;
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Timing;
@@ -71,7 +72,7 @@ fn roll_baseline(ctx: &StepContext) -> Baseline {
 /// warning, because the roll is already complete.
 pub(crate) async fn check_cluster(ctx: &StepContext) -> StepResult {
     let timing = &ctx.settings().timing;
-    let deadline = Instant::now() + timing.verify_timeout;
+    let mut wait = ctx.wait(Limit::Within(timing.verify_timeout));
     let mut first_pass = ctx.shared.first_pass.lock().take();
     first_pass.take_if(|(first, _)| first.elapsed() > timing.stale_after);
 
@@ -99,12 +100,11 @@ pub(crate) async fn check_cluster(ctx: &StepContext) -> StepResult {
 
         discard_final_pass(ctx);
         first_pass = None;
-        if Instant::now() >= deadline {
+        if wait.is_over() {
             return handle_timeout(ctx, &failing).await;
         }
 
-        super::gates::report_failing(ctx, &failing);
-        tokio::time::sleep(timing.poll).await;
+        wait.pause(super::gates::describe_awaited(&failing)).await?;
     }
 }
 

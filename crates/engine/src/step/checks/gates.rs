@@ -5,6 +5,7 @@ use crate::check::gate::{
     CheckPurpose, DetailCache, GateInput, failed_gates, is_misconfigured, needs_intervention,
 };
 use crate::check::step_checks::{StepChecks, before_change};
+use crate::context::Limit;
 use crate::context::StepContext;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::{join, pluralize};
@@ -36,7 +37,11 @@ pub(in crate::step) async fn evaluate_checks(
 ) -> Result<(GateInput, Vec<Gate>), Failure> {
     let checks = checks(ctx);
     Box::pin(checks.start_host_pods(ctx, &purpose)).await?;
+    let began = Instant::now();
     let (input, gates) = checks.read(purpose, details).await?;
+    if let Some(failure) = input.cluster.failure(pitstop_domain::cluster::feed::TableKind::Nodes) {
+        ctx.record_failed_read(failure.kind, began, ctx.settings().timing.poll);
+    }
     let gates: Vec<Gate> = gates.into_iter().map(|gate| gate.with_deadline(ctx.deadline)).collect();
     ctx.emit_gates(&gates).await;
     Ok((input, gates))
@@ -116,8 +121,7 @@ pub(in crate::step) async fn wait_until_passing(
     ctx: &StepContext,
 ) -> Result<(Stamp, GateInput, Vec<Gate>), Failure> {
     let is_first = ctx.step.kind == StepKind::Preflight && ctx.shared.plan.parent.is_none();
-    let began = Instant::now();
-    let mut grace = if is_first { PREFLIGHT_GRACE } else { POST_CHANGE_GRACE };
+    let mut wait = ctx.wait(Limit::Within(if is_first { PREFLIGHT_GRACE } else { POST_CHANGE_GRACE }));
     let mut details = DetailCache::default();
     loop {
         let started = now();
@@ -127,26 +131,23 @@ pub(in crate::step) async fn wait_until_passing(
 
         // The pod and the API server of a member that has just returned take a while to become Ready.
         if super::stable_peers::has_recent_return(&input) {
-            grace = POST_CHANGE_GRACE;
+            wait.set_limit(Limit::Within(POST_CHANGE_GRACE));
         }
 
         let failing = failed_gates(&gates);
         // later in a run, a restarting API server or sshd may reject valid credentials for a moment
         let is_permanent =
             |gate: &&Gate| needs_intervention(gate) || is_first && is_misconfigured(gate, &input);
-        let should_fail = began.elapsed() >= grace || failing.iter().any(is_permanent);
+        let Some(failure) = checks_failure(&gates) else { return Ok((started, input, gates)) };
 
-        match checks_failure(&gates) {
-            None => return Ok((started, input, gates)),
-            // Keep waiting during an upgrade: kubeadm may have continued while the run was interrupted, and
-            // its new pods may still be starting.
-            Some(failure) if should_fail && !has_kubeadm_started(ctx) => return Err(failure),
-            Some(failure) => {
-                report_failing(ctx, &failing);
-                report_hold(ctx, &failure).await;
-            }
+        // kubeadm may have continued while the run was interrupted, and its new pods may still be starting.
+        if has_kubeadm_started(ctx) {
+            wait.set_limit(Limit::Step);
+        } else if wait.is_over() || failing.iter().any(is_permanent) {
+            return Err(failure);
         }
-        ctx.sleep_poll_interval().await;
+        ctx.report_hold(&failure).await;
+        wait.pause(describe_awaited(&failing)).await?;
     }
 }
 
@@ -194,20 +195,10 @@ pub(in crate::step) fn ensure_node_exists(ctx: &StepContext, input: &GateInput) 
     }
 }
 
-/// Records that the step waits for `failure` to clear. Logs the first one, because not every front end shows
-/// progress.
-pub(super) async fn report_hold(ctx: &StepContext, failure: &Failure) {
-    let is_first = ctx.held_by.borrow().is_none();
-    ctx.mark_held(&failure.message);
-    if is_first && ctx.step.kind != StepKind::Preflight {
-        ctx.warn(format!("waiting because {}", failure.message)).await;
-    }
-}
-
-/// Reports the failing checks as progress.
-pub(in crate::step) fn report_failing(ctx: &StepContext, failing: &[&Gate]) {
+/// Describes the failing checks as what the step waits for.
+pub(in crate::step) fn describe_awaited(failing: &[&Gate]) -> String {
     let names = join(failing.iter().map(|gate| gate.name.as_str()), ", ");
-    ctx.set_status(format!("waiting for {}: {names}", pluralize(failing.len(), "check")));
+    format!("waiting for {}: {names}", pluralize(failing.len(), "check"))
 }
 
 /// Returns the other nodes of the roll whose runs are in progress.

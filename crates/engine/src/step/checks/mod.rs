@@ -7,7 +7,6 @@ pub(crate) mod gates;
 pub mod health;
 pub(crate) mod hooks;
 pub(crate) mod operator_wait;
-pub(super) mod patience;
 pub(crate) mod pod_network;
 pub(crate) mod settle;
 pub(super) mod stable_peers;

@@ -1,7 +1,10 @@
 //! Waits for the cluster to settle and then runs the final checks.
 
-use super::gates::{concurrent_nodes, evaluate_checks, recount_components, report_failing, summarize_passed};
+use super::gates::{
+    concurrent_nodes, describe_awaited, evaluate_checks, recount_components, summarize_passed,
+};
 use crate::check::gate::{CheckPurpose, DetailCache, describe_gates, failed_gates, fails_elsewhere};
+use crate::context::Limit;
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Timing;
 use pitstop_backend::clock::now;
@@ -34,9 +37,8 @@ const FINAL_CHECK_GRACE: Duration = Duration::from_secs(20);
 /// as a finding.
 pub(crate) async fn settle(ctx: &StepContext) -> StepResult {
     debug_assert_eq!(ctx.step.kind, StepKind::Settle);
-    let mut grace = FINAL_CHECK_GRACE + wait_settle_period(ctx).await;
-    let mut patience = Some(ctx.settings().timing.verify_timeout);
-    let started = Instant::now();
+    let grace = FINAL_CHECK_GRACE + wait_settle_period(ctx).await;
+    let mut wait = ctx.wait(Limit::Within(grace));
     let mut details = DetailCache::default();
     let (input, gates, components) = loop {
         let checkpoint = Box::new(ctx.checkpoint());
@@ -45,27 +47,22 @@ pub(crate) async fn settle(ctx: &StepContext) -> StepResult {
 
         // The verification does not wait for other nodes or for DNS that needs this one, so they get its time
         // here, with this node back in service.
-        if failed_gates(&gates).iter().any(|gate| gate.name == GateId::Dns || fails_elsewhere(gate, &input))
-            && let Some(patience) = patience.take()
-        {
-            ctx.extend(patience);
-            grace += patience;
+        let failing = failed_gates(&gates);
+        if failing.iter().any(|gate| gate.name == GateId::Dns || fails_elsewhere(gate, &input)) {
+            wait.set_limit(Limit::Extra(grace + ctx.settings().timing.verify_timeout));
         }
 
-        let is_last = started.elapsed() >= grace;
-        if failed_gates(&gates).is_empty() || is_last {
+        let is_last = wait.is_over();
+        let mut status = describe_awaited(&failing);
+        if failing.is_empty() || is_last {
             // A DaemonSet that is being updated, such as kube-proxy during an upgrade, is briefly short of a
             // pod.
-            let components = recount_components(ctx).await;
-            if components.is_ok() || is_last {
-                break (input, gates, components);
+            match recount_components(ctx).await {
+                Err(problem) if !is_last => status = problem,
+                components => break (input, gates, components),
             }
         }
-
-        if !failed_gates(&gates).is_empty() {
-            report_failing(ctx, &failed_gates(&gates));
-        }
-        ctx.sleep_poll_interval().await;
+        wait.pause(status).await?;
     };
 
     let failing = failed_gates(&gates);

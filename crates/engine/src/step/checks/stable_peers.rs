@@ -3,7 +3,6 @@
 use super::gates::POST_CHANGE_GRACE;
 use crate::check::gate::GateInput;
 use crate::context::StepContext;
-use crate::step::checks::patience::Patience;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{EtcdView, Failure, NodeName};
 
@@ -41,11 +40,11 @@ pub(in crate::step) async fn wait_and_check<F: Future<Output = Result<(), Failur
     node: &NodeName,
     check: impl Fn() -> F,
 ) -> Result<(), Failure> {
-    let mut patience = Patience::new(ctx, POST_CHANGE_GRACE);
+    let mut wait = ctx.wait_for_cluster(POST_CHANGE_GRACE);
     loop {
         check().await?;
         let Some(problem) = Box::pin(find_unsettled_peer(ctx, node)).await else { return Ok(()) };
-        patience.wait(failure(ctx, &problem)).await?;
+        wait.hold(failure(ctx, &problem)).await?;
     }
 }
 

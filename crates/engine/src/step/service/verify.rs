@@ -3,13 +3,14 @@
 use crate::check::gate::{
     CheckPurpose, DetailCache, GateInput, GatePhase, detect_data_loss, failed_gates, gate_names,
 };
+use crate::context::Limit;
 use crate::context::run_state::StabilitySnapshot;
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Timing;
 use crate::step::boot::return_evidence::ReturnEvidence;
 use crate::step::checks::cluster_check::{discard_final_pass, wait_for_next_pass};
 use crate::step::checks::gates::{
-    concurrent_nodes, ensure_node_exists, evaluate_checks, report_failing, summarize_failing,
+    concurrent_nodes, describe_awaited, ensure_node_exists, evaluate_checks, summarize_failing,
     summarize_passed,
 };
 use pitstop_domain::base::text::prefixed;
@@ -36,7 +37,7 @@ pub(crate) fn plan(node: &NodeName, is_control_plane: bool, timing: &Timing) -> 
 
 /// Runs the checks until they pass twice in a row and the node has been Ready for long enough.
 pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
-    let Timing { verify_interval: interval, poll, .. } = ctx.settings().timing;
+    let interval = ctx.settings().timing.verify_interval;
     let mut passed_since: Option<Instant> = None;
     let mut steady: Option<Box<StabilitySnapshot>> = None;
     let mut last_warning: Option<String> = None;
@@ -46,7 +47,7 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
     let mut trace = crate::step::boot::boot_trace::BootTrace::new(ctx);
     let mut network = crate::step::checks::pod_network::NetworkCheck::new(ctx);
     let mut mounts = crate::step::boot::volume_mounts::MountCheck::default();
-    let started = Instant::now();
+    let mut wait = ctx.wait(Limit::Step);
 
     // No sample from before the node's return may count.
     if let Some(etcd) = &ctx.backends().etcd {
@@ -101,8 +102,7 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
                 if let Some((evidence, row)) = evidence.as_mut().zip(input.target())
                     && let Some(missing) = evidence.find_missing(ctx.backends().ssh_hosts_of(row), row).await
                 {
-                    ctx.set_status(missing.describe(row));
-                    tokio::time::sleep(poll).await;
+                    wait.pause(missing.describe(row)).await?;
                     continue;
                 }
 
@@ -130,11 +130,12 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
             }
             passed_since = None;
             steady = None;
-            report_failing(ctx, &failing);
+            // Reading the host can take a while, so the status comes first.
+            ctx.set_status(describe_awaited(&failing));
             ensure_member_has_data(&input)?;
 
             if let Some(row) = input.target()
-                && started.elapsed() >= USUAL_RECOVERY
+                && wait.elapsed() >= USUAL_RECOVERY
                 && trace.is_due()
             {
                 let reports = NodeReports {
@@ -144,7 +145,7 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
                 };
                 Box::pin(trace.read(ctx, &reports)).await;
             }
-            tokio::time::sleep(poll).await;
+            wait.pause_silently().await?;
         }
     }
 }

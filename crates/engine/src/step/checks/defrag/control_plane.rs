@@ -5,8 +5,9 @@
 //! itself a cause of unready API servers and stale leases.
 
 use super::{blocks_api_writes, read};
+use crate::context::Limit;
 use crate::context::StepContext;
-use crate::step::checks::gates::{checks_failure, report_failing};
+use crate::step::checks::gates::{checks_failure, describe_awaited};
 use crate::store::checkpoint::ControlPlanePart;
 use pitstop_backend::Cluster;
 use pitstop_backend::clock::now;
@@ -14,7 +15,6 @@ use pitstop_domain::cluster::actor::Leader;
 use pitstop_domain::{Failure, Gate, GateId, Offender, OffenderKind, Verdict, cmd};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tokio::time::Instant;
 
 const TIMEOUT: Duration = Duration::from_mins(3);
 /// An API server that restarts while etcd is full may not become ready until the alarm is cleared.
@@ -53,7 +53,7 @@ pub(crate) async fn baseline(ctx: &StepContext) -> Result<BTreeSet<ControlPlaneP
 /// with a warning instead of failing.
 pub(crate) async fn wait(ctx: &StepContext) -> Result<(), Failure> {
     let baseline = baseline(ctx).await?;
-    let started = Instant::now();
+    let mut wait = ctx.wait(Limit::Within(TIMEOUT));
     loop {
         let healthy = healthy_parts(ctx.cluster()).await;
         let missing: Vec<&ControlPlanePart> = baseline.difference(&healthy).collect();
@@ -61,11 +61,10 @@ pub(crate) async fn wait(ctx: &StepContext) -> Result<(), Failure> {
             !missing.is_empty() && read(ctx.backends()).await.is_ok_and(|all| blocks_api_writes(&all));
         let gates = gates(&missing, is_full).map(|gate| ctx.shared.accepted.apply(gate, ctx.step.kind));
 
-        let timeout = if is_full { TIMEOUT_WHILE_FULL } else { TIMEOUT };
+        wait.set_limit(Limit::Within(if is_full { TIMEOUT_WHILE_FULL } else { TIMEOUT }));
         let failure = checks_failure(&gates);
-        if failure.is_some() && started.elapsed() < timeout {
-            report_failing(ctx, &crate::check::gate::failed_gates(&gates));
-            ctx.sleep_poll_interval().await;
+        if failure.is_some() && !wait.is_over() {
+            wait.pause(describe_awaited(&crate::check::gate::failed_gates(&gates))).await?;
             continue;
         }
 

@@ -1,6 +1,6 @@
 //! Reads and records what the custom resources of a node's stateful pods state before its cordon.
 
-use super::{TIMEOUT, is_waived, list_members, sleep_between_reads, timeout_hint};
+use super::{TIMEOUT, is_waived, list_members, timeout_hint, wait_for_status};
 use crate::check::owners;
 use crate::context::StepContext;
 use crate::store::checkpoint::AwaitedOwner;
@@ -10,7 +10,6 @@ use pitstop_domain::base::time::format_duration;
 use pitstop_domain::cluster::owner_status::{OwnerContent, OwnerHealth, OwnerStatements};
 use pitstop_domain::health::owners::{MemberKind, OwnedSystem, OwnerSurvey};
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// How long a transient error is retried for a resource that the run has never read.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_mins(2);
@@ -51,9 +50,8 @@ pub(super) async fn record(
 /// Finds the owners, and retries those that should be readable.
 pub(super) async fn read(ctx: &StepContext) -> Result<OwnerSurvey, Failure> {
     let nodes = std::slice::from_ref(ctx.node()?);
-    let started = Instant::now();
+    let mut wait = wait_for_status(ctx, TIMEOUT);
     loop {
-        let round = Instant::now();
         let survey = || owners::list_and_survey(ctx.cluster(), nodes).boxed();
         let survey = ctx.retry("reading the owners of the node's pods", survey).await?;
         let known = ctx.shared.roll.as_ref().map(|roll| roll.known_owners()).unwrap_or_default();
@@ -67,19 +65,18 @@ pub(super) async fn read(ctx: &StepContext) -> Result<OwnerSurvey, Failure> {
             }
 
             let was_readable = known.contains(&status.key.uid);
-            if was_readable && started.elapsed() >= TIMEOUT {
+            if was_readable && wait.is_over() {
                 let failure =
                     failure!(Denied, "{} has been unreadable for {}", status.key, format_duration(TIMEOUT));
                 return Err(failure.with_cause(status.to_string()).with_hint(timeout_hint(status)));
             }
-            if was_readable || is_transient && started.elapsed() < FIRST_READ_TIMEOUT {
+            if was_readable || is_transient && wait.elapsed() < FIRST_READ_TIMEOUT {
                 pending = Some(status.to_string());
             }
         }
 
         let Some(status) = pending else { return Ok(survey) };
-        ctx.set_status(format!("{status}; retrying"));
-        sleep_between_reads(ctx, round).await;
+        wait.pause(format!("{status}; retrying")).await?;
     }
 }
 

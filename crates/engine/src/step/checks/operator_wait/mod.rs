@@ -15,6 +15,7 @@ mod round;
 use crate::check::autoscaling::{is_unschedulable, read_prospects};
 use crate::check::owners::protects_members;
 use crate::context::roll_context::RollState;
+use crate::context::{Limit, Wait};
 use crate::context::{StepContext, StepResult};
 use crate::store::checkpoint::AwaitedOwner;
 use pitstop_backend::clock::now;
@@ -62,10 +63,10 @@ async fn check_single_node(ctx: &StepContext) -> Result<(), Failure> {
 
 /// Claims the owners for this node, once no other node is moving a member of theirs.
 async fn check_and_claim(ctx: &StepContext, roll: &RollState) -> Result<(), Failure> {
-    let started = Instant::now();
+    let mut turn = wait_for_status(ctx, TURN_TIMEOUT);
     // During a wait, any system may fail and further members may move to this node, so all is read again.
     while let Some(other_claim) = Box::pin(try_claim(ctx, roll)).await? {
-        Box::pin(wait_for_release(ctx, roll, other_claim, started)).await?;
+        Box::pin(wait_for_release(ctx, roll, other_claim, &mut turn)).await?;
     }
     Ok(())
 }
@@ -118,26 +119,24 @@ async fn ensure_none_at_risk(ctx: &StepContext, survey: &OwnerSurvey) -> Result<
     super::gates::checks_failure(&gates).map_or(Ok(()), Err)
 }
 
-/// Waits until another node has released `claim`. `started` is when this node began to wait for any.
+/// Waits until another node has released `claim`. `turn` is the wait of this node for any.
 async fn wait_for_release(
     ctx: &StepContext,
     roll: &RollState,
     claim: AwaitedOwner,
-    started: Instant,
+    turn: &mut Wait<'_>,
 ) -> Result<(), Failure> {
     while roll.claimed_owners().contains(&claim) {
         let has_other_node_ended = !roll.active_nodes().contains(&claim.node);
         if has_other_node_ended || is_waived(ctx, &claim.key) {
             return finish_wait_of(ctx, roll, claim).await;
         }
-        if started.elapsed() > TURN_TIMEOUT {
+        if turn.is_over() {
             let failure = failure!(Timeout, "{} is still moving a member of {}", claim.node, claim.key);
             return Err(failure.with_hint("finish that node, then retry"));
         }
 
-        ctx.set_status(format!("waiting for {} to recover from {}", claim.key, claim.node));
-        let round_began = Instant::now();
-        sleep_between_reads(ctx, round_began).await;
+        turn.pause(format!("waiting for {} to recover from {}", claim.key, claim.node)).await?;
     }
     Ok(())
 }
@@ -224,7 +223,9 @@ async fn wait_until_no_worse(
     owners: &[AwaitedOwner],
     mut steady_since: Option<Instant>,
 ) -> Result<String, Failure> {
-    let started = Instant::now();
+    // An owner that recovers just before the timeout is confirmed after it.
+    ctx.extend(STEADY_FOR);
+    let mut wait = wait_for_status(ctx, TIMEOUT);
     loop {
         let began = Instant::now();
         let round = Box::pin(Round::read(ctx, owners)).await?;
@@ -249,17 +250,15 @@ async fn wait_until_no_worse(
         }
 
         // Show what is still awaited, and for how long.
-        let remaining = TIMEOUT.saturating_sub(started.elapsed());
-        ctx.emit_gate(round.gate().with_deadline(Some(now().plus(remaining)))).await;
+        ctx.emit_gate(round.gate().with_deadline(wait.deadline())).await;
         if let Some(owner) = blocker
-            && remaining.is_zero()
+            && wait.is_over()
         {
             return Err(timeout_failure(owner));
         }
 
         let steady = format_duration(STEADY_FOR);
-        ctx.set_status(format!("waiting until the status is no worse for {steady}; {}", round.evidence));
-        sleep_between_reads(ctx, began).await;
+        wait.pause(format!("waiting until the status is no worse for {steady}; {}", round.evidence)).await?;
     }
 }
 
@@ -289,10 +288,6 @@ fn is_waived(ctx: &StepContext, key: &ObjectKey) -> bool {
     ids.iter().any(|id| ctx.shared.accepted.contains(id, ctx.step.kind))
 }
 
-/// Sleeps for one poll interval. These waits have their own timeouts, so the step's timeout is extended by the
-/// whole round.
-async fn sleep_between_reads(ctx: &StepContext, round_began: Instant) {
-    let interval = ctx.settings().timing.poll * POLL_FACTOR;
-    ctx.extend(round_began.elapsed() + interval);
-    tokio::time::sleep(interval).await;
+fn wait_for_status(ctx: &StepContext, timeout: Duration) -> Wait<'_> {
+    ctx.wait(Limit::Extra(timeout)).every(ctx.settings().timing.poll * POLL_FACTOR)
 }

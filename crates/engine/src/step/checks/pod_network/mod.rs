@@ -11,7 +11,6 @@ pub(crate) use baseline::{record, refresh};
 use super::gates::{POST_CHANGE_GRACE, checks_failure};
 use crate::check::gate::GateInput;
 use crate::context::StepContext;
-use crate::step::checks::patience::Patience;
 use pitstop_backend::clock::now;
 use pitstop_domain::cluster::pod_network::{Direction, NetworkBaseline};
 use pitstop_domain::{Failure, Gate, GateId, Kind, NodeName, Table, Verdict};
@@ -136,7 +135,7 @@ async fn wait_for_earlier_node(
     baseline: &NetworkBaseline,
 ) -> Result<Verdict, Failure> {
     let ctx = check.prober.ctx;
-    let mut patience = None;
+    let mut wait = None;
     let mut is_published = false;
     loop {
         let nodes = ctx.retry("listing nodes", || ctx.cluster().list_node_objects()).await?;
@@ -154,6 +153,6 @@ async fn wait_for_earlier_node(
         // A pod without a readiness probe is Ready before it listens.
         let may_be_starting = check.latest.as_ref().is_some_and(Retest::has_refusal);
         let grace = if may_be_starting { ctx.settings().timing.verify_timeout } else { POST_CHANGE_GRACE };
-        patience.get_or_insert_with(|| Patience::new(ctx, grace)).wait(failure.with_cause(cause)).await?;
+        wait.get_or_insert_with(|| ctx.wait_for_cluster(grace)).hold(failure.with_cause(cause)).await?;
     }
 }

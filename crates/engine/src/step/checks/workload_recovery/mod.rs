@@ -15,6 +15,7 @@ pub(crate) use baseline::{record_app_baseline, record_service_baseline};
 pub(crate) use recovery::mark_stale_pods;
 
 use crate::check::gate::DetailCache;
+use crate::context::Limit;
 use crate::context::{StepContext, StepResult};
 use node_waits::NodeWaits;
 use pitstop_backend::clock::now;
@@ -25,7 +26,6 @@ use pitstop_domain::{
 };
 use recovery::Recovery;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// Plans the workload recovery step for `node`.
 pub(crate) fn plan(node: &NodeName) -> Step {
@@ -75,8 +75,8 @@ pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
     if ctx.checkpoint().apps.is_empty() {
         return Ok(Outcome::not_needed("no applications were affected"));
     }
-    let began = Instant::now();
-    let mut started = began;
+    let mut wait = ctx.wait(Limit::Within(recovery_timeout(Duration::ZERO)));
+    let mut time_for_nodes = Duration::ZERO;
     let mut waits = NodeWaits::default();
     let mut details = DetailCache::default();
 
@@ -96,14 +96,15 @@ pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
         // A pod's start begins when its node has come. That wait has its own limit, besides the user's.
         if recovery.awaits_node && !is_accepted {
             let limit = ctx.shared.plan.drain.timeout;
-            started = if limit.is_zero() || began.elapsed() < limit { Instant::now() } else { began };
+            time_for_nodes =
+                if limit.is_zero() || wait.elapsed() < limit { wait.elapsed() } else { Duration::ZERO };
         }
 
         let lagging = before.iter().filter(|entry| is_offender(entry, offenders));
         let startup_time = lagging.map(|entry| entry.starts_in).max().unwrap_or_default();
         let base_timeout = if is_accepted { Duration::ZERO } else { recovery_timeout(startup_time) };
-        let timeout = base_timeout + ctx.extra_time();
-        let is_overdue = started.elapsed() >= timeout;
+        wait.set_limit(Limit::Within(time_for_nodes + base_timeout));
+        let is_overdue = wait.is_over();
         if is_overdue {
             recovery.name_suspects();
         }
@@ -112,13 +113,12 @@ pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
             return handle_timeout(ctx, gate).await;
         }
 
-        ctx.progress(Progress {
+        wait.pause(Progress {
             text: format!("{} under-replicated", pluralize(gate.offenders.len(), "application")),
             items: gate.offenders.iter().map(|entry| entry.line(now())).collect(),
-            deadline: Some(now().plus(timeout.saturating_sub(started.elapsed()))),
             ..Progress::default()
-        });
-        ctx.sleep_poll_interval().await;
+        })
+        .await?;
     }
 }
 

@@ -3,8 +3,8 @@
 
 use super::proof::Displaced;
 use crate::check::gate::DetailCache;
+use crate::context::Limit;
 use crate::context::{StepContext, StepResult};
-use crate::step::checks::gates::report_hold;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::join;
 use pitstop_domain::cluster::workload::apps::{
@@ -349,49 +349,51 @@ pub(crate) async fn at_end(ctx: &StepContext, outcome: Outcome) -> StepResult {
 
 /// Waits as for any recovery. Returns the finding if that times out.
 async fn wait(ctx: &StepContext, reach: Reach, caller: Caller) -> Result<Option<Gate>, Failure> {
-    let started = Instant::now();
+    let mut wait = ctx.wait(Limit::Extra(CREATION_TIME));
     let mut details = DetailCache::default();
     loop {
-        let round = Instant::now();
         let relapses = Relapses::read(ctx, reach).await?;
-        let waited = started.elapsed();
-        let is_brief = !relapses.has_failure && waited < USUAL_START;
-        let interval = ctx.settings().timing.poll * if is_brief { 1 } else { POLL_FACTOR };
+        let waited = wait.elapsed();
+        let has_failure = relapses.has_failure;
+        let is_brief = !has_failure && waited < USUAL_START;
+        wait.set_interval(ctx.settings().timing.poll * if is_brief { 1 } else { POLL_FACTOR });
 
-        if !relapses.is_empty() {
-            let remaining = relapses.timeout(ctx).saturating_sub(waited);
-            let has_failure = relapses.has_failure;
-            let gate = relapses.into_finding(ctx, waited, &mut details).await;
-            if remaining.is_zero() {
-                return Ok(Some(gate));
+        if relapses.is_empty() {
+            wait.set_limit(Limit::Extra(CREATION_TIME));
+            if caller != Caller::Step && relapses.lacks_replacement && !wait.is_over() {
+                wait.pause_silently().await?;
+                continue;
             }
-            if has_failure {
-                report_hold(ctx, &Failure::new(FailureKind::Denied, &gate.evidence)).await;
-            } else {
-                ctx.mark_held(&gate.evidence);
-            }
-            if caller != Caller::RunningDrain {
-                ctx.progress(describe_wait(&gate, has_failure, remaining));
-            }
-        } else if caller == Caller::Step || !relapses.lacks_replacement || waited >= CREATION_TIME {
             if let (Some(deferral), Caller::EndedDrain) = (relapses.deferral, caller) {
                 ctx.warn(deferral).await;
             }
             return Ok(None);
         }
 
-        // This wait has its own timeout.
-        ctx.extend(round.elapsed() + interval);
-        tokio::time::sleep(interval).await;
+        wait.set_limit(Limit::Extra(relapses.timeout(ctx)));
+        let is_over = wait.is_over();
+        let gate = relapses.into_finding(ctx, waited, &mut details).await;
+        if is_over {
+            return Ok(Some(gate));
+        }
+        if has_failure {
+            ctx.report_hold(&Failure::new(FailureKind::Denied, &gate.evidence)).await;
+        } else {
+            ctx.mark_held(&gate.evidence);
+        }
+        if caller == Caller::RunningDrain {
+            wait.pause_silently().await?;
+        } else {
+            wait.pause(describe_wait(&gate, has_failure)).await?;
+        }
     }
 }
 
-fn describe_wait(gate: &Gate, has_failure: bool, remaining: Duration) -> Progress {
+fn describe_wait(gate: &Gate, has_failure: bool) -> Progress {
     let goal = if has_failure { "recover" } else { "become Ready on an updated node" };
     Progress {
         text: format!("waiting for {} to {goal}", join(gate.offenders.iter().map(Offender::title), ", ")),
         items: gate.offenders.iter().map(|offender| offender.line(now())).collect(),
-        deadline: Some(now().plus(remaining)),
         ..Progress::default()
     }
 }
