@@ -2,10 +2,12 @@
 //! because it needs that kubelet, and its failure does not show that the host is down.
 
 use crate::context::StepContext;
+use crate::context::Wait;
 use futures::{FutureExt, StreamExt as _};
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_backend::kube::WatchStream;
+use pitstop_domain::{Failure, Progress};
 use pitstop_domain::{NodeRow, Stamp};
 use std::time::Duration;
 
@@ -61,8 +63,12 @@ impl BootPace {
         Self((!has_ssh(ctx, row)).then(|| ctx.cluster().watch_node(&row.name)))
     }
 
-    /// Waits for at most the polling interval.
-    pub(in crate::step) async fn wait(&mut self, ctx: &StepContext) {
+    /// Pauses `wait`, and ends the pause if the Node changes.
+    pub(in crate::step) async fn pause(
+        &mut self,
+        wait: &mut Wait<'_>,
+        progress: Progress,
+    ) -> Result<(), Failure> {
         let changed = async {
             if let Some(changes) = &mut self.0 {
                 while let Some(change) = changes.next().await {
@@ -73,7 +79,11 @@ impl BootPace {
             }
             std::future::pending::<()>().await;
         };
-        let _ = tokio::time::timeout(ctx.settings().timing.poll, changed).await;
+        tokio::select! {
+            biased;
+            result = wait.pause(progress) => result,
+            () = changed => Ok(()),
+        }
     }
 }
 

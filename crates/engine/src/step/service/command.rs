@@ -1,5 +1,6 @@
 //! Runs a roll's user-defined command locally for one node, instead of rebooting the node.
 
+use crate::context::Limit;
 use crate::context::{StepContext, StepResult};
 use crate::setup::plan_input::PlanInput;
 use crate::setup::service::CommandSpec;
@@ -103,7 +104,10 @@ pub(crate) async fn run(ctx: &StepContext) -> StepResult {
     };
 
     let result = finish.await;
-    ctx.save(|checkpoint| checkpoint.awaits_return = false)?;
+    // After an interruption, a resume continues to wait instead of running the command again.
+    if !ctx.cancel.is_cancelled() {
+        ctx.save(|checkpoint| checkpoint.awaits_return = false)?;
+    }
     result
 }
 
@@ -263,9 +267,9 @@ fn observation_period(timing: &Timing) -> Duration {
 async fn wait_until_back(ctx: &StepContext, before: &NodeRow) -> Result<NodeRow, Failure> {
     let node = ctx.node()?;
     let timing = &ctx.settings().timing;
-    let started = Instant::now();
     let period = observation_period(timing);
-    let mut timeout = period + timing.ready_timeout;
+    let timeout = period + timing.ready_timeout;
+    let mut wait = ctx.wait(Limit::Within(timeout));
     ctx.extend(period);
 
     let mut evidence: Option<ReturnEvidence> = None;
@@ -276,7 +280,7 @@ async fn wait_until_back(ctx: &StepContext, before: &NodeRow) -> Result<NodeRow,
             Ok(row) => {
                 let evidence = evidence.get_or_insert_with(|| ReturnEvidence::new(&row));
                 let has_booted = row.boot_id != before.boot_id || row.uid != before.uid;
-                let is_observing = !has_booted && started.elapsed() < period;
+                let is_observing = !has_booted && wait.elapsed() < period;
                 if is_observing {
                     evidence.discard_heartbeat(&row);
                 }
@@ -291,7 +295,7 @@ async fn wait_until_back(ctx: &StepContext, before: &NodeRow) -> Result<NodeRow,
 
                 if matches!(missing, Missing::Shutdown(_)) && !is_going_down {
                     is_going_down = true;
-                    timeout += timing.shutdown_timeout + timing.boot_timeout;
+                    wait.set_limit(Limit::Within(timeout + timing.shutdown_timeout + timing.boot_timeout));
                     ctx.extend(timing.shutdown_timeout + timing.boot_timeout);
                     ctx.note(format!("{}; waiting for its return", missing.describe(&row))).await;
                     Box::pin(reboot_record::set_observed(ctx, &row)).await;
@@ -308,18 +312,17 @@ async fn wait_until_back(ctx: &StepContext, before: &NodeRow) -> Result<NodeRow,
             }
         };
 
-        if started.elapsed() >= timeout {
+        if wait.is_over() {
             return Err(failure!(
                 Timeout,
                 "{node} is not back {} after the command",
-                format_duration(timeout)
+                format_duration(wait.timeout())
             )
             .with_cause(text)
             .with_hint("inspect the machine; a retry reruns the command"));
         }
 
-        ctx.set_status(text);
-        ctx.sleep_poll_interval().await;
+        wait.pause(text).await?;
     }
 }
 

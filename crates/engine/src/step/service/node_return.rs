@@ -2,12 +2,14 @@
 //! Ready.
 
 use super::power;
+use crate::context::Limit;
 use crate::context::{StepContext, StepResult};
 use crate::setup::settings::Timing;
 use crate::step::boot::boot_id::{BootPace, fetch_boot_id_after_request, has_ssh};
 use crate::step::boot::boot_trace::BootTrace;
 use crate::step::node::lookup::last_known_node;
 use crate::store::checkpoint::Checkpoint;
+use pitstop_backend::Error;
 use pitstop_backend::clock::{ago, now};
 use pitstop_domain::LoginFailure;
 use pitstop_domain::base::answer::Answer;
@@ -16,6 +18,7 @@ use pitstop_domain::base::time::{format_duration, format_timer};
 use pitstop_domain::cluster::node::platform::Platform;
 use pitstop_domain::health::startup::{NodeReports, StartupChain};
 use pitstop_domain::{Failure, FailureKind, NodeName, NodeRow, Progress, Stamp, Step, StepKind, cmd};
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 /// How long a node usually takes at most from its boot to Ready.
@@ -52,7 +55,7 @@ pub(crate) async fn wait_for_return(ctx: &StepContext) -> StepResult {
     let row = last_known_node(ctx).await?;
     let started = now();
     crate::step::boot::boot_trace::remember_boot(ctx);
-    let boot = wait_for_new_boot(ctx, &row, &before, started).await?;
+    let boot = wait_for_new_boot(ctx, &row, &before).await?;
     let node = &row.name;
     let elapsed = format_timer(now().since(started));
     let old = short_boot_id(&before);
@@ -84,48 +87,48 @@ fn local_ready_time(row: &NodeRow) -> Option<Stamp> {
 }
 
 /// Polls until the host reports a boot ID other than `before`, and returns it.
-async fn wait_for_new_boot(
-    ctx: &StepContext,
-    row: &NodeRow,
-    before: &str,
-    started: Stamp,
-) -> Result<String, Failure> {
-    let timing = &ctx.settings().timing;
+async fn wait_for_new_boot(ctx: &StepContext, row: &NodeRow, before: &str) -> Result<String, Failure> {
+    let mut wait = ctx.wait(Limit::Within(ctx.settings().timing.boot_timeout));
     let mut pace = BootPace::new(ctx, row);
     loop {
-        let result = fetch_boot_id_after_request(ctx, row, before).await;
-        let deadline = started.plus(timing.boot_timeout + ctx.extra_time());
-        let elapsed = format_timer(now().since(started));
-        let text = match &result {
-            Ok(boot) if boot.is_empty() => {
-                format!("{} is up but reports no boot ID yet, {elapsed}", row.name)
-            }
-            Ok(boot) if boot != before => return Ok(boot.clone()),
-            Ok(_) => format!("{} has not rebooted yet, {elapsed}", row.name),
-            Err(error) if error.no_login == Some(LoginFailure::Booting) => {
-                format!("{}: {}, {elapsed}", row.name, error.message)
-            }
-            Err(error) if error.kind.is_transient() && has_ssh(ctx, row) => {
-                format!("waiting for SSH on {}", row.name)
-            }
-            // sshd may refuse connections just after boot, and until then another machine may respond at one
-            // of the host's addresses. A host key mismatch that persists is fatal.
-            Err(error) if error.kind != FailureKind::Identity || now().since(started) < HOST_KEY_GRACE => {
-                format!("{}: {error}, {elapsed}", row.name)
-            }
-            Err(error) => return Err(error.to_failure()),
+        let reading = fetch_boot_id_after_request(ctx, row, before).await;
+        let progress = match judge_boot(&row.name, reading, before, has_ssh(ctx, row), wait.elapsed())? {
+            ControlFlow::Break(boot) => return Ok(boot),
+            ControlFlow::Continue(progress) => progress,
         };
-
-        if now() >= deadline {
-            let timeout = format_timer(timing.boot_timeout + ctx.extra_time());
+        if wait.is_over() {
+            let timeout = format_timer(wait.timeout());
             let failure = failure!(Timeout, "{} did not report a new boot ID within {timeout}", row.name);
-            return Err(add_diagnostics(ctx, row, failure.with_cause(text)).await);
+            return Err(add_diagnostics(ctx, row, failure.with_cause(progress.text)).await);
         }
-
-        let is_host_up = result.is_err_and(|error| error.no_login == Some(LoginFailure::Booting));
-        ctx.progress(Progress { text, deadline: Some(deadline), is_host_up, ..Progress::default() });
-        pace.wait(ctx).await;
+        pace.pause(&mut wait, progress).await?;
     }
+}
+
+/// Returns the new boot ID that `reading` shows, or what is still awaited.
+fn judge_boot(
+    node: &NodeName,
+    reading: Result<String, Error>,
+    before: &str,
+    has_ssh: bool,
+    waited: Duration,
+) -> Result<ControlFlow<String, Progress>, Failure> {
+    let elapsed = format_timer(waited);
+    let is_host_up = reading.as_ref().is_err_and(|error| error.no_login == Some(LoginFailure::Booting));
+    let text = match reading {
+        Ok(boot) if boot.is_empty() => format!("{node} is up but reports no boot ID yet, {elapsed}"),
+        Ok(boot) if boot != before => return Ok(ControlFlow::Break(boot)),
+        Ok(_) => format!("{node} has not rebooted yet, {elapsed}"),
+        Err(error) if is_host_up => format!("{node}: {}, {elapsed}", error.message),
+        Err(error) if error.kind.is_transient() && has_ssh => format!("waiting for SSH on {node}"),
+        // sshd may refuse connections just after boot, and until then another machine may respond at one of the
+        // host's addresses. A host key mismatch that persists is fatal.
+        Err(error) if error.kind != FailureKind::Identity || waited < HOST_KEY_GRACE => {
+            format!("{node}: {error}, {elapsed}")
+        }
+        Err(error) => return Err(error.to_failure()),
+    };
+    Ok(ControlFlow::Continue(Progress { is_host_up, ..text.into() }))
 }
 
 /// Adds the node's last known state and the recovery options to the failure for a node that did not return.
@@ -199,12 +202,11 @@ async fn wait_for_ready(
     checkpoint: &Checkpoint,
 ) -> Result<NodeRow, Failure> {
     let timing = &ctx.settings().timing;
-    let started = now();
+    // The API may be down because this node is, so its outage counts here.
+    let mut wait = ctx.wait(Limit::Within(timing.ready_timeout));
     let mut trace = BootTrace::new(ctx);
     let mut latest = row.clone();
     loop {
-        // A suspension during any of the reads moves the deadline.
-        let deadline = || started.plus(timing.ready_timeout + ctx.extra_time());
         let reading = ctx.cluster().fetch_node(&row.name).await;
         // Without the API, nothing shows that the kubelet fails to report.
         let is_ready = reading.is_ok().then_some(false);
@@ -228,7 +230,7 @@ async fn wait_for_ready(
             }
         };
 
-        let is_overdue = now() >= deadline();
+        let is_overdue = wait.is_over();
         if is_overdue || trace.is_due() {
             let reports =
                 NodeReports { is_ready: is_ready.into(), is_overdue, ..fetch_reports(ctx, &latest).await };
@@ -238,18 +240,13 @@ async fn wait_for_ready(
         if let Some(link) = chain.and_then(StartupChain::broken) {
             text = format!("{}: {}", row.name, link.text);
         }
-        let host_log = trace.host_log();
-        ctx.progress(Progress {
-            text: text.clone(),
-            deadline: Some(deadline()),
-            is_host_up: true,
-            host_log,
-            ..Progress::default()
-        });
+        let progress = Progress { is_host_up: true, host_log: trace.host_log(), ..text.clone().into() };
 
-        // A deadline that has passed only since the test above gets another round, which reads the host.
-        if is_overdue && now() >= deadline() {
-            let timeout = format_timer(timing.ready_timeout + ctx.extra_time());
+        // A timeout that has expired only since the test above gets another round, which reads the host. A
+        // suspension during that read has extended it.
+        if is_overdue && wait.is_over() {
+            ctx.progress(Progress { deadline: wait.deadline(), ..progress });
+            let timeout = format_timer(wait.timeout());
             let node = &row.name;
             let failure =
                 failure!(Timeout, "{node} did not become Ready within {timeout} of its host responding");
@@ -260,8 +257,9 @@ async fn wait_for_ready(
             host.extend(pending);
             return Err(failure.with_cause(text).with_causes(host).with_causes(unreadable).with_hint(hint));
         }
-        let is_early = now().since(started) < EARLY_PERIOD;
-        tokio::time::sleep(if is_early { timing.poll / EARLY_POLL_FACTOR } else { timing.poll }).await;
+        let is_early = wait.elapsed() < EARLY_PERIOD;
+        wait.set_interval(if is_early { timing.poll / EARLY_POLL_FACTOR } else { timing.poll });
+        wait.pause(progress).await?;
     }
 }
 
@@ -293,5 +291,31 @@ fn pending_reason(current: &NodeRow, boot: &str, checkpoint: &Checkpoint) -> Opt
             Some(format!("{name} is Ready but has sent no heartbeat since the reboot"))
         }
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_another_boot_id_ends_the_wait() {
+        let error = |kind| Err(Error::new(kind, "read the boot ID", "worker-1", "failed"));
+        let (early, late) = (Duration::ZERO, HOST_KEY_GRACE);
+        let cases = [
+            (Ok("new".to_owned()), early, Ok(Some("new"))),
+            (Ok("old".to_owned()), late, Ok(None)),
+            (Ok(String::new()), late, Ok(None)),
+            (error(FailureKind::Unreachable), late, Ok(None)),
+            (error(FailureKind::Unauthorized), late, Ok(None)),
+            (error(FailureKind::Identity), early, Ok(None)),
+            (error(FailureKind::Identity), late, Err(FailureKind::Identity)),
+        ];
+        for (reading, waited, expected) in cases {
+            let case = format!("{reading:?} after {waited:?}");
+            let judged = judge_boot(&"worker-1".into(), reading, "old", true, waited);
+            let judged = judged.map(ControlFlow::break_value).map_err(|failure| failure.kind);
+            assert_eq!(judged, expected.map(|boot| boot.map(str::to_owned)), "{case}");
+        }
     }
 }

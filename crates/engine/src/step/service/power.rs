@@ -1,5 +1,6 @@
 //! Powers a machine off or power-cycles it through its BMC.
 
+use crate::context::Limit;
 use crate::context::{BeforeSend, StepContext, StepResult};
 use crate::setup::service::{ServiceOptions, missing_program_error};
 use crate::step::guard::clearance::{self, Checked, Disruption};
@@ -114,7 +115,11 @@ async fn power_cycle(ctx: &StepContext) -> StepResult {
         failure.with_hint(hint)
     })?;
     let result = cycle_and_wait(ctx).await;
-    ctx.save(|checkpoint| checkpoint.command_started = None)?;
+    // After an interruption, the record keeps a resume from cutting the power a second time.
+    let is_interrupted = result.is_err() && ctx.cancel.is_cancelled() && clearance::is_marked_sent(ctx);
+    if !is_interrupted {
+        ctx.save(|checkpoint| checkpoint.command_started = None)?;
+    }
     result
 }
 
@@ -130,27 +135,21 @@ async fn cycle_and_wait(ctx: &StepContext) -> StepResult {
     let before =
         ctx.apply_irreversible(&change, |saved| saved.command_started = Some(now()), request).await?;
 
-    let started = now();
-    let deadline = started.plus(POWER_ON_TIMEOUT);
+    let mut wait = ctx.wait(Limit::Within(POWER_ON_TIMEOUT));
     loop {
         let state = bmc.fetch_power_state(node).await;
         let text = match &state {
             Ok(PowerState::On) => break,
-            Ok(state) => format!("power is {state}, {}", format_timer(now().since(started))),
+            Ok(state) => format!("power is {state}, {}", format_timer(wait.elapsed())),
             Err(error) => format!("power state unknown: {error}"),
         };
-        if now() >= deadline {
-            let timeout = format_duration(POWER_ON_TIMEOUT);
+        if wait.is_over() {
+            let timeout = format_duration(wait.timeout());
             let message = format!("{node} did not power on within {timeout} of the power cycle");
             return Err(Failure::new(FailureKind::Timeout, message).with_cause(text));
         }
 
-        ctx.progress(pitstop_domain::run::progress::Progress {
-            text,
-            deadline: Some(deadline),
-            ..Default::default()
-        });
-        ctx.sleep_poll_interval().await;
+        wait.pause(text).await?;
     }
 
     Ok(Outcome::Done(format!(

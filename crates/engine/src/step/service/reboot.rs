@@ -1,6 +1,7 @@
 //! Requests a reboot exactly once and waits for the host to go down.
 
 use super::command;
+use crate::context::Limit;
 use crate::context::{StepContext, StepResult};
 use crate::setup::plan_input::PlanInput;
 use crate::setup::service::RebootMethod;
@@ -282,18 +283,19 @@ pub(crate) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
     let before = checkpoint.boot_before.unwrap_or_default();
     let row = last_known_node(ctx).await?;
     let started = now();
+    let mut wait = ctx.wait(Limit::Step);
     let mut pace = BootPace::new(ctx, &row);
     loop {
         if let Some(outcome) = detect_shutdown_via_api(ctx, &row, started).await {
             return Ok(outcome);
         }
 
-        match fetch_boot_id_after_request(ctx, &row, &before).await {
+        let status = match fetch_boot_id_after_request(ctx, &row, &before).await {
             Ok(boot) if boot != before => {
                 let boot = short_boot_id(&boot);
                 return Ok(Outcome::Done(format!("{} already has new boot ID {boot}", row.name)));
             }
-            Ok(_) => report_pending_shutdown(ctx, &row, now().since(started)).await,
+            Ok(_) => explain_pending_shutdown(ctx, &row, wait.elapsed()).await,
             // Without SSH, this error comes from the API server and does not show that the node is down.
             Err(error) if error.kind.is_transient() && has_ssh(ctx, &row) => {
                 return Ok(Outcome::Done(format!("{} stopped responding", row.name)));
@@ -302,25 +304,24 @@ pub(crate) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
             Err(error) if error.kind == FailureKind::Identity => return Err(error.into()),
             // A host that is shutting down refuses logins for a while (`pam_nologin`).
             Err(error) => {
-                let elapsed = format_timer(now().since(started));
-                let text = match error.kind {
+                let elapsed = format_timer(wait.elapsed());
+                match error.kind {
                     FailureKind::Unauthorized | FailureKind::Forbidden => {
                         format!("{} is shutting down (SSH login refused), {elapsed}", row.name)
                     }
                     _ => format!("{}: {error}, {elapsed}", row.name),
-                };
-                ctx.set_status(text);
+                }
             }
-        }
-        pace.wait(ctx).await;
+        };
+        pace.pause(&mut wait, status.into()).await?;
     }
 }
 
-/// Reports what is delaying the shutdown and extends the step's deadline.
+/// Returns what is delaying the shutdown, and extends the step's deadline.
 ///
 /// A visibly blocked shutdown gets until systemd forces the reboot. Otherwise the timeout is tripled, because
 /// not every cause of delay is visible.
-async fn report_pending_shutdown(ctx: &StepContext, row: &NodeRow, elapsed: Duration) {
+async fn explain_pending_shutdown(ctx: &StepContext, row: &NodeRow, elapsed: Duration) -> String {
     let name = &row.name;
     let is_manual = ctx.settings().service.reboot_method == RebootMethod::Manual;
     let blocker = match ctx.backends().ssh_hosts_of(row) {
@@ -328,15 +329,15 @@ async fn report_pending_shutdown(ctx: &StepContext, row: &NodeRow, elapsed: Dura
         _ => None,
     };
 
+    if !is_manual {
+        ctx.extend_to(if blocker.is_some() { FORCED_REBOOT_TIMEOUT } else { ctx.step.timeout * 3 });
+    }
+
     let elapsed_text = format_timer(elapsed);
-    ctx.set_status(match &blocker {
+    match &blocker {
         Some(blocker) => format!("{name} is shutting down, {elapsed_text}: {blocker}"),
         None if is_manual => format!("reboot {name} manually now; no reboot detected yet, {elapsed_text}"),
         None => format!("{name} has not rebooted yet, {elapsed_text}"),
-    });
-
-    if !is_manual {
-        ctx.extend_to(if blocker.is_some() { FORCED_REBOOT_TIMEOUT } else { ctx.step.timeout * 3 });
     }
 }
 

@@ -1,6 +1,7 @@
 //! One execution of the patch command: started at most once, and followed to its end by whichever process
 //! drives the run.
 
+use crate::context::Limit;
 use crate::context::StepContext;
 use crate::context::output::excerpt;
 use crate::step::guard::clearance::{self, Disruption};
@@ -16,7 +17,7 @@ use pitstop_domain::base::time::format_duration;
 use pitstop_domain::run::change::{PatchHistory, PatchState};
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{Change, Failure, FailureKind, NodeRow, RunChange};
-use tokio::time::Instant;
+use std::time::Duration;
 
 /// The number of output lines that a failure quotes.
 const QUOTED_LINES: usize = 6;
@@ -142,7 +143,8 @@ impl<'a> PatchExecution<'a> {
     /// running.
     pub(super) async fn follow(&self) -> Result<PatchEnd, Failure> {
         let ctx = self.ctx;
-        let began = Instant::now();
+        // The step's own timeout is longer, so that the error of this wait is the one reported.
+        let mut wait = ctx.wait(Limit::Within(ctx.step.timeout.saturating_sub(SHORT_TIMEOUT)));
         let mut splitter = PolledOutput::default();
         let mut tail = Vec::new();
         let mut lines = 0;
@@ -171,12 +173,12 @@ impl<'a> PatchExecution<'a> {
             }
 
             was_missing = is_missing;
-            // the step's own deadline is later, so that this error is the one reported
-            if began.elapsed() >= ctx.step.timeout.saturating_sub(SHORT_TIMEOUT) + ctx.extra_time() {
+            if wait.is_over() {
                 log.finish().await;
-                return Err(self.with_output(self.timed_out(began), &tail));
+                return Err(self.with_output(self.timed_out(wait.elapsed()), &tail));
             }
-            ctx.sleep_poll_interval().await;
+            // The command's output is the progress.
+            wait.pause_silently().await?;
         };
 
         let (state, failure) = self.outcome(process);
@@ -215,9 +217,9 @@ impl<'a> PatchExecution<'a> {
         (state, Some(failure.with_hint("check the host's packages; a retry reruns the command")))
     }
 
-    fn timed_out(&self, began: Instant) -> Failure {
+    fn timed_out(&self, waited: Duration) -> Failure {
         let node = &self.row.name;
-        let waited = format_duration(began.elapsed());
+        let waited = format_duration(waited);
         failure!(Timeout, "the patch command is still running on {node} after {waited}").with_hint(
             "pitstop does not kill it, because that can break packages; retry or resume to keep waiting",
         )

@@ -2,13 +2,13 @@
 
 use super::unit::{run, run_with_output};
 use super::versions::HOST_CONCURRENCY;
+use crate::context::Limit;
 use crate::context::{StepContext, StepResult};
 use futures::StreamExt;
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::health::upgrade::{HostSoftware, Image, Task, etcd_downgrade, import_images_task};
 use pitstop_domain::{Failure, NodeName, NodeRow, Outcome, Progress, Step, StepKind, Version};
 use std::time::Duration;
-use tokio::time::Instant;
 
 const FETCH_TIMEOUT: Duration = Duration::from_mins(30);
 /// How long to wait for another package manager to release its lock.
@@ -58,17 +58,16 @@ async fn run_with_lock_retry(
     task: &Task,
     output: &mut Vec<String>,
 ) -> Result<(), Failure> {
-    let deadline = Instant::now() + PACKAGE_LOCK_TIMEOUT;
+    let mut wait = ctx.wait(Limit::Within(PACKAGE_LOCK_TIMEOUT)).every(LOCK_RETRY_DELAY);
     loop {
         let offset = output.len();
         let result = run_with_output(ctx, row, task, output).await;
         let is_locked = output[offset..].iter().any(|line| line.contains("Could not get lock"));
-        if result.is_ok() || !is_locked || Instant::now() >= deadline {
+        if result.is_ok() || !is_locked || wait.is_over() {
             return result;
         }
         output.truncate(offset);
-        ctx.set_status(format!("waiting for another package manager on {}", row.name));
-        tokio::time::sleep(LOCK_RETRY_DELAY).await;
+        wait.pause(format!("waiting for another package manager on {}", row.name)).await?;
     }
 }
 

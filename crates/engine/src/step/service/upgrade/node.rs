@@ -1,6 +1,7 @@
 //! Upgrades one node: kubeadm upgrades its control plane or configuration, and then the kubelet is upgraded.
 
 use super::{fetch, unit};
+use crate::context::Limit;
 use crate::context::{StepContext, StepResult};
 use crate::step::guard::clearance::Disruption;
 use crate::step::guard::recheck;
@@ -138,16 +139,14 @@ async fn await_running_kubeadm(ctx: &StepContext, row: &NodeRow) -> StepResult {
 async fn ensure_checks_pass(ctx: &StepContext) -> Result<(), Failure> {
     let timing = &ctx.settings().timing;
     let is_retry = ctx.shared.events.with_step(ctx.index, |step| step.attempts > 1);
-    let deadline = Instant::now() + if is_retry { timing.ready_timeout } else { Duration::ZERO };
+    let mut wait = ctx.wait(Limit::Within(if is_retry { timing.ready_timeout } else { Duration::ZERO }));
     loop {
-        match recheck::recheck_if_stale(ctx).await {
-            Err(failure) if Instant::now() < deadline => {
-                ctx.mark_held(&failure.message);
-                ctx.set_status(failure.to_line());
-            }
-            result => return result,
+        let Err(failure) = recheck::recheck_if_stale(ctx).await else { return Ok(()) };
+        if !is_retry || wait.is_over() {
+            return Err(failure);
         }
-        tokio::time::sleep(timing.poll).await;
+        ctx.mark_held(&failure.message);
+        wait.pause(failure.to_line()).await?;
     }
 }
 
@@ -189,27 +188,26 @@ fn components_on_node(components: &[Component], row: &NodeRow) -> Vec<Component>
 
 /// Polls until the node's control-plane components are running the target version.
 async fn wait_for_control_plane(ctx: &StepContext, row: &NodeRow, target: Version) -> Result<(), Failure> {
-    let timing = &ctx.settings().timing;
-    let deadline = Instant::now() + timing.ready_timeout;
+    let mut wait = ctx.wait(Limit::Within(ctx.settings().timing.ready_timeout));
     loop {
         let on_node = components_on_node(&fetch_control_planes(ctx).await?, row);
-        let is_old =
-            |component: &&Component| component.kubernetes_version() != Some(target) || !component.is_running;
-        let Some(old) = on_node.iter().find(is_old) else { return Ok(()) };
-
-        let text = if old.kubernetes_version() == Some(target) {
-            format!("{} {target} on {} is not Ready yet", old.name, row.name)
-        } else {
-            format!("{} on {} is not running {target} yet (currently {})", old.name, row.name, old.version)
-        };
-        if Instant::now() >= deadline {
+        let Some(text) = describe_old_component(&on_node, &row.name, target) else { return Ok(()) };
+        if wait.is_over() {
             return Err(Failure::new(FailureKind::Timeout, text)
                 .with_hint("inspect its pod in kube-system; a retry safely reruns kubeadm"));
         }
-
-        ctx.set_status(text);
-        tokio::time::sleep(timing.poll).await;
+        wait.pause(text).await?;
     }
+}
+
+/// Describes the first of a node's components that does not run the target version.
+fn describe_old_component(components: &[Component], node: &NodeName, target: Version) -> Option<String> {
+    let old = components.iter().find(|it| it.kubernetes_version() != Some(target) || !it.is_running)?;
+    Some(if old.kubernetes_version() == Some(target) {
+        format!("{} {target} on {node} is not Ready yet", old.name)
+    } else {
+        format!("{} on {node} is not running {target} yet (currently {})", old.name, old.version)
+    })
 }
 
 /// Upgrades and restarts the kubelet, then waits for the node and its control plane to be Ready.
@@ -252,17 +250,16 @@ pub(crate) async fn upgrade_kubelet(ctx: &StepContext) -> StepResult {
 /// reason to restart them.
 async fn wait_for_static_pods(ctx: &StepContext, row: &NodeRow, since: Option<Stamp>) -> Result<(), Failure> {
     let cluster = ctx.cluster();
-    let deadline = Instant::now() + STATIC_POD_RESTART_TIMEOUT;
+    let mut wait = ctx.wait(Limit::Within(STATIC_POD_RESTART_TIMEOUT));
     loop {
         let pods = ctx.retry("listing static pods", || cluster.list_pods_on_node(&row.name)).await?;
         let old = pods.iter().filter(|pod| pod.mirror && pod.created < since).count();
-        if old == 0 || Instant::now() >= deadline {
+        if old == 0 || wait.is_over() {
             return Ok(());
         }
         let message =
             format!("the new kubelet on {} is restarting {}", row.name, pluralize(old, "static pod"));
-        ctx.set_status(message);
-        ctx.sleep_poll_interval().await;
+        wait.pause(message).await?;
     }
 }
 
@@ -272,28 +269,70 @@ async fn wait_for_kubelet(
     target: Version,
     since: Option<Stamp>,
 ) -> Result<NodeRow, Failure> {
-    let timing = &ctx.settings().timing;
-    let deadline = Instant::now() + timing.ready_timeout + SHORT_TIMEOUT;
+    let mut wait = ctx.wait(Limit::Within(ctx.settings().timing.ready_timeout + SHORT_TIMEOUT));
     loop {
         let row = lookup::fetch_node(ctx).await?;
-        let has_reported = row.heartbeat >= since;
-        if Version::parse_lenient(&row.version) == Some(target) && row.is_ready() && has_reported {
-            return Ok(row);
-        }
-
-        let state = if row.is_ready() { "Ready" } else { "NotReady" };
-        let text = format!(
-            "kubelet {target} is not running on {} yet: the node is {state} and reports {}",
-            row.name, row.version
-        );
-        if Instant::now() >= deadline {
+        let Some(text) = describe_old_kubelet(&row, target, since) else { return Ok(row) };
+        if wait.is_over() {
             let host_log = lookup::require_hosts(ctx)?.kubelet_errors(&row).await.ok().map(Box::new);
             ctx.progress(Progress { text: text.clone(), host_log, ..Progress::default() });
             return Err(Failure::new(FailureKind::Timeout, text)
                 .with_hint("read the kubelet log on the node, fix the cause, then retry"));
         }
 
-        ctx.set_status(text);
-        tokio::time::sleep(timing.poll).await;
+        wait.pause(text).await?;
+    }
+}
+
+/// Returns why the kubelet does not count as upgraded yet.
+fn describe_old_kubelet(row: &NodeRow, target: Version, since: Option<Stamp>) -> Option<String> {
+    let has_reported = row.heartbeat >= since;
+    if Version::parse_lenient(&row.version) == Some(target) && row.is_ready() && has_reported {
+        return None;
+    }
+    let state = if row.is_ready() { "Ready" } else { "NotReady" };
+    Some(format!(
+        "kubelet {target} is not running on {} yet: the node is {state} and reports {}",
+        row.name, row.version
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn target() -> Version {
+        Version::parse_lenient("v1.34.2").unwrap()
+    }
+
+    #[test]
+    fn a_component_is_awaited_until_it_runs_the_target() {
+        for (version, is_running, is_awaited) in [
+            ("v1.34.2", true, false),
+            ("v1.34.2", false, true),
+            ("v1.33.5", true, true),
+            ("latest", true, true),
+        ] {
+            let name = "kube-apiserver".to_owned();
+            let component = Component { name, node: None, version: version.to_owned(), is_running };
+            let awaited = describe_old_component(&[component], &"cp-1".into(), target());
+            assert_eq!(awaited.is_some(), is_awaited, "{version}, running: {is_running}");
+        }
+    }
+
+    #[test]
+    fn a_kubelet_is_awaited_until_it_has_reported_the_target() {
+        let restart = Stamp(1_000);
+        for (version, heartbeat, is_awaited) in [
+            ("v1.34.2", Some(Stamp(2_000)), false),
+            ("v1.34.2", Some(Stamp(500)), true),
+            ("v1.34.2", None, true),
+            ("v1.33.5", Some(Stamp(2_000)), true),
+        ] {
+            let row =
+                NodeRow { version: version.into(), heartbeat, ..crate::testing::node("worker-1", "worker") };
+            let awaited = describe_old_kubelet(&row, target(), Some(restart));
+            assert_eq!(awaited.is_some(), is_awaited, "{version}, heartbeat: {heartbeat:?}");
+        }
     }
 }

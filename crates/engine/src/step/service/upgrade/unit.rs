@@ -1,6 +1,7 @@
 //! Runs a command on a host as a systemd unit and logs its output. The command starts only once, and a
 //! resumed run can reattach to it.
 
+use crate::context::Limit;
 use crate::context::StepContext;
 use crate::context::output::excerpt;
 use crate::step::guard::clearance::{self, Disruption};
@@ -99,6 +100,7 @@ async fn start_and_follow(
     let prefix = if ctx.step.node.is_none() { format!("{}: ", row.name) } else { String::new() };
     let mut log = ctx.output_log(&prefix);
     let mut logged = 0;
+    let mut wait = ctx.wait(Limit::Step);
     loop {
         let unit =
             ctx.retry("querying the host", fetch_unit).await?.ok_or_else(|| Unit::missing_error(row))?;
@@ -119,7 +121,8 @@ async fn start_and_follow(
             return check_exit_status(ctx, row, task, status, output);
         }
 
-        ctx.sleep_poll_interval().await;
+        // The command's output is the progress.
+        wait.pause_silently().await?;
     }
 }
 
