@@ -182,6 +182,7 @@ pub const TYPICAL_VENDOR: Quirks = Quirks {
     requires_trailing_slash: false,
     advertised: ResetTypeListing::InAction,
     reset_types: &["On", "ForceOff", "ForceRestart", "PowerCycle"],
+    etag: redfish::Etag::Nowhere,
 };
 
 #[tokio::test]
@@ -239,6 +240,27 @@ async fn power_cycles_across_vendor_quirks() {
             assert_eq!(bmc.fetch_power_state(&node_name()).await.expect(vendor), PowerState::On);
             assert_eq!(server.sessions(), 0, "{vendor}: every session was ended");
         }
+    }
+}
+
+#[tokio::test]
+async fn redfish_sets_the_boot_device_with_and_without_a_precondition() {
+    use redfish::Etag;
+
+    for etag in [Etag::Nowhere, Etag::InHeader, Etag::InBody, Etag::Rejected] {
+        let server = redfish::Server::start(Quirks { etag, ..TYPICAL_VENDOR }).await;
+        let fingerprint = Some(server.fingerprint.clone());
+        let bmc = Bmc {
+            host: "localhost".to_owned(),
+            port: Some(server.port),
+            user: "ops".to_owned(),
+            password: password_file(server.dir.path(), redfish::PASSWORD),
+            protocol: Protocol::Redfish { ca: None, fingerprint, system: None, session: false },
+        };
+
+        let result =
+            bmc.power_cycle(&node_name(), &permit(Kind::PowerCycle), Some(NextBoot::Pxe), cleared()).await;
+        assert_eq!(server.resets(), ["boots from Pxe", "PowerCycle"], "{etag:?}: {result:?}");
     }
 }
 

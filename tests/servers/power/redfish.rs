@@ -28,7 +28,21 @@ pub struct Quirks {
     pub advertised: ResetTypeListing,
     /// The reset types that the BMC accepts.
     pub reset_types: &'static [&'static str],
+    pub etag: Etag,
 }
+
+/// Where the BMC sends the system's ETag, which a PATCH must then have in `If-Match`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Etag {
+    #[default]
+    Nowhere,
+    InHeader,
+    InBody,
+    /// It sends one, and rejects a PATCH that has it.
+    Rejected,
+}
+
+const ETAG: &str = "W/\"17\"";
 
 /// The location of the allowed reset types: in the action, in a separate `ActionInfo` resource, or nowhere.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -101,7 +115,17 @@ async fn handle_request(
         return unauthorized();
     }
 
+    let etag = state.quirks.etag;
+    let condition = headers.get(header::IF_MATCH);
+    let is_required = matches!(etag, Etag::InHeader | Etag::InBody);
     match (method.as_str(), path) {
+        ("GET", "Systems/one") if matches!(etag, Etag::InHeader | Etag::Rejected) => {
+            ([(header::ETAG, ETAG)], Json(system_resource(&state))).into_response()
+        }
+        ("PATCH", _) if is_required && condition.is_none() => StatusCode::PRECONDITION_REQUIRED.into_response(),
+        ("PATCH", _) if condition.is_some_and(|value| !is_required || value != ETAG) => {
+            StatusCode::PRECONDITION_FAILED.into_response()
+        }
         ("GET", "Systems") => {
             Json(json!({"Members": [{"@odata.id": "/redfish/v1/Systems/one"}]})).into_response()
         }
@@ -138,7 +162,8 @@ fn system_resource(state: &BmcState) -> Value {
         }
         ResetTypeListing::Nowhere => {}
     }
-    json!({"PowerState": state.power, "Actions": {"#ComputerSystem.Reset": action}})
+    let etag = (state.quirks.etag == Etag::InBody).then_some(ETAG);
+    json!({"@odata.etag": etag, "PowerState": state.power, "Actions": {"#ComputerSystem.Reset": action}})
 }
 
 fn handle_reset(state: &mut BmcState, body: &Value) -> Response {

@@ -30,7 +30,7 @@ pub(super) async fn fetch_power_state(machine: Machine<'_>) -> Result<PowerState
     let client = RedfishClient::connect(machine).await?;
     let result = client.fetch_system().await;
     client.close().await;
-    Ok(parse_power_state(&result?.1))
+    Ok(parse_power_state(&result?.1.body))
 }
 
 /// Requests a power action. Returns `false` if the system does not support it.
@@ -53,7 +53,7 @@ pub(super) async fn set_boot_device(machine: Machine<'_>, device: NextBoot) -> R
     let patch = json!({"Boot": {"BootSourceOverrideTarget": target, "BootSourceOverrideEnabled": "Once"}});
     let client = RedfishClient::connect(machine).await?;
     let result = match client.fetch_system().await {
-        Ok((path, _)) => client.send("set the next boot device on", Method::PATCH, &path, Some(&patch)).await,
+        Ok((path, system)) => client.patch("set the next boot device on", &path, system.etag(), &patch).await,
         Err(error) => Err(error),
     };
 
@@ -104,6 +104,11 @@ struct RedfishResponse {
 }
 
 impl RedfishResponse {
+    fn etag(&self) -> Option<&str> {
+        let header = self.headers.get(header::ETAG).and_then(|value| value.to_str().ok());
+        header.or_else(|| self.body["@odata.etag"].as_str())
+    }
+
     fn redirect_path(&self) -> Option<String> {
         if !matches!(self.status.as_u16(), 301 | 302 | 307 | 308) {
             return None;
@@ -171,8 +176,8 @@ impl<'a> RedfishClient<'a> {
         }
     }
 
-    /// Fetches the configured system, or the only one, and returns its path and body.
-    async fn fetch_system(&self) -> Result<(String, Value)> {
+    /// Fetches the configured system, or the only one, and returns it with its path.
+    async fn fetch_system(&self) -> Result<(String, RedfishResponse)> {
         const OP: &str = "read the power state from";
 
         let path = if let Some(path) = self.system {
@@ -197,14 +202,31 @@ impl<'a> RedfishClient<'a> {
             return Err(self.error(FailureKind::Unexpected, OP, "invalid system path"));
         }
 
-        let body = self.send(OP, Method::GET, &path, None).await?.body;
-        Ok((path, body))
+        let system = self.send(OP, Method::GET, &path, None).await?;
+        Ok((path, system))
+    }
+
+    /// Changes a resource that was read with `etag`. A BMC may require that in `If-Match`, and some reject their
+    /// own. The patch does not depend on what was read, so it is then safe without the condition.
+    async fn patch(
+        &self,
+        op: &'static str,
+        path: &str,
+        etag: Option<&str>,
+        body: &Value,
+    ) -> Result<RedfishResponse> {
+        match self.send_if(op, Method::PATCH, path, Some(body), etag).await {
+            Err(error) if error.code == Some(412) && etag.is_some() => {
+                self.send(op, Method::PATCH, path, Some(body)).await
+            }
+            result => result,
+        }
     }
 
     async fn reset(&self, power_action: PowerAction) -> Result<bool> {
         const OP: &str = "send a power command to";
         let (path, system) = self.fetch_system().await?;
-        let action = &system["Actions"]["#ComputerSystem.Reset"];
+        let action = &system.body["Actions"]["#ComputerSystem.Reset"];
         let allowed = self.allowed_reset_types(action).await;
         let Some(kind) = select_reset_type(power_action, allowed.as_deref()) else { return Ok(false) };
         let target = action["target"].as_str().filter(|target| target.starts_with("/redfish/"));
@@ -238,8 +260,6 @@ impl<'a> RedfishClient<'a> {
         self.machine.error(kind, op, reason)
     }
 
-    /// Sends a request and follows redirects, which many BMCs use to add a trailing slash. Redirects never
-    /// leave the host.
     async fn send(
         &self,
         op: &'static str,
@@ -247,9 +267,22 @@ impl<'a> RedfishClient<'a> {
         path: &str,
         body: Option<&Value>,
     ) -> Result<RedfishResponse> {
+        self.send_if(op, method, path, body, None).await
+    }
+
+    /// Sends a request and follows redirects, which many BMCs use to add a trailing slash. Redirects never
+    /// leave the host.
+    async fn send_if(
+        &self,
+        op: &'static str,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+        etag: Option<&str>,
+    ) -> Result<RedfishResponse> {
         let mut path = path.to_owned();
         for _ in 0..=MAX_REDIRECTS {
-            let exchange = self.send_once(op, method.clone(), &path, body);
+            let exchange = self.send_once(op, method.clone(), &path, body, etag);
             let response = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await;
             let response =
                 response.map_err(|_| self.error(FailureKind::Timeout, op, "request timed out"))??;
@@ -292,6 +325,7 @@ impl<'a> RedfishClient<'a> {
         method: Method,
         path: &str,
         body: Option<&Value>,
+        etag: Option<&str>,
     ) -> Result<RedfishResponse> {
         let bmc = self.machine.bmc;
         let config = tls::client_config(self.ca, self.fingerprint, &self.machine.label())?;
@@ -311,7 +345,11 @@ impl<'a> RedfishClient<'a> {
             .map_err(|_| self.error(FailureKind::Local, op, "the password contains invalid characters"))?;
         value.set_sensitive(true);
 
-        let request = Request::builder()
+        let mut request = Request::builder();
+        if let Some(etag) = etag {
+            request = request.header(header::IF_MATCH, etag);
+        }
+        let request = request
             .method(method)
             .uri(path)
             .header(header::HOST, format_authority(&bmc.host, port))
