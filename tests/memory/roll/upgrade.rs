@@ -144,6 +144,29 @@ async fn upgrades_single_control_plane_node_if_outage_is_accepted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn upgrade_to_1_38_needs_containerd_2() {
+    for (runtime, state, version) in [
+        ("containerd://1.7.28", RunState::Failed, "v1.37.2"),
+        ("containerd://2.1.5", RunState::Done, "v1.38.1"),
+    ] {
+        let env = TestEnv::new(&format!(
+            "cluster = {{ version = 'v1.37.2', etcd = '3.7.0', runtime = '{runtime}' }}\n\
+             size = {{ control_planes = 3, workers = 0 }}"
+        ));
+        let roll = WatchedRoll::start(
+            &env,
+            &["cp-1", "cp-2", "cp-3"],
+            upgrade_options("v1.38.1"),
+            flag_confirmation(),
+        );
+        let (view, _) = roll.await.finish().await;
+
+        assert_eq!(view.state, state, "{}", describe_run(&view));
+        assert_eq!(component_versions(&env).0, [version; 3]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn rejects_skipping_minor_version() {
     let env = TestEnv::new("default");
     let (view, watch) =

@@ -3,7 +3,7 @@
 
 use super::systems::StubHost;
 use super::test_node;
-use pitstop::domain::health::upgrade::{HostSoftware, PackageManager};
+use pitstop::domain::health::upgrade::{HostSoftware, IdRange, PackageManager};
 use pitstop::domain::run::kinds::Kind;
 use pitstop_testkit::require;
 use pitstop_testkit::rows::permit;
@@ -45,7 +45,7 @@ async fn reads_packages_from_each_package_manager() {
 }
 
 #[tokio::test]
-async fn finds_removed_flag_in_kubelet_drop_in() {
+async fn finds_settings_that_a_newer_kubelet_rejects() {
     require!("sshd", "ssh", "ssh-keygen", "/proc/uptime");
     let root = tempfile::tempdir().expect("dir");
     let drop_ins = root.path().join("etc/systemd/system/kubelet.service.d");
@@ -55,6 +55,9 @@ async fn finds_removed_flag_in_kubelet_drop_in() {
     std::fs::write(drop_ins.join("20-pause.conf"), line).expect("written");
     std::fs::write(drop_ins.join("30-before.conf"), format!("# {line}")).expect("written");
 
+    std::fs::write(root.path().join("etc/subuid"), "ops:100000:65536\nkubelet:65536:4294901760\n")
+        .expect("written");
+
     // Use the real grep, with the temporary directory as the host's root.
     let grep = format!(
         "cd {}; for word; do shift; case $word in /[euv]??/*) word=.$word ;; esac; set -- \"$@\" \"$word\"; done\n\
@@ -63,6 +66,7 @@ async fn finds_removed_flag_in_kubelet_drop_in() {
     );
     let host = StubHost::new(&[("ls", "echo /usr/bin/apt-get"), ("dpkg-query", "exit 1"), ("grep", &grep)]);
     let software = host.server.hosts().fetch_software(&test_node()).await.expect("software");
+    assert_eq!(software.id_ranges, [IdRange { file: "/etc/subuid".to_owned(), last: u32::MAX.into() }]);
     let files: Vec<&str> = software.kubelet_flags.iter().map(|flag| flag.file.as_str()).collect();
     assert_eq!(files, ["/etc/systemd/system/kubelet.service.d/20-pause.conf"]);
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::str::FromStr;
 
 /// The newest minor version whose upgrade rules pitstop implements. Later versions may add rules.
-pub const NEWEST_KNOWN_MINOR: u32 = 37;
+pub const NEWEST_KNOWN_MINOR: u32 = 38;
 
 /// A Kubernetes 1.x version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

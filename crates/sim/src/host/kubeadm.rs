@@ -49,7 +49,8 @@ fn list_images(version: &str) -> Output {
     let (etcd, dns) = match minor_version(version) {
         ..34 => ("3.5.21", "1.12.0"),
         34 => ("3.6.5", "1.12.1"),
-        _ => ("3.6.6", "1.13.1"),
+        35 | 36 => ("3.6.6", "1.13.1"),
+        _ => ("3.7.0", "1.14.6"),
     };
     let other_images = format!("registry.k8s.io/coredns/coredns:v{dns}\nregistry.k8s.io/etcd:{etcd}-0");
     Output::line(format!("registry.k8s.io/kube-apiserver:{version}\n{other_images}"))

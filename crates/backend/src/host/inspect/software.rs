@@ -6,7 +6,7 @@ use pitstop_domain::base::secret::clean;
 use pitstop_domain::base::text::sanitize;
 use pitstop_domain::health::upgrade::removed_flags::{KUBEADM_FLAGS_FILE, KubeletFlag};
 use pitstop_domain::health::upgrade::{
-    HostSoftware, Image, PACKAGE_MANAGERS, PackageManager, RepositoryFile,
+    HostSoftware, IdRange, Image, PACKAGE_MANAGERS, PackageManager, RepositoryFile,
 };
 use pitstop_domain::{FailureKind, NodeRow, Version};
 
@@ -62,7 +62,7 @@ impl Hosts {
                 .concat();
 
         let socket = self.as_root(&target, &socket).await?;
-        let (packages, sources, free, etcd, socket, cgroup, flags) = tokio::try_join!(
+        let (packages, sources, free, etcd, socket, cgroup, flags, ranges) = tokio::try_join!(
             self.run_in_c_locale(&target, &query),
             self.run_in_c_locale(&target, &sources),
             self.run_in_c_locale(&target, &["df", "-Pk", "/etc/kubernetes"]),
@@ -70,6 +70,7 @@ impl Hosts {
             self.run_in_c_locale(&target, &socket),
             self.run_in_c_locale(&target, &["stat", "-fc", "%T", "/sys/fs/cgroup"]),
             self.run_in_c_locale(&target, &flags),
+            self.run_in_c_locale(&target, &["grep", "-Hs", "^kubelet:", "/etc/subuid", "/etc/subgid"]),
         )?;
 
         let (packages, held) = PackageManager::parse_packages(&packages.stdout);
@@ -89,6 +90,8 @@ impl Hosts {
             kubelet_flags: flags
                 .flat_map(|(file, line)| KubeletFlag::find_all(&sanitize(file), &sanitize(line)))
                 .collect(),
+            id_ranges: ranges.stdout.lines().filter_map(|line| IdRange::parse(&sanitize(line))).collect(),
+            runtime: None,
         })
     }
 

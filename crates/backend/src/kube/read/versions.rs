@@ -4,12 +4,15 @@ use crate::Result;
 use crate::kube::Cluster;
 use crate::kube::client::request::{ApiRequest, core_path, path};
 use crate::kube::client::shapes::{
-    ConfigMapWire, ConfigurationWire, ContainerWire, PodObject, WebhookRule, WebhookWire, WorkloadObject,
+    ConfigMapWire, ConfigurationWire, ContainerWire, KubeObject, PodObject, WebhookRule, WebhookWire,
+    WorkloadObject,
 };
 use crate::kube::client::transport::ApiResponse;
 use crate::kube::rows::sanitize_owned;
 use pitstop_domain::health::upgrade::{Component, DeprecatedApi, KubeadmConfig, Versions};
 use pitstop_domain::{FailureKind, NodeRow};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::net::lookup_host;
@@ -17,6 +20,18 @@ use tokio::time::timeout;
 
 const SYSTEM_NAMESPACE: &str = "kube-system";
 const METRICS_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct NodeStatus {
+    node_info: NodeInfo,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct NodeInfo {
+    container_runtime_version: String,
+}
 
 impl WebhookWire {
     fn is_exact(&self) -> bool {
@@ -109,6 +124,16 @@ impl Cluster {
             let version = image_tag(&owner.spec.template.spec.containers);
             Component { name: name.to_owned(), node: None, version, is_running: true }
         }))
+    }
+
+    /// Returns the container runtime that each node reports, such as `containerd://2.1.5`.
+    pub async fn list_container_runtimes(&self) -> Result<BTreeMap<String, String>> {
+        let request = ApiRequest::list("list nodes", "/api/v1/nodes".into());
+        let nodes: Vec<KubeObject<IgnoredAny, NodeStatus>> = self.fetch_items(&request).await?;
+        let entry = |node: KubeObject<IgnoredAny, NodeStatus>| {
+            (node.metadata.name.to_string(), sanitize_owned(node.status.node_info.container_runtime_version))
+        };
+        Ok(nodes.into_iter().map(entry).collect())
     }
 
     /// Fetches kubeadm's `ClusterConfiguration`, or `None` if kubeadm does not manage the cluster.

@@ -33,6 +33,10 @@ const PACKAGES: [&str; 3] = ["kubeadm", "kubelet", "kubectl"];
 const RELATED_PACKAGES: [&str; 2] = ["kubernetes-cni", "cri-tools"];
 /// The first minor version whose kubelet does not start on a cgroup v1 host.
 const CGROUP_V2_MIN_MINOR: u32 = 35;
+/// The first minor version whose kubelet needs the CRI call `RuntimeConfig`, which containerd 1.x lacks (KEP-4033).
+pub const RUNTIME_CONFIG_MIN_MINOR: u32 = 38;
+/// The first minor version whose kubelet rejects a subordinate ID range that reaches the invalid ID, `u32::MAX`.
+const STRICT_ID_RANGE_MIN_MINOR: u32 = 38;
 /// The free space in KiB needed for packages and manifests. kubeadm also copies etcd's data there on every
 /// run.
 const MIN_FREE_KIB: u64 = 1 << 20;
@@ -93,6 +97,26 @@ pub struct HostSoftware {
     /// The file system type of `/sys/fs/cgroup`.
     pub cgroup: String,
     pub kubelet_flags: Vec<KubeletFlag>,
+    /// The subordinate user and group IDs of the account `kubelet`.
+    pub id_ranges: Vec<IdRange>,
+    /// The node's `containerRuntimeVersion`, if the target depends on it.
+    pub runtime: Option<String>,
+}
+
+/// An entry of `/etc/subuid` or `/etc/subgid`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IdRange {
+    pub file: String,
+    pub last: u64,
+}
+
+impl IdRange {
+    /// Parses `FILE:ACCOUNT:FIRST:COUNT`.
+    pub fn parse(line: &str) -> Option<Self> {
+        let [file, _, first, count] = line.trim().split(':').collect::<Vec<_>>()[..] else { return None };
+        let end = first.parse::<u64>().ok()?.saturating_add(count.parse().ok()?);
+        Some(Self { file: file.to_owned(), last: end.saturating_sub(1) })
+    }
 }
 
 impl PackageManager {
@@ -266,6 +290,27 @@ impl HostSoftware {
             ));
         }
 
+        let old_containerd = self.runtime.as_deref().filter(|runtime| runtime.starts_with("containerd://1."));
+        if let Some(runtime) = old_containerd
+            && to.minor >= RUNTIME_CONFIG_MIN_MINOR
+        {
+            blockers.push(format!(
+                "the node runs {runtime}, which kubelet 1.{RUNTIME_CONFIG_MIN_MINOR} or later does not support; \
+                 upgrade to containerd 2 first"
+            ));
+        }
+        if to.minor >= STRICT_ID_RANGE_MIN_MINOR {
+            for IdRange { file, last } in self.id_ranges.iter().filter(|range| range.last >= u32::MAX.into())
+            {
+                blockers.push(format!(
+                    "the range of kubelet in {file} ends at {last}, which prevents kubelet \
+                     1.{STRICT_ID_RANGE_MIN_MINOR} or later from starting; lower its count by a multiple of 65536, \
+                     so that it ends below {}",
+                    u32::MAX
+                ));
+            }
+        }
+
         // The backups of earlier runs are not deleted.
         let needed = MIN_FREE_KIB.max(2 * self.etcd.unwrap_or_default());
         if let Some(free) = self.free.filter(|free| *free < needed) {
@@ -302,7 +347,7 @@ mod tests {
             etcd: Some(1 << 20),
             socket: None,
             cgroup: "cgroup2fs".into(),
-            kubelet_flags: Vec::new(),
+            ..HostSoftware::default()
         }
     }
 
@@ -380,6 +425,27 @@ mod tests {
             lines(&software.kubelet_tasks(to)),
             ["systemctl daemon-reload", "systemctl restart kubelet"]
         );
+    }
+
+    #[test]
+    fn kubelet_1_38_needs_containerd_2_and_valid_id_ranges() {
+        for (runtime, range, to, count) in [
+            ("containerd://1.7.28", "", "v1.38.0", 1),
+            ("containerd://1.7.28", "", "v1.37.3", 0),
+            ("containerd://2.0.0", "", "v1.38.0", 0),
+            ("cri-o://1.37.1", "", "v1.38.0", 0),
+            ("", "/etc/subuid:kubelet:65536:4294901760", "v1.38.0", 1),
+            ("", "/etc/subuid:kubelet:65536:4294901760", "v1.37.3", 0),
+            ("", "/etc/subgid:kubelet:65536:4294836224", "v1.38.0", 0),
+        ] {
+            let host = HostSoftware {
+                runtime: Some(runtime.to_owned()),
+                id_ranges: IdRange::parse(range).into_iter().collect(),
+                ..software(PackageManager::Apt)
+            };
+            let blockers = host.upgrade_blockers(to.parse().unwrap(), false);
+            assert_eq!(blockers.len(), count, "{runtime} {range} {to}: {blockers:?}");
+        }
     }
 
     #[test]

@@ -14,7 +14,10 @@ pub use available::{AvailableUpgrades, Image};
 pub use downgrade::etcd_downgrade;
 pub use failures::{diagnose_failure, error_lines};
 pub use history::{PastUpgrade, describe_previous_upgrade};
-pub use host::{HostSoftware, PACKAGE_MANAGERS, Package, PackageManager, RepositoryFile, Task};
+pub use host::{
+    HostSoftware, IdRange, PACKAGE_MANAGERS, Package, PackageManager, RUNTIME_CONFIG_MIN_MINOR,
+    RepositoryFile, Task,
+};
 pub use rules::{evaluate_rules, evaluate_version_skew, kubelet_skew};
 
 use crate::base::ids::NodeName;

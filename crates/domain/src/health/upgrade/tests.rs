@@ -115,10 +115,11 @@ fn each_violation_fails_its_check() {
         })
     };
 
-    let cases: [(Versions, &str, &[&str]); 20] = [
+    let cases: [(Versions, &str, &[&str]); 21] = [
         (versions("v1.35.2"), "v1.37.1", &["V7-one-minor", "E2-etcd"]),
         (with(&|all| all.etcd = etcd("3.7.0")), "v1.35.9", &[]),
-        (with_new_etcd(versions("v1.37.2")), "v1.38.0", &["K3-known-minor"]),
+        (with_new_etcd(versions("v1.37.2")), "v1.38.0", &[]),
+        (with_new_etcd(versions("v1.38.2")), "v1.39.0", &["K3-known-minor"]),
         (versions("v1.36.2"), "v1.36.1", &["U2-no-downgrade"]),
         (set("kubelet", Some("worker-1"), "v1.36.0"), "v1.36.0", &[]),
         (set("kubelet", Some("worker-1"), "v1.37.0"), "v1.36.0", &["U2-no-downgrade", "V2-kubelets"]),

@@ -16,6 +16,7 @@ use pitstop_domain::health::upgrade::{
     EtcdMember, Image, VersionChange, Versions, evaluate_rules, evaluate_version_skew, summarize_changes,
     version_changes,
 };
+use pitstop_domain::health::upgrade::{HostSoftware, RUNTIME_CONFIG_MIN_MINOR};
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{
     EtcdView, Failure, FailureKind, Gate, GateId, MemberRow, NodeName, NodeRow, Offender, Outcome, Plan,
@@ -23,6 +24,7 @@ use pitstop_domain::{
 };
 use serde::Serialize;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Maximum number of hosts that are worked on concurrently.
@@ -288,7 +290,15 @@ async fn check_hosts(
     };
     let rows =
         backends.cluster.list_node_objects().await?.into_iter().filter(|row| nodes.contains(&row.name));
-    let queries: Vec<_> = rows.map(|row| host_offenders(hosts.clone(), row, target, allows_v1)).collect();
+    let mut runtimes = BTreeMap::new();
+    if target.minor >= RUNTIME_CONFIG_MIN_MINOR {
+        runtimes = backends.cluster.list_container_runtimes().await?;
+    }
+    let query = |row: NodeRow| {
+        let runtime = runtimes.remove(row.name.as_str());
+        host_offenders(hosts.clone(), row, runtime, target, allows_v1)
+    };
+    let queries: Vec<_> = rows.map(query).collect();
     let per_host: Vec<Vec<Offender>> =
         futures::stream::iter(queries).buffered(HOST_CONCURRENCY).collect().await;
     let evidence = format!("{} checked", pluralize(nodes.len(), "host"));
@@ -299,9 +309,15 @@ fn allows_cgroup_v1(kubelet_config: &str) -> bool {
     yaml_field(kubelet_config, "/failCgroupV1") == Some(Value::Bool(false))
 }
 
-async fn host_offenders(hosts: Hosts, row: NodeRow, target: Version, allows_v1: bool) -> Vec<Offender> {
+async fn host_offenders(
+    hosts: Hosts,
+    row: NodeRow,
+    runtime: Option<String>,
+    target: Version,
+    allows_v1: bool,
+) -> Vec<Offender> {
     let problems = match hosts.fetch_software(&row).await {
-        Ok(software) => software.upgrade_blockers(target, allows_v1),
+        Ok(software) => HostSoftware { runtime, ..software }.upgrade_blockers(target, allows_v1),
         Err(error) => vec![Failure::from(error).to_line()],
     };
     let offender = |problem| Offender::new("Host", row.name.as_str(), problem).on_node(Some(&row.name));
