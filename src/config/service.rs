@@ -173,6 +173,9 @@ pub struct BmcConfig {
     pub interface: Option<String>,
     /// The path of `ipmitool` (IPMI only).
     pub ipmitool: Option<PathBuf>,
+    /// Whether the machine boots in legacy BIOS mode instead of UEFI (IPMI only).
+    #[serde(default)]
+    pub legacy_boot: bool,
     /// The CA certificate (Redfish only).
     pub ca: Option<PathBuf>,
     /// The SHA-256 fingerprint of the server certificate (Redfish only).
@@ -194,6 +197,7 @@ impl BmcConfig {
             BmcKind::Ipmi => Protocol::Ipmi {
                 program: self.ipmitool.clone().unwrap_or_else(|| PathBuf::from("ipmitool")),
                 interface: self.interface.clone().unwrap_or_else(|| "lanplus".to_owned()),
+                legacy_boot: self.legacy_boot,
             },
             BmcKind::Redfish => Protocol::Redfish {
                 ca: self.ca.clone(),

@@ -106,6 +106,7 @@ cluster:
         password_command: strings
         interface: string
         ipmitool: string
+        legacy_boot: boolean
         ca: string
         fingerprint: string
         system: string

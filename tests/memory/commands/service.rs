@@ -269,7 +269,11 @@ async fn step_timeout_can_be_extended() {
             port: Some(1),
             user: "ops".into(),
             password: PasswordSource::File("/nonexistent".into()),
-            protocol: Protocol::Ipmi { program: "/no/ipmitool".into(), interface: "lanplus".into() },
+            protocol: Protocol::Ipmi {
+                program: "/no/ipmitool".into(),
+                interface: "lanplus".into(),
+                legacy_boot: false,
+            },
         },
     );
 

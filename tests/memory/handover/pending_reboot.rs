@@ -100,7 +100,11 @@ async fn blocks_a_power_cut_that_was_confirmed_earlier() {
     let env = Box::pin(aborted_during_slow_shutdown()).await;
     let mut backends = bobs_backends(&env);
     // Any attempt to use this BMC fails with a local error.
-    let protocol = Protocol::Ipmi { program: env.dir.path().join("ipmitool"), interface: "lanplus".into() };
+    let protocol = Protocol::Ipmi {
+        program: env.dir.path().join("ipmitool"),
+        interface: "lanplus".into(),
+        legacy_boot: false,
+    };
     let password = PasswordSource::File(env.dir.path().join("password"));
     let bmc = Bmc { host: "127.0.0.1".into(), port: None, user: "ops".into(), password, protocol };
     backends.settings.service.bmc.insert("cp-2".into(), bmc);

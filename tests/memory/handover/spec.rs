@@ -288,7 +288,11 @@ async fn replacement_stops_if_its_management_controller_is_not_configured() {
         port: None,
         user: "admin".to_owned(),
         password: PasswordSource::Command(vec!["false".to_owned()]),
-        protocol: Protocol::Ipmi { program: "false".into(), interface: "lanplus".to_owned() },
+        protocol: Protocol::Ipmi {
+            program: "false".into(),
+            interface: "lanplus".to_owned(),
+            legacy_boot: false,
+        },
     };
     stage.backends.settings.service.bmc.insert("cp-2".into(), bmc);
 

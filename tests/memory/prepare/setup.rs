@@ -60,7 +60,11 @@ async fn power_cycle_needs_its_password_file_and_ipmitool() {
         port: None,
         user: "ops".into(),
         password: PasswordSource::File(password.clone()),
-        protocol: Protocol::Ipmi { program: "no-such-ipmitool".into(), interface: "lanplus".into() },
+        protocol: Protocol::Ipmi {
+            program: "no-such-ipmitool".into(),
+            interface: "lanplus".into(),
+            legacy_boot: false,
+        },
     };
     env.backends.settings.service.bmc.insert("worker-1".into(), bmc);
 

@@ -132,8 +132,11 @@ async fn warns_about_peers_that_neither_etcd_nor_a_heartbeat_vouches_for() {
         }
 
         // Any attempt to use this BMC fails with a local error.
-        let protocol =
-            Protocol::Ipmi { program: env.dir.path().join("ipmitool"), interface: "lanplus".into() };
+        let protocol = Protocol::Ipmi {
+            program: env.dir.path().join("ipmitool"),
+            interface: "lanplus".into(),
+            legacy_boot: false,
+        };
         let password = PasswordSource::File(env.dir.path().join("password"));
         let bmc = Bmc { host: "127.0.0.1".into(), port: None, user: "ops".into(), password, protocol };
         env.backends.settings.service.bmc.insert("cp-1".into(), bmc);

@@ -51,7 +51,11 @@ async fn ipmi_reads_and_changes_power_state() {
         port: Some(sim.port),
         user: "ipmiusr".to_owned(),
         password,
-        protocol: Protocol::Ipmi { program: sim.program.clone(), interface: "lanplus".to_owned() },
+        protocol: Protocol::Ipmi {
+            program: sim.program.clone(),
+            interface: "lanplus".to_owned(),
+            legacy_boot: false,
+        },
     };
     let valid = bmc(password_file(sim.dir.path(), ipmi::PASSWORD));
     assert_eq!(valid.fetch_power_state(&node_name()).await.expect("status"), PowerState::Off);
@@ -274,7 +278,7 @@ fn scripted_bmc(dir: &Path, script: &str) -> Bmc {
         port: None,
         user: "ops".to_owned(),
         password: password_file(dir, CANARY_PASSWORD),
-        protocol: Protocol::Ipmi { program, interface: "lanplus".to_owned() },
+        protocol: Protocol::Ipmi { program, interface: "lanplus".to_owned(), legacy_boot: false },
     }
 }
 
@@ -295,6 +299,23 @@ async fn ipmi_works_with_operator_privilege() {
     assert_eq!(error.kind, FailureKind::Forbidden, "{error}");
     assert!(error.to_string().contains("the OPERATOR privilege level"), "{error}");
     assert!(!render_error(&error).contains(CANARY_PASSWORD));
+}
+
+#[tokio::test]
+async fn ipmi_requests_a_uefi_boot_unless_the_machine_has_none() {
+    for (is_legacy, expected) in [(false, "pxe options=efiboot\n"), (true, "pxe\n")] {
+        let dir = tempfile::tempdir().expect("dir");
+        let script = "all=$*; case $all in *bootdev*) echo \"${all#*bootdev }\" > boot ;; esac\n\
+            echo 'Chassis Power is off'";
+        let mut bmc = scripted_bmc(dir.path(), script);
+        let Protocol::Ipmi { legacy_boot, .. } = &mut bmc.protocol else { unreachable!() };
+        *legacy_boot = is_legacy;
+
+        bmc.power_off(&node_name(), &permit(Kind::PowerOff), Some(NextBoot::Pxe), cleared())
+            .await
+            .expect("off");
+        assert_eq!(std::fs::read_to_string(dir.path().join("boot")).expect("a request"), expected);
+    }
 }
 
 #[tokio::test]

@@ -70,7 +70,11 @@ pub fn configure(service: &mut ServiceOptions, world: &World) {
             port: None,
             user: "operator".to_owned(),
             password: PasswordSource::File(password.clone()),
-            protocol: Protocol::Ipmi { program: PROGRAM.into(), interface: "lanplus".to_owned() },
+            protocol: Protocol::Ipmi {
+                program: PROGRAM.into(),
+                interface: "lanplus".to_owned(),
+                legacy_boot: false,
+            },
         };
         service.bmc.insert(machine.name().into(), bmc);
     }

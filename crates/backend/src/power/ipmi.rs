@@ -48,8 +48,15 @@ pub(super) async fn request_action(machine: Machine<'_>, action: PowerAction) ->
 }
 
 /// Sets the device for the next boot.
+///
+/// The request always selects a boot mode too, and IPMI has no value that keeps the firmware's (IPMI 2.0, table
+/// 28-14, boot flags).
 pub(super) async fn set_boot_device(machine: Machine<'_>, device: NextBoot) -> Result<()> {
-    execute(machine, "set the next boot device on", &["chassis", "bootdev", device.as_str()]).await.map(drop)
+    let mut args = vec!["chassis", "bootdev", device.as_str()];
+    if !machine.bmc.has_legacy_boot() {
+        args.push("options=efiboot");
+    }
+    execute(machine, "set the next boot device on", &args).await.map(drop)
 }
 
 /// Runs `ipmitool` and returns its stdout.
@@ -73,7 +80,7 @@ async fn execute(machine: Machine<'_>, op: &'static str, args: &[&str]) -> Resul
 async fn run_ipmitool(machine: Machine<'_>, op: &'static str, level: &str, args: &[&str]) -> Result<Output> {
     let bmc = machine.bmc;
     let fail = |kind, reason: &str| machine.error(kind, op, reason);
-    let Protocol::Ipmi { program, interface } = &bmc.protocol else {
+    let Protocol::Ipmi { program, interface, .. } = &bmc.protocol else {
         return Err(fail(FailureKind::Unexpected, "not configured for IPMI"));
     };
 

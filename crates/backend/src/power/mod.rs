@@ -40,6 +40,8 @@ pub enum Protocol {
         program: PathBuf,
         /// `lanplus` (2.0) or `lan` (1.5).
         interface: String,
+        /// Whether the machine boots in legacy BIOS mode instead of UEFI.
+        legacy_boot: bool,
     },
     Redfish {
         /// The PEM file of the CA that signed the BMC's certificate.
@@ -66,6 +68,10 @@ pub struct Bmc {
 }
 
 impl Bmc {
+    pub fn has_legacy_boot(&self) -> bool {
+        matches!(self.protocol, Protocol::Ipmi { legacy_boot: true, .. })
+    }
+
     /// Fetches the machine's power state.
     pub async fn fetch_power_state(&self, node: &NodeName) -> Result<PowerState> {
         Machine { bmc: self, node }.power_state().await

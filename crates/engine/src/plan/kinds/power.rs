@@ -10,7 +10,8 @@ use pitstop_domain::{LockChoice, NodeName, NodeRow, Request, Step};
 /// server may be down along with the node.
 pub(super) fn steps(node: &NodeName, request: &Request, input: &PlanInput) -> Vec<Step> {
     let is_locked = input.cluster.hosts_control_plane_or_etcd(node) && request.lock != LockChoice::Without;
-    let mut power_step = step::service::power::plan(node, request.kind, request.next_boot, is_locked);
+    let mut power_step =
+        step::service::power::plan(node, request.kind, request.next_boot, &input.settings.service, is_locked);
     if input.cluster.nodes.get(node).is_some_and(NodeRow::is_ready) {
         power_step.what.push_str(&format!("; {node} is Ready, so a reboot would shut it down gracefully"));
     }

@@ -13,12 +13,19 @@ use pitstop_domain::{Change, Failure, FailureKind, Kind, NextBoot, NodeName, Out
 use std::time::Duration;
 
 /// Plans the power step, optionally setting the next boot device.
-pub(crate) fn plan(node: &NodeName, kind: Kind, next_boot: Option<NextBoot>, is_locked: bool) -> Step {
+pub(crate) fn plan(
+    node: &NodeName,
+    kind: Kind,
+    next_boot: Option<NextBoot>,
+    service: &ServiceOptions,
+    is_locked: bool,
+) -> Step {
     let step = base_step(node, kind, is_locked);
     let Some(next_boot) = next_boot.map(NextBoot::as_str) else { return step };
+    let mode = if service.bmc.get(node).is_some_and(Bmc::has_legacy_boot) { "" } else { " options=efiboot" };
     Step {
         what: format!("{}; set the next boot device to {next_boot}", step.what),
-        command: format!("{} bootdev {next_boot}; {}", chassis_command(node), step.command),
+        command: format!("{} bootdev {next_boot}{mode}; {}", chassis_command(node), step.command),
         ..step
     }
 }
