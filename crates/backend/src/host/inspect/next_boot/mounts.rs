@@ -6,7 +6,7 @@
 use super::comparison::{BootComparison, Data, Outlook};
 use super::component::below;
 use super::reading::Reading;
-use super::units::Unit;
+use super::units::{Unit, Units};
 use pitstop_domain::cluster::host::next_boot::Topic;
 
 /// Mount options that keep a failed mount from blocking the boot.
@@ -242,7 +242,8 @@ pub(super) fn is_made_at_boot(host: &Reading, all: &[Mount<'_>], mount: Mount<'_
 
     let Some(unit) = Unit::query(host, mount.point) else { return true };
     if unit.get("SourcePath") == "/etc/fstab" {
-        return false;
+        // The entry has `noauto`, or was removed since systemd read the file.
+        return fstab(host).any(names_it) && is_pulled_in(host, unit);
     }
     if !unit.get("FragmentPath").is_empty() {
         return unit.dependents().next().is_some() || !unit.get("TriggeredBy").is_empty();
@@ -252,8 +253,60 @@ pub(super) fn is_made_at_boot(host: &Reading, all: &[Mount<'_>], mount: Mount<'_
     unit.time("InactiveExit").zip(finished).is_none_or(|(mounted, finished)| mounted <= finished)
 }
 
+/// Returns whether something that starts at boot needs `mount`, which overrides `noauto` (systemd.mount(5)).
+///
+/// Other mounts and `local-fs.target` do not count: the former may be a pod's, and the latter is listed only until
+/// systemd reads the file again.
+fn is_pulled_in(host: &Reading, mount: Unit<'_>) -> bool {
+    let units = Units::read(host);
+    let mut services = mount.dependents().filter_map(|id| units.find(id)).filter(|unit| unit.is_service());
+    units.is_wanted_by_boot(mount) || services.any(|service| units.is_wanted_by_boot(service))
+}
+
 /// Returns whether a mount hides the file that the next boot will find at `path`.
 pub(super) fn is_covered_by_hand(host: &Reading, path: &str) -> bool {
     let all = mounts(host);
     holder(&all, path).is_some_and(|mount| mount.point == path && !is_made_at_boot(host, &all, mount))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    fn host(fstab: &str, required_by: &str) -> Reading {
+        let sections = [
+            ("fstab:", fstab.to_owned()),
+            ("mounts:", "2 1 8:16 / /data rw - ext4".to_owned()),
+            ("units:/data", format!("Id=data.mount\nSourcePath=/etc/fstab\nRequiredBy={required_by}")),
+            (
+                &format!("units:{}", super::super::units::QUERY),
+                "Id=kubelet.service\nWantedBy=multi-user.target\n\nId=backup.service\nUnitFileState=static"
+                    .to_owned(),
+            ),
+            ("end:", String::new()),
+        ];
+        let section =
+            |(query, answer): &(&str, String)| format!("\n@{query}\n {}", answer.replace('\n', "\n "));
+        let mut reading = Reading::new(true);
+        reading.add(&BTreeSet::new(), &sections.iter().map(section).collect::<String>()).unwrap();
+        reading
+    }
+
+    #[test]
+    fn noauto_mount_returns_only_if_the_boot_needs_it() {
+        let noauto = "/dev/sdb /data ext4 defaults,noauto";
+        for (fstab, required_by, expected) in [
+            (noauto, "kubelet.service", true),
+            (noauto, "multi-user.target", true),
+            (noauto, "", false),
+            (noauto, "backup.service", false),
+            (noauto, "local-fs.target data-pod.mount", false),
+            ("", "kubelet.service", false),
+        ] {
+            let host = host(fstab, required_by);
+            let all = mounts(&host);
+            assert_eq!(is_made_at_boot(&host, &all, all[0]), expected, "{fstab}, required by {required_by}");
+        }
+    }
 }

@@ -25,7 +25,8 @@ const DISTRIBUTIONS: [Distribution; 3] = [
     Distribution { suffix: "+k0s", config: "/etc/k0s/k0s.yaml" },
 ];
 /// The patterns match only loaded units, and a unit that is disabled and stopped is not loaded.
-const QUERY: &str = "*.service *.socket *.swap swap.target kubelet.service containerd.service crio.service";
+pub(super) const QUERY: &str =
+    "*.service *.socket *.swap swap.target kubelet.service containerd.service crio.service";
 const BOOT_TARGET: &str = "multi-user.target";
 
 pub(super) fn distribution_of(node: &NodeRow) -> Option<&'static Distribution> {
