@@ -7,13 +7,14 @@ use crate::{Dialer, Stream};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::{Request, Uri, header};
+use http::{Request, header};
 use http_body_util::LengthLimitError;
 use percent_encoding::percent_decode_str;
 use rustls::pki_types::ServerName;
 use std::path::Path;
 use std::sync::Arc;
 use tokio_rustls::TlsConnector;
+use url::{Position, Url};
 use zeroize::Zeroizing;
 
 /// The request and connection settings of an HTTP probe. Never displayed, because the URL may contain a
@@ -31,24 +32,13 @@ pub(super) struct HttpTarget {
 }
 
 impl HttpTarget {
-    /// Parses `url`. For HTTPS, trusts the CAs in `ca`, or the system roots if it is `None`.
-    pub(super) fn new(url: &str, ca: Option<&Path>, dialer: &Dialer) -> Result<Self, String> {
-        let (scheme, rest) = url.split_once("://").ok_or("not a URL")?;
-        let end = rest.find(['/', '?']).unwrap_or(rest.len());
-        let (authority, path) = rest.split_at(end);
-        let (credentials, host) = match authority.rsplit_once('@') {
-            Some((credentials, host)) => (Some(credentials), host),
-            None => (None, authority),
-        };
+    /// For HTTPS, trusts the CAs in `ca`, or the system roots if it is `None`.
+    pub(super) fn new(url: &Url, ca: Option<&Path>, dialer: &Dialer) -> Result<Self, String> {
+        let name = url.host_str().ok_or("the URL has no host")?;
+        let port = url.port_or_known_default().ok_or("the URL has no port")?;
 
-        let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
-        let uri: Uri = format!("{scheme}://{host}{path}").parse().map_err(|_| "invalid URL")?;
-        let is_tls = scheme == "https";
-        let name = uri.host().ok_or("the URL has no host")?.to_owned();
-        let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
-
-        let bare = name.trim_start_matches('[').trim_end_matches(']').to_owned();
-        let tls = if is_tls {
+        let tls = if url.scheme() == "https" {
+            let bare = name.trim_matches(['[', ']']).to_owned();
             let server = ServerName::try_from(bare).map_err(|_| "invalid TLS server name")?;
             let config = client_config(ca).map_err(|error| match ca {
                 None => format!("{NO_SYSTEM_ROOTS}: {error}"),
@@ -59,15 +49,16 @@ impl HttpTarget {
             None
         };
 
-        let authorization = credentials.map(|encoded| {
-            let decoded = Zeroizing::new(percent_decode_str(encoded).collect::<Vec<u8>>());
+        let credentials = &url[Position::BeforeUsername..Position::AfterPassword];
+        let authorization = (!credentials.is_empty()).then(|| {
+            let decoded = Zeroizing::new(percent_decode_str(credentials).collect::<Vec<u8>>());
             Zeroizing::new(format!("Basic {}", STANDARD.encode(decoded)))
         });
         Ok(Self {
             dialer: dialer.clone(),
             address: format!("{name}:{port}"),
-            host: host.to_owned(),
-            path,
+            host: url[Position::BeforeHost..Position::AfterPort].to_owned(),
+            path: url[Position::BeforePath..].to_owned(),
             authorization,
             tls,
         })

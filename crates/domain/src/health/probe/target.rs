@@ -3,6 +3,7 @@
 use crate::base::secret::redact;
 use crate::base::text::sanitize;
 use std::fmt;
+use url::{Position, Url};
 
 /// The endpoint that a probe sends requests to.
 ///
@@ -11,7 +12,7 @@ use std::fmt;
 pub enum ProbeTarget {
     /// An HTTP GET that succeeds with a status from 200 to 399, like a kubelet probe. Redirects are not
     /// followed.
-    Http { url: String },
+    Http { url: Url },
     Tcp {
         /// The host and port, with an IPv6 address in brackets.
         address: String,
@@ -52,25 +53,7 @@ impl ProbeTarget {
         }
 
         match scheme {
-            "http" | "https" => {
-                let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-                let host = authority.rsplit('@').next().unwrap_or_default();
-                if host.is_empty() || host.starts_with(':') {
-                    return Err(format!("{scheme}:// requires a host"));
-                }
-                // An unescaped character in a password ends the authority early, and the rest would be shown.
-                if !host.ends_with(']')
-                    && let Some((_, port)) = host.rsplit_once(':')
-                    && port.parse::<u16>().is_err()
-                {
-                    return Err(
-                        "the URL has an invalid port; in a password, write /, ? and # as %2F, %3F and %23"
-                            .to_owned(),
-                    );
-                }
-                let url = text.split('#').next().unwrap_or_default().to_owned();
-                Ok(Self::Http { url })
-            }
+            "http" | "https" => parse_http(text),
             "tcp" => match rest.rsplit_once(':') {
                 Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0) => {
                     Ok(Self::Tcp { address: rest.to_owned() })
@@ -86,11 +69,7 @@ impl ProbeTarget {
     /// Returns the host or service name, which is the default name of the probe.
     pub fn host(&self) -> String {
         let text = match self {
-            Self::Http { url } => {
-                let rest = url.split_once("://").map_or(url.as_str(), |(_, rest)| rest);
-                let authority = rest.split(['/', '?']).next().unwrap_or_default();
-                authority.rsplit('@').next().unwrap_or_default()
-            }
+            Self::Http { url } => &url[Position::BeforeHost..Position::AfterPort],
             Self::Tcp { address } => address,
             Self::Dns { name, .. } => name,
             Self::Service { name, .. } => name.strip_prefix("https:").unwrap_or(name),
@@ -110,11 +89,8 @@ impl ProbeTarget {
     pub fn redacted(&self) -> String {
         let text = match self {
             Self::Http { url } => {
-                let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
-                let (before, query) = rest.split_once('?').map_or((rest, ""), |(before, _)| (before, "?…"));
-                let (authority, path) = before.find('/').map_or((before, ""), |index| before.split_at(index));
-                let host = authority.rsplit('@').next().unwrap_or_default();
-                format!("{scheme}://{host}{}{query}", redact(path))
+                let query = if url.query().is_some() { "?…" } else { "" };
+                format!("{}://{}{}{query}", url.scheme(), self.host(), redact(url.path()))
             }
             Self::Tcp { address } => format!("tcp://{address}"),
             Self::Dns { server: Some(server), name } => format!("dns://{server}/{name}"),
@@ -133,6 +109,22 @@ impl fmt::Debug for ProbeTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.redacted())
     }
+}
+
+fn parse_http(text: &str) -> Result<ProbeTarget, String> {
+    const ESCAPES: &str = "in a password, write /, ? and # as %2F, %3F and %23";
+
+    let mut url = Url::parse(text).map_err(|error| format!("invalid URL: {error}; {ESCAPES}"))?;
+    // Such a character ends the host early. In `ann:12/x@web`, the start of the password passes for a port, and
+    // all of it would be shown.
+    let has_colon = url.port().is_some() || url.password().is_some();
+    let has_later_host = url[Position::BeforePath..].replace("/@", "").contains('@');
+    if has_colon && has_later_host {
+        return Err(format!("the URL has an @ after its host; {ESCAPES}, and elsewhere write @ as %40"));
+    }
+
+    url.set_fragment(None);
+    Ok(ProbeTarget::Http { url })
 }
 
 fn parse_dns(rest: &str) -> Result<ProbeTarget, String> {
@@ -192,9 +184,10 @@ mod tests {
     #[test]
     fn parses_and_redacts_addresses() {
         for (text, host, redacted) in [
-            ("http://web.example.org", "web.example.org", "http://web.example.org"),
+            ("http://web.example.org", "web.example.org", "http://web.example.org/"),
             ("https://ann:pw@web:8443/a/b?token=x#y", "web:8443", "https://web:8443/a/b?…"),
-            ("http://[::1]:80/x", "[::1]:80", "http://[::1]:80/x"),
+            ("http://[::1]:81/@x", "[::1]:81", "http://[::1]:81/@x"),
+            ("http://ann:p^w@x@web/", "web", "http://web/"),
             ("http://[::1]/@x", "[::1]", "http://[::1]/@x"),
             ("tcp://db:5432", "db:5432", "tcp://db:5432"),
             ("dns://example.org", "example.org", "dns://example.org"),
@@ -211,7 +204,7 @@ mod tests {
             let target = ProbeTarget::parse(text).expect(text);
             assert_eq!((target.host().as_str(), target.redacted().as_str()), (host, redacted), "{text}");
             assert_eq!(format!("{target:?}"), redacted);
-            let is_lossless = !redacted.contains('?');
+            let is_lossless = !redacted.contains('?') && !text.contains("ann:");
             assert_eq!(target.storable_address().as_deref(), is_lossless.then_some(redacted), "{text}");
         }
     }
@@ -235,11 +228,13 @@ mod tests {
             "web",
             "ftp://web",
             "http://",
-            "http:///x",
             "https://topsecret:pw@/x",
             "https://ann:topsecret/x@web/",
             "https://ann:topsecret?x@web/",
             "https://ann:topsecret#x@web/",
+            "https://ann:12/topsecret@web/",
+            "https://ann:12?topsecret@web/",
+            "https://ann:a@b/topsecret@web/",
             "http://web:65536/",
             "tcp://db",
             "tcp://db:0",
