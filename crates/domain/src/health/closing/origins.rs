@@ -38,22 +38,23 @@ pub struct Origins {
 }
 
 impl Origins {
-    /// Records the applications at the start. `may_have_moved` is true for a pod that an unobserved part of the
+    /// Records those of `apps` that have no origin. `may_have_moved` is true for a pod that an unobserved part of the
     /// update may have created.
-    pub fn record(
+    pub fn add_missing(
+        &mut self,
         apps: &BTreeMap<Application, AppPods<'_>>,
         may_have_moved: impl Fn(&PodRow) -> bool,
         now: Stamp,
-    ) -> Self {
-        let origin = |(app, pods): (&Application, &AppPods<'_>)| {
+    ) {
+        for (app, pods) in apps {
+            let Err(index) = self.position(app) else { continue };
             let mut before = first_baseline(app, pods, now);
             // If all pods are starting, they would count as a release.
             if before.origin.revisions.is_empty() {
                 pods.all().filter(|pod| may_have_moved(pod)).for_each(|pod| before.trust_revision_of(pod));
             }
-            Origin { before, drained_from: None }
-        };
-        Self { apps: apps.iter().map(origin).collect(), ..Self::default() }
+            self.apps.insert(index, Origin { before, drained_from: None });
+        }
     }
 
     fn position(&self, app: &Application) -> Result<usize, usize> {

@@ -216,9 +216,8 @@ impl Applications {
             self.baseline = Some(Baseline::record(before, work, now));
             self.components_before = Some(components(work).record());
         }
-        // An older release has stored no origins.
-        if let Some(baseline) = self.baseline.as_mut().filter(|baseline| baseline.origins.is_empty()) {
-            baseline.origins = Baseline::record(before, work, now).origins;
+        if let Some(baseline) = &mut self.baseline {
+            baseline.complete_origins(before, work, now);
         }
         self.working.earlier = before.clone();
         if let Some((at, before)) = recent.first() {

@@ -12,7 +12,7 @@ use crate::health::record::{HealthRecord, Reading, Readings, Trend, WorkloadHeal
 use crate::observe::impact::{Loss, Maintenance, pods_of};
 use crate::observe::timing::{NODE_UPDATE, POD_MOVE, TOOL_PERIOD, WATCH_LAG};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Baseline {
@@ -24,15 +24,22 @@ pub(super) struct Baseline {
     critical: BTreeSet<Application>,
 }
 
+/// Groups the pods, without those of DaemonSets that are only starting.
+fn counted_apps<'a>(
+    pods: &'a Table<PodRow>,
+    work: &UpdateWork<'_>,
+    now: Stamp,
+) -> BTreeMap<Application, AppPods<'a>> {
+    let founded = work.cluster.nodes.values().filter_map(|row| row.created).min();
+    let counted = pods
+        .values()
+        .filter(|pod| !pod.is_daemon() || pod.ready || is_earlier_failure(pod, work, founded, now));
+    group_by_app(counted, now)
+}
+
 impl Baseline {
     pub fn record(pods: &Table<PodRow>, work: &UpdateWork<'_>, now: Stamp) -> Self {
-        let founded = work.cluster.nodes.values().filter_map(|row| row.created).min();
-        let counted = pods
-            .values()
-            .filter(|pod| !pod.is_daemon() || pod.ready || is_earlier_failure(pod, work, founded, now));
-
-        let apps = group_by_app(counted, now);
-        let origins = Origins::record(&apps, |pod| work.may_have_moved(pod), now);
+        let apps = counted_apps(pods, work, now);
         let mut critical = BTreeSet::new();
         let mut workloads = Vec::new();
         for (app, pods) in apps {
@@ -48,9 +55,16 @@ impl Baseline {
         }
         Self {
             health: HealthRecord { workloads: Readings::complete(workloads), ..HealthRecord::default() },
-            origins,
+            origins: Origins::default(),
             critical,
         }
+    }
+
+    /// Records the origin of each of its applications that has none yet.
+    pub fn complete_origins(&mut self, pods: &Table<PodRow>, work: &UpdateWork<'_>, now: Stamp) {
+        let mut apps = counted_apps(pods, work, now);
+        apps.retain(|app, _| self.get(app).is_some());
+        self.origins.add_missing(&apps, |pod| work.may_have_moved(pod), now);
     }
 
     /// Renews the origins of the applications from which the update has removed a pod since `earlier`.
