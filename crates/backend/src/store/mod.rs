@@ -67,6 +67,18 @@ impl SnapshotMeta {
             .with_nodes(self.members.iter().map(|member| &member.node_uid))
     }
 
+    /// Returns how the sidecar identifies the machines of the members.
+    pub fn machines(&self) -> Machines {
+        if self.members.iter().any(|member| !member.node_uid.is_empty()) {
+            return Machines::ByUid;
+        }
+        // Releases up to 0.5.0 recorded no UIDs, and could store a snapshot under another cluster's context.
+        if self.place.as_ref().is_some_and(|place| !place.external.is_empty()) {
+            return Machines::Unidentified;
+        }
+        Machines::ByName(self.members.iter().filter_map(|member| member.node.clone()).collect())
+    }
+
     /// Returns whether one of the two snapshots can take the place of the other.
     pub fn is_of_same_etcd(&self, other: &Self) -> bool {
         let own = self.identity();
@@ -75,6 +87,14 @@ impl SnapshotMeta {
             && own.compare_uids(&other.identity()) != Kinship::Different
             && own.compare_nodes(&other.identity()) != Kinship::Different
     }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Machines {
+    /// By the UIDs in [`SnapshotMeta::identity`].
+    ByUid,
+    ByName(Vec<NodeName>),
+    Unidentified,
 }
 
 /// An etcd member as recorded in a sidecar.

@@ -4,7 +4,7 @@ use super::journal::{Entry, History};
 use crate::setup::node_cache;
 use crate::setup::settings::Backends;
 use pitstop_backend::clock::now;
-use pitstop_backend::store::{self, SnapshotEntry, SnapshotFile, SnapshotMeta};
+use pitstop_backend::store::{self, Machines, SnapshotEntry, SnapshotFile, SnapshotMeta};
 use pitstop_backend::{Error, Etcd};
 use pitstop_domain::NodeRow;
 use pitstop_domain::base::text::{join, sanitize};
@@ -85,18 +85,19 @@ impl Provenance {
 
         let recorded = self.identity_of(file);
         let has_members = self.etcd_id.is_some() || self.has_members_of(meta);
-        let has_other_machines = if meta.identity().nodes.is_empty() {
-            // Releases up to 0.5.0 recorded no UIDs, and could store a snapshot under another cluster's context.
-            self.lacks_nodes_of(meta)
-        } else {
+        let has_other_machines = match meta.machines() {
             // A restored copy of the cluster has its UID.
-            self.own.compare_nodes(&recorded) == Kinship::Different
+            Machines::ByUid => self.own.compare_nodes(&recorded) == Kinship::Different,
+            Machines::ByName(names) => {
+                !self.nodes.is_empty() && !self.nodes.iter().any(|row| names.contains(&row.name))
+            }
+            Machines::Unidentified => false,
         };
 
         match self.own.compare(&recorded) {
             Kinship::Unknown if has_members => Kinship::Same,
             Kinship::Same if has_other_machines && !has_members => Kinship::Unknown,
-            // Up to 0.6.0, a rebuilt cluster and one that has replaced its machines look alike.
+            // Without its UID, a rebuilt cluster and one that has replaced its machines look alike.
             Kinship::Different if self.own.may_differ_only_in_nodes(&recorded) => Kinship::Unknown,
             // Another address proves nothing, because a tunnel can change its port.
             Kinship::Different => self.own.compare_uids(&recorded),
@@ -134,13 +135,6 @@ impl Provenance {
             let mut servers = member.peer_urls.iter().filter_map(|url| url.split_once("://"));
             servers.any(|(_, server)| pitstop_backend::dial::split_port(server).0 == address)
         })
-    }
-
-    fn lacks_nodes_of(&self, meta: &SnapshotMeta) -> bool {
-        let is_external = meta.place.as_ref().is_some_and(|place| !place.external.is_empty());
-        let is_member =
-            |row: &NodeRow| meta.members.iter().any(|member| member.node.as_ref() == Some(&row.name));
-        !self.nodes.is_empty() && !is_external && !self.nodes.iter().any(is_member)
     }
 
     /// Lists the cluster's snapshots in `dir` and wherever a recent run has stored one, newest first.
