@@ -38,11 +38,25 @@ pub(super) struct KnownCluster {
     pub api_servers: Vec<String>,
     /// Some of the other nodes, for display and for a shell.
     pub workers: Vec<NodeRow>,
+    /// Whether the file was read as that of the server in use, although it does not show that.
+    #[serde(skip)]
+    pub is_presumed: bool,
 }
 
 /// Releases up to 0.5.0 had one file with this name for all clusters of a certificate authority.
 fn name_prefix(authority: &str) -> String {
     authority.chars().map(|ch| if ch.is_ascii_alphanumeric() { ch } else { '_' }).take(64).collect()
+}
+
+/// Files up to 0.5.0 lack the route and the context, and the oldest even the server. They are presumed to be of
+/// `server` while nothing suggests a second cluster.
+fn presume_old_files(files: &mut [KnownCluster], server: &str) {
+    let is_only_file = files.len() == 1;
+    let is_shared = files.iter().any(|known| !known.route.is_empty() && known.server == server);
+    for known in files.iter_mut().filter(|known| known.route.is_empty()) {
+        let has_server = known.server == server || known.server.is_empty() && is_only_file;
+        known.is_presumed = has_server && !is_shared;
+    }
 }
 
 fn file_name(identity: &ClusterIdentity) -> String {
@@ -69,9 +83,15 @@ impl KnownCluster {
             return Some(known).filter(|known| !known.contradicts(own));
         }
 
+        let server = direct_server?;
+        Self::choose(Self::read_of_authority(state_dir, own, server), server)
+    }
+
+    fn read_of_authority(state_dir: &Path, own: &ClusterIdentity, server: &str) -> Vec<Self> {
         let mut files = Self::read_all(state_dir, &name_prefix(&own.authority));
         files.retain(|known| known.authority == own.authority && !known.contradicts(own));
-        Self::choose(files, direct_server)
+        presume_old_files(&mut files, server);
+        files
     }
 
     /// Returns the files that share a part of this address, the likeliest first.
@@ -105,17 +125,8 @@ impl KnownCluster {
 
     /// Chooses among the files of one certificate authority. That another context has the same URL is not
     /// enough, because a proxy can route by the credentials.
-    fn choose(mut files: Vec<Self>, direct_server: Option<&str>) -> Option<Self> {
-        let server = direct_server?;
-        let is_only_file = files.len() == 1;
-        let is_shared = files.iter().any(|known| !known.route.is_empty() && known.server == server);
-        files.retain(|known| {
-            // Files up to 0.5.0 lack the context, and the oldest even the server. They count while nothing
-            // suggests a second cluster.
-            let has_server = known.server == server || known.server.is_empty() && is_only_file;
-            known.is_served_at(server) || known.route.is_empty() && has_server && !is_shared
-        });
-
+    fn choose(mut files: Vec<Self>, server: &str) -> Option<Self> {
+        files.retain(|known| known.is_served_at(server) || known.is_presumed);
         files.sort_by_key(|known| known.at);
         let newest = files.pop()?;
         let is_unanimous =
@@ -248,17 +259,17 @@ mod tests {
 
     #[test]
     fn file_of_another_context_or_release_needs_a_matching_server() {
-        for (files, server, is_found) in [
-            (vec![known("renamed", "url", "east:443")], Some("east:443"), false),
-            (vec![known("", "", "east:443"), known("staging", "url", "east:443")], Some("east:443"), false),
-            (vec![known("prod", "other", "east:443")], Some("10.0.0.2:6443"), true),
-            (vec![known("", "", "east:443")], Some("east:443"), true),
-            (vec![known("", "", "")], Some("east:443"), true),
-            (vec![known("", "", "west:443")], Some("east:443"), false),
-            (vec![known("", "", "east:443")], None, false),
-            (vec![known("", "", ""), known("staging", "other", "west:443")], Some("east:443"), false),
-            (vec![known("lab", "url", "east:443"), known("staging", "url", "east:443")], None, false),
+        for (mut files, server, is_found) in [
+            (vec![known("renamed", "url", "east:443")], "east:443", false),
+            (vec![known("", "", "east:443"), known("staging", "url", "east:443")], "east:443", false),
+            (vec![known("prod", "other", "east:443")], "10.0.0.2:6443", true),
+            (vec![known("", "", "east:443")], "east:443", true),
+            (vec![known("", "", "")], "east:443", true),
+            (vec![known("", "", "west:443")], "east:443", false),
+            (vec![known("", "", ""), known("staging", "other", "west:443")], "east:443", false),
+            (vec![known("lab", "url", "east:443"), known("staging", "url", "east:443")], "east:443", false),
         ] {
+            presume_old_files(&mut files, server);
             assert_eq!(KnownCluster::choose(files.clone(), server).is_some(), is_found, "{files:?}");
         }
     }

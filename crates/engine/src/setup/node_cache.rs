@@ -87,6 +87,7 @@ pub(crate) async fn store(backends: &Backends, nodes: &[NodeRow]) {
 
     let ClusterIdentity { uid, authority, route, context, .. } = identity;
     let cached = KnownCluster {
+        is_presumed: false,
         format: FORMAT_VERSION,
         cluster_uid: match &old {
             Some(old) if uid.is_empty() => old.cluster_uid.clone(),
