@@ -51,7 +51,7 @@ pub async fn check_outage(world: &Arc<World>, unfinished: Option<journal::Record
     let process = Process::new(&twin, 0, Invocation::new("snapshot", User::First), &[]);
     Box::pin(front_end::execute(&process, "snapshot", None, 0)).await;
     let snapshot =
-        journal::find(&state_dir, None).expect("a journal").checkpoint.snapshot.expect("a snapshot");
+        journal::find(&state_dir, None).expect("a journal").checkpoint.backup.snapshot.expect("a snapshot");
 
     let cut_off = Process::new(world, 0, Invocation::new("plan restore", User::First), &[]);
     cut_off.network.switch(Link::Cut);

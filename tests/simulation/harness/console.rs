@@ -172,7 +172,7 @@ impl Operator {
                 _ if confirm.missing_options_hint().is_some() => " ".to_owned(),
                 ConfirmLevel::Key => "y".to_owned(),
                 ConfirmLevel::TypeName(name) | ConfirmLevel::TypeContext(name) => name
-                    .strip_prefix(&confirm.prompt.typed)
+                    .strip_prefix(confirm.prompt.typed.as_str())
                     .map_or(ESCAPE.to_owned(), |rest| format!("{rest}\n")),
             },
             (Some(_), _) => ESCAPE.to_owned(),

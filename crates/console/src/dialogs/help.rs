@@ -2,15 +2,16 @@
 
 use super::Reply;
 use crate::input::keymap::{self, Code, Hint, Key};
-use crate::input::typing;
+use crate::input::typing::TextField;
 use crate::model::Model;
 use crate::widgets::cell::Tone;
+use crate::widgets::field;
 use crate::widgets::sheet::{Sheet, content_width};
 use crate::widgets::style::FrameStyle;
 use crate::widgets::text::{width, wrap};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
-use ratatui::text::{Line, Span};
+use ratatui::text::Line;
 
 const COLUMN_WIDTH: usize = 22;
 
@@ -74,12 +75,7 @@ fn draw_all(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, scr
 
     let bottom = vec![match &model.searching {
         None => style.line(Tone::Muted, "/ search   j k scroll   Esc close"),
-        Some(text) => Line::from(vec![
-            style.span(Tone::Accent, "/"),
-            Span::raw(text.clone()),
-            Span::styled(" ", style.theme.style(Tone::Call)),
-            style.span(Tone::Muted, "  Esc show all"),
-        ]),
+        Some(text) => field::line(style, "/", text, "  Esc show all", max_width),
     }];
 
     Sheet {
@@ -109,15 +105,15 @@ fn hint_lines<'a>(style: &FrameStyle, hint: &Hint, key_width: usize, max_width: 
 }
 
 /// Handles a key in the help. `/` starts a search, which then receives typed characters.
-pub(super) fn on_key(scroll: &mut usize, search: &mut Option<String>, key: Key) -> Reply {
+pub(super) fn on_key(scroll: &mut usize, search: &mut Option<TextField>, key: Key) -> Reply {
     if let Some(text) = search
-        && typing::edit(text, key)
+        && text.edit(key)
     {
         *scroll = 0;
     } else if search.is_some() && key.code == Code::Esc {
         *search = None;
     } else if search.is_none() && key.is_same_key(Key::char('/')) {
-        *search = Some(String::new());
+        *search = Some(TextField::default());
     } else if scroll_or_close(scroll, key, key.code == Code::Char('?')) {
         *search = None;
         return Reply::Close;

@@ -5,7 +5,6 @@ use super::prompt::view::{Question, WIDTH, button_line, name_field_lines, notice
 use super::prompt::{Prompt, accept_confirm_key, handle_yes_no_key};
 use super::{Dialog, Reply};
 use crate::input::keymap::{Code, Key};
-use crate::input::typing;
 use crate::model::Model;
 use crate::update::msg::Effect;
 use crate::update::{feeds, flash, probes};
@@ -83,7 +82,7 @@ pub(crate) fn handle_trust_result(model: &mut Model, name: &str, result: Result<
 impl HostKeyDialog {
     /// Returns whether the typed text, followed by `more`, is an answer or the start of the required name.
     pub(crate) fn expects(&self, more: &str) -> bool {
-        let text = format!("{}{more}", self.prompt.typed);
+        let text = self.prompt.typed.with_insertion(more);
         match &self.level {
             ConfirmLevel::Key => matches!(text.as_str(), "y" | "n" | "q"),
             ConfirmLevel::TypeName(name) | ConfirmLevel::TypeContext(name) => name.starts_with(&text),
@@ -102,7 +101,7 @@ impl HostKeyDialog {
 
         match key.code {
             Code::Esc => return Reply::Close,
-            Code::Enter if *name != self.prompt.typed => {
+            Code::Enter if name != self.prompt.typed.as_str() => {
                 self.notice = Some(format!("Type exactly {name}, or Esc to cancel"));
             }
             Code::Enter => {
@@ -111,7 +110,7 @@ impl HostKeyDialog {
                 }
             }
             _ => {
-                if typing::edit(&mut self.prompt.typed, key) {
+                if self.prompt.typed.edit(key) {
                     self.notice = None;
                 }
             }

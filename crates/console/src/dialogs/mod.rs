@@ -172,12 +172,12 @@ pub(crate) fn handle_paste(model: &mut Model, text: &str) {
         Dialog::Page(_) => pages::keys::handle_paste(model, text),
         _ if !dialog.accepts_text() => {}
         Dialog::Confirm(dialog) => dialog.on_paste(text),
-        Dialog::TextInput(dialog) => dialog.prompt.typed.push_str(text),
-        Dialog::HostKey(dialog) => dialog.prompt.typed.push_str(text),
-        Dialog::Palette(palette) => palette.text.push_str(text),
-        Dialog::ContainerLog(viewer) => viewer.filter.push_str(text),
+        Dialog::TextInput(dialog) => dialog.prompt.typed.insert(text),
+        Dialog::HostKey(dialog) => dialog.prompt.typed.insert(text),
+        Dialog::Palette(palette) => palette.text.insert(text),
+        Dialog::ContainerLog(viewer) => viewer.filter.insert(text),
         Dialog::PodList(list) => {
-            list.list.query.filter.push_str(text);
+            list.list.query.filter.insert(text);
             pod_list::refresh(model);
         }
         _ => {}

@@ -3,4 +3,4 @@
 pub mod keymap;
 pub mod mouse;
 pub mod scroll;
-pub(crate) mod typing;
+pub mod typing;

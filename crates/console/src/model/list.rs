@@ -1,6 +1,7 @@
 //! The selection, filter, sort order and marks of a list. The selection is stored by key, so it follows a row
 //! that moves.
 
+use crate::input::typing::TextField;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -9,7 +10,7 @@ use std::ops::Range;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {
     /// The filter text. If empty, all rows are shown.
-    pub filter: String,
+    pub filter: TextField,
     pub sort: String,
     pub descending: bool,
 }
@@ -17,7 +18,7 @@ pub struct Query {
 impl Default for Query {
     /// Sorts by state, with the least healthy rows first.
     fn default() -> Self {
-        Self { filter: String::new(), sort: "state".to_owned(), descending: false }
+        Self { filter: TextField::default(), sort: "state".to_owned(), descending: false }
     }
 }
 

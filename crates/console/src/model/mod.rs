@@ -16,6 +16,7 @@ use crate::dialogs::container_log::LogTail;
 use crate::dialogs::step::StepDialog;
 use crate::input::keymap::{Command, Preset};
 use crate::input::mouse::MouseTarget;
+use crate::input::typing::TextField;
 use crate::pages::PageState;
 use crate::panes::OrderCache;
 use crate::update::msg::UnfinishedRun;
@@ -391,7 +392,7 @@ pub struct Model {
     pub page: PageState,
     /// The search text being typed, if any.
     #[serde(default)]
-    pub searching: Option<String>,
+    pub searching: Option<TextField>,
     /// The target and time of the last click, for detecting double clicks.
     #[serde(default)]
     pub clicked: Option<(MouseTarget, Stamp)>,

@@ -5,7 +5,7 @@ use super::state::{Page, Subject};
 use super::{Search, close, history, open, open_object};
 use crate::dialogs::{Dialog, confirm};
 use crate::input::keymap::{Code, Command, Key};
-use crate::input::{scroll, typing};
+use crate::input::scroll;
 use crate::model::Model;
 use crate::pages;
 use crate::update::msg::Effect;
@@ -57,7 +57,7 @@ fn go_to_match(model: &mut Model, step: isize) {
 /// Appends pasted text to the search being typed.
 pub(crate) fn handle_paste(model: &mut Model, text: &str) {
     if model.page.search.is_typing {
-        model.page.search.text.push_str(text);
+        model.page.search.text.insert(text);
         go_to_match(model, 0);
     }
 }
@@ -69,7 +69,7 @@ fn handle_search_key(model: &mut Model, key: Key) -> bool {
     match key.code {
         Code::Esc if is_active => *search = Search::default(),
         Code::Enter | Code::Tab if search.is_typing => search.is_typing = false,
-        _ if search.is_typing && typing::edit(&mut search.text, key) => {
+        _ if search.is_typing && search.text.edit(key) => {
             search.current = 0;
             go_to_match(model, 0);
         }

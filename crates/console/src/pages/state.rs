@@ -2,6 +2,7 @@
 
 use super::evidence::OpenProblem;
 use super::fetch::{Content, FetchRequest};
+use crate::input::typing::TextField;
 use crate::widgets::cell::Cell;
 use pitstop_domain::cluster::detail::ObjectRef;
 use pitstop_domain::{BudgetKey, Failure, Generation, NodeName, OpId, PodKey, Remedy, RunId, Source, Stamp};
@@ -25,7 +26,7 @@ pub struct PageState {
 /// A text search in a page. In the run history, it filters the rows.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Search {
-    pub text: String,
+    pub text: TextField,
     pub is_typing: bool,
     /// The indexes of the rows that contain the text.
     pub matches: Vec<usize>,

@@ -11,6 +11,7 @@ use crate::pages;
 use crate::panes::layout::{self, first_row, inset, split_bottom};
 use crate::panes::listing::NO_MATCH;
 use crate::widgets::cell::{Cell, Tone};
+use crate::widgets::field;
 use crate::widgets::sheet::draw_frame;
 use crate::widgets::style::FrameStyle;
 use crate::widgets::table::{self, TableRow};
@@ -158,8 +159,17 @@ fn hint_line<'a>(
     let mut spans = Vec::new();
     let is_searching = search.is_typing || !search.text.is_empty();
     if is_searching {
-        spans.push(style.span(Tone::Accent, format!("/{}", search.text)));
-        spans.push(style.span(if search.is_typing { Tone::Call } else { Tone::Text }, " "));
+        spans.push(style.span(Tone::Accent, "/"));
+        if search.is_typing {
+            spans.extend(field::spans(
+                style,
+                &search.text,
+                style.theme.style(Tone::Accent),
+                model.size.0.into(),
+            ));
+        } else {
+            spans.push(style.span(Tone::Accent, format!("{} ", search.text)));
+        }
         spans.push(match search.matches.len() {
             _ if search.text.is_empty() || *subject == Subject::Runs => Span::raw(" "),
             0 => style.span(Tone::Warn, " no match  "),

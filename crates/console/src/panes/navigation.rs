@@ -2,6 +2,7 @@
 
 use super::{OrderCache, layout};
 use crate::input::keymap::Command;
+use crate::input::typing::TextField;
 use crate::model::list::ListState;
 use crate::model::{Lists, Model, Pane};
 use crate::panes;
@@ -169,7 +170,7 @@ pub(crate) fn sort_by(model: &mut Model, column: &str) -> bool {
 }
 
 /// Returns the filter text of `pane`, or `None` if the pane has no filter.
-pub(crate) fn filter_mut(model: &mut Model, pane: Pane) -> Option<&mut String> {
+pub(crate) fn filter_mut(model: &mut Model, pane: Pane) -> Option<&mut TextField> {
     if pane == Pane::Run { None } else { Some(&mut model.lists.query_mut(pane).filter) }
 }
 

@@ -17,7 +17,7 @@ fn sorts_nodes_by_severity_then_name() {
 fn filters_nodes_by_state_and_role() {
     let mut model = samples::model();
     let count = |model: &mut Model, filter: &str| {
-        model.lists.nodes.query.filter = filter.to_owned();
+        model.lists.nodes.query.filter = filter.into();
         visible_nodes(model).len()
     };
     assert_eq!(count(&mut model, "control"), 3);
@@ -43,11 +43,11 @@ fn filters_log_by_node_and_level() {
     for (level, node) in [("info", "cp-1"), ("warn", "cp-1"), ("error", "cp-2")] {
         model.log.push(samples::log_line(level, node, "text"));
     }
-    model.lists.log.query.filter = "node:cp-1".to_owned();
+    model.lists.log.query.filter = "node:cp-1".into();
     assert_eq!(visible_log(&model).len(), 2);
-    model.lists.log.query.filter = "level:warn".to_owned();
+    model.lists.log.query.filter = "level:warn".into();
     assert_eq!(visible_log(&model).len(), 2);
-    model.lists.log.query.filter = "node:cp-1 level:error".to_owned();
+    model.lists.log.query.filter = "node:cp-1 level:error".into();
     assert_eq!(visible_log(&model).len(), 0);
 }
 
@@ -72,7 +72,7 @@ fn collapses_repeated_events_unless_filtered_by_origin() {
     let shown: Vec<&str> =
         visible_log(&model).iter().skip(before).map(|(_, line)| &line.text[..18]).collect();
     assert_eq!(shown, ["BackOff shop/web-6", "BackOff shop/cart-"]);
-    model.lists.log.query.filter = "from:event".to_owned();
+    model.lists.log.query.filter = "from:event".into();
     assert_eq!(visible_log(&model).len(), 4);
 }
 

@@ -12,6 +12,7 @@ use crate::dialogs::host_key::HostKeyDialog;
 use crate::dialogs::palette::parse::{parse, suggestions};
 use crate::dialogs::text_input::InputPurpose;
 use crate::input::keymap::{Code, Key};
+use crate::input::typing::TextField;
 use crate::model::{Model, Pane};
 use crate::pages::fetch::Content;
 use crate::panes;
@@ -26,10 +27,10 @@ enum InputField<'m> {
     /// A confirmation dialog and the name it expects.
     ConfirmName(&'m ConfirmDialog, &'m str),
     HostKey(&'m HostKeyDialog),
-    CommandLine(&'m str),
+    CommandLine(&'m TextField),
     /// Free text, such as a reason. The flag is `true` if the field takes a duration.
     FreeText(bool),
-    Filter(Pane, &'m str),
+    Filter(Pane, &'m TextField),
 }
 
 fn focused_field(model: &Model) -> Option<InputField<'_>> {
@@ -103,14 +104,14 @@ fn mask_key(model: &Model, key: Key, at: Stamp) -> RecordedEvent {
             if is_duration && (ch.is_ascii_digit() || "hmsd".contains(ch)) { unmasked } else { masked() }
         }
         Some(InputField::CommandLine(text)) => {
-            if is_known_command(model, &format!("{text}{ch}")) {
+            if is_known_command(model, &text.with_insertion(ch)) {
                 unmasked
             } else {
                 masked()
             }
         }
         Some(InputField::Filter(pane, text)) => {
-            if ch == ' ' || is_known_filter(model, pane, &format!("{text}{ch}")) {
+            if ch == ' ' || is_known_filter(model, pane, &text.with_insertion(ch)) {
                 unmasked
             } else {
                 masked()
@@ -129,7 +130,7 @@ fn is_answer_key(confirm: &ConfirmDialog, ch: char) -> bool {
 
 /// Returns the next character of the expected name, or `None` if the input is complete or already wrong.
 fn next_expected_char(confirm: &ConfirmDialog, expected: &str) -> Option<char> {
-    expected.strip_prefix(confirm.prompt.typed.as_str())?.chars().next()
+    expected.strip_prefix(confirm.prompt.typed.split_at_cursor().0)?.chars().next()
 }
 
 /// Rebuilds the key message for a recorded confirmation character: the expected character if it was correct,
@@ -148,10 +149,10 @@ fn mask_paste(model: &Model, text: &str) -> String {
     let line = pitstop_domain::base::text::sanitize(text);
     let line = line.trim();
     let is_known = match focused_field(model) {
-        Some(InputField::CommandLine(typed)) => is_known_command(model, &format!("{typed}{line}")),
-        Some(InputField::Filter(pane, typed)) => is_known_filter(model, pane, &format!("{typed}{line}")),
+        Some(InputField::CommandLine(typed)) => is_known_command(model, &typed.with_insertion(line)),
+        Some(InputField::Filter(pane, typed)) => is_known_filter(model, pane, &typed.with_insertion(line)),
         Some(InputField::ConfirmName(confirm, _)) => {
-            confirm.name_starting_with(&format!("{}{line}", confirm.prompt.typed)).is_some()
+            confirm.name_starting_with(&confirm.prompt.typed.with_insertion(line)).is_some()
         }
         Some(InputField::HostKey(dialog)) => dialog.expects(line),
         Some(InputField::FreeText(_)) | None => false,
@@ -176,13 +177,13 @@ pub(super) fn mask_model(model: &mut Model) {
         let text = model.lists.query(pane).filter.clone();
         if !text.is_empty() && !is_known_filter(model, pane, &text) {
             let masked = mask_filter(model, pane, &text);
-            model.lists.query_mut(pane).filter = masked;
+            model.lists.query_mut(pane).filter = masked.into();
         }
     }
 
-    model.page.search.text = mask_text(&model.page.search.text);
+    model.page.search.text = mask_text(&model.page.search.text).into();
     model.page.fetch = None;
-    model.searching = model.searching.as_deref().map(mask_text);
+    model.searching = model.searching.as_deref().map(|text| mask_text(text).into());
 
     let mut dialogs = std::mem::take(&mut model.dialogs);
     for dialog in &mut dialogs {
@@ -192,19 +193,19 @@ pub(super) fn mask_model(model: &mut Model) {
                 let is_correct =
                     confirm.confirmation_name().is_none() || confirm.name_starting_with(typed).is_some();
                 if !is_correct {
-                    confirm.prompt.typed = mask_text(&confirm.prompt.typed);
+                    confirm.prompt.typed = mask_text(&confirm.prompt.typed).into();
                 }
             }
             Dialog::TextInput(entry) if entry.purpose != InputPurpose::Settle => {
-                entry.prompt.typed = mask_text(&entry.prompt.typed);
+                entry.prompt.typed = mask_text(&entry.prompt.typed).into();
             }
-            Dialog::PodList(browse) => browse.list.query.filter = mask_text(&browse.list.query.filter),
+            Dialog::PodList(browse) => browse.list.query.filter = mask_text(&browse.list.query.filter).into(),
             Dialog::HostKey(dialog) if !dialog.expects("") => {
-                dialog.prompt.typed = mask_text(&dialog.prompt.typed);
+                dialog.prompt.typed = mask_text(&dialog.prompt.typed).into();
             }
-            Dialog::ContainerLog(tail) => tail.filter = mask_text(&tail.filter),
+            Dialog::ContainerLog(tail) => tail.filter = mask_text(&tail.filter).into(),
             Dialog::Palette(palette) if !is_known_command(model, &palette.text) => {
-                palette.text = mask_text(&palette.text);
+                palette.text = mask_text(&palette.text).into();
             }
             _ => {}
         }

@@ -102,7 +102,7 @@ fn wrong_confirmation_stays_wrong_on_replay() {
     harness.press(Key::new(Code::Enter));
     let model = replay(&harness.serialize());
     let Some(Dialog::Confirm(confirm)) = model.dialog() else { panic!("expected a confirmation dialog") };
-    assert_eq!(confirm.prompt.typed, "•••••••••");
+    assert_eq!(confirm.prompt.typed.as_str(), "•••••••••");
     assert!(model.starting.is_empty());
 }
 
@@ -232,7 +232,7 @@ fn host_key_dialog_records_only_the_expected_name() {
 
     harness.type_text("hunter2");
     let typed = |model: Model| model.dialog().unwrap().prompt().unwrap().typed.clone();
-    assert_eq!(typed(replay(&harness.serialize())), "cp-•••••••");
+    assert_eq!(typed(replay(&harness.serialize())).as_str(), "cp-•••••••");
     harness.recorder = Recorder::new(&harness.model);
     assert!(!harness.serialize().contains("hunter2"), "the initial model is masked too");
 }

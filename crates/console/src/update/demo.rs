@@ -74,7 +74,7 @@ pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
 
     // The demo has chosen the node, so it also types the name.
     if let Some(Dialog::Confirm(confirm)) = model.dialogs.last_mut() {
-        confirm.prompt.typed = confirm.name_starting_with("").unwrap_or_default().to_owned();
+        confirm.prompt.typed = confirm.name_starting_with("").unwrap_or_default().into();
         confirm.notice =
             Some("Demo: press Enter to start anyway, and B once the drain is blocked".to_owned());
     }

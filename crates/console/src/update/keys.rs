@@ -6,7 +6,6 @@ use crate::dialogs::palette::PaletteDialog;
 use crate::dialogs::pod_list::{self, BrowseScope};
 use crate::dialogs::{self, Dialog, confirm, dead_node, quit, remedies, text_input};
 use crate::input::keymap::{Code, Command, Key, bindings, command_for_key, rejection_reason};
-use crate::input::typing;
 use crate::model::{Model, Pane};
 use crate::pages;
 use crate::pages::state::{Page, Subject};
@@ -139,7 +138,7 @@ pub(super) fn handle_paste(model: &mut Model, text: &str) -> Vec<Effect> {
     } else if let Some(pane) = model.editing
         && let Some(filter) = navigation::filter_mut(model, pane)
     {
-        filter.push_str(line.trim());
+        filter.insert(line.trim());
     }
     Vec::new()
 }
@@ -151,7 +150,7 @@ fn edit_filter(model: &mut Model, pane: Pane, key: Key) {
     };
 
     match key.code {
-        _ if typing::edit(filter, key) => navigation::ensure_selection(model, pane),
+        _ if filter.edit(key) => navigation::ensure_selection(model, pane),
         Code::Esc => {
             filter.clear();
             model.editing = None;
@@ -248,7 +247,7 @@ pub(crate) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
 
 fn show_events(model: &mut Model) {
     focus(model, Pane::Log);
-    "from:event".clone_into(&mut model.lists.log.query.filter);
+    model.lists.log.query.filter = "from:event".into();
     model.lists.log.selected = None;
 }
 

@@ -5,12 +5,13 @@ use crate::input::mouse::MouseTarget;
 use crate::model::Model;
 use crate::panes::layout::{inset, split_left};
 use crate::widgets::cell::Tone;
+use crate::widgets::field;
 use crate::widgets::style::FrameStyle;
 use crate::widgets::text::{line_width, saturating_u16};
 use pitstop_domain::Level;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
-use ratatui::text::{Line, Span};
+use ratatui::text::Line;
 
 /// Key hints are omitted below this width.
 const MIN_HINTS_WIDTH: u16 = 14;
@@ -18,13 +19,8 @@ const MIN_HINTS_WIDTH: u16 = 14;
 /// Draws the filter being edited, or else the key hints.
 pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
     if let Some(pane) = model.editing {
-        let filter = model.lists.query(pane).filter.as_str();
-        let line = Line::from(vec![
-            style.span(Tone::Accent, " /"),
-            Span::raw(filter),
-            Span::styled(" ", style.theme.style(Tone::Call)),
-            style.span(Tone::Muted, "  Enter apply   Esc clear"),
-        ]);
+        let filter = &model.lists.query(pane).filter;
+        let line = field::line(style, " /", filter, "  Enter apply   Esc clear", area.width.into());
         style.draw_line(buf, area, line);
         return;
     }

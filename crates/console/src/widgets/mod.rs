@@ -3,6 +3,7 @@
 pub mod cell;
 pub mod fact;
 pub(crate) mod fact_list;
+pub(crate) mod field;
 pub mod glyph;
 pub mod labels;
 pub mod names;

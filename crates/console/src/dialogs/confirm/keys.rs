@@ -5,7 +5,6 @@ use super::{Choice, ConfirmDialog, Toggle, bulk, rehearsal, submit};
 use crate::dialogs::prompt::{accept_confirm_key, scroll_text};
 use crate::dialogs::{Dialog, Reply};
 use crate::input::keymap::{Code, Key};
-use crate::input::typing;
 use crate::model::Model;
 use crate::update::msg::Effect;
 use pitstop_domain::{ConfirmLevel, Request, Stamp};
@@ -42,7 +41,7 @@ impl ConfirmDialog {
             Code::Esc => return Reply::Close,
             Code::Enter => return self.on_enter(key, now),
             // The confirmation of a run without the lock has two words.
-            Code::Char(' ') if self.name_starting_with(&format!("{} ", self.prompt.typed)).is_some() => {
+            Code::Char(' ') if self.name_starting_with(&self.prompt.typed.with_insertion(' ')).is_some() => {
                 self.edit(key);
             }
             Code::Char(' ') => return Reply::Act(Action::Toggle(self.option_to_toggle())),
@@ -67,7 +66,7 @@ impl ConfirmDialog {
     }
 
     pub(crate) fn on_paste(&mut self, text: &str) {
-        self.prompt.typed.push_str(text);
+        self.prompt.typed.insert(text);
         self.notice = None;
     }
 
@@ -139,7 +138,7 @@ impl ConfirmDialog {
     }
 
     fn edit(&mut self, key: Key) {
-        if typing::edit(&mut self.prompt.typed, key) {
+        if self.prompt.typed.edit(key) {
             self.notice = None;
         }
     }

@@ -174,7 +174,7 @@ impl ConfirmDialog {
 
     /// Returns what the user has typed, with the short name expanded.
     fn typed_name(&self) -> &str {
-        let is_short = self.short_name.as_ref() == Some(&self.prompt.typed);
+        let is_short = self.short_name.as_deref() == Some(self.prompt.typed.as_str());
         self.confirmation_name().filter(|_| is_short).unwrap_or(&self.prompt.typed)
     }
 

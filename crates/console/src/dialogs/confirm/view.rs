@@ -104,7 +104,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, con
         let input_label = input_label(confirm, name);
         bottom.extend(name_field_lines(style, &confirm.prompt, input_label, name, max_width));
         // Once the name is complete, Enter starts the run, so Cancel must not look as if it had the focus.
-        let cancel_focused = cancel_focused && confirm.prompt.typed != name;
+        let cancel_focused = cancel_focused && confirm.prompt.typed.as_str() != name;
         bottom.push(button_line(style, armed, cancel_focused, "Enter", action));
     } else {
         let is_ambiguous = confirm.confirmation_name().is_some_and(|name| name.starts_with('y'));

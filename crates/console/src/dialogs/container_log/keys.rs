@@ -4,7 +4,6 @@ use super::{LogTail, LogViewer, start_stream};
 use crate::dialogs::{Dialog, Reply};
 use crate::input::keymap::{Code, Key};
 use crate::input::scroll::scroll_delta;
-use crate::input::typing;
 use crate::model::Model;
 use crate::pages::state::{Page, Subject};
 use crate::update::flash;
@@ -24,7 +23,7 @@ pub(crate) enum Action {
 impl LogViewer {
     pub(crate) fn on_key(&mut self, key: Key, page_height: isize, tail: &LogTail) -> Reply<Action> {
         if self.is_typing {
-            if typing::edit_filter(&mut self.filter, &mut self.is_typing, key) {
+            if self.filter.edit_filter(&mut self.is_typing, key) {
                 self.last = None;
             }
             return Reply::Stay;

@@ -4,6 +4,7 @@ pub mod keys;
 pub(super) mod view;
 
 use super::Dialog;
+use crate::input::typing::TextField;
 use crate::model::Model;
 use crate::panes::filter::Filter;
 use crate::update::msg::Effect;
@@ -96,14 +97,14 @@ pub struct LogViewer {
     pub previous: bool,
     /// The number of the last visible line, or `None` to follow the log.
     pub last: Option<u64>,
-    pub filter: String,
+    pub filter: TextField,
     /// Whether the filter is being edited.
     pub is_typing: bool,
 }
 
 impl LogViewer {
     pub fn new(pod: PodKey, container: Option<String>) -> Self {
-        Self { pod, container, previous: false, last: None, filter: String::new(), is_typing: false }
+        Self { pod, container, previous: false, last: None, filter: TextField::default(), is_typing: false }
     }
 
     /// Scrolls by `delta` lines, down if positive. Reaching the end resumes following.
@@ -181,7 +182,7 @@ mod tests {
         viewer.scroll(&log, isize::MAX);
         assert_eq!(viewer.last, None);
 
-        viewer.filter = "line 1".to_owned();
+        viewer.filter = "line 1".into();
         viewer.scroll(&log, -1);
         assert_eq!(viewer.last, Some(198));
     }

@@ -5,12 +5,13 @@ use crate::input::mouse::MouseTarget;
 use crate::model::Model;
 use crate::panes::layout::{inset, rows, split_bottom};
 use crate::widgets::cell::Tone;
+use crate::widgets::field;
 use crate::widgets::sheet::draw_frame;
 use crate::widgets::style::FrameStyle;
 use crate::widgets::text::wrap;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
-use ratatui::text::{Line, Span};
+use ratatui::text::Line;
 use std::collections::VecDeque;
 
 /// Draws the log viewer over the panes.
@@ -90,12 +91,7 @@ fn stream_status(model: &Model, viewer: &LogViewer, is_empty: bool) -> (Tone, St
 
 fn draw_footer(style: &FrameStyle, buf: &mut Buffer, area: Rect, viewer: &LogViewer) {
     if viewer.is_typing {
-        let line = Line::from(vec![
-            style.span(Tone::Accent, "/"),
-            Span::raw(viewer.filter.as_str()),
-            Span::styled(" ", style.theme.style(Tone::Call)),
-            style.span(Tone::Muted, "  Enter apply   Esc clear"),
-        ]);
+        let line = field::line(style, "/", &viewer.filter, "  Enter apply   Esc clear", area.width.into());
         return style.draw_line(buf, area, line);
     }
 

@@ -4,7 +4,6 @@ use super::PaletteDialog;
 use super::parse::{PaletteAction, PaletteSuggestion, parse, suggestions};
 use crate::dialogs::{Dialog, Reply, confirm, pod_list, remedies};
 use crate::input::keymap::{Code, Key};
-use crate::input::typing;
 use crate::model::{Model, Pane, Theme};
 use crate::panes::navigation;
 use crate::update::flash;
@@ -32,9 +31,9 @@ impl PaletteDialog {
             Code::Backspace if self.text.is_empty() => return Reply::Close,
             Code::Enter if key.repeat => {}
             Code::Enter => return Reply::Act(()),
-            Code::Tab | Code::Right => {
+            Code::Tab | Code::Right if key.code == Code::Tab || self.text.is_at_end() => {
                 if let Some(suggestion) = candidates.get(self.at.unwrap_or(0)) {
-                    self.text.clone_from(&suggestion.text);
+                    self.text = suggestion.text.as_str().into();
                     self.at = None;
                 }
             }
@@ -44,7 +43,7 @@ impl PaletteDialog {
             Code::Up => self.at = self.at.unwrap_or(0).checked_sub(1),
             Code::PageUp => self.at = self.at.unwrap_or(0).checked_sub(PAGE_SIZE),
             _ => {
-                if typing::edit(&mut self.text, key) {
+                if self.text.edit(key) {
                     self.at = None;
                 }
             }
@@ -60,7 +59,7 @@ fn submit(model: &mut Model) -> Vec<Effect> {
     if let Some(suggestion) =
         palette.at.and_then(|index| suggestions(model, &palette.text).into_iter().nth(index))
     {
-        palette.text = suggestion.text;
+        palette.text = suggestion.text.into();
         palette.at = None;
         if suggestion.needs_argument {
             model.dialogs.push(Dialog::Palette(palette));
@@ -89,7 +88,7 @@ fn run_line(model: &mut Model, line: PaletteAction) -> Vec<Effect> {
         PaletteAction::Upgrade(version) => confirm::open_upgrade(model, version),
         PaletteAction::Block(key) => return remedies::open(model, key),
         PaletteAction::Filter(text) => match navigation::filter_mut(model, model.focus) {
-            Some(filter) => *filter = text,
+            Some(filter) => *filter = text.into(),
             None => flash(model, Level::Warn, "this pane cannot be filtered"),
         },
         PaletteAction::Sort(column) => {
@@ -103,7 +102,7 @@ fn run_line(model: &mut Model, line: PaletteAction) -> Vec<Effect> {
         PaletteAction::Pods(scope) => pod_list::open_list(model, scope),
         PaletteAction::Context(context) => return switch_context(model, context),
         PaletteAction::Incomplete(text) => {
-            model.dialogs.push(Dialog::Palette(PaletteDialog { text, at: None, notice: None }));
+            model.dialogs.push(Dialog::Palette(PaletteDialog { text: text.into(), at: None, notice: None }));
         }
     }
     Vec::new()

@@ -6,12 +6,13 @@ use crate::model::Model;
 use crate::model::list::visible_range;
 use crate::panes::layout::{inset, rows, split_bottom};
 use crate::widgets::cell::Tone;
+use crate::widgets::field;
 use crate::widgets::sheet::draw_frame;
 use crate::widgets::style::FrameStyle;
 use crate::widgets::text::saturating_u16;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
-use ratatui::text::{Line, Span};
+use ratatui::text::Line;
 
 const MAX_SUGGESTIONS: usize = 8;
 
@@ -47,12 +48,13 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, pal
         lines.push(style.line(Tone::Warn, format!("{} {notice}", style.glyphs.warn)));
     }
 
-    lines.push(Line::from(vec![
-        style.span(Tone::Accent, ":"),
-        Span::raw(palette.text.clone()),
-        Span::styled(" ", style.theme.style(Tone::Call)),
-        style.span(Tone::Muted, "   Tab complete, Enter run, Esc close"),
-    ]));
+    lines.push(field::line(
+        style,
+        ":",
+        &palette.text,
+        "   Tab complete, Enter run, Esc close",
+        inset(inner, 2).width.into(),
+    ));
 
     for (row, line) in rows(inset(inner, 2)).zip(lines) {
         style.draw_line(buf, row, line);

@@ -5,7 +5,6 @@ use crate::dialogs::container_log::open_log;
 use crate::dialogs::{Dialog, Reply};
 use crate::input::keymap::{Code, Command, Key};
 use crate::input::scroll::scroll_delta;
-use crate::input::typing;
 use crate::model::Model;
 use crate::pages;
 use crate::update::flash;
@@ -27,7 +26,7 @@ pub(crate) enum Action {
 impl PodBrowser {
     pub(crate) fn on_key(&mut self, key: Key, page_height: isize, pods: &Pods) -> Reply<Action> {
         if self.is_typing && !matches!(key.code, Code::Up | Code::Down) {
-            typing::edit_filter(&mut self.list.query.filter, &mut self.is_typing, key);
+            self.list.query.filter.edit_filter(&mut self.is_typing, key);
             return Reply::Act(Action::Refresh);
         }
         if let Some(delta) = scroll_delta(key, page_height) {

@@ -10,6 +10,7 @@ use crate::panes::layout::{inset, rows, split_bottom, split_top};
 use crate::panes::{Column, listing, parse_filter};
 use crate::widgets::cell::Tone;
 use crate::widgets::fact_list;
+use crate::widgets::field;
 use crate::widgets::sheet::draw_frame;
 use crate::widgets::style::FrameStyle;
 use crate::widgets::table::{self, ColumnHeader, TableRow};
@@ -17,7 +18,7 @@ use crate::widgets::text::saturating_u16;
 use pitstop_domain::{PodRow, TableKind};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
-use ratatui::text::{Line, Span};
+use ratatui::text::Line;
 
 /// Draws the pod list over the panes, below a summary of the node if the list is for one.
 pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, browse: &PodBrowser) {
@@ -71,12 +72,7 @@ fn title(model: &Model, browse: &PodBrowser) -> String {
 fn draw_footer(style: &FrameStyle, buf: &mut Buffer, rect: Rect, browse: &PodBrowser) {
     let filter = &browse.list.query.filter;
     if browse.is_typing {
-        let line = Line::from(vec![
-            style.span(Tone::Accent, "/"),
-            Span::raw(filter.as_str()),
-            Span::styled(" ", style.theme.style(Tone::Call)),
-            style.span(Tone::Muted, "  Enter apply   Esc clear"),
-        ]);
+        let line = field::line(style, "/", filter, "  Enter apply   Esc clear", rect.width.into());
         return style.draw_line(buf, rect, line);
     }
 

@@ -5,6 +5,7 @@ pub mod view;
 
 use super::Reply;
 use crate::input::keymap::{Code, Key};
+use crate::input::typing::TextField;
 use pitstop_domain::Stamp;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -15,7 +16,7 @@ pub const ARMING_DELAY: Duration = Duration::from_millis(250);
 /// The text typed into a dialog, and the time when its current content first appeared.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prompt {
-    pub typed: String,
+    pub typed: TextField,
     pub shown: Stamp,
     /// The arming delay, if it is not `ARMING_DELAY`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -10,9 +10,10 @@ use crate::model::Model;
 use crate::panes::layout::{inset, rows, split_bottom, split_left};
 use crate::widgets::cell::Tone;
 use crate::widgets::fact::{CONTEXT, Fact};
+use crate::widgets::field;
 use crate::widgets::sheet::{Sheet, SheetLayout, content_width};
 use crate::widgets::style::FrameStyle;
-use crate::widgets::text::{line_width, truncate, width, wrap};
+use crate::widgets::text::{line_width, width, wrap};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::text::{Line, Span};
@@ -130,18 +131,16 @@ pub(crate) fn name_field_lines<'a>(
     max_width: usize,
 ) -> Vec<Line<'a>> {
     let field_width = (width(name) + 4).max(16).min(max_width);
-    let typed = truncate(&prompt.typed, field_width.saturating_sub(2), style.glyphs.ellipsis).into_owned();
-    let padding = " ".repeat(field_width.saturating_sub(width(&typed) + 1));
-    let tone = if name.starts_with(&prompt.typed) { Tone::Strong } else { Tone::Bad };
-    let field = style.theme.field();
-    let mut spans = vec![
-        Span::styled(typed, style.theme.style(tone).patch(field)),
-        Span::styled(" ", style.theme.style(Tone::Call)),
-        Span::styled(padding, field),
-    ];
-    if !name.starts_with(&prompt.typed) {
+    let typed = prompt.typed.as_str();
+    let tone = if name.starts_with(typed) { Tone::Strong } else { Tone::Bad };
+    let field_style = style.theme.field();
+    let text_style = style.theme.style(tone).patch(field_style);
+    let mut spans = Vec::from(field::spans(style, &prompt.typed, text_style, field_width.saturating_sub(1)));
+    let padding = " ".repeat(field_width.saturating_sub(spans.iter().map(Span::width).sum()));
+    spans.push(Span::styled(padding, field_style));
+    if !name.starts_with(typed) {
         spans.push(style.span(Tone::Bad, format!("  {} does not match", style.glyphs.bad)));
-    } else if name == prompt.typed {
+    } else if name == typed {
         spans.push(style.span(Tone::Good, format!("  {} matches", style.glyphs.good)));
     }
 

@@ -4,7 +4,6 @@ use super::{InputDialog, InputPurpose, next_pause_role};
 use crate::dialogs::prompt::{Prompt, scroll_text};
 use crate::dialogs::{Dialog, Reply};
 use crate::input::keymap::{Code, Key};
-use crate::input::typing;
 use crate::model::Model;
 use crate::update::msg::Effect;
 use crate::update::{detached, flash};
@@ -36,7 +35,7 @@ impl InputDialog {
             Code::Down | Code::Tab => select_gate(&mut self.purpose, 1),
             Code::Up | Code::BackTab => select_gate(&mut self.purpose, -1),
             _ => {
-                if typing::edit(&mut self.prompt.typed, key) {
+                if self.prompt.typed.edit(key) {
                     self.notice = None;
                 }
             }
@@ -59,12 +58,12 @@ fn submit_context(model: &mut Model) -> Vec<Effect> {
     let now = model.now;
     let Some(Dialog::TextInput(entry)) = model.dialogs.last_mut() else { return Vec::new() };
     let InputPurpose::Context { position, command } = entry.purpose.clone() else { return Vec::new() };
-    if entry.prompt.typed != context || !entry.prompt.is_armed(now) {
+    if entry.prompt.typed.as_str() != context || !entry.prompt.is_armed(now) {
         entry.notice = Some(format!("Type exactly {context}, or Esc to cancel"));
         return Vec::new();
     }
     let op = entry.op;
-    let typed = entry.prompt.typed.clone();
+    let typed = entry.prompt.typed.to_string();
     model.dialogs.pop();
     model.named_context = Some((op, typed.clone()));
     detached::send(model, op, position, command, Confirmation::Typed(typed)).into_iter().collect()

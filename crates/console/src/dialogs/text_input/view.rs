@@ -3,8 +3,10 @@
 use super::{InputDialog, InputPurpose};
 use crate::dialogs::prompt::body::Detail;
 use crate::dialogs::prompt::view::{Question, button_line, notice_lines, register_buttons};
+use crate::input::typing::TextField;
 use crate::model::Model;
 use crate::widgets::cell::Tone;
+use crate::widgets::field;
 use crate::widgets::sheet::content_width;
 use crate::widgets::style::FrameStyle;
 use crate::widgets::text::width;
@@ -44,18 +46,14 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, ent
     register_buttons(style, pinned, false);
 }
 
-fn input_line<'a>(style: &FrameStyle, label: &str, typed: &str, max_width: usize) -> Line<'a> {
-    let field_width = max_width.saturating_sub(width(label) + 1).max(4);
-    let mut visible = typed.to_owned();
-    while width(&visible) > field_width {
-        visible.remove(0);
-    }
-    let padding = " ".repeat(field_width.saturating_sub(width(&visible)));
+fn input_line<'a>(style: &FrameStyle, label: &str, typed: &TextField, max_width: usize) -> Line<'a> {
+    let field_width = max_width.saturating_sub(width(label)).max(5);
     let field_style = style.theme.field();
-    Line::from(vec![
-        style.span(Tone::Text, label.to_owned()),
-        Span::styled(visible, style.theme.style(Tone::Strong).patch(field_style)),
-        Span::styled(" ", style.theme.style(Tone::Call)),
-        Span::styled(padding, field_style),
-    ])
+    let spans = field::spans(style, typed, style.theme.style(Tone::Strong).patch(field_style), field_width);
+    let padding = " ".repeat(field_width.saturating_sub(spans.iter().map(Span::width).sum()));
+
+    let mut line = Line::from(style.span(Tone::Text, label.to_owned()));
+    line.extend(spans);
+    line.push_span(Span::styled(padding, field_style));
+    line
 }

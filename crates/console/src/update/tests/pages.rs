@@ -286,7 +286,7 @@ fn filter_combines_label_selectors_with_other_terms() {
         ("pool:big", "a"),
         ("^[a,b]{1,2}$", "a b"),
     ] {
-        model.lists.nodes.query.filter = filter.to_owned();
+        model.lists.nodes.query.filter = filter.into();
         assert_eq!(
             (node_names(&model).as_str(), panes::filter_error(&model, Pane::Nodes)),
             (expected, None),
@@ -295,14 +295,14 @@ fn filter_combines_label_selectors_with_other_terms() {
     }
 
     for invalid in ["tier in (db", "tier!='db'", "!tier=db"] {
-        model.lists.nodes.query.filter = invalid.to_owned();
+        model.lists.nodes.query.filter = invalid.into();
         assert!(
             node_names(&model).is_empty() && panes::filter_error(&model, Pane::Nodes).is_some(),
             "{invalid}"
         );
     }
 
-    model.lists.nodes.query.filter = "tier=web".to_owned();
+    model.lists.nodes.query.filter = "tier=web".into();
     assert_eq!(node_names(&model), "b");
     observe(&mut model, Observation::Nodes(Delta::Upsert(labeled("a", &[("tier", "web")]))));
     assert_eq!(node_names(&model), "a b", "a relabeled node invalidates the cached order");

@@ -144,7 +144,7 @@ fn check_trust(host: &pitstop_domain::cluster::host::UnknownHost, key: Key, befo
         ConfirmLevel::Key => assert!(is_yes(key), "{key:?}"),
         ConfirmLevel::TypeName(expected) | ConfirmLevel::TypeContext(expected) => {
             assert!(key.is_same_key(Key::new(Code::Enter)));
-            assert_eq!(expected, &dialog.prompt.typed);
+            assert_eq!(expected, dialog.prompt.typed.as_str());
         }
     }
 }

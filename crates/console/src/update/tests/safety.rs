@@ -331,7 +331,7 @@ fn name_can_be_edited_and_pasted() {
     type_keys(&mut model, "R");
     type_keys(&mut model, "worker");
     press(&mut model, Key::ctrl('w'));
-    assert_eq!(confirm_dialog(&model).prompt.typed, "");
+    assert_eq!(confirm_dialog(&model).prompt.typed.as_str(), "");
     assert!(update(&mut model, Msg::Paste("cp-1\n".into())).is_empty(), "a paste submits nothing");
     assert!(matches!(&enter(&mut model)[..], [Effect::Start { .. }]));
 }
