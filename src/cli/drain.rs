@@ -60,7 +60,7 @@ pub struct DrainFlags {
     /// Also wait until replacement pods are Ready or unschedulable; implied for several nodes
     #[arg(long)]
     pub wait: bool,
-    /// Scale up briefly, to start a successor before evicting a pod that cannot be spared
+    /// Start a successor, by scaling up or a restart, before evicting a pod with no spare
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_name = "BOOL", value_parser = super::parse::parse_bool)]
     pub surge: Option<bool>,

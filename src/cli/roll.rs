@@ -11,7 +11,7 @@ use std::time::Duration;
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub struct Intervals {
     /// Time to wait before the final check of a control-plane node [default: timing.settle_control_plane in
-    /// the configuration], or after each one in a roll [default: 15s, less the 30s of stability after a reboot]
+    /// the configuration], or after each one in a roll [default: none after a reboot, otherwise 15s]
     #[arg(long = "control-plane-interval", visible_alias = "master-interval", value_name = "DURATION", value_parser = super::parse_timeout)]
     pub control_plane: Option<Duration>,
     /// Time to wait before the final check of a worker [default: timing.settle in the configuration], or
