@@ -5,7 +5,6 @@ use crate::{is_updating, read, root};
 use clap::{Arg, Command};
 use pitstop::cli::{COMMAND_GROUPS, Cli};
 use pitstop::commands::explain::{Entry, KINDS, entries};
-use pitstop::console::dialogs::confirm::resolve::shortcut_key;
 use pitstop::console::dialogs::palette::parse::command_help;
 use pitstop::console::input::keymap::{Binding, KeyScope, Preset, bindings};
 use pitstop::domain::Remedy;
@@ -65,8 +64,8 @@ fn argument_row(arg: &Arg) -> [String; 2] {
     let mut help =
         inline(&arg.get_long_help().or(arg.get_help()).map(ToString::to_string).unwrap_or_default());
     if arg.get_long() == Some("scenario") {
-        // In --help, the list follows the flags. This page has it only once.
-        help = help.replace("listed below", &format!("listed under {}", heading_link("pitstop demo")));
+        // In --help, the list follows the flags.
+        help = help.replace("listed below", "listed by `--help`");
     }
 
     let aliases = arg.get_visible_aliases().unwrap_or_default();
@@ -180,43 +179,28 @@ fn shared_flags_section(shared: &[Flag]) -> String {
     text
 }
 
-/// Links to a group of shared flags, and names those that a command takes or, if they are fewer, those that
-/// it does not.
+/// Links to a group of shared flags if the command takes any of them.
 fn group_link(group: &[&Flag], path: &str) -> Option<String> {
-    let (taken, others): (Vec<&Flag>, Vec<&Flag>) =
-        group.iter().partition(|flag| flag.commands.iter().any(|it| it == path));
-    let names = |flags: &[&Flag]| -> Vec<String> {
-        flags.iter().filter_map(|flag| Some(format!("`--{}`", flag.long.as_ref()?))).collect()
-    };
+    let is_taken = group.iter().any(|flag| flag.long.is_some() && flag.commands.iter().any(|it| it == path));
     let heading = &group[0].heading;
-    let taken = names(&taken);
-    let mut others = names(&others);
-    others.retain(|name| !taken.contains(name));
-    others.dedup();
-
-    let link = format!("[{heading}](#{})", slug(heading));
-    if taken.is_empty() {
-        None
-    } else if others.is_empty() {
-        Some(format!("- {link}\n"))
-    } else if others.len() < taken.len() && heading != "Common options" {
-        Some(format!("- {link}, except {}\n", others.join(", ")))
-    } else {
-        Some(format!("- {link}: {}\n", taken.join(", ")))
-    }
+    // Nearly every command takes one of the common options.
+    (is_taken && heading != "Common options").then(|| format!("[{heading}](#{})", slug(heading)))
 }
 
 /// Describes a command's arguments, and links to the flags that it shares with other commands.
 fn arguments_section(command: &Command, path: &str, shared: &[Flag]) -> String {
     let rows = listed_arguments(command, path).into_iter().map(argument_row);
     let mut text = definitions(rows.filter(|row| shared.iter().all(|flag| flag.row != *row)));
-    text.extend(by_heading(shared.iter()).iter().filter_map(|group| group_link(group, path)));
+    let links: Vec<String> =
+        by_heading(shared.iter()).iter().filter_map(|group| group_link(group, path)).collect();
+    if !links.is_empty() {
+        text += &format!("- {}\n", links.join(", "));
+    }
     if text.is_empty() { text } else { format!("\n{text}") }
 }
 
-/// Formats the sections that follow a command's flags in its help. `seen` has those of earlier commands, by
-/// their path.
-fn after_help_section(command: &Command, path: &str, seen: &mut Vec<(String, String)>) -> String {
+/// Formats the sections that follow a command's flags in its help.
+fn after_help_section(command: &Command, path: &str) -> String {
     let sections = command.get_after_help().map(ToString::to_string).unwrap_or_default();
     let lines: Vec<&str> = sections.trim().lines().collect();
     let mut text = String::new();
@@ -230,11 +214,8 @@ fn after_help_section(command: &Command, path: &str, seen: &mut Vec<(String, Str
             if ["pitstop", "pitstop completions", "pitstop man"].contains(&path) {
                 text += &format!("\n```sh\n{body}\n```\n");
             }
-        } else if let Some((earlier, _)) = seen.iter().find(|(_, text)| *text == body) {
-            text += &format!("\n{title} see {}.\n", heading_link(earlier));
-        } else {
+        } else if title != "Scenarios:" {
             text += &format!("\n{title}\n\n```text\n{body}\n```\n");
-            seen.push((path.to_owned(), body));
         }
     }
     text
@@ -266,14 +247,13 @@ fn commands() {
     let shared: Vec<Flag> = collect_flags(&commands).into_iter().filter(Flag::is_shared).collect();
     let groups = COMMAND_GROUPS
         .map(|(title, names)| [title.to_owned(), command_links("pitstop", names.iter().copied())]);
-    let mut page = "# Commands and flags\n\n`pitstop COMMAND --help` and `pitstop man` have the same text, and an example for every command.\n\
-        Arguments that several commands take are described under [Shared flags](#shared-flags).\n"
+    let mut page = "# Commands and flags\n\n`pitstop COMMAND --help` and `pitstop man` add examples, and show which of the \
+        [shared flags](#shared-flags) a command takes.\n"
         .to_owned();
     let index = format!("\n{}\nGlobal flags:\n", definitions(groups));
 
-    let mut seen = Vec::new();
     page += &command_section(&root, "pitstop", &index, &shared);
-    page += &after_help_section(&root, "pitstop", &mut seen);
+    page += &after_help_section(&root, "pitstop");
 
     for (path, command) in commands {
         let index = if command.has_subcommands() && !command.is_hide_set() {
@@ -285,7 +265,7 @@ fn commands() {
             String::new()
         };
         page += &command_section(command, &path, &index, &shared);
-        page += &after_help_section(command, &path, &mut seen);
+        page += &after_help_section(command, &path);
     }
     assert_current("commands.md", &(page + &shared_flags_section(&shared)));
 }
@@ -313,28 +293,28 @@ fn keys() {
         common.iter().partition(|it| it.scope == KeyScope::OpenRun);
     let (changes, views): (Vec<&Binding>, Vec<&Binding>) =
         other.iter().partition(|it| it.command.is_mutating());
-    let commands = command_help().map(|(name, help)| [format!("`:{name}`"), capitalize(&inline(help))]);
+    let commands = command_help().map(|(name, _)| format!("`{name}`")).collect::<Vec<_>>().join(", ");
     let page = format!(
         "# Keys\n\nPress `?` in the console for the keys that are available at that moment. Dialogs and pages list their \
          own keys at the bottom. A key works in every pane, unless its panes follow it.\n\n## Start a run\n{}\n## Control the open run\n{}\n## Browse and navigate\n{}\n\
          ## k9s keys\n\nWith `--keys k9s`, these keys take precedence over the ones above.\n{}\n\
-         ## Command palette\n\nPress `:` and type a command. Tab completes commands and their arguments.\n\n{}",
+         ## Command palette\n\nPress `:` and type a command. The palette describes each, and Tab completes it: \
+         {commands}.\n",
         key_list(&changes),
         key_list(&run),
         key_list(&views),
         key_list(&k9s[..k9s.len() - common.len()]),
-        definitions(commands),
     );
     assert_current("keys.md", &page);
 }
 
-/// Describes a check or a remedy. `usage` is left out if it is empty.
 /// Returns whether the details say when a check fails, so that its summary would only repeat them.
 fn states_its_rule(entry: &Entry) -> bool {
     let verbs = ["fails", "must", "may", "needs", "requires", "reports", "lists", "compares"];
     entry.kind == "finding" || entry.details.to_lowercase().split(' ').any(|word| verbs.contains(&word))
 }
 
+/// Describes a check or a remedy. `usage` is left out if it is empty.
 fn entry_section(entry: &Entry, level: &str, summary: &str, usage: &str) -> String {
     let summary = if summary.is_empty() { String::new() } else { format!("{}. ", inline(summary)) };
     let [advice_label, usage_label] = entry.labels();
@@ -346,19 +326,20 @@ fn entry_section(entry: &Entry, level: &str, summary: &str, usage: &str) -> Stri
     };
     let usage =
         if usage.is_empty() { String::new() } else { format!("\n**{usage_label}:** {}\n", inline(usage)) };
-    format!(
-        "\n{level} {}\n\n{summary}{}\n\n**{advice_label}:** {}\n{commands}{usage}",
-        entry.name,
-        inline(entry.details),
-        inline(entry.advice),
-    )
+    // A failed check prints its own hint, but a finding or a remedy is the reader's choice.
+    let advice = if matches!(entry.kind, "finding" | "remedy") {
+        format!("\n**{advice_label}:** {}\n", inline(entry.advice))
+    } else {
+        String::new()
+    };
+    format!("\n{level} {}\n\n{summary}{}\n{advice}{commands}{usage}", entry.name, inline(entry.details))
 }
 
-/// Lists checks by how they can be overridden.
+/// Lists the checks whose override differs from the usual one.
 fn override_table(entries: &[&Entry]) -> String {
     let usage = |entry: &Entry| entry.usage.replace(&format!("{}=", entry.name), "NAME=");
     let mut rows: Vec<(String, Vec<String>)> = Vec::new();
-    for entry in entries {
+    for entry in entries.iter().filter(|entry| !usage(entry).starts_with("Add ")) {
         match rows.iter_mut().find(|(text, _)| *text == usage(entry)) {
             Some((_, links)) => links.push(heading_link(&entry.name)),
             None => rows.push((usage(entry), vec![heading_link(&entry.name)])),
@@ -370,9 +351,9 @@ fn override_table(entries: &[&Entry]) -> String {
 #[test]
 fn checks() {
     let mut page =
-        "# Checks\n\n`pitstop explain NAME` prints any entry on this page, with the commands that find \
-        the cause. An unknown result counts as a failure. Each section starts with the checks that you can \
-        override. An override needs a reason, which is recorded in the run's journal.\n"
+        "# Checks\n\n`pitstop explain NAME` prints any entry on this page, with the fix and the commands that find \
+        the cause. An unknown result counts as a failure. Unless a table lists the check, you can \
+        [override](../concepts/safety.md#checks) it.\n"
             .to_owned();
     let entries = entries();
     for (kind, title) in KINDS.iter().filter(|(kind, _)| *kind != "remedy") {
@@ -409,12 +390,9 @@ fn remedies() {
 
     let entries = entries().into_iter().filter(|entry| entry.kind == "remedy");
     for (remedy, entry) in Remedy::ALL.into_iter().zip(entries) {
-        let usage = match shortcut_key(remedy) {
-            Some(_) if remedy == Remedy::SkipPod => entry.usage.clone(),
-            Some(key) => format!("Press `B`, then `{key}`."),
-            None => "Manual.".to_owned(),
-        };
-        page += &entry_section(&entry, "##", &capitalize(entry.summary), &usage);
+        // The console's menu shows the keys of the others.
+        let usage = if remedy == Remedy::SkipPod { entry.usage.as_str() } else { "" };
+        page += &entry_section(&entry, "##", &capitalize(entry.summary), usage);
     }
     assert_current("remedies.md", &page);
 }
