@@ -57,7 +57,8 @@ pub(super) fn load(state_dir: &Path, context: &str) -> RunHistory {
     history.runs.sort_by_key(|run| std::cmp::Reverse(run.at));
 
     let own_updates = updates.iter().filter(|(other, _)| other == context).map(|(_, update)| update);
-    history.blockers = report::rank_blocks(in_context.map(|record| &record.checkpoint.blocks), own_updates);
+    history.blockers =
+        report::rank_blocks(in_context.map(|record| &record.checkpoint.drain.blocks), own_updates);
     history
 }
 

@@ -74,7 +74,7 @@ fn totals_of_endpoints_become_services() {
 
         let path = directory.path().join(&sample.name);
         std::fs::write(&path, &sample.text).expect("a file");
-        let services = pitstop::engine::journal::read(&path).expect("a journal").checkpoint.services;
+        let services = pitstop::engine::journal::read(&path).expect("a journal").checkpoint.recovery.services;
         let found =
             services.iter().map(|it| (it.service.to_string(), Value::from(it.workloads[0].endpoints)));
         assert_eq!(found.collect::<serde_json::Map<_, _>>(), *totals, "{}", sample.name);

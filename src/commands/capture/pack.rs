@@ -108,7 +108,7 @@ impl Packer {
     /// Adds the pod termination times that earlier runs in `context` recorded.
     pub(super) fn load_stop_times(&mut self, state_dir: &Path, context: &str) {
         for record in sample_runs(state_dir, context, &[Kind::Drain, Kind::Reboot]) {
-            for (owner, durations) in &record.checkpoint.stops {
+            for (owner, durations) in &record.checkpoint.drain.stops {
                 self.timings.record_stops(owner, durations.iter().copied().map(Duration::from_millis));
             }
         }

@@ -61,7 +61,8 @@ pub fn of_update(state_dir: &Path, id: &str, detail: Detail, format: Format) -> 
 pub fn rank_pdbs(state_dir: &Path, format: Format) -> Result<Exit, Failure> {
     let history = journal::History::open(state_dir);
     let records = history.all().filter_map(journal::Entry::skim);
-    let logs: Vec<_> = records.map(|record| (record.header.context, record.checkpoint.blocks)).collect();
+    let logs: Vec<_> =
+        records.map(|record| (record.header.context, record.checkpoint.drain.blocks)).collect();
     let updates = watched_updates::list(state_dir);
     let of_runs = logs.iter().map(|(context, _)| context);
     let contexts: BTreeSet<&String> = of_runs.chain(updates.iter().map(|(context, _)| context)).collect();

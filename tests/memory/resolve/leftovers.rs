@@ -86,7 +86,7 @@ async fn reverts_leftover_surge_from_journal() {
     fixture.cordon_node_of("billing", "invoice-api");
     let record = interrupt_remedy(&fixture, "billing/invoice-api", Remedy::Surge).await;
     assert!(matches!(
-        &record.checkpoint.pending_reverts[..],
+        &record.checkpoint.edits.pending_reverts[..],
         [TemporaryChange::OwnerScaled { before: 1, ours: 2, .. }]
     ));
     assert_eq!(fixture.replicas("billing/invoice-api"), 2);

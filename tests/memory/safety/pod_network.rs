@@ -227,7 +227,7 @@ async fn test_that_is_turned_off_stays_off_after_a_resume() {
             StepKind::Back,
         )
         .await;
-        assert_eq!(record.checkpoint.pod_network.is_none(), is_off_at_start);
+        assert_eq!(record.checkpoint.recovery.pod_network.is_none(), is_off_at_start);
 
         env.backends.settings.service.tests_network = is_off_at_start;
         let mut driver = User::new(&env.backends).resume(&record).await.expect("a resume");

@@ -308,7 +308,7 @@ impl RunContext {
     /// Records the UIDs of pods that a step evicted or that left its nodes. This is not written, because the
     /// journal's results already imply it.
     pub fn record_moved(&self, step: usize, pods: impl IntoIterator<Item = String>) {
-        self.checkpoint.lock().moved.entry(step).or_default().extend(pods);
+        self.checkpoint.lock().drain.moved.entry(step).or_default().extend(pods);
     }
 
     /// Updates the observed impact, which is journaled with the next checkpoint.
@@ -520,7 +520,7 @@ impl StepContext {
     /// Removes a temporary change from the pending ones, because it was reverted or no longer needs to be.
     pub async fn mark_reverted(&self, change: &TemporaryChange) -> Result<(), Failure> {
         self.save(|checkpoint| {
-            checkpoint.pending_reverts.retain(|pending| !pending.has_same_target(change));
+            checkpoint.edits.pending_reverts.retain(|pending| !pending.has_same_target(change));
         })?;
         self.emit_temporary_changes().await;
         Ok(())
@@ -528,7 +528,7 @@ impl StepContext {
 
     /// Emits the temporary changes that still have to be reverted.
     pub(crate) async fn emit_temporary_changes(&self) {
-        let pending = self.checkpoint().pending_reverts;
+        let pending = self.checkpoint().edits.pending_reverts;
         self.shared.events.emit(RunChange::TemporaryChanges { changes: pending }).await;
     }
 

@@ -37,12 +37,12 @@ pub struct RollState {
     /// The number of workers in the roll, to which a percentage of `--max-unavailable` refers.
     pub(crate) workers: std::sync::OnceLock<usize>,
     pub(crate) nodes: std::sync::OnceLock<BTreeSet<NodeName>>,
-    /// See [`Checkpoint::untested_networks`].
+    /// See [`crate::store::checkpoint::RecoveryState::untested_networks`].
     untested_networks: Mutex<BTreeMap<NodeName, Vec<WorkingPath>>>,
     awaited_owners: Mutex<Vec<AwaitedOwner>>,
-    /// See [`Checkpoint::known_owners`].
+    /// See [`crate::store::checkpoint::RecoveryState::known_owners`].
     known_owners: Mutex<BTreeSet<String>>,
-    /// See [`Checkpoint::accepted_apps`].
+    /// See [`crate::store::checkpoint::RecoveryState::accepted_apps`].
     accepted_apps: Mutex<BTreeSet<Application>>,
     /// Whether one of the four fields above has changed since the roll saved them.
     pub(crate) has_unsaved_checks: AtomicBool,
@@ -161,14 +161,14 @@ impl RollState {
 
     /// Restores the baseline and the accepted findings from the roll's checkpoint.
     pub(crate) fn restore(&self, mut checkpoint: Checkpoint) {
-        self.raise_baseline(&mut checkpoint.apps);
-        self.apps.lock().services = checkpoint.services;
+        self.raise_baseline(&mut checkpoint.recovery.apps);
+        self.apps.lock().services = checkpoint.recovery.services;
         *self.accepted.lock() = checkpoint.accepted_on_resume;
         *self.took_over.lock() = checkpoint.took_over;
-        *self.untested_networks.lock() = checkpoint.untested_networks;
-        *self.awaited_owners.lock() = checkpoint.awaited_owners;
-        *self.known_owners.lock() = checkpoint.known_owners;
-        *self.accepted_apps.lock() = checkpoint.accepted_apps;
+        *self.untested_networks.lock() = checkpoint.recovery.untested_networks;
+        *self.awaited_owners.lock() = checkpoint.recovery.awaited_owners;
+        *self.known_owners.lock() = checkpoint.recovery.known_owners;
+        *self.accepted_apps.lock() = checkpoint.recovery.accepted_apps;
     }
 
     pub(crate) fn known_owners(&self) -> BTreeSet<String> {

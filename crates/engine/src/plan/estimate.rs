@@ -288,7 +288,7 @@ fn past_runs(settings: &Settings, roll: &Roll) -> (PastRuns, PastRuns) {
     let is_comparable = |record: &Record| {
         let has_step =
             record.view.iter().flat_map(|view| &view.steps).any(|step| step.step.kind == marker_step);
-        has_step && command.is_none_or(|name| record.checkpoint.serviced.as_ref() == Some(name))
+        has_step && command.is_none_or(|name| record.checkpoint.command.serviced.as_ref() == Some(name))
     };
 
     let history = journal::History::open(&settings.state_dir);
@@ -309,7 +309,7 @@ fn past_runs(settings: &Settings, roll: &Roll) -> (PastRuns, PastRuns) {
         let is_backup =
             |step: &StepView| step.step.kind == StepKind::Backup && step.step.not_applicable.is_none();
         let past = if view.steps.iter().any(is_backup) { &mut control_planes } else { &mut workers };
-        past.add(view, record.checkpoint.moved.values().any(|pods| !pods.is_empty()));
+        past.add(view, record.checkpoint.drain.moved.values().any(|pods| !pods.is_empty()));
     }
     (control_planes, workers)
 }

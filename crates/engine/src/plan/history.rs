@@ -103,7 +103,7 @@ fn check_journal(record: &Record) -> Result<(), String> {
 
     let checkpoint = &record.checkpoint;
     let saved = checkpoint.node.iter().chain(checkpoint.lost.iter().map(|lost| &lost.row));
-    let tainted = checkpoint.pending_reverts.iter().flat_map(|change| match change {
+    let tainted = checkpoint.edits.pending_reverts.iter().flat_map(|change| match change {
         TemporaryChange::NodesMarked { nodes } => nodes.as_slice(),
         _ => &[],
     });

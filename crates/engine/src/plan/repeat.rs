@@ -93,7 +93,7 @@ async fn find_finished_reboot(backends: &Backends, record: &Record) -> Result<Op
 
     let checkpoint = &record.checkpoint;
     let has_booted =
-        checkpoint.boot_at_start.as_ref().is_some_and(|boot| checkpoint.shows_boot_after(&row, boot));
+        checkpoint.boot.boot_at_start.as_ref().is_some_and(|boot| checkpoint.shows_boot_after(&row, boot));
     let has_begun = has_booted || record.may_have_sent_request();
     Ok(is_reboot_over(&row, has_begun).then_some(Difference::Over(row.name)))
 }

@@ -386,7 +386,7 @@ impl SpecMerge<'_> {
 
         let children = journal::read_node_runs(self.record);
         let records = std::iter::once(self.record).chain(&children);
-        for change in records.flat_map(|record| &record.checkpoint.pending_reverts) {
+        for change in records.flat_map(|record| &record.checkpoint.edits.pending_reverts) {
             if needs_approval(change, self.record, &self.out.settings) {
                 self.require(format!("undo a temporary change: {}", change.describe_with_command()), false);
             }

@@ -58,7 +58,7 @@ impl Provenance {
     pub fn load(backends: &Backends) -> Self {
         let mut takers = BTreeMap::new();
         for record in History::open(&backends.settings.state_dir).recent().filter_map(Entry::skim) {
-            takers.extend(record.checkpoint.snapshot.clone().map(|path| (path, record.identity())));
+            takers.extend(record.checkpoint.backup.snapshot.clone().map(|path| (path, record.identity())));
         }
 
         let (nodes, _) = node_cache::last_known_nodes(backends).unwrap_or_default();

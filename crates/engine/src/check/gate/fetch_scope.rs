@@ -36,7 +36,7 @@ impl FetchScope {
             CheckPurpose::Check | CheckPurpose::Between { .. } => Stage::Unspecified,
         };
 
-        let had_member = input.checkpoint().is_some_and(|checkpoint| checkpoint.member_before.is_some());
+        let had_member = input.checkpoint().is_some_and(|checkpoint| checkpoint.etcd.member_before.is_some());
         let may_have_member = match (&backends.etcd, &input.node) {
             (Some(etcd), Some(node)) => etcd.may_host(node),
             _ => false,

@@ -152,8 +152,8 @@ pub(super) fn check_target(input: &GateInput) -> RuleResult {
 
     if let super::CheckPurpose::Settle { checkpoint, .. } = &input.purpose
         && offenders.is_empty()
-        && checkpoint.returned.is_some()
-        && row.ready_since > checkpoint.returned
+        && checkpoint.boot.returned.is_some()
+        && row.ready_since > checkpoint.boot.returned
     {
         let problem = "became NotReady after it came back";
         offenders.push(Offender::new(OffenderKind::Node, row.name.as_str(), problem).since(row.ready_since));

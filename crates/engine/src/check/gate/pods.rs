@@ -187,7 +187,7 @@ fn static_pod_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
 
 /// Reports a pod whose Ready status dates from before the reboot of its node.
 pub(super) fn stale(input: &GateInput, pod: &PodRow) -> Option<Offender> {
-    let before = input.checkpoint()?.containers_before.as_ref()?;
+    let before = input.checkpoint()?.boot.containers_before.as_ref()?;
     let node = input.target()?;
     let is_stale = node.boot_id != before.boot_id && pod.ready && before.is_unchanged(pod);
     is_stale.then(|| {

@@ -57,6 +57,7 @@ impl RecordedRun<'_> {
             S::Drain if self.must_be_out_of_service() => self.of_drain(step),
             S::Back => self
                 .checkpoint
+                .boot
                 .boot_before
                 .iter()
                 .flat_map(|boot| on_nodes(NodeClaim::BootedSince(boot.clone())))
@@ -74,7 +75,7 @@ impl RecordedRun<'_> {
             }
             S::Disarm => vec![Claim::NoSpaceAlarm],
             S::Backup if kind == Kind::Snapshot => {
-                self.checkpoint.snapshot.iter().cloned().map(Claim::Stored).collect()
+                self.checkpoint.backup.snapshot.iter().cloned().map(Claim::Stored).collect()
             }
             S::Clear => vec![Claim::NoAbandonedLock],
 
@@ -155,7 +156,7 @@ impl RecordedRun<'_> {
     fn of_drain(&self, step: &StepView) -> Vec<Claim> {
         // The last drain step retries the pods that an earlier one could not evict.
         let is_open = |step: &StepView| step.step.kind == StepKind::Drain && !step.state.is_done();
-        if !self.checkpoint.undrained.is_empty() && self.view.steps.iter().any(is_open) {
+        if !self.checkpoint.drain.undrained.is_empty() && self.view.steps.iter().any(is_open) {
             return Vec::new();
         }
 
@@ -164,7 +165,7 @@ impl RecordedRun<'_> {
             if self.is_accepted(step, &GateId::PodsLeft) { NodeClaim::NoNewPods } else { NodeClaim::Empty };
         let mut claims = self.on_nodes(step, &[pods]);
 
-        let attachments = &self.checkpoint.overdue_attachments;
+        let attachments = &self.checkpoint.drain.overdue_attachments;
         if !attachments.is_empty() && !self.is_accepted(step, &GateId::VolumesAttached) {
             claims.push(Claim::Detached(self.nodes_of(step).to_vec(), attachments.clone()));
         }
@@ -213,7 +214,7 @@ impl RecordedRun<'_> {
 
     fn reverts(&self) -> impl Iterator<Item = Claim> {
         // A completed restart stays, and a later rollout would look like an unfinished one.
-        let edits = self.checkpoint.temporary_changes.iter();
+        let edits = self.checkpoint.edits.temporary_changes.iter();
         edits
             .filter(|change| !matches!(change, TemporaryChange::Restarting { .. }))
             .cloned()

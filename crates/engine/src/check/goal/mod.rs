@@ -143,9 +143,11 @@ impl Reader<'_> {
         let mut pods = self.backends.cluster.list_pods_on_node(name).await?;
         // Like a pod that tolerates the cordon, one that names its node restarts with it.
         if plan.kind == Kind::Reboot {
-            pods.retain(|pod| pod.owner.as_ref().is_none_or(|it| !checkpoint.naming_node.contains(&it.uid)));
+            pods.retain(|pod| {
+                pod.owner.as_ref().is_none_or(|it| !checkpoint.forecast.naming_node.contains(&it.uid))
+            });
         }
-        Ok(judge_pods(name, &pods, &plan.drain, &checkpoint.excused, now()))
+        Ok(judge_pods(name, &pods, &plan.drain, &checkpoint.drain.excused, now()))
     }
 
     async fn find_unreverted(&self, change: &TemporaryChange) -> Result<Option<String>, Failure> {

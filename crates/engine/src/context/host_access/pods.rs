@@ -232,7 +232,7 @@ pub(crate) async fn release_briefly(ctx: &StepContext, node: &NodeName) {
 /// Deletes every host pod in the run's journal. Any that cannot be deleted within `limit` remain as
 /// leftovers.
 pub(crate) async fn release_all(ctx: &StepContext, limit: Duration) {
-    let pending = ctx.checkpoint().pending_reverts;
+    let pending = ctx.checkpoint().edits.pending_reverts;
     let releases =
         pending.iter().filter(|change| change.is_host_pod()).map(|change| release(ctx, change).boxed());
     let releases: Vec<_> = releases.collect();

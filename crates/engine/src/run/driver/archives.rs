@@ -64,11 +64,11 @@ fn read_run(shared: &RunContext, run: &RunId) -> Option<Record> {
 
 /// Lists the archives of the run and of its node runs.
 fn list(shared: &RunContext, node_runs: &[Record]) -> Vec<HostArchive> {
-    let mut archives = shared.checkpoint().archives;
+    let mut archives = shared.checkpoint().backup.archives;
     for record in node_runs {
         // A copy from the cluster must not choose what this machine deletes.
         let is_own = !record.is_imported();
-        for HostArchive { path, is_temporary } in &record.checkpoint.archives {
+        for HostArchive { path, is_temporary } in &record.checkpoint.backup.archives {
             archives.push(HostArchive { path: path.clone(), is_temporary: *is_temporary && is_own });
         }
     }
@@ -78,7 +78,8 @@ fn list(shared: &RunContext, node_runs: &[Record]) -> Vec<HostArchive> {
 fn describe_snapshots(shared: &RunContext, node_runs: &[Record]) -> Option<String> {
     let own = shared.checkpoint();
     let checkpoints = std::iter::once(&own).chain(node_runs.iter().map(|record| &record.checkpoint));
-    let paths: BTreeSet<PathBuf> = checkpoints.filter_map(|checkpoint| checkpoint.snapshot.clone()).collect();
+    let paths: BTreeSet<PathBuf> =
+        checkpoints.filter_map(|checkpoint| checkpoint.backup.snapshot.clone()).collect();
     let paths = Vec::from_iter(paths);
 
     let is_encrypted = paths.iter().all(|path| path.extension().is_some_and(|end| end == "age"));
@@ -104,7 +105,7 @@ fn describe_superseded(shared: &RunContext, node_runs: &[Record]) -> Option<Stri
         }
         for record in read_run(shared, &run).into_iter().chain(read_node_runs(shared, &run)) {
             queue.extend(predecessors(&record.checkpoint));
-            paths.extend(record.checkpoint.archives.into_iter().map(|archive| archive.path));
+            paths.extend(record.checkpoint.backup.archives.into_iter().map(|archive| archive.path));
         }
     }
 
@@ -123,7 +124,7 @@ fn name_files(paths: &[PathBuf], noun: &str) -> Option<String> {
 }
 
 fn describe_place(shared: &RunContext, paths: &[PathBuf]) -> String {
-    match shared.checkpoint().remote_backup {
+    match shared.checkpoint().backup.remote_backup {
         Some(RemoteBackup::Store { destination, .. }) => format!("in {destination}"),
         Some(RemoteBackup::Host { node, .. }) => format!("in {BACKUP_DIRECTORY} on {node}"),
         None => {

@@ -19,7 +19,7 @@ pub(super) async fn report(shared: &RunContext) -> Option<String> {
     if plan.roll.is_none() || plan.parent.is_some() || shared.leaves_nodes_cordoned() {
         return None;
     }
-    let replicated = shared.checkpoint().apps.into_iter().filter(|before| before.ready > 1);
+    let replicated = shared.checkpoint().recovery.apps.into_iter().filter(|before| before.ready > 1);
     let moved: BTreeSet<Application> = replicated.map(|before| before.app).collect();
     if moved.is_empty() {
         return None;

@@ -11,7 +11,7 @@ use crate::run::roll::report_remaining_nodes;
 use crate::setup::backoff::backoff_delay;
 use crate::setup::cancel::unless_cancelled;
 use crate::store::change_status;
-use crate::store::checkpoint::Checkpoint;
+use crate::store::checkpoint::BootState;
 use crate::store::lock::taken_over_failure;
 use crate::store::observed_state::capture_state;
 use futures::FutureExt as _;
@@ -110,7 +110,7 @@ impl Driver {
     pub(super) async fn restore_counts(&self) {
         let shared = &self.shared;
         if !shared.plan.drain.surge
-            || !shared.checkpoint().pending_reverts.iter().any(TemporaryChange::starts_successors)
+            || !shared.checkpoint().edits.pending_reverts.iter().any(TemporaryChange::starts_successors)
             || shared.find_new_owner().await.is_some()
         {
             return;
@@ -130,7 +130,7 @@ impl Driver {
 
     /// Deletes the run's host pods, unless another process has taken over the run.
     pub(super) async fn release_host_pods(&self) {
-        if !self.shared.checkpoint().pending_reverts.iter().any(TemporaryChange::is_host_pod)
+        if !self.shared.checkpoint().edits.pending_reverts.iter().any(TemporaryChange::is_host_pod)
             || self.shared.find_new_owner().await.is_some()
         {
             return;
@@ -215,7 +215,7 @@ fn describe_guarded_volumes(
     nodes: &Reading<Vec<NodeRow>>,
 ) -> Vec<String> {
     let (RunState::Aborted, Reading::Known(rows)) = (end, nodes) else { return Vec::new() };
-    let guarded = shared.checkpoint().guarded_nodes;
+    let guarded = shared.checkpoint().forecast.guarded_nodes;
     let kept =
         rows.iter().filter(|row| row.cordoned && !row.kept_from.is_empty() && guarded.contains(&row.name));
     kept.map(|NodeRow { name, .. }| {
@@ -227,7 +227,7 @@ fn describe_guarded_volumes(
 
 fn report_outages(shared: &RunContext) -> Option<OutageReport> {
     let mut report = shared.with_impact(|impact| OutageReport::of(impact));
-    let Checkpoint { back_at, returned, .. } = shared.checkpoint();
+    let BootState { back_at, returned, .. } = shared.checkpoint().boot;
     let absence = shared.events.with_view(|view| view.absence(now(), back_at.or(returned))).flatten();
     if let Some(absence) = absence
         && absence.is_over
@@ -285,15 +285,16 @@ async fn log_backup_locations(shared: &RunContext, end: RunState) {
         return;
     }
 
-    let snapshots = checkpoint.snapshot.iter().chain(checkpoint.other_snapshots.values()).map(|path| {
-        let restore = cmd!("pitstop plan restore --from {}", path.display());
-        format!("etcd snapshot saved to {}; if etcd loses quorum, run {restore}", path.display())
-    });
+    let snapshots =
+        checkpoint.backup.snapshot.iter().chain(checkpoint.backup.other_snapshots.values()).map(|path| {
+            let restore = cmd!("pitstop plan restore --from {}", path.display());
+            format!("etcd snapshot saved to {}; if etcd loses quorum, run {restore}", path.display())
+        });
 
     // Restoring old manifests would break a control plane that kubeadm has upgraded.
     let is_upgrade = matches!(plan.roll_action(), Some(RollAction::Upgrade(_)));
     let files = control_plane_paths(shared.backends.etcd.as_ref().and_then(Etcd::distribution));
-    let archive = if is_upgrade { None } else { checkpoint.archive.as_ref() };
+    let archive = if is_upgrade { None } else { checkpoint.backup.archive.as_ref() };
     let archive = archive.into_iter().zip(&plan.nodes).map(|(path, node)| {
         let is_encrypted = path.extension().is_some_and(|end| end == "age");
         let read_command = if is_encrypted { "age --decrypt -i KEY" } else { "cat" };
@@ -303,7 +304,8 @@ async fn log_backup_locations(shared: &RunContext, end: RunState) {
         format!("to restore the original files of {node}, run {read_command} {path} | {extract}")
     });
 
-    let remote = checkpoint.remote_backup.as_ref().map(crate::store::checkpoint::RemoteBackup::describe);
+    let remote =
+        checkpoint.backup.remote_backup.as_ref().map(crate::store::checkpoint::RemoteBackup::describe);
     for text in snapshots.chain(archive).chain(remote) {
         shared.events.note(step, text).await;
     }

@@ -86,7 +86,7 @@ impl Driver {
         }
         let GoalReport { notes, scaled_down, .. } = autoscaling.unwrap_or_default();
         deviations.retain(|it| !matches!(it, Deviation::Lost(node, _) if scaled_down.contains(node)));
-        let mut report = report(deviations, !checkpoint.naming_node.is_empty());
+        let mut report = report(deviations, !checkpoint.forecast.naming_node.is_empty());
         report.lost.extend(scaled_down.iter().cloned());
         Some(GoalReport { notes, scaled_down, ..report })
     }

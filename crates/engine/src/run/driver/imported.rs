@@ -45,7 +45,7 @@ pub(super) fn open_verified(
     // Reverting any other change would write values from the journal to the cluster.
     let children = journal::read_node_runs(reviewed);
     let mut changes =
-        std::iter::once(reviewed).chain(&children).flat_map(|it| &it.checkpoint.pending_reverts);
+        std::iter::once(reviewed).chain(&children).flat_map(|it| &it.checkpoint.edits.pending_reverts);
     if let Some(change) = changes.find(|change| restore::needs_approval(change, reviewed, &backends.settings))
     {
         bail!(
@@ -108,14 +108,14 @@ pub(super) fn distrust(plan: &Plan, course: &mut [OnResume], checkpoint: &mut Ch
     let will_back_up = will_run(StepKind::Backup);
     let will_reboot = will_run(StepKind::Reboot);
     checkpoint.rechecked = None;
-    for archive in &mut checkpoint.archives {
+    for archive in &mut checkpoint.backup.archives {
         archive.is_temporary = false;
     }
     if will_back_up {
         // The backup step would encrypt, upload and delete these files.
-        checkpoint.snapshot = None;
-        checkpoint.archive = None;
-        checkpoint.other_snapshots.clear();
+        checkpoint.backup.snapshot = None;
+        checkpoint.backup.archive = None;
+        checkpoint.backup.other_snapshots.clear();
     }
 
     for (step, action) in plan.steps.iter().zip(course) {

@@ -146,7 +146,7 @@ fn take_over(
     let confirmed = permit.confirmation().name().to_owned();
     let mut resume_actions = record.course();
     if !record.may_have_sent_request() {
-        record.checkpoint.reboot_requested = None;
+        record.checkpoint.boot.reboot_requested = None;
     }
     if record.is_imported() {
         distrust(&plan, &mut resume_actions, &mut record.checkpoint);

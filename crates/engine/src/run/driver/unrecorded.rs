@@ -28,7 +28,8 @@ impl Leftovers<'_> {
         };
 
         let checkpoint = shared.checkpoint();
-        let (Some(node), Some(boot)) = (&ctx.step.node, checkpoint.stale_boot.or(checkpoint.boot_at_start))
+        let (Some(node), Some(boot)) =
+            (&ctx.step.node, checkpoint.boot.stale_boot.or(checkpoint.boot.boot_at_start))
         else {
             return true;
         };
@@ -66,7 +67,7 @@ impl Leftovers<'_> {
 
         let own = rows.into_iter().filter(|row| is_tainted(row) && shared.plan.nodes.contains(&row.name));
         let mut nodes: Vec<NodeName> = own.map(|row| row.name).collect();
-        let mut changes = shared.checkpoint().pending_reverts;
+        let mut changes = shared.checkpoint().edits.pending_reverts;
         let position =
             changes.iter().position(|change| matches!(change, TemporaryChange::NodesMarked { .. }));
         if let Some(TemporaryChange::NodesMarked { nodes: recorded }) = position.map(|at| changes.remove(at))
@@ -81,7 +82,7 @@ impl Leftovers<'_> {
         }
 
         changes.push(TemporaryChange::NodesMarked { nodes });
-        if shared.save(|checkpoint| checkpoint.pending_reverts.clone_from(&changes)).is_ok() {
+        if shared.save(|checkpoint| checkpoint.edits.pending_reverts.clone_from(&changes)).is_ok() {
             shared.events.emit(RunChange::TemporaryChanges { changes }).await;
         }
     }

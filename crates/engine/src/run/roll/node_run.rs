@@ -321,7 +321,7 @@ impl Roll<'_> {
         let action = self.shared.plan.roll_action();
         let is_command = matches!(action, Some(RollAction::Command(_) | RollAction::Upgrade(_)));
         let record = if is_command { self.load_node_record(step).ok().flatten() } else { None };
-        let changed = record.and_then(|record| record.checkpoint.changed);
+        let changed = record.and_then(|record| record.checkpoint.command.changed);
         changed.map_or_else(String::new, |message| format!("; {message}"))
     }
 
@@ -340,7 +340,7 @@ impl Roll<'_> {
 
     /// Removes the roll's taint from `node` if it has one. Returns the failure, if any.
     async fn untaint_node(&mut self, step: usize, node: &NodeName) -> Option<Failure> {
-        let is_tainted = self.shared.checkpoint().pending_reverts.iter().any(|change| match change {
+        let is_tainted = self.shared.checkpoint().edits.pending_reverts.iter().any(|change| match change {
             TemporaryChange::NodesMarked { nodes } => nodes.contains(node),
             _ => false,
         });

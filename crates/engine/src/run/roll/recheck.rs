@@ -67,10 +67,10 @@ impl Roll<'_> {
         let state = &self.runs.state;
         if state.has_unsaved_checks.swap(false, std::sync::atomic::Ordering::Relaxed)
             && let Err(failure) = self.shared.save(|saved| {
-                saved.untested_networks = state.untested_networks();
-                saved.awaited_owners = state.claimed_owners();
-                saved.known_owners = state.known_owners();
-                saved.accepted_apps = state.accepted_apps();
+                saved.recovery.untested_networks = state.untested_networks();
+                saved.recovery.awaited_owners = state.claimed_owners();
+                saved.recovery.known_owners = state.known_owners();
+                saved.recovery.accepted_apps = state.accepted_apps();
             })
         {
             self.shared.events.warn(step, failure.to_line()).await;
@@ -80,7 +80,9 @@ impl Roll<'_> {
         else {
             return;
         };
-        if let Err(failure) = self.shared.save(|saved| (saved.apps, saved.services) = (apps, services)) {
+        if let Err(failure) =
+            self.shared.save(|saved| (saved.recovery.apps, saved.recovery.services) = (apps, services))
+        {
             self.shared.events.warn(step, failure.to_line()).await;
         }
     }

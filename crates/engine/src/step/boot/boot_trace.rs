@@ -20,7 +20,7 @@ pub(in crate::step) struct BootTrace {
 /// Lets every reading of the host, including the console's own, show what the reboot has changed.
 pub(in crate::step) fn remember_boot(ctx: &StepContext) {
     if let (Some(hosts), Some(node), Some(facts)) =
-        (&ctx.backends().hosts, &ctx.step.node, ctx.checkpoint().host_before)
+        (&ctx.backends().hosts, &ctx.step.node, ctx.checkpoint().boot.host_before)
     {
         hosts.remember_boot(node, facts);
     }

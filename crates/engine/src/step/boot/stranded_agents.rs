@@ -10,7 +10,7 @@ use pitstop_domain::{Gate, GateId, Offender, Verdict};
 pub(in crate::step) async fn defer(ctx: &StepContext, gates: &mut [Gate]) {
     let is_open = |gate: &&mut Gate| gate.name == GateId::NodeRestored && gate.verdict == Verdict::Failed;
     let Some(gate) = gates.iter_mut().find(is_open) else { return };
-    if ctx.checkpoint().planned_harm.values().all(|planned| planned.pinned.is_empty()) {
+    if ctx.checkpoint().forecast.planned_harm.values().all(|planned| planned.pinned.is_empty()) {
         return;
     }
 

@@ -23,7 +23,7 @@ pub(in crate::step) struct MountCheck {
 impl MountCheck {
     /// Evaluates and publishes the check of the step's node. Returns `None` if no volume had a mount.
     pub(in crate::step) async fn verify(&mut self, ctx: &StepContext, input: &GateInput) -> Option<Gate> {
-        let expected = ctx.checkpoint().volume_mounts;
+        let expected = ctx.checkpoint().boot.volume_mounts;
         let row = input.target().filter(|_| !expected.is_empty())?;
 
         self.latest.take_if(|(at, boot, _)| at.elapsed() >= READ_INTERVAL || *boot != row.boot_id);

@@ -77,7 +77,7 @@ async fn judge(ctx: &StepContext, nodes: &[NodeName]) -> Result<BTreeSet<Text>, 
     let read = || Box::pin(forecast_inspecting(ctx.cluster(), &waves, depth, &options));
     let mut forecast = ctx.retry("reading the volumes of the pods", read).await?;
 
-    let excused = ctx.checkpoint().excused;
+    let excused = ctx.checkpoint().drain.excused;
     for node in &mut forecast.nodes {
         node.pods.retain(|pod| !excused.contains(&pod.pod));
     }
@@ -117,24 +117,24 @@ pub(crate) async fn drop_accepted(ctx: &StepContext, homeless: &mut Vec<Harm>, m
 
 /// Journals what the pods with these UIDs are about to lose, and what has accepted that.
 pub(crate) fn expect(ctx: &StepContext, losses: BTreeMap<Text, Vec<DataLoss>>) -> Result<(), Failure> {
-    let known = ctx.checkpoint().data_losses;
+    let known = ctx.checkpoint().forecast.data_losses;
     if losses.iter().all(|(pod, losses)| known.get(pod) == Some(losses)) {
         return Ok(());
     }
-    ctx.save(|checkpoint| checkpoint.data_losses.extend(losses))
+    ctx.save(|checkpoint| checkpoint.forecast.data_losses.extend(losses))
 }
 
 /// Adds the losses of the pods that have left to the run's result.
 pub(crate) async fn report_moved(ctx: &StepContext) {
     let checkpoint = ctx.checkpoint();
-    let has_moved = |uid: &Text| checkpoint.moved.values().any(|moved| moved.contains(uid.as_str()));
-    let lost = checkpoint.data_losses.iter().filter(|(uid, _)| has_moved(uid));
+    let has_moved = |uid: &Text| checkpoint.drain.moved.values().any(|moved| moved.contains(uid.as_str()));
+    let lost = checkpoint.forecast.data_losses.iter().filter(|(uid, _)| has_moved(uid));
     report(ctx, lost.flat_map(|(_, losses)| losses.clone()).collect()).await;
 }
 
 /// Adds all expected losses to the run's result, for a remedy that has Kubernetes remove the pods.
 pub(crate) async fn report_all(ctx: &StepContext) {
-    report(ctx, ctx.checkpoint().data_losses.into_values().flatten().collect()).await;
+    report(ctx, ctx.checkpoint().forecast.data_losses.into_values().flatten().collect()).await;
 }
 
 async fn report(ctx: &StepContext, mut losses: Vec<DataLoss>) {

@@ -130,11 +130,11 @@ fn start_or_resume(ctx: &StepContext, timeout: Duration) -> Result<Option<Stamp>
     }
     let is_accepted = ctx.shared.accepted.contains(&GateId::PodsRunning, ctx.step.kind);
     let latest = now().plus(timeout);
-    let deadline = match ctx.checkpoint().pod_wait_deadline {
+    let deadline = match ctx.checkpoint().drain.pod_wait_deadline {
         Some((step, saved)) if step == ctx.index && (is_accepted || saved > now()) => saved.min(latest),
         _ => latest,
     };
-    ctx.save(|checkpoint| checkpoint.pod_wait_deadline = Some((ctx.index, deadline)))?;
+    ctx.save(|checkpoint| checkpoint.drain.pod_wait_deadline = Some((ctx.index, deadline)))?;
     Ok(Some(deadline))
 }
 

@@ -153,7 +153,9 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     emit_forecast(ctx, &prediction, pods.iter().copied()).await;
 
     if !prediction.stuck_attachments.is_empty() {
-        ctx.save(|checkpoint| checkpoint.stuck_attachments.extend(prediction.stuck_attachments.clone()))?;
+        ctx.save(|checkpoint| {
+            checkpoint.forecast.stuck_attachments.extend(prediction.stuck_attachments.clone());
+        })?;
     }
     crate::step::checks::workload_recovery::record_app_baseline(
         ctx,
@@ -311,19 +313,19 @@ fn record_pinned(ctx: &StepContext, prediction: &DrainForecast) -> Result<(), Fa
     }
 
     // The run's other nodes have their own forecasts.
-    let mut pinned = ctx.checkpoint().pinned;
+    let mut pinned = ctx.checkpoint().forecast.pinned;
     pinned.retain(|owner| !owners.contains_key(owner));
     pinned.extend(owners.into_iter().filter(|(_, is_pinned)| *is_pinned).map(|(owner, _)| owner.clone()));
 
-    if pinned == ctx.checkpoint().pinned {
+    if pinned == ctx.checkpoint().forecast.pinned {
         return Ok(());
     }
-    ctx.save(|checkpoint| checkpoint.pinned = pinned)
+    ctx.save(|checkpoint| checkpoint.forecast.pinned = pinned)
 }
 
 /// Saves the owners whose template sets `nodeName`, so that the drain evicts their pods only once.
 fn record_naming_node(ctx: &StepContext, prediction: &DrainForecast) -> Result<(), Failure> {
-    let mut owners = ctx.checkpoint().naming_node;
+    let mut owners = ctx.checkpoint().forecast.naming_node;
     for (key, new_pod) in &prediction.inspection.new_pods {
         let Some(owner) = prediction.cluster.pods().rows().get(key).and_then(|row| row.owner.as_ref()) else {
             continue;
@@ -335,10 +337,10 @@ fn record_naming_node(ctx: &StepContext, prediction: &DrainForecast) -> Result<(
         }
     }
 
-    if owners == ctx.checkpoint().naming_node {
+    if owners == ctx.checkpoint().forecast.naming_node {
         return Ok(());
     }
-    ctx.save(|checkpoint| checkpoint.naming_node = owners)
+    ctx.save(|checkpoint| checkpoint.forecast.naming_node = owners)
 }
 
 /// Saves the owners of the pods that are reported as unable to start again. If the operator confirms the next
@@ -354,10 +356,10 @@ fn record_unstartable(ctx: &StepContext, prediction: &DrainForecast) -> Result<(
     let rows = reported.filter_map(|pod| prediction.cluster.pods().rows().get(&pod.pod));
     let owners: BTreeSet<Text> = rows.filter_map(|row| Some(row.owner.as_ref()?.uid.clone())).collect();
     // An owner that was repaired before a resume is inspected and paced again.
-    if owners == ctx.checkpoint().unstartable {
+    if owners == ctx.checkpoint().forecast.unstartable {
         return Ok(());
     }
-    ctx.save(|checkpoint| checkpoint.unstartable = owners)
+    ctx.save(|checkpoint| checkpoint.forecast.unstartable = owners)
 }
 
 /// Returns the step outcome, which is a warning unless every finding is accepted.

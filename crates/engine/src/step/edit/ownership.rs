@@ -41,7 +41,7 @@ pub(crate) async fn return_field(
 
     tracing::info!("could not return {field} to its field manager: {cause}");
     // If this is not saved, only the summary of a drain lacks it.
-    let _ = ctx.save(|checkpoint| checkpoint.kept_fields.extend([field.clone()]));
+    let _ = ctx.save(|checkpoint| checkpoint.edits.kept_fields.extend([field.clone()]));
     Ok(Some(describe_kept_fields(&field)))
 }
 

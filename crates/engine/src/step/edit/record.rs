@@ -51,7 +51,7 @@ pub(crate) async fn renewing<T>(ctx: &StepContext, work: impl Future<Output = T>
 async fn renew_periodically(ctx: &StepContext) -> std::convert::Infallible {
     loop {
         tokio::time::sleep(RENEW_INTERVAL).await;
-        let changes = ctx.checkpoint().pending_reverts;
+        let changes = ctx.checkpoint().edits.pending_reverts;
         let nodes: BTreeSet<_> = changes.iter().filter_map(|change| Some(&change.site()?.node)).collect();
         for node in nodes {
             let renewal =

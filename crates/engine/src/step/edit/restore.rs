@@ -8,7 +8,7 @@ use pitstop_domain::{Failure, Outcome, TemporaryChange};
 pub(crate) async fn revert_changes(ctx: &StepContext) -> StepResult {
     let changes = match &ctx.step.reverts {
         Some(change) => vec![TemporaryChange::clone(change)],
-        None => ctx.checkpoint().pending_reverts,
+        None => ctx.checkpoint().edits.pending_reverts,
     };
     let mut messages = Vec::new();
     for change in changes.iter().rev() {

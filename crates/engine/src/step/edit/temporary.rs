@@ -135,7 +135,7 @@ pub(super) async fn find_overwrite(
 /// Reverts all pending temporary changes in reverse order, and merges what happened into the step's `result`.
 pub(crate) async fn revert_all(ctx: &StepContext, result: StepResult) -> StepResult {
     let mut messages = Vec::new();
-    for change in ctx.checkpoint().pending_reverts.into_iter().rev() {
+    for change in ctx.checkpoint().edits.pending_reverts.into_iter().rev() {
         match tokio::time::timeout(REVERT_TIMEOUT, revert(ctx, &change)).await {
             Ok(Ok(text)) => messages.push(text),
             Ok(Err(failure)) => {
@@ -226,7 +226,7 @@ pub async fn revert(ctx: &StepContext, change: &TemporaryChange) -> Result<Strin
 async fn add_extra_pods(ctx: &StepContext, change: &TemporaryChange, message: String) -> String {
     let Some(remark) = scale::describe_extra_pods(ctx, change).await else { return message };
     // If this is not saved, only the summary of a drain lacks it.
-    let _ = ctx.save(|checkpoint| checkpoint.extra_pods.extend([remark.clone()]));
+    let _ = ctx.save(|checkpoint| checkpoint.surge.extra_pods.extend([remark.clone()]));
     format!("{message}; {remark}")
 }
 

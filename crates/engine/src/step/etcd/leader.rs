@@ -21,8 +21,8 @@ pub(crate) fn plan(node: &NodeName, input: &PlanInput) -> Step {
 /// goes down.
 pub(crate) async fn move_leader(ctx: &StepContext) -> StepResult {
     let outcome = transfer_if_leader(ctx).await?;
-    if !ctx.checkpoint().leads_elsewhere {
-        ctx.save(|checkpoint| checkpoint.leads_elsewhere = true)?;
+    if !ctx.checkpoint().etcd.leads_elsewhere {
+        ctx.save(|checkpoint| checkpoint.etcd.leads_elsewhere = true)?;
     }
     Ok(outcome)
 }
@@ -38,7 +38,7 @@ pub(in crate::step) async fn ensure_not_leader(
     let clusters = view.into_iter().flat_map(EtcdView::clusters).filter(|view| view.members.len() > 1);
     let mut leaders = clusters.filter_map(EtcdView::leader);
     let is_leader = leaders.any(|leader| leader.node.as_ref() == Some(node));
-    match (is_leader, ctx.checkpoint().leads_elsewhere) {
+    match (is_leader, ctx.checkpoint().etcd.leads_elsewhere) {
         (false, _) => Ok(None),
         (true, false) => Ok(Some(format!("{node} is the etcd leader; leadership was not transferred"))),
         (true, true) => {

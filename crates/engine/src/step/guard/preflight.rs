@@ -132,7 +132,9 @@ async fn wait_for_checks(ctx: &StepContext) -> Result<(GateInput, Vec<Gate>), Fa
 /// Without a patch, the reboot step sees the new boot ID. A patch must be followed by a reboot, which would
 /// be the second.
 fn ensure_not_patched_elsewhere(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
-    let (Some(row), Some(before)) = (input.target(), ctx.checkpoint().boot_at_start) else { return Ok(()) };
+    let (Some(row), Some(before)) = (input.target(), ctx.checkpoint().boot.boot_at_start) else {
+        return Ok(());
+    };
     let is_due = |step: &StepView| step.step.not_applicable.is_none() && !step.state.is_done_or_skipped();
     let has_rebooted = ctx.checkpoint().shows_boot_after(row, &before)
         && ctx.shared.events.any_step(StepKind::Reboot, is_due);
@@ -214,15 +216,16 @@ fn save_baseline(ctx: &StepContext, input: &GateInput) -> Result<(), Failure> {
         checkpoint.node_uid = uid;
         checkpoint.nodes_before.extend(before);
         checkpoint.lost = lost;
-        checkpoint.boot_at_start = boot;
-        checkpoint.stale_boot = stale_boot;
-        checkpoint.member_before = member;
-        checkpoint.other_members = extra_members;
+        checkpoint.boot.boot_at_start = boot;
+        checkpoint.boot.stale_boot = stale_boot;
+        checkpoint.etcd.member_before = member;
+        checkpoint.etcd.other_members = extra_members;
         checkpoint.baseline = baseline;
         checkpoint.manifests = manifests;
-        checkpoint.host_before = input.next_boot().map(|it| it.facts.clone());
-        checkpoint.volume_mounts = input.next_boot().map(|it| it.volume_mounts.clone()).unwrap_or_default();
-        checkpoint.boot_differences =
+        checkpoint.boot.host_before = input.next_boot().map(|it| it.facts.clone());
+        checkpoint.boot.volume_mounts =
+            input.next_boot().map(|it| it.volume_mounts.clone()).unwrap_or_default();
+        checkpoint.boot.boot_differences =
             input.next_boot().iter().flat_map(|it| &it.differences).map(|it| it.subject.clone()).collect();
     })
 }

@@ -23,13 +23,13 @@ pub(in crate::step) async fn detect_completed_reboot(
     let checkpoint = ctx.checkpoint();
     // This is set just before a request. Even a host that reported an error may have rebooted, if systemctl
     // gave up after queuing the job.
-    if let Some(before) = &checkpoint.boot_before
+    if let Some(before) = &checkpoint.boot.boot_before
         && before != boot
     {
         return Ok(Some(Outcome::Done(already_rebooted_message(row, boot, before))));
     }
-    let Some(start) = checkpoint.boot_at_start.filter(|start| start != boot) else { return Ok(None) };
-    ctx.save(|saved| (saved.node, saved.boot_before) = (Some(row.clone()), Some(start.clone())))?;
+    let Some(start) = checkpoint.boot.boot_at_start.filter(|start| start != boot) else { return Ok(None) };
+    ctx.save(|saved| (saved.node, saved.boot.boot_before) = (Some(row.clone()), Some(start.clone())))?;
 
     let boot = short_boot_id(boot);
     let start = short_boot_id(&start);
@@ -67,7 +67,8 @@ fn already_rebooted_message(row: &NodeRow, boot: &str, before: &str) -> String {
 /// no such evidence, since another request would be unsafe.
 pub(in crate::step) async fn resolve_pending_request(ctx: &StepContext) -> Result<Option<String>, Failure> {
     let checkpoint = ctx.checkpoint();
-    let (Some(requested), Some(before)) = (checkpoint.reboot_requested, checkpoint.boot_before) else {
+    let (Some(requested), Some(before)) = (checkpoint.boot.reboot_requested, checkpoint.boot.boot_before)
+    else {
         return Ok(None);
     };
     let message = observe_request(ctx, requested, &before).await?;
@@ -83,7 +84,7 @@ pub(in crate::step) async fn resolve_pending_request(ctx: &StepContext) -> Resul
 pub(in crate::step) async fn confirm_unanswered_request(ctx: &StepContext) -> Result<String, Failure> {
     ctx.note("the connection broke during the reboot request; watching the node").await;
     ctx.extend(ctx.settings().timing.shutdown_timeout);
-    let before = ctx.checkpoint().boot_before.unwrap_or_default();
+    let before = ctx.checkpoint().boot.boot_before.unwrap_or_default();
     match observe_request(ctx, now(), &before).await? {
         Some(message) => Ok(message),
         None => Err(failure!(Timeout, "the reboot request was lost: {}", unchanged_message(ctx)?)
@@ -161,7 +162,7 @@ async fn observe_request(
 
 /// Records that a resume must look again. The network or the API server may have failed instead of the node.
 fn presume_reboot(ctx: &StepContext, message: String) -> Result<Option<String>, Failure> {
-    ctx.save(|checkpoint| checkpoint.is_reboot_presumed = true)?;
+    ctx.save(|checkpoint| checkpoint.boot.is_reboot_presumed = true)?;
     Ok(Some(message))
 }
 

@@ -62,12 +62,13 @@ pub(crate) async fn run_recheck(ctx: &StepContext) -> StepResult {
     report_new_differences(ctx, &input).await;
     ctx.save(|checkpoint| {
         if let Some(next_boot) = input.next_boot() {
-            checkpoint.boot_differences = next_boot.differences.iter().map(|it| it.subject.clone()).collect();
-            checkpoint.host_before = Some(next_boot.facts.clone());
-            merge_mounts(&mut checkpoint.volume_mounts, &next_boot.volume_mounts);
+            checkpoint.boot.boot_differences =
+                next_boot.differences.iter().map(|it| it.subject.clone()).collect();
+            checkpoint.boot.host_before = Some(next_boot.facts.clone());
+            merge_mounts(&mut checkpoint.boot.volume_mounts, &next_boot.volume_mounts);
         }
         checkpoint.rechecked = Some(started);
-        checkpoint.containers_before = containers;
+        checkpoint.boot.containers_before = containers;
     })?;
 
     let passed = summarize_passed(&gates, " again");
@@ -77,7 +78,7 @@ pub(crate) async fn run_recheck(ctx: &StepContext) -> StepResult {
 /// Logs the differences from the next boot that have appeared since the preflight, as after a patch.
 async fn report_new_differences(ctx: &StepContext, input: &GateInput) {
     let Some((node, next_boot)) = input.node.as_ref().zip(input.next_boot()) else { return };
-    let shown = ctx.checkpoint().host_before.and_then(|facts| facts.list_pending());
+    let shown = ctx.checkpoint().boot.host_before.and_then(|facts| facts.list_pending());
     if let Some(list) = next_boot.facts.list_pending().filter(|list| shown.as_ref() != Some(list)) {
         ctx.shared
             .events
@@ -85,7 +86,7 @@ async fn report_new_differences(ctx: &StepContext, input: &GateInput) {
             .await;
     }
 
-    let known = ctx.checkpoint().boot_differences;
+    let known = ctx.checkpoint().boot.boot_differences;
     for difference in &next_boot.differences {
         if !known.contains(&difference.subject) {
             ctx.warn(format!("next boot of {node}: {}", difference.with_hint())).await;

@@ -35,7 +35,7 @@ pub(crate) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
     let cluster = ctx.cluster();
 
     // A takeover repeats this step in case the reboot request was lost. If it was not, none is sent again.
-    if let Some(before) = ctx.checkpoint().boot_before {
+    if let Some(before) = ctx.checkpoint().boot.boot_before {
         let row = ctx.fetch_node(node).await;
         if row.is_ok_and(|row| ctx.checkpoint().shows_boot_after(&row, &before)) {
             return Ok(Outcome::not_needed(format!("{node} has already rebooted")));
@@ -53,7 +53,7 @@ pub(crate) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
 
         let (staying, others): (Vec<PodRow>, Vec<PodRow>) =
             pods.into_iter().partition(|pod| pod.mirror || pod.is_daemon());
-        let skipped = ctx.checkpoint().excused;
+        let skipped = ctx.checkpoint().drain.excused;
         let (leftover, leaving): (Vec<PodRow>, Vec<PodRow>) =
             others.into_iter().partition(|pod| stay_reason(ctx, &skipped, pod).is_some());
         let remaining: Vec<&PodRow> = staying.iter().chain(&leftover).chain(&own).collect();
@@ -99,7 +99,7 @@ pub(super) async fn ensure_empty(ctx: &StepContext) -> Result<(), Failure> {
     }
 
     let node = ctx.node()?;
-    let skipped = ctx.checkpoint().excused;
+    let skipped = ctx.checkpoint().drain.excused;
     let mut pods = ctx.retry("listing the node's pods", || ctx.cluster().list_pods_on_node(node)).await?;
     pods.retain(|pod| {
         let is_exempt = pod.mirror || pod.is_daemon() || pod.is_pitstop() || pod.tolerates_cordon;
@@ -175,7 +175,7 @@ fn stay_reason(ctx: &StepContext, skipped: &BTreeSet<PodKey>, pod: &PodRow) -> O
         return Some(StayReason::ToleratesCordon);
     }
     let names_node =
-        pod.owner.as_ref().is_some_and(|owner| ctx.checkpoint().naming_node.contains(&owner.uid));
+        pod.owner.as_ref().is_some_and(|owner| ctx.checkpoint().forecast.naming_node.contains(&owner.uid));
     names_node.then_some(StayReason::NamesNode)
 }
 

@@ -17,16 +17,18 @@ pub(in crate::step) fn record_need(
     node: &NodeName,
     forecast: &DrainForecast,
 ) -> Result<(), Failure> {
-    if !forecast.cluster.must_keep_from_autoscalers(node) || ctx.checkpoint().guarded_nodes.contains(node) {
+    if !forecast.cluster.must_keep_from_autoscalers(node)
+        || ctx.checkpoint().forecast.guarded_nodes.contains(node)
+    {
         return Ok(());
     }
-    ctx.save(|checkpoint| checkpoint.guarded_nodes.extend([node.clone()]))
+    ctx.save(|checkpoint| checkpoint.forecast.guarded_nodes.extend([node.clone()]))
 }
 
 /// Protects the step's node, which is cordoned, if the run needs it again. Returns whether it does.
 pub(in crate::step) async fn after_cordon(ctx: &StepContext) -> Result<bool, Failure> {
     let node = ctx.node()?;
-    let has_data = ctx.checkpoint().guarded_nodes.contains(node);
+    let has_data = ctx.checkpoint().forecast.guarded_nodes.contains(node);
     if ctx.shared.plan.kind != Kind::Reboot && !has_data {
         return Ok(false);
     }

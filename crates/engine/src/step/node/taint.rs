@@ -74,7 +74,8 @@ pub(crate) async fn taint_pending(ctx: &StepContext) -> StepResult {
 pub(crate) async fn untaint_remaining(ctx: &StepContext) -> StepResult {
     let nodes_of =
         |change| if let TemporaryChange::NodesMarked { nodes } = change { nodes } else { Vec::new() };
-    let tainted: Vec<NodeName> = ctx.checkpoint().pending_reverts.into_iter().flat_map(nodes_of).collect();
+    let tainted: Vec<NodeName> =
+        ctx.checkpoint().edits.pending_reverts.into_iter().flat_map(nodes_of).collect();
     if tainted.is_empty() {
         return Ok(Outcome::not_needed("no taints to remove"));
     }
@@ -109,9 +110,12 @@ async fn remove_taint(ctx: &StepContext, node: &NodeName) -> Result<(), Error> {
 
 async fn record_tainted(ctx: &StepContext, nodes: Vec<NodeName>) -> Result<(), Failure> {
     ctx.save(|checkpoint| {
-        checkpoint.pending_reverts.retain(|change| !matches!(change, TemporaryChange::NodesMarked { .. }));
+        checkpoint
+            .edits
+            .pending_reverts
+            .retain(|change| !matches!(change, TemporaryChange::NodesMarked { .. }));
         if !nodes.is_empty() {
-            checkpoint.pending_reverts.push(TemporaryChange::NodesMarked { nodes });
+            checkpoint.edits.pending_reverts.push(TemporaryChange::NodesMarked { nodes });
         }
     })?;
     ctx.emit_temporary_changes().await;
@@ -120,12 +124,13 @@ async fn record_tainted(ctx: &StepContext, nodes: Vec<NodeName>) -> Result<(), F
 
 async fn record_untainted(ctx: &StepContext, node: &NodeName) -> Result<(), Failure> {
     ctx.save(|checkpoint| {
-        for change in &mut checkpoint.pending_reverts {
+        for change in &mut checkpoint.edits.pending_reverts {
             if let TemporaryChange::NodesMarked { nodes } = change {
                 nodes.retain(|tainted| tainted != node);
             }
         }
         checkpoint
+            .edits
             .pending_reverts
             .retain(|change| !matches!(change, TemporaryChange::NodesMarked { nodes } if nodes.is_empty()));
     })?;

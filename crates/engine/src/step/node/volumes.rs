@@ -32,7 +32,7 @@ impl AttachedVolumes {
         attached: Vec<Attachment>,
         staying: &[&PodRow],
     ) -> Result<Self, Failure> {
-        let known = ctx.checkpoint().stuck_attachments;
+        let known = ctx.checkpoint().forecast.stuck_attachments;
         let total = attached.len();
         let (stuck, mut pending): (Vec<_>, Vec<_>) =
             attached.into_iter().partition(|one| known.contains(&one.name));
@@ -104,7 +104,7 @@ pub(in crate::step) async fn wait_for_detach(ctx: &StepContext, outcome: Outcome
 
         if wait.is_over() || ctx.shared.accepted.contains(&GateId::VolumesAttached, ctx.step.kind) {
             let names = volumes.pending.iter().map(|attachment| attachment.name.clone());
-            ctx.save(|checkpoint| checkpoint.overdue_attachments.extend(names))?;
+            ctx.save(|checkpoint| checkpoint.drain.overdue_attachments.extend(names))?;
 
             let evidence = volumes.describe_pending();
             let is_accepted = ctx.is_finding_accepted(&GateId::VolumesAttached, &evidence).await;

@@ -308,7 +308,7 @@ pub(crate) async fn drain(ctx: &StepContext) -> StepResult {
 async fn check_before_deletions(ctx: &StepContext) -> Result<Option<Outcome>, Failure> {
     let Some(resolution) = &ctx.shared.plan.resolve else { return Ok(None) };
     // Deletions that have already started are completed.
-    if resolution.remedy != Remedy::DisableEviction || ctx.checkpoint().moved.contains_key(&ctx.index) {
+    if resolution.remedy != Remedy::DisableEviction || ctx.checkpoint().drain.moved.contains_key(&ctx.index) {
         return Ok(None);
     }
     queue::wait_for_earlier_remedies(ctx).boxed().await?;

@@ -34,7 +34,7 @@ pub(super) async fn record_baseline(ctx: &StepContext, facts: &BudgetFacts) -> R
         });
         entry.ready += 1;
     }
-    ctx.save(|checkpoint| checkpoint.apps = baseline.into_values().collect())
+    ctx.save(|checkpoint| checkpoint.recovery.apps = baseline.into_values().collect())
 }
 
 /// Waits for the replacements, and fails if they do not appear or do not become Ready in time.

@@ -30,7 +30,7 @@ pub(super) async fn restart_rollout(ctx: &StepContext) -> StepResult {
 
 /// Returns the restart of an earlier attempt if it is still in effect.
 pub(super) async fn find_active(ctx: &StepContext) -> Result<Option<TemporaryChange>, Failure> {
-    let change = ctx.checkpoint().pending_reverts.pop();
+    let change = ctx.checkpoint().edits.pending_reverts.pop();
     let Some(TemporaryChange::Restarting { owner, ours, .. }) = &change else { return Ok(None) };
     let current = ctx.retry("reading the rollout status", || fetch(ctx, owner)).await?;
     let is_active = current.restarted_at.as_ref() == Some(ours);

@@ -37,7 +37,7 @@ pub(super) async fn surge(ctx: &StepContext) -> StepResult {
 
 /// Returns the surge of an earlier attempt if it is still in effect.
 pub(super) async fn find_active(ctx: &StepContext) -> Option<TemporaryChange> {
-    let change = ctx.checkpoint().pending_reverts.pop()?;
+    let change = ctx.checkpoint().edits.pending_reverts.pop()?;
     (change.is_surge() && ensure_intact(ctx, &change).await.is_ok()).then_some(change)
 }
 

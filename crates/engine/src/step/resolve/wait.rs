@@ -103,7 +103,7 @@ impl<'a> RemedyWait<'a> {
     /// Shows `status` until the next poll is due. Fails on a revert, a timeout or a cancellation.
     pub(super) async fn pause(&mut self, status: String) -> Result<(), Failure> {
         let ctx = self.ctx;
-        for change in ctx.checkpoint().pending_reverts {
+        for change in ctx.checkpoint().edits.pending_reverts {
             Box::pin(temporary::ensure_intact(ctx, &change)).await?;
         }
         if self.wait.is_over() {
@@ -191,7 +191,7 @@ async fn find_cause(ctx: &StepContext, pods: &[PodRow]) -> Option<String> {
     }
 
     // An application without pods is known only from the run's baseline.
-    let baseline = ctx.checkpoint().apps;
+    let baseline = ctx.checkpoint().recovery.apps;
     let mut apps: Vec<&str> = pods.iter().map(|pod| pod.application()).collect();
     apps.extend(baseline.iter().map(|entry| entry.app.name.as_str()));
     cluster.fetch_creation_failure(&key.namespace, &apps).await.ok()?

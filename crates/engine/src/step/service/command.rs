@@ -86,7 +86,7 @@ pub(crate) async fn run(ctx: &StepContext) -> StepResult {
     let (name, command) = configured_command(ctx)?;
     let checkpoint = ctx.checkpoint();
     let (before, when) = match checkpoint.node {
-        Some(before) if checkpoint.awaits_return => (before, "before the resume".to_owned()),
+        Some(before) if checkpoint.command.awaits_return => (before, "before the resume".to_owned()),
         _ => {
             let before = ctx.fetch_node(node).await?;
             let took = Box::pin(execute(ctx, &name, &command, &before)).await?;
@@ -106,7 +106,7 @@ pub(crate) async fn run(ctx: &StepContext) -> StepResult {
     let result = finish.await;
     // After an interruption, a resume continues to wait instead of running the command again.
     if !ctx.cancel.is_cancelled() {
-        ctx.save(|checkpoint| checkpoint.awaits_return = false)?;
+        ctx.save(|checkpoint| checkpoint.command.awaits_return = false)?;
     }
     result
 }
@@ -136,8 +136,8 @@ async fn execute(
     let checked = clearance::check(ctx, Disruption::Service).await?;
     let started = Instant::now();
     let on_exit = |checkpoint: &mut Checkpoint, status| {
-        checkpoint.serviced = Some(name.to_owned());
-        checkpoint.awaits_return = status == 0;
+        checkpoint.command.serviced = Some(name.to_owned());
+        checkpoint.command.awaits_return = status == 0;
     };
     let status = run_journaled(ctx, &change, Some(checked), &program, command.timeout, on_exit).await?;
     if status != 0 {
@@ -173,9 +173,9 @@ pub(in crate::step) fn ensure_no_interrupted_command(
     ctx: &StepContext,
     description: &str,
 ) -> Result<(), Failure> {
-    let Some(started) = ctx.checkpoint().command_started else { return Ok(()) };
+    let Some(started) = ctx.checkpoint().command.command_started else { return Ok(()) };
     ctx.save(|checkpoint| {
-        checkpoint.command_started = None;
+        checkpoint.command.command_started = None;
         checkpoint.lost.iter_mut().for_each(|lost| lost.is_requested = true);
     })?;
 
@@ -202,12 +202,12 @@ pub(in crate::step) async fn run_journaled(
     timeout: Duration,
     on_exit: impl FnOnce(&mut Checkpoint, i32),
 ) -> Result<i32, Failure> {
-    ctx.begin_irreversible(change, |checkpoint| checkpoint.command_started = Some(now())).await?;
+    ctx.begin_irreversible(change, |checkpoint| checkpoint.command.command_started = Some(now())).await?;
     if let Some(checked) = checked {
         let cleared = checked.confirm().await.and_then(|clearance| Ok(clearance.redeem(ctx.node()?)?));
         if let Err(failure) = cleared {
             ctx.record_result::<()>(change, &Err(failure.clone().into()));
-            ctx.save(|checkpoint| checkpoint.command_started = None)?;
+            ctx.save(|checkpoint| checkpoint.command.command_started = None)?;
             return Err(failure);
         }
     }
@@ -216,12 +216,12 @@ pub(in crate::step) async fn run_journaled(
     ctx.record_result(change, &result);
     match &result {
         Ok(status) => ctx.save(|checkpoint| {
-            checkpoint.command_started = None;
+            checkpoint.command.command_started = None;
             on_exit(checkpoint, *status);
         })?,
         // A program that could not be started has changed nothing.
         Err(error) if error.kind == FailureKind::Local => {
-            ctx.save(|checkpoint| checkpoint.command_started = None)?;
+            ctx.save(|checkpoint| checkpoint.command.command_started = None)?;
         }
         Err(_) => {}
     }
@@ -235,13 +235,13 @@ pub(in crate::step) async fn run_journaled(
 /// exits.
 pub(super) fn record_node_changes(ctx: &StepContext, row: &NodeRow) -> Result<Option<String>, Failure> {
     let checkpoint = ctx.checkpoint();
-    let (Some(_), Some(before)) = (&checkpoint.serviced, &checkpoint.node) else { return Ok(None) };
+    let (Some(_), Some(before)) = (&checkpoint.command.serviced, &checkpoint.node) else { return Ok(None) };
     let message = match NodeIdentity::from_row(before).describe_changes(&NodeIdentity::from_row(row)) {
         message if message.is_empty() => NO_CHANGE_MESSAGE.to_owned(),
         message => format!("changed: {message}"),
     };
-    if checkpoint.changed.as_ref() != Some(&message) {
-        ctx.save(|checkpoint| checkpoint.changed = Some(message.clone()))?;
+    if checkpoint.command.changed.as_ref() != Some(&message) {
+        ctx.save(|checkpoint| checkpoint.command.changed = Some(message.clone()))?;
     }
     Ok(Some(message))
 }

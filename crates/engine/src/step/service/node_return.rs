@@ -48,7 +48,7 @@ pub(crate) fn plan(node: &NodeName, timing: &Timing) -> Step {
 /// Waits until the node has a new boot ID and is Ready.
 pub(crate) async fn wait_for_return(ctx: &StepContext) -> StepResult {
     let checkpoint = ctx.checkpoint();
-    let Some(before) = checkpoint.boot_before.clone() else {
+    let Some(before) = checkpoint.boot.boot_before.clone() else {
         bail!(Unexpected, "the previous boot ID is unknown")
     };
 
@@ -65,8 +65,8 @@ pub(crate) async fn wait_for_return(ctx: &StepContext) -> StepResult {
     let current = wait_for_ready(ctx, &row, boot.clone(), &checkpoint).await?;
     *ctx.shared.seen_ready.lock() = Some((current.boot_id.clone(), tokio::time::Instant::now()));
     ctx.save(|checkpoint| {
-        checkpoint.returned = current.ready_since;
-        checkpoint.back_at = checkpoint.back_at.or(local_ready_time(&current));
+        checkpoint.boot.returned = current.ready_since;
+        checkpoint.boot.back_at = checkpoint.boot.back_at.or(local_ready_time(&current));
     })?;
     crate::step::boot::reboot_record::close(ctx, &current).await;
     Box::pin(super::command::check_after_reboot(ctx, &current)).await?;
@@ -174,7 +174,7 @@ async fn add_diagnostics(ctx: &StepContext, row: &NodeRow, failure: Failure) -> 
 
 /// Returns what the cluster reports about a node that has not returned.
 async fn fetch_reports(ctx: &StepContext, row: &NodeRow) -> NodeReports {
-    let has_member = ctx.checkpoint().member_before.is_some();
+    let has_member = ctx.checkpoint().etcd.member_before.is_some();
     let view = match &ctx.backends().etcd {
         Some(etcd) if has_member && has_ssh(ctx, row) => Box::pin(etcd.fetch_status()).await.ok(),
         _ => None,
@@ -267,7 +267,7 @@ async fn wait_for_ready(
 /// current one.
 async fn has_booted_again(ctx: &StepContext, row: &NodeRow, current: &NodeRow) -> bool {
     let checkpoint = ctx.checkpoint();
-    let Some(before) = &checkpoint.boot_before else { return false };
+    let Some(before) = &checkpoint.boot.boot_before else { return false };
     checkpoint.shows_boot_after(current, before)
         && fetch_boot_id_after_request(ctx, row, before).await.is_ok_and(|boot| boot == current.boot_id)
 }
@@ -286,7 +286,7 @@ fn pending_reason(current: &NodeRow, boot: &str, checkpoint: &Checkpoint) -> Opt
         ));
     }
 
-    match (checkpoint.heartbeat_before, current.heartbeat) {
+    match (checkpoint.boot.heartbeat_before, current.heartbeat) {
         (Some(before), Some(heartbeat)) if heartbeat <= before => {
             Some(format!("{name} is Ready but has sent no heartbeat since the reboot"))
         }

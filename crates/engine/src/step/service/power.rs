@@ -125,7 +125,7 @@ async fn power_cycle(ctx: &StepContext) -> StepResult {
     // After an interruption, the record keeps a resume from cutting the power a second time.
     let is_interrupted = result.is_err() && ctx.cancel.is_cancelled() && clearance::is_marked_sent(ctx);
     if !is_interrupted {
-        ctx.save(|checkpoint| checkpoint.command_started = None)?;
+        ctx.save(|checkpoint| checkpoint.command.command_started = None)?;
     }
     result
 }
@@ -140,7 +140,7 @@ async fn cycle_and_wait(ctx: &StepContext) -> StepResult {
     let request =
         |journal| bmc.power_cycle(node, ctx.permit(), ctx.shared.plan.next_boot, clear(journal, checked));
     let before =
-        ctx.apply_irreversible(&change, |saved| saved.command_started = Some(now()), request).await?;
+        ctx.apply_irreversible(&change, |saved| saved.command.command_started = Some(now()), request).await?;
 
     let mut wait = ctx.wait(Limit::Within(POWER_ON_TIMEOUT));
     loop {

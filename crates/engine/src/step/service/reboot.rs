@@ -141,10 +141,10 @@ async fn record_and_send(
     let is_cleared = AtomicBool::new(false);
     let save = |checkpoint: &mut crate::store::checkpoint::Checkpoint| {
         checkpoint.node = Some(row.clone());
-        checkpoint.boot_before = Some(boot.to_owned());
-        checkpoint.heartbeat_before = row.heartbeat;
-        checkpoint.reboot_requested = Some(now());
-        checkpoint.is_reboot_presumed = false;
+        checkpoint.boot.boot_before = Some(boot.to_owned());
+        checkpoint.boot.heartbeat_before = row.heartbeat;
+        checkpoint.boot.reboot_requested = Some(now());
+        checkpoint.boot.is_reboot_presumed = false;
         is_recorded.store(true, Ordering::Relaxed);
     };
 
@@ -166,12 +166,12 @@ async fn record_and_send(
 
     let is_recorded = is_recorded.load(Ordering::Relaxed);
     if is_recorded && !is_cleared.load(Ordering::Relaxed) {
-        ctx.save(|checkpoint| checkpoint.reboot_requested = None)?;
+        ctx.save(|checkpoint| checkpoint.boot.reboot_requested = None)?;
     }
 
     let result = handle_reboot_response(ctx, method, response, row, short_boot_id(boot)).await;
     // An earlier request can still take effect, whatever has become of this one.
-    if is_recorded && !row.is_reboot_pending && ctx.checkpoint().reboot_requested.is_none() {
+    if is_recorded && !row.is_reboot_pending && ctx.checkpoint().boot.reboot_requested.is_none() {
         reboot_record::withdraw(ctx, row).await;
     }
     result
@@ -204,7 +204,7 @@ async fn handle_reboot_response(
             row.name
         ))),
         // failed before the request was sent
-        Err(error) if ctx.checkpoint().reboot_requested.is_none() => Err(error.into()),
+        Err(error) if ctx.checkpoint().boot.reboot_requested.is_none() => Err(error.into()),
         // A host can go down without closing its connections.
         Err(error) if error.kind.is_transient() && *method == RebootMethod::Ssh && has_ssh(ctx, row) => {
             let result = reboot_check::confirm_unanswered_request(ctx).await;
@@ -221,7 +221,7 @@ async fn handle_reboot_response(
         }
         Err(error) => {
             // The request was definitely rejected, so no reboot is pending.
-            ctx.save(|checkpoint| checkpoint.reboot_requested = None)?;
+            ctx.save(|checkpoint| checkpoint.boot.reboot_requested = None)?;
             Err(error.into())
         }
     }
@@ -252,15 +252,15 @@ async fn send_reboot_request(
             let granted = ctx.extra_time();
             if of_roll.is_some() {
                 // It can do more than reboot, so a resume must not start it a second time unnoticed.
-                ctx.save(|checkpoint| checkpoint.command_started = Some(now()))?;
+                ctx.save(|checkpoint| checkpoint.command.command_started = Some(now()))?;
             }
 
             let (status, last_line) =
                 run_logged(ctx, &program, || timeout + ctx.extra_time().saturating_sub(granted)).await?;
             if of_roll.is_some() {
                 ctx.save(|checkpoint| {
-                    checkpoint.command_started = None;
-                    checkpoint.reboot_requested = Some(now());
+                    checkpoint.command.command_started = None;
+                    checkpoint.boot.reboot_requested = Some(now());
                 })?;
             }
 
@@ -280,7 +280,7 @@ async fn send_reboot_request(
 /// Polls until the host stops responding or reports a new boot ID.
 pub(crate) async fn wait_for_shutdown(ctx: &StepContext) -> StepResult {
     let checkpoint = ctx.checkpoint();
-    let before = checkpoint.boot_before.unwrap_or_default();
+    let before = checkpoint.boot.boot_before.unwrap_or_default();
     let row = last_known_node(ctx).await?;
     let started = now();
     let mut wait = ctx.wait(Limit::Step);

@@ -42,7 +42,7 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
     let mut steady: Option<Box<StabilitySnapshot>> = None;
     let mut last_warning: Option<String> = None;
     let mut details = DetailCache::default();
-    let mut timer = ReadyTimer::new(ctx.checkpoint().returned, ctx.shared.seen_ready.lock().take());
+    let mut timer = ReadyTimer::new(ctx.checkpoint().boot.returned, ctx.shared.seen_ready.lock().take());
     let mut evidence: Option<ReturnEvidence> = None;
     let mut trace = crate::step::boot::boot_trace::BootTrace::new(ctx);
     let mut network = crate::step::checks::pod_network::NetworkCheck::new(ctx);
@@ -68,8 +68,8 @@ pub(crate) async fn verify(ctx: &StepContext) -> StepResult {
             evidence.get_or_insert_with(|| ReturnEvidence::new(row));
             crate::step::node::node_check::ensure_same_node(ctx, row)?;
             // No earlier step records the return from a reboot that a roll's command did not declare.
-            if ctx.checkpoint().returned.is_none() && row.is_ready() && has_rebooted(ctx, row) {
-                ctx.save(|checkpoint| checkpoint.returned = row.ready_since)?;
+            if ctx.checkpoint().boot.returned.is_none() && row.is_ready() && has_rebooted(ctx, row) {
+                ctx.save(|checkpoint| checkpoint.boot.returned = row.ready_since)?;
             }
             if let Some(message) = crate::step::node::node_check::describe_external_change(ctx, row)
                 .filter(|message| last_warning.as_ref() != Some(message))
@@ -158,7 +158,7 @@ fn depends_on_heartbeats(ctx: &StepContext, input: &GateInput, row: &NodeRow) ->
 
 fn has_rebooted(ctx: &StepContext, row: &NodeRow) -> bool {
     let checkpoint = ctx.checkpoint();
-    checkpoint.boot_before.or(checkpoint.boot_at_start).is_some_and(|before| before != row.boot_id)
+    checkpoint.boot.boot_before.or(checkpoint.boot.boot_at_start).is_some_and(|before| before != row.boot_id)
 }
 
 /// Records that the node is verified and returns the step's outcome.
@@ -175,7 +175,7 @@ async fn conclude(
     }
     // The node counts as stable from here on, so earlier transitions no longer matter.
     let since = input.target().and_then(|row| row.ready_since);
-    ctx.save(|checkpoint| checkpoint.returned = since)?;
+    ctx.save(|checkpoint| checkpoint.boot.returned = since)?;
     if let Some(hosts) = &ctx.backends().hosts {
         hosts.forget_boot(ctx.node()?);
     }
@@ -256,7 +256,7 @@ fn remaining_stability_wait(
     let checkpoint = ctx.checkpoint();
     let row = input.target()?;
     let has_flapped =
-        row.ready_since.zip(checkpoint.returned).is_some_and(|(since, returned)| since > returned);
+        row.ready_since.zip(checkpoint.boot.returned).is_some_and(|(since, returned)| since > returned);
     let (required, reason) = match (has_flapped, checkpoint.baseline.unsteady.contains(&row.name)) {
         (true, _) => (interval * 12, "it became NotReady again after returning"),
         (_, true) => (interval * 12, "it was flapping before the run"),

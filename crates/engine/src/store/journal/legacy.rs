@@ -1,7 +1,7 @@
 //! Converts what the journals of format 3 and older have stored into today's types, as they are read.
 
 use super::{JournalLine, Record};
-use crate::store::checkpoint::Checkpoint;
+use crate::store::checkpoint::RecoveryState;
 use pitstop_domain::cluster::workload::apps::{AppBefore, Application};
 use pitstop_domain::health::endpoints::{ServiceBefore, WorkloadEndpoints};
 use pitstop_domain::health::record::ServiceKey;
@@ -30,7 +30,7 @@ pub(super) fn parse_line(json: &[u8]) -> serde_json::Result<JournalLine> {
     let mut line = serde_json::from_slice(json)?;
     if let JournalLine::Checkpoint { checkpoint, .. } = &mut line {
         let totals = serde_json::from_slice::<OldLine>(json)?.memory.endpoints;
-        let Checkpoint { apps, services, .. } = &mut **checkpoint;
+        let RecoveryState { apps, services, .. } = &mut checkpoint.recovery;
         for (path, total) in totals {
             services.extend(ServiceKey::parse(&path).map(|key| service_from_total(key, total, apps)));
         }
@@ -56,7 +56,7 @@ pub(super) fn complete(line: &mut JournalLine, record: &mut Record) {
     let Some(view) = &mut record.view else { return };
     match line {
         JournalLine::Checkpoint { checkpoint, .. } => {
-            restore_dropped_apps(&mut checkpoint.apps, &record.checkpoint.apps);
+            restore_dropped_apps(&mut checkpoint.recovery.apps, &record.checkpoint.recovery.apps);
             let impact = &mut checkpoint.impact;
             if view.steps.iter().any(|step| step.step.kind == StepKind::NodeRun) {
                 // A roll has no applications of its own, and kept its bystanders in their list.
@@ -94,7 +94,7 @@ fn restore_dropped_apps(apps: &mut Vec<AppBefore>, earlier: &[AppBefore]) {
 
 /// Returns whether a roll has kept the applications that it must recover only in the journals of its nodes.
 pub(super) fn lacks_baseline(roll: &Record) -> bool {
-    roll.header.version <= LAST_FORMAT && roll.checkpoint.apps.is_empty()
+    roll.header.version <= LAST_FORMAT && roll.checkpoint.recovery.apps.is_empty()
 }
 
 /// Adds the applications of a finished node to those of its roll. Each keeps its highest count of Ready pods.
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn total_of_a_service_becomes_the_endpoints_of_a_workload() {
-        let mut memory = serde_json::to_value(Checkpoint::default()).unwrap();
+        let mut memory = serde_json::to_value(crate::Checkpoint::default()).unwrap();
         memory["endpoints"] = json!({"shop/web": 2, "shop/front": 3});
         memory["apps"] = json!([{"namespace": "shop", "kind": "Deployment", "name": "web", "ready": 3, "starts_in_seconds": 1}]);
         let line = json!({"line": "memory", "at": 0, "memory": memory}).to_string();
@@ -238,7 +238,7 @@ mod tests {
         let Ok(JournalLine::Checkpoint { checkpoint, .. }) = parse_line(line.as_bytes()) else {
             panic!("{line}")
         };
-        let workloads = checkpoint.services.iter().flat_map(|service| &service.workloads);
+        let workloads = checkpoint.recovery.services.iter().flat_map(|service| &service.workloads);
         let found: Vec<_> = workloads.map(|it| (it.app.kind.as_str(), it.endpoints, it.outside)).collect();
         assert_eq!(found, [("Service", 3, 0), ("Deployment", 2, 1)]);
     }

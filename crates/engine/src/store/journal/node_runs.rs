@@ -73,7 +73,7 @@ pub(super) fn attach(mut record: Record) -> Record {
         let is_settled = matches!(child.state(), RunState::Done | RunState::Aborted);
         let request_sent = child.may_have_sent_request();
         if lacks_baseline && child.state() == RunState::Done {
-            legacy::add_to_baseline(&mut record.checkpoint.apps, child.checkpoint.apps);
+            legacy::add_to_baseline(&mut record.checkpoint.recovery.apps, child.checkpoint.recovery.apps);
         }
         let Some(mut view) = child.view else { continue };
         node.patch = view.patch_state();

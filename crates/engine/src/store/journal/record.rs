@@ -128,7 +128,7 @@ impl Record {
         let mut uncordons = view.steps.iter().filter(|step| step.step.kind == StepKind::Uncordon);
         let is_back = uncordons.any(|step| step.state.is_done_or_skipped());
         let mut course = resume_actions(view, self.may_have_sent_request() || is_upgrading(view) || is_back);
-        if self.checkpoint.is_reboot_presumed {
+        if self.checkpoint.boot.is_reboot_presumed {
             repeat_presumed_reboot(view, &mut course);
         }
         course
@@ -273,11 +273,11 @@ impl Record {
         }
 
         self.has_node_reboot_pending
-            || self.checkpoint.awaits_return
+            || self.checkpoint.command.awaits_return
                 && is_announced(
                     |change| if let Change::Command { node, .. } = change { Some(node) } else { None },
                 )
-            || self.checkpoint.reboot_requested.is_some()
+            || self.checkpoint.boot.reboot_requested.is_some()
                 && is_announced(|change| if let Change::Reboot(node) = change { Some(node) } else { None })
     }
 }
@@ -342,7 +342,7 @@ pub(super) fn parse(path: &Path, text: &[u8], is_alive: bool) -> Result<Record, 
 
     // The run may have been killed between saving a temporary change and emitting its event.
     if let Some(view) = &mut record.view {
-        view.temporary_changes.clone_from(&record.checkpoint.pending_reverts);
+        view.temporary_changes.clone_from(&record.checkpoint.edits.pending_reverts);
     }
     record.is_torn = is_torn;
     Ok(record)
@@ -433,8 +433,9 @@ fn apply_line(record: &mut Record, line: JournalLine) {
         }
         JournalLine::Checkpoint { mut checkpoint, .. } => {
             checkpoint.found = checkpoint.found.take().or(record.checkpoint.found.take());
-            let moved = std::mem::take(&mut record.checkpoint.moved);
-            record.checkpoint = Checkpoint { moved, ..*checkpoint };
+            let moved = std::mem::take(&mut record.checkpoint.drain.moved);
+            checkpoint.drain.moved = moved;
+            record.checkpoint = *checkpoint;
         }
     }
 }
@@ -442,7 +443,7 @@ fn apply_line(record: &mut Record, line: JournalLine) {
 /// Rebuilds a drain's evicted pod count from its results, since progress is not journaled. Each pod counts
 /// once, regardless of retries.
 fn count_moved(record: &mut Record, step: usize, uid: String) {
-    let moved = record.checkpoint.moved.entry(step).or_default();
+    let moved = record.checkpoint.drain.moved.entry(step).or_default();
     moved.insert(uid);
     let count = u64::try_from(moved.len()).ok();
     let Some(view) = record.view.as_mut().and_then(|view| view.steps.get_mut(step)) else { return };

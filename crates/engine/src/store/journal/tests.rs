@@ -143,7 +143,7 @@ fn counts_each_evicted_pod_once() {
     }
 
     let record = read(journal.path()).unwrap();
-    assert_eq!(record.checkpoint.moved[&1].len(), 2);
+    assert_eq!(record.checkpoint.drain.moved[&1].len(), 2);
     assert_eq!(record.view.unwrap().steps[1].progress.as_ref().and_then(|progress| progress.moved), Some(2));
 }
 

@@ -203,7 +203,7 @@ fn departures(run: &Record, remedies: &[RemedyReport]) -> BTreeMap<PodKey, Depar
 
 fn absence(run: &Record) -> Option<Absence> {
     let end = in_progress_at(run).unwrap_or_else(|| run.last_activity());
-    run.view.as_ref()?.absence(end, run.checkpoint.back_at.or(run.checkpoint.returned))
+    run.view.as_ref()?.absence(end, run.checkpoint.boot.back_at.or(run.checkpoint.boot.returned))
 }
 
 /// Returns the run's record of applications. A process journals the end of a notable outage at once, so one

@@ -230,7 +230,7 @@ impl RunReport {
             missing_flags: record.missing_flags(),
             summary: Summary::default(),
             remedies,
-            blocks: record.checkpoint.blocks.clone(),
+            blocks: record.checkpoint.drain.blocks.clone(),
             accepted: record.plan().map(|plan| plan.accept.clone()).unwrap_or_default(),
             reason: record.plan().and_then(|plan| plan.drain.reason.clone()),
             remedy: RemedyReport::new(record),

@@ -86,13 +86,13 @@ fn describe_step(run: &RunReport, step: &StepReport) -> Option<String> {
 
 /// Returns where the run's etcd snapshots are.
 pub(super) fn snapshots(checkpoint: &Checkpoint) -> Vec<String> {
-    match &checkpoint.remote_backup {
+    match &checkpoint.backup.remote_backup {
         Some(RemoteBackup::Store { destination, file }) => vec![format!("{file} in {destination}")],
         Some(RemoteBackup::Host { node, directory, file }) => {
             vec![format!("{BACKUP_DIRECTORY}/{directory}/{file} on {node}")]
         }
         None => {
-            let paths = checkpoint.snapshot.iter().chain(checkpoint.other_snapshots.values());
+            let paths = checkpoint.backup.snapshot.iter().chain(checkpoint.backup.other_snapshots.values());
             paths.map(|path| path.display().to_string()).collect()
         }
     }

@@ -337,7 +337,7 @@ pub(super) fn check_quorum_read(input: &GateInput) -> RuleResult {
     }
 
     let hosted_none = match &input.purpose {
-        CheckPurpose::Return { checkpoint, .. } => checkpoint.member_before.is_none(),
+        CheckPurpose::Return { checkpoint, .. } => checkpoint.etcd.member_before.is_none(),
         _ => false,
     };
     if hosted_none || latest_view(input).is_ok_and(|view| hosts_no_member(input, view)) {
@@ -363,7 +363,8 @@ pub(super) fn check_member_returned(input: &GateInput) -> RuleResult {
     }
 
     let view = latest_view(input)?;
-    let all: Vec<&MemberBefore> = checkpoint.member_before.iter().chain(&checkpoint.other_members).collect();
+    let all: Vec<&MemberBefore> =
+        checkpoint.etcd.member_before.iter().chain(&checkpoint.etcd.other_members).collect();
     if all.is_empty() {
         return not_applicable("the node did not host an etcd member");
     }
@@ -445,7 +446,7 @@ pub fn detect_data_loss(input: &GateInput) -> Option<String> {
     let CheckPurpose::Return { checkpoint, .. } = &input.purpose else { return None };
     let view = latest_view(input).ok()?;
     let node = input.node.as_ref()?;
-    checkpoint.member_before.iter().chain(&checkpoint.other_members).find_map(|before| {
+    checkpoint.etcd.member_before.iter().chain(&checkpoint.etcd.other_members).find_map(|before| {
         let cluster = view.clusters().find(|cluster| cluster.name == before.cluster)?;
         let row = cluster.member_on(node)?;
         let signs = data_loss_signs(cluster, row, before);

@@ -119,14 +119,14 @@ pub(crate) fn check_can_reboot(input: &GateInput) -> RuleResult {
 pub(crate) fn check_rebooted(input: &GateInput) -> RuleResult {
     let unknown = || unavailable("the previous boot ID is unknown");
     let checkpoint = input.checkpoint().ok_or_else(unknown)?;
-    if let (Some(name), None) = (&checkpoint.serviced, &checkpoint.boot_before) {
+    if let (Some(name), None) = (&checkpoint.command.serviced, &checkpoint.boot.boot_before) {
         return not_applicable(format!("command {name} was run instead, so no reboot is required"));
     }
     if checkpoint.lost.is_some() {
         return not_applicable("a new machine has no previous boot ID");
     }
 
-    let (before, row) = checkpoint.boot_before.as_ref().zip(input.target()).ok_or_else(unknown)?;
+    let (before, row) = checkpoint.boot.boot_before.as_ref().zip(input.target()).ok_or_else(unknown)?;
     let old = short_boot_id(before);
     let new = short_boot_id(&row.boot_id);
     let mut offenders = Vec::new();

@@ -218,7 +218,7 @@ fn returned_member_must_serve_reads() {
     assert!(gate.condition.contains("or the node's own"), "{}", gate.condition);
     // A node that hosts no member has nothing to read through.
     let mut checkpoint = initial_checkpoint();
-    checkpoint.member_before = None;
+    checkpoint.etcd.member_before = None;
     let input = GateInput { quorum_read: Some(Err(unreachable_failure())), ..rebooted_input(checkpoint) };
     assert!(failed_gates(&evaluate_checks(&input)).is_empty());
 }

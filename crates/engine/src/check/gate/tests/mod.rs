@@ -160,19 +160,14 @@ pub(super) fn rebooted_input(checkpoint: Checkpoint) -> GateInput {
 }
 
 pub(super) fn initial_checkpoint() -> Checkpoint {
-    Checkpoint {
-        boot_before: Some("boot-1".into()),
-        nodes_before: [("cp-2".into(), pitstop_domain::cluster::node::baseline::NodeBaseline::default())]
-            .into(),
-        member_before: Some(MemberBefore {
-            id: 2,
-            cluster_id: Some(7),
-            index: 480,
-            revision: 7,
-            cluster: String::new(),
-        }),
-        ..Checkpoint::default()
-    }
+    let mut checkpoint = Checkpoint::default();
+    checkpoint
+        .nodes_before
+        .insert("cp-2".into(), pitstop_domain::cluster::node::baseline::NodeBaseline::default());
+    checkpoint.boot.boot_before = Some("boot-1".into());
+    checkpoint.etcd.member_before =
+        Some(MemberBefore { id: 2, cluster_id: Some(7), index: 480, revision: 7, cluster: String::new() });
+    checkpoint
 }
 
 pub(super) fn set_node(input: &mut GateInput, name: &str, change: impl FnOnce(&mut NodeRow)) {

@@ -53,7 +53,7 @@ pub(crate) async fn query_after(ctx: &StepContext) -> StepResult {
 
 /// Returns whether a need must have outlasted the reboot. Later, an update may have caused a new one.
 fn is_soon_after_reboot(ctx: &StepContext) -> bool {
-    let requested = ctx.checkpoint().reboot_requested;
+    let requested = ctx.checkpoint().boot.reboot_requested;
     ctx.shared.wrap_up.is_none() && requested.is_none_or(|requested| now().since(requested) <= MAX_DELAY)
 }
 

@@ -73,7 +73,7 @@ pub(crate) async fn query(ctx: &StepContext) -> StepResult {
     // The roll that follows has a new journal, which would not record these pods.
     release_all(ctx, RELEASE_TIMEOUT).await;
 
-    let left = ctx.checkpoint().pending_reverts;
+    let left = ctx.checkpoint().edits.pending_reverts;
     if !left.is_empty() {
         return Err(failure!(Unreachable, "could not delete {}", pluralize(left.len(), "host pod"))
             .with_causes(left.iter().map(TemporaryChange::describe_with_command))

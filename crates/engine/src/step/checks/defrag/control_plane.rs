@@ -41,11 +41,11 @@ async fn healthy_parts(cluster: &Cluster) -> BTreeSet<ControlPlanePart> {
 
 /// Returns the parts that were healthy when the run started. The first call records them in the journal.
 pub(crate) async fn baseline(ctx: &StepContext) -> Result<BTreeSet<ControlPlanePart>, Failure> {
-    if let Some(parts) = ctx.checkpoint().healthy_before_defrag {
+    if let Some(parts) = ctx.checkpoint().etcd.healthy_before_defrag {
         return Ok(parts);
     }
     let parts = healthy_parts(ctx.cluster()).await;
-    ctx.save(|checkpoint| checkpoint.healthy_before_defrag = Some(parts.clone()))?;
+    ctx.save(|checkpoint| checkpoint.etcd.healthy_before_defrag = Some(parts.clone()))?;
     Ok(parts)
 }
 

@@ -20,7 +20,7 @@ pub(super) async fn record(
     survey: &OwnerSurvey,
     disturbed: &[AwaitedOwner],
 ) -> Result<Vec<AwaitedOwner>, Failure> {
-    let mut awaited = ctx.checkpoint().awaited_owners;
+    let mut awaited = ctx.checkpoint().recovery.awaited_owners;
     for system in &survey.systems {
         let key = system.status().key.clone();
         if awaited.iter().any(|known| known.key == key) {

@@ -27,7 +27,7 @@ pub(crate) fn is_due(ctx: &StepContext) -> bool {
     };
     ctx.shared.roll.is_some()
         && (drain..=recovery).contains(&ctx.index)
-        && !ctx.checkpoint().awaited_owners.is_empty()
+        && !ctx.checkpoint().recovery.awaited_owners.is_empty()
 }
 
 /// Reads the owners until the future is dropped.
@@ -56,7 +56,7 @@ async fn are_steady(ctx: &StepContext) -> Result<bool, Error> {
         return Ok(false);
     }
 
-    for owner in ctx.checkpoint().awaited_owners {
+    for owner in ctx.checkpoint().recovery.awaited_owners {
         // The members come first, so that the status is newer than their readiness.
         let mut pods = ctx.cluster().list_pods_in_namespace(&owner.key.namespace).await?;
         mark_stale_pods(ctx, &mut pods);
@@ -78,7 +78,7 @@ async fn may_lack_operator(ctx: &StepContext) -> Result<bool, Error> {
         outages.filter(|it| it.is_down() && it.app.kind == "Deployment").map(|it| it.pod.clone()).collect()
     });
 
-    let pinned = ctx.checkpoint().pinned;
+    let pinned = ctx.checkpoint().forecast.pinned;
     for pod in down {
         let Some(key) = pod else { return Ok(true) };
         let found = ctx.cluster().fetch_pod(&key.namespace, &key.name).await?;
@@ -104,7 +104,7 @@ fn are_members_back(ctx: &StepContext, owner: &AwaitedOwner, pods: &[PodRow], no
 
     // A member may not have been created again yet.
     let has_pod = |uid: &Text| members.iter().any(|pod| pod.owner.as_ref().is_some_and(|it| it.uid == *uid));
-    let baseline = ctx.checkpoint().apps;
+    let baseline = ctx.checkpoint().recovery.apps;
     let is_whole = |(app, pods): (_, AppPods<'_>)| {
         baseline.iter().any(|before| before.app == app && before.ready <= pods.ready.len())
     };

@@ -91,7 +91,7 @@ async fn try_claim(ctx: &StepContext, roll: &RollState) -> Result<Option<Awaited
     if let Err(other_claim) = roll.claim_owners(ctx.node()?, &awaited) {
         return Ok(Some(*other_claim));
     }
-    ctx.save(|checkpoint| checkpoint.awaited_owners = awaited)?;
+    ctx.save(|checkpoint| checkpoint.recovery.awaited_owners = awaited)?;
 
     // The waits for the disturbed systems have ended, and the claim keeps other nodes from disturbing them
     // during this check. If it fails, the claim stays, and the next node with a member finishes the wait.
@@ -163,7 +163,7 @@ pub(crate) async fn after_recovery(ctx: &StepContext, outcome: Outcome) -> StepR
 
     // A member without a node may still find one and then need time to catch up, so its claim stays too.
     let mut awaited = Vec::new();
-    for owner in ctx.checkpoint().awaited_owners {
+    for owner in ctx.checkpoint().recovery.awaited_owners {
         if !needs_drained_node(ctx, &owner).await? {
             awaited.push(owner);
         }

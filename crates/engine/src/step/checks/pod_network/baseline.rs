@@ -39,13 +39,13 @@ pub(crate) async fn record(ctx: &StepContext, input: &GateInput) -> Result<(), F
     let Some(row) = input.target() else { return Ok(()) };
 
     let baseline = measure(Prober::new(ctx, input.cluster.nodes.clone()), &row.name).await;
-    ctx.save(|checkpoint| checkpoint.pod_network = Some(baseline))
+    ctx.save(|checkpoint| checkpoint.recovery.pod_network = Some(baseline))
 }
 
 /// Takes the baseline again if the run has waited since, so that a loss in between is not blamed on the node.
 pub(crate) async fn refresh(ctx: &StepContext) -> Result<(), Failure> {
     let checkpoint = ctx.checkpoint();
-    let Some(earlier) = checkpoint.pod_network else { return Ok(()) };
+    let Some(earlier) = checkpoint.recovery.pod_network else { return Ok(()) };
     let has_started = |kind| ctx.shared.events.any_step(kind, |step| step.attempts > 0);
     let later_steps = [StepKind::Drain, StepKind::Patch, StepKind::Recheck];
     let is_disturbed = ctx.changes().has_cordon() || later_steps.into_iter().any(has_started);
@@ -63,7 +63,7 @@ pub(crate) async fn refresh(ctx: &StepContext) -> Result<(), Failure> {
             baseline.working.extend(earlier.paths(node, direction));
         }
     }
-    ctx.save(|checkpoint| checkpoint.pod_network = Some(baseline))
+    ctx.save(|checkpoint| checkpoint.recovery.pod_network = Some(baseline))
 }
 
 async fn measure(mut prober: Prober<'_>, node: &NodeName) -> NetworkBaseline {

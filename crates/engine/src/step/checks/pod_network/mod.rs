@@ -38,7 +38,7 @@ impl<'a> NetworkCheck<'a> {
         self.prober.nodes = input.cluster.nodes.clone();
         let has_dns = matches!(input.dns, Ok(Some((1.., _))));
 
-        let baseline = ctx.checkpoint().pod_network.unwrap_or_default();
+        let baseline = ctx.checkpoint().recovery.pod_network.unwrap_or_default();
         let gate = self.evaluate(node, &baseline, has_dns).await.with_deadline(ctx.deadline);
         ctx.emit_gates(std::slice::from_ref(&gate)).await;
         Some(gate)
@@ -65,7 +65,7 @@ impl<'a> NetworkCheck<'a> {
         let latest = self.latest.as_ref()?;
         let gate = latest.gate();
 
-        let baseline = ctx.checkpoint().pod_network.unwrap_or_default();
+        let baseline = ctx.checkpoint().recovery.pod_network.unwrap_or_default();
         let inbound = baseline.paths(node, Direction::Inbound);
         if let Some(roll) = &ctx.shared.roll
             && gate.verdict != Verdict::Failed
@@ -96,7 +96,8 @@ pub(crate) fn describe(gate: &Gate) -> String {
 /// Tests the pods that have arrived on the roll's earlier nodes, which had none when they were verified.
 pub(in crate::step) async fn test_earlier_nodes(ctx: &StepContext) -> Result<(), Failure> {
     let Some(roll) = &ctx.shared.roll else { return Ok(()) };
-    let own = ctx.checkpoint().pod_network.unwrap_or_default().paths(ctx.node()?, Direction::Inbound);
+    let own =
+        ctx.checkpoint().recovery.pod_network.unwrap_or_default().paths(ctx.node()?, Direction::Inbound);
 
     for (node, mut paths) in roll.untested_networks() {
         // This node's workloads may have moved there. Only a host that has reached that node is expected to.

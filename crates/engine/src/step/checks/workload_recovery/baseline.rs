@@ -29,7 +29,7 @@ impl<'a> NodeApps<'a> {
 
     /// Returns the run's Services, with those of these applications if it waits for them.
     async fn services(&self, ctx: &StepContext, node: &NodeName) -> Vec<ServiceBefore> {
-        let mut services = ctx.checkpoint().services;
+        let mut services = ctx.checkpoint().recovery.services;
         if ctx.shared.plan.steps.iter().any(|step| step.kind == StepKind::WorkloadRecovery) {
             Box::pin(endpoints::record(ctx, node, &self.local, &self.all, &mut services)).await;
         }
@@ -43,7 +43,7 @@ pub(crate) async fn record_service_baseline(ctx: &StepContext, node: &NodeName) 
     let now = ctx.server_now().await;
     let apps = NodeApps::new(&ctx.shared.plan, node, pods.all(), now);
     let services = apps.services(ctx, node).await;
-    ctx.save(|checkpoint| checkpoint.services = services)
+    ctx.save(|checkpoint| checkpoint.recovery.services = services)
 }
 
 /// Records the Ready pods and the endpoints of the applications on `node` before it is changed. `pods` must
@@ -59,7 +59,7 @@ pub(crate) async fn record_app_baseline<'a>(
     let services = apps.services(ctx, node).await;
     let NodeApps { local: local_apps, all } = apps;
 
-    let mut baseline = ctx.checkpoint().apps;
+    let mut baseline = ctx.checkpoint().recovery.apps;
     let affected = || all.iter().filter(|(app, _)| local_apps.contains_key(app));
     let nodes = Judge::new(ctx).nodes;
     for (app, pods) in affected() {
@@ -92,12 +92,13 @@ pub(crate) async fn record_app_baseline<'a>(
     }
 
     // A repeated forecast may come after the database has left.
-    let mut dependents = ctx.checkpoint().dependents;
+    let mut dependents = ctx.checkpoint().recovery.dependents;
     if dependents.is_empty() && ctx.shared.plan.kind == Kind::Reboot {
         dependents = dependents::find(&local_apps, &all, now);
     }
     ctx.save(|checkpoint| {
-        (checkpoint.apps, checkpoint.services, checkpoint.dependents) = (baseline, services, dependents);
+        (checkpoint.recovery.apps, checkpoint.recovery.services, checkpoint.recovery.dependents) =
+            (baseline, services, dependents);
     })
 }
 

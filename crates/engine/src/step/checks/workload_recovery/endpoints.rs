@@ -96,7 +96,7 @@ pub(super) enum Compared {
 
 impl Recovered<'_> {
     pub async fn compare_services(&self, ctx: &StepContext) -> Compared {
-        let mut services = ctx.checkpoint().services;
+        let mut services = ctx.checkpoint().recovery.services;
         services.retain(|before| before.service.namespace == *self.namespace);
 
         // Other node runs take endpoints away, so nothing is compared while one is active.

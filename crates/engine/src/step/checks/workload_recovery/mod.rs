@@ -51,7 +51,8 @@ pub(crate) fn plan_for_nodes(nodes: &[NodeName]) -> Step {
 /// Compares the applications with the run's baseline once, and returns the result as the finding
 /// `applications`.
 pub(crate) async fn check(ctx: &StepContext) -> Result<Gate, Failure> {
-    let mut recovery = Recovery::read(ctx, &ctx.checkpoint().apps, &mut NodeWaits::default()).await?;
+    let mut recovery =
+        Recovery::read(ctx, &ctx.checkpoint().recovery.apps, &mut NodeWaits::default()).await?;
     recovery.name_suspects();
     Ok(finding(ctx, recovery.offenders, &mut DetailCache::default()).await)
 }
@@ -72,7 +73,7 @@ async fn finding(ctx: &StepContext, offenders: Vec<Offender>, details: &mut Deta
 
 /// Polls until the applications have recovered or the timeout expires.
 pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
-    if ctx.checkpoint().apps.is_empty() {
+    if ctx.checkpoint().recovery.apps.is_empty() {
         return Ok(Outcome::not_needed("no applications were affected"));
     }
     let mut wait = ctx.wait(Limit::Within(recovery_timeout(Duration::ZERO)));
@@ -82,7 +83,7 @@ pub(crate) async fn wait_for_recovery(ctx: &StepContext) -> StepResult {
 
     loop {
         let is_accepted = ctx.shared.accepted.contains(&GateId::Applications, ctx.step.kind);
-        let before = baseline::with_preempted(ctx, ctx.checkpoint().apps);
+        let before = baseline::with_preempted(ctx, ctx.checkpoint().recovery.apps);
         let mut recovery = Recovery::read(ctx, &before, &mut waits).await?;
         let offenders = &recovery.offenders;
         if offenders.is_empty() && ctx.shared.events.with_step(ctx.index, |step| !step.gates.is_empty()) {

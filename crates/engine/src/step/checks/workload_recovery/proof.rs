@@ -19,11 +19,16 @@ impl Displaced {
     pub fn new(ctx: &StepContext) -> Self {
         let checkpoint = ctx.checkpoint();
         let mut apps = ctx.shared.roll.as_ref().map(|roll| roll.displaced_apps()).unwrap_or_default();
-        apps.extend(checkpoint.apps.into_iter().map(|before| before.app));
+        apps.extend(checkpoint.recovery.apps.into_iter().map(|before| before.app));
         Self {
             apps,
-            pinned: checkpoint.planned_harm.into_values().flat_map(|planned| planned.pinned).collect(),
-            requesting: checkpoint.node_requesters.into_iter().collect(),
+            pinned: checkpoint
+                .forecast
+                .planned_harm
+                .into_values()
+                .flat_map(|planned| planned.pinned)
+                .collect(),
+            requesting: checkpoint.drain.node_requesters.into_iter().collect(),
         }
     }
 

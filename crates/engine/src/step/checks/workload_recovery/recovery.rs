@@ -5,7 +5,7 @@ use super::endpoints::{Compared, Recovered};
 use super::node_waits::NodeWaits;
 use super::relapse::Judge;
 use crate::context::StepContext;
-use crate::store::checkpoint::Checkpoint;
+use crate::store::checkpoint::{BootState, RecoveryState};
 use futures::FutureExt as _;
 use futures::future::{join_all, try_join_all};
 use pitstop_domain::base::text::{abbreviate, pluralize, prefixed};
@@ -134,7 +134,7 @@ impl Recovery {
     pub async fn read(ctx: &StepContext, apps: &[AppBefore], waits: &mut NodeWaits) -> Result<Self, Failure> {
         let mut recovery = Self::default();
         let mut judge = Judge::new(ctx);
-        let Checkpoint { services, mut dependents, .. } = ctx.checkpoint();
+        let RecoveryState { services, mut dependents, .. } = ctx.checkpoint().recovery;
         // Their database may stay down with the cordon.
         dependents.retain(|before| !stays_cordoned(ctx) && !judge.accepted.contains(&before.app));
         let mut namespaces: BTreeSet<&Text> = apps.iter().map(|entry| &entry.app.namespace).collect();
@@ -287,7 +287,7 @@ async fn list_pods(ctx: &StepContext, namespace: &Text) -> Result<Vec<PodRow>, F
 /// A pod whose status dates from before the reboot does not count as Ready.
 pub(crate) fn mark_stale_pods(ctx: &StepContext, pods: &mut [PodRow]) {
     // The containers count only if they were recorded in the boot that this run has ended.
-    let Checkpoint { containers_before, boot_before, .. } = ctx.checkpoint();
+    let BootState { containers_before, boot_before, .. } = ctx.checkpoint().boot;
     if let Some(containers) = containers_before
         && boot_before.as_ref() == Some(&containers.boot_id)
     {

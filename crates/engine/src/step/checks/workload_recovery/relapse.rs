@@ -67,7 +67,7 @@ impl Judge {
             Some(roll) => (roll.serviced_nodes(), roll.accepted_apps()),
             None => {
                 let serviced = shared.events.with_view(RunView::serviced_nodes).unwrap_or_default();
-                (serviced, ctx.checkpoint().accepted_apps)
+                (serviced, ctx.checkpoint().recovery.accepted_apps)
             }
         };
 
@@ -256,7 +256,7 @@ fn touched_apps(ctx: &StepContext) -> Vec<AppBefore> {
     match &ctx.shared.roll {
         Some(roll) if roll.serviced_nodes().is_empty() => Vec::new(),
         Some(roll) => roll.expected_apps(),
-        None if ctx.shared.plan.kind == Kind::Roll => ctx.checkpoint().apps,
+        None if ctx.shared.plan.kind == Kind::Roll => ctx.checkpoint().recovery.apps,
         None => Vec::new(),
     }
 }

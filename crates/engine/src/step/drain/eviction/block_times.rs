@@ -39,7 +39,7 @@ impl BlockTimes {
 
         // A journal that cannot be written stops the drain at its next eviction.
         if let Err(failure) =
-            ctx.save(|checkpoint| due.into_iter().for_each(|block| checkpoint.blocks.record(block)))
+            ctx.save(|checkpoint| due.into_iter().for_each(|block| checkpoint.drain.blocks.record(block)))
         {
             tracing::warn!("could not record a blocking PDB: {failure}");
         }

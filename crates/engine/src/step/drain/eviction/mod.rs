@@ -72,7 +72,7 @@ pub async fn run(ctx: &StepContext) -> StepResult {
         None => ctx.shared.plan.nodes.clone(),
     };
     if is_last_drain(ctx) {
-        let mut undrained = ctx.checkpoint().undrained;
+        let mut undrained = ctx.checkpoint().drain.undrained;
         undrained.retain(|node| !nodes.contains(node) && ctx.shared.plan.nodes.contains(node));
         nodes.extend(undrained);
     }

@@ -47,10 +47,10 @@ pub(crate) fn record_planned_harm(
     // A replica that has a place needs it before the others take it, and a kept pod does not leave at all.
     planned.pinned.retain(|app| !others.contains(app));
 
-    if ctx.checkpoint().planned_harm.get(node) == Some(&planned) {
+    if ctx.checkpoint().forecast.planned_harm.get(node) == Some(&planned) {
         return Ok(());
     }
-    ctx.save(|checkpoint| drop(checkpoint.planned_harm.insert(node.clone(), planned)))
+    ctx.save(|checkpoint| drop(checkpoint.forecast.planned_harm.insert(node.clone(), planned)))
 }
 
 /// Returns whether the pod is down until its node is back, however much capacity the others have.

@@ -89,11 +89,11 @@ impl<'a> Safeguards<'a> {
         Self {
             ctx,
             started: Instant::now(),
-            memory: Memory::new(&checkpoint.node_requesters, checkpoint.unstartable),
-            baseline: checkpoint.apps,
-            needs_node: checkpoint.planned_harm.values().any(|planned| planned.needs_node),
-            planned: checkpoint.planned_harm,
-            node_requesters: checkpoint.node_requesters,
+            memory: Memory::new(&checkpoint.drain.node_requesters, checkpoint.forecast.unstartable),
+            baseline: checkpoint.recovery.apps,
+            needs_node: checkpoint.forecast.planned_harm.values().any(|planned| planned.needs_node),
+            planned: checkpoint.forecast.planned_harm,
+            node_requesters: checkpoint.drain.node_requesters,
             reserved: BTreeMap::new(),
             requests: FuturesUnordered::new(),
             inspections: Inspections::new(ctx.backends().reserved.webhook_turns.clone()),
@@ -265,7 +265,7 @@ impl<'a> Safeguards<'a> {
         }
 
         for app in &needs.node_requesters {
-            if self.ctx.save(|checkpoint| checkpoint.node_requesters.extend([app.clone()])).is_ok() {
+            if self.ctx.save(|checkpoint| checkpoint.drain.node_requesters.extend([app.clone()])).is_ok() {
                 has_changed |= self.node_requesters.insert(app.clone());
             }
         }

@@ -22,7 +22,7 @@ pub(super) struct Endpoints {
 
 /// Fetches the ready endpoints in the namespaces whose pods the forecast has seen on the run's nodes.
 pub(super) async fn fetch_planned_endpoints(ctx: &StepContext) -> Result<Endpoints, Error> {
-    let apps = ctx.checkpoint().apps;
+    let apps = ctx.checkpoint().recovery.apps;
     let namespaces: BTreeSet<String> = apps.iter().map(|before| before.app.namespace.to_string()).collect();
     Ok(Endpoints { ready: fetch_endpoints(ctx.cluster(), namespaces.clone()).await?, namespaces })
 }

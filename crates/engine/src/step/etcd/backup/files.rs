@@ -45,7 +45,7 @@ pub(super) async fn archive_hosts(
         (node, _) => node.iter().cloned().collect(),
     };
 
-    if let Some(path) = ctx.checkpoint().archive.filter(|path| is_recent(path)) {
+    if let Some(path) = ctx.checkpoint().backup.archive.filter(|path| is_recent(path)) {
         summary.add(format!("reusing this run's archive: {}", path.display()));
         return Ok(vec![path]);
     }
@@ -131,10 +131,10 @@ async fn archive_host(
     let path_list = list_paths(&contents.paths);
     let file = ctx.apply_change(&Change::File(format!("archive {path_list} on {node}")), request).await?;
     ctx.save(|checkpoint| {
-        checkpoint.archives.push(HostArchive { path: file.path.clone(), is_temporary });
+        checkpoint.backup.archives.push(HostArchive { path: file.path.clone(), is_temporary });
         // A retry recreates the archives of a roll.
         if ctx.step.node.is_some() {
-            checkpoint.archive = Some(file.path.clone());
+            checkpoint.backup.archive = Some(file.path.clone());
         }
     })?;
 

@@ -128,11 +128,11 @@ pub(super) async fn keep(
 
     ctx.note(backup.describe()).await;
     ctx.save(|checkpoint| {
-        checkpoint.snapshot = None;
-        checkpoint.archive = None;
-        checkpoint.remote_backup = Some(backup);
-        checkpoint.snapshot_taken = taken;
-        checkpoint.other_snapshots.clear();
+        checkpoint.backup.snapshot = None;
+        checkpoint.backup.archive = None;
+        checkpoint.backup.remote_backup = Some(backup);
+        checkpoint.backup.snapshot_taken = taken;
+        checkpoint.backup.other_snapshots.clear();
     })?;
 
     for path in files {
@@ -185,16 +185,16 @@ async fn copy_to(ctx: &StepContext, row: &NodeRow, files: &[PathBuf]) -> Result<
 /// by hand.
 pub(crate) async fn refresh_snapshot(ctx: &StepContext) -> Result<(), Failure> {
     let is_old = |taken| now().since(taken) + REFRESH_MARGIN > MAX_SNAPSHOT_AGE;
-    if ctx.settings().runner.is_none() || !ctx.checkpoint().snapshot_taken.is_some_and(is_old) {
+    if ctx.settings().runner.is_none() || !ctx.checkpoint().backup.snapshot_taken.is_some_and(is_old) {
         return Ok(());
     }
 
     ctx.extend(super::TIMEOUT);
     // These paths may come from the in-cluster journal, and the backup would upload and delete them.
     ctx.save(|checkpoint| {
-        checkpoint.snapshot = None;
-        checkpoint.archive = None;
-        checkpoint.other_snapshots.clear();
+        checkpoint.backup.snapshot = None;
+        checkpoint.backup.archive = None;
+        checkpoint.backup.other_snapshots.clear();
     })?;
     reach_etcd(ctx).boxed().await?;
 

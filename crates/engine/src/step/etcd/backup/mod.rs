@@ -261,7 +261,7 @@ const MAX_SNAPSHOT_AGE: Duration = Duration::from_hours(1);
 /// Fails unless this run's snapshot, or a newer one of its cluster, is recent enough for the reboot. Passes
 /// if the user skipped the backup.
 pub(in crate::step) fn ensure_snapshot_recent(ctx: &StepContext) -> Result<(), Failure> {
-    let Some(taken) = ctx.checkpoint().snapshot_taken else { return Ok(()) };
+    let Some(taken) = ctx.checkpoint().backup.snapshot_taken else { return Ok(()) };
     let age = now().since(taken);
     if age <= MAX_SNAPSHOT_AGE {
         return Ok(());
@@ -292,7 +292,7 @@ async fn snapshot_main_cluster(
     rows: &[NodeRow],
     summary: &mut BackupReport,
 ) -> Result<SnapshotFile, Failure> {
-    if let Some(file) = reusable_snapshot(ctx.checkpoint().snapshot).await {
+    if let Some(file) = reusable_snapshot(ctx.checkpoint().backup.snapshot).await {
         summary.add(format!("reusing this run's verified snapshot: {}", file.path.display()));
         return Ok(file);
     }
@@ -310,10 +310,10 @@ async fn snapshot_main_cluster(
     node_cache::store_etcd_id(ctx.backends());
 
     // In a pod, the snapshot counts only once it has been copied elsewhere.
-    let earlier = ctx.checkpoint().snapshot_taken;
+    let earlier = ctx.checkpoint().backup.snapshot_taken;
     let taken = if job::is_ephemeral(ctx.settings()) { earlier } else { Some(file.meta.taken) };
     let path = Some(file.path.clone());
-    ctx.save(|checkpoint| (checkpoint.snapshot, checkpoint.snapshot_taken) = (path, taken))?;
+    ctx.save(|checkpoint| (checkpoint.backup.snapshot, checkpoint.backup.snapshot_taken) = (path, taken))?;
     Ok(file)
 }
 
@@ -324,12 +324,12 @@ async fn snapshot_extra_cluster(
     etcd: &Etcd,
     summary: &mut BackupReport,
 ) -> Result<SnapshotFile, Failure> {
-    if let Some(file) = reusable_snapshot(ctx.checkpoint().other_snapshots.remove(name)).await {
+    if let Some(file) = reusable_snapshot(ctx.checkpoint().backup.other_snapshots.remove(name)).await {
         summary.add(format!("reusing the verified snapshot of etcd {name}: {}", file.path.display()));
         return Ok(file);
     }
     let file = take_snapshot(ctx, etcd, &format!("store a snapshot of etcd {name}"), summary).await?;
-    ctx.save(|checkpoint| checkpoint.other_snapshots.extend([(name.to_owned(), file.path.clone())]))?;
+    ctx.save(|checkpoint| checkpoint.backup.other_snapshots.extend([(name.to_owned(), file.path.clone())]))?;
     Ok(file)
 }
 
@@ -393,10 +393,12 @@ async fn encrypt_all(
             })?;
 
         ctx.save(|checkpoint| {
-            let recorded = [&mut checkpoint.snapshot, &mut checkpoint.archive].into_iter().flatten();
-            let recorded = recorded.chain(checkpoint.archives.iter_mut().map(|archive| &mut archive.path));
+            let recorded =
+                [&mut checkpoint.backup.snapshot, &mut checkpoint.backup.archive].into_iter().flatten();
+            let recorded =
+                recorded.chain(checkpoint.backup.archives.iter_mut().map(|archive| &mut archive.path));
             for recorded in
-                recorded.chain(checkpoint.other_snapshots.values_mut()).filter(|old| **old == file)
+                recorded.chain(checkpoint.backup.other_snapshots.values_mut()).filter(|old| **old == file)
             {
                 recorded.clone_from(&path);
             }

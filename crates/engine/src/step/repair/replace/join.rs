@@ -123,9 +123,9 @@ fn adopt_node(ctx: &StepContext, lost: &LostNode, row: &NodeRow, members: Vec<Me
     ctx.save(|checkpoint| {
         let mut members = members.into_iter();
         checkpoint.node_uid = Some(row.uid.clone());
-        checkpoint.member_before = members.next();
-        checkpoint.other_members = members.collect();
-        checkpoint.returned = row.ready_since;
+        checkpoint.etcd.member_before = members.next();
+        checkpoint.etcd.other_members = members.collect();
+        checkpoint.boot.returned = row.ready_since;
     })?;
 
     let mut message = format!("the new {} is Ready (UID {})", row.name, row.uid);

@@ -73,7 +73,7 @@ pub(crate) async fn run_patch(ctx: &StepContext) -> StepResult {
 /// can instead be the run's own reboot.
 async fn record_boot(ctx: &StepContext, row: &NodeRow, is_continued: bool) -> Result<(), Failure> {
     let boot = ctx.retry("reading the boot ID", || fetch_boot_id(ctx, row)).await?;
-    if let Some(start) = ctx.checkpoint().boot_at_start.filter(|start| *start != boot) {
+    if let Some(start) = ctx.checkpoint().boot.boot_at_start.filter(|start| *start != boot) {
         // pitstop requests a reboot only after the command has finished, so an earlier process made this
         // request.
         if crate::step::boot::reboot_record::was_requested_in(ctx, row, &start).await? {
@@ -85,7 +85,7 @@ async fn record_boot(ctx: &StepContext, row: &NodeRow, is_continued: bool) -> Re
             return Err(crate::step::guard::reboot_check::serviced_elsewhere_failure(&row.name));
         }
     }
-    ctx.save(|checkpoint| checkpoint.boot_at_start = Some(boot))
+    ctx.save(|checkpoint| checkpoint.boot.boot_at_start = Some(boot))
 }
 
 /// Waits for the command to end, and never starts it. A failed command is only a warning, so that the abort

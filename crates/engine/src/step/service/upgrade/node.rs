@@ -229,7 +229,7 @@ pub(crate) async fn upgrade_kubelet(ctx: &StepContext) -> StepResult {
             unit::run(ctx, &row, &task).await?;
         }
     }
-    ctx.save(|checkpoint| checkpoint.serviced = Some(format!("an upgrade to {target}")))?;
+    ctx.save(|checkpoint| checkpoint.command.serviced = Some(format!("an upgrade to {target}")))?;
 
     let is_new_minor =
         Version::parse_lenient(&row.version).is_none_or(|previous| previous.minor != target.minor);

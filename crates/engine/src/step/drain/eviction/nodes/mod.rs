@@ -91,12 +91,12 @@ impl<'a> Drain<'a> {
     pub(super) fn new(ctx: &'a StepContext, nodes: Vec<NodeName>, options: DrainOptions) -> Self {
         let checkpoint = ctx.checkpoint();
         // Pods that an earlier attempt evicted still count as evicted.
-        let mut previously_moved = checkpoint.moved.get(&ctx.index).cloned().unwrap_or_default();
+        let mut previously_moved = checkpoint.drain.moved.get(&ctx.index).cloned().unwrap_or_default();
         let mut drain = |node: &NodeName| {
             let mut drain =
                 NodeDrain::new(node.clone(), options.clone(), std::mem::take(&mut previously_moved));
-            checkpoint.excused.iter().for_each(|pod| drain.skip_pod(pod));
-            drain.naming_node = checkpoint.naming_node.clone();
+            checkpoint.drain.excused.iter().for_each(|pod| drain.skip_pod(pod));
+            drain.naming_node = checkpoint.forecast.naming_node.clone();
             drain.may_leave_pods = ctx.shared.plan.kind != Kind::Drain
                 || ctx.shared.accepted.contains(&GateId::PodsLeft, ctx.step.kind);
             drain
@@ -109,7 +109,8 @@ impl<'a> Drain<'a> {
             cordoned_uids: vec![None; nodes.len()],
             options,
             selection: None,
-            replacements: Replacements::new(nodes.clone()).with_successors(checkpoint.successors.clone()),
+            replacements: Replacements::new(nodes.clone())
+                .with_successors(checkpoint.surge.successors.clone()),
             block_times: BlockTimes::default(),
             nodes,
             ledger: Ledger::new(ctx.backends().reserved.clone()),
@@ -255,7 +256,7 @@ impl<'a> Drain<'a> {
         let reserved = &self.ctx.backends().reserved;
         for drain in &mut self.drains {
             for pod in drain.pending_skips(reserved) {
-                self.ctx.save(|checkpoint| checkpoint.excused.extend([pod.clone()]))?;
+                self.ctx.save(|checkpoint| checkpoint.drain.excused.extend([pod.clone()]))?;
                 drain.skip_pod(&pod);
                 reserved.acknowledge_skip(&pod);
             }
@@ -271,7 +272,7 @@ impl<'a> Drain<'a> {
         }
         self.ctx.save(|checkpoint| {
             for (owner, durations) in all {
-                checkpoint.stops.entry(owner).or_default().extend(durations.into_iter().map(millis));
+                checkpoint.drain.stops.entry(owner).or_default().extend(durations.into_iter().map(millis));
             }
         })
     }
@@ -484,7 +485,7 @@ impl<'a> Drain<'a> {
 
         self.replacements.surplus = self.ctx.shared.with_impact(|impact| impact.apps.surplus.0.clone());
         let mut progress = build_progress(&self.drains, &self.ledger, &self.replacements, &summary, now);
-        let moved = self.ctx.checkpoint().moved.get(&self.ctx.index).map_or(0, BTreeSet::len);
+        let moved = self.ctx.checkpoint().drain.moved.get(&self.ctx.index).map_or(0, BTreeSet::len);
         progress.moved = u64::try_from(moved).ok();
         self.block_times.update(self.ctx, if is_finished { &[] } else { &progress.waits });
 

@@ -57,7 +57,7 @@ impl Drain<'_> {
                 "{} is not drained yet: no permission to evict {pods}; retrying after the other nodes",
                 join(&nodes, ", ")
             );
-            self.ctx.save(|checkpoint| checkpoint.undrained.extend(nodes))?;
+            self.ctx.save(|checkpoint| checkpoint.drain.undrained.extend(nodes))?;
             return Ok(Outcome::Done(message));
         }
 

@@ -19,8 +19,8 @@ pub(crate) async fn note_recorded_surges(ctx: &StepContext, row: &NodeRow) -> Re
             successors = record.application().map(|app| (app, BTreeSet::new()));
         }
         ctx.save(|checkpoint| {
-            checkpoint.surged_nodes.insert(row.name.clone());
-            checkpoint.successors.extend(successors);
+            checkpoint.surge.surged_nodes.insert(row.name.clone());
+            checkpoint.surge.successors.extend(successors);
         })?;
     }
     Ok(())
@@ -36,7 +36,7 @@ pub(crate) struct InheritedSurges {
 impl InheritedSurges {
     /// Finds them. This can take 15s, so it should run during the evictions.
     pub(crate) async fn find(ctx: &StepContext, nodes: &[NodeName]) -> Self {
-        let recording = ctx.checkpoint().surged_nodes;
+        let recording = ctx.checkpoint().surge.surged_nodes;
         let mut found = Self::default();
         for node in nodes.iter().filter(|node| recording.contains(*node)) {
             let search = ctx.retry("reading the node", || async {
@@ -80,11 +80,12 @@ impl InheritedSurges {
 
 async fn restore_one(ctx: &StepContext, record: &SurgeRecord) -> Result<(), Failure> {
     let change = &record.change;
-    let is_journaled = own_journal(ctx.backends(), record)
-        .is_some_and(|journal| !journal.is_imported() && journal.checkpoint.pending_reverts.contains(change));
+    let is_journaled = own_journal(ctx.backends(), record).is_some_and(|journal| {
+        !journal.is_imported() && journal.checkpoint.edits.pending_reverts.contains(change)
+    });
     let is_trusted = is_journaled || record.is_within_a_surge();
     // This run has raised the same count further, and could not restore that.
-    let is_covered = ctx.checkpoint().pending_reverts.iter().any(|own| own.has_same_target(change));
+    let is_covered = ctx.checkpoint().edits.pending_reverts.iter().any(|own| own.has_same_target(change));
 
     if is_trusted && !is_covered {
         let message = restore(ctx, change).await?;

@@ -24,6 +24,7 @@ use crate::check::forecast::DrainForecast;
 use crate::context::{StepContext, StepResult};
 use crate::step::edit::record::renewing;
 use crate::store::checkpoint::{Checkpoint, Unsurged};
+use crate::store::checkpoint::{EditState, SurgeState};
 use futures::{FutureExt, StreamExt};
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::join;
@@ -41,7 +42,7 @@ pub(crate) async fn record_unsurged(
     node: &NodeName,
     forecast: &DrainForecast,
 ) -> Result<(), Failure> {
-    let earlier = ctx.checkpoint().unsurged;
+    let earlier = ctx.checkpoint().surge.unsurged;
     let mut unsurged = earlier.clone();
     unsurged.retain(|entry| entry.node != *node);
     for pod in forecast.pods() {
@@ -58,7 +59,7 @@ pub(crate) async fn record_unsurged(
     if unsurged == earlier {
         return Ok(());
     }
-    ctx.save(|checkpoint| checkpoint.unsurged = unsurged)
+    ctx.save(|checkpoint| checkpoint.surge.unsurged = unsurged)
 }
 
 /// Runs `drain` with surges. No count stays raised, unless the result says so.
@@ -66,7 +67,7 @@ pub(super) async fn run(ctx: &StepContext, drain: Drain<'_>, feeds: Feeds) -> St
     // Each change records the original value, so a second one on top could not be reverted.
     restore_counts(ctx).await?;
 
-    let earlier = ctx.checkpoint().successors;
+    let earlier = ctx.checkpoint().surge.successors;
     let (surges, tasks) = Surges::new(ctx);
     let tasks = tasks.buffer_unordered(usize::MAX).collect::<Vec<_>>().boxed();
     let work = futures::future::join(Box::pin(drain.run(feeds, Some(surges))), tasks);
@@ -90,7 +91,8 @@ pub(super) async fn run(ctx: &StepContext, drain: Drain<'_>, feeds: Feeds) -> St
         }
     }
 
-    let Checkpoint { kept_fields, extra_pods, .. } = ctx.checkpoint();
+    let Checkpoint { edits: EditState { kept_fields, .. }, surge: SurgeState { extra_pods, .. }, .. } =
+        ctx.checkpoint();
     summary.remarks.extend(extra_pods);
     if !kept_fields.is_empty() {
         summary.remarks.push(describe_kept_fields(&join(kept_fields, ", ")));
@@ -98,9 +100,9 @@ pub(super) async fn run(ctx: &StepContext, drain: Drain<'_>, feeds: Feeds) -> St
 
     // A later drain of the run has its own summary.
     ctx.save(|checkpoint| {
-        checkpoint.successors.clear();
-        checkpoint.kept_fields.clear();
-        checkpoint.extra_pods.clear();
+        checkpoint.surge.successors.clear();
+        checkpoint.edits.kept_fields.clear();
+        checkpoint.surge.extra_pods.clear();
     })?;
 
     let Some(text) = summary.describe_result() else { return Ok(outcome) };

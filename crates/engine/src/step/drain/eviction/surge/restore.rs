@@ -15,7 +15,7 @@ const SETTLE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Restores every count that the run has raised. A failure does not keep it from trying the others.
 pub(crate) async fn restore_counts(ctx: &StepContext) -> Result<(), Failure> {
-    let changes = ctx.checkpoint().pending_reverts;
+    let changes = ctx.checkpoint().edits.pending_reverts;
     let mut restores = Vec::new();
     for change in changes.iter().filter(|change| change.starts_successors()) {
         restores.push(restore(ctx, change).boxed());

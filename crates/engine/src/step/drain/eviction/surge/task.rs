@@ -134,7 +134,7 @@ impl Task<'_> {
                 // If this is not saved, a retry only surges once more.
                 let _ = self
                     .ctx
-                    .save(|checkpoint| checkpoint.failed_surges.push((self.app.clone(), why.clone())));
+                    .save(|checkpoint| checkpoint.surge.failed_surges.push((self.app.clone(), why.clone())));
             }
             self.set(Stage::Failed(why));
         }
@@ -170,7 +170,8 @@ impl Task<'_> {
     async fn surge_when_needed(&mut self) -> Result<(), Failure> {
         let ctx = self.ctx;
         // The user has accepted an earlier failure. Reporting it again lets the drain evict without a new surge.
-        if let Some((_, why)) = ctx.checkpoint().failed_surges.into_iter().rfind(|(app, _)| *app == self.app)
+        if let Some((_, why)) =
+            ctx.checkpoint().surge.failed_surges.into_iter().rfind(|(app, _)| *app == self.app)
             && ctx.shared.accepted.contains(&GateId::Successor, ctx.step.kind)
         {
             self.set(Stage::Failed(why));
@@ -229,7 +230,7 @@ impl Task<'_> {
 
     /// Returns why no successor can be started for `pod`, if the forecast has shown that.
     fn find_unsurged(&self, pod: &PodRow) -> Option<String> {
-        let mut all = self.ctx.checkpoint().unsurged.into_iter();
+        let mut all = self.ctx.checkpoint().surge.unsurged.into_iter();
         all.find(|entry| entry.app == self.app && Some(&entry.node) == pod.node.as_ref())
             .map(|entry| entry.why)
     }
@@ -312,7 +313,7 @@ impl Task<'_> {
 
         // A count that someone else has set to the same value is not journaled, and stays theirs. If the
         // restoring fails, the end of the drain tries again and reports it.
-        if ctx.checkpoint().pending_reverts.contains(&change) {
+        if ctx.checkpoint().edits.pending_reverts.contains(&change) {
             let _ = Box::pin(restore(ctx, &change)).await;
         }
 
@@ -354,7 +355,7 @@ impl Task<'_> {
                 if !matches!(attempt, Attempt::Covered) {
                     // A resumed drain could not tell them from older pods.
                     let successors = (self.app.clone(), &sighting.ready_elsewhere - &goal.earlier);
-                    self.ctx.save(|checkpoint| checkpoint.successors.push(successors))?;
+                    self.ctx.save(|checkpoint| checkpoint.surge.successors.push(successors))?;
                 }
                 self.set(Stage::Serving);
                 attempt = Attempt::Covered;

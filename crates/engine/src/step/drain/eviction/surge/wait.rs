@@ -34,7 +34,7 @@ pub(super) struct Patience<'a> {
 
 impl<'a> Patience<'a> {
     pub(super) fn new(ctx: &'a StepContext, app: &Application, workload: &'a Workload) -> Self {
-        let before = ctx.checkpoint().apps.into_iter().find(|before| before.app == *app);
+        let before = ctx.checkpoint().recovery.apps.into_iter().find(|before| before.app == *app);
         let timeout = startup_timeout(before.as_ref());
         Self { ctx, workload, timeout, waited: Duration::ZERO, nothing_starting_for: Duration::ZERO }
     }
