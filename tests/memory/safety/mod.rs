@@ -13,4 +13,5 @@ pub(super) mod safe_work;
 pub(super) mod stable_peers;
 pub(super) mod timing;
 pub(super) mod volume_mounts;
+pub(super) mod waits;
 pub(super) mod window;
