@@ -9,6 +9,7 @@ mod pauses;
 mod refused;
 mod upgrade;
 mod watch;
+mod worsening;
 
 use pitstop::domain::base::ids::NodeName;
 use pitstop::domain::run::config::Policy;

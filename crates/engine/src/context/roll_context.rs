@@ -279,3 +279,35 @@ impl RollState {
         self.apps.lock().displaced.remove(node);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pitstop_domain::cluster::workload::apps::AppPods;
+    use serde_json::json;
+
+    #[test]
+    fn application_that_shrinks_over_several_nodes_is_compared_with_the_first() {
+        let roll = RollState::default();
+        for (found, expected) in [(3, 3), (2, 3), (1, 3), (4, 4), (2, 4)] {
+            let app = Application { namespace: "shop".into(), kind: "Deployment".into(), name: "web".into() };
+            let mut before = [AppBefore { ready: found, ..AppBefore::of(&app, &AppPods::default()) }];
+            roll.raise_baseline(&mut before);
+            assert_eq!(before[0].ready, expected);
+        }
+    }
+
+    #[test]
+    fn service_that_loses_endpoints_over_several_nodes_is_compared_with_the_first() {
+        let service = |endpoints: usize| -> ServiceBefore {
+            let workload = json!({"namespace": "shop", "kind": "Deployment", "name": "web", "endpoints": endpoints, "outside": 0, "is_touched": true});
+            serde_json::from_value(json!({"namespace": "shop", "name": "web", "workloads": [workload]}))
+                .unwrap()
+        };
+        let roll = RollState::default();
+        for endpoints in [3, 2, 1] {
+            roll.expect_endpoints(&service(endpoints));
+        }
+        assert_eq!(roll.take_unsaved().unwrap().1, [service(3)]);
+    }
+}
