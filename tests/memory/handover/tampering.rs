@@ -298,6 +298,67 @@ async fn copy_cannot_make_the_backup_upload_a_local_file() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn copy_cannot_name_a_local_file_to_delete_or_upload() {
+    let reboot = request(Kind::Reboot, &["cp-2"]);
+    let roll = roll(RollAction::Reboot, &["cp-2"]);
+    for (request, at) in [(&reboot, StepKind::Backup), (&reboot, StepKind::Settle), (&roll, StepKind::Verify)]
+    {
+        // With a destination, the backup uploads files. Without one, the end of the run deletes them.
+        let stage = if at == StepKind::Backup { configured(SMALL) } else { TestEnv::new(SMALL) };
+        let id = interrupted(&stage, request, at).await;
+        let private = stage.dir.path().join("private.tar");
+        std::fs::write(&private, "private").expect("written");
+
+        // This covers the checkpoints of the run and of its node runs.
+        let mut lines = read_copy(&stage, &id);
+        for line in lines.iter_mut().filter(|line| line["line"] == "memory") {
+            let memory = &mut line["memory"];
+            memory["archives"] = json!([{"path": private, "is_temporary": true}]);
+            memory["archive"] = json!(private);
+            memory["snapshots_beside"] = json!({"events": private});
+            if at == StepKind::Backup {
+                memory["snapshot"] = json!(private);
+            }
+        }
+        write_copy(&stage, &id, &lines);
+
+        let colleague = bobs_backends(&stage);
+        let run = take_over(&colleague, &find_record(&colleague, &id).await.expect("a copy"), false).await;
+        assert_eq!(follow(&stage, run.expect("resumed"), |_| false).await.state, RunState::Done, "{at:?}");
+        assert_eq!(std::fs::read_to_string(&private).expect("the file"), "private", "{at:?}");
+        let uploads = std::fs::read_dir(stage.dir.path().join("offsite")).into_iter().flatten().flatten();
+        assert!(uploads.map(|file| file.file_name()).all(|name| !name.to_string_lossy().contains("private")));
+    }
+}
+
+/// The sweeps above alter every field. This covers each command and destination that a copy can carry.
+#[tokio::test(start_paused = true)]
+async fn every_command_and_destination_of_a_copy_needs_approval() {
+    let stage = configured(SMALL);
+    let colleague = bobs_backends(&stage);
+    let id =
+        interrupted(&stage, &roll(RollAction::Command("renew".into()), &["cp-2"]), StepKind::Backup).await;
+    let honest = read_copy(&stage, &id);
+    assert_eq!(review_of(&colleague, &honest).expect("an honest copy").unapproved, [""; 0]);
+
+    let mut altered = 0;
+    for pointer in leaves(&honest[0], "").iter().filter(|pointer| pointer.starts_with("/spec/")) {
+        let mut lines = honest.clone();
+        let value = lines[0].pointer_mut(pointer).expect("a leaf");
+        let names_file = |text: &str| ["/trace/", "/offsite"].iter().any(|part| text.contains(part));
+        if !value.as_str().is_some_and(names_file) {
+            continue;
+        }
+        *value = json!("/hostile");
+        altered += 1;
+
+        let is_stopped = review_of(&colleague, &lines).map_or(true, |review| !review.unapproved.is_empty());
+        assert!(is_stopped, "{pointer}");
+    }
+    assert!(altered >= 5, "{altered}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn copy_that_calls_a_control_plane_node_a_worker_is_refused() {
     let stage = TestEnv::new(SMALL);
     let id = interrupted(&stage, &roll(RollAction::Reboot, &["cp-1", "cp-2"]), StepKind::Taint).await;
