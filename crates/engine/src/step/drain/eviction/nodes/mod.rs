@@ -2,6 +2,7 @@
 //! select.
 
 mod obstacles;
+mod outcome;
 mod selected;
 mod watch;
 
@@ -11,7 +12,7 @@ use super::freshness::{PodFreshness, measure_clock_offset};
 use super::ledger::Ledger;
 use super::node_drain::{Daemonsets, DrainAction, NodeDrain};
 use super::pod_drain::PodDrain;
-use super::progress::{DrainSummary, build_progress, replacement_lines};
+use super::progress::{DrainSummary, build_progress};
 use super::replacement::Replacements;
 use super::safeguards::Safeguards;
 use super::selection::{Selection, is_retryable};
@@ -23,13 +24,10 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use pitstop_backend::Error;
 use pitstop_backend::kube::Eviction;
-use pitstop_domain::base::text::{join, pluralize};
+use pitstop_domain::base::text::join;
 use pitstop_domain::base::time::{format_duration, millis};
 use pitstop_domain::run::pod_holds::Obstacle;
-use pitstop_domain::run::undo::describe_deleted_pods;
-use pitstop_domain::{
-    Caveat, Change, DrainOptions, Failure, GateId, Kind, NodeName, Outcome, PodKey, Progress, RunChange,
-};
+use pitstop_domain::{Change, DrainOptions, Failure, GateId, Kind, NodeName, PodKey, Progress, RunChange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -493,81 +491,6 @@ impl<'a> Drain<'a> {
             self.ctx.progress(progress.clone());
         }
         self.last_progress = Some((now, progress));
-    }
-
-    /// Returns the step's result once no node is active and no other will start.
-    fn result(&self) -> Option<StepResult> {
-        let failed = self.states.iter().position(|state| matches!(state, NodeState::Failed(_)));
-        let is_running = self.states.iter().any(|state| match state {
-            NodeState::Active(_) => true,
-            NodeState::Queued => failed.is_none(),
-            NodeState::Drained | NodeState::Obstructed(_) | NodeState::Failed(_) => false,
-        });
-        if is_running {
-            return None;
-        }
-        Some(match failed.map(|index| (index, &self.states[index])) {
-            Some((index, NodeState::Failed(failure))) => Err(self.failure(index, failure)),
-            _ => Ok(self.outcome()),
-        })
-    }
-
-    fn failure(&self, index: usize, failure: &Failure) -> Failure {
-        if self.nodes.len() == 1 {
-            return failure.clone();
-        }
-        let message =
-            format!("unable to drain node \"{}\" due to error: {}", self.nodes[index], failure.message);
-        let others = self.states.iter().zip(&self.nodes).enumerate();
-        let pending: Vec<&str> = others
-            .filter(|(other, (state, _))| *other != index && !matches!(state, NodeState::Drained))
-            .map(|(_, (_, node))| node.as_str())
-            .collect();
-        let cause = format!("there are pending nodes to be drained: {}", pending.join(", "));
-        Failure { message, ..failure.clone() }.with_causes((!pending.is_empty()).then_some(cause))
-    }
-
-    fn outcome(&self) -> Outcome {
-        let deleted = self.ctx.shared.events.with_step(self.ctx.index, |step| step.deleted.clone());
-        let gone: usize = self.drains.iter().map(NodeDrain::removed_count).sum();
-        let moved = gone.saturating_sub(deleted.len());
-        let stay: usize = self.drains.iter().map(NodeDrain::staying_count).sum();
-        let nodes = join(&self.nodes, ", node/");
-        let mut message = format!("node/{nodes} drained: {} removed", pluralize(moved, "pod"));
-        if !deleted.is_empty() {
-            message.push_str(&format!(", {}", describe_deleted_pods(&deleted)));
-        }
-
-        match stay {
-            0 => {}
-            1 => message.push_str(", 1 pod remains on the node"),
-            many => message.push_str(&format!(", {many} pods remain on the node")),
-        }
-
-        let mut pending = replacement_lines(&self.drains, &self.ledger, &self.replacements);
-        pending.retain(|line| !line.is_settled);
-        if let Some(first) = pending.first() {
-            let caveat = Caveat::ReplacementsNotReady { count: pending.len(), first: first.text.clone() };
-            // A drain of its own first waits for the volumes.
-            if self.ctx.shared.plan.kind != Kind::Drain {
-                message.push_str(&format!("; {caveat}"));
-            }
-            self.ctx.set_caveat(Some(caveat));
-        }
-        for arrival in self.drains.iter().flat_map(|drain| drain.describe_late_arrivals(true)) {
-            message.push_str(&format!("; {arrival}"));
-        }
-
-        let mut warnings: Vec<String> =
-            self.drains.iter().flat_map(|drain| drain.describe_late_arrivals(false)).collect();
-        let skipped = join(self.drains.iter().flat_map(NodeDrain::skipped_pods), ", ");
-        if !skipped.is_empty() {
-            warnings.push(format!("skipped by user: {skipped}"));
-        }
-        if warnings.is_empty() {
-            return Outcome::Done(message);
-        }
-        Outcome::Warned(format!("{message}; {}", warnings.join("; ")))
     }
 
     fn eviction_change(&self, drain: &NodeDrain, key: &PodKey) -> Change {
