@@ -188,9 +188,33 @@ fn group_link(group: &[&Flag], path: &str) -> Option<String> {
 }
 
 /// Describes a command's arguments, and links to the flags that it shares with other commands.
+const KUBECTL_FLAGS: [&str; 12] = [
+    "kubeconfig",
+    "context",
+    "cluster",
+    "user",
+    "as",
+    "as-group",
+    "request-timeout",
+    "server",
+    "token",
+    "certificate-authority",
+    "tls-server-name",
+    "insecure-skip-tls-verify",
+];
+
 fn arguments_section(command: &Command, path: &str, shared: &[Flag]) -> String {
-    let rows = listed_arguments(command, path).into_iter().map(argument_row);
+    let is_kubectls = |arg: &&Arg| arg.get_long().is_some_and(|long| KUBECTL_FLAGS.contains(&long));
+    let (kubectls, own): (Vec<_>, Vec<_>) =
+        listed_arguments(command, path).into_iter().partition(is_kubectls);
+    let rows = own.into_iter().map(argument_row);
     let mut text = definitions(rows.filter(|row| shared.iter().all(|flag| flag.row != *row)));
+    if !kubectls.is_empty() {
+        let names: Vec<String> =
+            kubectls.iter().filter_map(|arg| arg.get_long()).map(|long| format!("`--{long}`")).collect();
+        text += &format!("- As in kubectl: {}\n", names.join(", "));
+    }
+
     let links: Vec<String> =
         by_heading(shared.iter()).iter().filter_map(|group| group_link(group, path)).collect();
     if !links.is_empty() {
@@ -211,7 +235,7 @@ fn after_help_section(command: &Command, path: &str) -> String {
         let body = body.join("\n").trim_end().to_owned();
         if title == "Examples:" {
             // The guides have the examples of the other commands.
-            if ["pitstop", "pitstop completions", "pitstop man"].contains(&path) {
+            if path == "pitstop completions" {
                 text += &format!("\n```sh\n{body}\n```\n");
             }
         } else if title != "Scenarios:" {
