@@ -457,3 +457,61 @@ fn console_shows_the_commands_of_a_copy_before_resuming() {
         assert_eq!(record.last_header().origin.approved().count(), 1);
     });
 }
+
+#[tokio::test(start_paused = true)]
+async fn copy_that_no_run_could_have_written_is_refused() {
+    fn plan(lines: &mut [Value]) -> &mut Value {
+        let first = lines.iter_mut().find(|line| line["event"]["event"] == "planned");
+        &mut first.expect("a plan")["event"]["plan"]
+    }
+
+    let stage = configured(SMALL);
+    let id = interrupted(&stage, &command_roll(), StepKind::Drain).await;
+    let cases: [(Edit, &str); 14] = [
+        (Vec::clear, "it is empty"),
+        (|lines| drop(lines.remove(0)), "not a pitstop journal"),
+        (|lines| lines.push(lines[0].clone()), "twice"),
+        (|lines| lines[0]["run"] = json!("../x"), "not a valid run ID"),
+        (|lines| lines[0]["version"] = json!(99), "99"),
+        (|lines| lines[0]["nodes"] = json!(["cp-1"]), "do not match its plan"),
+        (|lines| lines[0]["spec"]["components"][0]["namespace"] = json!("../x"), "is not a namespace"),
+        (
+            |lines| lines[0]["spec"]["values"]["hook_before"]["timeout_seconds"] = json!(u32::MAX),
+            "out of range",
+        ),
+        (
+            |lines| lines[0]["spec"]["request"]["drain"]["force"] = json!(true),
+            "do not match its specification",
+        ),
+        (
+            |lines| drop(plan(lines)["steps"].as_array_mut().expect("steps").pop()),
+            "but its specification has",
+        ),
+        (|lines| plan(lines)["roll"]["turns"].as_array_mut().expect("nodes").reverse(), "its node order"),
+        (|lines| last(lines, "step_started")["event"]["attempt"] = json!(u32::MAX), "an attempt count"),
+        (
+            |lines| {
+                last(lines, "memory")["memory"]["debts"] =
+                    json!([{"debt": "nodes_marked", "nodes": ["cp-1"]}]);
+            },
+            "not one of its nodes",
+        ),
+        (
+            |lines| {
+                let again = last(lines, "planned").clone();
+                lines.push(again);
+            },
+            "more than one plan",
+        ),
+    ];
+
+    let honest = read_copy(&stage, &id);
+    let colleague = bobs_backends(&stage);
+    let misses = cases.into_iter().filter_map(|(edit, reason)| {
+        let mut lines = honest.clone();
+        edit(&mut lines);
+        let refusal = review_of(&colleague, &lines).err().map(|failure| failure.to_line());
+        (!refusal.as_ref().is_some_and(|refusal| refusal.contains(reason))).then_some((reason, refusal))
+    });
+    assert_eq!(misses.collect::<Vec<_>>(), []);
+}
