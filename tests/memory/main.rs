@@ -26,6 +26,7 @@ mod runs;
 mod safety;
 mod scenarios;
 mod screens;
+mod stops;
 mod summary;
 mod watch;
 mod workloads;
