@@ -187,6 +187,7 @@ pub const TYPICAL_VENDOR: Quirks = Quirks {
     advertised: ResetTypeListing::InAction,
     reset_types: &["On", "ForceOff", "ForceRestart", "PowerCycle"],
     etag: redfish::Etag::Nowhere,
+    fault: None,
 };
 
 #[tokio::test]
@@ -349,4 +350,40 @@ fn power_cycle_requires_typed_name_and_single_node() {
     grant(&policy, &request(&["cp-1"]), guard_input, Confirmation::Typed("cp-1".into())).expect("typed");
     grant(&policy, &request(&["cp-1", "cp-2"]), guard_input, Confirmation::Typed("cp-1".into()))
         .expect_err("two at a time");
+}
+
+#[tokio::test]
+async fn faulty_bmc_gets_no_reset() {
+    let reset = "Systems/one/Actions/ComputerSystem.Reset";
+    let cases = [
+        ("SessionService/Sessions", 201, "{}", FailureKind::Unexpected),
+        ("Systems", 200, r#"{"Members": []}"#, FailureKind::Unexpected),
+        ("Systems", 200, r#"{"Members": [{}, {}]}"#, FailureKind::Local),
+        ("Systems", 200, r#"{"Members": [{"@odata.id": "//elsewhere/redfish/"}]}"#, FailureKind::Unexpected),
+        (
+            "Systems/one",
+            200,
+            r##"{"PowerState": "On", "Actions": {"#ComputerSystem.Reset": {"ResetType@Redfish.AllowableValues": ["Nmi"]}}}"##,
+            FailureKind::Refused,
+        ),
+        (reset, 403, "{}", FailureKind::Forbidden),
+    ];
+    for (path, status, body, expected) in cases {
+        let server =
+            redfish::Server::start(Quirks { fault: Some((path, status, body)), ..TYPICAL_VENDOR }).await;
+        let fingerprint = Some(server.fingerprint.clone());
+        let bmc = Bmc {
+            host: "localhost".to_owned(),
+            port: Some(server.port),
+            user: "ops".to_owned(),
+            password: password_file(server.dir.path(), redfish::PASSWORD),
+            protocol: Protocol::Redfish { ca: None, fingerprint, system: None, session: true },
+        };
+        let result = bmc.power_off(&node_name(), &permit(Kind::PowerOff), None, cleared()).await;
+        assert_eq!(
+            (result.err().map(|error| error.kind), server.resets().len()),
+            (Some(expected), 0),
+            "{path} {body}"
+        );
+    }
 }

@@ -29,6 +29,8 @@ pub struct Quirks {
     /// The reset types that the BMC accepts.
     pub reset_types: &'static [&'static str],
     pub etag: Etag,
+    /// A path that gets this status and body instead of its usual response.
+    pub fault: Option<(&'static str, u16, &'static str)>,
 }
 
 /// Where the BMC sends the system's ETag, which a PATCH must then have in `If-Match`.
@@ -108,6 +110,9 @@ async fn handle_request(
 
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     let path = path.trim_end_matches('/').trim_start_matches("/redfish/v1/");
+    if let Some((_, status, body)) = state.quirks.fault.filter(|(faulty, ..)| *faulty == path) {
+        return (StatusCode::from_u16(status).expect("a status"), body).into_response();
+    }
     if path == "SessionService/Sessions" {
         return handle_login(&mut state, &body);
     }
