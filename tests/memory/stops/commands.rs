@@ -59,3 +59,33 @@ async fn patch_command_without_access_to_hosts_is_refused() {
     let refusal = User::new(&env.backends).try_begin(&request(Kind::Reboot, "worker-1")).await.err();
     assert_eq!(refusal.map(|failure| failure.kind), Some(FailureKind::Denied));
 }
+
+#[tokio::test(start_paused = true)]
+async fn command_is_withdrawn_if_the_node_is_uncordoned_while_it_is_recorded() {
+    let mut env = TestEnv::new("minimal");
+    let command =
+        CommandSpec { argv: vec!["true".into(), "service".into()], timeout: Duration::from_mins(1) };
+    env.backends.settings.service.commands.insert("service".into(), command);
+    let calls = fail_calls_of("none");
+    let action = RollAction::Command("service".into());
+    let roll = Some(Box::new(RollOptions { action, canary: false, ..RollOptions::default() }));
+    inject(&env, "patch", "configmaps", Effect::DelayMs(4000));
+    let mut run = User::new(&env.backends).begin(&Request { roll, ..request(Kind::Roll, "worker-1") }).await;
+
+    let state = &env.backends.settings.state_dir;
+    let is_recorded = || {
+        let mut records = pitstop::engine::journal::History::open(state).read_all().into_iter().flatten();
+        records.any(|record| record.checkpoint.command.command_started.is_some())
+    };
+    while !is_recorded() {
+        assert!(run.view.as_ref().is_none_or(|view| view.ended.is_none() && view.state != RunState::Failed));
+        run.follow_for(Duration::from_secs(2)).await;
+    }
+    env.sim.act(pitstop::sim::scenario::Action::Uncordon { node: "worker-1".into() }).await;
+
+    // The roll postpones the node, and later cordons it again.
+    run.follow_for(Duration::from_secs(8)).await;
+    assert!(calls.lock().expect("a lock").is_empty() && !is_recorded());
+    assert_eq!(run.finish().await.0.state, RunState::Done);
+    assert_eq!(*calls.lock().expect("a lock"), ["service"]);
+}

@@ -1,5 +1,6 @@
 //! The later guards, which matter only if something changes after the earlier checks have passed.
 
+mod checks;
 mod commands;
 mod edits;
 mod hosts;
@@ -7,8 +8,10 @@ mod nodes;
 mod records;
 mod remedies;
 mod replacement;
+mod requests;
 mod upgrade;
 
+use pitstop::domain::cluster::lock::LockChoice;
 use pitstop::domain::run::config::ConfirmMode;
 use pitstop::domain::run::progress::StepState;
 use pitstop::domain::{Confirmation, FailureKind, Kind, Outcome, Request, RunCommand, RunView, StepKind};
@@ -45,7 +48,8 @@ fn request(kind: Kind, node: &str) -> Request {
 async fn begin_until(env: &TestEnv, request: &Request, step: StepKind) -> RunDriver {
     let mut backends = env.backends.clone();
     backends.settings.confirm = ConfirmMode::Steps;
-    let typed = Confirmation::Typed(request.nodes[0].to_string());
+    let suffix = if request.lock == LockChoice::Without { " unlocked" } else { "" };
+    let typed = Confirmation::Typed(format!("{}{suffix}", request.nodes[0]));
     let mut run = User::new(&backends).confirming(typed).automatic(false).begin(request).await;
     run.confirm_until(step).await;
     run

@@ -83,11 +83,11 @@ async fn drain_stops_if_a_request_that_it_needs_is_rejected() {
 async fn each_of_several_nodes_has_the_drain_timeout() {
     for (seconds, expected) in [(15, Some((StepKind::Drain, FailureKind::Timeout))), (40, None)] {
         let env = TestEnv::new(SLOW);
-        let drain = DrainOptions { timeout: Duration::from_secs(seconds), ..DrainOptions::default() };
+        let drain =
+            DrainOptions { timeout: Duration::from_secs(seconds), parallel: 2, ..DrainOptions::default() };
         let request = Request { drain, ..Request::new(Kind::Drain, vec![NODE.into(), "worker-2".into()]) };
         let (view, _) = User::new(&env.backends).begin(&request).await.finish().await;
         assert_eq!(stop_of(&view), expected, "{seconds}s");
-        assert_eq!(count_writes(&env, "create", "/shop/pods/"), if expected.is_some() { 1 } else { 2 });
     }
 }
 

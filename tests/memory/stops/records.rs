@@ -1,7 +1,6 @@
 //! A run is looked up, resumed or handed over, and its record does not allow that.
 
 use super::*;
-use pitstop::domain::cluster::lock::LockChoice;
 use pitstop::domain::run::config::Policy;
 use pitstop::domain::{RollOptions, RunState};
 use pitstop::engine::session::{self, Launch, Proposal};
@@ -92,4 +91,55 @@ async fn worker_that_has_become_a_control_plane_node_is_not_rebooted_without_a_b
     sleep(Duration::from_mins(1)).await;
     let (view, _) = user.begin_prepared(&prepared).await.expect("a run").finish().await;
     assert_stop(&view, StepKind::Preflight, FailureKind::Denied);
+}
+
+#[tokio::test(start_paused = true)]
+async fn handover_succeeds_only_with_a_run_that_can_be_resumed() {
+    use pitstop::engine::handover::hand_over;
+
+    let permit = pitstop_testkit::permits::permit(Kind::Reboot, &["worker-1"]);
+    let reboot = request(Kind::Reboot, "worker-1");
+    let unlocked = Request { lock: LockChoice::Without, ..reboot.clone() };
+    let cases = [
+        (&reboot, None, None),
+        (&reboot, Some(RunCommand::Abort), Some(FailureKind::Denied)),
+        (&unlocked, None, Some(FailureKind::Denied)),
+    ];
+    for (request, command, expected) in cases {
+        let env = TestEnv::new("minimal");
+        let mut run = begin_until(&env, request, StepKind::Drain).await;
+        if let Some(command) = command {
+            run.send(command).await;
+            run.abandon();
+            run.wait_for_end().await;
+        }
+        let record = journal::find(&env.backends.settings.state_dir, None).expect("a journal");
+        let handover = hand_over(&env.backends, &record, &permit, |_| {});
+        let (result, ()) = tokio::join!(handover, run.follow_for(Duration::from_secs(30)));
+        assert_eq!(result.err().map(|it| it.kind), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn handover_fails_if_the_journal_cannot_be_copied() {
+    let env = TestEnv::new("minimal");
+    let run = begin_until(&env, &request(Kind::Reboot, "worker-1"), StepKind::Drain).await;
+    let record = interrupt(&env, run).await;
+    inject(&env, "patch", "configmaps", Effect::Forbid);
+    let permit = pitstop_testkit::permits::permit(Kind::Reboot, &["worker-1"]);
+    let result = pitstop::engine::handover::hand_over(&env.backends, &record, &permit, |_| {}).await;
+    assert_eq!(result.err().map(|it| it.kind), Some(FailureKind::Denied));
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_cluster_has_no_run_to_follow_or_to_approve() {
+    let env = TestEnv::new("minimal");
+    for prefix in [None, Some("roll-")] {
+        let found = pitstop::engine::attach::find_run(&env.backends, prefix).await;
+        assert_eq!(found.err().map(|it| it.kind), Some(FailureKind::NotFound));
+    }
+    let permit = pitstop_testkit::permits::permit(Kind::Reboot, &["cp-1"]);
+    let approval =
+        pitstop::engine::brakes::approve(&env.backends, &"roll-1".into(), &"cp-1".into(), &permit).await;
+    assert_eq!(approval.err().map(|it| it.kind), Some(FailureKind::Denied));
 }

@@ -133,3 +133,44 @@ async fn wait_ends_once_it_cannot_help() {
         assert_stop(&run.finish().await.0, StepKind::Remedy, kind);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn edit_that_a_new_policy_denies_is_not_made() {
+    let fixture = Fixture::with_app(STRICT);
+    fixture.cordon_node_of("shop", "app");
+    let request = Request::from_resolution(fixture.choose(APP, Remedy::Relax).await);
+    slow_down(&fixture.env, "get", "poddisruptionbudgets");
+    let mut run = User::new(&fixture.env.backends).begin(&request).await;
+    run.wait_for_step(StepKind::Remedy).await;
+
+    let matching = requests("patch", "poddisruptionbudgets");
+    let policy = json!({"name": "rules.example", "message": "against the rules", "matching": matching});
+    fixture.env.sim.faults().add_webhook(serde_json::from_value(policy).expect("a webhook"));
+    assert_stop(&run.finish().await.0, StepKind::Remedy, FailureKind::Denied);
+    assert_eq!(fixture.write_requests(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn surging_drain_evicts_nothing_if_it_cannot_read_or_scale_the_workload() {
+    let cases = [
+        ("get", "deployments", Effect::Fail(400)),
+        ("list", "horizontalpodautoscalers", Effect::Fail(400)),
+        ("list", "horizontalpodautoscalers", Effect::Forbid),
+        ("patch", "deployments/scale", Effect::Forbid),
+    ];
+    for (verb, resource, effect) in cases {
+        let fixture = Fixture::with_app(STRICT);
+        let mut reboot = request(Kind::Reboot, &fixture.app_nodes()[0]);
+        reboot.drain.surge = true;
+        reboot.drain.timeout = Duration::from_secs(30);
+        let run = begin_until(&fixture.env, &reboot, StepKind::Drain).await;
+        inject(&fixture.env, verb, resource, effect);
+
+        let stop = stop_of(&proceed(run).await);
+        assert!(matches!(stop, Some((StepKind::Drain, _))), "{verb} {resource}: {stop:?}");
+        assert_eq!(
+            (fixture.replicas(APP), count_writes(&fixture.env, "create", "/shop/pods/")),
+            (json!(1), 0)
+        );
+    }
+}
