@@ -2,7 +2,7 @@
 //!
 //! The step reads, judges the reading with a plain function, and calls [`Wait::pause`] until the condition is
 //! met or the wait [is over](Wait::is_over). Every timeout then has the same meaning: it grows by what the user
-//! adds, by a suspension of the process, and by an outage, which at most doubles it.
+//! adds, by a suspension of the process, and by outages, up to the longest timeout among the step's waits.
 
 use super::StepContext;
 use pitstop_backend::clock::now;
