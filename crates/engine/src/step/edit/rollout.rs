@@ -4,7 +4,7 @@ use super::temporary::{self, RevertOutcome, overwritten};
 use crate::context::StepContext;
 use pitstop_backend::Error;
 use pitstop_backend::clock::{now, rfc3339};
-use pitstop_domain::cluster::temporary_change::ObjectKey;
+use pitstop_domain::cluster::temporary_change::{EditTrace, ObjectKey};
 use pitstop_domain::remedy::facts::Workload;
 use pitstop_domain::{Change, Failure, TemporaryChange};
 use std::time::Duration;
@@ -40,16 +40,19 @@ pub(crate) async fn start(ctx: &StepContext, workload: &Workload) -> Result<Temp
 
 /// Restores the template unless the rollout is complete. Fails if the Deployment is still between two
 /// revisions afterward.
-pub(super) async fn roll_back(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
-    let TemporaryChange::Restarting { owner, before, ours, trace } = change else {
-        return Ok(RevertOutcome::Reverted(String::new()));
-    };
-
+pub(super) async fn roll_back(
+    ctx: &StepContext,
+    change: &TemporaryChange,
+    owner: &ObjectKey,
+    before: Option<&str>,
+    ours: &str,
+    trace: &EditTrace,
+) -> Result<RevertOutcome, Error> {
     let has_one_revision = |it: &Workload| {
         it.rollout.observed >= it.rollout.generation && it.rollout.updated == it.rollout.replicas
     };
     let current = fetch(ctx, owner).await?;
-    if current.restarted_at.as_ref() == Some(ours) {
+    if current.restarted_at.as_deref() == Some(ours) {
         if current.has_replaced_pods() {
             return Ok(RevertOutcome::Reverted(format!("the rollout of {owner} is complete")));
         }
@@ -59,9 +62,9 @@ pub(super) async fn roll_back(ctx: &StepContext, change: &TemporaryChange) -> Re
         }
 
         let undo = Change::Return(change.clone());
-        let request = ctx.cluster().restart_rollout(&current, before.as_deref(), &undo, ctx.permit());
+        let request = ctx.cluster().restart_rollout(&current, before, &undo, ctx.permit());
         ctx.revert_change(&undo, request).await?;
-    } else if current.restarted_at != *before {
+    } else if current.restarted_at.as_deref() != before {
         return Ok(RevertOutcome::Superseded(format!("{owner} was restarted externally; not rolled back")));
     } else if has_one_revision(&current) {
         return Ok(RevertOutcome::Unchanged(format!("{owner} has its original template")));

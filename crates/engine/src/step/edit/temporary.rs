@@ -5,8 +5,8 @@ use crate::context::{StepContext, StepResult};
 use crate::store::change_status::{find_later_decision, find_later_surge};
 use pitstop_backend::Error;
 use pitstop_backend::kube::BudgetDetail;
-use pitstop_domain::cluster::temporary_change::Witness;
-use pitstop_domain::{BudgetSpec, Change, Failure, FailureKind, Outcome, TemporaryChange};
+use pitstop_domain::cluster::temporary_change::{ObjectKey, Witness};
+use pitstop_domain::{BudgetKey, BudgetSpec, Change, Failure, FailureKind, Outcome, TemporaryChange};
 use std::time::Duration;
 
 const REVERT_TIMEOUT: Duration = Duration::from_mins(1);
@@ -232,23 +232,36 @@ async fn add_extra_pods(ctx: &StepContext, change: &TemporaryChange, message: St
 
 async fn try_revert(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
     match change {
-        TemporaryChange::BudgetChanged { .. } => revert_budget(ctx, change).await,
-        TemporaryChange::OwnerScaled { .. } => revert_scale(ctx, change).await,
-        TemporaryChange::HpaRaised { .. } => revert_autoscaler(ctx, change).await,
-        TemporaryChange::Restarting { .. } => Box::pin(super::rollout::roll_back(ctx, change)).await,
-        // Remedies never make these changes.
-        TemporaryChange::NodesMarked { .. } | TemporaryChange::HostPod { .. } => Ok(nothing_to_revert()),
+        TemporaryChange::BudgetChanged { budget, uid, before, ours, .. } => {
+            revert_budget(ctx, change, budget, uid, before, ours).await
+        }
+        TemporaryChange::OwnerScaled { owner, before, ours, .. } => {
+            revert_scale(ctx, change, owner, *before, *ours).await
+        }
+        TemporaryChange::HpaRaised { autoscaler, before, ours, .. } => {
+            revert_autoscaler(ctx, change, autoscaler, *before, *ours).await
+        }
+        TemporaryChange::Restarting { owner, before, ours, trace } => {
+            Box::pin(super::rollout::roll_back(ctx, change, owner, before.as_deref(), ours, trace)).await
+        }
+        // These have their own undo, and must stay pending until it has run.
+        TemporaryChange::NodesMarked { .. } | TemporaryChange::HostPod { .. } => {
+            Err(Error::unexpected("revert", change.title(), "it edits no field"))
+        }
     }
 }
 
-async fn revert_budget(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
-    let TemporaryChange::BudgetChanged { budget: key, uid, before, ours, .. } = change else {
-        return Ok(nothing_to_revert());
-    };
-
+async fn revert_budget(
+    ctx: &StepContext,
+    change: &TemporaryChange,
+    key: &BudgetKey,
+    uid: &str,
+    before: &BudgetSpec,
+    ours: &BudgetSpec,
+) -> Result<RevertOutcome, Error> {
     let cluster = ctx.cluster();
     let current = cluster.fetch_budget(key).await?;
-    if current.row.uid != *uid {
+    if current.row.uid != uid {
         return Ok(RevertOutcome::Superseded(format!("PDB {key} was deleted and recreated; not reverted")));
     }
     if current.spec == *before {
@@ -270,20 +283,23 @@ async fn revert_budget(ctx: &StepContext, change: &TemporaryChange) -> Result<Re
     Ok(RevertOutcome::Reverted(format!("PDB {key} reverted to {before}")))
 }
 
-async fn revert_scale(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
-    let TemporaryChange::OwnerScaled { owner, before, ours, .. } = change else {
-        return Ok(nothing_to_revert());
-    };
+async fn revert_scale(
+    ctx: &StepContext,
+    change: &TemporaryChange,
+    owner: &ObjectKey,
+    before: i32,
+    ours: i32,
+) -> Result<RevertOutcome, Error> {
     let cluster = ctx.cluster();
     let current = cluster.fetch_scale(owner).await?;
     if current.uid != owner.uid {
         return Ok(RevertOutcome::Superseded(format!("{owner} was deleted and recreated; not reverted")));
     }
-    if current.replicas == *before {
+    if current.replicas == before {
         return Ok(RevertOutcome::Unchanged(format!("{owner} is already scaled to {before}")));
     }
 
-    if current.replicas != *ours {
+    if current.replicas != ours {
         return Ok(RevertOutcome::Superseded(format!(
             "{owner} was scaled externally to {} (pitstop set {ours}, originally {before}); not reverted",
             current.replicas
@@ -294,26 +310,28 @@ async fn revert_scale(ctx: &StepContext, change: &TemporaryChange) -> Result<Rev
     }
 
     let undo = Change::Return(change.clone());
-    ctx.revert_change(&undo, cluster.set_scale(owner, &current, *before, &undo, ctx.permit())).await?;
+    ctx.revert_change(&undo, cluster.set_scale(owner, &current, before, &undo, ctx.permit())).await?;
     Ok(RevertOutcome::Reverted(format!("{owner} scaled back to {before}")))
 }
 
-async fn revert_autoscaler(ctx: &StepContext, change: &TemporaryChange) -> Result<RevertOutcome, Error> {
-    let TemporaryChange::HpaRaised { autoscaler: key, before, ours, .. } = change else {
-        return Ok(nothing_to_revert());
-    };
-
+async fn revert_autoscaler(
+    ctx: &StepContext,
+    change: &TemporaryChange,
+    key: &ObjectKey,
+    before: Option<i32>,
+    ours: i32,
+) -> Result<RevertOutcome, Error> {
     let cluster = ctx.cluster();
     let current = cluster.fetch_min_replicas(key).await?;
     let original_min = before.map_or_else(|| "the default".to_owned(), |count| count.to_string());
     if current.uid != key.uid {
         return Ok(RevertOutcome::Superseded(format!("{key} was deleted and recreated; not reverted")));
     }
-    if current.min == *before {
+    if current.min == before {
         return Ok(RevertOutcome::Unchanged(format!("{key} minReplicas is already {original_min}")));
     }
 
-    if current.min != Some(*ours) {
+    if current.min != Some(ours) {
         return Ok(RevertOutcome::Superseded(format!(
             "{key} minReplicas was changed externally to {} (pitstop set {ours}, originally {original_min}); not \
              reverted",
@@ -325,7 +343,7 @@ async fn revert_autoscaler(ctx: &StepContext, change: &TemporaryChange) -> Resul
     }
 
     let undo = Change::Return(change.clone());
-    ctx.revert_change(&undo, cluster.set_min_replicas(key, &current, *before, &undo, ctx.permit())).await?;
+    ctx.revert_change(&undo, cluster.set_min_replicas(key, &current, before, &undo, ctx.permit())).await?;
     Ok(RevertOutcome::Reverted(format!("{key} minReplicas reverted to {original_min}")))
 }
 
@@ -344,8 +362,4 @@ async fn find_claim(ctx: &StepContext, change: &TemporaryChange) -> Result<Optio
 
     let why = Box::pin(find_later_decision(ctx.cluster(), change, witness)).await?;
     Ok(why.map(|why| RevertOutcome::Claimed(format!("{}, but {why}; not reverted", change.describe()))))
-}
-
-fn nothing_to_revert() -> RevertOutcome {
-    RevertOutcome::Reverted(String::new())
 }

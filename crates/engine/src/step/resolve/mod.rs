@@ -187,8 +187,8 @@ async fn apply_and_revert(ctx: &StepContext) -> StepResult {
         let result = with_remedy_timeout(ctx, surge::resume(ctx, &change).boxed()).await;
         return crate::step::edit::temporary::revert_all(ctx, result).await;
     }
-    if let Some(change) = restart::find_active(ctx).boxed().await? {
-        let result = with_remedy_timeout(ctx, restart::finish(ctx, &change).boxed()).await;
+    if let Some((owner, change)) = restart::find_active(ctx).boxed().await? {
+        let result = with_remedy_timeout(ctx, restart::finish(ctx, &owner, &change).boxed()).await;
         return crate::step::edit::temporary::revert_all(ctx, result).await;
     }
 

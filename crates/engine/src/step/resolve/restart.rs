@@ -25,23 +25,20 @@ pub(super) async fn restart_rollout(ctx: &StepContext) -> StepResult {
     }
 
     let temporary = Box::pin(start(ctx, &workload)).await?;
-    finish(ctx, &temporary).await
+    finish(ctx, &workload.key, &temporary).await
 }
 
-/// Returns the restart of an earlier attempt if it is still in effect.
-pub(super) async fn find_active(ctx: &StepContext) -> Result<Option<TemporaryChange>, Failure> {
-    let change = ctx.checkpoint().edits.pending_reverts.pop();
-    let Some(TemporaryChange::Restarting { owner, ours, .. }) = &change else { return Ok(None) };
+/// Returns the restart of an earlier attempt, with its workload, if it is still in effect.
+pub(super) async fn find_active(ctx: &StepContext) -> Result<Option<(ObjectKey, TemporaryChange)>, Failure> {
+    let Some(change) = ctx.checkpoint().edits.pending_reverts.pop() else { return Ok(None) };
+    let TemporaryChange::Restarting { owner, ours, .. } = &change else { return Ok(None) };
     let current = ctx.retry("reading the rollout status", || fetch(ctx, owner)).await?;
     let is_active = current.restarted_at.as_ref() == Some(ours);
-    Ok(if is_active { change } else { None })
+    Ok(if is_active { Some((owner.clone(), change)) } else { None })
 }
 
-/// Waits for a restart, after which there is nothing to revert.
-pub(super) async fn finish(ctx: &StepContext, change: &TemporaryChange) -> StepResult {
-    let TemporaryChange::Restarting { owner, .. } = change else {
-        bail!(Unexpected, "the change is not a restart")
-    };
+/// Waits for a restart of `owner`, after which there is nothing to revert.
+pub(super) async fn finish(ctx: &StepContext, owner: &ObjectKey, change: &TemporaryChange) -> StepResult {
     ctx.emit_temporary_changes().await;
     let outcome = wait_for_rollout(ctx, owner).await?;
     if let Some(advice) = ownership::return_field(ctx, change).await? {
