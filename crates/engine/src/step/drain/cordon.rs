@@ -127,9 +127,6 @@ async fn ensure_cordoned(ctx: &StepContext) -> Result<Cordoned, Failure> {
         return Ok(Cordoned::ByAnother(message));
     }
 
-    if !row.cordoned {
-        bail!(Unexpected, "{node} is still schedulable after cordoning");
-    }
     Ok(if is_inherited { Cordoned::Inherited } else { Cordoned::ByThisRun })
 }
 
@@ -277,9 +274,6 @@ pub(crate) async fn uncordon(ctx: &StepContext) -> StepResult {
         return keep_foreign_cordon(ctx, &row).await;
     }
 
-    if row.cordoned {
-        bail!(Unexpected, "{node} is still unschedulable after uncordoning");
-    }
     if was_excluded {
         crate::step::node::load_balancer::record_return(ctx, node);
     }
