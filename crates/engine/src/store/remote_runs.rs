@@ -219,21 +219,17 @@ async fn find_stopped(
         Err(failure) => return Err(failure),
     };
 
-    let (local, missing) = match local {
-        Ok(local) => (Some(local), None),
-        Err(failure) if failure.kind == FailureKind::NotFound => (None, Some(failure)),
-        Err(failure) => return Err(failure),
-    };
-    let remote = match (&local, remote) {
-        (Some(local), Some(remote)) if has_outlived(backends, local, &remote).await => None,
-        (_, remote) => remote,
+    let record = match (local, remote) {
+        (Ok(local), Some(remote))
+            if !has_outlived(backends, &local, &remote).await && remote.is_ahead_of(&local) =>
+        {
+            remote
+        }
+        (Ok(local), _) => local,
+        (Err(failure), Some(remote)) if failure.kind == FailureKind::NotFound => remote,
+        (Err(failure), _) => return Err(failure),
     };
 
-    let record = match (newest(local, remote), missing) {
-        (Some(record), _) => record,
-        (None, Some(failure)) => return Err(failure),
-        (None, None) => return Err(Failure::new(FailureKind::NotFound, format!("run {id:?} not found"))),
-    };
     if record.copy.is_none() {
         let run = &record.header.run;
         let context = &record.header.context;
