@@ -5,7 +5,7 @@
 
 use super::file::{ClusterConfig, Span};
 use crate::backend::Bmc;
-use crate::backend::power::{PasswordSource, Protocol};
+use crate::backend::power::{IpmiOptions, PasswordSource, Protocol, RedfishOptions};
 use crate::engine::service::{ReplaceOptions, ServiceOptions};
 use crate::engine::setup::health_options::HealthOptions;
 use crate::engine::{CommandSpec, RebootMethod};
@@ -194,17 +194,17 @@ impl BmcConfig {
 
     fn to_bmc(&self) -> Bmc {
         let protocol = match self.kind {
-            BmcKind::Ipmi => Protocol::Ipmi {
+            BmcKind::Ipmi => Protocol::Ipmi(IpmiOptions {
                 program: self.ipmitool.clone().unwrap_or_else(|| PathBuf::from("ipmitool")),
                 interface: self.interface.clone().unwrap_or_else(|| "lanplus".to_owned()),
                 legacy_boot: self.legacy_boot,
-            },
-            BmcKind::Redfish => Protocol::Redfish {
+            }),
+            BmcKind::Redfish => Protocol::Redfish(RedfishOptions {
                 ca: self.ca.clone(),
                 fingerprint: self.fingerprint.clone(),
                 system: self.system.clone(),
                 session: self.session,
-            },
+            }),
         };
 
         let password = match &self.password_file {

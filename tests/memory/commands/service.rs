@@ -1,7 +1,7 @@
 //! Tests for reboot methods, the patch command, hooks, timeout extensions and nodes that do not return. They
 //! run on the simulated cluster, mostly with a paused clock.
 
-use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
+use pitstop::backend::power::{Bmc, IpmiOptions, PasswordSource, Protocol};
 use pitstop::domain::base::ids::NodeName;
 use pitstop::domain::cluster::lock::LockChoice;
 use pitstop::domain::run::guard::Request;
@@ -269,11 +269,11 @@ async fn step_timeout_can_be_extended() {
             port: Some(1),
             user: "ops".into(),
             password: PasswordSource::File("/nonexistent".into()),
-            protocol: Protocol::Ipmi {
+            protocol: Protocol::Ipmi(IpmiOptions {
                 program: "/no/ipmitool".into(),
                 interface: "lanplus".into(),
                 legacy_boot: false,
-            },
+            }),
         },
     );
 

@@ -93,18 +93,18 @@ async fn blocks_the_defragmentation_of_another_member() {
 
 #[tokio::test(start_paused = true)]
 async fn blocks_a_power_cut_that_was_confirmed_earlier() {
-    use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
+    use pitstop::backend::power::{Bmc, IpmiOptions, PasswordSource, Protocol};
 
     use pitstop::domain::{FailureKind, Outcome, RunChange};
 
     let env = Box::pin(aborted_during_slow_shutdown()).await;
     let mut backends = bobs_backends(&env);
     // Any attempt to use this BMC fails with a local error.
-    let protocol = Protocol::Ipmi {
+    let protocol = Protocol::Ipmi(IpmiOptions {
         program: env.dir.path().join("ipmitool"),
         interface: "lanplus".into(),
         legacy_boot: false,
-    };
+    });
     let password = PasswordSource::File(env.dir.path().join("password"));
     let bmc = Bmc { host: "127.0.0.1".into(), port: None, user: "ops".into(), password, protocol };
     backends.settings.service.bmc.insert("cp-2".into(), bmc);

@@ -1,7 +1,7 @@
 //! A resumed run uses the settings that it was started with, even on a machine with an empty configuration.
 
 use super::{RunDriver, bobs_backends, find_record, start_run, take_over};
-use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
+use pitstop::backend::power::{Bmc, IpmiOptions, PasswordSource, Protocol};
 use pitstop::backend::store::{Location, S3Options, Upload};
 use pitstop::domain::base::failure::FailureKind;
 use pitstop::domain::base::selector;
@@ -288,11 +288,11 @@ async fn replacement_stops_if_its_management_controller_is_not_configured() {
         port: None,
         user: "admin".to_owned(),
         password: PasswordSource::Command(vec!["false".to_owned()]),
-        protocol: Protocol::Ipmi {
+        protocol: Protocol::Ipmi(IpmiOptions {
             program: "false".into(),
             interface: "lanplus".to_owned(),
             legacy_boot: false,
-        },
+        }),
     };
     stage.backends.settings.service.bmc.insert("cp-2".into(), bmc);
 

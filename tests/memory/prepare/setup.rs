@@ -1,7 +1,7 @@
 //! A run is refused before the lock if sudo or the local setup would make a later step fail.
 
 use super::{assert_refused, plan, request, roll};
-use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
+use pitstop::backend::power::{Bmc, IpmiOptions, PasswordSource, Protocol};
 use pitstop::domain::run::guard::Request;
 use pitstop::domain::run::kinds::Kind;
 use pitstop::domain::run::roll::RollAction;
@@ -60,11 +60,11 @@ async fn power_cycle_needs_its_password_file_and_ipmitool() {
         port: None,
         user: "ops".into(),
         password: PasswordSource::File(password.clone()),
-        protocol: Protocol::Ipmi {
+        protocol: Protocol::Ipmi(IpmiOptions {
             program: "no-such-ipmitool".into(),
             interface: "lanplus".into(),
             legacy_boot: false,
-        },
+        }),
     };
     env.backends.settings.service.bmc.insert("worker-1".into(), bmc);
 

@@ -1,7 +1,7 @@
 //! Every wait of a step has the same clock, and one that is interrupted causes no repetition.
 
 use futures::FutureExt as _;
-use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
+use pitstop::backend::power::{Bmc, IpmiOptions, PasswordSource, Protocol};
 use pitstop::backend::substitute::substitute_on_thread;
 use pitstop::domain::{
     Kind, Outcome, Request, RollAction, RollOptions, RunChange, RunCommand, RunState, RunView, StepKind,
@@ -123,7 +123,11 @@ async fn power_is_not_cut_again_after_an_interrupted_wait() {
         port: None,
         user: "ops".into(),
         password: PasswordSource::File(password),
-        protocol: Protocol::Ipmi { program: "true".into(), interface: "lanplus".into(), legacy_boot: false },
+        protocol: Protocol::Ipmi(IpmiOptions {
+            program: "true".into(),
+            interface: "lanplus".into(),
+            legacy_boot: false,
+        }),
     };
     env.backends.settings.service.bmc.insert("worker-1".into(), bmc);
     let calls = count_calls("cycle", "Chassis Power is on", "Chassis Power is changing");

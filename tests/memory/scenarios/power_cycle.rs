@@ -1,7 +1,7 @@
 //! Tests the lock and the final check of a power cycle. The real steps run on the simulated cluster, without
 //! a BMC.
 
-use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
+use pitstop::backend::power::{Bmc, IpmiOptions, PasswordSource, Protocol};
 use pitstop::domain::run::config::Policy;
 use pitstop::domain::run::guard::{Confirmation, GuardInput, Request, grant};
 use pitstop::domain::run::kinds::Kind;
@@ -132,11 +132,11 @@ async fn warns_about_peers_that_neither_etcd_nor_a_heartbeat_vouches_for() {
         }
 
         // Any attempt to use this BMC fails with a local error.
-        let protocol = Protocol::Ipmi {
+        let protocol = Protocol::Ipmi(IpmiOptions {
             program: env.dir.path().join("ipmitool"),
             interface: "lanplus".into(),
             legacy_boot: false,
-        };
+        });
         let password = PasswordSource::File(env.dir.path().join("password"));
         let bmc = Bmc { host: "127.0.0.1".into(), port: None, user: "ops".into(), password, protocol };
         env.backends.settings.service.bmc.insert("cp-1".into(), bmc);

@@ -6,7 +6,7 @@ pub mod redfish;
 
 use pitstop::backend::Clearance;
 use pitstop::backend::error::Error;
-use pitstop::backend::power::{Bmc, PasswordSource, Protocol};
+use pitstop::backend::power::{Bmc, IpmiOptions, PasswordSource, Protocol, RedfishOptions};
 use pitstop::domain::base::failure::FailureKind;
 use pitstop::domain::base::ids::NodeName;
 use pitstop::domain::cluster::host::power::{NextBoot, PowerState};
@@ -51,11 +51,11 @@ async fn ipmi_reads_and_changes_power_state() {
         port: Some(sim.port),
         user: "ipmiusr".to_owned(),
         password,
-        protocol: Protocol::Ipmi {
+        protocol: Protocol::Ipmi(IpmiOptions {
             program: sim.program.clone(),
             interface: "lanplus".to_owned(),
             legacy_boot: false,
-        },
+        }),
     };
     let valid = bmc(password_file(sim.dir.path(), ipmi::PASSWORD));
     assert_eq!(valid.fetch_power_state(&node_name()).await.expect("status"), PowerState::Off);
@@ -116,12 +116,12 @@ async fn redfish_reads_and_changes_power_state() {
             port: Some(server.port),
             user: "ops".to_owned(),
             password: password_file(server.dir.path(), password),
-            protocol: Protocol::Redfish {
+            protocol: Protocol::Redfish(RedfishOptions {
                 ca: ca.then(|| server.dir.path().join("ca.pem")),
                 fingerprint,
                 system: None,
                 session,
-            },
+            }),
         };
 
         let valid = bmc(redfish::PASSWORD, Some(server.fingerprint.clone()), false);
@@ -232,12 +232,12 @@ async fn power_cycles_across_vendor_quirks() {
                 port: Some(server.port),
                 user: "ops".to_owned(),
                 password: password_file(server.dir.path(), redfish::PASSWORD),
-                protocol: Protocol::Redfish {
+                protocol: Protocol::Redfish(RedfishOptions {
                     ca: None,
                     fingerprint: Some(server.fingerprint.clone()),
                     system: None,
                     session,
-                },
+                }),
             };
 
             bmc.power_cycle(&node_name(), &permit(Kind::PowerCycle), None, cleared()).await.expect(vendor);
@@ -260,7 +260,12 @@ async fn redfish_sets_the_boot_device_with_and_without_a_precondition() {
             port: Some(server.port),
             user: "ops".to_owned(),
             password: password_file(server.dir.path(), redfish::PASSWORD),
-            protocol: Protocol::Redfish { ca: None, fingerprint, system: None, session: false },
+            protocol: Protocol::Redfish(RedfishOptions {
+                ca: None,
+                fingerprint,
+                system: None,
+                session: false,
+            }),
         };
 
         let result =
@@ -279,7 +284,11 @@ fn scripted_bmc(dir: &Path, script: &str) -> Bmc {
         port: None,
         user: "ops".to_owned(),
         password: password_file(dir, CANARY_PASSWORD),
-        protocol: Protocol::Ipmi { program, interface: "lanplus".to_owned(), legacy_boot: false },
+        protocol: Protocol::Ipmi(IpmiOptions {
+            program,
+            interface: "lanplus".to_owned(),
+            legacy_boot: false,
+        }),
     }
 }
 
@@ -309,7 +318,7 @@ async fn ipmi_requests_a_uefi_boot_unless_the_machine_has_none() {
         let script = "all=$*; case $all in *bootdev*) echo \"${all#*bootdev }\" > boot ;; esac\n\
             echo 'Chassis Power is off'";
         let mut bmc = scripted_bmc(dir.path(), script);
-        let Protocol::Ipmi { legacy_boot, .. } = &mut bmc.protocol else { unreachable!() };
+        let Protocol::Ipmi(IpmiOptions { legacy_boot, .. }) = &mut bmc.protocol else { unreachable!() };
         *legacy_boot = is_legacy;
 
         bmc.power_off(&node_name(), &permit(Kind::PowerOff), Some(NextBoot::Pxe), cleared())
@@ -377,7 +386,12 @@ async fn faulty_bmc_gets_no_reset() {
             port: Some(server.port),
             user: "ops".to_owned(),
             password: password_file(server.dir.path(), redfish::PASSWORD),
-            protocol: Protocol::Redfish { ca: None, fingerprint, system: None, session: true },
+            protocol: Protocol::Redfish(RedfishOptions {
+                ca: None,
+                fingerprint,
+                system: None,
+                session: true,
+            }),
         };
         let result = bmc.power_off(&node_name(), &permit(Kind::PowerOff), None, cleared()).await;
         assert_eq!(

@@ -4,7 +4,7 @@ use crate::case::{CommandEffect, Meanwhile, Mess};
 use crate::harness::world::World;
 use futures::FutureExt as _;
 use pitstop::backend::Bmc;
-use pitstop::backend::power::{PasswordSource, Protocol};
+use pitstop::backend::power::{IpmiOptions, PasswordSource, Protocol};
 use pitstop::backend::substitute::substitute_on_thread;
 use pitstop::domain::{Failure, FailureKind};
 use pitstop::engine::CommandSpec;
@@ -70,11 +70,11 @@ pub fn configure(service: &mut ServiceOptions, world: &World) {
             port: None,
             user: "operator".to_owned(),
             password: PasswordSource::File(password.clone()),
-            protocol: Protocol::Ipmi {
+            protocol: Protocol::Ipmi(IpmiOptions {
                 program: PROGRAM.into(),
                 interface: "lanplus".to_owned(),
                 legacy_boot: false,
-            },
+            }),
         };
         service.bmc.insert(machine.name().into(), bmc);
     }

@@ -1,7 +1,7 @@
 //! Power control over IPMI using `ipmitool`. The password is passed in the environment (`-E`), never on the
 //! command line.
 
-use super::{Machine, PowerAction, Protocol};
+use super::{IpmiOptions, Machine, PowerAction};
 use crate::process::{self, ProcessError};
 use crate::{Error, Result};
 use pitstop_domain::base::text::sanitize;
@@ -20,8 +20,9 @@ const UNSUPPORTED_ACTION_ERRORS: [&str; 3] =
     ["failed: Invalid data field", "failed: Invalid command", "failed: Command not supported"];
 
 /// Fetches the chassis power state.
-pub(super) async fn fetch_power_state(machine: Machine<'_>) -> Result<PowerState> {
-    let stdout = execute(machine, "read the power state from", &["chassis", "power", "status"]).await?;
+pub(super) async fn fetch_power_state(machine: Machine<'_>, options: &IpmiOptions) -> Result<PowerState> {
+    let stdout =
+        execute(machine, options, "read the power state from", &["chassis", "power", "status"]).await?;
     let stdout = stdout.to_lowercase();
     if stdout.contains("power is on") {
         Ok(PowerState::On)
@@ -34,13 +35,17 @@ pub(super) async fn fetch_power_state(machine: Machine<'_>) -> Result<PowerState
 
 /// Requests a power action. Returns `false` if the BMC does not support it, as is allowed for a power cycle
 /// (IPMI 2.0, section 28.3).
-pub(super) async fn request_action(machine: Machine<'_>, action: PowerAction) -> Result<bool> {
+pub(super) async fn request_action(
+    machine: Machine<'_>,
+    options: &IpmiOptions,
+    action: PowerAction,
+) -> Result<bool> {
     let verb = match action {
         PowerAction::On => "on",
         PowerAction::Off => "off",
         PowerAction::Cycle => "cycle",
     };
-    match execute(machine, "send a power command to", &["chassis", "power", verb]).await {
+    match execute(machine, options, "send a power command to", &["chassis", "power", verb]).await {
         Ok(_) => Ok(true),
         Err(error) if UNSUPPORTED_ACTION_ERRORS.iter().any(|text| error.message.contains(text)) => Ok(false),
         Err(error) => Err(error),
@@ -51,22 +56,31 @@ pub(super) async fn request_action(machine: Machine<'_>, action: PowerAction) ->
 ///
 /// The request always selects a boot mode too, and IPMI has no value that keeps the firmware's (IPMI 2.0, table
 /// 28-14, boot flags).
-pub(super) async fn set_boot_device(machine: Machine<'_>, device: NextBoot) -> Result<()> {
+pub(super) async fn set_boot_device(
+    machine: Machine<'_>,
+    options: &IpmiOptions,
+    device: NextBoot,
+) -> Result<()> {
     let mut args = vec!["chassis", "bootdev", device.as_str()];
-    if !machine.bmc.has_legacy_boot() {
+    if !options.legacy_boot {
         args.push("options=efiboot");
     }
-    execute(machine, "set the next boot device on", &args).await.map(drop)
+    execute(machine, options, "set the next boot device on", &args).await.map(drop)
 }
 
 /// Runs `ipmitool` and returns its stdout.
 ///
 /// Uses the OPERATOR privilege level, which is sufficient for power control, and falls back to ADMINISTRATOR
 /// if that level is unavailable.
-async fn execute(machine: Machine<'_>, op: &'static str, args: &[&str]) -> Result<String> {
-    let mut output = run_ipmitool(machine, op, "OPERATOR", args).await?;
+async fn execute(
+    machine: Machine<'_>,
+    options: &IpmiOptions,
+    op: &'static str,
+    args: &[&str],
+) -> Result<String> {
+    let mut output = run_ipmitool(machine, options, op, "OPERATOR", args).await?;
     if !output.status.success() && stderr_text(&output).contains(UNAUTHORIZED_ROLE) {
-        output = run_ipmitool(machine, op, "ADMINISTRATOR", args).await?;
+        output = run_ipmitool(machine, options, op, "ADMINISTRATOR", args).await?;
     }
     let request = args.join(" ");
     let response = format!("{}{}", output.status, last_line(&output));
@@ -77,12 +91,16 @@ async fn execute(machine: Machine<'_>, op: &'static str, args: &[&str]) -> Resul
     Err(classify_failure(machine, op, &output))
 }
 
-async fn run_ipmitool(machine: Machine<'_>, op: &'static str, level: &str, args: &[&str]) -> Result<Output> {
+async fn run_ipmitool(
+    machine: Machine<'_>,
+    options: &IpmiOptions,
+    op: &'static str,
+    level: &str,
+    args: &[&str],
+) -> Result<Output> {
     let bmc = machine.bmc;
     let fail = |kind, reason: &str| machine.error(kind, op, reason);
-    let Protocol::Ipmi { program, interface, .. } = &bmc.protocol else {
-        return Err(fail(FailureKind::Unexpected, "not configured for IPMI"));
-    };
+    let IpmiOptions { program, interface, .. } = options;
 
     let password = machine.read_password().await?;
     let mut command = process::command(program);

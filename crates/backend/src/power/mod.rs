@@ -34,26 +34,32 @@ pub enum PasswordSource {
 /// The protocol and connection settings for a BMC.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Protocol {
-    /// IPMI over LAN, using `ipmitool`.
-    Ipmi {
-        /// The name or path of the `ipmitool` executable.
-        program: PathBuf,
-        /// `lanplus` (2.0) or `lan` (1.5).
-        interface: String,
-        /// Whether the machine boots in legacy BIOS mode instead of UEFI.
-        legacy_boot: bool,
-    },
-    Redfish {
-        /// The PEM file of the CA that signed the BMC's certificate.
-        ca: Option<PathBuf>,
-        /// The hex-encoded SHA-256 fingerprint of the BMC's certificate, used instead of a CA.
-        fingerprint: Option<String>,
-        /// The path of the system resource, such as `/redfish/v1/Systems/1`. If `None`, the BMC must manage
-        /// exactly one system.
-        system: Option<String>,
-        /// Whether to use session authentication instead of sending the password with each request.
-        session: bool,
-    },
+    Ipmi(IpmiOptions),
+    Redfish(RedfishOptions),
+}
+
+/// The settings for IPMI over LAN, which uses `ipmitool`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IpmiOptions {
+    /// The name or path of the `ipmitool` executable.
+    pub program: PathBuf,
+    /// `lanplus` (2.0) or `lan` (1.5).
+    pub interface: String,
+    /// Whether the machine boots in legacy BIOS mode instead of UEFI.
+    pub legacy_boot: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RedfishOptions {
+    /// The PEM file of the CA that signed the BMC's certificate.
+    pub ca: Option<PathBuf>,
+    /// The hex-encoded SHA-256 fingerprint of the BMC's certificate, used instead of a CA.
+    pub fingerprint: Option<String>,
+    /// The path of the system resource, such as `/redfish/v1/Systems/1`. If `None`, the BMC must manage
+    /// exactly one system.
+    pub system: Option<String>,
+    /// Whether to use session authentication instead of sending the password with each request.
+    pub session: bool,
 }
 
 /// The address and credentials of a node's BMC.
@@ -69,7 +75,7 @@ pub struct Bmc {
 
 impl Bmc {
     pub fn has_legacy_boot(&self) -> bool {
-        matches!(self.protocol, Protocol::Ipmi { legacy_boot: true, .. })
+        matches!(self.protocol, Protocol::Ipmi(IpmiOptions { legacy_boot: true, .. }))
     }
 
     /// Fetches the machine's power state.
@@ -155,9 +161,9 @@ impl Machine<'_> {
     }
 
     async fn power_state(self) -> Result<PowerState> {
-        match self.bmc.protocol {
-            Protocol::Ipmi { .. } => ipmi::fetch_power_state(self).await,
-            Protocol::Redfish { .. } => redfish::fetch_power_state(self).await,
+        match &self.bmc.protocol {
+            Protocol::Ipmi(options) => ipmi::fetch_power_state(self, options).await,
+            Protocol::Redfish(options) => redfish::fetch_power_state(self, options).await,
         }
     }
 
@@ -173,17 +179,19 @@ impl Machine<'_> {
         before_send.await?.redeem(self.node)?;
         match (boot_device, &self.bmc.protocol) {
             (None, _) => {}
-            (Some(device), Protocol::Ipmi { .. }) => ipmi::set_boot_device(self, device).await?,
-            (Some(device), Protocol::Redfish { .. }) => redfish::set_boot_device(self, device).await?,
+            (Some(device), Protocol::Ipmi(options)) => ipmi::set_boot_device(self, options, device).await?,
+            (Some(device), Protocol::Redfish(options)) => {
+                redfish::set_boot_device(self, options, device).await?
+            }
         }
         Ok(state)
     }
 
     /// Requests a power action. Returns `false`, with no effect, if the BMC does not support it.
     async fn request_action(self, action: PowerAction) -> Result<bool> {
-        match self.bmc.protocol {
-            Protocol::Ipmi { .. } => ipmi::request_action(self, action).await,
-            Protocol::Redfish { .. } => redfish::request_action(self, action).await,
+        match &self.bmc.protocol {
+            Protocol::Ipmi(options) => ipmi::request_action(self, options, action).await,
+            Protocol::Redfish(options) => redfish::request_action(self, options, action).await,
         }
     }
 

@@ -1,7 +1,7 @@
 //! A minimal Redfish (DSP0266) client for power control: reads a system's `PowerState`, overrides its boot
 //! source and invokes `ComputerSystem.Reset`.
 
-use super::{Machine, PowerAction, Protocol, tls};
+use super::{Machine, PowerAction, RedfishOptions, tls};
 use crate::http::send;
 use crate::{Error, Result};
 use base64::Engine as _;
@@ -26,23 +26,31 @@ const SYSTEMS_PATH: &str = "/redfish/v1/Systems";
 const SESSIONS_PATH: &str = "/redfish/v1/SessionService/Sessions";
 
 /// Fetches the system's power state.
-pub(super) async fn fetch_power_state(machine: Machine<'_>) -> Result<PowerState> {
-    let client = RedfishClient::connect(machine).await?;
+pub(super) async fn fetch_power_state(machine: Machine<'_>, options: &RedfishOptions) -> Result<PowerState> {
+    let client = RedfishClient::connect(machine, options).await?;
     let result = client.fetch_system().await;
     client.close().await;
     Ok(parse_power_state(&result?.1.body))
 }
 
 /// Requests a power action. Returns `false` if the system does not support it.
-pub(super) async fn request_action(machine: Machine<'_>, action: PowerAction) -> Result<bool> {
-    let client = RedfishClient::connect(machine).await?;
+pub(super) async fn request_action(
+    machine: Machine<'_>,
+    options: &RedfishOptions,
+    action: PowerAction,
+) -> Result<bool> {
+    let client = RedfishClient::connect(machine, options).await?;
     let result = client.reset(action).await;
     client.close().await;
     result
 }
 
 /// Overrides the boot source for the next boot only.
-pub(super) async fn set_boot_device(machine: Machine<'_>, device: NextBoot) -> Result<()> {
+pub(super) async fn set_boot_device(
+    machine: Machine<'_>,
+    options: &RedfishOptions,
+    device: NextBoot,
+) -> Result<()> {
     let target = match device {
         NextBoot::Pxe => "Pxe",
         NextBoot::Disk => "Hdd",
@@ -51,7 +59,7 @@ pub(super) async fn set_boot_device(machine: Machine<'_>, device: NextBoot) -> R
     };
 
     let patch = json!({"Boot": {"BootSourceOverrideTarget": target, "BootSourceOverrideEnabled": "Once"}});
-    let client = RedfishClient::connect(machine).await?;
+    let client = RedfishClient::connect(machine, options).await?;
     let result = match client.fetch_system().await {
         Ok((path, system)) => client.patch("set the next boot device on", &path, system.etag(), &patch).await,
         Err(error) => Err(error),
@@ -134,13 +142,10 @@ fn format_authority(host: &str, port: u16) -> String {
 }
 
 impl<'a> RedfishClient<'a> {
-    async fn connect(machine: Machine<'a>) -> Result<Self> {
+    async fn connect(machine: Machine<'a>, options: &'a RedfishOptions) -> Result<Self> {
         let bmc = machine.bmc;
         let password = machine.read_password().await?;
-        let Protocol::Redfish { ca, fingerprint, system, session } = &bmc.protocol else {
-            return Err(machine.error(FailureKind::Unexpected, "connect to", "not configured for Redfish"));
-        };
-
+        let RedfishOptions { ca, fingerprint, system, session } = options;
         let ca = ca.as_deref();
         let fingerprint = fingerprint.as_deref();
         let system = system.as_deref();

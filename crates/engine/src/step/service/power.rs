@@ -5,7 +5,7 @@ use crate::context::{BeforeSend, StepContext, StepResult};
 use crate::setup::service::{ServiceOptions, missing_program_error};
 use crate::step::guard::clearance::{self, Checked, Disruption};
 use pitstop_backend::clock::now;
-use pitstop_backend::power::{PasswordSource, Protocol};
+use pitstop_backend::power::{IpmiOptions, PasswordSource, Protocol};
 use pitstop_backend::{Bmc, Clearance, Error};
 use pitstop_domain::base::time::{format_duration, format_timer};
 use pitstop_domain::cluster::host::power::PowerState;
@@ -75,8 +75,10 @@ pub(crate) fn check_setup(service: &ServiceOptions, node: &NodeName) -> Result<(
     bmc.check_password_file(node).map_err(|error| Failure::from(error).with_hint(hint.clone()))?;
 
     let missing = match &bmc.protocol {
-        Protocol::Ipmi { program, .. } => missing_program_error(&[program.display().to_string()]),
-        Protocol::Redfish { .. } => None,
+        Protocol::Ipmi(IpmiOptions { program, .. }) => {
+            missing_program_error(&[program.display().to_string()])
+        }
+        Protocol::Redfish(_) => None,
     };
     let missing = missing.or_else(|| match &bmc.password {
         PasswordSource::Command(argv) => missing_program_error(argv),
