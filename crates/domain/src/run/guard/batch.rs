@@ -44,15 +44,10 @@ pub fn grant_batch(
     input: GuardInput<'_>,
     typed: &str,
 ) -> Result<Vec<Permit>, Failure> {
-    let (ConfirmLevel::TypeName(name) | ConfirmLevel::TypeContext(name)) =
-        required_batch_level(policy, node, requests, input)?
-    else {
-        return Err(Failure::new(FailureKind::Denied, "resolve was not confirmed"));
-    };
-    if typed != name {
-        return Err(
-            Failure::new(FailureKind::Denied, "resolve was not confirmed").with_hint(format!("type {name}"))
-        );
+    let level = required_batch_level(policy, node, requests, input)?;
+    if level.text() != Some(typed) {
+        let hint = level.text().map(|text| format!("type {text}"));
+        return Err(Failure { hint, ..Failure::new(FailureKind::Denied, "resolve was not confirmed") });
     }
 
     let permit = |request: &Request| Permit {

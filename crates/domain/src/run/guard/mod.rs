@@ -49,6 +49,16 @@ pub enum ConfirmLevel {
     TypeContext(String),
 }
 
+impl ConfirmLevel {
+    /// Returns the text that the user must type, if any.
+    fn text(&self) -> Option<&str> {
+        match self {
+            Self::Key => None,
+            Self::TypeName(text) | Self::TypeContext(text) => Some(text),
+        }
+    }
+}
+
 /// The confirmation that the user gave.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
