@@ -78,6 +78,9 @@ impl Host {
 
     /// Runs a command line whose first command reads `input`.
     pub(crate) async fn run_with_input(&self, line: &str, is_root: bool, input: Vec<u8>) -> Output {
+        if let Some(misbehavior) = self.misbehavior(line) {
+            return misbehavior.output().await;
+        }
         let commands = match shell::parse(line) {
             Ok(commands) => commands,
             Err(error) => return Output::failure(2, format!("sh: 1: Syntax error: {}", error.0)),

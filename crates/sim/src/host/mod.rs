@@ -13,6 +13,7 @@ mod packages;
 mod patch;
 mod pending_reboot;
 mod pod_network;
+mod scripted;
 mod server;
 mod shell;
 pub(crate) mod startup;
@@ -40,6 +41,7 @@ pub use files::Files;
 use packages::Software;
 pub use patch::PatchRun;
 pub use pod_network::Forwarding;
+pub use scripted::Misbehavior;
 
 /// The uptime of a machine when the simulation starts.
 const INITIAL_UPTIME: Duration = Duration::from_hours(41 * 24 + 7);
@@ -200,6 +202,7 @@ struct Inner {
     infra: Option<Infrastructure>,
     software: Software,
     storage: storage::Storage,
+    scripts: scripted::Scripts,
     /// Whether the shutdown is waiting for a service to stop.
     stop_job_running: AtomicBool,
     /// When the host was created, in seconds since the Unix epoch.
@@ -253,6 +256,7 @@ impl Host {
             pace,
             software: Software::new(&parts.facts.version),
             storage: storage::Storage::default(),
+            scripts: scripted::Scripts::default(),
             infra: parts.infra,
             facts: parts.facts,
             faults: parts.faults,

@@ -185,7 +185,8 @@ impl Handler for SessionHandler {
     ) -> SshResult<()> {
         session.channel_success(channel)?;
         let line = String::from_utf8_lossy(data).into_owned();
-        let Some(length) = storage::expected_input(&line) else {
+        let may_read = self.host.misbehavior(&line).is_none_or(super::Misbehavior::reads_input);
+        let Some(length) = storage::expected_input(&line).filter(|_| may_read) else {
             self.spawn_command(line, Vec::new(), channel, session);
             return Ok(());
         };
