@@ -70,3 +70,20 @@ async fn block_that_needs_several_nodes_leads_to_no_diagnosis_of_one() {
     let remedies = &summary.find(Topic::Remedies).expect("remedies").lines;
     assert!(matches!(&remedies[..], [only] if only.starts_with("add a node")), "{summary:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn surge_that_waits_for_a_node_in_vain_is_undone() {
+    let strict = app("web", "budget = { min_available = 1 }");
+    let env = cluster(Some(&format!("{}\n{FAILURE}", KINDS[0])), &strict).await;
+    let budget = BudgetKey { namespace: "shop".into(), name: "web".into() };
+    env.sim.act(pitstop::sim::scenario::Action::Cordon { node: "worker-1".into() }).await;
+    let analysis = diagnose_budget(&env.backends.cluster, &budget, &Targets::Inferred).await.unwrap();
+    let run = pitstop_testkit::User::new(&env.backends)
+        .begin(&Request::from_resolution(analysis.choose(Remedy::Surge)))
+        .await;
+    let (view, _) = run.finish().await;
+    assert_eq!(
+        (view.state, view.temporary_changes.len(), count_ready(&env)["web"]),
+        (pitstop::domain::RunState::Failed, 0, 1)
+    );
+}

@@ -7,7 +7,6 @@ use pitstop::engine::{CheckPurpose, Checkpoint, GateInput};
 use pitstop::sim::store::resources::NODES;
 use std::collections::BTreeSet;
 
-const HA: &str = "size = { control_planes = 3, workers = 2 }\netcd = { size_kib = 64, used_kib = 32 }\n";
 const BEFORE: CheckPurpose =
     CheckPurpose::Before { run: None, is_locked: false, lock: LockChoice::Take, outage: false };
 
@@ -123,8 +122,6 @@ async fn pressure_on_another_node_holds_the_run() {
 
 #[tokio::test(start_paused = true)]
 async fn machine_is_lost_only_if_it_is_silent_while_others_respond() {
-    use pitstop::sim::scenario::Action;
-
     let env = TestEnv::new("minimal");
     let row = env.backends.cluster.fetch_node(&"worker-1".into()).await.expect("the node");
     let doubt =
@@ -152,4 +149,50 @@ async fn node_run_needs_the_node_list_and_a_ready_control_plane() {
     assert!(check(HA).await);
     assert!(!check(&format!("{HA}node = [{{ name = 'cp-2', lost = '7m' }}]\n")).await);
     assert!(check_node_run(&"worker-1".into(), GuardInput::default(), false).is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_of_a_cluster_that_is_no_longer_monitored_has_not_returned() {
+    let env = TestEnv::new(HA);
+    let mut checkpoint = after_boot();
+    let member = json!({"id": 1, "index": 1, "revision": 1, "cluster": "events"});
+    checkpoint.etcd.other_members = vec![serde_json::from_value(member).expect("a member")];
+    let purpose = CheckPurpose::Return { checkpoint, steady: None, concurrent: BTreeSet::new() };
+    let input = GateInput::fetch(&env.backends, Some(&"cp-2".into()), purpose).await;
+    assert_eq!(verdict(&input, &GateId::EtcdMember), Some(Verdict::Unknown));
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_is_not_removed_unless_its_node_is_known() {
+    let env = TestEnv::new(&format!("{HA}node = [{{ name = 'cp-2', lost = '7m' }}]\n"));
+    let purpose = CheckPurpose::Loss { run: None, is_locked: false, lock: LockChoice::Take };
+    let input = GateInput::fetch(&env.backends, Some(&"cp-2".into()), purpose).await;
+    let forget = |input: &mut GateInput| {
+        input.etcd.as_mut().expect("etcd").second.as_mut().expect("a view").members[1].node = None;
+    };
+    assert_verdicts(&input, &[(GateId::EtcdQuorum, forget, Verdict::Unknown)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_a_tool_has_left_after_a_failure_is_not_offered_an_uncordon() {
+    let node = "{ name = 'worker-2', cordoned = true, annotations = { 'machineconfiguration.openshift.io/state' = 'Degraded' } }";
+    let env = TestEnv::new(&format!("{HA}node = [{node}]\n"));
+    let gates = evaluate_checks(&GateInput::fetch_for_check(&env.backends, None).await);
+    let gate = gates.iter().find(|gate| gate.name == GateId::Cordons).expect("the check");
+    let hint = gate.offenders[0].hint.as_deref().expect("a hint");
+    assert!(!hint.contains("uncordon") && hint.contains("describe node worker-2"), "{hint}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_has_not_returned_without_its_dns_cache() {
+    let cache = "workload = [{ kind = 'DaemonSet', namespace = 'kube-system', name = 'node-local-dns' }]\n";
+    let env = TestEnv::new(&format!("{HA}{cache}"));
+    for expected in [Verdict::Passed, Verdict::Failed] {
+        let purpose =
+            CheckPurpose::Return { checkpoint: after_boot(), steady: None, concurrent: BTreeSet::new() };
+        let input = GateInput::fetch(&env.backends, Some(&NODE.into()), purpose).await;
+        assert_eq!(verdict(&input, &GateId::Dns), Some(expected));
+        env.sim.act(Action::Crash { namespace: "kube-system".into(), name: "node-local-dns*".into() }).await;
+        sleep(Duration::from_secs(30)).await;
+    }
 }

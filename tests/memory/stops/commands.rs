@@ -3,7 +3,6 @@
 use super::*;
 use futures::FutureExt as _;
 use pitstop::backend::substitute::substitute_on_thread;
-use pitstop::domain::{RollAction, RollOptions, RunState};
 use pitstop::engine::CommandSpec;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{ExitStatus, Output};
@@ -20,6 +19,19 @@ pub(super) fn fail_calls_of(failing: &'static str) -> Arc<Mutex<Vec<String>>> {
         std::future::ready(Output { status, stdout: Vec::new(), stderr: Vec::new() }).boxed()
     });
     calls
+}
+
+/// Replaces local programs. `answer` turns the last argument into an exit status and a line for both outputs.
+pub(super) fn answer_calls(answer: impl Fn(&str) -> (i32, &'static str) + 'static) {
+    substitute_on_thread(move |args| {
+        let (status, line) = answer(args.last().map_or("", String::as_str));
+        std::future::ready(Output {
+            status: ExitStatus::from_raw(status << 8),
+            stdout: line.into(),
+            stderr: line.into(),
+        })
+        .boxed()
+    });
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::resolve::fixture::{APP, Fixture};
-use pitstop::domain::RunState;
 use pitstop::domain::remedy::Remedy;
 use pitstop::sim::store::resources::{DEPLOYMENTS, HORIZONTAL_POD_AUTOSCALERS, POD_DISRUPTION_BUDGETS};
 

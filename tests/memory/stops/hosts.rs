@@ -3,8 +3,6 @@
 use super::*;
 use pitstop::sim::store::resources::PODS;
 
-const NODE: &str = "worker-1";
-
 /// Reboots a worker through host pods, and gives each the `status`. Without one, deletes each.
 async fn reboot_with_host_pod(status: Option<Value>) -> Stop {
     let env = TestEnv::new("minimal").via_pod();
@@ -59,4 +57,22 @@ async fn namespace_that_rejects_host_pods_refuses_the_run() {
         assert!(matches!(stop_of(&run.finish().await.0), Some((StepKind::Preflight, _))));
     }
     assert_eq!((env.reboots(NODE), env.host_pods().len()), (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn host_pod_that_its_kubelet_ignores_times_out() {
+    let env = TestEnv::new("minimal").via_pod();
+    let run = User::new(&env.backends).begin(&request(Kind::Reboot, NODE)).await;
+    let hide_from_kubelet = async || {
+        for pod in env.host_pods() {
+            let hide = |pod: &mut Value| {
+                (pod["spec"]["nodeName"], pod["spec"]["schedulerName"]) = (Value::Null, json!("none"))
+            };
+            env.sim
+                .store()
+                .modify(&PODS, "kube-system", pod["metadata"]["name"].as_str().expect("a name"), hide)
+                .expect("the pod");
+        }
+    };
+    assert_stop(&finish_despite(run, hide_from_kubelet).await, StepKind::Preflight, FailureKind::Timeout);
 }

@@ -1,21 +1,13 @@
 //! The node, its pods or the API change around a cordon, a drain or a reboot.
 
 use super::*;
-use pitstop::domain::RunState;
 use pitstop::domain::forecast::options::DrainOptions;
-use pitstop::sim::scenario::Action;
 use pitstop::sim::store::resources::{LEASES, NODES, PODS};
-use tokio::time::sleep;
 
-const NODE: &str = "worker-1";
 /// The pods take so long to stop that a drain is still running when the test acts.
-const SLOW: &str = "size = { control_planes = 1, workers = 4 }\n\
+pub(super) const SLOW: &str = "size = { control_planes = 1, workers = 4 }\n\
     workload = [{ kind = 'Deployment', namespace = 'shop', name = 'web', replicas = 4, spread = true, \
     grace = 60, stop = '25s' }]\n";
-
-fn is_cordoned(env: &TestEnv) -> bool {
-    env.sim.store().get(&NODES, "", NODE).expect("the node")["spec"]["unschedulable"] == true
-}
 
 #[tokio::test(start_paused = true)]
 async fn node_that_is_replaced_during_its_cordon_is_not_drained() {
@@ -45,7 +37,7 @@ async fn node_that_is_replaced_before_its_uncordon_stays_cordoned() {
 
         let (view, _) = run.finish().await;
         assert_stop(&view, StepKind::Uncordon, FailureKind::Identity);
-        assert!(is_cordoned(&env), "{index}");
+        assert!(is_cordoned(&env, NODE), "{index}");
     }
 }
 
@@ -125,8 +117,6 @@ async fn run_is_not_resumed_on_a_deleted_node() {
     assert_eq!(env.reboots(NODE), 0);
 }
 
-const HA: &str = "size = { control_planes = 3, workers = 1 }\netcd = { size_kib = 64, used_kib = 32 }\n";
-
 #[tokio::test(start_paused = true)]
 async fn reboot_needs_a_snapshot_of_the_last_hour() {
     let env = TestEnv::new(HA);
@@ -196,4 +186,17 @@ async fn drain_stops_if_its_node_is_replaced_meanwhile() {
         .faults()
         .add(Rule { times: Some(4), ..Rule::always(requests("watch", "nodes"), Effect::Fail(410)) });
     assert_stop(&run.finish().await.0, StepKind::Drain, FailureKind::Identity);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_times_out_keeps_the_queued_ones_from_starting() {
+    let env = TestEnv::new(SLOW);
+    let drain = DrainOptions { timeout: Duration::from_secs(15), parallel: 1, ..DrainOptions::default() };
+    let request = Request { drain, ..Request::new(Kind::Drain, vec![NODE.into(), "worker-2".into()]) };
+    assert_stop(
+        &User::new(&env.backends).begin(&request).await.finish().await.0,
+        StepKind::Drain,
+        FailureKind::Timeout,
+    );
+    assert_eq!(count_writes(&env, "create", "/shop/pods/"), 1);
 }

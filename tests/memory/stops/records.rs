@@ -2,19 +2,9 @@
 
 use super::*;
 use pitstop::domain::run::config::Policy;
-use pitstop::domain::{RollOptions, RunState};
+use pitstop::engine::remote_runs;
 use pitstop::engine::session::{self, Launch, Proposal};
-use pitstop::engine::{Record, journal, remote_runs};
-use pitstop::sim::scenario::Action;
 use pitstop::sim::store::resources::NODES;
-use tokio::time::sleep;
-
-async fn interrupt(env: &TestEnv, run: RunDriver) -> Record {
-    run.run.cancel.cancel();
-    let (view, _) = run.finish().await;
-    sleep(Duration::from_secs(1)).await;
-    journal::find(&env.backends.settings.state_dir, Some(view.id.as_str())).expect("a journal")
-}
 
 fn roll(options: RollOptions, nodes: &[&str]) -> Request {
     let roll = Some(Box::new(RollOptions { canary: false, ..options }));
@@ -142,4 +132,44 @@ async fn idle_cluster_has_no_run_to_follow_or_to_approve() {
     let approval =
         pitstop::engine::brakes::approve(&env.backends, &"roll-1".into(), &"cp-1".into(), &permit).await;
     assert_eq!(approval.err().map(|it| it.kind), Some(FailureKind::Denied));
+}
+
+#[tokio::test(start_paused = true)]
+async fn journal_without_a_plan_is_neither_resumed_nor_restored() {
+    let env = TestEnv::new("minimal");
+    let record =
+        interrupt(&env, begin_until(&env, &request(Kind::Reboot, NODE), StepKind::Cordon).await).await;
+    let text = std::fs::read_to_string(&record.path).expect("a journal");
+    std::fs::write(&record.path, text.split_inclusive('\n').next().expect("a header")).expect("a journal");
+    let record = journal::read(&record.path).expect("a journal");
+    assert_eq!(
+        User::new(&env.backends).resume(&record).await.err().map(|it| it.kind),
+        Some(FailureKind::Denied)
+    );
+    assert_eq!(
+        pitstop::engine::plan::restore::review(&env.backends, &record, false).err().map(|it| it.kind),
+        Some(FailureKind::Local)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn journal_that_cannot_be_read_is_not_taken_for_missing() {
+    let env = TestEnv::new("minimal");
+    std::fs::create_dir(env.dir.path().join("roll-1.jsonl")).expect("a directory in the file's place");
+    let read = |id: &str| {
+        journal::read_node_run(env.dir.path(), &id.into())
+            .map(|record| record.is_some())
+            .map_err(|it| it.kind)
+    };
+    assert_eq!(
+        [read("roll-2"), read("roll-1"), read("../roll-1")],
+        [Ok(false), Err(FailureKind::Local), Err(FailureKind::Denied)]
+    );
+
+    let record =
+        interrupt(&env, begin_until(&env, &request(Kind::Reboot, NODE), StepKind::Drain).await).await;
+    let unreadable = Err(pitstop::domain::Failure::new(FailureKind::Local, "damaged"));
+    let found =
+        remote_runs::prepare_takeover(&env.backends, record.header.run.as_str(), unreadable, drop).await;
+    assert_eq!(found.err().map(|it| it.kind), Some(FailureKind::Local));
 }

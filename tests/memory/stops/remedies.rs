@@ -5,9 +5,7 @@ use super::*;
 use crate::resolve::fixture::{APP, Fixture, parse_key};
 use pitstop::domain::remedy::{Remedy, Targets};
 use pitstop::engine::resolve::diagnose_budget;
-use pitstop::sim::scenario::Action;
 use pitstop::sim::store::resources::{DEPLOYMENTS, NODES};
-use tokio::time::sleep;
 
 #[tokio::test(start_paused = true)]
 async fn diagnosis_refuses_a_pod_or_a_node_that_does_not_exist() {

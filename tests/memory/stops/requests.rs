@@ -3,11 +3,8 @@
 use super::*;
 use pitstop::backend::Clearance;
 use pitstop::domain::Change;
-use pitstop::sim::scenario::Action;
 use pitstop::sim::store::resources::NODES;
 use pitstop_testkit::permits::permit;
-
-const NODE: &str = "worker-1";
 
 #[tokio::test(start_paused = true)]
 async fn node_that_was_replaced_gets_no_marks() {
@@ -73,8 +70,6 @@ async fn snapshot_needs_etcd() {
 
 #[tokio::test(start_paused = true)]
 async fn roll_warns_if_the_cluster_is_worse_at_its_end() {
-    use pitstop::domain::RollOptions;
-
     let mut env = TestEnv::new("size = { control_planes = 1, workers = 3 }\n");
     env.backends.settings.timing.verify_timeout = Duration::from_secs(40);
     let roll = Some(Box::new(RollOptions { canary: false, ..RollOptions::default() }));

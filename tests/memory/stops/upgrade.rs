@@ -1,11 +1,11 @@
 //! The cluster does not allow an upgrade, or no longer does.
 
+use super::scripted::script;
 use super::*;
 use pitstop::domain::health::upgrade::Upgrade;
-use pitstop::domain::{RollAction, RollOptions, RunState};
 use pitstop::engine::fetch_available_upgrades;
-use pitstop::sim::scenario::Action;
-use pitstop::sim::store::resources::{CONFIG_MAPS, NODES};
+use pitstop::sim::host::Misbehavior;
+use pitstop::sim::store::resources::{CONFIG_MAPS, NODES, PODS};
 
 const SMALL: &str = "size = { control_planes = 1, workers = 2 }\netcd = { size_kib = 64, used_kib = 32 }\n\
     cluster = { version = 'v1.33.4', etcd = '3.5.21' }\n";
@@ -72,4 +72,68 @@ async fn versions_are_offered_only_with_kubeadm_and_a_host() {
     env.backends.hosts = hosts;
     env.sim.store().remove(&CONFIG_MAPS, "kube-system", "kubeadm-config");
     assert_eq!(refusal(&env).await, Some(FailureKind::Denied));
+}
+
+#[tokio::test(start_paused = true)]
+async fn repository_without_a_version_offers_no_upgrade() {
+    let env = TestEnv::new(SMALL);
+    script(&env, "cp-1", "madison", Misbehavior::Exits(0));
+    assert_eq!(
+        fetch_available_upgrades(&env.backends).await.err().map(|it| it.kind),
+        Some(FailureKind::Denied)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn etcd_is_not_downgraded_by_a_kubeadm_that_could_not_be_previewed() {
+    let env = TestEnv::new(&SMALL.replace("3.5.21", "3.7.0"));
+    script(&env, "cp-1", "pitstop-preview", Misbehavior::Exits(1));
+    assert_stop(&begin_upgrade(&env).await.finish().await.0, StepKind::Fetch, FailureKind::Denied);
+}
+
+#[tokio::test(start_paused = true)]
+async fn etcd_is_not_upgraded_if_its_stored_members_cannot_be_read() {
+    let env = TestEnv::new(SMALL);
+    env.sim.ensemble().update_faults("cp-1", |faults| faults.cut_snapshot_after = Some(0));
+    assert_stop(&begin_upgrade(&env).await.finish().await.0, StepKind::Versions, FailureKind::Denied);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_keeps_its_old_version_is_not_reported_as_upgraded() {
+    for is_kubelet in [false, true] {
+        let mut env = TestEnv::new(SMALL);
+        env.backends.settings.timing.ready_timeout = Duration::from_secs(30);
+        // Keeps the run from reading a version before it has been set back.
+        inject(&env, "get", "nodes", Effect::DelayMs(130));
+        let store = env.sim.store();
+        let scheduler = store.get(&PODS, "kube-system", "kube-scheduler-cp-1").expect("a pod");
+        let set_back = async || {
+            if is_kubelet {
+                let report =
+                    |node: &mut Value| node["status"]["nodeInfo"]["kubeletVersion"] = json!("v1.33.4");
+                store.modify(&NODES, "", "cp-1", report).expect("the node");
+            } else {
+                let restore =
+                    |pod: &mut Value| pod["spec"]["containers"] = scheduler["spec"]["containers"].clone();
+                drop(store.modify(&PODS, "kube-system", "kube-scheduler-cp-1", restore));
+            }
+        };
+        let view = finish_despite(begin_upgrade(&env).await, set_back).await;
+        assert_stop(&view, StepKind::NodeRun, FailureKind::Timeout);
+        assert!(!is_cordoned(&env, NODE));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn upgrade_stops_if_a_host_pod_does_not_start() {
+    let env = TestEnv::new(SMALL).via_pod();
+    let reject = async || {
+        for pod in env.host_pods().iter().filter(|pod| pod["spec"]["nodeName"] == "cp-1") {
+            let fail = |pod: &mut Value| pod["status"] = json!({"phase": "Failed", "reason": "Evicted"});
+            let name = pod["metadata"]["name"].as_str().expect("a name");
+            env.sim.store().modify(&PODS, "kube-system", name, fail).expect("the pod");
+        }
+    };
+    let view = finish_despite(begin_upgrade(&env).await, reject).await;
+    assert!(stop_of(&view).is_some() && !is_cordoned(&env, "cp-1"), "{}", describe_run(&view));
 }

@@ -12,6 +12,8 @@ pub enum Misbehavior {
     /// It reads all of its input, and then fails.
     RejectsInput,
     Hangs,
+    /// It succeeds with this line of output.
+    Prints(&'static str),
 }
 
 /// The misbehaving commands of a host, each by a part of its line.
@@ -39,6 +41,7 @@ impl Misbehavior {
         match self {
             Self::Exits(status) => Output::failure(status, "scripted exit"),
             Self::RejectsInput => Output::failure(1, "No space left on device"),
+            Self::Prints(line) => Output::line(line),
             Self::Hangs => std::future::pending().await,
         }
     }
