@@ -2,6 +2,7 @@
 //! allowed, and how the original process behaves when it wakes up.
 
 mod fleet;
+mod forged;
 mod health;
 mod host_pods;
 mod if_needed;
@@ -13,7 +14,7 @@ mod pending_reboot;
 mod planted;
 mod requested;
 mod spec;
-mod tampering;
+pub mod tampering;
 
 use network::Network;
 use pitstop::backend::kube::Cluster;

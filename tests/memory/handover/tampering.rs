@@ -41,18 +41,18 @@ fn encode(lines: &[Value]) -> Vec<u8> {
     encoder.finish().expect("gzip")
 }
 
-pub(super) fn read_copy(stage: &TestEnv, id: &str) -> Vec<Value> {
+pub(crate) fn read_copy(stage: &TestEnv, id: &str) -> Vec<Value> {
     let map = stage.sim.store().get(&CONFIG_MAPS, "kube-system", "pitstop").expect("the copies");
     decode(&map["binaryData"][format!("{id}.v1.gz")])
 }
 
-pub(super) fn write_copy(stage: &TestEnv, id: &str, lines: &[Value]) {
+pub(crate) fn write_copy(stage: &TestEnv, id: &str, lines: &[Value]) {
     modify_journal_copies(stage, |map| {
         map["binaryData"][format!("{id}.v1.gz")] = STANDARD.encode(encode(lines)).into();
     });
 }
 
-fn review_of(backends: &Backends, lines: &[Value]) -> Result<TakeoverReview, Failure> {
+pub(super) fn review_of(backends: &Backends, lines: &[Value]) -> Result<TakeoverReview, Failure> {
     review(backends, &JournalCopy::unpack(&encode(lines), "prod", "the copy")?.record()?, false)
 }
 
@@ -140,7 +140,7 @@ async fn altering_any_field_of_a_reboot_runs_nothing_unapproved() {
     Box::pin(assert_alterations_are_harmless(&request(Kind::Reboot, &["worker-1"]))).await;
 }
 
-fn command_roll() -> Request {
+pub(super) fn command_roll() -> Request {
     roll(RollAction::Command("renew".to_owned()), &["worker-1", "worker-2"])
 }
 
@@ -150,26 +150,26 @@ async fn altering_any_field_of_a_roll_runs_nothing_unapproved() {
 }
 
 /// Returns the last line with this event, or of this type.
-fn last<'a>(lines: &'a mut [Value], name: &str) -> &'a mut Value {
+pub(super) fn last<'a>(lines: &'a mut [Value], name: &str) -> &'a mut Value {
     lines
         .iter_mut()
         .rfind(|line| line["event"]["event"] == name || line["line"] == name)
         .expect("such a line")
 }
 
-fn step<'a>(lines: &'a mut [Value], kind: &str) -> &'a mut Value {
+pub(super) fn step<'a>(lines: &'a mut [Value], kind: &str) -> &'a mut Value {
     let steps = last(lines, "planned")["event"]["plan"]["steps"].as_array_mut().expect("steps");
     steps.iter_mut().find(|step| step["kind"] == kind).expect("such a step")
 }
 
-fn add_event(lines: &mut Vec<Value>, mut event: Value) {
+pub(super) fn add_event(lines: &mut Vec<Value>, mut event: Value) {
     event["op"] = json!(1);
     event["at"] = json!(1);
     event["run"] = last(lines, "header")["run"].clone();
     lines.push(json!({"line": "event", "event": event}));
 }
 
-type Edit = fn(&mut Vec<Value>);
+pub(super) type Edit = fn(&mut Vec<Value>);
 
 #[tokio::test(start_paused = true)]
 async fn inconsistent_copies_are_refused_and_not_installed() {
