@@ -10,6 +10,7 @@ mod own_node;
 mod roles;
 mod scheduled;
 mod snapshots;
+mod stops;
 mod watchdog;
 mod wrap_up;
 

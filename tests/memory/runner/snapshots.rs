@@ -192,3 +192,12 @@ async fn snapshot_that_has_become_too_old_is_replaced() {
     assert_eq!(ending.exit, Exit::Done, "{}", ending.summary);
     assert!(is_replaced && backups_on(&env, "cp-3").len() == 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn nightly_job_without_storage_refuses_a_roll_of_the_control_plane_alone() {
+    let env = TestEnv::new("[size]\ncontrol_planes = 1\nworkers = 2\n").via_pod();
+    env.sim.host("cp-1").unwrap().update_faults(|host| host.reboot_required = true);
+    let mut job = TestJob::scheduled(&env, "monday", "roll --all --if-needed");
+    let ending = pod_without_volume(&mut job, "worker-2").await.run(|_| {}).await;
+    assert_eq!((ending.exit, reboots(&env, ["cp-1"])), (Exit::Findings, [0]), "{}", ending.summary);
+}
