@@ -214,8 +214,8 @@ fn reports_run_progress_in_terminal_title_and_notifications() {
     });
 
     for title in [
-        "\x1b]2;? reboot cp-1 3/17 snapshot awaiting confirmation - pitstop ",
-        "\x1b]2;reboot cp-1 10/17 reboot - pitstop ",
+        "\x1b]2;? reboot cp-1 3/18 snapshot awaiting confirmation - pitstop ",
+        "\x1b]2;reboot cp-1 11/18 reboot - pitstop ",
         "\x1b]2;reboot cp-1 done - pitstop ",
     ] {
         assert!(escapes.contains(title), "{title:?} in {escapes:?}");
