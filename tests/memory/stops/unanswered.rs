@@ -4,6 +4,9 @@ use super::nodes::SLOW;
 use super::*;
 use pitstop::sim::store::resources::PODS;
 
+const VOLUMES: &str = "size = { control_planes = 1, workers = 3 }\n\
+    workload = [{ kind = 'StatefulSet', namespace = 'shop', name = 'db', replicas = 3, spread = true, claim = true }]\n";
+
 fn inject_for(env: &TestEnv, matching: RequestFilter, effect: Effect, seconds: u64) {
     env.sim
         .faults()
@@ -28,11 +31,9 @@ async fn components_are_not_taken_for_recovered_if_pods_cannot_be_listed() {
 
 #[tokio::test(start_paused = true)]
 async fn drain_stops_if_what_its_safeguards_read_is_rejected() {
-    let volumes = "size = { control_planes = 1, workers = 3 }\n\
-        workload = [{ kind = 'StatefulSet', namespace = 'shop', name = 'db', replicas = 3, spread = true, claim = true }]\n";
     let cases = [
         (SLOW, requests("list", "*webhookconfigurations"), StepKind::Drain),
-        (volumes, requests("list", "persistentvolume*"), StepKind::Predict),
+        (VOLUMES, requests("list", "persistentvolume*"), StepKind::Predict),
     ];
     for (scenario, matching, step) in cases {
         let env = TestEnv::new(scenario);
@@ -55,24 +56,30 @@ async fn drain_warns_if_it_may_not_read_the_webhooks() {
 
 #[tokio::test(start_paused = true)]
 async fn forced_drain_warns_if_it_cannot_save_a_manifest() {
-    let env = TestEnv::new("minimal");
-    let pod = json!({
-        "metadata": {"name": "debug", "namespace": "default"},
-        "spec": {"nodeName": NODE, "containers": [{"name": "main", "image": "i"}]},
-    });
-    env.sim.store().create(&PODS, pod).expect("a pod");
-    sleep(Duration::from_secs(10)).await;
-    std::fs::create_dir_all(&env.backends.settings.state_dir).expect("a directory");
-    std::fs::write(env.backends.settings.state_dir.join("manifests"), "")
-        .expect("a file in the directory's place");
-    let mut drain = request(Kind::Drain, NODE);
-    drain.drain.force = true;
-    let (_, warnings) = User::new(&env.backends).begin(&drain).await.finish().await;
-    assert!(
-        warnings.iter().any(|it| it.contains("default/debug") && it.contains("manifest")),
-        "{warnings:?}"
-    );
-    assert!(env.sim.store().get(&PODS, "default", "debug").is_none());
+    for is_readable in [true, false] {
+        let env = TestEnv::new("minimal");
+        let pod = json!({
+            "metadata": {"name": "debug", "namespace": "default"},
+            "spec": {"nodeName": NODE, "containers": [{"name": "main", "image": "i"}]},
+        });
+        env.sim.store().create(&PODS, pod).expect("a pod");
+        sleep(Duration::from_secs(10)).await;
+        if is_readable {
+            std::fs::create_dir_all(&env.backends.settings.state_dir).expect("a directory");
+            std::fs::write(env.backends.settings.state_dir.join("manifests"), "")
+                .expect("a file in the directory's place");
+        } else {
+            inject(&env, "get", "pods", Effect::Forbid);
+        }
+        let mut drain = request(Kind::Drain, NODE);
+        drain.drain.force = true;
+        let (_, warnings) = User::new(&env.backends).begin(&drain).await.finish().await;
+        assert!(
+            warnings.iter().any(|it| it.contains("default/debug") && it.contains("manifest")),
+            "{warnings:?}"
+        );
+        assert!(env.sim.store().get(&PODS, "default", "debug").is_none());
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -103,11 +110,28 @@ async fn stale_marks_that_cannot_be_removed_are_reported() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pod_network_is_tested_although_its_first_reads_fail() {
-    let env = TestEnv::new("minimal");
-    let run = begin_until(&env, &request(Kind::Reboot, NODE), StepKind::Cordon).await;
-    inject_for(&env, requests("*", "services"), Effect::Fail(503), 20);
-    assert_eq!(proceed(run).await.state, RunState::Done);
+async fn worker_is_not_taken_for_a_control_plane_node_while_nodes_cannot_be_listed() {
+    for (has_etcd, seconds) in [(true, 20), (false, 20), (true, 3600)] {
+        let mut env = TestEnv::new("minimal");
+        env.backends.etcd.take_if(|_| !has_etcd);
+        env.backends.settings.timing.poll = Duration::from_secs(10);
+        let run = begin_until(&env, &request(Kind::Reboot, NODE), StepKind::Recheck).await;
+        let code = if seconds == 20 { 503 } else { 400 };
+        inject_for(&env, requests("list", "nodes"), Effect::Fail(code), seconds);
+
+        // A short failure is waited out, and a lasting one is named as the cause.
+        let view = proceed(run).await;
+        let text = describe_run(&view);
+        assert_eq!(
+            (view.state == RunState::Done, env.reboots(NODE) == 1),
+            (seconds == 20, seconds == 20),
+            "{text}"
+        );
+        assert!(
+            !text.contains("hosts a control plane") && text.contains("list nodes") == (seconds != 20),
+            "{text}"
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -129,4 +153,28 @@ async fn handover_outlasts_an_outage_but_not_a_refusal() {
         let (result, _) = tokio::join!(handover, run.finish());
         assert_eq!(result.err().map(|it| it.kind), expected);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_only_plan_is_not_ready_if_its_forecast_fails() {
+    use pitstop::domain::Policy;
+    use pitstop::engine::{Caller, prepare};
+
+    let env = TestEnv::new(VOLUMES);
+    let policy = Policy { read_only: true, ..Policy::default() };
+    let refusals = async || {
+        prepare(&env.restarted(), &policy, &request(Kind::Drain, NODE), &Caller::Plan)
+            .await
+            .expect("a plan")
+            .refusals
+            .len()
+    };
+    let limits = refusals().await;
+    inject(&env, "list", "persistentvolume*", Effect::Fail(400));
+    assert_eq!(refusals().await, limits + 1);
+    assert!(
+        prepare(&env.restarted(), &Policy::default(), &request(Kind::Drain, NODE), &Caller::Plan)
+            .await
+            .is_err()
+    );
 }

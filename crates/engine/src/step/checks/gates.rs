@@ -8,6 +8,7 @@ use crate::check::step_checks::{StepChecks, before_change};
 use crate::context::Limit;
 use crate::context::StepContext;
 use pitstop_backend::clock::now;
+use pitstop_domain::base::answer::Answer;
 use pitstop_domain::base::text::{join, pluralize};
 use pitstop_domain::health::checklist::{regressions, summary};
 use pitstop_domain::health::gate::nospace_alarm;
@@ -127,14 +128,19 @@ pub(in crate::step) async fn wait_until_passing(
         let started = now();
         let (input, gates) = evaluate_checks(ctx, pre_service_purpose(ctx), &mut details).await?;
         ensure_node_exists(ctx, &input)?;
-        ensure_plan_still_valid(ctx, &input)?;
+        let failing = failed_gates(&gates);
+        // A node whose role cannot be read is assumed to host a control plane. The failed read is then the cause.
+        let is_role_assumed =
+            input.node.as_ref().is_some_and(|node| input.cluster.runs_control_plane(node) == Answer::Unknown);
+        if !is_role_assumed || failing.is_empty() {
+            ensure_plan_still_valid(ctx, &input)?;
+        }
 
         // The pod and the API server of a member that has just returned take a while to become Ready.
         if super::stable_peers::has_recent_return(&input) {
             wait.set_limit(Limit::Within(POST_CHANGE_GRACE));
         }
 
-        let failing = failed_gates(&gates);
         // later in a run, a restarting API server or sshd may reject valid credentials for a moment
         let is_permanent =
             |gate: &&Gate| needs_intervention(gate) || is_first && is_misconfigured(gate, &input);
