@@ -87,3 +87,18 @@ async fn surge_that_waits_for_a_node_in_vain_is_undone() {
         (pitstop::domain::RunState::Failed, 0, 1)
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn forecast_does_not_assume_a_new_node_while_volumes_cannot_be_listed() {
+    use pitstop::sim::api::faults::{Effect, Rule};
+
+    let env = cluster(Some(KINDS[0]), &app("web", &format!("{GUARDED}\nclaim = true"))).await;
+    let volumes = RequestFilter { resource: Some("persistentvolumes".into()), ..RequestFilter::default() };
+    env.sim.faults().add(Rule::always(volumes, Effect::Fail(503)));
+    env.sim.act(pitstop::sim::scenario::Action::Cordon { node: "worker-1".into() }).await;
+    env.sim
+        .act(pitstop::sim::scenario::Action::DeletePod { namespace: "shop".into(), name: "web*".into() })
+        .await;
+    sleep(Duration::from_secs(15)).await;
+    assert!(list_blocks(&env.backends.cluster, None).await.is_err());
+}

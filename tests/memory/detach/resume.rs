@@ -101,20 +101,12 @@ async fn a_job_leaves_a_run_alone_that_was_aborted_after_the_confirmation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_job_that_starts_late_or_needs_an_approval_leaves_the_run_alone() {
-    for is_late in [true, false] {
-        let mut chart = Chart::install(|_| {});
-        let hook = CommandSpec { argv: vec!["uname".to_owned()], timeout: Duration::from_mins(1) };
-        chart.env.backends.settings.service.patch = Some(hook).filter(|_| !is_late);
-        let id = Box::pin(stop_a_roll(&chart, false)).await;
-        let (resume, permit) = confirm(&chart, &id).await;
-        let start_pods = async {
-            sleep(if is_late { Duration::from_mins(20) } else { Duration::ZERO }).await;
-            chart.run_pods(|backends| backends.settings.service.patch = None);
-        };
-        let (launched, ()) = tokio::join!(resume.launch(&permit, &chart.interrupt), start_pods);
-        sleep(Duration::from_mins(2)).await;
-        assert!(launched.is_err());
-        assert_eq!((state(&chart, &id).await, reboots(&chart)), (RunState::Interrupted, [1, 0]));
-    }
+async fn a_job_leaves_a_run_alone_whose_patch_command_it_lacks() {
+    let mut chart = Chart::install(|_| {});
+    let patch = CommandSpec { argv: vec!["uname".to_owned()], timeout: Duration::from_mins(1) };
+    chart.env.backends.settings.service.patch = Some(patch);
+    let id = Box::pin(stop_a_roll(&chart, false)).await;
+    chart.run_pods(|backends| backends.settings.service.patch = None);
+    resume(&chart, &id).await.expect_err("a refusal");
+    assert_eq!((state(&chart, &id).await, reboots(&chart)), (RunState::Interrupted, [1, 0]));
 }

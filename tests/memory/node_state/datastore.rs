@@ -51,3 +51,29 @@ async fn snapshot_fails() {
     let (view, _) = follow(begin(&env, &request(Kind::Snapshot, &[])).await, |_| false).await;
     assert_eq!(view.state, RunState::Failed);
 }
+
+#[tokio::test(start_paused = true)]
+async fn snapshot_of_a_datastore_other_than_etcd_is_not_reported_as_taken() {
+    use crate::resolve::fixture::{outcome, run_to_end};
+    use pitstop::domain::{FailureKind, Outcome, StepKind};
+    use pitstop::engine::session::{Launch, Proposal, begin};
+
+    let env = k3s();
+    let mut prepared =
+        prepare(&env.backends, &Policy::default(), &request(Kind::Snapshot, &[]), &Caller::Unattended)
+            .await
+            .unwrap();
+    prepared.refusals.clear();
+    // The first attempt finds out that there is no etcd, and the second knows it already.
+    for kind in [FailureKind::Local, FailureKind::Denied] {
+        let admitted = Proposal::begin(&prepared)
+            .unwrap()
+            .grant(&Policy::default(), pitstop_testkit::user::YES)
+            .unwrap();
+        let view =
+            run_to_end(begin(env.backends.clone(), admitted, Launch::default().automatic(true)), |_| {})
+                .await;
+        let backup = outcome(&view, StepKind::Backup);
+        assert!(matches!(backup, Outcome::Failed(failure) if failure.kind == kind), "{backup:?}");
+    }
+}

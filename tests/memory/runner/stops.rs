@@ -6,10 +6,13 @@ use crate::handover::tampering::{read_copy, write_copy};
 use pitstop::domain::run::guard::grant_control;
 use pitstop::domain::{Confirmation, Exit, FailureKind, Policy, RunChange, RunCommand, RunEvent};
 use pitstop::engine::attach;
+use pitstop::engine::resolve::diagnose_budget;
+use pitstop::engine::session::job::Resumption;
 use pitstop::engine::session::job::watchdog::Watchdog;
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
 use pitstop::sim::machine::RebootOutcome;
 use pitstop::sim::store::resources::{CONFIG_MAPS, PODS};
+use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -186,4 +189,91 @@ async fn silent_run_is_followed_while_its_job_cannot_be_read() {
     assert!(!ends_within(5).await);
     env.sim.faults().clear();
     assert!(ends_within(5).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn job_does_not_resume_a_run_after_its_confirmation_has_expired() {
+    let env = TestEnv::new(SMALL);
+    Box::pin(kill_job(&env, "roll worker-1 worker-2")).await.fail();
+    sleep(Duration::from_mins(2)).await;
+    let record = stored_runs(&env).await.remove(0);
+    let mut job = TestJob::detached(&env, record.header.run.as_str(), "roll worker-1 worker-2");
+    let mut pod = job.pod_on("cp-1").await;
+    pod.runner.job.resumption = Some(Resumption::new(&record, Vec::new(), pitstop::domain::Stamp(0)));
+    let ending = pod.run(|_| {}).await;
+    assert!(ending.exit == Exit::Findings && ending.summary.contains("expired"), "{ending:?}");
+    assert_eq!(reboots(&env, ["worker-2"]), [0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn remedy_changes_nothing_unless_the_detached_run_cordons_its_node() {
+    use crate::resolve::fixture::{APP, Fixture, parse_key};
+    use pitstop::domain::remedy::{Remedy, Targets};
+    use pitstop::domain::{Outcome, Request, StepKind};
+
+    for (may_notify, kind) in [(true, FailureKind::Denied), (false, FailureKind::Forbidden)] {
+        let fixture = Fixture::with_app("kind = 'Deployment', replicas = 4, budget = { min_available = 4 }");
+        let env = &fixture.env;
+        let pod = TestJob::detached(env, "reboot-worker-1-1", "reboot worker-1 --accept drain-blocked=test")
+            .pod_on("cp-1")
+            .await;
+        // The run stops at its cordon, whatever happens to the PDB.
+        env.sim.faults().add(fault("patch", "nodes", Effect::Fail(400)));
+        let user = async {
+            sleep(Duration::from_secs(30)).await;
+            let backends = env.restarted();
+            let diagnosis =
+                diagnose_budget(&backends.cluster, &parse_key(APP), &Targets::OnNode("worker-1".into()))
+                    .await;
+            let mut resolution = diagnosis.expect("a diagnosis").choose(Remedy::Surge);
+            resolution.awaits_cordon = true;
+            if !may_notify {
+                env.sim.faults().add(fault("patch", "configmaps", Effect::Forbid));
+            }
+            User::new(&backends)
+                .begin_despite_refusals(&Request::from_resolution(resolution))
+                .await
+                .finish()
+                .await
+                .0
+        };
+        let view = tokio::select! {
+            view = Box::pin(user) => view,
+            ending = Box::pin(pod.run(|_| {})) => panic!("{ending:?}"),
+        };
+        let outcome = crate::resolve::fixture::outcome(&view, StepKind::Remedy);
+        assert!(matches!(outcome, Outcome::Failed(failure) if failure.kind == kind), "{outcome:?}");
+        assert_eq!(fixture.replicas(APP), 4);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn second_pod_yields_to_the_first_although_its_copy_is_missing() {
+    let env = TestEnv::new(SMALL);
+    let mut job = TestJob::scheduled(&env, "monday", "reboot worker-1");
+    let (first, second) = (job.pod_on("cp-1").await, job.pod_on("worker-2").await);
+    let is_first_pause = std::sync::atomic::AtomicBool::new(true);
+    let pause_before_lock = |event: &RunEvent| {
+        if matches!(event.change, RunChange::StepEnded { .. })
+            && is_first_pause.swap(false, std::sync::atomic::Ordering::Relaxed)
+        {
+            second.network.suspend();
+        }
+    };
+    let overtake = async {
+        sleep(Duration::from_secs(1)).await;
+        let hide_copy = async {
+            while super::fetch_lock(&env).await.is_none() {
+                sleep(Duration::from_millis(100)).await;
+            }
+            env.sim.faults().add(Rule {
+                duration: Some(Duration::from_secs(1)),
+                ..fault("get", "configmaps", Effect::Fail(404))
+            });
+            second.network.resume();
+        };
+        tokio::join!(Box::pin(first.run(|_| {})), hide_copy).0
+    };
+    let (_, ending) = tokio::join!(Box::pin(second.run(pause_before_lock)), overtake);
+    assert_eq!((ending.exit, reboots(&env, ["worker-1"])), (Exit::Done, [1]), "{ending:?}");
 }

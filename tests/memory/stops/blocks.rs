@@ -5,11 +5,20 @@ use super::*;
 use crate::resolve::fixture::{APP, Fixture, parse_key};
 use pitstop::domain::remedy::{Remedy, Targets};
 use pitstop::engine::resolve::{diagnose_budget, fetch_budget_facts, list_blocks};
-use pitstop::sim::store::resources::{DEPLOYMENTS, NODES, PODS};
+use pitstop::sim::store::resources::{DEPLOYMENTS, NODES, POD_DISRUPTION_BUDGETS, PODS};
 
-async fn choose(fixture: &Fixture, remedy: Remedy) -> Request {
+pub(super) async fn choose(fixture: &Fixture, remedy: Remedy) -> Request {
     fixture.cordon_node_of("shop", "app");
     Request::from_resolution(fixture.choose(APP, remedy).await)
+}
+
+pub(super) fn give_replicas_to_helm(env: &TestEnv) {
+    let managed = json!([{
+        "manager": "helm", "operation": "Apply", "apiVersion": "apps/v1",
+        "fieldsType": "FieldsV1", "fieldsV1": {"f:spec": {"f:replicas": {}}},
+    }]);
+    let adopt = |app: &mut Value| app["metadata"]["managedFields"] = managed;
+    env.sim.store().modify(&DEPLOYMENTS, "shop", "app", adopt).expect("the Deployment");
 }
 
 #[tokio::test(start_paused = true)]
@@ -106,6 +115,7 @@ async fn remedy_can_be_stopped_while_it_waits_for_another_or_for_its_pods() {
     let request = choose(&fixture, Remedy::Relax).await;
     let mut first = User::new(&fixture.env.backends).begin(&request).await;
     first.wait_for_step(StepKind::WorkloadRecovery).await;
+    first.follow_for(Duration::from_secs(1)).await;
     fixture.cordon_node_of("shop", "other");
     let request = Request::from_resolution(fixture.choose("shop/other", Remedy::Relax).await);
     let mut second = User::new(&fixture.env.backends).op(2).begin(&request).await;
@@ -232,9 +242,7 @@ async fn surge_needs_only_the_scale_subresource() {
 #[tokio::test(start_paused = true)]
 async fn field_that_cannot_be_returned_stays_on_record() {
     let fixture = Fixture::with_app(STRICT);
-    let managed = json!([{"manager": "helm", "operation": "Apply", "apiVersion": "apps/v1", "fieldsType": "FieldsV1", "fieldsV1": {"f:spec": {"f:replicas": {}}}}]);
-    let adopt = |app: &mut Value| app["metadata"]["managedFields"] = managed;
-    fixture.env.sim.store().modify(&DEPLOYMENTS, "shop", "app", adopt).expect("the Deployment");
+    give_replicas_to_helm(&fixture.env);
     let mut run = begin_remedy(&fixture, Remedy::Surge).await;
     run.follow_for(Duration::from_secs(5)).await;
     inject(&fixture.env, "patch", "deployments", Effect::Hang);
@@ -258,4 +266,91 @@ async fn drain_that_fails_also_reports_the_count_that_it_cannot_restore() {
     let (view, _) = run.finish().await;
     assert_stop(&view, StepKind::Drain, FailureKind::Unauthorized);
     assert_eq!(view.temporary_changes.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn surge_stays_on_record_if_its_later_managers_cannot_be_read() {
+    let fixture = Fixture::with_app(STRICT);
+    let mut run = begin_remedy(&fixture, Remedy::Surge).await;
+    run.follow_for(Duration::from_secs(5)).await;
+    inject(&fixture.env, "get", "deployments", Effect::Fail(400));
+    let (view, _) = run.finish().await;
+    assert_eq!((view.state, view.temporary_changes.len()), (RunState::Failed, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn pdb_that_becomes_unreadable_is_never_relaxed_without_a_record() {
+    // Each case lets one more read of the PDB pass.
+    for index in 0..6 {
+        let fixture = Fixture::with_app(STRICT);
+        slow_down(&fixture.env, "get", "poddisruptionbudgets");
+        let mut run = begin_remedy(&fixture, Remedy::Relax).await;
+        run.follow_for(during_request(index)).await;
+        inject(&fixture.env, "get", "poddisruptionbudgets", Effect::Fail(400));
+        let (view, _) = run.finish().await;
+        let is_relaxed = fixture.budget_spec(APP)["minAvailable"] != 1;
+        assert!(
+            view.state == RunState::Failed && (!is_relaxed || view.temporary_changes.len() == 1),
+            "{index}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn diagnosis_of_a_job_fails_while_jobs_cannot_be_listed() {
+    let fixture = Fixture::with_app("kind = 'Job', replicas = 1, budget = { min_available = 1 }");
+    fixture.cordon_node_of("shop", "app");
+    inject(&fixture.env, "list", "jobs", Effect::Fail(503));
+    let diagnosis = diagnose_budget(&fixture.env.backends.cluster, &parse_key(APP), &Targets::Inferred).await;
+    assert!(diagnosis.is_err_and(|failure| failure.kind.is_transient()));
+
+    // A role that may not list them still gets a diagnosis.
+    fixture.env.sim.faults().clear();
+    inject(&fixture.env, "list", "jobs", Effect::Forbid);
+    assert!(
+        diagnose_budget(&fixture.env.backends.cluster, &parse_key(APP), &Targets::Inferred).await.is_ok()
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn pdb_that_cannot_allow_exactly_one_eviction_is_not_relaxed() {
+    let fixture = Fixture::with_app(STRICT);
+    let request = choose(&fixture, Remedy::Relax).await;
+    let add_second_pdb = |plan: &mut Plan, _: &mut Backends| {
+        omit(plan, &[StepKind::Diagnose]);
+        let second =
+            json!({"metadata": {"name": "second", "namespace": "shop"}, "spec": fixture.budget_spec(APP)});
+        fixture.env.sim.store().create(&POD_DISRUPTION_BUDGETS, second).expect("a PDB");
+    };
+    slow_down(&fixture.env, "get", "poddisruptionbudgets");
+    let run = begin_altered(&fixture.env, &request, add_second_pdb).await;
+    assert_stop(&run.finish().await.0, StepKind::Remedy, FailureKind::Denied);
+    assert_eq!(fixture.write_requests(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn surging_drain_stops_if_a_new_policy_denies_every_way() {
+    let fixture = Fixture::with_app(STRICT);
+    let mut reboot = request(Kind::Reboot, &fixture.app_nodes()[0]);
+    reboot.drain.surge = true;
+    let run = begin_until(&fixture.env, &reboot, StepKind::Drain).await;
+    let policy =
+        json!({"name": "rules.example", "message": "no", "matching": requests("patch", "deployments*")});
+    fixture.env.sim.faults().add_webhook(serde_json::from_value(policy).expect("a webhook"));
+    assert_stop(&proceed(run).await, StepKind::Drain, FailureKind::Denied);
+    assert_eq!(count_writes(&fixture.env, "create", "/shop/pods/"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn remedy_can_be_stopped_while_it_cannot_read_its_pods() {
+    let fixture = Fixture::with_app(STRICT);
+    slow_down(&fixture.env, "list", "pods");
+    let mut run = begin_remedy(&fixture, Remedy::Relax).await;
+    run.wait_for_step(StepKind::WorkloadRecovery).await;
+    run.follow_for(during_request(0)).await;
+    run.run.cancel.cancel();
+    assert_eq!(
+        (run.finish().await.0.state, &fixture.budget_spec(APP)["minAvailable"]),
+        (RunState::Interrupted, &json!(1))
+    );
 }

@@ -196,3 +196,34 @@ async fn node_has_not_returned_without_its_dns_cache() {
         sleep(Duration::from_secs(30)).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn hosts_that_cannot_be_asked_are_unknown() {
+    let check = async |env: &TestEnv| {
+        let input = GateInput::fetch(&env.backends, Some(&NODE.into()), BEFORE).await;
+        let rows = vec![env.backends.cluster.fetch_node(&NODE.into()).await.expect("the node")];
+        pitstop::engine::gate::host_access(&env.backends, &input, rows, &[], Duration::from_mins(1)).await
+    };
+    let mut env = TestEnv::new("minimal");
+    super::scripted::script(&env, NODE, "pitstop-next-boot", pitstop::sim::host::Misbehavior::Exits(1));
+    assert_eq!(check(&env).await.next_boots.gate(Stamp(0)).map(|gate| gate.verdict), Some(Verdict::Unknown));
+    env.backends.hosts = None;
+    assert_eq!(check(&env).await.access.verdict, Verdict::Unknown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn check_that_lacks_an_address_does_not_show_that_a_machine_is_lost() {
+    let mut env = TestEnv::new(
+        "size = { control_planes = 1, workers = 2 }\nnode = [{ name = 'worker-1', lost = '7m' }]\n",
+    );
+    let argv = vec!["true".into(), "{address}".into()];
+    env.backends.settings.service.replace.check =
+        Some(pitstop::engine::CommandSpec { argv, timeout: Duration::from_mins(1) });
+    env.sim
+        .store()
+        .modify(&NODES, "", NODE, |node| node["status"]["addresses"] = json!([]))
+        .expect("the node");
+    let purpose = CheckPurpose::Loss { run: None, is_locked: false, lock: LockChoice::Take };
+    let input = GateInput::fetch(&env.backends, Some(&NODE.into()), purpose).await;
+    assert!(matches!(input.loss.expect("evidence").check, Some(Err(_))));
+}

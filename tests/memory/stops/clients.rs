@@ -48,6 +48,7 @@ async fn dry_run_tells_a_refusal_from_an_answer_that_shows_nothing() {
         ("message = 'does not support dry run'", None, false),
         ("message = 'no', policy = true", None, true),
         ("message = 'no'", Some(Effect::Fail(403)), false),
+        ("message = 'no'", Some(Effect::Fail(400)), false),
     ];
     for (webhook, effect, is_refused) in cases {
         let hooks = format!(
@@ -138,4 +139,61 @@ fn pruning_reports_what_it_cannot_list_or_remove() {
     assert_eq!(retention::surplus_archives(&dir.path().join("missing"), NODE, 1).ok(), Some(Vec::new()));
     assert!(retention::surplus_archives(&file, NODE, 1).is_err());
     assert!(retention::remove(dir.path(), &permit(Kind::Snapshot, &[])).is_err() && file.exists());
+}
+
+#[tokio::test(start_paused = true)]
+async fn field_is_not_taken_for_returned_if_the_server_keeps_its_managers() {
+    use tower::ServiceExt as _;
+
+    let fixture = crate::resolve::fixture::Fixture::with_app(super::edits::STRICT);
+    let env = &fixture.env;
+    super::blocks::give_replicas_to_helm(env);
+    let sim = env.sim.clone();
+    // Answers each patch of the Deployment itself with the unchanged object, as a mutating webhook can.
+    let ignore_patch = |mut request: http::Request<kube::client::Body>| {
+        if request.uri().path().ends_with("/deployments/app") {
+            *request.method_mut() = http::Method::GET;
+        }
+        request
+    };
+    let mut backends = env.backends.clone();
+    let connect = move || kube::Client::new(sim.endpoint().map_request(ignore_patch), "default");
+    backends.cluster = pitstop::backend::kube::Cluster::from_client_factory(connect, "sim");
+    env.excuse("report/setting");
+
+    let request = super::blocks::choose(&fixture, pitstop::domain::remedy::Remedy::Surge).await;
+    let admitted = pitstop::engine::session::Proposal::begin(
+        &User::new(&backends).prepare(&request).await.expect("a plan"),
+    );
+    let admitted = admitted
+        .expect("a proposal")
+        .grant(&pitstop::domain::Policy::default(), pitstop_testkit::user::YES)
+        .expect("a permit");
+    let run = pitstop::engine::session::begin(
+        backends,
+        admitted,
+        pitstop::engine::session::Launch::default().automatic(true),
+    );
+    let view = crate::resolve::fixture::run_to_end(run, |_| {}).await;
+    assert!(describe_run(&view).contains("remains the field manager"), "{}", describe_run(&view));
+}
+
+#[tokio::test(start_paused = true)]
+async fn power_off_is_not_confirmed_on_a_machine_without_the_bmc() {
+    let mut env = TestEnv::new("minimal");
+    env.backends.settings.service.bmc = [(NODE.into(), bmc(&env))].into();
+    // The machine is off for the step, and on again for the final comparison.
+    let reads = std::cell::Cell::new(0);
+    answer_calls(move |_| {
+        reads.set(reads.get() + 1);
+        (0, if reads.get() == 1 { "Chassis Power is off" } else { "Chassis Power is on" })
+    });
+    let (view, _) = User::new(&env.backends).begin(&request(Kind::PowerOff, NODE)).await.finish().await;
+    assert_eq!((view.state, stop_of(&view)), (RunState::Failed, None));
+    sleep(Duration::from_secs(1)).await;
+
+    env.backends.settings.service.bmc.clear();
+    let record = journal::find(&env.backends.settings.state_dir, None).expect("a journal");
+    let (view, _) = User::new(&env.backends).resume(&record).await.expect("a run").finish().await;
+    assert_eq!(view.state, RunState::Failed);
 }

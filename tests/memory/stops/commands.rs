@@ -101,3 +101,15 @@ async fn command_is_withdrawn_if_the_node_is_uncordoned_while_it_is_recorded() {
     assert_eq!(run.finish().await.0.state, RunState::Done);
     assert_eq!(*calls.lock().expect("a lock"), ["service"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn command_that_times_out_stays_on_record_as_started() {
+    let mut env = TestEnv::new("minimal");
+    let command = CommandSpec { argv: vec!["sleep".into(), "60".into()], timeout: Duration::from_secs(20) };
+    env.backends.settings.service.commands.insert("service".into(), command);
+    let run = User::new(&env.backends).begin(&roll_of(RollAction::Command("service".into()), &[NODE])).await;
+    assert_stop(&run.finish().await.0, StepKind::NodeRun, FailureKind::Timeout);
+    let mut records =
+        journal::History::open(&env.backends.settings.state_dir).read_all().into_iter().flatten();
+    assert!(records.any(|record| record.checkpoint.command.command_started.is_some()));
+}

@@ -5,7 +5,7 @@ use pitstop::backend::etcd::{Etcd, EtcdOptions};
 use pitstop::domain::run::guard::{GuardInput, required_level};
 use pitstop::domain::{Failure, GateId, MemberHealth, Policy, Verdict};
 use pitstop::engine::PlanInput;
-use pitstop::sim::store::resources::NODES;
+use pitstop::sim::store::resources::{LEASES, NODES};
 
 const FULL: &str = "[etcd]\nsize_kib = 320\nused_kib = 128\nhistory_kib = 192\nquota_kib = 256\n";
 const ROOMY: &str = "[etcd]\nsize_kib = 768\nused_kib = 64\nquota_kib = 1024\n";
@@ -110,4 +110,30 @@ async fn member_is_not_blocked_if_the_quorum_changes_just_before() {
         env.set_member_stopped("cp-1", true);
         assert_stop(&run.finish().await.0, StepKind::Defragment, FailureKind::Denied);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn defragmentation_stops_while_a_leader_of_the_control_plane_hangs() {
+    let env = TestEnv::new(ROOMY);
+    slow_down(&env, "get", "leases");
+    let mut run = User::new(&env.backends).begin(&defrag()).await;
+    run.wait_for_step(StepKind::Defragment).await;
+    env.sim.act(Action::StallLeader { component: "kube-scheduler".into() }).await;
+    let expire = |lease: &mut Value| lease["spec"]["renewTime"] = json!("2020-01-01T00:00:00.000000Z");
+    env.sim.store().modify(&LEASES, "kube-system", "kube-scheduler", expire).expect("the Lease");
+    assert_stop(&run.finish().await.0, StepKind::Defragment, FailureKind::Denied);
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_that_is_removed_during_its_checks_is_not_defragmented() {
+    let env = TestEnv::new(ROOMY);
+    inject(&env, "list", "nodes", Effect::DelayMs(9000));
+    let mut run = User::new(&env.backends).begin(&defrag()).await;
+    run.wait_for_step(StepKind::Defragment).await;
+    let step = run.view().current().expect("a step");
+    let node = run.view().steps[step].step.node.clone().expect("a node");
+    run.follow_for(Duration::from_secs(5)).await;
+    let ensemble = env.sim.ensemble();
+    ensemble.remove(ensemble.member_id(node.as_str()).expect("a member")).await.expect("a removal");
+    assert_stop(&run.finish().await.0, StepKind::Defragment, FailureKind::NotFound);
 }

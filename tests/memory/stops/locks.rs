@@ -141,3 +141,56 @@ async fn host_that_someone_reboots_during_a_withdrawn_request_gets_no_other() {
     sleep(Duration::from_mins(2)).await;
     assert_eq!(env.reboots(NODE), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn lock_that_was_taken_over_during_an_outage_is_not_released() {
+    let env = TestEnv::new("minimal");
+    let mut run = begin_until(&env, &request(Kind::Reboot, NODE), StepKind::Unlock).await;
+    inject(&env, "*", "leases", Effect::Fail(503));
+    run.follow_for(Duration::from_secs(91)).await;
+    take_over_lock(&env);
+    env.sim.faults().clear();
+    assert_ne!(proceed(run).await.state, RunState::Done);
+    assert!(
+        env.backends
+            .cluster
+            .fetch_lease("kube-system")
+            .await
+            .expect("readable")
+            .is_some_and(|lock| lock.holder == "bob@there")
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn handover_fails_if_the_run_is_resumed_or_leaves_no_final_copy() {
+    for is_resumed in [true, false] {
+        let env = TestEnv::new(super::nodes::SLOW);
+        let mut run = begin_until(&env, &request(Kind::Reboot, NODE), StepKind::Drain).await;
+        run.send(RunCommand::Automatic).await;
+        run.follow_for(Duration::from_secs(2)).await;
+        let record = journal::find(&env.backends.settings.state_dir, None).expect("a journal");
+        let permit = pitstop_testkit::permits::permit(Kind::Reboot, &[NODE]);
+        let interfere = |_| {
+            if is_resumed {
+                take_over_lock(&env)
+            } else {
+                inject(&env, "patch", "configmaps", Effect::Forbid)
+            }
+        };
+        let handover = pitstop::engine::handover::hand_over(&env.backends, &record, &permit, interfere);
+        assert_eq!(tokio::join!(handover, run.finish()).0.err().map(|it| it.kind), Some(FailureKind::Denied));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn reboot_is_not_sent_if_each_renewal_outdates_its_checks() {
+    let mut env = TestEnv::new("minimal");
+    env.backends.settings.timing.lease = Duration::from_secs(3);
+    let mut run = begin_until(&env, &request(Kind::Reboot, NODE), StepKind::Reboot).await;
+    let lock = RequestFilter { name: Some("pitstop".into()), ..requests("*", "leases") };
+    env.sim.faults().add(Rule::always(lock, Effect::DelayMs(2500)));
+    inject(&env, "get", "nodes", Effect::DelayMs(900));
+    run.follow_for(Duration::from_secs(10)).await;
+    assert_stop(&proceed(run).await, StepKind::Reboot, FailureKind::Timeout);
+    assert_eq!(env.reboots(NODE), 0);
+}

@@ -191,12 +191,15 @@ async fn drain_stops_if_its_node_is_replaced_meanwhile() {
 #[tokio::test(start_paused = true)]
 async fn node_that_times_out_keeps_the_queued_ones_from_starting() {
     let env = TestEnv::new(SLOW);
-    let drain = DrainOptions { timeout: Duration::from_secs(15), parallel: 1, ..DrainOptions::default() };
-    let request = Request { drain, ..Request::new(Kind::Drain, vec![NODE.into(), "worker-2".into()]) };
+    let drain = DrainOptions { timeout: Duration::from_secs(15), parallel: 2, ..DrainOptions::default() };
+    let request = Request {
+        drain,
+        ..Request::new(Kind::Drain, [NODE, "worker-2", "worker-3"].map(Into::into).to_vec())
+    };
     assert_stop(
         &User::new(&env.backends).begin(&request).await.finish().await.0,
         StepKind::Drain,
         FailureKind::Timeout,
     );
-    assert_eq!(count_writes(&env, "create", "/shop/pods/"), 1);
+    assert_eq!(count_writes(&env, "create", "/shop/pods/"), 2);
 }

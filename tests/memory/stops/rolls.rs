@@ -126,3 +126,70 @@ async fn node_without_a_host_pod_is_not_taken_for_current() {
         assert!(matches!(stop_of(&view), Some((StepKind::Select, _))), "{}", describe_run(&view));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn resumed_roll_holds_if_it_cannot_repeat_the_last_check() {
+    for (resource, effect) in
+        [("pods", Effect::Fail(400)), ("pods", Effect::Hang), ("nodes", Effect::Fail(400))]
+    {
+        let mut env = TestEnv::new(super::nodes::SLOW);
+        env.backends.settings.timing.verify_timeout = Duration::from_secs(40);
+        let mut run = User::new(&env.backends).begin(&roll_of(RollAction::Reboot, &[NODE, "worker-2"])).await;
+        while env.reboots(NODE) == 0 {
+            run.follow_for(Duration::from_secs(2)).await;
+        }
+        env.sim.act(Action::Crash { namespace: "shop".into(), name: "web*".into() }).await;
+        let (view, _) = run.finish().await;
+        sleep(Duration::from_secs(1)).await;
+
+        let record =
+            journal::find(&env.backends.settings.state_dir, Some(view.id.as_str())).expect("a journal");
+        let run = User::new(&env.backends).resume(&record).await.expect("a run");
+        inject(&env, "list", resource, effect);
+        assert_ne!(run.finish().await.0.state, RunState::Done, "{resource}");
+        assert!(!is_cordoned(&env, "worker-2") && env.reboots("worker-2") == 0, "{resource}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_run_does_not_start_without_its_plan_input() {
+    let env = TestEnv::new(THREE);
+    slow_down(&env, "list", "nodes");
+    let mut run = User::new(&env.backends).begin(&roll_of(RollAction::Reboot, &[NODE])).await;
+    run.wait_for_step(StepKind::NodeRun).await;
+    inject(&env, "list", "nodes", Effect::Fail(400));
+    assert!(
+        matches!(stop_of(&run.finish().await.0), Some((StepKind::NodeRun, _))) && !is_cordoned(&env, NODE)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn host_that_never_answers_is_not_taken_for_current() {
+    let env = TestEnv::new(THREE).via_pod();
+    slow_down(&env, "list", "nodes");
+    let mut run = User::new(&env.backends).begin(&query()).await;
+    run.wait_for_step(StepKind::Query).await;
+    let outage = Rule::always(requests("*", "pods"), Effect::Fail(503));
+    env.sim.faults().add(Rule { duration: Some(Duration::from_secs(320)), ..outage });
+    assert!(matches!(stop_of(&run.finish().await.0), Some((StepKind::Select, _))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_waits_only_so_long_for_another_that_moves_a_member() {
+    use crate::workloads::operator_status::{cluster_with, roll};
+
+    let mut env = cluster_with("green", "port = 80, spread = true", "");
+    let timing = &mut env.backends.settings.timing;
+    (timing.poll, timing.boot_timeout) = (Duration::from_mins(1), Duration::from_hours(3));
+    for node in [NODE, "worker-2"] {
+        env.sim
+            .machine(node)
+            .expect("a machine")
+            .set_reboot_outcome(pitstop::sim::machine::RebootOutcome::NeverReturns);
+    }
+    let mut run = User::new(&env.backends).begin(&roll("2")).await;
+    let has_timed_out = |change: &RunChange| matches!(change, RunChange::StepEnded { outcome: Outcome::Failed(failure), .. } if failure.message.contains("still moving"));
+    run.wait_until(|change| matches!(change, RunChange::Child { child, .. } if has_timed_out(&child.change)))
+        .await;
+    assert!(is_cordoned(&env, NODE) != is_cordoned(&env, "worker-2"));
+}

@@ -13,7 +13,8 @@ const SMALL: &str = "size = { control_planes = 1, workers = 2 }\netcd = { size_k
 async fn begin_upgrade(env: &TestEnv) -> RunDriver {
     let action = RollAction::Upgrade(Upgrade { to: "v1.34.3".parse().expect("a version"), reboots: false });
     let roll = Some(Box::new(RollOptions { action, canary: false, ..RollOptions::default() }));
-    let request = Request::new(Kind::Roll, vec!["cp-1".into(), "worker-1".into()]);
+    let nodes = env.sim.machines().iter().map(|machine| machine.name()).filter(|name| *name != "worker-2");
+    let request = Request::new(Kind::Roll, nodes.map(Into::into).collect());
     User::new(&env.backends).begin_despite_refusals(&Request { roll, outage: true, ..request }).await
 }
 
@@ -128,12 +129,56 @@ async fn node_that_keeps_its_old_version_is_not_reported_as_upgraded() {
 async fn upgrade_stops_if_a_host_pod_does_not_start() {
     let env = TestEnv::new(SMALL).via_pod();
     let reject = async || {
-        for pod in env.host_pods().iter().filter(|pod| pod["spec"]["nodeName"] == "cp-1") {
+        for pod in env.host_pods().iter().filter(|pod| pod["spec"]["nodeName"] == NODE) {
             let fail = |pod: &mut Value| pod["status"] = json!({"phase": "Failed", "reason": "Evicted"});
             let name = pod["metadata"]["name"].as_str().expect("a name");
             env.sim.store().modify(&PODS, "kube-system", name, fail).expect("the pod");
         }
     };
-    let view = finish_despite(begin_upgrade(&env).await, reject).await;
+    slow_down(&env, "list", "nodes");
+    let mut run = begin_upgrade(&env).await;
+    run.wait_for_step(StepKind::Versions).await;
+    let view = finish_despite(run, reject).await;
     assert!(stop_of(&view).is_some() && !is_cordoned(&env, "cp-1"), "{}", describe_run(&view));
+}
+
+#[tokio::test(start_paused = true)]
+async fn kubeadm_does_not_run_if_another_member_fails_just_before() {
+    let env = TestEnv::new(&SMALL.replace("control_planes = 1", "control_planes = 3"));
+    let mut run = begin_upgrade(&env).await;
+    slow_down(&env, "get", "nodes");
+    let is_due = |view: &RunView| {
+        let mut children =
+            view.roll.iter().flat_map(|roll| &roll.node_runs).filter_map(|turn| turn.child.as_deref());
+        children
+            .any(|child| child.current().is_some_and(|step| child.steps[step].step.kind == StepKind::Kubeadm))
+    };
+    while !run.view.as_ref().is_some_and(is_due) {
+        run.next_event().await.expect("an event");
+        assert_ne!(run.view().state, RunState::Failed, "{}", describe_run(run.view()));
+    }
+    let other = ["cp-1", "cp-2"].into_iter().find(|node| !is_cordoned(&env, node)).expect("a node");
+    env.set_member_stopped(other, true);
+    // The checks expire while the step cannot read its node.
+    let outage = Rule::always(requests("get", "nodes"), Effect::Fail(503));
+    env.sim.faults().add(Rule { duration: Some(Duration::from_secs(100)), ..outage });
+    run.follow_for(Duration::from_secs(110)).await;
+    run.run.cancel.cancel();
+    assert_eq!(run.finish().await.0.state, RunState::Interrupted);
+    assert_eq!(
+        env.backends.cluster.fetch_kubeadm_config().await.expect("readable").expect("kubeadm").version,
+        "v1.33.4"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn upgrade_can_be_stopped_while_its_host_pods_start() {
+    let env = TestEnv::new(SMALL).via_pod();
+    slow_down(&env, "create", "pods");
+    let mut run = begin_upgrade(&env).await;
+    run.wait_for_step(StepKind::Versions).await;
+    run.follow_for(during_request(0)).await;
+    run.run.cancel.cancel();
+    assert_eq!(run.finish().await.0.state, RunState::Interrupted);
+    assert!(!is_cordoned(&env, "cp-1"));
 }

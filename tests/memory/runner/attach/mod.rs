@@ -429,15 +429,25 @@ async fn skipped_pod_counts_only_for_its_attempt_and_the_report_names_everyone()
         let position = Client::attach(laptop(&env), id).await.until(is_draining).await.position();
         let pods = env.backends.cluster.list_pods_in_namespace("shop").await.unwrap();
         let pod = &pods.iter().find(|pod| pod.node == Some("worker-1".into())).unwrap().key;
-        for (name, attempt, reply) in [("a", 9, "has advanced"), ("b", position.attempt, "accepted")] {
+        let other = &pods.iter().find(|pod| pod.node == Some("worker-2".into())).unwrap().key;
+        let cases = [
+            ("a", 9, pod, "has advanced"),
+            ("b", position.attempt, other, "refused"),
+            ("c", position.attempt, pod, "accepted"),
+        ];
+        for (name, attempt, pod, reply) in cases {
             let position = RunPosition { attempt, ..position.clone() };
             let expires = now().plus(Duration::from_mins(1));
             let command = json!({"run": id, "position": position, "by": BOB, "expires": expires, "action": {"skip_pod": pod}});
             let add = |map: &mut Value| map["data"][format!("command.{name}")] = json!(command.to_string());
             env.sim.store().modify(&CONFIG_MAPS, "kube-system", "pitstop-status", add).unwrap();
-            sleep(Duration::from_secs(15)).await;
-            let data = &status_object(&env)["data"];
-            assert!(data[format!("reply.{name}")].as_str().unwrap().contains(reply), "{data}");
+            let answer = || status_object(&env)["data"][format!("reply.{name}")].to_string();
+            let answered = async {
+                while !answer().contains(reply) {
+                    sleep(Duration::from_secs(1)).await;
+                }
+            };
+            assert!(timeout(Duration::from_mins(2), answered).await.is_ok(), "{}", answer());
         }
         (BOB.to_owned(), format!("skipped pod {pod}"))
     };
