@@ -366,6 +366,7 @@ async fn faulty_bmc_gets_no_reset() {
     let reset = "Systems/one/Actions/ComputerSystem.Reset";
     let cases = [
         ("SessionService/Sessions", 201, "{}", FailureKind::Unexpected),
+        ("Systems", 308, "", FailureKind::Unexpected),
         ("Systems", 200, r#"{"Members": []}"#, FailureKind::Unexpected),
         ("Systems", 200, r#"{"Members": [{}, {}]}"#, FailureKind::Local),
         ("Systems", 200, r#"{"Members": [{"@odata.id": "//elsewhere/redfish/"}]}"#, FailureKind::Unexpected),

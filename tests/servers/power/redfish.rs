@@ -111,7 +111,9 @@ async fn handle_request(
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     let path = path.trim_end_matches('/').trim_start_matches("/redfish/v1/");
     if let Some((_, status, body)) = state.quirks.fault.filter(|(faulty, ..)| *faulty == path) {
-        return (StatusCode::from_u16(status).expect("a status"), body).into_response();
+        // Only a redirect uses the location, which is never the current one.
+        let location = [(header::LOCATION, format!("{}/", uri.path()))];
+        return (StatusCode::from_u16(status).expect("a status"), location, body).into_response();
     }
     if path == "SessionService/Sessions" {
         return handle_login(&mut state, &body);
