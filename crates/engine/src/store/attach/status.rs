@@ -196,3 +196,26 @@ fn visit_leaves(value: &mut Value, key: &str, visit: &impl Fn(&str, &mut Value))
         leaf => visit(key, leaf),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pitstop_domain::{Kind, OpId, Plan};
+
+    #[test]
+    fn status_that_does_not_fit_a_config_map_is_not_published() {
+        pitstop_backend::entropy::seed_thread(1, Stamp(0));
+        let encode = |count: u32| {
+            // Random names compress to no less than half of their length, and are never dropped.
+            let name = |_| format!("{:032x}", pitstop_backend::entropy::random::<u128>()).as_str().into();
+            let change = RunChange::Planned {
+                plan: Plan::new(Kind::Cordon, (0..count).map(name).collect(), Vec::new()),
+            };
+            let view =
+                RunView::from_first_event(&RunEvent { op: OpId(1), run: "r1".into(), at: Stamp(0), change });
+            Status::new("ann".to_owned(), view.unwrap(), 0).encode(Duration::ZERO)
+        };
+        assert!(encode(10).is_ok());
+        assert!(matches!(encode(57_000), Err(Rejection::Damaged(_))));
+    }
+}

@@ -392,3 +392,14 @@ fn closed_journal_is_not_alive_although_a_child_process_has_its_descriptor() {
     drop(journal);
     assert!(!read(&path).unwrap().is_alive);
 }
+
+#[test]
+fn line_that_cannot_be_written_is_reported_and_kept() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("read-only.jsonl");
+    std::fs::write(&path, "").unwrap();
+    let journal = Journal { writer: Mutex::new(LineWriter::new(File::open(&path).unwrap())), path };
+    let line = JournalLine::Intent { at: Stamp(0), step: 0, change: "cordon".to_owned(), what: None };
+    assert!(journal.write_or_buffer(&line, true).is_err());
+    assert_eq!(journal.writer.lock().pending.len(), 1);
+}
