@@ -20,7 +20,7 @@ jobs:
       matrix:
         command:
           - tests/lint
-          - tests/run && tests/run --rest
+          - tests/run && tests/run --rest && tests/run --simulation
     steps:
       - uses: actions/checkout@v4
         with:
