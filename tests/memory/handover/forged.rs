@@ -53,7 +53,7 @@ async fn forged_reboot_is_refused() {
         ),
         (
             |lines| {
-                lines[0]["spec"]["health"] = json!({"monitoring": {"silence_rules": vec!["team=db"; 101]}})
+                lines[0]["spec"]["health"] = json!({"monitoring": {"silence_rules": vec!["team=db"; 101]}});
             },
             "more than 100",
         ),
@@ -103,7 +103,7 @@ async fn entry_without_a_known_format_is_no_run() {
     let env = TestEnv::new("minimal");
     let id = interrupted(&env, &request(Kind::Reboot, &["worker-1"]), StepKind::Drain).await;
     let rename = |map: &mut Value| {
-        map["binaryData"] = json!({format!("{id}.v0.gz"): map["binaryData"][format!("{id}.v1.gz")]})
+        map["binaryData"] = json!({format!("{id}.v0.gz"): map["binaryData"][format!("{id}.v1.gz")]});
     };
     env.sim.store().modify(&CONFIG_MAPS, "kube-system", "pitstop", rename).expect("the copies");
     let entry = list_runs(&env.backends).await.expect("copies").remove(0);

@@ -51,7 +51,7 @@ async fn upgrade_step_needs_a_target_version() {
 async fn roll_without_a_baseline_ends_with_a_warning() {
     let env = TestEnv::new("minimal");
     let mut run = begin_altered(&env, &roll_of(RollAction::DrainOnly, &[NODE]), |plan, _| {
-        omit(plan, &[StepKind::Preflight])
+        omit(plan, &[StepKind::Preflight]);
     })
     .await;
     run.abandon();

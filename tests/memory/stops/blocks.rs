@@ -63,7 +63,7 @@ async fn remedy_stops_if_its_replacement_no_longer_has_room() {
         Fixture::with_app("kind = 'Deployment', replicas = 3, spread = true, budget = { min_available = 3 }");
     let request = choose(&fixture, Remedy::Relax).await;
     let cordon_all = |_: &mut Plan, _: &mut Backends| {
-        (1..=4).for_each(|number| fixture.cordon(&format!("worker-{number}")))
+        (1..=4).for_each(|number| fixture.cordon(&format!("worker-{number}")));
     };
     slow_down(&fixture.env, "get", "poddisruptionbudgets");
     assert_stop(
@@ -195,7 +195,7 @@ async fn restart_that_is_stuck_stays_on_record_until_it_is_rolled_back() {
         (app["status"]["replicas"], app["status"]["updatedReplicas"]) = (json!(2), json!(1));
     };
     let view = finish_despite(run, async || {
-        drop(fixture.env.sim.store().modify(&DEPLOYMENTS, "shop", "app", stuck))
+        drop(fixture.env.sim.store().modify(&DEPLOYMENTS, "shop", "app", stuck));
     })
     .await;
     assert_stop(&view, StepKind::Remedy, FailureKind::Refused);

@@ -66,7 +66,7 @@ async fn host_pod_that_its_kubelet_ignores_times_out() {
     let hide_from_kubelet = async || {
         for pod in env.host_pods() {
             let hide = |pod: &mut Value| {
-                (pod["spec"]["nodeName"], pod["spec"]["schedulerName"]) = (Value::Null, json!("none"))
+                (pod["spec"]["nodeName"], pod["spec"]["schedulerName"]) = (Value::Null, json!("none"));
             };
             env.sim
                 .store()

@@ -172,9 +172,9 @@ async fn handover_fails_if_the_run_is_resumed_or_leaves_no_final_copy() {
         let permit = pitstop_testkit::permits::permit(Kind::Reboot, &[NODE]);
         let interfere = |_| {
             if is_resumed {
-                take_over_lock(&env)
+                take_over_lock(&env);
             } else {
-                inject(&env, "patch", "configmaps", Effect::Forbid)
+                inject(&env, "patch", "configmaps", Effect::Forbid);
             }
         };
         let handover = pitstop::engine::handover::hand_over(&env.backends, &record, &permit, interfere);

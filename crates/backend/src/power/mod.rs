@@ -181,7 +181,7 @@ impl Machine<'_> {
             (None, _) => {}
             (Some(device), Protocol::Ipmi(options)) => ipmi::set_boot_device(self, options, device).await?,
             (Some(device), Protocol::Redfish(options)) => {
-                redfish::set_boot_device(self, options, device).await?
+                redfish::set_boot_device(self, options, device).await?;
             }
         }
         Ok(state)
