@@ -94,11 +94,16 @@ async fn forecast_does_not_assume_a_new_node_while_volumes_cannot_be_listed() {
 
     let env = cluster(Some(KINDS[0]), &app("web", &format!("{GUARDED}\nclaim = true"))).await;
     let volumes = RequestFilter { resource: Some("persistentvolumes".into()), ..RequestFilter::default() };
-    env.sim.faults().add(Rule::always(volumes, Effect::Fail(503)));
+    env.sim.faults().add(Rule::always(volumes.clone(), Effect::Fail(503)));
     env.sim.act(pitstop::sim::scenario::Action::Cordon { node: "worker-1".into() }).await;
     env.sim
         .act(pitstop::sim::scenario::Action::DeletePod { namespace: "shop".into(), name: "web*".into() })
         .await;
     sleep(Duration::from_secs(15)).await;
     assert!(list_blocks(&env.backends.cluster, None).await.is_err());
+
+    // A role that may not list them still gets an answer.
+    env.sim.faults().clear();
+    env.sim.faults().forbid(volumes);
+    assert!(list_blocks(&env.backends.cluster, None).await.is_ok());
 }

@@ -166,11 +166,10 @@ async fn successor_reboots_only_with_a_lasting_backup() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn snapshot_that_has_become_too_old_is_replaced() {
-    let env = TestEnv::new(CLUSTER);
+/// Returns a pod whose reboot of cp-2 outlasts its snapshot.
+async fn pod_with_slow_drain(env: &TestEnv) -> Pod<'_> {
     let mut pod =
-        pod_without_volume(&mut TestJob::scheduled(&env, "nightly", "reboot cp-2"), "worker-1").await;
+        pod_without_volume(&mut TestJob::scheduled(env, "nightly", "reboot cp-2"), "worker-1").await;
     // The wait for load balancers simulates a slow drain.
     pod.runner.backends.settings.timing.load_balancer_delay = std::time::Duration::from_mins(55);
 
@@ -186,6 +185,14 @@ async fn snapshot_that_has_become_too_old_is_replaced() {
     };
     env.sim.store().modify(&pitstop::sim::store::resources::NODES, "", "cp-2", expose).unwrap();
 
+    pod.runner.backends.settings.timing.poll = std::time::Duration::from_secs(20);
+    pod
+}
+
+#[tokio::test(start_paused = true)]
+async fn snapshot_that_has_become_too_old_is_replaced() {
+    let env = TestEnv::new(CLUSTER);
+    let pod = pod_with_slow_drain(&env).await;
     let mut is_replaced = false;
     let ending =
         pod.run(|event| is_replaced |= note(event).is_some_and(|text| text.starts_with("took a new"))).await;
@@ -200,4 +207,19 @@ async fn nightly_job_without_storage_refuses_a_roll_of_the_control_plane_alone()
     let mut job = TestJob::scheduled(&env, "monday", "roll --all --if-needed");
     let ending = pod_without_volume(&mut job, "worker-2").await.run(|_| {}).await;
     assert_eq!((ending.exit, reboots(&env, ["cp-1"])), (Exit::Findings, [0]), "{}", ending.summary);
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_snapshot_that_cannot_be_replaced_prevents_the_reboot() {
+    let env = TestEnv::new(CLUSTER);
+    let pod = pod_with_slow_drain(&env).await;
+    let directory = &pod.runner.backends.settings.snapshot_dir;
+    let lose_directory = |_: &_| {
+        if directory.is_dir() && env.nodes().iter().any(|node| node["spec"]["unschedulable"] == true) {
+            std::fs::remove_dir_all(directory).unwrap();
+            std::fs::write(directory, "").unwrap();
+        }
+    };
+    let ending = pod.run(lose_directory).await;
+    assert!(ending.exit != Exit::Done && reboots(&env, ["cp-2"]) == [0], "{}", ending.summary);
 }

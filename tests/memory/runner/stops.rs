@@ -248,9 +248,9 @@ async fn remedy_changes_nothing_unless_the_detached_run_cordons_its_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn second_pod_yields_to_the_first_although_its_copy_is_missing() {
+async fn second_pod_yields_to_the_first_although_its_copy_looks_like_its_own() {
     let env = TestEnv::new(SMALL);
-    let mut job = TestJob::scheduled(&env, "monday", "reboot worker-1");
+    let mut job = TestJob::detached(&env, "reboot-worker-1-1", "reboot worker-1");
     let (first, second) = (job.pod_on("cp-1").await, job.pod_on("worker-2").await);
     let is_first_pause = std::sync::atomic::AtomicBool::new(true);
     let pause_before_lock = |event: &RunEvent| {
@@ -260,20 +260,14 @@ async fn second_pod_yields_to_the_first_although_its_copy_is_missing() {
             second.network.suspend();
         }
     };
-    let overtake = async {
-        sleep(Duration::from_secs(1)).await;
-        let hide_copy = async {
-            while super::fetch_lock(&env).await.is_none() {
-                sleep(Duration::from_millis(100)).await;
-            }
-            env.sim.faults().add(Rule {
-                duration: Some(Duration::from_secs(1)),
-                ..fault("get", "configmaps", Effect::Fail(404))
-            });
-            second.network.resume();
-        };
-        tokio::join!(Box::pin(first.run(|_| {})), hide_copy).0
+    let resume_second = async {
+        while super::fetch_lock(&env).await.is_none() {
+            sleep(Duration::from_millis(100)).await;
+        }
+        second.network.resume();
     };
-    let (_, ending) = tokio::join!(Box::pin(second.run(pause_before_lock)), overtake);
+    // Both begin at the same instant, so their copies look alike.
+    let (_, ending, ()) =
+        tokio::join!(Box::pin(second.run(pause_before_lock)), Box::pin(first.run(|_| {})), resume_second);
     assert_eq!((ending.exit, reboots(&env, ["worker-1"])), (Exit::Done, [1]), "{ending:?}");
 }

@@ -197,3 +197,27 @@ async fn power_off_is_not_confirmed_on_a_machine_without_the_bmc() {
     let (view, _) = User::new(&env.backends).resume(&record).await.expect("a run").finish().await;
     assert_eq!(view.state, RunState::Failed);
 }
+
+/// Uses real time, because the Alertmanager is a real server.
+#[tokio::test]
+async fn silence_that_lacks_an_address_is_reported() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("an address");
+    tokio::spawn(axum::serve(listener, axum::Router::new().fallback(async || "[]")).into_future());
+
+    let mut env = TestEnv::new("minimal");
+    let text = format!(
+        "[cluster.'*'.monitoring]\nalertmanager = 'http://{address}'\nsilence = ['instance={{address}}:9100']\n"
+    );
+    let config = pitstop::config::parse(&text, &env.dir.path().join("config.toml")).expect("a configuration");
+    env.backends.settings.service.health = config.cluster("sim").service_options().health;
+    let forget = |node: &mut Value| node["status"]["addresses"] = json!([]);
+    env.sim.store().modify(&pitstop::sim::store::resources::NODES, "", NODE, forget).expect("the node");
+
+    let mut run = User::new(&env.backends).begin(&request(Kind::Drain, NODE)).await;
+    while !run.warnings.iter().any(|warning| warning.contains("has no address")) {
+        assert!(run.next_event().await.is_some(), "{:?}", run.warnings);
+    }
+    run.run.cancel.cancel();
+    run.finish().await;
+}

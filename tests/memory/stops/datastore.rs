@@ -127,13 +127,27 @@ async fn defragmentation_stops_while_a_leader_of_the_control_plane_hangs() {
 #[tokio::test(start_paused = true)]
 async fn member_that_is_removed_during_its_checks_is_not_defragmented() {
     let env = TestEnv::new(ROOMY);
-    inject(&env, "list", "nodes", Effect::DelayMs(9000));
+    slow_down(&env, "get", "leases");
     let mut run = User::new(&env.backends).begin(&defrag()).await;
     run.wait_for_step(StepKind::Defragment).await;
+    // The checks take so long that they are repeated.
+    let outage = Rule::always(requests("list", "nodes"), Effect::Fail(503));
+    env.sim.faults().add(Rule { duration: Some(Duration::from_secs(30)), ..outage });
     let step = run.view().current().expect("a step");
     let node = run.view().steps[step].step.node.clone().expect("a node");
-    run.follow_for(Duration::from_secs(5)).await;
+    run.follow_for(Duration::from_secs(20)).await;
     let ensemble = env.sim.ensemble();
     ensemble.remove(ensemble.member_id(node.as_str()).expect("a member")).await.expect("a removal");
     assert_stop(&run.finish().await.0, StepKind::Defragment, FailureKind::NotFound);
+}
+
+#[tokio::test(start_paused = true)]
+async fn defragmentation_stops_while_the_api_servers_cannot_be_listed() {
+    let mut env = TestEnv::new(ROOMY);
+    env.backends.settings.timing.poll = Duration::from_secs(20);
+    slow_down(&env, "get", "leases");
+    let mut run = User::new(&env.backends).begin(&defrag()).await;
+    run.wait_for_step(StepKind::Defragment).await;
+    inject(&env, "*", "endpoint*", Effect::Fail(400));
+    assert_stop(&run.finish().await.0, StepKind::Defragment, FailureKind::Denied);
 }

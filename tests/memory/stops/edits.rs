@@ -123,3 +123,29 @@ async fn count_that_a_surging_drain_cannot_restore_fails_the_drain() {
     assert_eq!((view.state, view.temporary_changes.len()), (RunState::Failed, 1));
     assert_eq!(fixture.replicas(APP), 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn surging_drain_warns_of_a_pod_that_the_user_skips() {
+    let workload =
+        |name| format!("{{ namespace = 'shop', name = '{name}', kind = 'Deployment', start = '30s' }}");
+    let scenario = format!(
+        "size = {{ control_planes = 1, workers = 2 }}\nworkload = [{}, {}, {}]\n",
+        workload("app"),
+        workload("b"),
+        workload("c")
+    );
+    let env = TestEnv::new(&scenario);
+    let pods = env.backends.cluster.list_pods_in_namespace("shop").await.expect("pods");
+    let shares_node =
+        |pod: &&pitstop::domain::PodRow| pods.iter().filter(|other| other.node == pod.node).count() > 1;
+    let pod = pods.iter().find(shares_node).expect("a pod");
+    let mut drain = request(Kind::Drain, pod.node.as_ref().expect("a node").as_str());
+    drain.drain.surge = true;
+    let mut run = User::new(&env.backends).begin(&drain).await;
+    run.wait_for_step(StepKind::Drain).await;
+    run.follow_for(Duration::from_secs(10)).await;
+    assert!(env.backends.reserved.request_skip(&pod.key, Duration::from_secs(10)).await);
+    run.abandon();
+    run.wait_for_end().await;
+    assert!(matches!(run.outcome(StepKind::Drain), Outcome::Warned(_)), "{}", describe_run(run.view()));
+}

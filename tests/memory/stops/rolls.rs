@@ -193,3 +193,24 @@ async fn node_waits_only_so_long_for_another_that_moves_a_member() {
         .await;
     assert!(is_cordoned(&env, NODE) != is_cordoned(&env, "worker-2"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn last_check_of_a_roll_reports_both_a_component_and_an_application() {
+    let mut env = TestEnv::new(
+        "size = { control_planes = 1, workers = 2 }\nworkload = [{ kind = 'Deployment', namespace = 'shop', name = 'web', replicas = 4 }]\n",
+    );
+    let timing = &mut env.backends.settings.timing;
+    (timing.verify_timeout, timing.poll) = (Duration::from_secs(40), Duration::from_secs(10));
+    slow_down(&env, "list", "nodes");
+    let mut run = User::new(&env.backends).begin(&roll_of(RollAction::Reboot, &[NODE])).await;
+    run.wait_for_step(StepKind::Components).await;
+    env.sim.act(Action::Scale { namespace: "kube-system".into(), name: "coredns".into(), replicas: 0 }).await;
+    env.sim.act(Action::Crash { namespace: "shop".into(), name: "web*".into() }).await;
+    run.abandon();
+    run.wait_for_end().await;
+    let outcome = run.outcome(StepKind::Components);
+    assert!(
+        matches!(outcome, Outcome::Warned(text) if text.contains("shop/web") && text.contains("dns")),
+        "{outcome:?}"
+    );
+}

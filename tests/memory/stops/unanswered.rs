@@ -178,3 +178,17 @@ async fn read_only_plan_is_not_ready_if_its_forecast_fails() {
             .is_err()
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn baseline_of_the_pod_network_survives_a_failed_read() {
+    for code in [503, 400] {
+        let env = TestEnv::new("minimal");
+        let mut run = begin_until(&env, &request(Kind::Reboot, NODE), StepKind::Cordon).await;
+        // The baseline is taken again after such a wait.
+        run.follow_for(Duration::from_secs(61)).await;
+        inject_for(&env, requests("*", "services"), Effect::Fail(code), 5);
+        assert_eq!(proceed(run).await.state, RunState::Done);
+        let record = journal::find(&env.backends.settings.state_dir, None).expect("a journal");
+        assert!(record.checkpoint.recovery.pod_network.is_some_and(|baseline| !baseline.working.is_empty()));
+    }
+}
