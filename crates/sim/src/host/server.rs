@@ -186,7 +186,8 @@ impl Handler for SessionHandler {
         session.channel_success(channel)?;
         let line = String::from_utf8_lossy(data).into_owned();
         let may_read = self.host.misbehavior(&line).is_none_or(super::Misbehavior::reads_input);
-        let Some(length) = storage::expected_input(&line).filter(|_| may_read) else {
+        let input_length = if may_read { storage::expected_input(&line) } else { None };
+        let Some(length) = input_length else {
             self.spawn_command(line, Vec::new(), channel, session);
             return Ok(());
         };
