@@ -248,7 +248,7 @@ async fn remedy_changes_nothing_unless_the_detached_run_cordons_its_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn second_pod_yields_to_the_first_although_its_copy_looks_like_its_own() {
+async fn second_pod_yields_to_the_first_if_both_start_at_the_same_time() {
     let env = TestEnv::new(SMALL);
     let mut job = TestJob::detached(&env, "reboot-worker-1-1", "reboot worker-1");
     let (first, second) = (job.pod_on("cp-1").await, job.pod_on("worker-2").await);

@@ -34,7 +34,7 @@ async fn name_that_matches_nothing_is_not_reported_as_unblocked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn diagnosis_says_that_it_could_not_read_the_cluster() {
+async fn diagnosis_records_a_failed_node_list() {
     let fixture = Fixture::with_app(STRICT);
     inject(&fixture.env, "list", "nodes", Effect::Fail(400));
     let facts = fetch_budget_facts(&fixture.env.backends.cluster, &parse_key(APP), &Targets::Inferred).await;
@@ -58,7 +58,7 @@ async fn remedy_without_its_diagnosis_changes_nothing_that_it_cannot() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn remedy_stops_if_its_replacement_no_longer_has_room() {
+async fn remedy_stops_if_its_replacement_has_become_unschedulable() {
     let fixture =
         Fixture::with_app("kind = 'Deployment', replicas = 3, spread = true, budget = { min_available = 3 }");
     let request = choose(&fixture, Remedy::Relax).await;
@@ -329,7 +329,7 @@ async fn pdb_that_cannot_allow_exactly_one_eviction_is_not_relaxed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn surging_drain_stops_if_a_new_policy_denies_every_way() {
+async fn surging_drain_stops_if_a_new_policy_denies_scaling_and_restarting() {
     let fixture = Fixture::with_app(STRICT);
     let mut reboot = request(Kind::Reboot, &fixture.app_nodes()[0]);
     reboot.drain.surge = true;

@@ -198,7 +198,7 @@ async fn node_has_not_returned_without_its_dns_cache() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hosts_that_cannot_be_asked_are_unknown() {
+async fn host_checks_are_unknown_if_the_query_fails() {
     let check = async |env: &TestEnv| {
         let input = GateInput::fetch(&env.backends, Some(&NODE.into()), BEFORE).await;
         let rows = vec![env.backends.cluster.fetch_node(&NODE.into()).await.expect("the node")];

@@ -43,7 +43,7 @@ async fn cordon_that_was_lifted_since_it_was_read_is_not_renewed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dry_run_tells_a_refusal_from_an_answer_that_shows_nothing() {
+async fn dry_run_distinguishes_a_refusal_from_an_inconclusive_response() {
     let cases = [
         ("message = 'does not support dry run'", None, false),
         ("message = 'no', policy = true", None, true),

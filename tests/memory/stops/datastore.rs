@@ -81,7 +81,7 @@ async fn defragmentation_stops_while_the_api_is_not_ready() {
 #[tokio::test(start_paused = true)]
 async fn alarm_is_not_reported_as_ended_without_a_leader() {
     for step in [StepKind::Disarm, StepKind::Unlock] {
-        // The API server has its own etcd, so that the run can go on.
+        // The API server has its own etcd, so that the run can continue.
         let (mut env, store) = (TestEnv::new("default"), TestEnv::new(FULL));
         env.backends.etcd.clone_from(&store.backends.etcd);
         let mut run = User::new(&env.backends).begin(&defrag()).await;
