@@ -9,6 +9,10 @@ from typing import Any
 
 Json = dict[str, Any]
 
+STRATEGIC_PATCH = "application/strategic-merge-patch+json"
+# A custom resource accepts no strategic patch.
+MERGE_PATCH = "application/merge-patch+json"
+
 # The API version and resource of each kind.
 KINDS = {
     "HorizontalPodAutoscaler": ("autoscaling/v2", "horizontalpodautoscalers"),
@@ -97,8 +101,8 @@ class Api:
     def connect(self, timeout: float | None) -> http.client.HTTPSConnection:
         return http.client.HTTPSConnection("127.0.0.1", self.port, context=self.tls, timeout=timeout)
 
-    def call(self, method: str, path: str, body: Json | None = None) -> Json:
-        content_type = "application/strategic-merge-patch+json" if method == "PATCH" else "application/json"
+    def call(self, method: str, path: str, body: Json | None = None, patch_type: str = STRATEGIC_PATCH) -> Json:
+        content_type = patch_type if method == "PATCH" else "application/json"
         headers = {**self.headers, "Content-Type": content_type}
         while True:
             is_reused = hasattr(self.local, "connection")

@@ -13,8 +13,8 @@ from .cluster import Cluster, replay
 from .drains import all_output, compare, count_rows
 
 WORKERS = "!node-role.kubernetes.io/control-plane"
-HEADER = """| Node | Plan rows | pitstop | Interrupted | Down | Rows | kubectl | Interrupted | Down | Rows |
-| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |"""
+HEADER = """| Node | Plan rows | pitstop | Seconds | Interrupted | Down | Rows | kubectl | Seconds | Interrupted | Down | Rows |
+| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |"""
 
 
 def log(directory: Path, subject: str, command: str, text: str) -> None:

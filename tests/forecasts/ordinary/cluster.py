@@ -4,17 +4,24 @@ import contextlib
 import json
 import threading
 import time
-from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
-from ..api import Api, Json, is_deleting, is_ready, node_of, url, url_of
+from ..api import Api, ApiError, Json, is_deleting, node_of, url, url_of
 from ..control_plane import CONTROLLERS, control_plane
 from ..mirror import Mirror
-from . import longhorn
 from .machines import START_SECONDS, Machines
 from .manifests import Manifests
+from .operators.istio import Istio
+from .operators.longhorn import Longhorn
+from .operators.nfs import NfsProvisioner
+from .operators.postgres import CloudNativePg, PostgresOperator, Zalando
+from .operators.rook import Rook
+from .operators.spark import Spark
+from .operators.strimzi import Strimzi
+from .placement import Placement, application, count_replicas, loose_pods
 
+OPERATORS = [CloudNativePg, Istio, Longhorn, NfsProvisioner, Rook, Spark, Strimzi, Zalando]
 SETTLE_TIMEOUT = 240
 CONFIGURATION = """[cluster."*"]
 ssh.enabled = false
@@ -22,19 +29,6 @@ etcd.access = "none"
 reboot = {{executor = "command", command = ["touch", "{reboots}/{{node}}"]}}
 timing.load_balancer = "1s"
 """
-
-
-def application(pod: Json) -> str | None:
-    """Returns `NAMESPACE/NAME` for a pod of a Deployment or StatefulSet."""
-    metadata = pod["metadata"]
-    for owner in metadata.get("ownerReferences", []):
-        if owner["kind"] in ("ReplicaSet", "StatefulSet"):
-            return f"{metadata['namespace']}/{owner['name'].removesuffix('-' + metadata['labels'].get('pod-template-hash', ''))}"
-    return None
-
-
-def serving(pods: list[Json]) -> set[str]:
-    return {app for pod in pods if is_ready(pod) and (app := application(pod))}
 
 
 class Cluster:
@@ -48,37 +42,44 @@ class Cluster:
         self.configuration = directory / "config.toml"
         self.configuration.write_text(CONFIGURATION.format(reboots=reboots))
         self.machines = Machines(api, self.mirror, self.manifests.of_kind("StorageClass"), reboots)
-        self.is_loaded = False
+        self.operators = [operator for kind in OPERATORS if (operator := kind(self.manifests, self.mirror)).is_installed()]
+        self.databases = [operator for operator in self.operators if isinstance(operator, PostgresOperator)]
+        # Holding this pauses the operators.
+        self.operating = threading.Lock()
         self.stopped = threading.Event()
 
     def work(self) -> None:
         while not self.stopped.wait(0.2):
             self.machines.sync()
-            if self.is_loaded:
-                longhorn.sync(self.manifests, self.mirror)
+            if self.operating.acquire(blocking=False):
+                for operator in self.operators:
+                    with contextlib.suppress(ApiError):
+                        operator.sync()
+                self.operating.release()
 
     def settle(self) -> None:
-        started = self.mirror.changed_at = time.monotonic()
-        while self.mirror.quiet_for() < START_SECONDS + 1:
+        started = busy_at = time.monotonic()
+        while min(self.mirror.quiet_for(), time.monotonic() - busy_at) < START_SECONDS + 1:
             if time.monotonic() - started > SETTLE_TIMEOUT:
                 raise TimeoutError("the cluster did not settle")
+            if self.machines.is_busy() or any(operator.is_busy() for operator in self.operators):
+                busy_at = time.monotonic()
             time.sleep(0.1)
 
     def pods(self) -> list[Json]:
         return self.mirror.items("Pod")
 
-    def placement(self) -> Counter[tuple[str, str]]:
-        """Counts the pods of each node and application."""
-        return Counter((node_of(pod), app) for pod in self.pods() if not is_deleting(pod) and (app := application(pod)))
+    def placement(self) -> Placement:
+        return Placement(count_replicas(self.pods()), loose_pods(self.pods()), [operator.primaries.copy() for operator in self.databases])
 
     def cordon_all_but(self, schedulable: list[str]) -> None:
         for node in self.nodes:
             self.api.call("PATCH", url("Node", name=node), {"spec": {"unschedulable": node not in schedulable}})
 
-    def restore(self, placement: Counter[tuple[str, str]], node: str) -> None:
+    def restore(self, placement: Placement, node: str) -> None:
         """Moves the pods back that have left `node`, so that the next drain starts as the last one did."""
         self.cordon_all_but([node])
-        surplus = self.placement() - placement
+        surplus = count_replicas(self.pods()) - placement.replicas
         for pod in self.pods():
             place = (node_of(pod), application(pod) or "")
             if node_of(pod) and surplus[place] > 0 and not is_deleting(pod):
@@ -87,19 +88,37 @@ class Cluster:
         self.settle()
         self.cordon_all_but(self.nodes)
         self.settle()
+        if (self.placement().loose.keys(), self.placement().primaries) != (placement.loose.keys(), placement.primaries):
+            self.restore_roles(placement)
+
+    def restore_roles(self, placement: Placement) -> None:
+        """Brings back the primaries, and the pods that no controller has replaced under their names."""
+        with self.operating:
+            for operator, primaries in zip(self.databases, placement.primaries, strict=True):
+                operator.primaries = primaries.copy()
+            present = loose_pods(self.pods())
+            for name in present.keys() - placement.loose.keys():
+                self.api.call("DELETE", url_of(present[name]))
+            for name, pod in placement.loose.items():
+                if name not in present:
+                    self.manifests.create(pod)
+            # The mirror must have these pods before an operator looks for them.
+            time.sleep(1)
+        self.settle()
 
 
 @contextlib.contextmanager
 def replay(file: Path, directory: Path) -> Iterator[Cluster]:
-    with control_plane(directory, f"{CONTROLLERS},daemonset,endpointslice") as api:
+    with control_plane(directory, f"{CONTROLLERS},daemonset,endpointslice,garbagecollector") as api, contextlib.ExitStack() as stack:
         cluster = Cluster(api, file, directory)
+        for operator in cluster.operators:
+            if isinstance(operator, Istio):
+                stack.enter_context(operator.serve(directory))
         worker = threading.Thread(target=cluster.work)
-        worker.start()
-        try:
+        with cluster.operating:
+            worker.start()
+            stack.callback(worker.join)
+            stack.callback(cluster.stopped.set)
             cluster.manifests.create_all()
-            cluster.is_loaded = True
-            cluster.settle()
-            yield cluster
-        finally:
-            cluster.stopped.set()
-            worker.join()
+        cluster.settle()
+        yield cluster

@@ -2,12 +2,14 @@
 
 import subprocess
 import textwrap
+import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from ..api import key
 from ..product import Pitstop
-from .cluster import Cluster, application, serving
+from .cluster import Cluster
+from .placement import application, serving
 
 KUBECTL_FLAGS = ["--ignore-daemonsets", "--delete-emptydir-data"]
 TIMEOUT = "--timeout=120s"
@@ -17,6 +19,7 @@ COLUMNS = 80
 @dataclass
 class Drain:
     exit_code: int
+    seconds: float
     # The applications that had no Ready pod at some time, and those that have none at the end.
     interrupted: set[str]
     down: set[str]
@@ -25,7 +28,9 @@ class Drain:
 
     def describe(self) -> str:
         ending = "finishes" if self.exit_code == 0 else "fails" if self.has_cordoned else "refuses"
-        return f"{ending} | {len(self.interrupted)} | {len(self.down)} | {self.rows}"
+        if self.exit_code != 0:
+            ending += f" ({self.exit_code})"
+        return f"{ending} | {self.seconds:.0f} | {len(self.interrupted)} | {len(self.down)} | {self.rows}"
 
 
 @dataclass
@@ -60,12 +65,14 @@ def all_output(pitstop: Pitstop) -> str:
 def observe(cluster: Cluster, pitstop: Pitstop, node: str, start: Callable[[], subprocess.Popen[bytes]]) -> Drain:
     before, placement = serving(cluster.pods()), cluster.placement()
     cluster.mirror.history.clear()
+    started = time.monotonic()
     exit_code = start().wait(600)
+    seconds = time.monotonic() - started
     cluster.settle()
 
     interrupted = {app for pods in cluster.mirror.history.copy() for app in before - serving(pods)}
     has_cordoned = cluster.mirror.get("Node", f"/{node}")["spec"].get("unschedulable", False)
-    drain = Drain(exit_code, interrupted, before - serving(cluster.pods()), has_cordoned, count_rows(all_output(pitstop)))
+    drain = Drain(exit_code, seconds, interrupted, before - serving(cluster.pods()), has_cordoned, count_rows(all_output(pitstop)))
     if has_cordoned:
         cluster.restore(placement, node)
     return drain

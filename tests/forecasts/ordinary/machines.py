@@ -11,7 +11,10 @@ from ..api import Api, ApiError, Json, condition, is_deleting, new, node_of, url
 from ..generate import HOST, ZONE
 from ..kubelet import attach
 from ..mirror import Mirror
+from .operators import nfs
+from .volumes import new_volume, volume_name
 
+# The annotation `lab/start` overrides this for a pod.
 START_SECONDS = 1.5
 STOP_SECONDS = 0.5
 BOOT_SECONDS = 6
@@ -53,6 +56,10 @@ class Machines:
                 with contextlib.suppress(ApiError):
                     act(item)
 
+    def is_busy(self) -> bool:
+        """Returns whether a pod is starting."""
+        return any(pod["status"]["phase"] == "Pending" and node_of(pod) and self.has_volumes(pod) for pod in self.mirror.items("Pod"))
+
     def has_waited(self, pod: Json, what: str, seconds: float) -> bool:
         return time.monotonic() - self.seen_at.setdefault((pod["metadata"]["uid"], what), time.monotonic()) >= seconds
 
@@ -92,26 +99,23 @@ class Machines:
             self.api.create(new("Lease", name, LEASES, spec=spec))
 
     def provision(self, claim: Json) -> None:
-        metadata, spec = claim["metadata"], claim["spec"]
-        name, storage_class = f"pv-{metadata['uid']}", spec.get("storageClassName")
-        node = self.mirror.get("Node", "/" + metadata.get("annotations", {}).get("volume.kubernetes.io/selected-node", ""))
+        name, storage_class = volume_name(claim), claim["spec"].get("storageClassName")
+        node = self.mirror.get("Node", "/" + claim["metadata"].get("annotations", {}).get("volume.kubernetes.io/selected-node", ""))
         if self.mirror.get("PersistentVolume", f"/{name}") or not (node or storage_class in self.binds_at_once):
             return
+        provisioner = self.provisioners[storage_class]
+        if provisioner.endswith(nfs.PROVISIONER):
+            return
 
-        volume = {
-            "accessModes": spec["accessModes"],
-            "capacity": spec["resources"]["requests"],
-            "storageClassName": storage_class,
-            "claimRef": {field: metadata[field] for field in ["namespace", "name", "uid"]},
-        }
-        if self.provisioners[storage_class] == LOCAL_PROVISIONER:
-            volume["local"], tie = {"path": f"/var/lib/volumes/{name}"}, HOST
+        source: Json
+        if provisioner == LOCAL_PROVISIONER:
+            source, tie = {"local": {"path": f"/var/lib/volumes/{name}"}}, HOST
         else:
-            volume["csi"], tie = {"driver": self.provisioners[storage_class], "volumeHandle": name}, ZONE
+            source, tie = {"csi": {"driver": provisioner, "volumeHandle": name}}, ZONE
         if node and tie in node["metadata"]["labels"]:
             term = {"matchExpressions": [{"key": tie, "operator": "In", "values": [node["metadata"]["labels"][tie]]}]}
-            volume["nodeAffinity"] = {"required": {"nodeSelectorTerms": [term]}}
-        self.api.create(new("PersistentVolume", name, spec=volume))
+            source["nodeAffinity"] = {"required": {"nodeSelectorTerms": [term]}}
+        self.api.create(new_volume(claim, source))
 
     def attach(self, attachment: Json) -> None:
         attach(self.api, self.mirror, attachment)
@@ -133,7 +137,7 @@ class Machines:
             return
         elif "lab/finish" in metadata.get("annotations", {}):
             self.api.call("PATCH", url_of(pod) + "/status", {"status": {"phase": "Succeeded"}})
-        elif self.has_waited(pod, "start", START_SECONDS):
+        elif self.has_waited(pod, "start", float(metadata.get("annotations", {}).get("lab/start", START_SECONDS))):
             self.report_running(pod, is_ready=True, restarts=0)
 
     def report_running(self, pod: Json, is_ready: bool, restarts: int) -> None:
