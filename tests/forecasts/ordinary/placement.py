@@ -7,13 +7,17 @@ from ..api import Json, is_deleting, is_ready, key, node_of
 
 # The owners that replace their pods. The last two are CloudNativePG's and Strimzi's.
 CONTROLLERS = ("ReplicaSet", "StatefulSet", "Cluster", "StrimziPodSet")
+# These serve only their own node, so they are expected to stop with it.
+NODE_DAEMONS = ("rook-ceph-osd", "rook-ceph-crashcollector", "rook-ceph-exporter")
 SPARK_OWNERS = ("SparkApplication", "Pod")
 KEPT_METADATA = ("name", "namespace", "labels", "annotations", "ownerReferences")
 
 
 def application(pod: Json) -> str | None:
-    """Returns `NAMESPACE/NAME` for a pod that its owner would replace."""
+    """Returns `NAMESPACE/NAME` for a pod that its owner would replace, unless it is a node's daemon."""
     metadata = pod["metadata"]
+    if metadata.get("labels", {}).get("app") in NODE_DAEMONS:
+        return None
     for owner in metadata.get("ownerReferences", []):
         if owner["kind"] in CONTROLLERS:
             return f"{metadata['namespace']}/{owner['name'].removesuffix('-' + metadata['labels'].get('pod-template-hash', ''))}"
