@@ -17,6 +17,7 @@ class Mirror:
         self.changed_at = time.monotonic()
         # The pods after each change to any of them.
         self.history: list[list[Json]] = []
+        self.keeps_history = True
         for kind in WATCHED:
             threading.Thread(target=self.follow, args=(api, kind), daemon=True).start()
 
@@ -29,7 +30,7 @@ class Mirror:
                         self.objects[kind].pop(key(event["object"]), None)
                     elif event.get("type") in ("ADDED", "MODIFIED"):
                         self.objects[kind][key(event["object"])] = event["object"]
-                    if kind == "Pod":
+                    if kind == "Pod" and self.keeps_history:
                         self.history.append(self.items(kind))
                     self.changed_at = time.monotonic()
                 time.sleep(0.2)

@@ -57,10 +57,10 @@ class Cluster:
                         operator.sync()
                 self.operating.release()
 
-    def settle(self) -> None:
+    def settle(self, timeout: float = SETTLE_TIMEOUT) -> None:
         started = busy_at = time.monotonic()
         while min(self.mirror.quiet_for(), time.monotonic() - busy_at) < START_SECONDS + 1:
-            if time.monotonic() - started > SETTLE_TIMEOUT:
+            if time.monotonic() - started > timeout:
                 raise TimeoutError("the cluster did not settle")
             if self.machines.is_busy() or any(operator.is_busy() for operator in self.operators):
                 busy_at = time.monotonic()
@@ -79,11 +79,13 @@ class Cluster:
     def restore(self, placement: Placement, node: str) -> None:
         """Moves the pods back that have left `node`, so that the next drain starts as the last one did."""
         self.cordon_all_but([node])
-        surplus = count_replicas(self.pods()) - placement.replicas
+        current = count_replicas(self.pods())
+        surplus, missing = current - placement.replicas, placement.replicas - current
         for pod in self.pods():
-            place = (node_of(pod), application(pod) or "")
-            if node_of(pod) and surplus[place] > 0 and not is_deleting(pod):
-                surplus[place] -= 1
+            app = application(pod) or ""
+            if node_of(pod) and surplus[node_of(pod), app] > 0 and missing[node, app] > 0 and not is_deleting(pod):
+                surplus[node_of(pod), app] -= 1
+                missing[node, app] -= 1
                 self.api.call("DELETE", url_of(pod))
         self.settle()
         self.cordon_all_but(self.nodes)

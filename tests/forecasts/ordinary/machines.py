@@ -41,6 +41,7 @@ class Machines:
         self.reboots = reboots
         self.down_since: dict[str, float] = {}
         self.seen_at: dict[tuple[str, str], float] = {}
+        self.stop_seconds = STOP_SECONDS
         self.heartbeat_at = 0.0
         self.addresses = itertools.count(1)
 
@@ -131,7 +132,7 @@ class Machines:
         if not node_of(pod) or node_of(pod) in self.down_since:
             return
         if is_deleting(pod):
-            if self.has_waited(pod, "stop", STOP_SECONDS):
+            if self.has_waited(pod, "stop", self.stop_seconds):
                 self.api.call("DELETE", url_of(pod), {"gracePeriodSeconds": 0, "preconditions": {"uid": metadata["uid"]}})
         elif pod["status"]["phase"] != "Pending" or not self.has_volumes(pod):
             return
