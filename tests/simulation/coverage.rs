@@ -10,11 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const RARE_SEEDS: [u64; 3] = [186, 266, 332];
 
 /// In how many cases each invariant must have had something to compare.
-const COMPARISONS: [(&str, usize); 29] = [
+const COMPARISONS: [(&str, usize); 31] = [
     ("configuration/check", 3),
     ("configuration/command", 2),
     ("data/autoscaler", 3),
+    ("data/memory", 1),
     ("data/separated", 3),
+    ("data/withdrawn", 1),
     ("forgotten", 1),
     ("needless-outage", 10),
     ("needless-stop", 30),

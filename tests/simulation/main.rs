@@ -151,6 +151,9 @@ fn cases_of(seed: u64) -> Vec<(String, Case)> {
     if option("AUTOSCALERS") == Some(true) {
         cases.retain(|(_, case)| case.cluster.autoscaler.is_some());
     }
+    if option("DATA") == Some(true) {
+        cases.retain(|(_, case)| case.cluster.data.is_some());
+    }
     if option("SURGES") == Some(true) {
         cases.retain(|(_, case)| case.cluster.surges);
     }
