@@ -1,6 +1,11 @@
 //! Tests that no pod leaves its data without consent, by any route, and what gives that consent.
 
+mod conflicts;
+mod scope;
+
 use super::*;
+use crate::interrupted::repeated::yes;
+use pitstop::commands::run;
 use pitstop::domain::cluster::accept_annotation::ACCEPT;
 use pitstop::domain::health::acceptance::Source;
 use pitstop::domain::health::drain_obstacles::ObstacleKind;
@@ -10,6 +15,7 @@ use pitstop::domain::{BudgetKey, Remedy, RunView};
 use pitstop::engine::check::node_survey::survey;
 use pitstop::engine::journal::History;
 use pitstop::sim::store::resources::{DEPLOYMENTS, NODES};
+use std::collections::BTreeSet;
 
 const IDLE: &str = "[[workload]]\nkind = 'Pod'\nnamespace = 'shop'\nname = 'other'\n\
                     node_selector = { 'kubernetes.io/hostname' = 'worker-2' }";
@@ -35,7 +41,11 @@ fn set_cordon(env: &TestEnv, node: &str, is_on: bool) {
 
 /// Starts the workload `shop/db` on `worker-1`.
 async fn add_db(env: &TestEnv, kind: &str, replicas: usize, pod: Value) {
-    let labels = json!({"app": "db"});
+    add_labeled_db(env, kind, replicas, pod, json!({})).await;
+}
+
+async fn add_labeled_db(env: &TestEnv, kind: &str, replicas: usize, pod: Value, mut labels: Value) {
+    labels["app"] = "db".into();
     let spec = json!({
         "replicas": replicas, "selector": {"matchLabels": labels},
         "template": {"metadata": {"labels": labels}, "spec": pod},
@@ -81,7 +91,10 @@ async fn assert_drains(env: &TestEnv, request: Request) -> Vec<Source> {
     let kind = request.kind;
     assert_eq!(with_yes(&env.backends, request).await, Exit::Done);
     assert_eq!(pods_on(env, "shop", "worker-1"), 0);
+    accepted_losses(env, kind)
+}
 
+fn accepted_losses(env: &TestEnv, kind: Kind) -> Vec<Source> {
     let records = History::open(&env.backends.settings.state_dir).read_all();
     let views = records.into_iter().filter_map(|record| record.unwrap().view);
     let done: Vec<RunView> = views.filter(|view| view.kind == kind && view.state == RunState::Done).collect();
@@ -101,7 +114,6 @@ async fn scratch_space_plumbing_and_pods_that_stay_need_no_consent() {
         (1, mounting(json!({"emptyDir": {"medium": "Memory"}}), "/etc/out")),
         (1, mounting(host("/var/lib/store/exporter"), "/run/store")),
         (1, pinned),
-        (2, mounting(host("/srv/db"), "/data")),
     ];
     for (replicas, pod) in cases {
         let env = with_db("Deployment", replicas, pod.clone()).await;
@@ -193,12 +205,11 @@ async fn each_member_of_a_stateful_set_has_its_own_host_data() {
     assert!(!assert_drains(&env, accepting("host-data:shop/db")).await.is_empty());
 }
 
-#[tokio::test(start_paused = true)]
-async fn host_path_volume_without_an_affinity_is_host_data() {
-    let env = cluster_as(None, IDLE).await;
-    let (size, modes) = (json!({"storage": "1Gi"}), json!(["ReadWriteOnce"]));
+/// Creates a claim of the host's directory `path`, and returns its volume source.
+fn add_host_claim(env: &TestEnv, path: &str) -> Value {
+    let (size, modes) = (json!({"storage": "1Gi"}), json!(["ReadWriteMany"]));
     let volume = json!({
-        "capacity": size, "accessModes": modes, "storageClassName": "manual", "hostPath": {"path": "/mnt/data"},
+        "capacity": size, "accessModes": modes, "storageClassName": "manual", "hostPath": {"path": path},
         "claimRef": {"namespace": "shop", "name": "db"},
     });
     let claim = json!({"accessModes": modes, "storageClassName": "manual", "volumeName": "db", "resources": {"requests": size}});
@@ -210,8 +221,13 @@ async fn host_path_volume_without_an_affinity_is_host_data() {
             json!({"metadata": {"name": "db", "namespace": "shop"}, "spec": claim}),
         )
         .unwrap();
-    add_db(&env, "Deployment", 1, mounting(json!({"persistentVolumeClaim": {"claimName": "db"}}), "/srv"))
-        .await;
+    json!({"persistentVolumeClaim": {"claimName": "db"}})
+}
+
+#[tokio::test(start_paused = true)]
+async fn host_path_volume_without_an_affinity_is_host_data() {
+    let env = cluster_as(None, IDLE).await;
+    add_db(&env, "Deployment", 1, mounting(add_host_claim(&env, "/mnt/data"), "/srv")).await;
 
     assert_stops(&env, drain()).await;
     assert_eq!(assert_drains(&env, accepting("host-data:shop/db")).await, [flag("host-data:shop/db")]);
