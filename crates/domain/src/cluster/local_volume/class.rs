@@ -2,11 +2,14 @@
 //!
 //! A doubt is `Unknown`. That costs one prompt, whereas a wrong `Scratch` costs data.
 
-use super::{LocalVolume, Mount, VolumeUse};
+use super::{LocalVolume, Medium, Mount, VolumeUse};
 use serde::{Deserialize, Serialize};
 
-/// Containers keep sockets, process IDs and logs below these directories.
+/// Containers keep sockets, process IDs and logs below these directories, but also databases and queues.
 const PLUMBING_MOUNTS: [&str; 3] = ["/run", "/var/run", "/var/log"];
+/// No application has one of these to itself.
+const RUNTIME_ROOTS: [&str; 2] = ["/run", "/var/run"];
+const SOCKET_WORDS: [&str; 2] = ["sock", "socket"];
 const CRASH_DUMPS: &str = "crash";
 
 /// What each host has for itself, besides the directories of [`PLUMBING_MOUNTS`].
@@ -87,6 +90,8 @@ pub enum Backing<'a> {
     Host(&'a str),
     /// A path of the host whose type is a socket or a device.
     HostDevice(&'a str),
+    /// A directory of the host that the pod has claimed as a PersistentVolume.
+    Claim(&'a str),
 }
 
 /// Classifies a volume. One with several mounts gets its worst class.
@@ -95,72 +100,79 @@ pub fn classify(usage: &VolumeUse, backing: Backing<'_>) -> LocalVolume {
     // Without a mount, only the name and the backing are evidence.
     let no_mount = Mount::default();
     for mount in usage.mounts.iter().chain(usage.mounts.is_empty().then_some(&no_mount)) {
-        let class = match backing {
-            _ if usage.is_disposable => VolumeClass::Disposable,
-            Backing::Disk => class_of_mount(&usage.name, &mount.path),
-            Backing::Memory => match class_of_mount(&usage.name, &mount.path) {
-                VolumeClass::Unknown => VolumeClass::Scratch,
-                class => class,
-            },
-            Backing::Host(path) => class_on_host(&usage.name, mount, path),
-            Backing::HostDevice(_) => VolumeClass::Plumbing,
-        };
+        let class = class_of(usage, mount, backing);
         if worst.is_none_or(|(known, _)| class > known) {
             worst = Some((class, mount));
         }
     }
 
     let (class, mount) = worst.unwrap_or((VolumeClass::Unknown, &no_mount));
-    let path = match backing {
-        Backing::Disk | Backing::Memory => mount.path.clone(),
-        Backing::Host(path) | Backing::HostDevice(path) => path.into(),
+    let (path, medium) = match backing {
+        Backing::Disk => (mount.path.clone(), Medium::Disk),
+        Backing::Memory => (mount.path.clone(), Medium::Memory),
+        Backing::Host(path) | Backing::HostDevice(path) => (path.into(), Medium::Disk),
+        Backing::Claim(path) => (path.into(), Medium::Claim),
     };
-    LocalVolume { name: usage.name.clone(), class, path }
+    LocalVolume { name: usage.name.clone(), class, path, medium }
 }
 
-fn class_of_mount(name: &str, path: &str) -> VolumeClass {
-    let is_plumbing = is_below_any(path, &PLUMBING_MOUNTS) || parts(path).last() == Some(CRASH_DUMPS);
-    if is_plumbing {
-        VolumeClass::Plumbing
-    } else if !has_word(name, &TRANSIENT_WORDS) && (has_word(name, &DATA_WORDS) || is_data_mount(path)) {
-        VolumeClass::Data
-    } else if parts(path).eq(parts(TMP)) || is_below(path, CACHES) {
-        VolumeClass::Scratch
-    } else {
-        VolumeClass::Unknown
+/// The first arm that fits applies. What the owner has declared or named comes before a guess from the mount.
+fn class_of(usage: &VolumeUse, mount: &Mount, backing: Backing<'_>) -> VolumeClass {
+    let may_be_data = !has_word(&usage.name, &TRANSIENT_WORDS);
+    let is_named_data = may_be_data && has_word(&usage.name, &DATA_WORDS);
+    let is_mounted_as_data = may_be_data && is_data_mount(&mount.path);
+    let on_host = |path: &str| format!("{path}/{}", mount.sub_path);
+    let is_stored_as_data = |path: &str| may_be_data && has_word(&on_host(path), &DATA_WORDS);
+
+    match backing {
+        _ if usage.is_disposable => VolumeClass::Disposable,
+        // Someone has asked for storage that outlives the pod, so a claim is never plumbing or scratch space.
+        Backing::Claim(path) if is_named_data || is_mounted_as_data || is_stored_as_data(path) => {
+            VolumeClass::Data
+        }
+        Backing::Claim(_) => VolumeClass::Unknown,
+        Backing::HostDevice(_) => VolumeClass::Plumbing,
+        Backing::Host(path) if is_of_system(&on_host(path), &mount.path, is_mounted_as_data) => {
+            VolumeClass::Plumbing
+        }
+        _ if is_named_data => VolumeClass::Data,
+
+        Backing::Disk if may_hide_data(&usage.name, &mount.path) => VolumeClass::Unknown,
+        _ if is_plumbing_mount(&mount.path) => VolumeClass::Plumbing,
+        _ if is_mounted_as_data => VolumeClass::Data,
+        _ if is_at(&mount.path, TMP) || is_below(&mount.path, CACHES) => VolumeClass::Scratch,
+
+        Backing::Host(path) if is_stored_as_data(path) => VolumeClass::Data,
+        Backing::Host(path) if is_below(&on_host(path), CACHES) => VolumeClass::Scratch,
+        Backing::Memory => VolumeClass::Scratch,
+        Backing::Disk | Backing::Host(_) => VolumeClass::Unknown,
     }
 }
 
-/// The mount counts first, because it shows what the container uses the host's directory for.
-fn class_on_host(name: &str, mount: &Mount, volume_path: &str) -> VolumeClass {
-    let host = &format!("{volume_path}/{}", mount.sub_path);
-    let by_mount = class_of_mount(name, &mount.path);
-    let may_be_data = !has_word(name, &TRANSIENT_WORDS);
+/// Returns whether an `emptyDir` on disk is mounted among sockets and logs, where etcd and log forwarders also keep
+/// their data.
+fn may_hide_data(name: &str, mount: &str) -> bool {
+    let is_shared_root = RUNTIME_ROOTS.iter().any(|root| is_at(mount, root));
+    is_below_any(mount, &PLUMBING_MOUNTS) && !is_shared_root && !has_word(name, &SOCKET_WORDS)
+}
 
+fn is_plumbing_mount(mount: &str) -> bool {
+    is_below_any(mount, &PLUMBING_MOUNTS) || parts(mount).last() == Some(CRASH_DUMPS)
+}
+
+/// Returns whether the path `host` is a socket, or belongs to the host's own system.
+fn is_of_system(host: &str, mount: &str, is_mounted_as_data: bool) -> bool {
     let extension = parts(host).last().and_then(|file| file.rsplit_once('.'));
     if matches!(extension, Some((_, "sock" | "socket"))) {
-        return VolumeClass::Plumbing;
+        return true;
     }
 
     // Applications keep data below the system's directories too, as on a disk in `/run/media`. They then mount it
     // somewhere else, whereas an agent mounts `/var/lib/kubelet` under that name.
     let is_root = parts(host).next().is_none();
     let is_system = is_root || is_below_any(host, &SYSTEM_PATHS) || is_below_any(host, &PLUMBING_MOUNTS);
-    let is_mirrored = !is_root && mount.path.trim_end_matches('/').ends_with(host.trim_end_matches('/'));
-    let is_used_for_data = may_be_data && is_data_mount(&mount.path) && !is_mirrored;
-    if is_system && !is_used_for_data {
-        return VolumeClass::Plumbing;
-    }
-
-    if by_mount != VolumeClass::Unknown {
-        by_mount
-    } else if may_be_data && has_word(host, &DATA_WORDS) {
-        VolumeClass::Data
-    } else if is_below(host, CACHES) {
-        VolumeClass::Scratch
-    } else {
-        VolumeClass::Unknown
-    }
+    let is_mirrored = !is_root && mount.trim_end_matches('/').ends_with(host.trim_end_matches('/'));
+    is_system && (is_mirrored || !is_mounted_as_data)
 }
 
 fn is_data_mount(path: &str) -> bool {
@@ -169,6 +181,10 @@ fn is_data_mount(path: &str) -> bool {
 
 fn parts(path: &str) -> impl Iterator<Item = &str> {
     path.split('/').filter(|part| !matches!(*part, "" | "."))
+}
+
+fn is_at(path: &str, directory: &str) -> bool {
+    parts(path).eq(parts(directory))
 }
 
 /// Returns whether `path` is `root` or inside it. A path with `..` may lead anywhere.
@@ -203,8 +219,16 @@ mod tests {
     fn first_row_that_fits_classifies_an_empty_dir() {
         // The name, the mounts, and the class on disk and in memory.
         let cases = [
-            ("data", "/var/run/app", Plumbing, Plumbing),
-            ("logs", "/var/log/app /run /srv/crash/", Plumbing, Plumbing),
+            ("datadir", "/var/run/app", Data, Data),
+            ("data", "/run", Data, Data),
+            ("data", "/srv/crash", Data, Data),
+            ("buffer", "/var/log/buffers", Unknown, Plumbing),
+            ("logs", "/var/log/", Unknown, Plumbing),
+            ("pid", "/run/app", Unknown, Plumbing),
+            ("pid", "/var/run/app", Unknown, Plumbing),
+            ("data-socket", "/var/run/app", Plumbing, Plumbing),
+            ("sock-dir", "/run/app", Plumbing, Plumbing),
+            ("scratch-data", "/run /var/run/ /srv/crash/", Plumbing, Plumbing),
             ("metrics-db", "/metrics", Data, Data),
             ("files", "/srv/Storage", Data, Data),
             ("files", "/mnt/data0", Data, Data),
@@ -213,7 +237,7 @@ mod tests {
             ("memcached-data", "/srv", Data, Data),
             ("files", "/tmp /var/lib/app /run", Data, Data),
             ("tmp", "/tmp/", Scratch, Scratch),
-            ("files", "/var/cache/app /tmp /run/app", Scratch, Scratch),
+            ("files", "/var/cache/app /tmp /run", Scratch, Scratch),
             ("data-cache", "/tmp", Scratch, Scratch),
             ("logs", "/tmp/broker-logs", Unknown, Scratch),
             ("files", "/tmp /srv/conf", Unknown, Scratch),
@@ -232,9 +256,11 @@ mod tests {
     }
 
     #[test]
-    fn mount_of_a_host_path_counts_first() {
+    fn host_path_is_classified_by_its_system_then_its_name_then_its_mount() {
         let cases = [
-            ("data", "/var/lib/store/exporter", "/run/store", Plumbing),
+            ("data", "/var/lib/store/member", "/run/store", Data),
+            ("exporter", "/var/lib/store/exporter", "/run/store", Plumbing),
+            ("data", "/var/log/app", "/logs", Plumbing),
             ("log", "/var/lib/store/log", "/var/log/store", Plumbing),
             ("dumps", "/var/lib/store/crash", "/var/lib/store/crash", Plumbing),
             ("tz-data", "/etc/localtime", "/etc/localtime", Plumbing),
@@ -263,6 +289,25 @@ mod tests {
     }
 
     #[test]
+    fn claim_is_never_plumbing_or_scratch_space() {
+        let cases = [
+            ("data", "/mnt/logs", "/var/log", Data),
+            ("logs", "/mnt/data/logs", "/var/log", Data),
+            ("files", "/mnt/disk", "/var/lib/app", Data),
+            ("logs", "/var/log/app", "/var/log", Unknown),
+            ("cache", "/var/cache/app", "/tmp", Unknown),
+            ("sockets", "/run/app", "/run", Unknown),
+        ];
+        for (name, host, mount, expected) in cases {
+            assert_eq!(
+                classify(&usage(name, mount), Backing::Claim(host)).class,
+                expected,
+                "{name} at {mount}"
+            );
+        }
+    }
+
+    #[test]
     fn sub_path_is_part_of_the_host_path() {
         let mut usage = usage("host", "/app");
         usage.mounts[0].sub_path = "srv/db".into();
@@ -275,7 +320,7 @@ mod tests {
         assert_eq!(classify(&usage, Backing::Disk).path, "/var/lib/app");
 
         let declared = VolumeUse { is_disposable: true, ..usage };
-        for backing in [Backing::Disk, Backing::Host("/srv/db")] {
+        for backing in [Backing::Disk, Backing::Host("/srv/db"), Backing::Claim("/srv/db")] {
             assert_eq!(classify(&declared, backing).class, Disposable);
         }
     }

@@ -36,6 +36,25 @@ impl VolumeUse {
     }
 }
 
+/// What holds a local volume, as far as that decides when it is lost.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Medium {
+    #[default]
+    Disk,
+    /// A reboot erases it, even if its pod stays.
+    Memory,
+    /// A claimed `hostPath`, which all replicas take for one volume.
+    Claim,
+}
+
+impl Medium {
+    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+    fn is_disk(&self) -> bool {
+        *self == Self::Disk
+    }
+}
+
 /// A volume that stays on its node, or is erased there, when its pod leaves.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "StoredVolume")]
@@ -44,6 +63,8 @@ pub struct LocalVolume {
     pub class: VolumeClass,
     /// The host's directory, or the mount that decided the class of an `emptyDir`. Empty if nothing mounts it.
     pub path: Text,
+    #[serde(skip_serializing_if = "Medium::is_disk")]
+    pub medium: Medium,
 }
 
 impl_display!(LocalVolume, |volume| "{}", if volume.path.is_empty() { &volume.name } else { &volume.path });
@@ -57,7 +78,7 @@ impl LocalVolume {
 /// Builds a volume of which only the name is known.
 impl From<&str> for LocalVolume {
     fn from(name: &str) -> Self {
-        Self { name: name.into(), class: VolumeClass::Unknown, path: Text::new() }
+        Self { name: name.into(), class: VolumeClass::Unknown, path: Text::new(), medium: Medium::Disk }
     }
 }
 
@@ -66,14 +87,20 @@ impl From<&str> for LocalVolume {
 #[serde(untagged)]
 enum StoredVolume {
     Name(String),
-    Classified { name: Text, class: VolumeClass, path: Text },
+    Classified {
+        name: Text,
+        class: VolumeClass,
+        path: Text,
+        #[serde(default)]
+        medium: Medium,
+    },
 }
 
 impl From<StoredVolume> for LocalVolume {
     fn from(stored: StoredVolume) -> Self {
         match stored {
             StoredVolume::Name(name) => name.as_str().into(),
-            StoredVolume::Classified { name, class, path } => Self { name, class, path },
+            StoredVolume::Classified { name, class, path, medium } => Self { name, class, path, medium },
         }
     }
 }
@@ -104,9 +131,13 @@ impl PodRow {
             }
             let position = self.claims.iter().position(|own| own == claim);
             match position.and_then(|position| self.claim_uses.get(position)) {
-                Some(usage) if usage.is_written() => found.push(classify(usage, Backing::Host(path))),
+                Some(usage) if usage.is_written() => found.push(classify(usage, Backing::Claim(path))),
                 Some(_) => {}
-                None => found.push(LocalVolume { path: path.as_str().into(), ..claim.as_str().into() }),
+                None => found.push(LocalVolume {
+                    path: path.as_str().into(),
+                    medium: Medium::Claim,
+                    ..claim.as_str().into()
+                }),
             }
         }
         found.retain(|volume| volume.class.needs_consent());

@@ -13,7 +13,7 @@ fn single(app: &str, cpu_milli: u64) -> PodRow {
 }
 
 fn with_volume(app: &str, class: VolumeClass) -> PodRow {
-    let volume = LocalVolume { name: "files".into(), class, path: format!("/{app}").into() };
+    let volume = LocalVolume { class, path: format!("/{app}").into(), .."files".into() };
     single(app, 0).with_spec(|spec| spec.empty_dirs = vec![volume])
 }
 
