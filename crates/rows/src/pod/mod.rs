@@ -200,8 +200,7 @@ impl Wire for PodWire {
         // DaemonSet and static pods belong to their node, so their host paths are not treated as data.
         let is_node_agent =
             metadata.owner_references.iter().any(|owner| matches!(owner.kind.as_str(), "DaemonSet" | "Node"));
-        let Volumes { empty_dirs, host_paths, claim_uses } =
-            Volumes::of(&spec, &metadata.annotations, is_node_agent);
+        let Volumes { empty_dirs, host_paths, claim_uses } = Volumes::of(&spec, &metadata, is_node_agent);
         let base_rules = SchedulingRules { host_paths, ..spec.rules() };
 
         // The node affinity of a DaemonSet pod only names its node. Without it, the replicas share one spec.

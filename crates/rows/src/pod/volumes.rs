@@ -2,9 +2,10 @@
 
 use super::{RunningPodSpec, disposable};
 use crate::pod_markers::PodAnnotations;
-use crate::{nullable, sanitize_owned};
+use crate::{Meta, nullable, sanitize_owned};
 use pitstop_domain::base::ids::Text;
 use pitstop_domain::cluster::local_volume::{Backing, LocalVolume, Mount, VolumeUse, classify};
+use pitstop_domain::cluster::operators::Stateless;
 use serde::Deserialize;
 
 #[derive(Debug, Default, Deserialize)]
@@ -44,18 +45,27 @@ pub(super) struct Volumes {
 
 impl Volumes {
     /// An agent of a node belongs to that node, so it leaves no host path behind.
-    pub(super) fn of(spec: &RunningPodSpec, annotations: &PodAnnotations, is_node_agent: bool) -> Self {
+    pub(super) fn of(spec: &RunningPodSpec, metadata: &Meta<PodAnnotations>, is_node_agent: bool) -> Self {
         let mut volumes = Self::default();
+        // Most pods have no local volume, so the table is searched only for one.
+        let stateless = || {
+            let has_claim = spec.volumes.iter().any(|volume| volume.persistent_volume_claim.is_some());
+            Stateless::of(&metadata.labels, has_claim)
+        };
         for volume in &spec.volumes {
-            let usage = || find_use(spec, &volume.name, annotations);
+            let usage = |is_stateless: bool| {
+                let mut usage = find_use(spec, &volume.name, &metadata.annotations);
+                usage.is_disposable |= is_stateless;
+                usage
+            };
             if volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some() {
-                volumes.claim_uses.push(usage());
+                volumes.claim_uses.push(usage(false));
             } else if let Some(EmptyDir { medium }) = &volume.empty_dir {
                 let is_in_memory = medium == "Memory" || medium.starts_with("HugePages");
                 let backing = if is_in_memory { Backing::Memory } else { Backing::Disk };
-                volumes.empty_dirs.push(classify(&usage(), backing));
+                volumes.empty_dirs.push(classify(&usage(stateless().empty_dirs), backing));
             } else if let Some(host) = volume.host_path.as_ref().filter(|_| !is_node_agent) {
-                volumes.host_paths.extend(host.needing_consent(&usage()));
+                volumes.host_paths.extend(host.needing_consent(&usage(stateless().host_paths)));
             }
         }
         volumes

@@ -61,7 +61,7 @@ const CACHES: &str = "/var/cache";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VolumeClass {
-    /// Its pod declares that it may be lost.
+    /// Its pod declares that it may be lost, or its operator is known to keep no state in it.
     Disposable,
     /// Sockets, devices, logs and the host's own files.
     Plumbing,

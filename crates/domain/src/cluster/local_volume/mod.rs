@@ -25,7 +25,7 @@ pub struct Mount {
 pub struct VolumeUse {
     pub name: Text,
     pub mounts: Vec<Mount>,
-    /// Whether the pod or a service mesh declares that it may be lost.
+    /// Whether the pod, a service mesh or the table of operators declares that it may be lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_disposable: bool,
 }

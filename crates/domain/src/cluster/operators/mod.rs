@@ -41,6 +41,22 @@ impl Release {
     }
 }
 
+/// The local volumes of one pod in which its operator keeps no state.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Stateless {
+    pub empty_dirs: bool,
+    /// This excludes claims.
+    pub host_paths: bool,
+}
+
+impl Stateless {
+    /// Returns what the table of operators says about a pod with these labels.
+    pub fn of(labels: &Labels, has_claim: bool) -> Self {
+        let rule = Operator::from_labels(labels).and_then(|operator| operator.stateless);
+        rule.map(|rule| rule(labels, has_claim)).unwrap_or_default()
+    }
+}
+
 /// A known operator and its eviction behavior.
 #[derive(Debug)]
 pub struct Operator {
@@ -56,6 +72,8 @@ pub struct Operator {
     pub loss: &'static str,
     /// Whether its pods can run again only on the same node, or only once that node is schedulable.
     pub is_node_bound: bool,
+    /// Takes the labels of a pod, and whether it has a claim.
+    stateless: Option<fn(&Labels, bool) -> Stateless>,
     /// Command templates, with the placeholders `{namespace}`, `{pod}`, `{node}`, `{cluster}` and
     /// `{standby}`.
     commands: &'static [&'static str],
