@@ -5,7 +5,7 @@ use crate::base::ids::NodeName;
 use crate::cluster::accept_annotation::Annotations;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
-use crate::forecast::drain::{ForecastInput, LeftBehind};
+use crate::forecast::drain::{Departure, ForecastInput, LeftBehind, has_own_directory};
 use crate::forecast::options::DrainOptions;
 use crate::forecast::placement::SchedulingModel;
 use crate::health::acceptance::{Acceptances, DataLoss};
@@ -20,17 +20,25 @@ impl BudgetFacts {
         let has_host_volumes = |cluster: &ClusterState| {
             pods.iter().any(|pod| !pod.host_volumes(cluster.volumes.values()).is_empty())
         };
+        let is_elsewhere = |other: &PodRow| pods.iter().all(|pod| pod.node != other.node);
+        let stays_for = |pod: &PodRow, other: &PodRow| has_own_directory(other, pod) && is_elsewhere(other);
         let Some(cluster) = self.cluster.as_ref().ok().filter(|cluster| has_host_volumes(cluster)) else {
-            let neighbors = || self.pods.iter().map(|pod| &*pod.row);
-            return pods.iter().map(|pod| LeftBehind::from_pod(pod, neighbors())).collect();
+            let has_staying_replica = |pod: &PodRow| self.pods.iter().any(|other| stays_for(pod, &other.row));
+            return pods.iter().map(|pod| LeftBehind::from_pod(pod, has_staying_replica(pod))).collect();
         };
 
         let input = ForecastInput::from_state(cluster, self.now);
         let space = SchedulingModel::new(cluster, None);
         let may_grow = cluster.find_autoscaler().is_some();
-        pods.iter()
-            .map(|pod| LeftBehind::find(&input, &space, pod, may_grow && space.could_use_new_node(pod)))
-            .collect()
+        let mut left = Vec::new();
+        for &pod in pods {
+            let departure = Departure {
+                gets_new_node: may_grow && space.could_use_new_node(pod),
+                has_staying_replica: cluster.pods().of_workload(pod).any(|other| stays_for(pod, other)),
+            };
+            left.push(LeftBehind::find(&input, &space, pod, departure));
+        }
+        left
     }
 
     /// Returns the losses that the removal of `pods` causes, each with the annotation that accepts it.

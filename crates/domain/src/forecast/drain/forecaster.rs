@@ -1,7 +1,7 @@
 //! Runs the simulations of a forecast, on one model that serves all forecasts of a cluster state.
 
 use super::facts::ClusterFacts;
-use super::local_data::LeftBehind;
+use super::local_data::{Departure, LeftBehind};
 use super::simulation::{Assumption, DrainSimulation, SimulatedDrain};
 use super::{
     DrainVerdict, Forecast, ForecastInput, NodeForecast, PREFERENCES, Replacement, blocked, replicas,
@@ -100,12 +100,11 @@ impl<'a> Forecaster<'a> {
         let to_forecast = |merged: verdict::MergedPod<'a>| {
             let mut left = LeftBehind::default();
             if matches!(merged.class, PodClass::Evict | PodClass::Refuse(_)) {
-                left = LeftBehind::find(
-                    input,
-                    &self.space,
-                    merged.row,
-                    merged.replacement == Replacement::NewNode,
-                );
+                let departure = Departure {
+                    gets_new_node: merged.replacement == Replacement::NewNode,
+                    has_staying_replica: merged.has_staying_replica,
+                };
+                left = LeftBehind::find(input, &self.space, merged.row, departure);
             }
             let mut pod = Forecast {
                 warnings: [left.warnings(), warnings::for_pod(input, options, &merged)].concat(),

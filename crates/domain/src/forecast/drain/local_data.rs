@@ -3,11 +3,11 @@
 use super::{Forecast, ForecastInput, NodeForecast, PodWarning, WarningKind, verdict};
 use crate::base::text::join;
 use crate::cluster::accept_annotation::ACCEPT;
-use crate::cluster::local_volume::LocalVolume;
-use crate::cluster::pod::PodRow;
+use crate::cluster::local_volume::{LocalVolume, Medium};
+use crate::cluster::pod::{PodPhase, PodRow};
 use crate::cluster::scheduling::needs_existing_node;
 use crate::cluster::workload::apps::Application;
-use crate::forecast::last_pod::{Harm, HarmKind, is_single};
+use crate::forecast::last_pod::{Harm, HarmKind, is_replica_of};
 use crate::forecast::placement::SchedulingModel;
 use std::collections::BTreeSet;
 
@@ -16,36 +16,50 @@ use std::collections::BTreeSet;
 pub struct LeftBehind {
     pub empty_dir: Option<Harm>,
     pub host_data: Option<Harm>,
-    /// The host directories of one of several copies. Each has always had its own, so they need no consent.
+    /// The host directories of a replica, while another one keeps its own on another node. They need no consent.
     of_copy: Vec<LocalVolume>,
 }
 
+/// What happens around a pod that leaves its node.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Departure {
+    /// Whether an autoscaler is assumed to add a node for it.
+    pub gets_new_node: bool,
+    /// Whether a replica for which [`has_own_directory`] holds stays on another node.
+    pub has_staying_replica: bool,
+}
+
+/// Returns whether `other` is a replica of `pod` that has run, so that it has filled a directory on its node.
+pub(crate) fn has_own_directory(other: &PodRow, pod: &PodRow) -> bool {
+    is_replica_of(other, pod) && other.is_active() && other.phase != PodPhase::Pending
+}
+
 impl LeftBehind {
-    /// `gets_new_node` is whether an autoscaler is assumed to add a node for the pod.
     pub(crate) fn find<'a>(
         input: &'a ForecastInput<'a>,
         space: &SchedulingModel<'a>,
         row: &'a PodRow,
-        gets_new_node: bool,
+        departure: Departure,
     ) -> Self {
         let mut on_host = row.host_volumes(space.bound_volumes(row));
         if !on_host.is_empty() {
-            let has_other_node = gets_new_node || space.has_other_node(input.inspection.successor(row));
+            let has_other_node =
+                departure.gets_new_node || space.has_other_node(input.inspection.successor(row));
             if !has_other_node || input.inspection.names_node(&row.key) {
                 on_host.clear();
             }
         }
-        Self::new(row, on_host, input.cluster.pods().of_workload(row))
+        Self::new(row, on_host, departure.has_staying_replica)
     }
 
     /// Like [`Self::find`], for a user who can see neither nodes nor PersistentVolumes.
-    pub(crate) fn from_pod<'a>(row: &PodRow, neighbors: impl Iterator<Item = &'a PodRow>) -> Self {
+    pub(crate) fn from_pod(row: &PodRow, has_staying_replica: bool) -> Self {
         let is_pinned = needs_existing_node(row, std::iter::empty());
-        Self::new(row, if is_pinned { Vec::new() } else { row.host_volumes([]) }, neighbors)
+        Self::new(row, if is_pinned { Vec::new() } else { row.host_volumes([]) }, has_staying_replica)
     }
 
     /// `on_host` are the pod's host directories, if another node could run it.
-    fn new<'a>(row: &PodRow, on_host: Vec<LocalVolume>, neighbors: impl Iterator<Item = &'a PodRow>) -> Self {
+    fn new(row: &PodRow, mut on_host: Vec<LocalVolume>, has_staying_replica: bool) -> Self {
         let mut left = Self::default();
         // What such a pod had is lost already, whatever the run does.
         if !row.is_active() {
@@ -62,11 +76,10 @@ impl LeftBehind {
         }
 
         let is_interchangeable = matches!(row.owner_kind(), "ReplicaSet" | "ReplicationController" | "Job");
-        if is_interchangeable && !is_single(row, neighbors) {
-            left.of_copy = on_host;
-        } else {
-            left.host_data = Some(separation(row, on_host));
+        if is_interchangeable && has_staying_replica {
+            left.of_copy = on_host.extract_if(.., |volume| volume.medium != Medium::Claim).collect();
         }
+        left.host_data = (!on_host.is_empty()).then(|| separation(row, on_host));
         left
     }
 

@@ -47,6 +47,7 @@ pub use forecaster::Forecaster;
 pub use hazards::{ClaimRow, needs_inspection, needs_replacement, persistent_claims};
 pub use health::{Health, is_stranded, predict_health, running_job};
 pub use local_data::LeftBehind;
+pub(crate) use local_data::{Departure, has_own_directory};
 pub use play::{RemedyForecast, RemedyStep, play};
 pub use preemption::Victim;
 pub(crate) use quota::quota_shortage;

@@ -4,6 +4,7 @@ use super::blocked::bound_replacement;
 use super::budgets::{BlockReason, BudgetModel};
 use super::facts::ClusterFacts;
 use super::health::Health;
+use super::local_data::has_own_directory;
 use super::preemption::Surveys;
 use super::quota::QuotaModel;
 use super::scheduling::{ParkedPods, PendingPod, UnschedulableCache, Unscheduled};
@@ -57,6 +58,7 @@ pub(super) struct SimulatedPod<'a> {
     pub victims: BTreeSet<Victim>,
     pub surge: Option<Surge>,
     pub last_pod: Option<LastPodForecast>,
+    pub has_staying_replica: bool,
 }
 
 /// The simulation result for one node.
@@ -118,6 +120,8 @@ pub(super) struct DrainedPod<'a> {
     blocked_by: Option<BlockReason>,
     pub is_done: bool,
     pub surge: Option<Surge>,
+    /// Whether it writes to a `hostPath`, and another replica had its own outside the wave when the drain began.
+    has_staying_replica: bool,
 }
 
 impl<'a, 's> DrainSimulation<'a, 's> {
@@ -303,7 +307,8 @@ impl<'a, 's> DrainSimulation<'a, 's> {
         let to_target = |(id, PlacedPod { row, .. })| {
             let class = super::blocked::class_with_flags(self.input, self.options, row);
             let is_done = matches!(class, PodClass::Skip(_) | PodClass::Refuse(_));
-            DrainedPod { id, row, class, blocked_by: None, is_done, surge: None }
+            let has_staying_replica = self.has_staying_replica(row);
+            DrainedPod { id, row, class, blocked_by: None, is_done, surge: None, has_staying_replica }
         };
         let mut targets: Vec<DrainedPod<'a>> = self.space.pods_on(node_index).map(to_target).collect();
         targets.sort_by_cached_key(|pod| {
@@ -315,6 +320,13 @@ impl<'a, 's> DrainSimulation<'a, 's> {
             (is_pinned, Wave::of(pod.row, &self.input.admission), pod.row.key.clone())
         });
         targets
+    }
+
+    fn has_staying_replica(&self, row: &'a PodRow) -> bool {
+        let stays = |other: PlacedPod<'_>| {
+            !self.targets.contains(&other.node_index) && has_own_directory(other.row, row)
+        };
+        !row.host_volumes([]).is_empty() && self.space.pods_of_workload(row).any(|(_, other)| stays(other))
     }
 
     fn try_evict(&mut self, target: &DrainedPod<'a>) -> Result<(), BlockReason> {
@@ -501,8 +513,18 @@ impl<'a, 's> DrainSimulation<'a, 's> {
         };
         let is_replacement = self.replacements.contains_key(&target.id);
         let victims = self.victims.remove(&target.id).unwrap_or_default();
-        let DrainedPod { row, class, surge, .. } = target;
-        SimulatedPod { row, class, outcome, replacement, is_replacement, victims, surge, last_pod: None }
+        let DrainedPod { row, class, surge, has_staying_replica, .. } = target;
+        SimulatedPod {
+            row,
+            class,
+            outcome,
+            replacement,
+            is_replacement,
+            victims,
+            surge,
+            last_pod: None,
+            has_staying_replica,
+        }
     }
 
     /// Returns what has become of the replacement of a removed pod.

@@ -178,6 +178,8 @@ pub(super) struct MergedPod<'a> {
     pub victims: BTreeSet<super::Victim>,
     pub surge: Option<Surge>,
     pub last_pod: Option<LastPodForecast>,
+    /// By the first scenario, which has the typical scheduler.
+    pub has_staying_replica: bool,
 }
 
 /// Finds replacements that landed on another drained node and were unschedulable after the second eviction,
@@ -247,7 +249,17 @@ pub(super) fn merge<'a>(
             let last_pod = super::last_pods::merge(all.iter().map(|scenario| scenario.last_pod.as_ref()));
             let victims = all.into_iter().flat_map(|scenario| scenario.victims).collect();
             let class = pod.class.clone();
-            MergedPod { row: pod.row, class, expectation, replacement, victims, surge, last_pod }.with_surge()
+            MergedPod {
+                row: pod.row,
+                class,
+                expectation,
+                replacement,
+                victims,
+                surge,
+                last_pod,
+                has_staying_replica: pod.has_staying_replica,
+            }
+            .with_surge()
         })
         .collect()
 }
