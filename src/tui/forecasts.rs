@@ -3,12 +3,12 @@
 use crate::backend::Cluster;
 use crate::backend::entropy::blocking;
 use crate::console::{Model, Msg};
-use crate::domain::cluster::accept_annotation::Annotations;
+use crate::domain::cluster::kept_answers::KeptAnswers;
 use crate::domain::forecast::drain::Forecaster;
 use crate::domain::health::drain_obstacles::DrainObstacles;
 use crate::domain::run::summary::survey_node;
 use crate::domain::{CommandTarget, Kind, NodeName};
-use crate::engine::check::node_survey::{read_annotations, with_annotations};
+use crate::engine::check::node_survey::{read_kept_answers, with_kept_answers};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -30,7 +30,7 @@ pub(super) fn spawn(nodes: Vec<NodeName>, model: &Model, api: Option<Cluster>, t
     let cluster = state.clone();
     let compute = move |annotations| -> Forecasts {
         let _target = target.enter();
-        let input = with_annotations(&cluster, annotations, now);
+        let input = with_kept_answers(&cluster, annotations, now);
         let mut forecaster = Forecaster::new(&input);
         let forecast = |node: NodeName| {
             let obstacles = survey_node(&mut forecaster, &node, &options);
@@ -41,9 +41,10 @@ pub(super) fn spawn(nodes: Vec<NodeName>, model: &Model, api: Option<Cluster>, t
 
     tokio::spawn(async move {
         let first = compute.clone();
-        let mut results = blocking(move || first(Annotations::default())).await.unwrap_or(unknown);
+        let mut results = blocking(move || first(KeptAnswers::default())).await.unwrap_or(unknown);
         if let Some(api) = api {
-            let read = read_annotations(&api, &state, results.iter().filter_map(|(_, found)| found.as_ref()));
+            let read =
+                read_kept_answers(&api, &state, results.iter().filter_map(|(_, found)| found.as_ref()));
             let annotations = tokio::time::timeout(ANNOTATIONS_TIMEOUT, read).await;
             if let Ok(Ok(annotations)) = annotations
                 && annotations.lists_any()

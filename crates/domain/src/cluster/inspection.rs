@@ -7,7 +7,7 @@ pub use super::workload::scaling::Scaling;
 use crate::base::ids::{PodKey, Text};
 use crate::base::selector::Selector;
 use crate::base::table::Table;
-use crate::cluster::accept_annotation::Annotations;
+use crate::cluster::kept_answers::KeptAnswers;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -113,8 +113,8 @@ pub struct PodFindings {
     pinned: Vec<PodKey>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     webhook_cycles: Vec<WebhookCycle>,
-    #[serde(default, skip_serializing_if = "Annotations::is_empty")]
-    annotations: Annotations,
+    #[serde(default, rename = "annotations", skip_serializing_if = "KeptAnswers::is_empty")]
+    kept_answers: KeptAnswers,
 }
 
 impl PodFindings {
@@ -123,7 +123,7 @@ impl PodFindings {
             hazards: inspection.hazards.clone().into_iter().collect(),
             pinned: inspection.new_pods.keys().filter(|pod| inspection.names_node(pod)).cloned().collect(),
             webhook_cycles: inspection.webhook_cycles.clone(),
-            annotations: inspection.annotations.clone(),
+            kept_answers: inspection.kept_answers.clone(),
         }
     }
 
@@ -134,7 +134,7 @@ impl PodFindings {
     pub fn add_to(&self, inspection: &mut Inspection, pods: &Table<PodRow>) {
         inspection.hazards.extend(self.hazards.iter().cloned());
         inspection.webhook_cycles.clone_from(&self.webhook_cycles);
-        inspection.annotations.clone_from(&self.annotations);
+        inspection.kept_answers.clone_from(&self.kept_answers);
         for row in self.pinned.iter().filter_map(|pod| pods.get(pod)) {
             let new = NewPod {
                 row: row.clone(),
@@ -168,7 +168,7 @@ pub struct Inspection {
     /// The workloads that may need a surge, by the UID of their pods' owner.
     pub scaling: BTreeMap<Text, Scaling>,
     /// What the owners of the applications with a finding have accepted.
-    pub annotations: Annotations,
+    pub kept_answers: KeptAnswers,
     /// One sentence for each reason why something was not checked.
     pub notes: Vec<String>,
 }

@@ -1,7 +1,6 @@
 //! The cluster as observed: nodes, pods, PDBs, etcd, hosts and the markers of other tools. `state` holds all
 //! of it.
 
-pub mod accept_annotation;
 pub mod actor;
 pub mod autoscaler;
 pub mod budget;
@@ -11,6 +10,7 @@ pub mod feed;
 pub mod host;
 pub mod identity;
 pub mod inspection;
+pub mod kept_answers;
 pub mod local_volume;
 pub mod lock;
 pub mod mark;

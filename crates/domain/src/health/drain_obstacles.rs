@@ -133,7 +133,7 @@ impl DrainObstacles {
         let forecast = forecaster.forecast_alone(node, &with_flags);
 
         let mut obstacles = Self::default();
-        let accepted = Acceptances::new(&BTreeMap::new(), options, &input.inspection.annotations);
+        let accepted = Acceptances::new(&BTreeMap::new(), options, &input.inspection.kept_answers);
         for mut node in forecast.clone() {
             node.release_accepted(&accepted);
             for pod in &node.pods {

@@ -2,7 +2,7 @@
 
 use super::BudgetFacts;
 use crate::base::ids::NodeName;
-use crate::cluster::accept_annotation::Annotations;
+use crate::cluster::kept_answers::KeptAnswers;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::forecast::drain::{Departure, ForecastInput, LeftBehind, has_own_directory};
@@ -44,7 +44,7 @@ impl BudgetFacts {
     /// Returns the losses that the removal of `pods` causes, each with the annotation that accepts it.
     pub fn find_losses(&self, pods: &[&PodRow]) -> Vec<DataLoss> {
         let left = self.left_behind(pods);
-        let annotated = Acceptances::new(&BTreeMap::new(), &DrainOptions::default(), self.annotations());
+        let annotated = Acceptances::new(&BTreeMap::new(), &DrainOptions::default(), self.kept_answers());
         let findings = merge_findings(left.iter().flat_map(LeftBehind::findings));
         findings.iter().map(|finding| DataLoss::new(finding, &annotated)).collect()
     }
@@ -66,7 +66,7 @@ impl BudgetFacts {
         losses
     }
 
-    pub fn annotations(&self) -> &Annotations {
-        &self.inspection().annotations
+    pub fn kept_answers(&self) -> &KeptAnswers {
+        &self.inspection().kept_answers
     }
 }

@@ -6,9 +6,9 @@ use pitstop_backend::clock::now;
 use pitstop_backend::progress::{Meter, Progress};
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::TableKind;
-use pitstop_domain::cluster::accept_annotation::Annotations;
 use pitstop_domain::cluster::feed::apply;
 use pitstop_domain::cluster::inspection::{EvictionAnswers, Inspection};
+use pitstop_domain::cluster::kept_answers::KeptAnswers;
 use pitstop_domain::cluster::scheduling::VolumeRow;
 use pitstop_domain::forecast::drain::{
     ForecastInput, Forecaster, NodeForecast, needs_inspection, uncounted_ready_pods,
@@ -96,7 +96,7 @@ impl DrainForecast {
 
     /// Has `overrides` answer for the findings that a wildcard, an option or an annotation accepts.
     pub(crate) fn grant(&self, overrides: &Overrides, options: &DrainOptions) -> Acceptances<'_> {
-        let accepted = overrides.acceptances(options, &self.inspection.annotations);
+        let accepted = overrides.acceptances(options, &self.inspection.kept_answers);
         overrides.grant(self.pods().flat_map(Forecast::possible_findings), &accepted);
         accepted
     }
@@ -104,7 +104,7 @@ impl DrainForecast {
     /// Lets the last pods leave whose outage is accepted, and refuses the pods whose `emptyDir` is not.
     pub(crate) fn apply(&mut self, overrides: &Overrides, options: &DrainOptions) {
         self.grant(overrides, options);
-        let accepted = overrides.acceptances(options, &self.inspection.annotations);
+        let accepted = overrides.acceptances(options, &self.inspection.kept_answers);
         for node in &mut self.nodes {
             node.apply(&accepted);
         }
@@ -307,8 +307,8 @@ pub(crate) async fn forecast_inspecting(
         delete_emptydir_data: options.delete_emptydir_data || drain.is_some(),
         ..options.clone()
     };
-    inspection.annotations = read_annotations(cluster, &state, &nodes, options).boxed().await?;
-    warnings.extend(inspection.annotations.notes.iter().cloned());
+    inspection.kept_answers = read_kept_answers(cluster, &state, &nodes, options).boxed().await?;
+    warnings.extend(inspection.kept_answers.notes.iter().cloned());
     Ok(DrainForecast {
         nodes,
         gaps: notes,
@@ -322,13 +322,13 @@ pub(crate) async fn forecast_inspecting(
 }
 
 /// Reads the annotations of the applications that have a finding which `options` do not accept.
-pub(crate) async fn read_annotations(
+pub(crate) async fn read_kept_answers(
     cluster: &Cluster,
     state: &ClusterState,
     nodes: &[NodeForecast],
     options: &DrainOptions,
-) -> Result<Annotations, Error> {
-    let none = Annotations::default();
+) -> Result<KeptAnswers, Error> {
+    let none = KeptAnswers::default();
     let accepted = Acceptances::new(&BTreeMap::new(), options, &none);
     let pods = nodes.iter().flat_map(|node| &node.pods);
     let open = pods.filter(|pod| pod.possible_findings().any(|finding| !accepted.covers(&finding)));

@@ -7,7 +7,7 @@ use pitstop_backend::clock::now;
 use pitstop_backend::progress::{Meter, Progress};
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::base::selector::Selector;
-use pitstop_domain::cluster::accept_annotation::Annotations;
+use pitstop_domain::cluster::kept_answers::KeptAnswers;
 use pitstop_domain::forecast::drain::{ForecastInput, Forecaster};
 use pitstop_domain::health::drain_obstacles::{DrainObstacles, ObstacleKind};
 use pitstop_domain::{ClusterState, Delta, DrainOptions, NodeRow, Observation, Stamp};
@@ -42,10 +42,11 @@ pub async fn survey(
         }
     }
 
-    let annotations = read_annotations(cluster, &state, nodes.iter().map(|(_, obstacles)| obstacles)).await?;
+    let annotations =
+        read_kept_answers(cluster, &state, nodes.iter().map(|(_, obstacles)| obstacles)).await?;
     gaps.extend(annotations.notes.iter().cloned());
     if annotations.lists_any() {
-        let input = with_annotations(&state, annotations, now());
+        let input = with_kept_answers(&state, annotations, now());
         let mut forecaster = Forecaster::new(&input);
         for (row, obstacles) in nodes.iter_mut().filter(|(_, obstacles)| !obstacles.unaccepted.is_empty()) {
             *obstacles = DrainObstacles::of(&mut forecaster, &row.name, options);
@@ -58,20 +59,20 @@ pub async fn survey(
 }
 
 /// Reads the annotations that could accept findings among `obstacles`.
-pub fn read_annotations<'a>(
+pub fn read_kept_answers<'a>(
     cluster: &'a Cluster,
     state: &'a ClusterState,
     obstacles: impl Iterator<Item = &'a DrainObstacles>,
-) -> BoxFuture<'a, Result<Annotations, Error>> {
+) -> BoxFuture<'a, Result<KeptAnswers, Error>> {
     let rows: Vec<_> =
         obstacles.flat_map(|it| &it.unaccepted).filter_map(|pod| state.pods().rows().get(pod)).collect();
     async move { cluster.read_acceptances_cached(&rows).await }.boxed()
 }
 
 /// Returns the input of a forecast for the node table.
-pub fn with_annotations(state: &ClusterState, annotations: Annotations, now: Stamp) -> ForecastInput<'_> {
+pub fn with_kept_answers(state: &ClusterState, annotations: KeptAnswers, now: Stamp) -> ForecastInput<'_> {
     let mut input = ForecastInput::from_state(state, now);
-    input.inspection.annotations = annotations;
+    input.inspection.kept_answers = annotations;
     input
 }
 

@@ -3,7 +3,7 @@
 //! An override applies to one check either before or after the reboot, not both.
 
 use parking_lot::Mutex;
-use pitstop_domain::cluster::accept_annotation::Annotations;
+use pitstop_domain::cluster::kept_answers::KeptAnswers;
 use pitstop_domain::health::acceptance::Acceptances;
 use pitstop_domain::health::drain_findings::AppFinding;
 use pitstop_domain::health::gate::Unacceptable;
@@ -73,7 +73,7 @@ impl Overrides {
     pub(crate) fn acceptances<'a>(
         &self,
         options: &DrainOptions,
-        annotations: &'a Annotations,
+        annotations: &'a KeptAnswers,
     ) -> Acceptances<'a> {
         let reasons = self.reasons.lock();
         let before_reboot = reasons.iter().filter(|((_, is_after_reboot), _)| !is_after_reboot);

@@ -6,7 +6,7 @@ mod scope;
 use super::*;
 use crate::interrupted::repeated::yes;
 use pitstop::commands::run;
-use pitstop::domain::cluster::accept_annotation::ACCEPT;
+use pitstop::domain::cluster::kept_answers::ACCEPT;
 use pitstop::domain::health::acceptance::Source;
 use pitstop::domain::health::drain_obstacles::ObstacleKind;
 use pitstop::domain::remedy::Targets;

@@ -10,7 +10,7 @@
 use crate::Result;
 use futures::future::{BoxFuture, WeakShared};
 use parking_lot::Mutex;
-use pitstop_domain::cluster::accept_annotation::Annotations;
+use pitstop_domain::cluster::kept_answers::KeptAnswers;
 use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::observe::impact::NodeReadiness;
 use pitstop_domain::{BudgetRow, NodeName, NodeRow, PodRow, Pods, Shared, Table, WebhookBackends};
@@ -90,7 +90,7 @@ pub(in crate::kube) struct ListCache {
     pub nodes: Cached<Vec<NodeRow>>,
     pub node_readiness: Cached<Snapshot<NodeReadiness>>,
     /// The applications whose annotations the node table has read, and since when.
-    pub acceptances: Cached<(Instant, BTreeSet<Application>, Annotations)>,
+    pub acceptances: Cached<(Instant, BTreeSet<Application>, KeptAnswers)>,
     /// The kinds that an inspection may access in every namespace.
     pub inspectable: Cached<BTreeSet<crate::kube::read::hazards::Scope>>,
     /// The admission webhook selectors.

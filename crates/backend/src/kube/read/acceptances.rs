@@ -7,7 +7,7 @@ use crate::kube::client::shapes::KubeObject;
 use crate::{Error, Result};
 use futures::FutureExt as _;
 use pitstop_domain::base::text::{abbreviate, sanitize};
-use pitstop_domain::cluster::accept_annotation::{ACCEPT, Annotations};
+use pitstop_domain::cluster::kept_answers::{ACCEPT, KeptAnswers};
 use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::forecast::wave::Wave;
 use pitstop_domain::{FailureKind, PodRow, Text, WebhookBackends};
@@ -46,8 +46,8 @@ type Wanted = BTreeMap<Key, Vec<Application>>;
 
 impl Cluster {
     /// Reads what the workloads and Namespaces of `pods` accept. What cannot be read accepts nothing.
-    pub async fn read_acceptances(&self, pods: &[&PodRow]) -> Result<Annotations> {
-        let mut annotations = Annotations::default();
+    pub async fn read_acceptances(&self, pods: &[&PodRow]) -> Result<KeptAnswers> {
+        let mut annotations = KeptAnswers::default();
         let mut wanted: BTreeMap<Text, Wanted> = BTreeMap::new();
         for pod in pods {
             let app = Application::owning(pod);
@@ -99,10 +99,10 @@ impl Cluster {
     }
 
     /// Like [`Self::read_acceptances`], from what was read in the last minute. No run may rely on it.
-    pub async fn read_acceptances_cached(&self, pods: &[&PodRow]) -> Result<Annotations> {
+    pub async fn read_acceptances_cached(&self, pods: &[&PodRow]) -> Result<KeptAnswers> {
         let cache = &self.inner.cache.acceptances;
         let (since, mut apps, mut annotations) =
-            cache.get().unwrap_or_else(|| (Instant::now(), BTreeSet::new(), Annotations::default()));
+            cache.get().unwrap_or_else(|| (Instant::now(), BTreeSet::new(), KeptAnswers::default()));
         let unread: Vec<&PodRow> =
             pods.iter().copied().filter(|pod| apps.insert(Application::owning(pod))).collect();
         annotations.merge(self.read_acceptances(&unread).await?);
@@ -154,7 +154,7 @@ impl Cluster {
     }
 
     /// An owner can answer for the outage of its own application, but not for that of other namespaces.
-    async fn protect_essential(&self, annotations: &mut Annotations, pods: &[&PodRow]) -> Result<()> {
+    async fn protect_essential(&self, annotations: &mut KeptAnswers, pods: &[&PodRow]) -> Result<()> {
         let listed: Vec<(Application, &PodRow)> =
             pods.iter().map(|pod| (Application::owning(pod), *pod)).collect();
         let listed: Vec<_> = listed.into_iter().filter(|(app, _)| annotations.lists_outage_of(app)).collect();

@@ -297,7 +297,7 @@ fn summarize(
     // The verdict is about the drain that starts, and that has every decision.
     let decided =
         app_findings(&forecasts).iter().map(|finding| (finding.id.to_string(), String::new())).collect();
-    let accepted = Acceptances::new(&decided, options, &input.inspection.annotations);
+    let accepted = Acceptances::new(&decided, options, &input.inspection.kept_answers);
     for node in &mut forecasts {
         node.apply(&accepted);
     }

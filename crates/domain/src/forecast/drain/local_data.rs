@@ -2,7 +2,7 @@
 
 use super::{Forecast, ForecastInput, NodeForecast, PodWarning, WarningKind, verdict};
 use crate::base::text::join;
-use crate::cluster::accept_annotation::ACCEPT;
+use crate::cluster::kept_answers::ACCEPT;
 use crate::cluster::local_volume::{LocalVolume, Medium};
 use crate::cluster::pod::{PodPhase, PodRow};
 use crate::cluster::scheduling::needs_existing_node;

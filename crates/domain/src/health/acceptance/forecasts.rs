@@ -1,7 +1,7 @@
 //! Finds what needs acceptance in a forecast, and applies the acceptances to it.
 
 use super::Acceptances;
-use crate::cluster::accept_annotation::ACCEPT;
+use crate::cluster::kept_answers::ACCEPT;
 use crate::forecast::drain::{Forecast, LeftBehind, NodeForecast};
 use crate::health::drain_findings::AppFinding;
 use crate::health::gate::GateId;

@@ -6,7 +6,7 @@ use super::drain_findings::AppFinding;
 use super::gate::GateId;
 use crate::base::ids::Text;
 use crate::base::text::{join, prefixed};
-use crate::cluster::accept_annotation::{ACCEPT, Annotations, Listed};
+use crate::cluster::kept_answers::{ACCEPT, KeptAnswers, Listed};
 use crate::cluster::workload::apps::Application;
 use crate::forecast::last_pod::{Harm, HarmKind};
 use crate::forecast::options::DrainOptions;
@@ -52,14 +52,14 @@ pub struct Acceptances<'a> {
     /// The user's reasons, by the name of the finding.
     reasons: BTreeMap<String, String>,
     delete_emptydir_data: bool,
-    annotations: &'a Annotations,
+    annotations: &'a KeptAnswers,
 }
 
 impl<'a> Acceptances<'a> {
     pub fn new(
         reasons: &BTreeMap<String, String>,
         options: &DrainOptions,
-        annotations: &'a Annotations,
+        annotations: &'a KeptAnswers,
     ) -> Self {
         Self { reasons: reasons.clone(), delete_emptydir_data: options.delete_emptydir_data, annotations }
     }

@@ -12,7 +12,7 @@ fn volumes(classes: &[VolumeClass]) -> HarmKind {
     HarmKind::Volumes(classes.iter().map(|class| LocalVolume { class: *class, .."files".into() }).collect())
 }
 
-fn source(check: &GateId, kind: HarmKind, flag: &str, annotations: &Annotations) -> Option<Source> {
+fn source(check: &GateId, kind: HarmKind, flag: &str, annotations: &KeptAnswers) -> Option<Source> {
     let text = String::new;
     let harm = Harm { app: app("web"), effect: text(), cause: text(), advice: text(), kind };
     let reasons = BTreeMap::from([(flag.to_owned(), "why".to_owned())]);
@@ -24,7 +24,7 @@ fn source(check: &GateId, kind: HarmKind, flag: &str, annotations: &Annotations)
 #[test]
 fn wildcard_covers_no_data() {
     use VolumeClass::{Data, Unknown};
-    let none = Annotations::default();
+    let none = KeptAnswers::default();
     for check in [GateId::EmptyDir, GateId::HostData] {
         // The flag, and whether it covers an unknown volume and one with data beside it.
         let cases = [
@@ -48,7 +48,7 @@ fn wildcard_covers_no_data() {
 #[test]
 fn data_needs_the_annotation_on_its_workload() {
     let (unknown, data) = (|| volumes(&[VolumeClass::Unknown]), || volumes(&[VolumeClass::Data]));
-    let mut annotations = Annotations::default();
+    let mut annotations = KeptAnswers::default();
     annotations.add_namespace("shop", "emptydir, host-data");
     annotations.add_workload(&app("other"), "emptydir");
     assert_eq!(
@@ -63,12 +63,12 @@ fn data_needs_the_annotation_on_its_workload() {
     assert!(annotations.notes.is_empty());
 
     let stored = serde_json::to_string(&annotations).unwrap();
-    assert_eq!(serde_json::from_str::<Annotations>(&stored).unwrap(), annotations);
+    assert_eq!(serde_json::from_str::<KeptAnswers>(&stored).unwrap(), annotations);
 }
 
 #[test]
 fn annotation_accepts_an_outage_only_for_a_lack_of_room() {
-    let mut annotations = Annotations::default();
+    let mut annotations = KeptAnswers::default();
     annotations.add_workload(&app("web"), "last-replica");
     assert!(source(&GateId::LastReplica, HarmKind::LackOfRoom, "", &annotations).is_some());
     assert_eq!(source(&GateId::LastReplica, HarmKind::Outage, "", &annotations), None);
@@ -83,7 +83,7 @@ fn annotation_accepts_an_outage_only_for_a_lack_of_room() {
 #[test]
 fn one_invalid_entry_voids_the_annotation() {
     for value in ["emptydir,drain-blocked", "emptyDir", "emptydir host-data", "emptydir:shop/web", "*"] {
-        let mut annotations = Annotations::default();
+        let mut annotations = KeptAnswers::default();
         annotations.add_workload(&app("web"), value);
         assert_eq!(source(&GateId::EmptyDir, volumes(&[VolumeClass::Unknown]), "", &annotations), None);
         assert_eq!(annotations.notes.len(), 1, "{value}");

@@ -19,7 +19,7 @@ const MAX_CAUSES: usize = 2;
 
 pub(super) fn entries(findings: &Findings<'_>) -> Vec<Entry> {
     let input = findings.input;
-    let accepted = Acceptances::new(input.accept, input.options, &findings.forecast.inspection.annotations);
+    let accepted = Acceptances::new(input.accept, input.options, &findings.forecast.inspection.kept_answers);
     let all = app_findings(findings.drains);
 
     let mut entries = vec![unmanaged(findings), daemon_sets(findings), failing_jobs(findings)];

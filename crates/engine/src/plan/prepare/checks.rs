@@ -3,7 +3,7 @@
 use super::limits::Unreached;
 use super::{Caller, Prepared};
 use crate::check::api_dependents::{self, ApiDependents};
-use crate::check::forecast::{DrainForecast, forecast, inspect, read_annotations, try_evictions};
+use crate::check::forecast::{DrainForecast, forecast, inspect, read_kept_answers, try_evictions};
 use crate::check::gate::DetailCache;
 use crate::check::gate::hosts::patch_access;
 use crate::check::scaling::SurgePreview;
@@ -275,8 +275,9 @@ async fn inspect_watched(
     let state = &prepared.facts.cluster;
     let input = ForecastInput { inspection: inspection.clone(), ..ForecastInput::from_state(state, now()) };
     let nodes = pitstop_domain::forecast::drain::forecast(&input, &plan.nodes, &plan.drain);
-    inspection.annotations = read_annotations(&backends.cluster, state, &nodes, &plan.drain).boxed().await?;
-    prepared.warnings.extend(inspection.annotations.notes.iter().cloned());
+    inspection.kept_answers =
+        read_kept_answers(&backends.cluster, state, &nodes, &plan.drain).boxed().await?;
+    prepared.warnings.extend(inspection.kept_answers.notes.iter().cloned());
 
     prepared.pod_findings = PodFindings::of(&inspection);
     let webhooks = backends.cluster.fetch_admission().await.unwrap_or_default();

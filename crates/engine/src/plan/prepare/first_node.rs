@@ -48,7 +48,7 @@ pub async fn find_first_stop(
 fn judge(plan: &Plan, forecast: &DrainForecast, is_unattended: bool) -> Option<Failure> {
     let input = forecast.input();
     let mut forecaster = Forecaster::new(&input);
-    let accepted = Acceptances::new(&plan.accept, &plan.drain, &input.inspection.annotations);
+    let accepted = Acceptances::new(&plan.accept, &plan.drain, &input.inspection.kept_answers);
     let is_block_final = is_unattended && !plan.accept.contains_key(GateId::DrainBlocked.as_str());
 
     let pending: BTreeSet<_> = forecast.nodes.iter().map(|drain| &drain.node).collect();

@@ -182,7 +182,7 @@ pub(super) async fn inspect_replacements(cluster: &Cluster, facts: &mut BudgetFa
         let mut removable: Vec<&PodRow> =
             pods.iter().chain(residents).filter(|pod| pod.needs_eviction()).collect();
         removable.retain(|pod| pod.has_local_volumes(state.volumes.values()));
-        inspection.annotations = Box::pin(cluster.read_acceptances(&removable)).await?;
+        inspection.kept_answers = Box::pin(cluster.read_acceptances(&removable)).await?;
         state.inspection = inspection.into();
         if pods.iter().any(|pod| pod.owner_kind() == "Job") {
             match cluster.list_jobs().await {
@@ -198,7 +198,7 @@ pub(super) async fn inspect_replacements(cluster: &Cluster, facts: &mut BudgetFa
         let own = pods.iter().cloned().collect();
         let mut inspection = cluster.inspect_for_forecast(&pods, &own).await?;
         let removable: Vec<&PodRow> = pods.iter().filter(|pod| pod.has_local_volumes([])).collect();
-        inspection.annotations = Box::pin(cluster.read_acceptances(&removable)).await?;
+        inspection.kept_answers = Box::pin(cluster.read_acceptances(&removable)).await?;
         facts.lone_inspection = inspection.into();
     }
     Ok(())

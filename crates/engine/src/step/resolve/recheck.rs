@@ -42,7 +42,7 @@ pub(super) async fn ensure_targets_may_leave(ctx: &StepContext, facts: &BudgetFa
 
 async fn ensure_given(ctx: &StepContext, facts: &BudgetFacts, needs: &Consent) -> Result<(), Failure> {
     let (overrides, options) = (&ctx.shared.accepted, &ctx.shared.plan.drain);
-    let accepted = overrides.acceptances(options, facts.annotations());
+    let accepted = overrides.acceptances(options, facts.kept_answers());
     overrides.grant(needs.losses.iter().map(DataLoss::as_finding), &accepted);
     for risk in &needs.risks {
         ctx.is_finding_accepted(&risk.finding, &risk.evidence).await;

@@ -36,7 +36,7 @@ impl Listed {
 /// The annotations that were read for the applications of a forecast.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Annotations {
+pub struct KeptAnswers {
     namespaces: BTreeMap<Text, BTreeSet<Listed>>,
     #[serde(with = "pairs")]
     workloads: BTreeMap<Application, BTreeSet<Listed>>,
@@ -46,7 +46,7 @@ pub struct Annotations {
     pub notes: BTreeSet<String>,
 }
 
-impl Annotations {
+impl KeptAnswers {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
