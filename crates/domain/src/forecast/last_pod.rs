@@ -3,7 +3,7 @@
 //! The forecast applies this rule to its simulated pods. The drain runs that forecast again on fresh state, and
 //! follows its rulings. A pod that `--surge` protects never gets here.
 
-use crate::base::ids::NodeName;
+use crate::base::ids::{NodeName, PodKey};
 use crate::base::time::Stamp;
 use crate::cluster::local_volume::LocalVolume;
 use crate::cluster::pod::PodRow;
@@ -183,6 +183,9 @@ pub struct Harm {
     pub advice: String,
     #[serde(default)]
     pub kind: HarmKind,
+    /// The pod whose removal causes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod: Option<PodKey>,
 }
 
 /// What a [`Harm`] consists of. This limits what can accept it.

@@ -4,6 +4,7 @@ use super::Remedy;
 use crate::base::failure::{Failure, FailureKind};
 use crate::forecast::options::DrainOptions;
 use crate::health::acceptance::DataLoss;
+use crate::health::drain_findings::merge_findings;
 use crate::health::gate::GateId;
 use serde::{Deserialize, Serialize};
 
@@ -64,7 +65,7 @@ impl Consent {
 
     /// Returns the names with which `--accept` covers `finding`.
     pub fn accepting_names(&self, finding: &GateId) -> Vec<GateId> {
-        let losses = self.losses.iter().filter(|loss| loss.finding == *finding);
+        let losses = self.losses.iter().filter(|loss| loss.finding == *finding && loss.accepted_by.is_none());
         match losses.max_by_key(|loss| loss.harm.has_data()) {
             Some(loss) => loss.as_finding().accepting_names(),
             None => vec![finding.clone()],
@@ -110,7 +111,8 @@ impl Consent {
         let mut reasons: Vec<String> = self.risks.iter().map(|risk| risk.evidence.clone()).collect();
         reasons.extend(self.force.then(|| "a pod has no controller and will not be recreated".to_owned()));
         if self.delete_emptydir_data {
-            reasons.extend(self.erasures().map(|loss| loss.harm.to_string()));
+            let erasures = merge_findings(self.erasures().map(DataLoss::as_finding));
+            reasons.extend(erasures.iter().map(|finding| finding.harm.to_string()));
         }
         if reasons.is_empty() {
             return Ok(());

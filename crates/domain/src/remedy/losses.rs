@@ -9,7 +9,6 @@ use crate::forecast::drain::{Departure, ForecastInput, LeftBehind, has_own_direc
 use crate::forecast::options::DrainOptions;
 use crate::forecast::placement::SchedulingModel;
 use crate::health::acceptance::{Acceptances, DataLoss};
-use crate::health::drain_findings::merge_findings;
 use crate::health::gate::GateId;
 use std::collections::BTreeMap;
 
@@ -45,8 +44,10 @@ impl BudgetFacts {
     pub fn find_losses(&self, pods: &[&PodRow]) -> Vec<DataLoss> {
         let left = self.left_behind(pods);
         let annotated = Acceptances::new(&BTreeMap::new(), &DrainOptions::default(), self.kept_answers());
-        let findings = merge_findings(left.iter().flat_map(LeftBehind::findings));
-        findings.iter().map(|finding| DataLoss::new(finding, &annotated)).collect()
+        left.iter()
+            .flat_map(LeftBehind::findings)
+            .map(|finding| DataLoss::new(&finding, &annotated))
+            .collect()
     }
 
     /// Returns the host data that the pods of a dead node leave if they are released. Their `emptyDir` volumes

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use pitstop_domain::cluster::kept_answers::KeptAnswers;
 use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::observe::impact::NodeReadiness;
-use pitstop_domain::{BudgetRow, NodeName, NodeRow, PodRow, Pods, Shared, Table, WebhookBackends};
+use pitstop_domain::{BudgetRow, NodeName, NodeRow, PodRow, Pods, Shared, Table, Text, WebhookBackends};
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -33,6 +33,9 @@ const PERMISSIONS_TTL: Duration = Duration::from_mins(1);
 const MAX_CACHED_ROWS: usize = 5_000;
 
 type PodPrefetch = AbortOnDropHandle<Result<Pods>>;
+
+/// An application, and the UID of one of its pods if that has an annotation of its own.
+type AnnotatedApp = (Application, Option<Text>);
 
 /// Rows and the resource version from which a watch can resume.
 type Snapshot<R> = (Vec<R>, String);
@@ -90,7 +93,7 @@ pub(in crate::kube) struct ListCache {
     pub nodes: Cached<Vec<NodeRow>>,
     pub node_readiness: Cached<Snapshot<NodeReadiness>>,
     /// The applications whose annotations the node table has read, and since when.
-    pub acceptances: Cached<(Instant, BTreeSet<Application>, KeptAnswers)>,
+    pub acceptances: Cached<(Instant, BTreeSet<AnnotatedApp>, KeptAnswers)>,
     /// The kinds that an inspection may access in every namespace.
     pub inspectable: Cached<BTreeSet<crate::kube::read::hazards::Scope>>,
     /// The admission webhook selectors.

@@ -45,15 +45,13 @@ type Key = (Text, Text);
 type Wanted = BTreeMap<Key, Vec<Application>>;
 
 impl Cluster {
-    /// Reads what the workloads and Namespaces of `pods` accept. What cannot be read accepts nothing.
+    /// Reads what `pods`, their workloads and their Namespaces accept. What cannot be read accepts nothing.
     pub async fn read_acceptances(&self, pods: &[&PodRow]) -> Result<KeptAnswers> {
         let mut annotations = KeptAnswers::default();
         let mut wanted: BTreeMap<Text, Wanted> = BTreeMap::new();
         for pod in pods {
             let app = Application::owning(pod);
-            if let Some(value) = &pod.accepts {
-                annotations.add_workload(&app, value);
-            }
+            annotations.add_pod(pod);
             wanted
                 .entry("Namespace".into())
                 .or_default()
@@ -103,8 +101,11 @@ impl Cluster {
         let cache = &self.inner.cache.acceptances;
         let (since, mut apps, mut annotations) =
             cache.get().unwrap_or_else(|| (Instant::now(), BTreeSet::new(), KeptAnswers::default()));
-        let unread: Vec<&PodRow> =
-            pods.iter().copied().filter(|pod| apps.insert(Application::owning(pod))).collect();
+        let mut unread = pods.to_vec();
+        // A pod with an annotation of its own is not answered by its siblings.
+        unread.retain(|pod| {
+            apps.insert((Application::owning(pod), pod.accepts.is_some().then(|| pod.key.uid.clone())))
+        });
         annotations.merge(self.read_acceptances(&unread).await?);
         cache.set(since, Some((since, apps, annotations.clone())));
         Ok(annotations)
@@ -155,9 +156,9 @@ impl Cluster {
 
     /// An owner can answer for the outage of its own application, but not for that of other namespaces.
     async fn protect_essential(&self, annotations: &mut KeptAnswers, pods: &[&PodRow]) -> Result<()> {
+        let listed = pods.iter().filter(|pod| annotations.lists_outage_of(pod));
         let listed: Vec<(Application, &PodRow)> =
-            pods.iter().map(|pod| (Application::owning(pod), *pod)).collect();
-        let listed: Vec<_> = listed.into_iter().filter(|(app, _)| annotations.lists_outage_of(app)).collect();
+            listed.map(|pod| (Application::owning(pod), *pod)).collect();
         if listed.is_empty() {
             return Ok(());
         }

@@ -1,7 +1,8 @@
 //! What the annotation `pitstop.dev/accept` accepts, on a workload, on its pods or on its Namespace.
 
-use crate::base::ids::Text;
+use crate::base::ids::{PodKey, Text};
 use crate::base::text::sanitize;
+use crate::cluster::pod::PodRow;
 use crate::cluster::workload::apps::Application;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +41,9 @@ pub struct KeptAnswers {
     namespaces: BTreeMap<Text, BTreeSet<Listed>>,
     #[serde(with = "pairs")]
     workloads: BTreeMap<Application, BTreeSet<Listed>>,
+    /// By the UID of the pod.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pods: BTreeMap<Text, BTreeSet<Listed>>,
     /// The applications that other namespaces cannot do without, or may not.
     essential: BTreeSet<Application>,
     /// One sentence for each annotation that accepts less than its author may expect.
@@ -53,13 +57,15 @@ impl KeptAnswers {
 
     /// Returns whether any annotation lists a finding.
     pub fn lists_any(&self) -> bool {
-        self.namespaces.values().chain(self.workloads.values()).any(|listed| !listed.is_empty())
+        let mut all = self.namespaces.values().chain(self.workloads.values()).chain(self.pods.values());
+        all.any(|listed| !listed.is_empty())
     }
 
     /// Adds what was read for other applications.
     pub fn merge(&mut self, other: Self) {
         self.namespaces.extend(other.namespaces);
         self.workloads.extend(other.workloads);
+        self.pods.extend(other.pods);
         self.essential.extend(other.essential);
         self.notes.extend(other.notes);
     }
@@ -70,15 +76,24 @@ impl KeptAnswers {
         self.namespaces.entry(namespace.into()).or_default().extend(listed);
     }
 
-    /// Records the annotation `value` of a workload, or of one of its pods.
+    /// Records the annotation `value` of a workload.
     pub fn add_workload(&mut self, app: &Application, value: &str) {
         let listed = self.parse(value, &app.to_string());
         self.workloads.entry(app.clone()).or_default().extend(listed);
     }
 
-    /// Returns whether an annotation lists `last-replica` for `app`.
-    pub fn lists_outage_of(&self, app: &Application) -> bool {
-        self.on_workload(Listed::LastReplica, app) || self.on_namespace(Listed::LastReplica, app)
+    /// Records the annotation of `pod`, if it has one.
+    pub fn add_pod(&mut self, pod: &PodRow) {
+        let Some(value) = &pod.accepts else { return };
+        // The replicas of a template share one note.
+        let listed = self.parse(value, &format!("a pod of {}", Application::owning(pod)));
+        self.pods.insert(pod.key.uid.clone(), listed);
+    }
+
+    /// Returns whether an answer lists `last-replica` for `pod`.
+    pub fn lists_outage_of(&self, pod: &PodRow) -> bool {
+        let (check, app) = (Listed::LastReplica, Application::owning(pod));
+        self.on_pod(check, &pod.key) || self.on_workload(check, &app) || self.on_namespace(check, &app)
     }
 
     /// Keeps every annotation from releasing the last pod of `app`. `why` completes a sentence about it.
@@ -89,6 +104,10 @@ impl KeptAnswers {
 
     pub(crate) fn is_essential(&self, app: &Application) -> bool {
         self.essential.contains(app)
+    }
+
+    pub(crate) fn on_pod(&self, check: Listed, pod: &PodKey) -> bool {
+        self.pods.get(&pod.uid).is_some_and(|listed| listed.contains(&check))
     }
 
     pub(crate) fn on_workload(&self, check: Listed, app: &Application) -> bool {

@@ -268,6 +268,7 @@ impl<'a> DrainSimulation<'a, '_> {
             cause,
             advice: advice.to_owned(),
             kind: HarmKind::Outage,
+            pod: Some(pod.row.key.clone()),
         };
 
         if let Some(revision) = self.untested_revision(pod.row)

@@ -140,6 +140,7 @@ fn harm_to(row: &PodRow, volumes: Vec<LocalVolume>) -> Harm {
         cause: String::new(),
         advice: String::new(),
         kind: HarmKind::Volumes(volumes),
+        pod: Some(row.key.clone()),
     }
 }
 

@@ -2,9 +2,9 @@
 
 mod forecasts;
 
-use super::drain_findings::AppFinding;
+use super::drain_findings::{AppFinding, merge_findings};
 use super::gate::GateId;
-use crate::base::ids::Text;
+use crate::base::ids::{PodKey, Text};
 use crate::base::text::{join, prefixed};
 use crate::cluster::kept_answers::{ACCEPT, KeptAnswers, Listed};
 use crate::cluster::workload::apps::Application;
@@ -22,7 +22,9 @@ pub enum Source {
     Flag(GateId),
     #[serde(rename = "delete_emptydir_data")]
     DeleteEmptyDirData,
-    /// The annotation on this workload or its pods.
+    /// The annotation on this pod.
+    Pod(PodKey),
+    /// The annotation on this workload.
     Workload(Application),
     /// The annotation on this Namespace.
     Namespace(Text),
@@ -33,6 +35,7 @@ impl fmt::Display for Source {
         match self {
             Self::Flag(name) => write!(f, "--accept {name}"),
             Self::DeleteEmptyDirData => f.write_str("--delete-emptydir-data"),
+            Self::Pod(pod) => write!(f, "{ACCEPT} on Pod {pod}"),
             Self::Workload(app) => write!(f, "{ACCEPT} on {app}"),
             Self::Namespace(namespace) => write!(f, "{ACCEPT} on Namespace {namespace}"),
         }
@@ -91,21 +94,31 @@ impl<'a> Acceptances<'a> {
             HarmKind::Volumes(_) => true,
         };
 
-        if may_accept && annotations.on_workload(check, app) {
+        if !may_accept {
+            return None;
+        }
+
+        if annotations.on_workload(check, app) {
             Some(Source::Workload(app.clone()))
-        } else if may_accept && !harm.has_data() && annotations.on_namespace(check, app) {
+        } else if !harm.has_data() && annotations.on_namespace(check, app) {
             Some(Source::Namespace(app.namespace.clone()))
         } else {
-            None
+            harm.pod.clone().filter(|pod| annotations.on_pod(check, pod)).map(Source::Pod)
         }
     }
 
     pub fn covers(&self, finding: &AppFinding<'_>) -> bool {
         self.of(finding).is_some()
     }
+
+    /// Returns those of `findings` that are not accepted, with one of each kind for each application. They are merged
+    /// last, because an acceptance can cover one pod and not its sibling.
+    pub fn open<'h>(&self, findings: impl IntoIterator<Item = AppFinding<'h>>) -> Vec<AppFinding<'h>> {
+        merge_findings(findings.into_iter().filter(|finding| !self.covers(finding)))
+    }
 }
 
-/// The volumes that an application loses to a run, and what accepts that.
+/// The volumes that a pod loses to a run, and what accepts that.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataLoss {
     /// `emptydir` or `host-data`, for that application.

@@ -13,8 +13,7 @@ fn volumes(classes: &[VolumeClass]) -> HarmKind {
 }
 
 fn source(check: &GateId, kind: HarmKind, flag: &str, annotations: &KeptAnswers) -> Option<Source> {
-    let text = String::new;
-    let harm = Harm { app: app("web"), effect: text(), cause: text(), advice: text(), kind };
+    let harm = Harm { app: app("web"), kind, ..Harm::default() };
     let reasons = BTreeMap::from([(flag.to_owned(), "why".to_owned())]);
     let options = DrainOptions { delete_emptydir_data: flag == "delete", ..DrainOptions::default() };
     let acceptance = Acceptances::new(&reasons, &options, annotations).of(&AppFinding::new(check, &harm));

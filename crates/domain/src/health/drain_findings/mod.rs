@@ -43,13 +43,17 @@ pub struct AppFinding<'a> {
     pub harm: &'a Harm,
 }
 
-/// Returns the outages for which a drain would stop, and the losses of volumes. Each needs an acceptance.
-pub fn app_findings(nodes: &[NodeForecast]) -> Vec<AppFinding<'_>> {
-    let pods = nodes.iter().flat_map(|node| &node.pods);
-    merge_findings(pods.flat_map(|pod| {
+/// Returns the outages for which a drain would stop, and the losses of volumes, pod by pod. Each needs an acceptance.
+pub fn pod_findings(nodes: &[NodeForecast]) -> impl Iterator<Item = AppFinding<'_>> {
+    nodes.iter().flat_map(|node| &node.pods).flat_map(|pod| {
         let outage = pod.avoided_outage().map(|harm| AppFinding::new(&GateId::LastReplica, harm));
         outage.into_iter().chain(pod.data_findings())
-    }))
+    })
+}
+
+/// Like [`pod_findings`], with one of each kind for each application.
+pub fn app_findings(nodes: &[NodeForecast]) -> Vec<AppFinding<'_>> {
+    merge_findings(pod_findings(nodes))
 }
 
 /// Keeps one finding of each kind for each application: the one that is hardest to accept.

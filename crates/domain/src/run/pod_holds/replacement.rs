@@ -101,6 +101,7 @@ impl AwaitedReplacement {
                 cause: replicas.describe_lack(),
                 advice: denial.map_or("add a node, or free capacity", |denial| &denial.advice).to_owned(),
                 kind: HarmKind::LackOfRoom,
+                pod: None,
             })
         };
         self.is_down

@@ -11,7 +11,7 @@ use crate::forecast::last_pod::{Harm, HarmKind, Ruling, protected_app};
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::{PodClass, classify};
 use crate::health::acceptance::Acceptances;
-use crate::health::drain_findings::{AppFinding, app_findings};
+use crate::health::drain_findings::{AppFinding, app_findings, merge_findings, pod_findings};
 use crate::health::gate::GateId;
 use std::collections::BTreeSet;
 
@@ -24,9 +24,10 @@ pub(super) fn entries(findings: &Findings<'_>) -> Vec<Entry> {
 
     let mut entries = vec![unmanaged(findings), daemon_sets(findings), failing_jobs(findings)];
     for (check, topic) in [(GateId::EmptyDir, Topic::DataLost), (GateId::HostData, Topic::DataLeft)] {
-        let of_check = all.iter().filter(|finding| finding.id.general() == check);
-        let (open, settled): (Vec<_>, Vec<_>) = of_check.partition(|finding| accepted.of(finding).is_none());
-        let consents = open.iter().map(|finding| consent_to(finding)).collect();
+        let of_check = pod_findings(findings.drains).filter(|finding| finding.id.general() == check);
+        let (settled, open): (Vec<_>, Vec<_>) = of_check.partition(|finding| accepted.covers(finding));
+        let (settled, open) = (merge_findings(settled), merge_findings(open));
+        let consents = open.iter().map(consent_to).collect();
         entries.push(volumes(findings, topic, &open).requiring(consents));
         entries.push(volumes(findings, topic, &settled));
     }
@@ -52,7 +53,7 @@ fn consent_to(finding: &AppFinding<'_>) -> Consent {
 }
 
 /// Names each application that has data, with its paths. The others are counted.
-fn volumes(findings: &Findings<'_>, topic: Topic, losses: &[&AppFinding<'_>]) -> Entry {
+fn volumes(findings: &Findings<'_>, topic: Topic, losses: &[AppFinding<'_>]) -> Entry {
     let (with_data, others): (Vec<&AppFinding<'_>>, Vec<_>) =
         losses.iter().partition(|it| it.harm.has_data());
     let describe = |harm: &Harm| {
@@ -202,7 +203,8 @@ fn no_capacity(findings: &Findings<'_>, accepted: &Acceptances<'_>) -> Entry {
 
         for (pod, row) in &victims {
             let Some(app) = protected_app(row) else { continue };
-            let harm = Harm { app, kind: HarmKind::LackOfRoom, ..Harm::default() };
+            let harm =
+                Harm { app, kind: HarmKind::LackOfRoom, pod: Some(row.key.clone()), ..Harm::default() };
             let finding = AppFinding { id: GateId::LastReplica.for_app(&harm.app), harm: &harm };
             let consent = consent_to(&finding);
             if accepted.of(&finding).is_none() {

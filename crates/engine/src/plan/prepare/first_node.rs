@@ -8,7 +8,7 @@ use crate::setup::settings::Backends;
 use pitstop_domain::forecast::drain::{Forecaster, NodeForecast};
 use pitstop_domain::forecast::last_pod::HarmKind;
 use pitstop_domain::health::acceptance::Acceptances;
-use pitstop_domain::health::drain_findings::app_findings;
+use pitstop_domain::health::drain_findings::pod_findings;
 use pitstop_domain::{Expectation, Failure, FailureKind, GateId, Plan, RollGroup};
 use std::collections::BTreeSet;
 
@@ -62,9 +62,9 @@ fn judge(plan: &Plan, forecast: &DrainForecast, is_unattended: bool) -> Option<F
     for entry in order.iter().filter(|it| !is_control_plane || it.group == RollGroup::ControlPlane) {
         let drains = forecaster.forecast(std::slice::from_ref(&entry.node), &plan.drain);
         let known = causes.len();
-        for finding in app_findings(&drains) {
+        for finding in accepted.open(pod_findings(&drains)) {
             // Another replica may recover while the roll waits.
-            if finding.harm.kind != HarmKind::Outage && accepted.of(&finding).is_none() {
+            if finding.harm.kind != HarmKind::Outage {
                 causes.push(finding.harm.to_string());
                 flags.push(format!("--accept {}=\"REASON\"", finding.id));
             }

@@ -10,8 +10,10 @@ use pitstop_backend::clock::now;
 use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::forecast::last_pod::Harm;
 use pitstop_domain::health::acceptance::DataLoss;
-use pitstop_domain::health::drain_findings::{AppFinding, app_findings};
-use pitstop_domain::{DrainOptions, Failure, GateId, NodeName, PodClass, PodRow, RunChange, Text, Verdict};
+use pitstop_domain::health::drain_findings::AppFinding;
+use pitstop_domain::{
+    DrainOptions, Failure, Forecast, GateId, NodeName, PodClass, PodRow, RunChange, Text, Verdict,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The pods that may leave their volumes. The default allows all, for a remedy that has its own consent.
@@ -82,8 +84,7 @@ async fn judge(ctx: &StepContext, nodes: &[NodeName]) -> Result<BTreeSet<Text>, 
         node.pods.retain(|pod| !excused.contains(&pod.pod));
     }
     let accepted = forecast.grant(&ctx.shared.accepted, &options);
-    let mut open = app_findings(&forecast.nodes);
-    open.retain(|finding| !finding.harm.volumes().is_empty() && !accepted.covers(finding));
+    let open = accepted.open(forecast.pods().flat_map(Forecast::data_findings));
     if let Some(failure) = judge_findings(ctx, open, &BTreeSet::new()).await {
         return Err(failure);
     }
@@ -104,7 +105,9 @@ pub(crate) async fn drop_accepted(ctx: &StepContext, homeless: &mut Vec<Harm>, m
     // What cannot be read accepts nothing.
     let annotations = ctx.cluster().read_acceptances(&evicted).await.unwrap_or_default();
     let accepted = ctx.shared.accepted.acceptances(&ctx.shared.plan.drain, &annotations);
-    for harm in std::mem::take(homeless) {
+    for mut harm in std::mem::take(homeless) {
+        let last_pod = evicted.iter().rfind(|pod| harm.app == Application::owning(pod));
+        harm.pod = last_pod.map(|pod| pod.key.clone());
         let finding = AppFinding::new(&GateId::LastReplica, &harm);
         match accepted.of(&finding) {
             Some(it) => {

@@ -4,7 +4,6 @@ use super::{fetch_budget_facts, planned_resolution, read};
 use crate::context::StepContext;
 use crate::step::drain::local_data;
 use futures::FutureExt;
-use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::health::acceptance::DataLoss;
 use pitstop_domain::remedy::{BudgetFacts, Consent, PodToMove, Targets, analyze};
 use pitstop_domain::{Analysis, Failure, PodRow, Text};
@@ -54,13 +53,9 @@ async fn ensure_given(ctx: &StepContext, facts: &BudgetFacts, needs: &Consent) -
     missing.ensure_none(planned_resolution(ctx)?.remedy)?;
 
     let mut expected: BTreeMap<Text, Vec<DataLoss>> = BTreeMap::new();
-    let residents = facts.cluster.iter().flat_map(|cluster| {
-        facts.targets().filter_map(|pod| pod.row.node.as_ref()).flat_map(|node| cluster.pods().on_node(node))
-    });
-    for pod in facts.pods.iter().map(|pod| &pod.row).chain(residents) {
-        let own = needs.losses.iter().filter(|loss| loss.harm.app == Application::owning(pod));
-        let own: Vec<DataLoss> = own.map(|loss| DataLoss::new(&loss.as_finding(), &accepted)).collect();
-        expected.extend((!own.is_empty()).then(|| (pod.key.uid.clone(), own)));
+    for loss in &needs.losses {
+        let Some(pod) = &loss.harm.pod else { continue };
+        expected.entry(pod.uid.clone()).or_default().push(DataLoss::new(&loss.as_finding(), &accepted));
     }
     local_data::expect(ctx, expected)
 }
