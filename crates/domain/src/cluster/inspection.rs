@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Hazard {
-    /// Only the pod keeps its data from being deleted.
+    /// Only the pod keeps its data from being deleted, or the consent to that has been withdrawn.
     DataLoss(String),
     /// The replacement needs an object that is missing, or would not be admitted.
     CannotStart(String),

@@ -6,6 +6,7 @@ use crate::kube::client::request::{ApiRequest, path};
 use crate::kube::client::shapes::KubeObject;
 use crate::{Error, Result};
 use futures::FutureExt as _;
+use futures::future::try_join_all;
 use pitstop_domain::base::text::{abbreviate, sanitize};
 use pitstop_domain::cluster::kept_answers::{ACCEPT, KeptAnswers};
 use pitstop_domain::cluster::workload::apps::Application;
@@ -21,7 +22,7 @@ const MAX_SINGLE_READS: usize = 32;
 const MAX_NAMED: usize = 3;
 
 /// The kinds that are read, with their API path and resource. A ReplicaSet keeps the annotations that its
-/// Deployment once had, so it counts only without one. A Job comes before the CronJob that it leads to.
+/// Deployment once had, so it counts only without one.
 const KINDS: [(&str, &[&str], &str); 7] = [
     ("Namespace", &["api", "v1"], "namespaces"),
     ("Deployment", &["apis", "apps", "v1"], "deployments"),
@@ -44,6 +45,13 @@ type Key = (Text, Text);
 /// The objects of one kind to read, each with the applications that it answers for.
 type Wanted = BTreeMap<Key, Vec<Application>>;
 
+fn describe_unread(kind: &str, unread: &[(String, Error)]) -> Option<String> {
+    let (_, error) = unread.first()?;
+    let names = abbreviate(unread.iter().map(|(name, _)| name), MAX_NAMED);
+    let why = if error.kind == FailureKind::Forbidden { "no RBAC permission" } else { &error.message };
+    Some(format!("{ACCEPT} on {kind} {names} could not be read ({why}), and accepts nothing"))
+}
+
 impl Cluster {
     /// Reads what `pods`, their workloads and their Namespaces accept. What cannot be read accepts nothing.
     pub async fn read_acceptances(&self, pods: &[&PodRow]) -> Result<KeptAnswers> {
@@ -65,29 +73,33 @@ impl Cluster {
             }
         }
 
-        for (kind, api, resource) in KINDS {
-            let Some(keys) = wanted.remove(kind) else { continue };
-            let (objects, unread) = self.read_metadata(api, resource, &keys).await?;
-            if let Some((_, error)) = unread.first() {
-                let names = abbreviate(unread.iter().map(|(name, _)| name), MAX_NAMED);
-                let why =
-                    if error.kind == FailureKind::Forbidden { "no RBAC permission" } else { &error.message };
-                let note =
-                    format!("{ACCEPT} on {kind} {names} could not be read ({why}), and accepts nothing");
-                annotations.notes.insert(note);
+        // Only a Job leads to its CronJob, so those are read in a second round.
+        while !wanted.is_empty() {
+            let round = std::mem::take(&mut wanted);
+            let mut kinds = Vec::new();
+            let mut reads = Vec::new();
+            for (kind, api, resource) in KINDS {
+                let Some(keys) = round.get(kind) else { continue };
+                kinds.push((kind, keys));
+                reads.push(self.read_metadata(api, resource, keys).boxed());
             }
 
-            for KubeObject { metadata, .. } in objects {
-                let key = (metadata.namespace, metadata.name);
-                let Some(apps) = keys.get(&key) else { continue };
-                match &metadata.annotations.accept {
-                    Some(value) if kind == "Namespace" => annotations.add_namespace(&key.1, value),
-                    Some(value) => apps.iter().for_each(|app| annotations.add_workload(app, value)),
-                    None => {}
-                }
-                if let Some(parent) = metadata.owner_references.iter().find(|owner| owner.kind == "CronJob") {
-                    let cron_jobs = wanted.entry("CronJob".into()).or_default();
-                    cron_jobs.entry((key.0, parent.name.clone())).or_default().extend_from_slice(apps);
+            for ((kind, keys), (objects, unread)) in kinds.into_iter().zip(try_join_all(reads).await?) {
+                annotations.notes.extend(describe_unread(kind, &unread));
+                for KubeObject { metadata, .. } in objects {
+                    let key = (metadata.namespace, metadata.name);
+                    let Some(apps) = keys.get(&key) else { continue };
+                    match &metadata.annotations.accept {
+                        Some(value) if kind == "Namespace" => annotations.add_namespace(&key.1, value),
+                        Some(value) => apps.iter().for_each(|app| annotations.add_workload(app, value)),
+                        None => {}
+                    }
+
+                    let mut owners = metadata.owner_references.iter();
+                    if let Some(parent) = owners.find(|owner| kind == "Job" && owner.kind == "CronJob") {
+                        let cron_jobs = wanted.entry("CronJob".into()).or_default();
+                        cron_jobs.entry((key.0, parent.name.clone())).or_default().extend_from_slice(apps);
+                    }
                 }
             }
         }

@@ -30,6 +30,16 @@ pub enum Source {
     Namespace(Text),
 }
 
+impl Source {
+    /// Returns whether it is a kept answer, which its author can withdraw while a run lasts.
+    pub fn is_kept(&self) -> bool {
+        match self {
+            Self::Flag(_) | Self::DeleteEmptyDirData => false,
+            Self::Pod(_) | Self::Workload(_) | Self::Namespace(_) => true,
+        }
+    }
+}
+
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -103,9 +103,13 @@ impl Inspections {
         let cluster = ctx.cluster().clone();
         let round = self.turns.round();
         let other_runs = other_runs::find_nodes(ctx.shared.clone()).boxed();
+        let withdrawn = super::withdrawals::find(ctx, &pods).boxed();
         let request = async move {
-            let (inspection, other_runs) =
-                futures::try_join!(cluster.inspect_pods(&pods).boxed(), other_runs)?;
+            let (mut inspection, other_runs, withdrawn) =
+                futures::try_join!(cluster.inspect_pods(&pods).boxed(), other_runs, withdrawn)?;
+            for (pod, hazard) in withdrawn {
+                inspection.add(&pod, hazard);
+            }
             Ok(InspectionResult { pods, round, inspection, other_runs })
         };
         Some(request.boxed())

@@ -38,6 +38,7 @@ mod surge;
 #[cfg(test)]
 mod tests;
 mod verification;
+mod withdrawals;
 
 pub(crate) use planned_harm::record_planned_harm;
 pub(crate) use selection::{Removal, Selection};
