@@ -60,6 +60,12 @@ mod tests {
     }
 
     #[test]
+    fn only_empty_dirs_are_accepted_for_all_namespaces() {
+        assert!(parse_acceptance("emptydir:*=x").is_ok());
+        assert!(parse_acceptance("host-data:*=x").is_err() && parse_acceptance("last-replica:*=x").is_err());
+    }
+
+    #[test]
     fn upgrade_rules_are_never_described_as_advisory() {
         for rule in GateId::all_in(GateGroup::Upgrade) {
             assert_ne!(rule.weight(), Severity::Advisory, "{rule}");

@@ -244,7 +244,7 @@ fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> Vec<Fact> {
     }
 
     if request.kind != Kind::Query {
-        facts.push(Fact::with_tone(FactTone::Dim, COMMAND, equivalent_command(model, request)));
+        facts.push(Fact::with_tone(FactTone::Dim, COMMAND, equivalent_command(model, request, tally)));
     }
     facts
 }
@@ -445,7 +445,7 @@ fn defrag_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mut 
     facts.extend([etcd_facts::compaction(model), impact_fact(request)]);
 }
 
-fn equivalent_command(model: &Model, request: &Request) -> String {
+fn equivalent_command(model: &Model, request: &Request, tally: &DrainSummary) -> String {
     let rules = request.kind.rules();
     let mut command = match (&request.resolve, &request.roll) {
         (Some(_), _) => return super::resolve::equivalent_command(model, request),
@@ -465,8 +465,7 @@ fn equivalent_command(model: &Model, request: &Request) -> String {
     if request.outage {
         command.push_str(&format!(" {ACCEPT_OUTAGE_FLAG}"));
     }
-    let accepted: Vec<Consent> = request.accept.keys().map(|name| Consent::accept(name.into())).collect();
-    for flag in Consent::flags(&accepted) {
+    for flag in Consent::flags(&decisions::given(&tally.decisions, request)) {
         command.push_str(&format!(" {flag}"));
     }
     command

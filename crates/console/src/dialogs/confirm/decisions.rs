@@ -49,6 +49,17 @@ pub(super) fn choices(entries: &[Entry], request: &Request) -> Vec<Choice> {
     entries.chunk_by(|first, second| first.topic == second.topic).map(to_choice).collect()
 }
 
+/// Returns the acceptances of `request`, each with the wildcard that `entries` have for it.
+pub(super) fn given(entries: &[Entry], request: &Request) -> Vec<Consent> {
+    let offered = || entries.iter().flat_map(|entry| &entry.consents);
+    let to_consent = |name: &String| {
+        let own =
+            offered().find(|it| matches!(it, Consent::Accept { finding, .. } if *finding == name.as_str()));
+        own.cloned().unwrap_or_else(|| Consent::accept(name.into()))
+    };
+    request.accept.keys().map(to_consent).collect()
+}
+
 /// Withdraws the acceptances that no checkbox stands for anymore.
 pub(super) fn drop_outdated(entries: &[Entry], request: &mut Request) {
     let given = std::mem::take(&mut request.accept);

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const ACCEPT: &str = "pitstop.dev/accept";
+/// The only acceptance that reaches every namespace.
+pub(crate) const ALL_UNKNOWN_EMPTY_DIRS: &str = "emptydir:*";
 
 /// The most characters of an invalid entry that a note quotes.
 const MAX_QUOTED: usize = 40;

@@ -30,6 +30,7 @@ fn wildcard_covers_no_data() {
             (format!("{check}"), true, true),
             (format!("{check}:shop/web"), true, true),
             (format!("{check}:shop/*"), true, false),
+            (format!("{check}:*"), check == GateId::EmptyDir, false),
             (format!("{check}:other/*"), false, false),
             (format!("{check}:*/*"), false, false),
             (format!("{check}:shop/db"), false, false),

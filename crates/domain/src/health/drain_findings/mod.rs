@@ -2,6 +2,7 @@
 
 use super::finding::Severity;
 use super::gate::GateId;
+use crate::base::command::quote;
 use crate::base::ids::PodKey;
 use crate::base::text::{abbreviate, join, pluralize};
 use crate::forecast::drain::Replacement::{self, Behind, CannotStart, FailsJob, Nowhere};
@@ -12,6 +13,8 @@ use crate::forecast::surge::Surge;
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_LISTED_PODS: usize = 3;
+/// The most workloads that a command names if one wildcard covers them.
+const MAX_NAMED_FINDINGS: usize = 3;
 
 /// A finding, the problem that it reports, and a test for the replacements that have that problem.
 type ReplacementFinding = (GateId, &'static str, fn(&Replacement) -> bool);
@@ -98,10 +101,26 @@ impl<'a> AppFinding<'a> {
         Self { id: check.for_app(&harm.app), harm }
     }
 
-    /// Returns the names with which `--accept` covers it, narrowest first. A wildcard covers no data.
+    /// Returns the names with which `--accept` covers it, narrowest first.
     pub fn accepting_names(&self) -> Vec<GateId> {
-        let wildcard = self.id.wildcard().filter(|_| !self.harm.has_data());
-        [Some(self.id.clone()), wildcard, Some(self.id.general())].into_iter().flatten().collect()
+        [vec![self.id.clone()], self.wildcards(), vec![self.id.general()]].concat()
+    }
+
+    /// Returns the wildcards that cover it, narrowest first. None covers data.
+    pub fn wildcards(&self) -> Vec<GateId> {
+        if self.harm.has_data() {
+            return Vec::new();
+        }
+        let mut wildcards = Vec::from_iter(self.id.wildcard());
+        if self.id.general() == GateId::EmptyDir {
+            wildcards.push(GateId::all_unknown_empty_dirs());
+        }
+        wildcards
+    }
+
+    /// Returns its name, and the wildcard that a command uses if it would have to list too many such names.
+    pub fn names_to_print(&self) -> (GateId, Option<GateId>) {
+        (self.id.clone(), self.wildcards().pop())
     }
 
     /// Returns whether a lasting acceptance would work, and would not hide the loss of data.
@@ -116,14 +135,38 @@ impl<'a> AppFinding<'a> {
 
     /// Like [`Self::hint`], with each piece of advice once.
     pub fn hint_for_all(findings: &[Self], surgeable: &BTreeSet<String>) -> String {
-        let mut by_advice: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-        for Self { id, harm } in findings {
+        let mut by_advice: BTreeMap<&str, Vec<(GateId, Option<GateId>)>> = BTreeMap::new();
+        for finding in findings {
+            let Self { id, harm } = finding;
             let would_surge = id.general() == GateId::LastReplica && surgeable.contains(&harm.app.path());
             let advice = if would_surge { "add --surge" } else { &harm.advice };
-            by_advice.entry(advice).or_default().push(format!("--accept {id}=\"REASON\""));
+            by_advice.entry(advice).or_default().push(finding.names_to_print());
         }
-        join(by_advice.iter().map(|(advice, flags)| format!("{advice}, or add {}", join(flags, " "))), "; ")
+        let hints = by_advice
+            .iter()
+            .map(|(advice, names)| format!("{advice}, or add {}", accept_flags(names).join(" ")));
+        join(hints, "; ")
     }
+}
+
+/// Returns the flags that accept each of `names`, quoted for a shell. See [`AppFinding::names_to_print`].
+pub fn accept_flags(names: &[(GateId, Option<GateId>)]) -> Vec<String> {
+    let mut members: BTreeMap<&GateId, BTreeSet<&GateId>> = BTreeMap::new();
+    for (name, wildcard) in names {
+        if let Some(wildcard) = wildcard {
+            members.entry(wildcard).or_default().insert(name);
+        }
+    }
+
+    let mut seen = BTreeSet::new();
+    let mut flags = Vec::new();
+    for (name, wildcard) in names {
+        let name = wildcard.as_ref().filter(|it| members[it].len() > MAX_NAMED_FINDINGS).unwrap_or(name);
+        if seen.insert(name) {
+            flags.push(format!("--accept {}=\"REASON\"", quote(name)));
+        }
+    }
+    flags
 }
 
 /// Returns the name and message of each finding in the forecasts, except `emptydir`, which refuses its pods.

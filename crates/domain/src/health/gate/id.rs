@@ -3,6 +3,7 @@
 use super::{Gate, Unacceptable, Verdict};
 use crate::base::offender::Offender;
 use crate::base::time::Stamp;
+use crate::cluster::kept_answers::ALL_UNKNOWN_EMPTY_DIRS;
 use crate::cluster::workload::apps::Application;
 use crate::health::finding::Severity;
 use Acceptance::{AfterReboot, Always, BeforeReboot, Never};
@@ -204,6 +205,11 @@ impl GateId {
         self.scoped_to(namespace, "*")
     }
 
+    /// Returns `emptydir:*`, which accepts the unknown volumes of all namespaces.
+    pub fn all_unknown_empty_dirs() -> Self {
+        Self::Scoped(ALL_UNKNOWN_EMPTY_DIRS.to_owned())
+    }
+
     /// Returns `NAMESPACE/*` for an ID that is limited to one application.
     pub fn wildcard(&self) -> Option<Self> {
         let (namespace, _) = self.as_str().split_once(':')?.1.split_once('/')?;
@@ -301,6 +307,9 @@ impl<T: AsRef<str>> From<T> for GateId {
         if let Some(check) = name.as_ref().strip_prefix(HEALTH_PREFIX).filter(|check| !check.is_empty()) {
             return Self::for_health_check(check);
         }
+        if name.as_ref() == ALL_UNKNOWN_EMPTY_DIRS {
+            return Self::all_unknown_empty_dirs();
+        }
         if let Some(check) = Self::scope_of(name.as_ref())
             && let Some((_, path)) = name.as_ref().split_once(':')
             && let [namespace, owner] = path.split('/').collect::<Vec<_>>()[..]
@@ -342,6 +351,7 @@ mod tests {
         let others = [
             GateId::for_owner("data", "db"),
             GateId::LastReplica.scoped_to("shop", "cart"),
+            GateId::all_unknown_empty_dirs(),
             GateId::Unknown("from-a-newer-version".into()),
         ];
         for id in GateId::KNOWN.iter().cloned().chain(others) {

@@ -1,13 +1,10 @@
 //! What a user adds to a request so that its run can start.
 
-use crate::base::command::quote;
+use crate::health::drain_findings::{AppFinding, accept_flags};
 use crate::health::gate::GateId;
 use crate::run::guard::{ACCEPT_OUTAGE_FLAG, Request};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
-
-/// The most workloads of one namespace that a command names for one finding.
-const MAX_NAMED: usize = 3;
+use std::collections::BTreeSet;
 
 /// One flag or acceptance. Those that do no harm come first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -20,7 +17,7 @@ pub enum Consent {
     Outage,
     Accept {
         finding: GateId,
-        /// The finding for all of its namespace, if that covers this one.
+        /// What a command uses instead of listing many such findings, if that covers this one.
         wildcard: Option<GateId>,
     },
 }
@@ -60,32 +57,25 @@ impl Consent {
 
     /// Returns the flags that give `consents`, quoted for a shell.
     pub fn flags(consents: &[Self]) -> Vec<String> {
-        let mut members: BTreeMap<&GateId, usize> = BTreeMap::new();
-        for consent in consents {
-            if let Self::Accept { wildcard: Some(wildcard), .. } = consent {
-                *members.entry(wildcard).or_default() += 1;
+        let mut flags = Vec::new();
+        let mut names = Vec::new();
+        for consent in BTreeSet::from_iter(consents) {
+            match consent {
+                Self::Surge => flags.push("--surge".to_owned()),
+                Self::NoDrain => flags.push("--no-drain".to_owned()),
+                Self::IgnoreDaemonSets => flags.push("--ignore-daemonsets".to_owned()),
+                Self::Force => flags.push("--force".to_owned()),
+                Self::Outage => flags.push(ACCEPT_OUTAGE_FLAG.to_owned()),
+                Self::Accept { finding, wildcard } => names.push((finding.clone(), wildcard.clone())),
             }
         }
+        [flags, accept_flags(&names)].concat()
+    }
+}
 
-        let mut sorted: Vec<&Self> = consents.iter().collect();
-        sorted.sort();
-        let (mut flags, mut seen) = (Vec::new(), BTreeSet::new());
-        for consent in sorted {
-            let flag = match consent {
-                Self::Surge => "--surge".to_owned(),
-                Self::NoDrain => "--no-drain".to_owned(),
-                Self::IgnoreDaemonSets => "--ignore-daemonsets".to_owned(),
-                Self::Force => "--force".to_owned(),
-                Self::Outage => ACCEPT_OUTAGE_FLAG.to_owned(),
-                Self::Accept { finding, wildcard } => {
-                    let name = wildcard.as_ref().filter(|it| members[it] > MAX_NAMED).unwrap_or(finding);
-                    format!("--accept {}=\"REASON\"", quote(name))
-                }
-            };
-            if seen.insert(flag.clone()) {
-                flags.push(flag);
-            }
-        }
-        flags
+impl From<&AppFinding<'_>> for Consent {
+    fn from(finding: &AppFinding<'_>) -> Self {
+        let (finding, wildcard) = finding.names_to_print();
+        Self::Accept { finding, wildcard }
     }
 }

@@ -27,7 +27,7 @@ pub(super) fn entries(findings: &Findings<'_>) -> Vec<Entry> {
         let of_check = pod_findings(findings.drains).filter(|finding| finding.id.general() == check);
         let (settled, open): (Vec<_>, Vec<_>) = of_check.partition(|finding| accepted.covers(finding));
         let (settled, open) = (merge_findings(settled), merge_findings(open));
-        let consents = open.iter().map(consent_to).collect();
+        let consents = open.iter().map(Consent::from).collect();
         entries.push(volumes(findings, topic, &open).requiring(consents));
         entries.push(volumes(findings, topic, &settled));
     }
@@ -45,11 +45,6 @@ pub(super) fn entries(findings: &Findings<'_>) -> Vec<Entry> {
     }
     entries.push(no_capacity(findings, &accepted));
     entries
-}
-
-fn consent_to(finding: &AppFinding<'_>) -> Consent {
-    let wildcard = finding.id.general().for_namespace(&finding.harm.app.namespace);
-    Consent::Accept { finding: finding.id.clone(), wildcard: (!finding.harm.has_data()).then_some(wildcard) }
 }
 
 /// Names each application that has data, with its paths. The others are counted.
@@ -206,7 +201,7 @@ fn no_capacity(findings: &Findings<'_>, accepted: &Acceptances<'_>) -> Entry {
             let harm =
                 Harm { app, kind: HarmKind::LackOfRoom, pod: Some(row.key.clone()), ..Harm::default() };
             let finding = AppFinding { id: GateId::LastReplica.for_app(&harm.app), harm: &harm };
-            let consent = consent_to(&finding);
+            let consent = Consent::from(&finding);
             if accepted.of(&finding).is_none() {
                 entry.is_required |= pod.avoided_outage().is_some();
                 entry.consents.push(consent);

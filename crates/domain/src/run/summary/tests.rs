@@ -94,7 +94,10 @@ fn decisions_come_first_and_name_all_data() {
 
     // The wildcard does not cover data.
     let named = (0..8).map(|n| format!("emptydir:shop/db{n}"));
-    assert_eq!(flags(&summary), named.chain(["emptydir:shop/*".to_owned()]).collect::<Vec<_>>());
+    assert_eq!(flags(&summary), named.chain(["emptydir:*".to_owned()]).collect::<Vec<_>>());
+
+    let three: Vec<PodRow> = (0..3).map(|n| with_volume(&format!("tool{n}"), VolumeClass::Unknown)).collect();
+    assert_eq!(flags(&summarize(&three, 1, &[])), [0, 1, 2].map(|n| format!("emptydir:shop/tool{n}")));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use crate::setup::settings::Backends;
 use pitstop_domain::forecast::drain::{Forecaster, NodeForecast};
 use pitstop_domain::forecast::last_pod::HarmKind;
 use pitstop_domain::health::acceptance::Acceptances;
-use pitstop_domain::health::drain_findings::pod_findings;
+use pitstop_domain::health::drain_findings::{accept_flags, pod_findings};
 use pitstop_domain::{Expectation, Failure, FailureKind, GateId, Plan, RollGroup};
 use std::collections::BTreeSet;
 
@@ -58,7 +58,7 @@ fn judge(plan: &Plan, forecast: &DrainForecast, is_unattended: bool) -> Option<F
 
     // Any of the control-plane nodes can be first, because the etcd leader goes last.
     let is_control_plane = first.group == RollGroup::ControlPlane;
-    let (mut causes, mut flags) = (Vec::new(), Vec::new());
+    let (mut causes, mut names) = (Vec::new(), Vec::new());
     for entry in order.iter().filter(|it| !is_control_plane || it.group == RollGroup::ControlPlane) {
         let drains = forecaster.forecast(std::slice::from_ref(&entry.node), &plan.drain);
         let known = causes.len();
@@ -66,7 +66,7 @@ fn judge(plan: &Plan, forecast: &DrainForecast, is_unattended: bool) -> Option<F
             // Another replica may recover while the roll waits.
             if finding.harm.kind != HarmKind::Outage {
                 causes.push(finding.harm.to_string());
-                flags.push(format!("--accept {}=\"REASON\"", finding.id));
+                names.push(finding.names_to_print());
             }
         }
         causes.extend(lasting_blocks(&drains).filter(|_| is_block_final));
@@ -76,10 +76,10 @@ fn judge(plan: &Plan, forecast: &DrainForecast, is_unattended: bool) -> Option<F
     }
 
     causes.truncate(MAX_CAUSES);
-    let hint = if flags.is_empty() {
+    let hint = if names.is_empty() {
         "resolve the PDBs first".to_owned()
     } else {
-        format!("resolve that, or add {}", flags.join(" "))
+        format!("resolve that, or add {}", accept_flags(&names).join(" "))
     };
     let failure =
         Failure::new(FailureKind::Denied, format!("the roll would stop at its first node, {}", first.node));
