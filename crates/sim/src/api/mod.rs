@@ -257,6 +257,7 @@ async fn respond(api: &Api, call: &Call) -> Result<Response, Rejection> {
         ("create", Some("eviction")) => subresources::eviction::create(api, call, target).await,
         ("get" | "update" | "patch", Some("scale")) => subresources::scale::handle(api, call, target),
         ("get", Some("log")) => subresources::logs::handle(api, call, target),
+        ("get", Some("proxy")) => subresources::stats::handle(api, target),
         ("get", None | Some("status")) => read::get(api, call, target),
         ("list", None) => read::list(api, call, target),
         ("watch", None) => watch::watch(api, call, target),

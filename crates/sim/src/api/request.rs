@@ -350,6 +350,9 @@ fn resolve_object_route(kinds: &Kinds, group: &str, version: &str, rest: &[&str]
     let (plural, name, subresource) = match rest.as_slice() {
         [plural] => (*plural, None, None),
         [plural, name] => (*plural, Some(percent_decode(name)), None),
+        ["nodes", name, "proxy", "stats", "summary"] => {
+            ("nodes", Some(percent_decode(name)), Some("proxy".to_owned()))
+        }
         [plural, name, sub] => (*plural, Some(percent_decode(name)), Some((*sub).to_owned())),
         _ => return Route::NoResource,
     };
@@ -362,6 +365,7 @@ fn resolve_object_route(kinds: &Kinds, group: &str, version: &str, rest: &[&str]
         Some("status") => served.status,
         Some("scale") => served.scale,
         Some("eviction" | "exec" | "log" | "portforward") => *served == resources::PODS,
+        Some("proxy") => *served == resources::NODES,
         Some(_) => false,
     };
 

@@ -11,7 +11,7 @@
 pub mod context;
 pub mod controllers;
 mod events;
-mod fit;
+pub(crate) mod fit;
 mod index;
 mod kubelet;
 mod leadership;

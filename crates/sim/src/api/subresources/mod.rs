@@ -1,4 +1,4 @@
-//! The subresources of pods, Services and workloads.
+//! The subresources of pods, nodes, Services and workloads.
 
 pub(super) mod eviction;
 pub(super) mod exec;
@@ -6,4 +6,5 @@ pub(super) mod forward;
 pub(super) mod logs;
 pub(super) mod proxy;
 pub(super) mod scale;
+pub(super) mod stats;
 pub(super) mod upgrade;
