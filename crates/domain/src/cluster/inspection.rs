@@ -1,5 +1,6 @@
 //! What the API server reports about pods' owners, references, quotas and admission.
 
+use super::local_volume::VolumeSizes;
 use super::pod::PodRow;
 use super::scheduling::{NamespaceLabels, ResourceAmounts};
 use super::webhook_cycle::{AwaitedWebhook, WebhookCycle};
@@ -115,6 +116,8 @@ pub struct PodFindings {
     webhook_cycles: Vec<WebhookCycle>,
     #[serde(default, rename = "annotations", skip_serializing_if = "KeptAnswers::is_empty")]
     kept_answers: KeptAnswers,
+    #[serde(default, skip_serializing_if = "VolumeSizes::is_empty")]
+    volume_sizes: VolumeSizes,
 }
 
 impl PodFindings {
@@ -124,6 +127,7 @@ impl PodFindings {
             pinned: inspection.new_pods.keys().filter(|pod| inspection.names_node(pod)).cloned().collect(),
             webhook_cycles: inspection.webhook_cycles.clone(),
             kept_answers: inspection.kept_answers.clone(),
+            volume_sizes: inspection.volume_sizes.clone(),
         }
     }
 
@@ -135,6 +139,7 @@ impl PodFindings {
         inspection.hazards.extend(self.hazards.iter().cloned());
         inspection.webhook_cycles.clone_from(&self.webhook_cycles);
         inspection.kept_answers.clone_from(&self.kept_answers);
+        inspection.volume_sizes.clone_from(&self.volume_sizes);
         for row in self.pinned.iter().filter_map(|pod| pods.get(pod)) {
             let new = NewPod {
                 row: row.clone(),
@@ -169,6 +174,7 @@ pub struct Inspection {
     pub scaling: BTreeMap<Text, Scaling>,
     /// What the owners of the applications with a finding have accepted.
     pub kept_answers: KeptAnswers,
+    pub volume_sizes: VolumeSizes,
     /// One sentence for each reason why something was not checked.
     pub notes: Vec<String>,
 }

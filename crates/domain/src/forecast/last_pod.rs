@@ -217,7 +217,7 @@ impl Harm {
     /// Lists the paths of the volumes with data, or else of all.
     pub fn describe_paths(&self) -> String {
         let named = self.volumes().iter().filter(|volume| volume.is_data() || !self.has_data());
-        crate::base::text::join(named, ", ")
+        crate::base::text::join(named.map(LocalVolume::describe), ", ")
     }
 }
 

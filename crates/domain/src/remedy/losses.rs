@@ -23,7 +23,11 @@ impl BudgetFacts {
         let stays_for = |pod: &PodRow, other: &PodRow| has_own_directory(other, pod) && is_elsewhere(other);
         let Some(cluster) = self.cluster.as_ref().ok().filter(|cluster| has_host_volumes(cluster)) else {
             let has_staying_replica = |pod: &PodRow| self.pods.iter().any(|other| stays_for(pod, &other.row));
-            return pods.iter().map(|pod| LeftBehind::from_pod(pod, has_staying_replica(pod))).collect();
+            let sizes = &self.inspection().volume_sizes;
+            return pods
+                .iter()
+                .map(|pod| LeftBehind::from_pod(pod, has_staying_replica(pod), sizes))
+                .collect();
         };
 
         let input = ForecastInput::from_state(cluster, self.now);

@@ -155,7 +155,7 @@ pub async fn forecast_in_waves(
     options: &DrainOptions,
 ) -> Result<DrainForecast, Error> {
     let nodes = waves.concat();
-    let depth = Depth { inspected: &nodes, next: nodes.first(), ..Depth::default() };
+    let depth = Depth { inspected: &nodes, next: nodes.first(), shows_sizes: true, ..Depth::default() };
     Box::pin(forecast_inspecting(cluster, waves, depth, options)).await
 }
 
@@ -166,6 +166,8 @@ pub(crate) struct Depth<'a> {
     pub inspected: &'a [NodeName],
     /// The node that is drained next. Only its evictions get a dry run, which some webhooks count as real.
     pub next: Option<&'a NodeName>,
+    /// Whether the volumes that need consent are measured.
+    pub shows_sizes: bool,
     /// Set if the drain has begun.
     pub drain: Option<&'a InProgress>,
     /// A state that has just been read for the same decision. Its pods and volumes are not listed again.
@@ -208,7 +210,7 @@ pub(crate) async fn forecast_later(
 pub(crate) async fn forecast_inspecting(
     cluster: &Cluster,
     waves: &[Vec<NodeName>],
-    Depth { inspected, next, drain, known }: Depth<'_>,
+    Depth { inspected, next, shows_sizes, drain, known }: Depth<'_>,
     options: &DrainOptions,
 ) -> Result<DrainForecast, Error> {
     let targets: Vec<NodeName> = waves.concat();
@@ -232,6 +234,7 @@ pub(crate) async fn forecast_inspecting(
     let mut budgets = budgets?;
     let target_pods: Vec<&PodRow> =
         targets.iter().flat_map(|node| pods.on_node(node)).map(|pod| &**pod).collect();
+    let sizes = shows_sizes.then(|| cluster.measure_volumes(target_pods.iter().copied()));
     if has_stale_budget(&budgets, &target_pods) {
         budgets = wait_for_budget_status(cluster, budgets, &target_pods).await;
     }
@@ -284,6 +287,9 @@ pub(crate) async fn forecast_inspecting(
         inspection.scaling = super::scaling::read_all(cluster, &state, inspected, options).boxed().await?;
     }
 
+    if let Some(sizes) = sizes {
+        inspection.volume_sizes = sizes.await;
+    }
     let input = ForecastInput {
         cluster: &state,
         missing_daemonsets: lost_daemonsets,

@@ -29,6 +29,8 @@ const NAMESPACES_TTL: Duration = Duration::from_mins(10);
 /// How long a cached list is used. An object that it lacks is always fetched by name.
 const DAEMONSETS_TTL: Duration = Duration::from_mins(1);
 const ACCEPTANCES_TTL: Duration = Duration::from_mins(1);
+/// A kubelet measures its volumes about once a minute.
+const VOLUME_SIZES_TTL: Duration = Duration::from_secs(30);
 const PERMISSIONS_TTL: Duration = Duration::from_mins(1);
 const MAX_CACHED_ROWS: usize = 5_000;
 
@@ -94,6 +96,8 @@ pub(in crate::kube) struct ListCache {
     pub node_readiness: Cached<Snapshot<NodeReadiness>>,
     /// The applications whose annotations the node table has read, and since when.
     pub acceptances: Cached<(Instant, BTreeSet<AnnotatedApp>, KeptAnswers)>,
+    /// What the kubelets have reported, and since when.
+    pub volume_sizes: Cached<(Instant, crate::kube::read::volume_sizes::SizesByNode)>,
     /// The kinds that an inspection may access in every namespace.
     pub inspectable: Cached<BTreeSet<crate::kube::read::hazards::Scope>>,
     /// The admission webhook selectors.
@@ -108,6 +112,7 @@ impl Default for ListCache {
             pods: Cached::new(LIST_TTL),
             invalidated_at: Mutex::default(),
             acceptances: Cached::new(ACCEPTANCES_TTL),
+            volume_sizes: Cached::new(VOLUME_SIZES_TTL),
             prefetch: Mutex::default(),
             awaited_prefetch: Mutex::default(),
             pod_count: Mutex::default(),

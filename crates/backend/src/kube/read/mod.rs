@@ -22,3 +22,4 @@ pub(super) mod restarts;
 pub(super) mod sizes;
 pub(super) mod survey;
 pub(super) mod versions;
+pub(super) mod volume_sizes;

@@ -113,7 +113,7 @@ pub fn classify(usage: &VolumeUse, backing: Backing<'_>) -> LocalVolume {
         Backing::Host(path) | Backing::HostDevice(path) => (path.into(), Medium::Disk),
         Backing::Claim(path) => (path.into(), Medium::Claim),
     };
-    LocalVolume { name: usage.name.clone(), class, path, medium }
+    LocalVolume { name: usage.name.clone(), class, path, medium, used_bytes: None }
 }
 
 /// The first arm that fits applies. What the owner has declared or named comes before a guess from the mount.

@@ -2,12 +2,15 @@
 //! PersistentVolume.
 
 mod class;
+mod sizes;
 
 pub use class::{Backing, VolumeClass, classify};
+pub use sizes::VolumeSizes;
 
 use super::pod::PodRow;
 use super::scheduling::VolumeRow;
 use crate::base::ids::Text;
+use crate::base::text::format_bytes;
 use serde::{Deserialize, Serialize};
 
 /// Where a container mounts a volume.
@@ -65,6 +68,9 @@ pub struct LocalVolume {
     pub path: Text,
     #[serde(skip_serializing_if = "Medium::is_disk")]
     pub medium: Medium,
+    /// What it holds, if the kubelet was asked. A pod's row never has this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub used_bytes: Option<u64>,
 }
 
 impl_display!(LocalVolume, |volume| "{}", if volume.path.is_empty() { &volume.name } else { &volume.path });
@@ -73,12 +79,25 @@ impl LocalVolume {
     pub fn is_data(&self) -> bool {
         self.class == VolumeClass::Data
     }
+
+    /// Names it with what bears on a decision, as in `/data (in memory, 14.0 GiB)`.
+    pub fn describe(&self) -> String {
+        let mut notes = Vec::from_iter((self.medium == Medium::Memory).then(|| "in memory".to_owned()));
+        notes.extend(self.used_bytes.map(format_bytes));
+        if notes.is_empty() { self.to_string() } else { format!("{self} ({})", notes.join(", ")) }
+    }
 }
 
 /// Builds a volume of which only the name is known.
 impl From<&str> for LocalVolume {
     fn from(name: &str) -> Self {
-        Self { name: name.into(), class: VolumeClass::Unknown, path: Text::new(), medium: Medium::Disk }
+        Self {
+            name: name.into(),
+            class: VolumeClass::Unknown,
+            path: Text::new(),
+            medium: Medium::Disk,
+            used_bytes: None,
+        }
     }
 }
 
@@ -93,6 +112,7 @@ enum StoredVolume {
         path: Text,
         #[serde(default)]
         medium: Medium,
+        used_bytes: Option<u64>,
     },
 }
 
@@ -100,7 +120,9 @@ impl From<StoredVolume> for LocalVolume {
     fn from(stored: StoredVolume) -> Self {
         match stored {
             StoredVolume::Name(name) => name.as_str().into(),
-            StoredVolume::Classified { name, class, path, medium } => Self { name, class, path, medium },
+            StoredVolume::Classified { name, class, path, medium, used_bytes } => {
+                Self { name, class, path, medium, used_bytes }
+            }
         }
     }
 }

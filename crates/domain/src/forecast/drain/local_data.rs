@@ -3,12 +3,13 @@
 use super::{Forecast, ForecastInput, NodeForecast, PodWarning, WarningKind, verdict};
 use crate::base::text::join;
 use crate::cluster::kept_answers::ACCEPT;
-use crate::cluster::local_volume::{LocalVolume, Medium};
+use crate::cluster::local_volume::{LocalVolume, Medium, VolumeSizes};
 use crate::cluster::pod::{PodPhase, PodRow};
 use crate::cluster::scheduling::needs_existing_node;
 use crate::cluster::workload::apps::Application;
 use crate::forecast::last_pod::{Harm, HarmKind, is_replica_of};
 use crate::forecast::placement::SchedulingModel;
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 /// The volumes of one pod that are worth a finding or a warning.
@@ -49,25 +50,29 @@ impl LeftBehind {
                 on_host.clear();
             }
         }
-        Self::new(row, on_host, departure.has_staying_replica)
+        Self::new(row, on_host, departure.has_staying_replica, &input.inspection.volume_sizes)
     }
 
     /// Like [`Self::find`], for a user who can see neither nodes nor PersistentVolumes.
-    pub(crate) fn from_pod(row: &PodRow, has_staying_replica: bool) -> Self {
+    pub(crate) fn from_pod(row: &PodRow, has_staying_replica: bool, sizes: &VolumeSizes) -> Self {
         let is_pinned = needs_existing_node(row, std::iter::empty());
-        Self::new(row, if is_pinned { Vec::new() } else { row.host_volumes([]) }, has_staying_replica)
+        Self::new(row, if is_pinned { Vec::new() } else { row.host_volumes([]) }, has_staying_replica, sizes)
     }
 
     /// `on_host` are the pod's host directories, if another node could run it.
-    fn new(row: &PodRow, mut on_host: Vec<LocalVolume>, has_staying_replica: bool) -> Self {
+    fn new(
+        row: &PodRow,
+        mut on_host: Vec<LocalVolume>,
+        has_staying_replica: bool,
+        sizes: &VolumeSizes,
+    ) -> Self {
         let mut left = Self::default();
         // What such a pod had is lost already, whatever the run does.
         if !row.is_active() {
             return left;
         }
 
-        let erased: Vec<LocalVolume> = row.erased_volumes().cloned().collect();
-        left.empty_dir = (!erased.is_empty()).then(|| erasure(row, erased));
+        left.empty_dir = erasure(row, row.erased_volumes(), sizes);
 
         let is_node_bound = row.operator().is_some_and(|operator| operator.is_node_bound);
         let is_replaced = row.owner.is_some() && !row.runs_once();
@@ -105,7 +110,22 @@ impl LeftBehind {
     }
 }
 
-fn erasure(row: &PodRow, volumes: Vec<LocalVolume>) -> Harm {
+/// Returns the harm of erasing `volumes`, unless there are none.
+fn erasure<'a>(
+    row: &PodRow,
+    volumes: impl Iterator<Item = &'a LocalVolume>,
+    sizes: &VolumeSizes,
+) -> Option<Harm> {
+    let measure = |volume: &LocalVolume| LocalVolume {
+        used_bytes: sizes.get(&row.key, &volume.name),
+        ..volume.clone()
+    };
+    let mut volumes: Vec<LocalVolume> = volumes.map(measure).collect();
+    if volumes.is_empty() {
+        return None;
+    }
+    volumes.sort_by_key(|volume| Reverse(volume.used_bytes));
+
     let mut harm = harm_to(row, volumes);
     let paths = harm.describe_paths();
     if harm.has_data() {
@@ -117,7 +137,7 @@ fn erasure(row: &PodRow, volumes: Vec<LocalVolume>) -> Harm {
         harm.cause = format!("the content of {paths} is unknown");
         harm.advice = format!("if they can be lost, annotate the workload with {ACCEPT}=emptydir");
     }
-    harm
+    Some(harm)
 }
 
 fn separation(row: &PodRow, volumes: Vec<LocalVolume>) -> Harm {

@@ -263,6 +263,8 @@ async fn inspect_watched(
 ) -> Result<(), Failure> {
     let plan = &prepared.plan;
     let pods = prepared.facts.cluster.pods();
+    let leaving = plan.nodes.iter().flat_map(|node| pods.on_node(node));
+    let sizes = backends.cluster.measure_volumes(leaving.map(|pod| &**pod));
     let mut inspection = inspect(&backends.cluster, pods, &plan.nodes, &plan.drain).await?;
     if let Some(next) = plan.nodes.first() {
         prepared.evictions = try_evictions(&backends.cluster, pods, next, &plan.drain).boxed().await?;
@@ -279,6 +281,7 @@ async fn inspect_watched(
         read_kept_answers(&backends.cluster, state, &nodes, &plan.drain).boxed().await?;
     prepared.warnings.extend(inspection.kept_answers.notes.iter().cloned());
 
+    inspection.volume_sizes = sizes.await;
     prepared.pod_findings = PodFindings::of(&inspection);
     let webhooks = backends.cluster.fetch_admission().await.unwrap_or_default();
     prepared.importance =

@@ -75,7 +75,7 @@ pub(crate) async fn clear(
 async fn judge(ctx: &StepContext, nodes: &[NodeName]) -> Result<BTreeSet<Text>, Failure> {
     let options = DrainOptions { surge: false, ..ctx.shared.plan.drain.without_waits() };
     let waves = [nodes.to_vec()];
-    let depth = Depth { inspected: nodes, ..Depth::default() };
+    let depth = Depth { inspected: nodes, shows_sizes: true, ..Depth::default() };
     let read = || Box::pin(forecast_inspecting(ctx.cluster(), &waves, depth, &options));
     let mut forecast = ctx.retry("reading the volumes of the pods", read).await?;
 

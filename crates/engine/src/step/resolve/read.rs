@@ -175,6 +175,7 @@ pub(super) async fn inspect_replacements(cluster: &Cluster, facts: &mut BudgetFa
 
     let mut nodes: BTreeSet<NodeName> = facts.targets().filter_map(|pod| pod.row.node.clone()).collect();
     nodes.extend(facts.dead_node().map(|node| node.name.clone()));
+    let sizes = cluster.measure_volumes(facts.targets().map(|pod| &*pod.row));
     if let Ok(state) = &mut facts.cluster {
         let mut inspection = cluster.inspect_for_forecast(&pods, state.pods()).await?;
         // Some remedies remove all pods of a node.
@@ -183,6 +184,7 @@ pub(super) async fn inspect_replacements(cluster: &Cluster, facts: &mut BudgetFa
             pods.iter().chain(residents).filter(|pod| pod.needs_eviction()).collect();
         removable.retain(|pod| pod.has_local_volumes(state.volumes.values()));
         inspection.kept_answers = Box::pin(cluster.read_acceptances(&removable)).await?;
+        inspection.volume_sizes = sizes.await;
         state.inspection = inspection.into();
         if pods.iter().any(|pod| pod.owner_kind() == "Job") {
             match cluster.list_jobs().await {
@@ -199,6 +201,7 @@ pub(super) async fn inspect_replacements(cluster: &Cluster, facts: &mut BudgetFa
         let mut inspection = cluster.inspect_for_forecast(&pods, &own).await?;
         let removable: Vec<&PodRow> = pods.iter().filter(|pod| pod.has_local_volumes([])).collect();
         inspection.kept_answers = Box::pin(cluster.read_acceptances(&removable)).await?;
+        inspection.volume_sizes = sizes.await;
         facts.lone_inspection = inspection.into();
     }
     Ok(())
