@@ -176,12 +176,15 @@ impl Summary {
         self.rows.retain(|(own, _)| *own != label);
     }
 
-    /// Formats the summary for the given line width, with the notes last.
+    /// Formats the summary for the given line width, with each label once and the notes last.
     pub(crate) fn lines(&self, width: usize) -> Vec<String> {
         let mut lines = wrap_labeled("", &self.title, width);
         let mut previous = "";
-        let (notes, others): (Vec<_>, Vec<_>) = self.rows.iter().partition(|(label, _)| *label == "Note");
-        for (label, text) in others.into_iter().chain(notes) {
+        let mut rows = Vec::from_iter(&self.rows);
+        rows.sort_by_cached_key(|(label, _)| {
+            (*label == "Note", self.rows.iter().position(|(own, _)| own == label))
+        });
+        for (label, text) in rows {
             let shown = if std::mem::replace(&mut previous, label) == *label { "" } else { label };
             lines.extend(wrap_labeled(&format!("  {shown:<10} "), text, width));
         }

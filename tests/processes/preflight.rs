@@ -61,7 +61,7 @@ fn roll_plan_lists_lost_data_and_downtime() {
          [[workload]]\nkind = 'StatefulSet'\nnamespace = 'lab'\nname = 'db'\nreplicas = 3\nclaim = true\nlocal = true\n",
     );
     let (code, output) = run(&served, "plan roll worker-1 worker-2 --delete-emptydir-data");
-    assert!(code == 0 && unwrapped(&output).contains("Data lost") && output.contains("lab/db"), "{output}");
+    assert!(code == 0 && unwrapped(&output).contains("Erases") && output.contains("lab/db"), "{output}");
 }
 
 #[test]

@@ -32,7 +32,8 @@ pub(super) async fn find(backends: &Backends, prepared: &Prepared, is_unattended
     }
 
     // No confirmation releases the pods of these findings, so the forecast step would fail.
-    let is_final = |topic| matches!(topic, Topic::NoCapacity | Topic::LastPod | Topic::DataLeft);
+    let is_final =
+        |topic| matches!(topic, Topic::NoCapacity | Topic::LastPod | Topic::DataLeft | Topic::FilesLeft);
     let is_doomed = prepared.summary.entries().iter().any(|entry| entry.is_required && is_final(entry.topic));
     if is_doomed && prepared.plan.kind != Kind::Roll {
         let mut findings = prepared.summarized.iter().filter(|(finding, _)| finding.general() != *finding);

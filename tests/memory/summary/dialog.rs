@@ -45,14 +45,14 @@ fn first_screen_and_dialog_match_their_snapshots() {
 fn drain_starts_only_once_each_decision_is_checked() {
     let model = with_console_sized((80, 24), "ordinary", async |driver, env| {
         let screen = open_drain(driver).await;
-        let rows = ["Lose data", "Accept an outage"].map(|label| row_of(&screen, &format!("[ ] {label}")));
+        let rows = ["Erase data", "Accept an outage"].map(|label| row_of(&screen, &format!("[ ] {label}")));
         assert!(
             rows.iter().all(Option::is_some) && screen.contains("metrics/dashboards /var/lib/dashboards"),
             "{screen}"
         );
 
         driver.type_text(" ").await;
-        driver.wait_for_dialog("[x] Lose data").await;
+        driver.wait_for_dialog("[x] Erase data").await;
         driver.type_line("worker-2").await;
         driver.wait_for("enable \"Accept an outage\" first").await;
         assert!(env.nodes().iter().all(|node| node["spec"]["unschedulable"] != true));
@@ -72,15 +72,15 @@ fn decision_can_be_withdrawn_and_keeps_its_row_when_its_cause_is_gone() {
         open_drain(driver).await;
         driver.press(KeyCode::Down, KeyModifiers::NONE).await;
         driver.type_text(" ").await;
-        driver.wait_for_dialog("[x] Lose data").await;
+        driver.wait_for_dialog("[x] Erase data").await;
 
         let scale = "do = 'scale'\nnamespace = 'tools'\nname = 'old-importer'\nreplicas = 0";
         env.sim.act(toml::from_str(scale).unwrap()).await;
         tokio::time::sleep(Duration::from_secs(10)).await;
         driver.type_text(" ").await;
-        driver.wait_for_dialog("[ ] Lose data").await;
+        driver.wait_for_dialog("[ ] Erase data").await;
         let screen = driver.wait_for("[ ] Accept an outage: no longer needed").await;
-        assert!(row_of(&screen, "Lose data") < row_of(&screen, "Accept an outage"), "{screen}");
+        assert!(row_of(&screen, "Erase data") < row_of(&screen, "Accept an outage"), "{screen}");
         driver.hang_up();
     });
 }

@@ -14,9 +14,13 @@ enum_table! {
         /// The API server is down during the reboot.
         Outage => "Outage",
         Backup => "Backup",
-        DataLost => "Data lost",
+        /// An `emptyDir` that is classified as data.
+        DataLost => "Erases",
+        /// One of unknown content.
+        FilesLost => "Erases",
         /// A pod moves away from the data in its `hostPath`.
-        DataLeft => "Data left",
+        DataLeft => "Abandons",
+        FilesLeft => "Abandons",
         Deleted => "Deleted",
         DaemonSets => "DaemonSets",
         JobFails => "Job fails",

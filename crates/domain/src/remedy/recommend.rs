@@ -252,7 +252,7 @@ impl Analysis {
         if self.offer(Remedy::Narrow).is_some() {
             reason.push("until you narrow the PDB, it can block other nodes too".to_owned());
         }
-        reason.extend(best.needs.delete_emptydir_data.then(|| "its emptyDir data is lost".to_owned()));
+        reason.extend(best.needs.delete_emptydir_data.then(|| "it erases an emptyDir".to_owned()));
         reason.extend(best.first_unmet().map(|denial| format!("you have {}", denial.unmet_reason())));
         Some((best, reason.join("; ")))
     }

@@ -21,11 +21,24 @@ pub(super) fn is_decision(entry: &Entry) -> bool {
 
 fn label(topic: Topic) -> &'static str {
     match topic {
-        Topic::DataLost => "Lose data",
-        Topic::DataLeft => "Leave data behind",
+        Topic::DataLost => "Erase data",
+        Topic::FilesLost => "Erase files",
+        Topic::DataLeft => "Abandon host data",
+        Topic::FilesLeft => "Abandon host files",
         Topic::NoCapacity | Topic::LastPod => "Accept an outage",
         Topic::JobFails => "Fail a Job",
         other => other.label(),
+    }
+}
+
+/// Returns the text of a checkbox, which begins with its label. The lines about volumes begin with their noun.
+fn describe(choice: &Choice) -> String {
+    let Choice { flag, description, .. } = choice;
+    match choice.toggle {
+        _ if choice.consents.is_empty() => format!("{flag}: {description}"),
+        Toggle::Decide(Topic::DataLost | Topic::FilesLost) => format!("Erase {description}"),
+        Toggle::Decide(Topic::DataLeft | Topic::FilesLeft) => format!("Abandon {description}"),
+        _ => format!("{flag}: {description}"),
     }
 }
 
@@ -110,7 +123,7 @@ pub(super) fn lines<'a>(
     let cursor_at = confirm.at.or_else(|| confirm.choices.iter().position(|choice| choice.is_needed));
     let mut lines = Vec::new();
     for (index, choice) in confirm.choices.iter().enumerate().filter(|(_, choice)| choice.is_decision()) {
-        let text = format!("{}: {}", choice.flag, choice.description);
+        let text = describe(choice);
         let rows = text.lines().flat_map(|line| wrap(line, max_width.saturating_sub(INDENT).max(1)));
         for (number, row) in rows.enumerate() {
             let mut spans = vec![style.span(Tone::Text, " ".repeat(INDENT))];

@@ -138,7 +138,7 @@ impl DrainSummary {
             Toggle::DeleteEmptydirData if self.local_data == 0 => "not required".to_owned(),
             Toggle::Force if self.unmanaged == 0 => "not required".to_owned(),
             Toggle::DeleteEmptydirData => {
-                format!("{} would lose local data", pluralize(self.local_data, "pod"))
+                format!("erase the emptyDir volumes of {}", pluralize(self.local_data, "pod"))
             }
             Toggle::Force => format!("{} without a controller", pluralize(self.unmanaged, "pod")),
             Toggle::DisableEviction => "delete pods, bypassing PDBs".to_owned(),
@@ -353,12 +353,12 @@ mod tests {
         pod.empty_dirs = vec!["nowhere".into()];
         model.known.cluster.observe(Observation::Pods(vec![Delta::Upsert(pod.into())]));
         let decisions = summarize_node(&model, "worker-1").decisions;
-        assert!(decisions.iter().any(|entry| entry.topic == Topic::DataLost), "{decisions:?}");
+        assert!(decisions.iter().any(|entry| entry.topic == Topic::FilesLost), "{decisions:?}");
 
         let options = DrainOptions { delete_emptydir_data: true, ..DrainOptions::default() };
         let summary = summarize_drain(&model, &["worker-1".into()], &options);
         assert!(has_row(&summary, "downtime", "including its own"), "{summary:?}");
-        assert!(has_row(&summary, "data lost", "team-b/cache"), "{summary:?}");
+        assert!(has_row(&summary, "erases", "team-b/cache"), "{summary:?}");
         assert!(summary.digest.iter().all(|fact| !fact.text.contains("is back")), "{summary:?}");
     }
 

@@ -93,9 +93,9 @@ impl LeftBehind {
         if let Some(harm) = &self.empty_dir {
             // The same text for all unknown volumes lets their pods share a line.
             let text = if harm.has_data() {
-                format!("local data will be lost: emptyDir {}", harm.describe_paths())
+                format!("its eviction erases data in the emptyDir {}", harm.describe_paths())
             } else {
-                "its emptyDir files will be lost".to_owned()
+                "its eviction erases emptyDir files of unknown content".to_owned()
             };
             warnings.push(WarningKind::EmptyDir.with(text));
         }
@@ -129,8 +129,8 @@ fn erasure<'a>(
     let mut harm = harm_to(row, volumes);
     let paths = harm.describe_paths();
     if harm.has_data() {
-        "would lose its data".clone_into(&mut harm.effect);
-        harm.cause = format!("it keeps that in the emptyDir {paths}");
+        "may lose data".clone_into(&mut harm.effect);
+        harm.cause = format!("the run would erase its emptyDir {paths}");
         "move that data to a persistent volume".clone_into(&mut harm.advice);
     } else {
         "would lose its emptyDir files".clone_into(&mut harm.effect);

@@ -18,7 +18,7 @@ fn refusal(finding: &AppFinding<'_>) -> String {
     let AppFinding { id, harm } = finding;
     if harm.has_data() {
         format!(
-            "{} has local data in emptyDir {} (use --delete-emptydir-data or --accept {id}=\"REASON\" to erase it)",
+            "{} appears to have data in emptyDir {} (use --delete-emptydir-data or --accept {id}=\"REASON\" to erase it)",
             harm.app.path(),
             harm.describe_paths()
         )

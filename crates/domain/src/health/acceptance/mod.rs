@@ -1,6 +1,9 @@
 //! Decides whether the harm to one application is accepted, and by what.
 
 mod forecasts;
+mod losses;
+
+pub use losses::Losses;
 
 use super::drain_findings::{AppFinding, merge_findings};
 use super::gate::GateId;

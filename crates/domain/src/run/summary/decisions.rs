@@ -1,9 +1,8 @@
 //! The entries about the harm that a drain does only with its user's consent.
 
 use super::names::{LONG, SHORT, shorten, until_back};
-use super::{Consent, Entry, Findings, Pod, Topic};
-use crate::base::ids::NodeName;
-use crate::base::text::{abbreviate, join, pluralize};
+use super::{Consent, Entry, Findings, Pod, Topic, volumes};
+use crate::base::text::{abbreviate, pluralize};
 use crate::cluster::inspection::Hazard;
 use crate::cluster::workload::apps::Application;
 use crate::forecast::drain::{Forecast, Replacement, WarningKind, has_daemonset};
@@ -11,7 +10,7 @@ use crate::forecast::last_pod::{Harm, HarmKind, Ruling, protected_app};
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::{PodClass, classify};
 use crate::health::acceptance::Acceptances;
-use crate::health::drain_findings::{AppFinding, app_findings, merge_findings, pod_findings};
+use crate::health::drain_findings::{AppFinding, app_findings, pod_findings};
 use crate::health::gate::GateId;
 use std::collections::BTreeSet;
 
@@ -23,14 +22,9 @@ pub(super) fn entries(findings: &Findings<'_>) -> Vec<Entry> {
     let all = app_findings(findings.drains);
 
     let mut entries = vec![unmanaged(findings), daemon_sets(findings), failing_jobs(findings)];
-    for (check, topic) in [(GateId::EmptyDir, Topic::DataLost), (GateId::HostData, Topic::DataLeft)] {
-        let of_check = pod_findings(findings.drains).filter(|finding| finding.id.general() == check);
-        let (settled, open): (Vec<_>, Vec<_>) = of_check.partition(|finding| accepted.covers(finding));
-        let (settled, open) = (merge_findings(settled), merge_findings(open));
-        let consents = open.iter().map(Consent::from).collect();
-        entries.push(volumes(findings, topic, &open).requiring(consents));
-        entries.push(volumes(findings, topic, &settled));
-    }
+    let by_pod: Vec<AppFinding<'_>> = pod_findings(findings.drains).collect();
+    entries
+        .extend(volumes::entries(&by_pod, &accepted, &|app, losing| describe_share(findings, app, losing)));
 
     let is_other = |finding: &&AppFinding<'_>| {
         finding.id.general() == GateId::LastReplica && finding.harm.kind != HarmKind::LackOfRoom
@@ -47,46 +41,12 @@ pub(super) fn entries(findings: &Findings<'_>) -> Vec<Entry> {
     entries
 }
 
-/// Names each application that has data, with its paths. The others are counted.
-fn volumes(findings: &Findings<'_>, topic: Topic, losses: &[AppFinding<'_>]) -> Entry {
-    let (with_data, others): (Vec<&AppFinding<'_>>, Vec<_>) =
-        losses.iter().partition(|it| it.harm.has_data());
-    let describe = |harm: &Harm| {
-        let volumes = harm.volumes().iter().filter(|volume| volume.is_data() || !harm.has_data());
-        format!("{} {}", harm.app.path(), join(volumes.map(|volume| &volume.path), " and "))
-    };
-
-    let mut lines = Vec::new();
-    if !with_data.is_empty() {
-        let names = join(
-            with_data.iter().map(|it| describe(it.harm) + &describe_share(findings, &it.harm.app)),
-            ", ",
-        );
-        let fate = if topic == Topic::DataLost { "erases" } else { "the pod moves without the host's" };
-        lines.push(format!("{fate} {names}"));
-    }
-
-    let kind = if topic == Topic::DataLost { "emptyDir" } else { "hostPath" };
-    let owners = match &others[..] {
-        [] => None,
-        [only] => Some(describe(only.harm)),
-        [first, rest @ ..] => Some(format!("{} and {} more", first.harm.app.path(), rest.len())),
-    };
-    lines.extend(owners.map(|owners| format!("{kind} files of unknown value in {owners}")));
-    Entry::new(topic, lines).with_details(losses.iter().map(|finding| finding.harm.to_string()).collect())
-}
-
-/// Counts the replicas that leave, if others stay. Otherwise the loss would read like that of the only copy.
-fn describe_share(findings: &Findings<'_>, app: &Application) -> String {
+/// Counts the replicas that lose their data, if others keep theirs. Otherwise the loss would read like that of the
+/// only copy.
+fn describe_share(findings: &Findings<'_>, app: &Application, losing: usize) -> String {
     let pods = findings.cluster().pods().in_namespace(&app.namespace);
-    let replicas = pods.filter(|pod| pod.is_active() && Application::owning(pod) == *app);
-    let is_drained = |node: &NodeName| findings.drains.iter().any(|drain| drain.node == *node);
-    let (leaving, staying): (Vec<_>, Vec<_>) =
-        replicas.partition(|pod| pod.node.as_ref().is_some_and(is_drained));
-    if staying.is_empty() {
-        return String::new();
-    }
-    format!(" ({} of {} pods)", leaving.len(), leaving.len() + staying.len())
+    let replicas = pods.filter(|pod| pod.is_active() && Application::owning(pod) == *app).count();
+    if losing < replicas { format!(" in {losing} of {replicas} pods") } else { String::new() }
 }
 
 /// Returns whether `pod` is refused only for the lack of `--force` or `--ignore-daemonsets`.

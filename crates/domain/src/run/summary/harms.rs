@@ -30,7 +30,7 @@ pub(super) fn entries(findings: &Findings<'_>) -> Vec<Entry> {
     ]);
 
     let warned = [
-        (WarningKind::HostPath, Topic::DataLeft, "hostPath data stays behind for", ""),
+        (WarningKind::HostPath, Topic::FilesLeft, "the hostPath of a replica of", "; another has its own"),
         (WarningKind::Work, Topic::WorkLost, "interrupts", "; --wait-for-pods auto lets it finish"),
         (WarningKind::Bypass, Topic::Bypasses, "the PDBs of", ""),
     ];

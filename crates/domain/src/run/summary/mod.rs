@@ -11,6 +11,7 @@ mod harms;
 mod names;
 #[cfg(test)]
 mod tests;
+mod volumes;
 
 pub use blocks::describe_limit;
 pub use consent::Consent;

@@ -88,7 +88,10 @@ fn decisions_come_first_and_name_all_data() {
     pods.push(with_volume("web", VolumeClass::Scratch));
 
     let summary = summarize(&pods, 1, &["emptydir:shop/db8"]);
-    assert_eq!(topics(&summary)[..2], [(Topic::DataLost, true), (Topic::DataLost, false)]);
+    assert_eq!(
+        topics(&summary)[..3],
+        [(Topic::DataLost, true), (Topic::FilesLost, true), (Topic::DataLost, false)]
+    );
     let lost = text(&summary, Topic::DataLost);
     assert!((0..8).all(|n| lost.contains(&format!("shop/db{n} /db{n}"))) && !lost.contains("web"), "{lost}");
 
