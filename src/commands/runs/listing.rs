@@ -300,6 +300,9 @@ pub async fn show(
         view.goal.iter().flat_map(|goal| &goal.notes).try_for_each(|text| print_line(text))?;
         uncordon_reminder(view).iter().try_for_each(|text| print_line(text))?;
     }
+    if let Some(view) = &record.view {
+        RunResult::of(view).lost_lines().try_for_each(|text| print_line(&text))?;
+    }
     if let Some(failure) = record.view.as_ref().and_then(RunView::goal_failure) {
         print_line(&format!("FAILED: {}", failure.message))?;
     }

@@ -60,7 +60,7 @@ fn drain_starts_only_once_each_decision_is_checked() {
         driver.type_text(" ").await;
         driver.wait_for_dialog("[x] Accept an outage").await;
         driver.type_line("worker-2").await;
-        driver.wait_for("data was lost: metrics/dashboards").await;
+        driver.wait_for("the run erased data in metrics/dashboards").await;
         driver.hang_up();
     });
     assert_eq!(model.runs.iter().map(|run| run.state).collect::<Vec<_>>(), [RunState::Done]);

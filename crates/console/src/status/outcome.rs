@@ -32,12 +32,19 @@ pub fn summarize_run(model: &Model, run: &RunView) -> RunOutcome {
     let mut problems: Vec<String> =
         run.nodes.iter().filter_map(|node| node_problem(model, run, node)).collect();
     problems.splice(..0, run.goal_failure().map(|failure| failure.message.clone()));
+    let node_problems = problems.len();
     if run.state == RunState::Done {
         problems.extend(missing_replacements(model, run));
         problems.extend(remaining_pods(model, run));
         let is_drain_known = model.evicted_pods.contains_key(&run.op);
         problems.extend(step_warnings(run, &result, is_drain_known));
         problems.extend(other_warnings(&result, is_drain_known));
+    }
+
+    // The banner is cut at its width, so nothing but the state of the nodes precedes lost data.
+    let is_routine = problems.is_empty() && result.warnings.is_empty() && run.state == RunState::Done;
+    if let Some(data) = result.lost.data.as_ref().filter(|_| !is_routine) {
+        problems.insert(node_problems, format!("the run {data}"));
     }
 
     let readings = run.watched.ended.iter().filter(|reading| reading.verdict.is_worse());
@@ -115,18 +122,17 @@ fn step_warnings(run: &RunView, result: &RunResult, is_drain_known: bool) -> Opt
     Some(format!("{first} ({step}){}", pitstop_domain::base::text::and_more(warnings.count())))
 }
 
-/// Returns the warnings that are not those of a step. Watching the evicted pods supersedes the caveat of
+/// Returns the warnings that are about neither a step nor data. Watching the evicted pods supersedes the caveat of
 /// their drain.
 fn other_warnings(result: &RunResult, is_drain_known: bool) -> impl Iterator<Item = String> {
     let warnings = result.warnings.iter().filter(move |warning| match warning.source {
-        WarningSource::Step(_) => false,
+        WarningSource::Step(_) | WarningSource::DataLoss => false,
         WarningSource::Caveat(StepKind::Drain) => !is_drain_known,
         WarningSource::Caveat(_)
         | WarningSource::Hold
         | WarningSource::SkippedNode
         | WarningSource::LaterChange
-        | WarningSource::Outage
-        | WarningSource::DataLoss => true,
+        | WarningSource::Outage => true,
     });
     warnings.map(|warning| warning.text.clone())
 }

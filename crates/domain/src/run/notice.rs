@@ -7,7 +7,7 @@ use super::plan::StepKind;
 use super::progress::{RunChange, RunState, RunView};
 use super::result::RunResult;
 use crate::base::secret::clean;
-use crate::base::text::{abbreviate, prefixed, sanitize};
+use crate::base::text::{abbreviate, join, prefixed, sanitize};
 use serde::{Deserialize, Serialize};
 
 /// A reason can list every pod of a node. The run's journal has the rest.
@@ -136,12 +136,14 @@ pub fn for_result(run: &RunView, context: &str, change: &RunChange) -> Option<No
     };
 
     let left = (!left.is_empty()).then(|| format!("not reverted: {}", left.join("; ")));
+    let result = RunResult::of(run);
     let details = if *state == RunState::Done {
-        RunResult::of(run).headline() + &prefixed("; ", left)
+        result.headline() + &prefixed("; ", left)
     } else if let Some(failure) = run.goal_failure() {
-        failure.message.clone() + &prefixed("; ", left)
+        failure.message.clone() + &prefixed("; ", result.lost.data) + &prefixed("; ", left)
     } else {
-        left.unwrap_or_else(|| "all temporary changes were reverted".to_owned())
+        let left = left.unwrap_or_else(|| "all temporary changes were reverted".to_owned());
+        join(result.lost.data.into_iter().chain([left]), "; ")
     };
     Some(Notice::about(run, context, cause, &format!("{}: {details}", situation(run))))
 }

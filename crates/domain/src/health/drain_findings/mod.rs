@@ -72,30 +72,6 @@ pub fn merge_findings<'a>(findings: impl IntoIterator<Item = AppFinding<'a>>) ->
     found.into_values().collect()
 }
 
-/// Describes the volumes of `findings`. One line names all data, and one counts the unknown volumes.
-pub fn describe_data_losses(findings: &[AppFinding<'_>]) -> Vec<String> {
-    let losses = findings.iter().filter(|finding| !finding.harm.volumes().is_empty());
-    let (data, unknown): (Vec<_>, Vec<_>) = losses.partition(|finding| finding.harm.has_data());
-    let describe = |AppFinding { id, harm }: &AppFinding<'_>| {
-        let place = if id.general() == GateId::HostData { "hostPath" } else { "emptyDir" };
-        format!("{} {} ({place})", harm.app.path(), harm.describe_paths())
-    };
-
-    let mut lines = Vec::new();
-    if !data.is_empty() {
-        lines.push(join(data.iter().map(|finding| describe(finding)), ", "));
-    }
-    match unknown[..] {
-        [] => {}
-        [only] => lines.push(format!("unknown files of {}", describe(only))),
-        _ => {
-            let apps: BTreeSet<String> = unknown.iter().map(|finding| finding.harm.app.path()).collect();
-            lines.push(format!("unknown files of {}", abbreviate(apps, MAX_LISTED_PODS)));
-        }
-    }
-    lines
-}
-
 impl<'a> AppFinding<'a> {
     pub fn new(check: &GateId, harm: &'a Harm) -> Self {
         Self { id: check.for_app(&harm.app), harm }

@@ -399,6 +399,7 @@ fn finished_entry(run: &RunView, state: RunState, leftovers: &[String]) -> LogEn
     lines.splice(..0, describe_outages(run));
 
     let result = RunResult::of(run);
+    lines.splice(..0, result.lost_lines());
     let mut headline = prefixed(": ", (state == RunState::Done).then(|| result.headline()));
     if let Some(failure) = run.goal_failure() {
         headline = format!(": {}", failure.message);

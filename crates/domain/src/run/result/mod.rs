@@ -1,6 +1,10 @@
 //! The result of a run. It is the only source of the exit code, the last line, the console's banner, the
 //! notification, a Job's termination message and the report's headline, so none of them can drop a warning.
 
+mod lost_volumes;
+
+pub use lost_volumes::LostVolumes;
+
 use super::plan::StepKind;
 use super::policy::{Attendance, StopCause};
 use super::progress::summary::{final_cordon, summarize};
@@ -8,8 +12,6 @@ use super::progress::{Caveat, Outcome, RunState, RunView, StepState, StepView};
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::ids::NodeName;
 use crate::base::text::pluralize;
-use crate::health::acceptance::DataLoss;
-use crate::health::drain_findings::{describe_data_losses, merge_findings};
 use crate::health::gate::GateId;
 
 enum_table! {
@@ -74,6 +76,15 @@ pub enum WarningSource {
     DataLoss,
 }
 
+impl WarningSource {
+    fn outranks_lost_data(self) -> bool {
+        match self {
+            Self::Step(_) | Self::Hold | Self::SkippedNode | Self::Outage => true,
+            Self::Caveat(_) | Self::LaterChange | Self::DataLoss => false,
+        }
+    }
+}
+
 /// Something that whoever reads the result must know.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunWarning {
@@ -104,6 +115,7 @@ pub struct RunResult {
     summary: String,
     /// The warnings that still apply, most serious first.
     pub warnings: Vec<RunWarning>,
+    pub lost: LostVolumes,
     /// Describes the last step that failed, if any.
     pub failure: Option<String>,
     /// Whether the run stopped in a hold that no one decided on.
@@ -157,17 +169,20 @@ impl RunResult {
         }
         warnings.extend(caveats(view));
 
-        // Unknown volumes are part of most drains, so only data is worth a warning.
-        let lost = merge_findings(view.lost_data.iter().map(DataLoss::as_finding));
-        let losses = describe_data_losses(&lost).join(", and ");
-        let mut unknown_losses = None;
-        if lost.iter().any(|finding| finding.harm.has_data()) {
-            warnings.push(RunWarning {
-                source: WarningSource::DataLoss,
-                text: format!("data was lost: {losses}"),
-            });
-        } else if !lost.is_empty() {
-            unknown_losses = Some(losses);
+        let lost = LostVolumes::of(&view.lost_data);
+        let mut routine_loss = None;
+        match &lost.data {
+            // A loss that happens in every run by agreement is named, and does not make a result look worse.
+            Some(data) if lost.is_routine && warnings.is_empty() => routine_loss = Some(data.clone()),
+            Some(data) => {
+                let place =
+                    warnings.iter().rposition(|it| it.source.outranks_lost_data()).map_or(0, |last| last + 1);
+                warnings.insert(
+                    place,
+                    RunWarning { source: WarningSource::DataLoss, text: format!("the run {data}") },
+                );
+            }
+            None => {}
         }
 
         // After the run's uncordon, a cordon is either new or shown by a watch that lags. It is not "as before".
@@ -178,8 +193,8 @@ impl RunResult {
 
         Self {
             conclusion,
-            summary: summarize(view, cordon_of)
-                + &crate::base::text::prefixed("; discarded ", unknown_losses),
+            summary: summarize(view, cordon_of) + &crate::base::text::prefixed("; ", routine_loss),
+            lost,
             failure: view.describe_failure(),
             is_held: view.unanswered.hold.is_some() || view.held.is_some(),
             has_remarks: !view.left.is_empty() || view.steps.iter().any(|step| step.warning().is_some()),
@@ -197,20 +212,29 @@ impl RunResult {
         self.conclusion == Conclusion::Completed && self.warnings.is_empty() && !self.has_remarks
     }
 
-    /// Describes a completed run in one line, with its first warning.
+    /// Describes a completed run in one line, with its first warning and all lost data.
     pub fn headline(&self) -> String {
-        match &self.warnings[..] {
-            [] => self.summary.clone() + &crate::base::text::prefixed("; note: ", self.remark.as_ref()),
-            [warning] => format!("{}, but {}", self.summary, warning.text),
-            [first, more @ ..] => {
-                format!(
-                    "{}, but {} (and {})",
-                    self.summary,
-                    first.text,
-                    pluralize(more.len(), "more warning")
-                )
-            }
+        let Some((first, others)) = self.warnings.split_first() else {
+            return self.summary.clone() + &crate::base::text::prefixed("; note: ", self.remark.as_ref());
+        };
+
+        let mut text = format!("{}, but {}", self.summary, first.text);
+        let (losses, counted): (Vec<_>, Vec<_>) =
+            others.iter().partition(|it| it.source == WarningSource::DataLoss);
+        for loss in losses {
+            text += &format!(", and {}", loss.text);
         }
+        if !counted.is_empty() {
+            text += &format!(" (and {})", pluralize(counted.len(), "more warning"));
+        }
+        text
+    }
+
+    /// Returns the lines about lost volumes that follow the first line of a result. Only that of a completed run
+    /// names the data itself.
+    pub fn lost_lines(&self) -> impl Iterator<Item = String> {
+        let data = if self.conclusion == Conclusion::Completed { None } else { self.lost.data.clone() };
+        data.into_iter().chain(self.lost.files.clone())
     }
 
     /// Returns what a completed run has achieved, for a caller that shows all of `warnings` beside it.

@@ -2,6 +2,7 @@
 
 use crate::store::journal::Record;
 use pitstop_domain::run::policy::StopCause;
+use pitstop_domain::run::result::WarningSource;
 use pitstop_domain::run::result::{Conclusion, Departure};
 use pitstop_domain::run::roll::ExcludedNode;
 use pitstop_domain::{Attendance, Exit, Failure, RunChange, RunCommand, RunResult, RunState, RunView};
@@ -51,11 +52,14 @@ impl Ending {
         match result.conclusion {
             Conclusion::Completed => {
                 ending.summary += &format!(": {}", result.headline());
-                ending.add_lines(result.warnings.iter().skip(1).map(|warning| warning.text.clone()));
+                let counted =
+                    result.warnings.iter().skip(1).filter(|it| it.source != WarningSource::DataLoss);
+                ending.add_lines(counted.map(|warning| warning.text.clone()));
             }
             Conclusion::AbortFailed => ending.add_lines(result.failure.clone()),
             _ => {}
         }
+        ending.add_lines(result.lost_lines());
         ending.add_leftovers(view);
 
         let excluded = view.roll.iter().flat_map(|roll| &roll.left_alone);
@@ -70,6 +74,7 @@ impl Ending {
     fn of_stopped_run(exit: Exit, view: &RunView, reason: &str) -> Self {
         let id = &view.id;
         let mut ending = Self::new(exit, format!("run {id} stopped: {reason}"));
+        ending.add_lines(RunResult::of(view).lost_lines());
         let has_started = view.roll.iter().flat_map(|roll| &roll.node_runs).any(|node| node.began.is_some());
         ending.add_lines(view.roll.as_ref().filter(|_| has_started).map(|roll| roll.progress_summary(view)));
         if view.state != RunState::Aborted && (has_started || !view.left.is_empty()) {
