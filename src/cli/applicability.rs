@@ -184,6 +184,8 @@ impl<'a> RunLine<'a> {
             "adopt-lock" | "detach" | "cronjob" | "detach-timeout" if self.is_in_job => {
                 "has no effect in a Job"
             }
+            // A reboot erases the volumes in memory.
+            "delete-emptydir-data" => return None,
             _ if skips_drain && (EVICTION.contains(&flag) || flag == "disable-eviction") => {
                 "has no effect with --no-drain"
             }

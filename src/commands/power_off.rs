@@ -5,4 +5,4 @@
 use crate::cli::flag_groups::{ACCEPT, Group, LOCK, SELECTOR};
 
 /// The flags that the command takes.
-pub(crate) const FLAGS: &[Group] = &[SELECTOR, LOCK, ACCEPT, &["next-boot"]];
+pub(crate) const FLAGS: &[Group] = &[SELECTOR, LOCK, ACCEPT, &["next-boot", "delete-emptydir-data"]];

@@ -73,8 +73,10 @@ impl Refusal {
 
         // Any other refusal has to be resolved first, and a whole plan would only delay its message.
         let is_evaluated = prepared.forecast.is_some();
-        let may_need_consent =
-            is_evaluated || prepared.refusals.is_empty() || needs_outage(prepared).is_some();
+        let may_need_consent = is_evaluated
+            || prepared.refusals.is_empty()
+            || prepared.summary.needs_decision()
+            || needs_outage(prepared).is_some();
         let lines = match (may_need_consent, is_evaluated) {
             (false, _) => None,
             (true, true) => self.explain(prepared, &Caller::Prompt).await,

@@ -7,6 +7,7 @@ pub mod checklist;
 pub mod forecast;
 pub mod gate;
 pub(crate) mod goal;
+pub(crate) mod lost_memory;
 pub mod node_survey;
 pub mod owners;
 pub mod scaling;

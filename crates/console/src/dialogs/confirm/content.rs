@@ -1,6 +1,6 @@
 //! Builds the dialog for a request: its targets, its impact and the confirmation that it needs.
 
-use super::forecast::{DrainSummary, summarize_drain};
+use super::forecast::{DrainSummary, summarize_drain, summarize_power_cut};
 use super::{Choice, ConfirmDialog, NodeSnapshot, Toggle, decisions, host};
 use crate::dialogs::etcd_facts;
 use crate::dialogs::prompt::Prompt;
@@ -49,9 +49,10 @@ pub fn build(model: &Model, mut request: Request) -> Result<ConfirmDialog, Failu
 
     let mut tally = match &request.roll {
         Some(roll) => super::roll::summarize(model, &request, roll),
+        None if request.kind.rules().cuts_power => summarize_power_cut(model, &request.nodes, &request.drain),
         None => summarize_drain(model, listed_nodes(&request), &request.drain),
     };
-    if request.kind.rules().drains && request.resolve.is_none() {
+    if (request.kind.rules().drains || request.kind.rules().cuts_power) && request.resolve.is_none() {
         decisions::drop_outdated(&tally.decisions, &mut request);
     }
     tally.undecided = decisions::choices(&tally.decisions, &request).iter().filter(|it| it.is_needed).count();
@@ -209,8 +210,8 @@ const FACT_BUILDERS: [(Kind, KindFacts); 12] = [
     (Kind::Drain, drain_facts),
     (Kind::Reboot, reboot_facts),
     (Kind::Roll, |model, request, tally, facts| facts.extend(super::roll::facts(model, request, tally))),
-    (Kind::PowerCycle, |model, request, _, facts| facts.extend(host::power_facts(model, request))),
-    (Kind::PowerOff, |model, request, _, facts| facts.extend(host::power_facts(model, request))),
+    (Kind::PowerCycle, power_facts),
+    (Kind::PowerOff, power_facts),
     (Kind::Replace, |model, request, _, facts| facts.extend(super::replace::facts(model, request))),
     (Kind::Snapshot, snapshot_facts),
     (Kind::Defrag, defrag_facts),
@@ -375,6 +376,11 @@ fn reboot_facts(model: &Model, request: &Request, tally: &DrainSummary, facts: &
     facts.extend_from_slice(&tally.digest);
 }
 
+fn power_facts(model: &Model, request: &Request, tally: &DrainSummary, facts: &mut Vec<Fact>) {
+    facts.extend(host::power_facts(model, request));
+    facts.extend_from_slice(&tally.digest);
+}
+
 /// Returns a warning if the request causes a control-plane outage.
 pub(super) fn outage_fact(request: &Request) -> Option<Fact> {
     let node = if request.nodes.len() == 1 { "it" } else { "a control-plane node" };
@@ -474,6 +480,9 @@ fn equivalent_command(model: &Model, request: &Request, tally: &DrainSummary) ->
 fn choices(model: &Model, request: &Request, tally: &DrainSummary) -> Vec<Choice> {
     if request.resolve.is_some() {
         return super::resolve::choices(model, std::slice::from_ref(request));
+    }
+    if request.kind.rules().cuts_power {
+        return decisions::choices(&tally.decisions, request);
     }
     if !request.kind.rules().drains {
         return Vec::new();

@@ -8,7 +8,8 @@ use super::decisions::is_decision;
 use crate::model::Model;
 use crate::widgets::fact::{Fact, FactTone, IMPACT, VERDICT, labeled_list};
 use pitstop_domain::base::text::pluralize;
-use pitstop_domain::forecast::drain::{ForecastInput, Forecaster, NodeForecast, forecast};
+use pitstop_domain::cluster::inspection::Inspection;
+use pitstop_domain::forecast::drain::{ForecastInput, Forecaster, LeftBehind, NodeForecast, forecast};
 use pitstop_domain::forecast::importance::Importance;
 use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::forecast::pod_wait::PodWait;
@@ -223,6 +224,29 @@ fn tone_of(topic: Topic) -> FactTone {
 /// Forecasts a drain of `nodes` and aggregates the result.
 pub fn summarize_drain(model: &Model, nodes: &[NodeName], options: &DrainOptions) -> DrainSummary {
     summarize(model, options, false, |input| forecast(input, nodes, options))
+}
+
+/// Summarizes what the pods on `nodes` have in memory, which a power cut erases.
+pub(super) fn summarize_power_cut(model: &Model, nodes: &[NodeName], options: &DrainOptions) -> DrainSummary {
+    let pods = model.known.cluster.pods();
+    let mut inspection = Inspection::default();
+    if let Some(report) = model.preflight.as_ref().and_then(|preflight| preflight.report.as_ref()) {
+        report.pods.add_to(&mut inspection, pods.rows());
+    }
+
+    let residents = nodes.iter().flat_map(|node| pods.on_node(node));
+    let lost: Vec<LeftBehind> =
+        residents.map(|pod| LeftBehind::in_memory(pod, &inspection.volume_sizes)).collect();
+    let findings: Vec<_> = lost.iter().flat_map(LeftBehind::findings).collect();
+    let mut entries = RunSummary::default();
+    entries
+        .add_lost_memory(&findings, &Acceptances::new(&BTreeMap::new(), options, &inspection.kept_answers));
+
+    let mut summary = DrainSummary::default();
+    for entry in entries.entries() {
+        summary.add_entry(entry);
+    }
+    summary
 }
 
 /// Summarizes the drains of a roll. Unless its nodes stay cordoned, each is back before the next is drained.

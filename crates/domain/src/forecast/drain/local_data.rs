@@ -59,6 +59,16 @@ impl LeftBehind {
         Self::new(row, if is_pinned { Vec::new() } else { row.host_volumes([]) }, has_staying_replica, sizes)
     }
 
+    /// Finds what `row` loses if it is still on its node when that restarts or loses power.
+    pub fn in_memory(row: &PodRow, sizes: &VolumeSizes) -> Self {
+        // The pods that a drain skips lose their memory in every reboot.
+        if !row.needs_eviction() || !row.is_active() {
+            return Self::default();
+        }
+        let volumes = row.erased_volumes().filter(|volume| volume.medium == Medium::Memory);
+        Self { empty_dir: erasure(row, volumes, sizes), ..Self::default() }
+    }
+
     /// `on_host` are the pod's host directories, if another node could run it.
     fn new(
         row: &PodRow,

@@ -25,6 +25,8 @@ use crate::forecast::importance::Importance;
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::PodClass;
 pub use crate::forecast::topic::Topic;
+use crate::health::acceptance::Acceptances;
+use crate::health::drain_findings::AppFinding;
 use crate::health::drain_obstacles::DrainObstacles;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -95,6 +97,13 @@ impl RunSummary {
         }
         summary.add(Entry::new(Topic::Impact, vec![count_pods(findings)]));
         summary
+    }
+
+    /// Adds the losses of the pods that stay on a node while it restarts. `findings` has one for each pod.
+    pub fn add_lost_memory(&mut self, findings: &[AppFinding<'_>], accepted: &Acceptances<'_>) {
+        for entry in volumes::entries(findings, accepted, &|_, _| String::new()) {
+            self.add(entry);
+        }
     }
 
     /// Inserts `entry` at its place, unless it has no text.

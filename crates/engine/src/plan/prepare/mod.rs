@@ -15,6 +15,7 @@ mod detached;
 mod first_node;
 mod first_reads;
 mod limits;
+mod lost_memory;
 mod summary;
 mod way;
 
@@ -203,6 +204,10 @@ pub async fn prepare(
     if !matches!(caller, Caller::Unattended) && !is_query {
         checks::evaluate(backends, &mut prepared, caller).boxed().await?;
         note_unsteady_quorum(&mut prepared);
+    }
+    // No step of the run forecasts this, so an unattended one would stop only at its final check.
+    if !is_query {
+        lost_memory::record(backends, &mut prepared, caller).boxed().await?;
     }
 
     if prepared.confirmation.is_some() {

@@ -56,7 +56,7 @@ impl Driver {
             self.end_silences().await;
         }
 
-        crate::step::drain::local_data::report_moved(&ctx).boxed().await;
+        crate::step::drain::local_data::report_losses(&ctx).boxed().await;
         let caveat = ctx.caveat.lock().take();
         let change = RunChange::StepEnded { step: index, outcome: outcome.clone(), took_ms, caveat };
         self.shared.events.emit(change).await;

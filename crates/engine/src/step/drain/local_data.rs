@@ -5,14 +5,16 @@
 
 use super::predict::judge_findings;
 use crate::check::forecast::{Depth, fetch_optional, forecast_inspecting};
+use crate::check::lost_memory::LostMemory;
 use crate::context::StepContext;
 use pitstop_backend::clock::now;
+use pitstop_domain::cluster::local_volume::Medium;
 use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::forecast::last_pod::Harm;
-use pitstop_domain::health::acceptance::DataLoss;
+use pitstop_domain::health::acceptance::{Acceptances, DataLoss};
 use pitstop_domain::health::drain_findings::AppFinding;
 use pitstop_domain::{
-    DrainOptions, Failure, Forecast, GateId, NodeName, PodClass, PodRow, RunChange, Text, Verdict,
+    DrainOptions, Failure, Forecast, GateId, NodeName, PodClass, PodRow, RunChange, StepKind, Text, Verdict,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -89,14 +91,27 @@ async fn judge(ctx: &StepContext, nodes: &[NodeName]) -> Result<BTreeSet<Text>, 
         return Err(failure);
     }
 
-    let mut losses: BTreeMap<Text, Vec<DataLoss>> = BTreeMap::new();
-    for pod in forecast.pods() {
-        for finding in pod.data_findings() {
-            losses.entry(pod.pod.uid.clone()).or_default().push(DataLoss::new(&finding, &accepted));
-        }
-    }
-    expect(ctx, losses)?;
+    expect(ctx, forecast.pods().flat_map(Forecast::data_findings), &accepted)?;
     Ok(forecast.pods().map(|pod| pod.pod.uid.clone()).collect())
+}
+
+/// Fails unless the loss of the memory-backed volumes of `pods` is accepted. Their node is about to restart or to
+/// lose power.
+pub(crate) async fn clear_memory(ctx: &StepContext, pods: &[PodRow]) -> Result<(), Failure> {
+    let read = || Box::pin(LostMemory::read(ctx.cluster(), pods.iter().collect()));
+    let memory = ctx.retry("reading the volumes of the pods", read).await?;
+    let findings = memory.findings();
+    if findings.is_empty() {
+        return Ok(());
+    }
+
+    let overrides = &ctx.shared.accepted;
+    let accepted = overrides.acceptances(&ctx.shared.plan.drain, &memory.inspection.kept_answers);
+    overrides.grant(findings.clone(), &accepted);
+    match judge_findings(ctx, accepted.open(findings.clone()), &BTreeSet::new()).await {
+        Some(failure) => Err(failure),
+        None => expect(ctx, findings, &accepted),
+    }
 }
 
 /// Removes the applications whose annotation accepts an outage for a lack of room. `evicted` are their pods.
@@ -118,8 +133,18 @@ pub(crate) async fn drop_accepted(ctx: &StepContext, homeless: &mut Vec<Harm>, m
     }
 }
 
-/// Journals what the pods with these UIDs are about to lose, and what has accepted that.
-pub(crate) fn expect(ctx: &StepContext, losses: BTreeMap<Text, Vec<DataLoss>>) -> Result<(), Failure> {
+/// Journals what the pods of `findings` are about to lose, and what has accepted that.
+pub(crate) fn expect<'a>(
+    ctx: &StepContext,
+    findings: impl IntoIterator<Item = AppFinding<'a>>,
+    accepted: &Acceptances<'_>,
+) -> Result<(), Failure> {
+    let mut losses: BTreeMap<Text, Vec<DataLoss>> = BTreeMap::new();
+    for finding in findings {
+        let Some(pod) = &finding.harm.pod else { continue };
+        losses.entry(pod.uid.clone()).or_default().push(DataLoss::new(&finding, accepted));
+    }
+
     let known = ctx.checkpoint().forecast.data_losses;
     if losses.iter().all(|(pod, losses)| known.get(pod) == Some(losses)) {
         return Ok(());
@@ -127,12 +152,23 @@ pub(crate) fn expect(ctx: &StepContext, losses: BTreeMap<Text, Vec<DataLoss>>) -
     ctx.save(|checkpoint| checkpoint.forecast.data_losses.extend(losses))
 }
 
-/// Adds the losses of the pods that have left to the run's result.
-pub(crate) async fn report_moved(ctx: &StepContext) {
+/// Adds the losses that the step has caused to the run's result: those of the pods that have left and, once a node
+/// has been told to restart, what its pods had in memory.
+pub(crate) async fn report_losses(ctx: &StepContext) {
     let checkpoint = ctx.checkpoint();
     let has_moved = |uid: &Text| checkpoint.drain.moved.values().any(|moved| moved.contains(uid.as_str()));
-    let lost = checkpoint.forecast.data_losses.iter().filter(|(uid, _)| has_moved(uid));
-    report(ctx, lost.flat_map(|(_, losses)| losses.clone()).collect()).await;
+    let has_restarted = matches!(ctx.step.kind, StepKind::Reboot | StepKind::Power)
+        && ctx.shared.events.with_step(ctx.index, |step| step.request_sent);
+    let is_in_memory =
+        |loss: &DataLoss| loss.harm.volumes().iter().all(|volume| volume.medium == Medium::Memory);
+
+    let mut lost = Vec::new();
+    for (uid, losses) in &checkpoint.forecast.data_losses {
+        lost.extend(
+            losses.iter().filter(|loss| has_moved(uid) || (has_restarted && is_in_memory(loss))).cloned(),
+        );
+    }
+    report(ctx, lost).await;
 }
 
 /// Adds all expected losses to the run's result, for a remedy that has Kubernetes remove the pods.

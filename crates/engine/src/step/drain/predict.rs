@@ -233,8 +233,12 @@ pub(super) async fn judge_findings(
             open.push(finding);
         }
     }
+    refuse_findings(&open, surgeable)
+}
 
-    let failure = match &open[..] {
+/// Returns the failure for the `open` findings, if there are any.
+pub(crate) fn refuse_findings(open: &[AppFinding<'_>], surgeable: &BTreeSet<String>) -> Option<Failure> {
+    let failure = match open {
         [] => return None,
         [only] => {
             let Harm { app, effect, cause, .. } = only.harm;
@@ -242,11 +246,11 @@ pub(super) async fn judge_findings(
         }
         _ => {
             let apps: BTreeSet<_> = open.iter().map(|finding| finding.harm.app.path()).collect();
-            let failure = failure!(Denied, "the drain would harm {}", abbreviate(apps, MAX_NAMED_APPS));
+            let failure = failure!(Denied, "the run would harm {}", abbreviate(apps, MAX_NAMED_APPS));
             failure.with_causes(open.iter().take(MAX_LISTED).map(|finding| finding.harm.to_string()))
         }
     };
-    Some(failure.with_hint(AppFinding::hint_for_all(&open, surgeable)))
+    Some(failure.with_hint(AppFinding::hint_for_all(open, surgeable)))
 }
 
 fn has_other_findings(prediction: &DrainForecast) -> bool {

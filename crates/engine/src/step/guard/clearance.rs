@@ -9,12 +9,13 @@ use crate::context::host_access::reach_etcd;
 use crate::context::{BeforeSend, StepContext};
 use crate::step::checks::workload_recovery::relapse;
 use crate::step::checks::{defrag as defrag_checks, gates, stable_peers};
+use crate::step::drain::local_data;
 use crate::step::node::node_check;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use pitstop_backend::Clearance;
 use pitstop_backend::clock::now;
-use pitstop_domain::{Failure, GateId, NodeName, RunChange, Stamp};
+use pitstop_domain::{Failure, GateId, NodeName, RunChange, Stamp, StepKind};
 use std::time::Duration;
 
 /// How long after [`check`] a request may leave without another one.
@@ -205,9 +206,14 @@ async fn find_obstacle(ctx: &StepContext, disruption: Disruption<'_>) -> Result<
 
     if disruption != Disruption::Removal {
         // In this order, a node that is still cordoned cannot have received pods since they were listed.
-        let empty = residual::ensure_empty(ctx).await;
+        let node = ctx.node()?;
+        let pods = ctx.retry("listing the node's pods", || ctx.cluster().list_pods_on_node(node)).await;
         node_check::recheck_node(ctx).await?;
-        empty?;
+        let pods = pods?;
+        residual::ensure_empty(ctx, &pods)?;
+        if ctx.step.kind == StepKind::Reboot {
+            local_data::clear_memory(ctx, &pods).boxed().await?;
+        }
     }
 
     // etcd comes last, because it shows a failure at once. A Node stays Ready for 40s.

@@ -3,11 +3,13 @@
 use crate::context::Limit;
 use crate::context::StepContext;
 use crate::setup::backoff::backoff_delay;
+use crate::step::drain::local_data::clear_memory;
+use futures::FutureExt as _;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{
-    ClusterState, Failure, FailureKind, GuardInput, NodeName, NodeRow, PermitPurpose, Request, Stamp,
+    ClusterState, Failure, FailureKind, GuardInput, NodeName, NodeRow, PermitPurpose, PodRow, Request, Stamp,
 };
 use std::time::Duration;
 use tokio::time::timeout;
@@ -28,6 +30,7 @@ pub(in crate::step) async fn ensure_expendable(ctx: &StepContext) -> Result<(), 
     loop {
         let reading = Reading::fetch(ctx).await;
         reading.apply_rules(ctx, node)?;
+        let doubt_about_pods = reading.judge_pods(ctx, node).boxed().await?;
 
         let doubt = match &reading.nodes {
             NodeList::Read { clock: Some(clock) } => reading.doubt_about_peers(node, *clock),
@@ -55,10 +58,12 @@ pub(in crate::step) async fn ensure_expendable(ctx: &StepContext) -> Result<(), 
             }
         };
 
-        let Some(doubt) = doubt else { return Ok(()) };
+        let Some(doubt) = doubt.or(doubt_about_pods) else { return Ok(()) };
         if wait.is_over() {
             let hint = if matches!(reading.nodes, NodeList::Unanswered) {
                 "retry once the API server responds; if it stays down, find the hung machine and use its BMC directly"
+            } else if matches!(reading.pods, Some(Err(_))) {
+                "retry once the API server responds, or add --delete-emptydir-data"
             } else {
                 "recover that node first"
             };
@@ -86,16 +91,20 @@ enum NodeList {
 struct Reading {
     cluster: ClusterState,
     nodes: NodeList,
+    /// The pods on the node, or why they are unknown. `None` if not even the nodes could be read.
+    pods: Option<Result<Vec<PodRow>, FailureKind>>,
 }
 
 impl Reading {
     async fn fetch(ctx: &StepContext) -> Self {
         let backends = ctx.backends();
-        let mut reading = Self { cluster: ClusterState::default(), nodes: NodeList::Unanswered };
+        let mut reading = Self { cluster: ClusterState::default(), nodes: NodeList::Unanswered, pods: None };
         match timeout(READ_TIMEOUT, list_nodes(ctx)).await {
             Ok(Ok((rows, clock))) => {
                 crate::setup::locate::locate_etcd(backends, &rows).await;
-                reading = Self { cluster: ClusterState::from_nodes(rows), nodes: NodeList::Read { clock } };
+                let pods = Some(list_pods(ctx).await);
+                reading =
+                    Self { cluster: ClusterState::from_nodes(rows), nodes: NodeList::Read { clock }, pods };
             }
             Ok(Err(error)) if error.kind == FailureKind::Forbidden => reading.nodes = NodeList::Refused,
             Ok(Err(_)) | Err(_) => {}
@@ -115,6 +124,23 @@ impl Reading {
         }
         let request = Request::new(ctx.shared.plan.kind, vec![node.clone()]);
         (request.kind.rules().denies)(&request, GuardInput::from_cluster(&self.cluster), PermitPurpose::Begin)
+    }
+
+    /// Fails if a pod would lose data in memory without consent. Returns a doubt if the pods of a working node cannot
+    /// be read for now.
+    async fn judge_pods(&self, ctx: &StepContext, node: &NodeName) -> Result<Option<String>, Failure> {
+        let kind = match &self.pods {
+            None => return Ok(None),
+            Some(Ok(pods)) => return clear_memory(ctx, pods).await.map(|()| None),
+            Some(Err(kind)) => kind,
+        };
+
+        let is_ready = self.cluster.nodes.get(node).is_some_and(NodeRow::is_ready);
+        if is_ready && kind.is_transient() && !ctx.shared.plan.drain.delete_emptydir_data {
+            return Ok(Some("its pods cannot be read, and may have data in memory".to_owned()));
+        }
+        ctx.warn(format!("could not read the pods of {node}, so data in memory was not checked")).await;
+        Ok(None)
     }
 
     fn has_healthy_member(&self, node: &NodeName) -> bool {
@@ -166,5 +192,13 @@ async fn list_nodes(ctx: &StepContext) -> Result<(Vec<NodeRow>, Option<Stamp>), 
         }
         tokio::time::sleep(backoff_delay(tries)).await;
         tries += 1;
+    }
+}
+
+async fn list_pods(ctx: &StepContext) -> Result<Vec<PodRow>, FailureKind> {
+    let node = ctx.node().map_err(|failure| failure.kind)?;
+    match timeout(READ_TIMEOUT, ctx.cluster().list_pods_on_node(node)).await {
+        Ok(pods) => pods.map_err(|error| error.kind),
+        Err(_) => Err(FailureKind::Timeout),
     }
 }

@@ -89,8 +89,8 @@ pub(crate) async fn wait_until_empty(ctx: &StepContext) -> StepResult {
     }
 }
 
-/// Fails if pods that a drain would evict have arrived on the node, unless the user chose not to drain it.
-pub(super) async fn ensure_empty(ctx: &StepContext) -> Result<(), Failure> {
+/// Fails if `pods`, which are on the node, include any that a drain would evict, unless the user chose not to drain it.
+pub(super) fn ensure_empty(ctx: &StepContext, pods: &[PodRow]) -> Result<(), Failure> {
     let is_left_out =
         |step: &StepView| matches!(step.state, StepState::Ended(Outcome::Skipped(SkipReason::LeftOut), _));
     let events = &ctx.shared.events;
@@ -100,7 +100,7 @@ pub(super) async fn ensure_empty(ctx: &StepContext) -> Result<(), Failure> {
 
     let node = ctx.node()?;
     let skipped = ctx.checkpoint().drain.excused;
-    let mut pods = ctx.retry("listing the node's pods", || ctx.cluster().list_pods_on_node(node)).await?;
+    let mut pods = Vec::from_iter(pods);
     pods.retain(|pod| {
         let is_exempt = pod.mirror || pod.is_daemon() || pod.is_pitstop() || pod.tolerates_cordon;
         !is_exempt && !pod.is_finished() && stay_reason(ctx, &skipped, pod).is_none()

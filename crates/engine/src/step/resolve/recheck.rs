@@ -6,8 +6,7 @@ use crate::step::drain::local_data;
 use futures::FutureExt;
 use pitstop_domain::health::acceptance::DataLoss;
 use pitstop_domain::remedy::{BudgetFacts, Consent, PodToMove, Targets, analyze};
-use pitstop_domain::{Analysis, Failure, PodRow, Text};
-use std::collections::BTreeMap;
+use pitstop_domain::{Analysis, Failure, PodRow};
 
 /// Reads everything that the forecast of a remedy for `targets` depends on.
 pub(super) async fn inspect(ctx: &StepContext, targets: &[PodToMove]) -> Result<BudgetFacts, Failure> {
@@ -52,12 +51,7 @@ async fn ensure_given(ctx: &StepContext, facts: &BudgetFacts, needs: &Consent) -
     let missing = needs.without(options, |finding| overrides.contains(finding, ctx.step.kind));
     missing.ensure_none(planned_resolution(ctx)?.remedy)?;
 
-    let mut expected: BTreeMap<Text, Vec<DataLoss>> = BTreeMap::new();
-    for loss in &needs.losses {
-        let Some(pod) = &loss.harm.pod else { continue };
-        expected.entry(pod.uid.clone()).or_default().push(DataLoss::new(&loss.as_finding(), &accepted));
-    }
-    local_data::expect(ctx, expected)
+    local_data::expect(ctx, needs.losses.iter().map(DataLoss::as_finding), &accepted)
 }
 
 /// Repeats the diagnosis just before `targets` are removed. The first one can be old, and a resumed run omits
