@@ -148,7 +148,7 @@ impl Environment {
             state_dir: PathBuf::new(),
             // A simulation ignores maintenance windows.
             timing: Timing { windows: Windows::default(), ..self.timing(&config) },
-            service: ServiceOptions::default(),
+            service: ServiceOptions { kept_answers: service.kept_answers, ..ServiceOptions::default() },
             components: self.config.components(context),
             confirm: self.config.confirm,
             runner: None,
@@ -229,6 +229,7 @@ fn assemble_backends(
     cluster: Cluster,
     config: &ClusterConfig,
 ) -> Result<Backends, Failure> {
+    let cluster = cluster.with_configured_answers(config.drain.accept.clone());
     let hosts = config.ssh.options(&environment.state_dir).map(|options| Hosts::new(options, Dialer::tcp()));
     let etcd = config.etcd.options().map(|options| Etcd::new(options, Dialer::tcp(), hosts.clone()));
     let etcd = etcd.map(|etcd| etcd.with_port_forward(cluster.clone()));
@@ -255,6 +256,7 @@ fn assemble_backends(
     let probes =
         deduplicate_names(environment.config.probes(&context).into_iter().chain(flag_probes).collect());
     let mut service = environment.service_options(config);
+    service.table = environment.config.table_name(&context).map(str::to_owned);
     service.health.checks = environment.config.health_checks(&context)?;
 
     let known_contexts = cluster.command_target().known_contexts.clone().unwrap_or_default();

@@ -31,6 +31,8 @@ pub enum RebootExecutor {
 pub struct DrainConfig {
     /// The default of `--surge`.
     pub surge: bool,
+    /// The reasons for findings that are accepted in every run, by the name that `--accept` takes.
+    pub accept: crate::domain::cluster::kept_answers::ConfiguredAnswers,
 }
 
 /// Reboot settings (`[cluster.X.reboot]`).
@@ -264,6 +266,7 @@ impl ClusterConfig {
             patch: command_spec(&reboot.patch, reboot.patch_timeout),
             tests_network: reboot.test_network,
             surges: self.drain.surge,
+            kept_answers: self.drain.accept.clone(),
             commands: self.command.iter().map(|(name, command)| (name.clone(), to_spec(command))).collect(),
             rebooting_commands: self
                 .command

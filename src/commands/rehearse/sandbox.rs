@@ -127,7 +127,8 @@ fn connect_backends(
 
     Ok(Backends {
         cluster: Cluster::from_client_factory(connect, &settings.context)
-            .with_maintenance_namespace(&settings.lease_namespace),
+            .with_maintenance_namespace(&settings.lease_namespace)
+            .with_configured_answers(settings.service.kept_answers.clone()),
         etcd: Some(Etcd::new(etcd, dialer, Some(hosts.clone()))),
         hosts: Some(hosts),
         reserved: Reservations::default(),

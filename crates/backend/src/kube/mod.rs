@@ -106,6 +106,8 @@ pub type WatchStream<R> = BoxStream<'static, Result<Delta<R>>>;
 pub struct Cluster {
     inner: Arc<ClusterInner>,
     maintenance_namespace: Arc<str>,
+    /// Returned with the annotations that accept findings, so that one read has every kept answer.
+    configured_answers: Arc<pitstop_domain::cluster::kept_answers::ConfiguredAnswers>,
     target: Arc<CommandTarget>,
     /// Weak, so that a handle that outlives its run keeps no credentials on disk.
     run_kubeconfig: Weak<RunKubeconfig>,
@@ -217,6 +219,7 @@ impl Cluster {
     fn from_route(route: Route, identity: ClientIdentity, options: &KubeOptions) -> Self {
         Self {
             maintenance_namespace: options.maintenance_namespace.as_deref().unwrap_or("kube-system").into(),
+            configured_answers: Arc::default(),
             target: CommandTarget::current(),
             run_kubeconfig: Weak::new(),
             sent_dry_runs: None,

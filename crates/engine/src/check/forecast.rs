@@ -17,7 +17,7 @@ use pitstop_domain::forecast::last_pod::Ruling;
 use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::forecast::surge::Surge;
 use pitstop_domain::health::acceptance::Acceptances;
-use pitstop_domain::health::drain_findings::{blocking_findings, findings};
+use pitstop_domain::health::drain_findings::{AppFinding, blocking_findings, findings};
 use pitstop_domain::{
     BudgetRow, ClusterState, Delta, DrainOptions, DrainVerdict, Expectation, FailureKind, Forecast, GateId,
     NodeName, Observation, PodClass, PodRow, Pods, Replacement, Severity, StepKind, Table, WebhookBackends,
@@ -327,17 +327,18 @@ pub(crate) async fn forecast_inspecting(
     })
 }
 
-/// Reads the annotations of the applications that have a finding which `options` do not accept.
+/// Reads the kept answers of the pods with a finding that neither `options` nor the configuration accept.
 pub(crate) async fn read_kept_answers(
     cluster: &Cluster,
     state: &ClusterState,
     nodes: &[NodeForecast],
     options: &DrainOptions,
 ) -> Result<KeptAnswers, Error> {
-    let none = KeptAnswers::default();
-    let accepted = Acceptances::new(&BTreeMap::new(), options, &none);
-    let pods = nodes.iter().flat_map(|node| &node.pods);
-    let open = pods.filter(|pod| pod.possible_findings().any(|finding| !accepted.covers(&finding)));
+    let configured = cluster.configured_answers();
+    let accepted = Acceptances::new(&BTreeMap::new(), options, &configured);
+    // Whether a kept answer may accept an outage depends on what the application serves, which must be read.
+    let is_open = |finding: AppFinding<'_>| finding.harm.volumes().is_empty() || !accepted.covers(&finding);
+    let open = nodes.iter().flat_map(|node| &node.pods).filter(|pod| pod.possible_findings().any(is_open));
     let rows: Vec<&PodRow> = open.filter_map(|pod| state.pods().rows().get(&pod.pod)).collect();
     cluster.read_acceptances(&rows).await
 }

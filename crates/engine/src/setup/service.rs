@@ -6,6 +6,7 @@ use pitstop_backend::{Bmc, local};
 use pitstop_domain::base::secret::redact;
 use pitstop_domain::base::shell::{self, Mistake, placeholder};
 use pitstop_domain::base::text::prefixed;
+use pitstop_domain::cluster::kept_answers::ConfiguredAnswers;
 use pitstop_domain::{Failure, Gate, GateId, NodeName, Offender, Stamp, cmd};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;
@@ -47,6 +48,10 @@ pub struct ServiceOptions {
     pub tests_network: bool,
     /// Whether a new run has `--surge` unless its command says otherwise.
     pub surges: bool,
+    /// The acceptances that the configuration keeps. No run stores them, so a resume has those of its own machine.
+    pub kept_answers: ConfiguredAnswers,
+    /// The name of the configuration's table for this cluster, if it has one.
+    pub table: Option<String>,
     /// Commands that a roll can run instead of a reboot, by name.
     pub commands: BTreeMap<String, CommandSpec>,
     /// The names of the commands that are declared to reboot their node.
@@ -104,6 +109,8 @@ impl Default for ServiceOptions {
             patch: None,
             tests_network: true,
             surges: false,
+            kept_answers: ConfiguredAnswers::default(),
+            table: None,
             commands: BTreeMap::new(),
             rebooting_commands: BTreeSet::new(),
             guards: BTreeMap::new(),

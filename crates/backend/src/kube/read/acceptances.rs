@@ -1,4 +1,4 @@
-//! Reads the annotation that accepts findings, from workloads and Namespaces.
+//! Reads the kept answers for pods: the configuration's, and the annotations of their workloads and Namespaces.
 
 use super::hazards::concurrently;
 use crate::kube::Cluster;
@@ -8,7 +8,7 @@ use crate::{Error, Result};
 use futures::FutureExt as _;
 use futures::future::try_join_all;
 use pitstop_domain::base::text::{abbreviate, sanitize};
-use pitstop_domain::cluster::kept_answers::{ACCEPT, KeptAnswers};
+use pitstop_domain::cluster::kept_answers::{ACCEPT, ConfiguredAnswers, KeptAnswers};
 use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::forecast::wave::Wave;
 use pitstop_domain::{FailureKind, PodRow, Text, WebhookBackends};
@@ -53,9 +53,21 @@ fn describe_unread(kind: &str, unread: &[(String, Error)]) -> Option<String> {
 }
 
 impl Cluster {
-    /// Reads what `pods`, their workloads and their Namespaces accept. What cannot be read accepts nothing.
+    /// Sets the answers that the configuration keeps for this cluster.
+    #[must_use]
+    pub fn with_configured_answers(mut self, answers: ConfiguredAnswers) -> Self {
+        self.configured_answers = answers.into();
+        self
+    }
+
+    /// Returns the kept answers that need no request. Only [`Self::read_acceptances`] can answer for an outage.
+    pub fn configured_answers(&self) -> KeptAnswers {
+        KeptAnswers::new((*self.configured_answers).clone())
+    }
+
+    /// Reads what the configuration, `pods`, their workloads and their Namespaces accept. What cannot be read accepts nothing.
     pub async fn read_acceptances(&self, pods: &[&PodRow]) -> Result<KeptAnswers> {
-        let mut annotations = KeptAnswers::default();
+        let mut annotations = self.configured_answers();
         let mut wanted: BTreeMap<Text, Wanted> = BTreeMap::new();
         for pod in pods {
             let app = Application::owning(pod);
@@ -97,6 +109,7 @@ impl Cluster {
 
                     let mut owners = metadata.owner_references.iter();
                     if let Some(parent) = owners.find(|owner| kind == "Job" && owner.kind == "CronJob") {
+                        apps.iter().for_each(|job| annotations.add_cron_job(job, &parent.name));
                         let cron_jobs = wanted.entry("CronJob".into()).or_default();
                         cron_jobs.entry((key.0, parent.name.clone())).or_default().extend_from_slice(apps);
                     }
@@ -110,6 +123,9 @@ impl Cluster {
 
     /// Like [`Self::read_acceptances`], from what was read in the last minute. No run may rely on it.
     pub async fn read_acceptances_cached(&self, pods: &[&PodRow]) -> Result<KeptAnswers> {
+        if pods.is_empty() {
+            return Ok(KeptAnswers::default());
+        }
         let cache = &self.inner.cache.acceptances;
         let (since, mut apps, mut annotations) =
             cache.get().unwrap_or_else(|| (Instant::now(), BTreeSet::new(), KeptAnswers::default()));

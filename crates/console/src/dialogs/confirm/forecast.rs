@@ -226,14 +226,19 @@ pub fn summarize_drain(model: &Model, nodes: &[NodeName], options: &DrainOptions
     summarize(model, options, false, |input| forecast(input, nodes, options))
 }
 
+/// Returns what the dialog's preflight has read about the pods.
+fn read_inspection(model: &Model) -> Inspection {
+    let mut inspection = Inspection::default();
+    if let Some(report) = model.preflight.as_ref().and_then(|preflight| preflight.report.as_ref()) {
+        report.pods.add_to(&mut inspection, model.known.cluster.pods().rows());
+    }
+    inspection
+}
+
 /// Summarizes what the pods on `nodes` have in memory, which a power cut erases.
 pub(super) fn summarize_power_cut(model: &Model, nodes: &[NodeName], options: &DrainOptions) -> DrainSummary {
     let pods = model.known.cluster.pods();
-    let mut inspection = Inspection::default();
-    if let Some(report) = model.preflight.as_ref().and_then(|preflight| preflight.report.as_ref()) {
-        report.pods.add_to(&mut inspection, pods.rows());
-    }
-
+    let inspection = read_inspection(model);
     let residents = nodes.iter().flat_map(|node| pods.on_node(node));
     let lost: Vec<LeftBehind> =
         residents.map(|pod| LeftBehind::in_memory(pod, &inspection.volume_sizes)).collect();
@@ -269,11 +274,16 @@ pub fn summarize_roll(
     };
 
     summary.later_nodes = later.len();
+    let inspection = read_inspection(model);
+    let accepted = Acceptances::new(&BTreeMap::new(), options, &inspection.kept_answers);
     for pod in later.iter().flat_map(|node| pods.on_node(node)) {
         let class = classify(pod, options, true, model.now);
-        // Without a forecast there is no finding to accept by name.
-        if class == PodClass::Evict && !options.delete_emptydir_data && pod.erased_volumes().next().is_some()
-        {
+        // Without a forecast there is no checkbox for a single application.
+        let left = LeftBehind::from_pod(pod, true, &inspection.volume_sizes);
+        let erases = left
+            .findings()
+            .any(|finding| finding.id.general() == GateId::EmptyDir && !accepted.covers(&finding));
+        if class == PodClass::Evict && erases {
             summary.required_options.push(Toggle::DeleteEmptydirData);
         }
         summary.count_for_options(pod, &class, options, model.now);

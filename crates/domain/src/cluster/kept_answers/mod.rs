@@ -1,4 +1,9 @@
-//! What the annotation `pitstop.dev/accept` accepts, on a workload, on its pods or on its Namespace.
+//! The acceptances that outlast a run: the annotation `pitstop.dev/accept` on a pod, its workload or its Namespace,
+//! and the answers in the configuration.
+
+mod configured;
+
+pub use configured::ConfiguredAnswers;
 
 use crate::base::ids::{PodKey, Text};
 use crate::base::text::sanitize;
@@ -36,7 +41,7 @@ impl Listed {
     }
 }
 
-/// The annotations that were read for the applications of a forecast.
+/// The answers that were read for the applications of a forecast.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeptAnswers {
@@ -46,6 +51,11 @@ pub struct KeptAnswers {
     /// By the UID of the pod.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pods: BTreeMap<Text, BTreeSet<Listed>>,
+    #[serde(skip_serializing_if = "ConfiguredAnswers::is_empty")]
+    configured: ConfiguredAnswers,
+    /// The name of the CronJob, by the path of its Job.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    cron_jobs: BTreeMap<String, Text>,
     /// The applications that other namespaces cannot do without, or may not.
     essential: BTreeSet<Application>,
     /// One sentence for each annotation that accepts less than its author may expect.
@@ -53,14 +63,20 @@ pub struct KeptAnswers {
 }
 
 impl KeptAnswers {
+    /// Starts with the answers of the configuration. They accept an outage of any application until
+    /// [`Self::protect`] has been called.
+    pub fn new(configured: ConfiguredAnswers) -> Self {
+        Self { configured, ..Self::default() }
+    }
+
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Returns whether any annotation lists a finding.
+    /// Returns whether any answer lists a finding.
     pub fn lists_any(&self) -> bool {
         let mut all = self.namespaces.values().chain(self.workloads.values()).chain(self.pods.values());
-        all.any(|listed| !listed.is_empty())
+        !self.configured.is_empty() || all.any(|listed| !listed.is_empty())
     }
 
     /// Adds what was read for other applications.
@@ -68,6 +84,8 @@ impl KeptAnswers {
         self.namespaces.extend(other.namespaces);
         self.workloads.extend(other.workloads);
         self.pods.extend(other.pods);
+        self.configured = other.configured;
+        self.cron_jobs.extend(other.cron_jobs);
         self.essential.extend(other.essential);
         self.notes.extend(other.notes);
     }
@@ -92,20 +110,52 @@ impl KeptAnswers {
         self.pods.insert(pod.key.uid.clone(), listed);
     }
 
+    /// Records that the answers for the CronJob `name` apply to its `job`.
+    pub fn add_cron_job(&mut self, job: &Application, name: &Text) {
+        self.cron_jobs.insert(job.path(), name.clone());
+    }
+
     /// Returns whether an answer lists `last-replica` for `pod`.
     pub fn lists_outage_of(&self, pod: &PodRow) -> bool {
         let (check, app) = (Listed::LastReplica, Application::owning(pod));
-        self.on_pod(check, &pod.key) || self.on_workload(check, &app) || self.on_namespace(check, &app)
+        self.on_pod(check, &pod.key)
+            || self.on_workload(check, &app)
+            || self.on_namespace(check, &app)
+            || self.find_configured(check, &app, false).is_some()
     }
 
-    /// Keeps every annotation from releasing the last pod of `app`. `why` completes a sentence about it.
+    /// Keeps every answer from releasing the last pod of `app`. `why` completes a sentence about it.
     pub fn protect(&mut self, app: &Application, why: &str) {
         self.essential.insert(app.clone());
-        self.notes.insert(format!("{ACCEPT} does not accept an outage of {}, which {why}", app.path()));
+        self.notes.insert(format!("a kept answer does not accept an outage of {}, which {why}", app.path()));
     }
 
     pub(crate) fn is_essential(&self, app: &Application) -> bool {
         self.essential.contains(app)
+    }
+
+    /// Returns the narrowest entry of the configuration that covers `app`, with its reason. As with annotations, data
+    /// needs one for its workload.
+    pub(crate) fn find_configured(
+        &self,
+        check: Listed,
+        app: &Application,
+        has_data: bool,
+    ) -> Option<(&str, &str)> {
+        if self.configured.is_empty() {
+            return None;
+        }
+
+        let scoped = |name: &str| format!("{}:{}/{name}", check.name(), app.namespace);
+        let mut names = vec![scoped(&app.name)];
+        if app.kind == "Job" {
+            names.extend(self.cron_jobs.get(&app.path()).map(|name| scoped(name)));
+        }
+        if !has_data {
+            names.push(scoped("*"));
+            names.extend((check == Listed::EmptyDir).then(|| ALL_UNKNOWN_EMPTY_DIRS.to_owned()));
+        }
+        names.iter().find_map(|name| self.configured.find(name))
     }
 
     pub(crate) fn on_pod(&self, check: Listed, pod: &PodKey) -> bool {

@@ -53,8 +53,8 @@ impl LeftBehind {
         Self::new(row, on_host, departure.has_staying_replica, &input.inspection.volume_sizes)
     }
 
-    /// Like [`Self::find`], for a user who can see neither nodes nor PersistentVolumes.
-    pub(crate) fn from_pod(row: &PodRow, has_staying_replica: bool, sizes: &VolumeSizes) -> Self {
+    /// Like [`Self::find`], without knowledge of the nodes and the PersistentVolumes.
+    pub fn from_pod(row: &PodRow, has_staying_replica: bool, sizes: &VolumeSizes) -> Self {
         let is_pinned = needs_existing_node(row, std::iter::empty());
         Self::new(row, if is_pinned { Vec::new() } else { row.host_volumes([]) }, has_staying_replica, sizes)
     }

@@ -31,6 +31,8 @@ pub enum Source {
     Workload(Application),
     /// The annotation on this Namespace.
     Namespace(Text),
+    /// The entry of this name in the cluster's `drain.accept`.
+    Configuration(GateId),
 }
 
 impl Source {
@@ -38,7 +40,7 @@ impl Source {
     pub fn is_kept(&self) -> bool {
         match self {
             Self::Flag(_) | Self::DeleteEmptyDirData => false,
-            Self::Pod(_) | Self::Workload(_) | Self::Namespace(_) => true,
+            Self::Pod(_) | Self::Workload(_) | Self::Namespace(_) | Self::Configuration(_) => true,
         }
     }
 }
@@ -51,6 +53,7 @@ impl fmt::Display for Source {
             Self::Pod(pod) => write!(f, "{ACCEPT} on Pod {pod}"),
             Self::Workload(app) => write!(f, "{ACCEPT} on {app}"),
             Self::Namespace(namespace) => write!(f, "{ACCEPT} on Namespace {namespace}"),
+            Self::Configuration(name) => write!(f, "{name} in the configuration"),
         }
     }
 }
@@ -62,22 +65,24 @@ pub struct Acceptance {
     pub reason: String,
 }
 
+impl From<Source> for Acceptance {
+    fn from(source: Source) -> Self {
+        Self { reason: source.to_string(), source }
+    }
+}
+
 /// Everything that can accept a finding for one application.
 #[derive(Debug, Clone)]
 pub struct Acceptances<'a> {
     /// The user's reasons, by the name of the finding.
     reasons: BTreeMap<String, String>,
     delete_emptydir_data: bool,
-    annotations: &'a KeptAnswers,
+    kept: &'a KeptAnswers,
 }
 
 impl<'a> Acceptances<'a> {
-    pub fn new(
-        reasons: &BTreeMap<String, String>,
-        options: &DrainOptions,
-        annotations: &'a KeptAnswers,
-    ) -> Self {
-        Self { reasons: reasons.clone(), delete_emptydir_data: options.delete_emptydir_data, annotations }
+    pub fn new(reasons: &BTreeMap<String, String>, options: &DrainOptions, kept: &'a KeptAnswers) -> Self {
+        Self { reasons: reasons.clone(), delete_emptydir_data: options.delete_emptydir_data, kept }
     }
 
     /// Returns the acceptance of `finding`. What the user has given for this run comes first.
@@ -89,21 +94,19 @@ impl<'a> Acceptances<'a> {
         }
 
         let check = finding.id.general();
-        let source = if check == GateId::EmptyDir && self.delete_emptydir_data {
-            Source::DeleteEmptyDirData
-        } else {
-            self.find_annotation(&check, finding.harm)?
-        };
-        Some(Acceptance { reason: source.to_string(), source })
+        if check == GateId::EmptyDir && self.delete_emptydir_data {
+            return Some(Source::DeleteEmptyDirData.into());
+        }
+        self.find_kept_answer(&check, finding.harm)
     }
 
-    /// Returns the annotation that accepts `harm` as the finding `check`.
-    fn find_annotation(&self, check: &GateId, harm: &Harm) -> Option<Source> {
-        let (app, annotations) = (&harm.app, self.annotations);
+    /// Returns the kept answer that accepts `harm` as the finding `check`.
+    fn find_kept_answer(&self, check: &GateId, harm: &Harm) -> Option<Acceptance> {
+        let (app, kept) = (&harm.app, self.kept);
         let check = Listed::ALL.into_iter().find(|listed| listed.name() == check.as_str())?;
         let may_accept = match harm.kind {
             HarmKind::Outage => false,
-            HarmKind::LackOfRoom => !annotations.is_essential(app),
+            HarmKind::LackOfRoom => !kept.is_essential(app),
             HarmKind::Volumes(_) => true,
         };
 
@@ -111,13 +114,24 @@ impl<'a> Acceptances<'a> {
             return None;
         }
 
-        if annotations.on_workload(check, app) {
-            Some(Source::Workload(app.clone()))
-        } else if !harm.has_data() && annotations.on_namespace(check, app) {
-            Some(Source::Namespace(app.namespace.clone()))
-        } else {
-            harm.pod.clone().filter(|pod| annotations.on_pod(check, pod)).map(Source::Pod)
+        if let Some((name, reason)) = kept.find_configured(check, app, harm.has_data()) {
+            return Some(Acceptance {
+                source: Source::Configuration(name.into()),
+                reason: reason.to_owned(),
+            });
         }
+        let source = if kept.on_workload(check, app) {
+            Source::Workload(app.clone())
+        } else if !harm.has_data() && kept.on_namespace(check, app) {
+            Source::Namespace(app.namespace.clone())
+        } else {
+            Source::Pod(harm.pod.clone().filter(|pod| kept.on_pod(check, pod))?)
+        };
+        Some(source.into())
+    }
+
+    pub fn has_kept_answer(&self, finding: &AppFinding<'_>) -> bool {
+        self.of(finding).is_some_and(|acceptance| acceptance.source.is_kept())
     }
 
     pub fn covers(&self, finding: &AppFinding<'_>) -> bool {

@@ -81,6 +81,34 @@ fn annotation_accepts_an_outage_only_for_a_lack_of_room() {
 }
 
 #[test]
+fn configuration_has_the_limits_of_the_annotations() {
+    let keeping = |name: &str| {
+        KeptAnswers::new(BTreeMap::from([(name.to_owned(), "why".to_owned())]).try_into().unwrap())
+    };
+    let (unknown, data) = (|| volumes(&[VolumeClass::Unknown]), || volumes(&[VolumeClass::Data]));
+    let cases = [
+        ("emptydir:shop/web", GateId::EmptyDir, data(), true),
+        ("emptydir:shop/db", GateId::EmptyDir, unknown(), false),
+        ("emptydir:shop/*", GateId::EmptyDir, unknown(), true),
+        ("emptydir:shop/*", GateId::EmptyDir, data(), false),
+        ("emptydir:*", GateId::EmptyDir, unknown(), true),
+        ("emptydir:*", GateId::EmptyDir, data(), false),
+        ("emptydir:*", GateId::HostData, unknown(), false),
+        ("host-data:shop/web", GateId::HostData, data(), true),
+        ("last-replica:shop/*", GateId::LastReplica, HarmKind::LackOfRoom, true),
+        ("last-replica:shop/web", GateId::LastReplica, HarmKind::Outage, false),
+    ];
+    for (name, check, kind, covers) in cases {
+        let expected = covers.then(|| Source::Configuration(name.into()));
+        assert_eq!(source(&check, kind, "", &keeping(name)), expected, "{name}");
+    }
+
+    let mut essential = keeping("last-replica:shop/web");
+    essential.protect(&app("web"), "is cluster DNS");
+    assert_eq!(source(&GateId::LastReplica, HarmKind::LackOfRoom, "", &essential), None);
+}
+
+#[test]
 fn one_invalid_entry_voids_the_annotation() {
     for value in ["emptydir,drain-blocked", "emptyDir", "emptydir host-data", "emptydir:shop/web", "*"] {
         let mut annotations = KeptAnswers::default();

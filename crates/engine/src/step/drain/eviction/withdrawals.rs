@@ -7,7 +7,7 @@ use pitstop_domain::cluster::inspection::Hazard;
 use pitstop_domain::health::acceptance::{DataLoss, Source};
 use pitstop_domain::{PodKey, PodRow};
 
-/// Returns the reads for those of `pods` that rely on a kept answer. Most rely on none, and cost no request.
+/// Returns the reads for those of `pods` that rely on an answer which this process does not have itself. Most rely on none, and cost no request.
 pub(super) fn find(
     ctx: &StepContext,
     pods: &[PodRow],
@@ -15,10 +15,14 @@ pub(super) fn find(
     let shared = ctx.shared.clone();
     let cluster = ctx.cluster().clone();
     let mut expected = ctx.checkpoint().forecast.data_losses;
+    let configured = cluster.configured_answers();
+    let settled = shared.accepted.acceptances(&shared.plan.drain, &configured);
     let mut relying: Vec<(PodRow, Vec<DataLoss>)> = Vec::new();
     for pod in pods {
         let mut losses = expected.remove(&pod.key.uid).unwrap_or_default();
-        losses.retain(|loss| loss.accepted_by.as_ref().is_some_and(Source::is_kept));
+        losses.retain(|loss| {
+            loss.accepted_by.as_ref().is_some_and(Source::is_kept) && !settled.covers(&loss.as_finding())
+        });
         if !losses.is_empty() {
             relying.push((pod.clone(), losses));
         }
