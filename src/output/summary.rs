@@ -240,13 +240,14 @@ fn count_checks(prepared: &Prepared) -> Option<String> {
     ])
 }
 
-/// Describes the accepted checks. Unless `is_verbose`, those of one finding and one reason share a line.
+/// Describes the accepted checks. Unless `is_verbose`, those of one finding and one reason share a line, and
+/// kept answers are left to their own row.
 pub(crate) fn describe_accepted<'a>(
     gates: impl IntoIterator<Item = &'a Gate>,
     is_verbose: bool,
 ) -> Vec<String> {
     let mut groups: BTreeMap<(GateId, &String), Vec<&Gate>> = BTreeMap::new();
-    for gate in gates {
+    for gate in gates.into_iter().filter(|gate| is_verbose || !gate.has_kept_answer) {
         if let Verdict::Accepted(reason) = &gate.verdict {
             let name = if is_verbose { gate.name.clone() } else { gate.name.general() };
             groups.entry((name, reason)).or_default().push(gate);

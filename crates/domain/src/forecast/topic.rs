@@ -41,6 +41,8 @@ enum_table! {
         WorkLost => "Work lost",
         Bypasses => "Bypasses",
         WaitsFor => "Waits for",
+        /// All that kept answers accept.
+        Kept => "Kept",
         Warning => "Warning",
         Impact => "Impact",
     }

@@ -4,7 +4,7 @@
 
 use parking_lot::Mutex;
 use pitstop_domain::cluster::kept_answers::KeptAnswers;
-use pitstop_domain::health::acceptance::Acceptances;
+use pitstop_domain::health::acceptance::{Acceptance, Acceptances};
 use pitstop_domain::health::drain_findings::AppFinding;
 use pitstop_domain::health::gate::Unacceptable;
 use pitstop_domain::health::owners::OwnerSurvey;
@@ -16,9 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Overrides {
     /// The reasons, by check and by whether the override applies after the reboot.
     reasons: Mutex<BTreeMap<(GateId, bool), String>>,
-    /// The findings of the latest forecast that are accepted, with the reason. Whether a wildcard or an annotation
+    /// The findings of the latest forecast that are accepted. Whether a wildcard or a kept answer
     /// covers a finding depends on its harm, so only a forecast can decide that.
-    granted: Mutex<BTreeMap<GateId, String>>,
+    granted: Mutex<BTreeMap<GateId, Acceptance>>,
 }
 
 impl Overrides {
@@ -66,19 +66,15 @@ impl Overrides {
         // An outage can also arise between two forecasts, and a wildcard covers any.
         let wildcard = gate.wildcard().filter(|_| gate.general() == GateId::LastReplica);
         let given = of(gate.clone()).or_else(|| wildcard.and_then(of)).or_else(|| of(gate.general()));
-        given.or_else(|| self.granted.lock().get(gate).cloned())
+        given.or_else(|| Some(self.granted.lock().get(gate)?.reason.clone()))
     }
 
-    /// Returns what accepts the findings of a drain: the user's answers, the `options` and the `annotations`.
-    pub(crate) fn acceptances<'a>(
-        &self,
-        options: &DrainOptions,
-        annotations: &'a KeptAnswers,
-    ) -> Acceptances<'a> {
+    /// Returns what accepts the findings of a drain: the user's answers, the `options` and the `kept` answers.
+    pub(crate) fn acceptances<'a>(&self, options: &DrainOptions, kept: &'a KeptAnswers) -> Acceptances<'a> {
         let reasons = self.reasons.lock();
         let before_reboot = reasons.iter().filter(|((_, is_after_reboot), _)| !is_after_reboot);
         let reasons = before_reboot.map(|((name, _), reason)| (name.to_string(), reason.clone())).collect();
-        Acceptances::new(&reasons, options, annotations)
+        Acceptances::new(&reasons, options, kept)
     }
 
     /// Overrides those of `findings` that are `accepted`, until the next call.
@@ -91,7 +87,7 @@ impl Overrides {
         let mut open = BTreeSet::new();
         for finding in findings {
             if let Some(acceptance) = accepted.of(&finding) {
-                granted.insert(finding.id, acceptance.reason);
+                granted.insert(finding.id, acceptance);
             } else {
                 open.insert(finding.id);
             }
@@ -131,6 +127,9 @@ impl Overrides {
         }
         let reason = self.reason(&gate.name, kind);
         if let Some(reason) = reason.filter(|_| !gate.verdict.allows_progress() && !gate.is_final()) {
+            let granted = self.granted.lock();
+            gate.has_kept_answer =
+                granted.get(&gate.name).is_some_and(|it| it.source.is_kept() && it.reason == reason);
             gate.verdict = Verdict::Accepted(reason);
         }
         gate

@@ -121,6 +121,8 @@ impl ActionFormatter {
             }
             RunChange::Noted { step, text, warn: true, topic, .. } => self
                 .warn(run, Warning { at: event.at, step: *step, text: text.clone(), topic: topic.clone() }),
+            // The result names what it has cost.
+            RunChange::GateRead { gate, .. } if gate.has_kept_answer => Vec::new(),
             RunChange::GateRead { step, gate } => {
                 let Verdict::Accepted(reason) = &gate.verdict else { return Vec::new() };
                 let name = check_label(&gate.name);

@@ -214,7 +214,7 @@ impl DrainSummary {
 fn tone_of(topic: Topic) -> FactTone {
     match topic {
         Topic::Refused => FactTone::Bad,
-        Topic::Surge => FactTone::Plain,
+        Topic::Surge | Topic::Kept => FactTone::Plain,
         // These are commands. The console has a key for them.
         Topic::Remedies => FactTone::Dim,
         _ => FactTone::Attention,

@@ -55,6 +55,9 @@ pub struct Gate {
     /// Risks that depend on something unknown. They stop nothing, and the last confirmation repeats them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// Whether a kept answer has accepted it, so that it is no news.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_kept_answer: bool,
 }
 
 impl Gate {
@@ -77,6 +80,7 @@ impl Gate {
             deadline: None,
             offenders: Vec::new(),
             warnings: Vec::new(),
+            has_kept_answer: false,
         }
     }
 

@@ -14,7 +14,8 @@ use pitstop_domain::forecast::last_pod::Harm;
 use pitstop_domain::health::acceptance::{Acceptances, DataLoss};
 use pitstop_domain::health::drain_findings::AppFinding;
 use pitstop_domain::{
-    DrainOptions, Failure, Forecast, GateId, NodeName, PodClass, PodRow, RunChange, StepKind, Text, Verdict,
+    DrainOptions, Failure, Forecast, Gate, GateId, NodeName, PodClass, PodRow, RunChange, StepKind, Text,
+    Verdict,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -126,7 +127,8 @@ pub(crate) async fn drop_accepted(ctx: &StepContext, homeless: &mut Vec<Harm>, m
         let finding = AppFinding::new(&GateId::LastReplica, &harm);
         match accepted.of(&finding) {
             Some(it) => {
-                ctx.emit_gate(finding.id.gate(Verdict::Accepted(it.reason), harm.to_string(), now())).await;
+                let gate = finding.id.gate(Verdict::Accepted(it.reason), harm.to_string(), now());
+                ctx.emit_gate(Gate { has_kept_answer: it.source.is_kept(), ..gate }).await;
             }
             None => homeless.push(harm),
         }

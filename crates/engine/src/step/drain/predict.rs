@@ -15,6 +15,7 @@ use pitstop_domain::cluster::inspection::Hazard;
 use pitstop_domain::cluster::workload::outlook::is_newly_unready;
 use pitstop_domain::forecast::drain::{ForecastInput, WarningKind};
 use pitstop_domain::forecast::last_pod::Harm;
+use pitstop_domain::health::acceptance::Acceptances;
 use pitstop_domain::health::drain_findings::{AppFinding, app_findings, findings};
 use pitstop_domain::remedy::budgets_blocking;
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
@@ -142,7 +143,12 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
             ctx.warn(system.status().to_string()).await;
         }
     }
-    log_pod_warnings(ctx, &pods).await;
+    log_pod_warnings(
+        ctx,
+        &pods,
+        &ctx.shared.accepted.acceptances(options, &prediction.inspection.kept_answers),
+    )
+    .await;
     if let Some(hint) = surge.hint() {
         ctx.warn(hint).await;
     }
@@ -259,11 +265,21 @@ fn has_other_findings(prediction: &DrainForecast) -> bool {
 }
 
 /// Logs each warning once, with the pods that have it.
-async fn log_pod_warnings(ctx: &StepContext, pods: &[&Forecast]) {
+async fn log_pod_warnings(ctx: &StepContext, pods: &[&Forecast], accepted: &Acceptances<'_>) {
     let mut warned: BTreeMap<WarningKind, BTreeMap<String, Vec<&PodKey>>> = BTreeMap::new();
     for pod in pods {
-        // The step's failure says why a pod stays.
-        for warning in pod.warnings_in_effect().filter(|warning| warning.kind != WarningKind::Kept) {
+        let has_kept_answer = |check: GateId| {
+            pod.data_findings()
+                .any(|finding| finding.id.general() == check && accepted.has_kept_answer(&finding))
+        };
+        let is_news = |kind: WarningKind| match kind {
+            // The step's failure says why a pod stays.
+            WarningKind::Kept => false,
+            WarningKind::EmptyDir => !has_kept_answer(GateId::EmptyDir),
+            WarningKind::HostPath => !has_kept_answer(GateId::HostData),
+            _ => true,
+        };
+        for warning in pod.warnings_in_effect().filter(|warning| is_news(warning.kind)) {
             warned.entry(warning.kind).or_default().entry(warning.to_string()).or_default().push(&pod.pod);
         }
     }
