@@ -5,6 +5,7 @@ use crate::domain::Request;
 use crate::domain::base::command::{Argument, render};
 use crate::domain::base::secret::redact;
 use crate::domain::run::summary::Consent;
+use crate::engine::Settings;
 use crate::engine::prepare::WayToStart;
 
 /// Returns what to do next, or nothing if the request lacks nothing.
@@ -37,6 +38,23 @@ pub(crate) fn lines(
         wrap_command("  ", &command(&way.consents, request, arguments), width()),
     ]
     .concat()
+}
+
+/// Returns the lines of configuration that would answer for the workloads with files of unknown content.
+pub(crate) fn kept_answer_lines(way: &WayToStart, settings: &Settings) -> Vec<String> {
+    if way.keepable.is_empty() {
+        return Vec::new();
+    }
+
+    // A table of another name would replace the one in force, with all of its safeguards.
+    let table = settings.service.table.as_ref().unwrap_or(&settings.context);
+    let mut lines =
+        wrap_labeled("", "if a workload's files may always go, add its line to the configuration:", width());
+    lines.push(format!("  [cluster.{}.drain.accept]", toml::Value::from(table.as_str())));
+    lines.extend(
+        way.keepable.iter().map(|name| format!("  {} = \"REASON\"", toml::Value::from(name.as_str()))),
+    );
+    lines
 }
 
 fn command(consents: &[Consent], request: &Request, arguments: &[String]) -> String {

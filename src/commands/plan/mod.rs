@@ -245,6 +245,7 @@ pub(crate) async fn print_prepared(
                 details,
                 steps: format_steps(&prepared, is_verbose),
                 next: wrap_labeled("", &next, width()),
+                keeping: closing::kept_answer_lines(&way, &backends.settings),
                 closing: closing::lines(&way, request, arguments, !checked.limits.is_empty()),
             };
             if !is_verbose {

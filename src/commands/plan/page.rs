@@ -19,6 +19,8 @@ pub(super) struct Page {
     pub details: Vec<String>,
     pub steps: Vec<String>,
     pub next: Vec<String>,
+    /// The lines of configuration that would keep answers.
+    pub keeping: Vec<String>,
     /// A line that introduces the command that would start the run, and that command.
     pub closing: Vec<String>,
 }
@@ -28,6 +30,9 @@ impl Page {
     pub(super) fn fit(&mut self, plan: &Plan, has_notes: bool) {
         let limit = if plan.roll.is_some() { MAX_ROLL_ROWS } else { MAX_ROWS };
         let fits = |page: &Self| page.text().lines().count() - page.closing.len() < limit;
+        if !fits(self) {
+            self.keeping.clear();
+        }
         if self.closing.is_empty() || fits(self) {
             return;
         }
@@ -56,7 +61,7 @@ impl Page {
             self.summary.lines(width()),
             self.details.clone(),
             self.steps.clone(),
-            [&self.next[..], &self.closing].concat(),
+            [&self.next[..], &self.keeping, &self.closing].concat(),
         ];
         let sections = sections.iter().filter(|lines| !lines.is_empty()).map(|lines| lines.join("\n"));
         sections.collect::<Vec<_>>().join("\n\n")

@@ -126,6 +126,7 @@ impl Refusal {
             way.reasons.iter().chain(&checked.limits).flat_map(reason_lines).collect();
         lines.extend(summary.lines(crate::output::text::width()));
         lines.extend(explain_hint(&checked.checks));
+        lines.extend(closing::kept_answer_lines(&way, &self.backends.settings));
         lines.extend(closing);
         Some(lines)
     }

@@ -2,6 +2,7 @@
 
 mod dialog;
 mod refusal;
+mod volumes;
 
 use crate::interrupted::repeated::yes;
 use crate::printed::printed;

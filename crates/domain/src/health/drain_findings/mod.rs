@@ -99,9 +99,11 @@ impl<'a> AppFinding<'a> {
         (self.id.clone(), self.wildcards().pop())
     }
 
-    /// Returns whether a lasting acceptance would work, and would not hide the loss of data.
-    pub fn may_advise_annotation(&self) -> bool {
-        self.harm.kind != HarmKind::Outage && !self.harm.has_data()
+    /// Returns whether a refusal may offer to keep its acceptance. That must hide neither data nor an outage, and
+    /// the workload must have the same name in the next run.
+    pub fn is_worth_keeping(&self) -> bool {
+        let has_lasting_name = !matches!(self.harm.app.kind.as_str(), "Pod" | "Job");
+        !self.harm.volumes().is_empty() && !self.harm.has_data() && has_lasting_name
     }
 
     /// Returns the narrowest alternatives. `surgeable` names the applications that `--surge` would move.

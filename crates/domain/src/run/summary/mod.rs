@@ -28,6 +28,7 @@ pub use crate::forecast::topic::Topic;
 use crate::health::acceptance::Acceptances;
 use crate::health::drain_findings::AppFinding;
 use crate::health::drain_obstacles::DrainObstacles;
+use crate::health::gate::GateId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Of the nodes of a roll, this many are searched for a shortage.
@@ -44,11 +45,20 @@ pub struct Entry {
     pub consents: Vec<Consent>,
     /// Whether the run stops unless the user gives them.
     pub is_required: bool,
+    /// Its findings that the configuration could accept from now on.
+    pub keepable: Vec<GateId>,
 }
 
 impl Entry {
     pub fn new(topic: Topic, lines: Vec<String>) -> Self {
-        Self { topic, lines, details: Vec::new(), consents: Vec::new(), is_required: false }
+        Self {
+            topic,
+            lines,
+            details: Vec::new(),
+            consents: Vec::new(),
+            is_required: false,
+            keepable: Vec::new(),
+        }
     }
 
     /// Makes this a decision without which the run stops.

@@ -29,7 +29,8 @@ pub(super) fn entries(
         settled.into_iter().partition(|finding| accepted.has_kept_answer(finding));
     let mut entries = vec![kept_answers(&kept, remark)];
     for (entry, findings) in group(&open, remark) {
-        entries.push(entry.requiring(findings.iter().map(Consent::from).collect()));
+        let keepable = findings.iter().filter(|it| it.is_worth_keeping()).map(|it| it.id.clone()).collect();
+        entries.push(Entry { keepable, ..entry.requiring(findings.iter().map(Consent::from).collect()) });
     }
     entries.extend(group(&settled, remark).into_iter().map(|(entry, _)| entry));
     entries

@@ -6,7 +6,8 @@ use crate::store::outage::describe_outage;
 use pitstop_domain::forecast::importance::app_path;
 use pitstop_domain::run::guard::has_no_spare_member;
 use pitstop_domain::run::summary::{Consent, Entry, RunSummary, Topic};
-use pitstop_domain::{Expectation, Failure, Kind, NodeName, Policy, RollAction};
+use pitstop_domain::{Expectation, Failure, GateId, Kind, NodeName, Policy, RollAction};
+use std::collections::BTreeSet;
 
 /// What stands between a request and its run.
 #[derive(Debug)]
@@ -15,6 +16,8 @@ pub struct WayToStart {
     pub summary: RunSummary,
     /// What to add to the request. Empty if nothing is to be decided.
     pub consents: Vec<Consent>,
+    /// The findings among those that the configuration could accept from now on.
+    pub keepable: BTreeSet<GateId>,
     /// What no consent removes, apart from the obstacles in `summary` and the caller's limits.
     pub reasons: Vec<Failure>,
     /// Whether something must be resolved before the run starts, even with `consents`.
@@ -61,8 +64,7 @@ fn is_obstructed(prepared: &Prepared) -> bool {
 impl Prepared {
     /// Returns whether the summary has an obstacle that the user has not accepted.
     fn has_open_obstacle(&self) -> bool {
-        let is_blocked =
-            self.summarized.iter().any(|(finding, _)| *finding == pitstop_domain::GateId::DrainBlocked);
+        let is_blocked = self.summarized.iter().any(|(finding, _)| *finding == GateId::DrainBlocked);
         self.summary.entries().iter().any(|entry| match entry.topic {
             Topic::Blocked => is_blocked,
             Topic::LastPod => entry.is_required,
@@ -118,6 +120,7 @@ pub async fn find_way(
     WayToStart {
         summary,
         consents,
+        keepable: last.summary.entries().iter().flat_map(|entry| entry.keepable.clone()).collect(),
         reasons: last.other_reasons(),
         is_obstructed: is_obstructed(last),
         amended,
