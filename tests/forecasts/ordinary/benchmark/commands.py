@@ -1,6 +1,7 @@
 """Times each command over one link, and then undoes it."""
 
 import json
+import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -31,9 +32,13 @@ Pair = tuple[Sample, Sample | None]
 
 def run(client: Pitstop, command: list[str]) -> None:
     process = client.spawn(command)
+    # A wait with a timeout polls, which would add up to 50ms.
+    watchdog = threading.Timer(TIMEOUT, process.kill)
+    watchdog.start()
     try:
-        code = process.wait(TIMEOUT)
+        code = process.wait()
     finally:
+        watchdog.cancel()
         process.kill()
     if code != 0:
         raise SystemExit(f"{' '.join(command)} exited {code}:\n{all_output(client)}")
