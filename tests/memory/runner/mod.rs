@@ -1,5 +1,6 @@
 //! Tests for `pitstop runner`: how the pods of a Job start, hand over and resume a run.
 
+mod aborts;
 mod approval;
 mod attach;
 mod if_needed;

@@ -20,6 +20,7 @@ pub(crate) use client::exec::{ExecFrame, ExecStream};
 pub(crate) use client::service::MAX_SERVICE_BYTES;
 pub use display::inspect::LogRequest;
 pub use display::observe::observe;
+pub use own::aborts::LockRecord;
 pub use own::host_pod::{HostPodIdentity, HostPodOptions, HostPodStatus};
 pub use own::jobs::{JobKey, NodeImage};
 pub use own::journal_copies::JournalCopies;

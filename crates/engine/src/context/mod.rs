@@ -74,6 +74,8 @@ pub struct RunContext {
     pub(crate) wrap_up: Option<WrapUp>,
     /// Whether an earlier process, perhaps of another user, has begun the run.
     pub(crate) is_resumed: bool,
+    /// Whether this process has taken the run over only to undo it.
+    pub(crate) is_abort: bool,
     /// Whether this process has seen the node pass its verification. A resumed run does not rely on an
     /// earlier process.
     pub(crate) is_verified: AtomicBool,
@@ -133,6 +135,7 @@ impl RunContext {
             idle_lock: None,
             wrap_up: None,
             is_resumed: false,
+            is_abort: false,
             is_verified: AtomicBool::default(),
             seen_ready: Mutex::default(),
             first_pass: Mutex::default(),

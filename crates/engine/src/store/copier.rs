@@ -1,7 +1,7 @@
 //! Keeps a copy of a run's journal in the cluster, next to its lock, so that another user can resume the run.
 //!
 //! The copy is written after each step and before anything irreversible. If it cannot be written, the run
-//! continues and warns once that it can only be resumed on this machine. Only a run in a Job depends on the
+//! continues and warns once. Only a run in a Job and the end of a run (`run/driver/end_record.rs`) depend on the
 //! copy.
 
 use super::journal::{self, Allowance, JournalCopy, JournalPacker, MAX_COPY_MEMORY, Record, directory};
@@ -47,6 +47,8 @@ pub struct Copier {
     state: Mutex<CopierState>,
     /// The size of the latest copy.
     size: AtomicUsize,
+    /// Whether the cluster has a copy of the run, if that is known.
+    exists: parking_lot::Mutex<Option<bool>>,
     /// The unreadable entries that have been deleted and not yet reported.
     deleted: parking_lot::Mutex<Vec<String>>,
 }
@@ -171,6 +173,7 @@ impl Copier {
             path: directory(&backends.settings.state_dir).join(format!("{run}.jsonl")),
             state: Mutex::new(CopierState { packer, ..CopierState::default() }),
             size: AtomicUsize::new(0),
+            exists: parking_lot::Mutex::default(),
             deleted: parking_lot::Mutex::default(),
         }
     }
@@ -182,6 +185,20 @@ impl Copier {
 
     pub(crate) fn is_huge(&self) -> bool {
         self.size.load(Ordering::Relaxed) > HUGE_BYTES
+    }
+
+    /// Returns whether the cluster has a copy of the run, as far as the requests so far show.
+    pub(crate) fn exists(&self) -> Option<bool> {
+        *self.exists.lock()
+    }
+
+    pub(crate) async fn fetch_exists(&self) -> Result<bool, Error> {
+        Ok(self.cluster.fetch_journal_copies().await?.entries.contains_key(&self.name))
+    }
+
+    /// Returns whether the copy has the header of this process.
+    pub(crate) async fn has_written(&self) -> bool {
+        !self.state.lock().await.written.is_empty()
     }
 
     /// If the cluster's copy shows that someone else resumed the run, returns a message naming them.
@@ -251,16 +268,19 @@ impl Copier {
 
         // Other users would act on a copy that is no longer updated, so an error from the API server ends the
         // writes only if there is no copy. A journal that cannot be packed will not shrink.
-        let may_recover = error.kind != FailureKind::Local && !state.written.is_empty();
+        let is_outdated = self.exists() == Some(true);
+        let may_recover = error.kind != FailureKind::Local && is_outdated;
         state.is_disabled = !error.kind.is_transient() && !may_recover;
 
         let should_warn = is_required || !error.kind.is_transient();
         let is_lock_lost = renewer.is_some_and(|renewer| renewer.permanent_loss_reason().is_some());
         (should_warn && !is_lock_lost && !std::mem::replace(&mut state.has_warned, true)).then(|| {
-            format!(
-                "this run can be resumed only on this machine because its journal could not be copied to the \
-                 cluster: {error}"
-            )
+            let effect = if is_outdated {
+                "other machines see an outdated state of this run"
+            } else {
+                "this run can be resumed only on this machine"
+            };
+            format!("{effect} because its journal could not be copied to the cluster: {error}")
         })
     }
 
@@ -297,6 +317,7 @@ impl Copier {
                 Some(cached) => cached,
                 none => {
                     let cached = self.cluster.fetch_journal_copies().await?;
+                    *self.exists.lock() = Some(cached.entries.contains_key(&self.name));
                     // The lock is no longer held, and someone else has resumed the run.
                     if renewer.is_none()
                         && let Some(message) = self.describe_takeover().await
@@ -319,6 +340,7 @@ impl Copier {
                 Ok(version) => {
                     cached.version = version;
                     self.deleted.lock().extend(std::mem::take(&mut state.expired).unreadable);
+                    *self.exists.lock() = Some(true);
                     state.written = bytes;
                     state.is_disabled = false;
                     return Ok(());
@@ -334,6 +356,10 @@ impl Copier {
                     }
                 }
                 Err(error) => {
+                    // A write without a response may have created the copy.
+                    if error.code.is_none() || error.kind == FailureKind::Timeout {
+                        self.exists.lock().take_if(|exists| !*exists);
+                    }
                     state.cached = None;
                     return Err(error);
                 }

@@ -9,7 +9,7 @@ use crate::setup::settings::Backends;
 use futures::TryFutureExt as _;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
-use pitstop_backend::kube::JournalCopies;
+use pitstop_backend::kube::{JournalCopies, LockRecord};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::{Failure, FailureKind, LeaseRow, RunId, RunState};
 use std::collections::BTreeMap;
@@ -23,19 +23,21 @@ const MAX_UNREADABLE: usize = 10;
 /// The journal copies in the cluster, and the maintenance lock.
 struct Stored {
     copies: JournalCopies,
-    lock: Option<LeaseRow>,
+    lock: LockRecord,
 }
 
 impl Stored {
     async fn fetch(backends: &Backends) -> Result<Self, Error> {
         let cluster = &backends.cluster;
         let namespace = &backends.settings.lease_namespace;
-        let (copies, lock) = futures::join!(cluster.fetch_journal_copies(), cluster.fetch_lease(namespace));
+        let (copies, lock) =
+            futures::join!(cluster.fetch_journal_copies(), cluster.fetch_lock_record(namespace));
         Ok(Self { lock: lock?, copies: copies? })
     }
 
     fn with_lock(&self, mut record: Record) -> Record {
-        record.lock = self.lock.clone().filter(|lock| is_held(lock, &record)).map(Box::new);
+        record.is_aborted_on_lock = self.lock.aborted.contains(&record.header.run);
+        record.lock = self.lock.holder.clone().filter(|lock| is_held(lock, &record)).map(Box::new);
         // A holder counts as alive until `watch_holder` has seen otherwise.
         record.is_alive = record.lock.is_some();
         record
@@ -219,7 +221,8 @@ async fn find_stopped(
         Err(failure) => return Err(failure),
     };
 
-    let record = match (local, remote) {
+    let is_aborted_on_lock = remote.as_ref().is_some_and(|remote| remote.is_aborted_on_lock);
+    let mut record = match (local, remote) {
         (Ok(local), Some(remote))
             if !has_outlived(backends, &local, &remote).await && remote.is_ahead_of(&local) =>
         {
@@ -229,6 +232,7 @@ async fn find_stopped(
         (Err(failure), Some(remote)) if failure.kind == FailureKind::NotFound => remote,
         (Err(failure), _) => return Err(failure),
     };
+    record.is_aborted_on_lock = is_aborted_on_lock;
 
     if record.copy.is_none() {
         let run = &record.header.run;

@@ -407,7 +407,7 @@ fn final_line(run: &RunView, state: RunState, event: &RunEvent) -> Line {
                 (mark, format!("{completed}: {}", result.headline()))
             }
         }
-        RunState::Failed => {
+        _ if state == RunState::Failed || run.goal_failure().is_some() => {
             let reason =
                 crate::domain::base::text::prefixed(": ", run.goal_failure().map(|failure| &failure.message));
             (Mark::Failed, format!("Run {} {}{reason}", run.id, state.verb_phrase()))

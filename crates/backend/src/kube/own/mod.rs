@@ -1,5 +1,6 @@
 //! pitstop's own objects: the lock, journal copies, the status, Jobs and host pods.
 
+pub(super) mod aborts;
 pub(super) mod brakes;
 pub(super) mod host_pod;
 pub(super) mod job_config;

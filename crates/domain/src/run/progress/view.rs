@@ -279,8 +279,13 @@ impl RunView {
         }
     }
 
-    /// Returns whether an undo step has failed, and no later abort has repeated it.
+    /// Returns whether an undo step or the record of the abort has failed, and no later abort has repeated it.
     pub fn has_failed_undo(&self) -> bool {
+        // An abort is not done while others could still continue the run.
+        if self.state == RunState::Aborted && self.goal_failure().is_some() {
+            return true;
+        }
+
         let undo: Vec<&StepView> = self.steps.iter().filter(|view| view.is_undo).collect();
         let is_same = |first: &Step, second: &Step| {
             let has_same_target = match (&first.reverts, &second.reverts) {

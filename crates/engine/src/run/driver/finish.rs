@@ -80,6 +80,7 @@ impl Driver {
             self.shared.events.warn(current_step, text).await;
         }
         self.shared.events.emit(RunChange::Undoing { steps: plan.steps }).await;
+        self.end_record.announce_abort(&self.shared).boxed().await;
 
         let mut has_failed = false;
         for index in first..first + count {
@@ -144,7 +145,7 @@ impl Driver {
     }
 
     /// Reads what the run leaves behind, and emits its last event.
-    pub(super) async fn conclude(mut self, end: RunState) {
+    pub(super) async fn conclude(mut self, mut end: RunState) {
         let shared = &self.shared.clone();
         let step = shared.events.with_view(RunView::current).flatten().unwrap_or(0);
         if let Some(message) = shared.find_new_owner().await {
@@ -163,6 +164,15 @@ impl Driver {
         }
 
         self.end_silences().await;
+        let unrecorded = self.end_record.confirm(shared, end).boxed().await;
+        let is_recorded = unrecorded.is_none();
+        if !is_recorded {
+            self.goal.failure = unrecorded;
+            if end == RunState::Done {
+                end = RunState::Failed;
+            }
+        }
+
         if is_handed_over(shared, end) {
             self.acknowledge_handover(step).await;
             complete_handover(shared, step).await;
@@ -204,7 +214,9 @@ impl Driver {
         let outages = report_outages(shared).map(Box::new);
         shared.events.emit(RunChange::Finished { state: end, left, open, goal, outages }).await;
         shared.sync_journal_copy(step, false).await;
-        store_final_copy(shared, end).await;
+        if is_recorded {
+            store_final_copy(shared, end).await;
+        }
     }
 }
 
@@ -374,8 +386,7 @@ fn inherits(shared: &RunContext) -> bool {
         || has_roll_taken_over
 }
 
-/// Retries the last write of the copy. From that, a Job's later pods learn that the run has ended, and so does a stalled
-/// process whose run someone has aborted.
+/// Retries the last write of the copy, without which a Job's later pods would repeat the last checks or the undo.
 async fn store_final_copy(shared: &RunContext, end: RunState) {
     let is_needed = shared.attendance.is_job() || (shared.is_resumed && end == RunState::Aborted);
     if !is_needed || shared.plan.parent.is_some() {

@@ -19,6 +19,7 @@ mod archives;
 mod attempt;
 mod commands;
 mod crowding;
+mod end_record;
 mod finish;
 mod goal;
 mod handover;
@@ -243,6 +244,7 @@ pub(crate) struct Driver {
     status: status::StatusPublisher,
     pub(crate) impact: impact::ImpactWatch,
     goal: GoalReport,
+    end_record: end_record::EndRecord,
     pub(crate) cancel: CancellationToken,
     /// The state that listeners saw last, and whether it was automatic. `None` makes the next one be
     /// published in any case.
@@ -265,6 +267,7 @@ impl Driver {
             status: status::StatusPublisher::new(),
             impact: impact::ImpactWatch::default(),
             goal: GoalReport::default(),
+            end_record: end_record::EndRecord::default(),
             cancel,
             state: None,
         }

@@ -3,6 +3,7 @@
 //! The run keeps its journal and its ID. Its lock and cordons carry that ID, so they pass to the new process.
 //! Only one process can hold a journal open, so two processes never drive the same run.
 
+use super::end_record::EndRecord;
 use super::imported::{check_imported, distrust, open_verified, open_with_settings, verified_plan};
 use super::{Driver, Run, journal_header, run_span};
 use crate::context::RunContext;
@@ -102,10 +103,17 @@ fn check_context_and_state(record: &Record, settings: &Settings, aborts: bool) -
             Some("it is already aborted".to_owned())
         }
         (true, _) => None,
-        (false, _) => resume_blocker(view),
+        (false, _) => resume_blocker(view).or_else(|| describe_unfinished_abort(record)),
     };
     let verb = if aborts { "aborted" } else { "resumed" };
     reason.map_or(Ok(()), |reason| Err(denied(format!("run {run} cannot be {verb}: {reason}"))))
+}
+
+/// Describes an abort that the run's steps do not show, because it had nothing to undo or reached only the lock.
+fn describe_unfinished_abort(record: &Record) -> Option<String> {
+    let is_undoing = record.events.iter().any(|event| matches!(event.change, RunChange::Undoing { .. }));
+    let abort = cmd!("pitstop runs abort {}", record.header.run);
+    (is_undoing || record.is_aborted_on_lock).then(|| format!("it was aborted; finish with {abort}"))
 }
 
 fn take_over(
@@ -118,6 +126,8 @@ fn take_over(
     let watched = if record.is_lock_idle { record.lock.clone() } else { None };
     // A Job that stops stores its copy and then releases the lock itself.
     let is_left_by_job = record.copy.is_some() && record.last_header().job.is_some();
+
+    let end_record = EndRecord::for_takeover(record, backends.settings.runner.is_some());
 
     // The run of a node inherits the settings that its roll has restored.
     let (journal, mut record, approved) = if roll.is_some() {
@@ -160,11 +170,13 @@ fn take_over(
     shared.idle_lock = watched;
     shared.wrap_up = wrap_up;
     shared.is_resumed = true;
+    shared.is_abort = aborts;
     shared.doubts.inherit(&record.changes);
     restore_decisions(&shared, &record, &view);
 
     let mut driver = Driver::new(Arc::new(shared), channels, mode);
     driver.resume_actions = resume_actions;
+    driver.end_record = end_record;
     driver.impact.interrupted_at = Some(record.last_activity());
     if !aborts {
         driver.control.restore_pause(&view);

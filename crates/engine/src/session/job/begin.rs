@@ -129,6 +129,11 @@ impl Pod<'_> {
     /// Returns how the pod ends if its Job's run has ended or belongs to someone else now.
     fn find_ending(&self, record: &Record) -> Option<Ending> {
         let last = record.last_driver();
+        if record.is_aborted_on_lock && !self.holds_lock(record) {
+            let abort = crate::cmd!("pitstop runs abort {}", last.run);
+            let summary = format!("run {} was aborted; to record that in its journal, run {abort}", last.run);
+            return Some(Ending::new(Exit::Done, summary));
+        }
         if last.job.as_ref() != Some(&self.identity.job_uid) && !self.holds_lock(record) {
             let run = &last.run;
             let state = record.state().label();

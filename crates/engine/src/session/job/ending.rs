@@ -105,12 +105,13 @@ impl From<Failure> for Ending {
 
 /// Returns whether someone has aborted the run, even if its undo has not begun.
 pub(super) fn has_abort(record: &Record) -> bool {
-    record.events.iter().any(|event| {
-        matches!(
-            event.change,
-            RunChange::Decided { command: RunCommand::Abort, .. }
-                | RunChange::Resumed { aborts: true, .. }
-                | RunChange::Undoing { .. }
-        )
-    })
+    record.is_aborted_on_lock
+        || record.events.iter().any(|event| {
+            matches!(
+                event.change,
+                RunChange::Decided { command: RunCommand::Abort, .. }
+                    | RunChange::Resumed { aborts: true, .. }
+                    | RunChange::Undoing { .. }
+            )
+        })
 }

@@ -6,7 +6,7 @@ use crate::store::copier::Copier;
 use crate::store::lock::{LeaseRenewer, refusal_to_error, taken_over_failure, watch_duration, watch_idle};
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;
-use pitstop_backend::kube::{HeldLease, LeaseClaim, LeaseError};
+use pitstop_backend::kube::{HeldLease, LeaseClaim, LeaseError, LockRecord};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{Change, Failure, FailureKind, LeaseRow, NodeName, Outcome, Step, StepKind, cmd};
@@ -123,7 +123,13 @@ async fn check_shared_lock(ctx: &StepContext) -> Result<Option<String>, Failure>
 /// Makes one attempt to acquire the lease, adopting an existing one if that is allowed.
 async fn try_acquire(ctx: &StepContext, mut claim: LeaseClaim) -> Result<HeldLease, Error> {
     let cluster = ctx.cluster();
-    let lease = cluster.fetch_lease(&claim.namespace).await?;
+    let LockRecord { holder: lease, aborted } = cluster.fetch_lock_record(&claim.namespace).await?;
+    // The abort may have come after this process read the journal. An undo takes the lock only to release it.
+    if aborted.contains(&claim.run) && ctx.step.kind == StepKind::Lock && !ctx.shared.is_abort {
+        let failure = failure!(Refused, "run {} was aborted meanwhile", claim.run);
+        return Err(failure.with_hint(format!("run {}", cmd!("pitstop runs abort {}", claim.run))).into());
+    }
+
     // Two pods of a Job can both begin its run. The second would repeat what the first has done.
     let may_be_second_pod = ctx.shared.attendance.is_job() && ctx.checkpoint().locked.is_none();
     let copier = Copier::new(ctx.backends(), &claim.run, ctx.permit());

@@ -112,8 +112,10 @@ impl Entry {
         }
         #[derive(Deserialize)]
         struct Event<'a> {
-            event: &'a str,
+            #[serde(rename = "event")]
+            kind: &'a str,
             state: RunState,
+            goal: Option<pitstop_domain::run::goal::GoalReport>,
         }
 
         let mut buffer = [0; 2048];
@@ -124,9 +126,10 @@ impl Entry {
         let last =
             buffer[..count].strip_suffix(b"\n").and_then(|text| text.rsplit(|byte| *byte == b'\n').next());
         let Ok(Line { event }) = serde_json::from_slice(last.unwrap_or_default()) else { return false };
-        // The abort of a remedy may have failed to revert its edit.
-        let is_undone = event.state == RunState::Aborted && !self.is(Kind::Resolve);
-        event.event == "finished" && (event.state == RunState::Done || is_undone)
+        // The abort of a remedy may have failed to revert its edit, and any abort to reach the in-cluster copy.
+        let has_failure = event.goal.is_some_and(|goal| goal.failure.is_some());
+        let is_undone = event.state == RunState::Aborted && !self.is(Kind::Resolve) && !has_failure;
+        event.kind == "finished" && (event.state == RunState::Done || is_undone)
     }
 
     /// Reads this run if it took over the lock or a cordon of `run`.

@@ -57,6 +57,8 @@ pub struct Record {
     pub lock: Option<Box<LeaseRow>>,
     /// Whether the lock was watched and found not to be renewed.
     pub is_lock_idle: bool,
+    /// Whether the maintenance lock records an abort that the in-cluster copy may lack.
+    pub is_aborted_on_lock: bool,
     /// The digest of the review that the user approved for this takeover.
     pub approval: Option<String>,
     /// The cluster's current nodes, used for the commands shown in a rebuilt plan. Empty if they were not
@@ -85,6 +87,7 @@ impl Record {
             copy: None,
             lock: None,
             is_lock_idle: false,
+            is_aborted_on_lock: false,
             approval: None,
             cluster_nodes: Vec::new(),
             succession: None,

@@ -6,6 +6,7 @@
 //! taking over or clearing the lease, unless a failed run marked it. Takeover is never implicit: the claim
 //! must request it.
 
+use super::aborts::ABORTED_ANNOTATION;
 use crate::kube::client::request::{ApiRequest, READ_HEDGE_DELAY, path};
 use crate::kube::client::transport::retry_on_conflict;
 use crate::kube::client::watch::ListScope;
@@ -99,9 +100,11 @@ impl Cluster {
         let request = if let Some(wire) = found {
             let mut body = lease_body(claim, since, wire.spec.lease_transitions + 1);
             body["metadata"]["resourceVersion"] = wire.metadata.resource_version.as_str().into();
-            // A pause outlasts the runs that hold the lock. An approval does not.
-            if let Some(reason) = wire.metadata.annotations.get(PAUSE_ANNOTATION) {
-                body["metadata"]["annotations"][PAUSE_ANNOTATION] = reason.as_str().into();
+            // A pause and the aborts outlast the runs that hold the lock. An approval does not.
+            for key in [PAUSE_ANNOTATION, ABORTED_ANNOTATION] {
+                if let Some(value) = wire.metadata.annotations.get(key) {
+                    body["metadata"]["annotations"][key] = value.as_str().into();
+                }
             }
             if let Some(value) = wire.metadata.labels.get(PAUSE_ANNOTATION) {
                 body["metadata"]["labels"][PAUSE_ANNOTATION] = value.into();
