@@ -19,6 +19,7 @@ mod forecast;
 pub mod history;
 pub mod invariants;
 pub mod large_roll;
+pub mod link;
 pub mod permits;
 pub mod ports;
 mod process;

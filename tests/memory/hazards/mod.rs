@@ -1,11 +1,12 @@
 //! Tests that a drain neither destroys data nor evicts a pod whose replacement could not start.
 
 mod abandoned;
+mod dead_watch;
 mod local_data;
 mod obstacles;
 mod pinned;
 mod replicas;
-mod spares;
+pub mod spares;
 mod surge;
 mod surge_choice;
 mod surge_ownership;

@@ -12,29 +12,48 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Makes each pod of `shop` look as if it had just started again after its ninth crash.
-fn restart_all(env: &TestEnv) {
+/// Makes a pod of `shop` look as if it had just started again after its ninth crash.
+pub(super) fn restart(env: &TestEnv, name: &str) {
     let ago = |seconds: i64| jiff::Timestamp::from_second(now().0 / 1000 - seconds).unwrap().to_string();
+    let restarted = env.sim.store().modify(&PODS, "shop", name, |pod| {
+        let status = &mut pod["status"]["containerStatuses"][0];
+        status["restartCount"] = 9.into();
+        status["state"] = json!({"running": {"startedAt": ago(0)}});
+        status["lastState"] = json!({"terminated":
+            {"exitCode": 1, "reason": "Error", "startedAt": ago(250), "finishedAt": ago(10)}});
+    });
+    restarted.unwrap();
+}
+
+fn restart_all(env: &TestEnv) {
     for pod in env.sim.store().list(&PODS, Some("shop")) {
-        let name = pod["metadata"]["name"].as_str().unwrap();
-        let restarted = env.sim.store().modify(&PODS, "shop", name, |pod| {
-            let status = &mut pod["status"]["containerStatuses"][0];
-            status["restartCount"] = 9.into();
-            status["state"] = json!({"running": {"startedAt": ago(0)}});
-            status["lastState"] = json!({"terminated":
-                {"exitCode": 1, "reason": "Error", "startedAt": ago(250), "finishedAt": ago(10)}});
-        });
-        restarted.unwrap();
+        restart(env, pod["metadata"]["name"].as_str().unwrap());
     }
 }
 
-/// Starts `shop/cart` with one replica on each of the first two of three workers.
-async fn cart() -> TestEnv {
-    let nodes = "size = { control_planes = 1, workers = 3 }\nnode = [{ name = 'worker-3', cordoned = true }]\n\
-                 event = [{ at = '1ms', action = { do = 'uncordon', node = 'worker-3' } }]\n";
-    let env = TestEnv::new(&format!("{nodes}{}", app("cart", "replicas = 2\nspread = true")));
-    sleep(Duration::from_mins(1)).await;
+/// Starts `shop/cart` with these fields, and with one replica on each of the first of four workers.
+pub async fn cart_with(fields: &str) -> TestEnv {
+    let first_empty = if fields.contains("replicas = 3") { 4 } else { 3 };
+    let each = |format: fn(u32) -> String| (first_empty..=4).map(format).collect::<Vec<_>>().join(", ");
+    let env = TestEnv::new(&format!(
+        "size = {{ control_planes = 1, workers = 4 }}\nnode = [{}]\nevent = [{}]\n{}",
+        each(|number| format!("{{ name = 'worker-{number}', cordoned = true }}")),
+        each(|number| format!("{{ at = '1ms', action = {{ do = 'uncordon', node = 'worker-{number}' }} }}")),
+        app("cart", &format!("spread = true\n{fields}"))
+    ));
+    sleep(Duration::from_mins(2)).await;
     env
+}
+
+pub(super) fn drain_of(node: &str) -> Request {
+    Request::new(Kind::Drain, vec![node.into()])
+}
+
+pub fn ready_carts_on(env: &TestEnv, node: &str) -> usize {
+    let pods = env.sim.store().list(&PODS, Some("shop"));
+    let rows = pods.iter().filter_map(|pod| pitstop::backend::kube::pod_row(pod));
+    let carts = rows.filter(|row| row.key.name.starts_with("cart") && row.node == Some(node.into()));
+    carts.filter(|row| row.ready && row.deleting.is_none()).count()
 }
 
 #[tokio::test(start_paused = true)]
@@ -52,7 +71,7 @@ async fn replicas_that_all_keep_crashing_leave_one_at_a_time() {
 #[tokio::test(start_paused = true)]
 async fn replica_counts_on_a_node_that_is_only_cordoned_or_whose_run_has_stopped() {
     for kind in [Kind::Cordon, Kind::Drain] {
-        let env = cart().await;
+        let env = cart_with("replicas = 2").await;
         let evictions = RequestFilter { resource: Some("pods/eviction".into()), ..RequestFilter::default() };
         env.sim.faults().add(Rule::always(evictions, Effect::Throttle(1)));
         let mut other = User::new(&env.backends).begin(&Request::new(kind, vec!["worker-1".into()])).await;

@@ -11,6 +11,7 @@ mod own_node;
 mod roles;
 mod scheduled;
 mod snapshots;
+mod spares;
 mod stops;
 mod watchdog;
 mod wrap_up;

@@ -113,6 +113,8 @@ pub struct Cluster {
     /// Weak, so that a handle that outlives its run keeps no credentials on disk.
     run_kubeconfig: Weak<RunKubeconfig>,
     sent_dry_runs: Option<SentDryRuns>,
+    /// Whether an eviction or deletion fails on a stalled connection, instead of being sent again over another.
+    removes_once: bool,
     address: Arc<client::address::ClusterAddress>,
     /// The UID of `kube-system` as it was last read, or empty if that is not permitted.
     uid: Arc<parking_lot::Mutex<Option<String>>>,
@@ -224,6 +226,7 @@ impl Cluster {
             target: CommandTarget::current(),
             run_kubeconfig: Weak::new(),
             sent_dry_runs: None,
+            removes_once: false,
             address: route.cluster_address().into(),
             uid: Arc::default(),
             inner: ClusterInner::new(
@@ -459,6 +462,11 @@ impl Cluster {
         let url = core_path(namespace, &["persistentvolumeclaims", claim]);
         let claim: serde_json::Value = self.get("read PersistentVolumeClaim", claim, url).await?;
         Ok(claim["spec"]["volumeName"].as_str().map(pitstop_domain::base::text::sanitize))
+    }
+
+    /// Reopens all watches where they left off, because a read has shown that one of them is behind.
+    pub fn reopen_watches(&self) {
+        self.inner.routes.restart_watches();
     }
 
     /// Watches the pods bound to a node. A dead connection is detected within 25 seconds.

@@ -19,6 +19,7 @@ pub mod reservations;
 pub mod runner_identity;
 pub mod service;
 pub mod settings;
+pub(crate) mod since;
 pub(crate) mod system_pods;
 pub mod watched_updates;
 pub(crate) mod webhook_turns;

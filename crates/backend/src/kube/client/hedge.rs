@@ -191,6 +191,10 @@ impl ClusterInner {
                 },
                 () = &mut next_attempt, if has_more => {
                     self.outages.record_silence(request);
+                    if request.fails_if_stalled {
+                        let error = request.error(FailureKind::Timeout, "the connection has stalled");
+                        return Err(error.because("the request may still have taken effect"));
+                    }
                     next_attempt = Box::pin(sleep(RETRY_INTERVAL));
                     if targets.is_none() {
                         let others = self.routes.reachable().await.into_iter().map(Some);

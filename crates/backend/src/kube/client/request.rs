@@ -43,6 +43,8 @@ pub(in crate::kube) struct ApiRequest {
     /// Duplicates are harmless because writes other than creates have a UID or `resourceVersion`
     /// precondition.
     pub hedge_delay: Option<Duration>,
+    /// Whether the request fails at the point at which it would be hedged.
+    pub fails_if_stalled: bool,
     /// Whether an application responds through the API server's proxy, in which case a slow response does not
     /// mean that the server is stalled.
     pub is_proxied: bool,
@@ -73,6 +75,7 @@ impl ApiRequest {
             timeout,
             is_timeout_fixed: false,
             accept: "application/json",
+            fails_if_stalled: false,
             is_proxied: false,
             is_retried_by_caller: false,
             close_connection: false,

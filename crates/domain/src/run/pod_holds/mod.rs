@@ -2,7 +2,8 @@
 //!
 //! The engine describes what it sees in a [`DrainView`] and calls [`decide`] after every event. For each pod that is
 //! still to be evicted, the first of the [`RULES`] that applies holds it. The engine evicts a pod without a hold once
-//! its PDB allows that and the earlier waves (`forecast/wave.rs`) have left.
+//! its PDB allows that and the earlier waves (`forecast/wave.rs`) have left, and a direct read has confirmed its
+//! [`Reliance`].
 
 mod capacity;
 mod hazard;
@@ -12,6 +13,7 @@ mod memory;
 mod other_runs;
 mod pacing;
 mod pinned;
+mod reliance;
 mod replacement;
 mod surge;
 mod view;
@@ -20,6 +22,7 @@ pub use hold::{Obstacle, PodHold, Reading, Rule};
 pub use memory::Memory;
 pub use pacing::{FAILURE_TIMEOUT, Replicas, startup_timeout};
 pub use pinned::Verification;
+pub use reliance::{Evidence, Reliance};
 pub use replacement::SETTLING_TIME;
 pub use surge::Successor;
 pub use view::{DrainView, Inspected, LatestForecast, Progress, Target, known_pods};
@@ -76,6 +79,8 @@ pub struct Needs {
     pub reservations: Vec<Application>,
     /// The applications to record in the journal before their last pod leaves to request a node.
     pub node_requesters: Vec<Application>,
+    /// What to read directly just before each pod is evicted.
+    pub reliances: BTreeMap<PodKey, Reliance>,
     /// Whether to verify now that the moved applications work on the roll's updated nodes.
     pub verification: bool,
 }

@@ -30,13 +30,15 @@ pub struct DrainView<'a> {
     pub nodes: Vec<&'a NodeName>,
     /// The nodes that the other drains of the same roll have.
     pub siblings: BTreeSet<NodeName>,
-    /// The nodes that other runs were draining at the last inspection.
+    /// The nodes that other runs were draining at the last read.
     pub other_runs: &'a BTreeSet<NodeName>,
 
     /// Has the PDBs, and the pods unless there are too many to watch.
     pub cluster: &'a ClusterState,
     /// The pods of single namespaces, if `cluster` has none.
     pub polled: &'a BTreeMap<Text, Vec<PodRow>>,
+    /// The rows that a direct read has shown to be outdated. Such a pod counts as gone until its row changes.
+    pub refuted: &'a BTreeMap<PodKey, PodRow>,
     /// Whether a node is coming, for each application that has an unschedulable pod.
     pub node_waits: BTreeMap<&'a Application, &'a NodeWaitState>,
     pub forecast: Option<LatestForecast<'a>>,
@@ -140,7 +142,9 @@ impl DrainView<'_> {
 
     /// Returns the pods of `namespace`, if they are known.
     pub(super) fn pods_in(&self, namespace: &Text) -> Option<Vec<&PodRow>> {
-        known_pods(self.cluster, self.polled, namespace)
+        let mut pods = known_pods(self.cluster, self.polled, namespace)?;
+        pods.retain(|pod| self.refuted.get(&pod.key) != Some(*pod));
+        Some(pods)
     }
 
     pub(super) fn pods_of(&self, app: &Application) -> Option<Vec<&PodRow>> {

@@ -32,6 +32,13 @@ fn eviction_body(pod: &PodKey, grace_period: Option<i64>) -> Value {
 }
 
 impl Cluster {
+    /// Returns a handle that sends no duplicate of a stalled eviction or deletion, for a caller that must check the
+    /// cluster again first.
+    #[must_use]
+    pub fn removing_once(&self) -> Self {
+        Self { removes_once: true, ..self.clone() }
+    }
+
     /// Requests the eviction of the pod with this UID. A negative or absent `grace_period` uses the pod's
     /// own.
     pub async fn evict(
@@ -90,6 +97,7 @@ impl Cluster {
     async fn remove(&self, pod: &PodKey, mut request: ApiRequest) -> Result<Eviction> {
         request.eviction = Some(pod.clone());
         request.is_retried_by_caller = true;
+        request.fails_if_stalled = self.removes_once;
 
         let Err(error) = self.inner.execute(&request).await else { return Ok(Eviction::Accepted) };
         if !matches!(error.kind, FailureKind::NotFound | FailureKind::Conflict) {

@@ -8,6 +8,7 @@ mod app;
 use super::hold::{PodHold, Reading, Rule};
 use super::memory::{Memory, Release};
 use super::pinned::PinnedPods;
+use super::reliance::{self, Reliance};
 use super::view::{DrainView, Progress, Target};
 use super::{Facts, Needs, Successor, hazard, other_runs, replacement};
 use crate::base::failure::{Failure, FailureKind};
@@ -47,7 +48,7 @@ impl LastPods {
             return result;
         }
 
-        let apps = result.group_serving_pods(view, pinned, memory);
+        let apps = result.group_serving_pods(view, pinned, memory, needs);
         needs.namespaces =
             apps.keys().chain(memory.followed_apps()).map(|app| app.namespace.clone()).collect();
         replacement::follow(view, memory);
@@ -63,6 +64,7 @@ impl LastPods {
         view: &'v DrainView<'v>,
         pinned: &PinnedPods,
         memory: &Memory,
+        needs: &mut Needs,
     ) -> BTreeMap<Application, Vec<&'v Target<'v>>> {
         let mut apps: BTreeMap<Application, Vec<&Target<'_>>> = BTreeMap::new();
         for target in view.targets.iter().filter(|it| it.is_unsent() && !pinned.keeps(view, it)) {
@@ -78,6 +80,10 @@ impl LastPods {
                 // A pod that cannot start again has a finding of its own.
                 None if hazard::has_hazard(target) || hazard::is_unstartable(memory, target) => {}
                 None if target.row.ready => apps.entry(app).or_default().push(target),
+                None if target.row.is_active() => {
+                    let key = &target.row.key;
+                    needs.reliances.insert(key.clone(), Reliance::Unready(key.clone()));
+                }
                 Some(Successor::Failed(_) | Successor::AfterReplicas) | None => {}
             }
         }
@@ -120,12 +126,23 @@ impl LastPods {
         let mut is_first_held = false;
         if is_left_to_pdb(view, first.row) {
             // The API server keeps the last pod, also against other runs.
+            for pod in &pods {
+                needs
+                    .reliances
+                    .extend(reliance::on_budget(view, pod.row).map(|it| (pod.row.key.clone(), it)));
+            }
         } else if let Some(hold) = other_runs::await_turn(view, memory, &app, first) {
             is_first_held = true;
             self.held.insert(app.clone(), (keys(&pods), hold));
         } else {
             let drained = DrainedApp { view, memory, needs, app: &app, pods: &pods, replicas: &replicas };
-            if let Some((leaving, hold)) = drained.judge() {
+            let verdict = drained.judge();
+            let released = verdict.as_ref().and_then(|(leaving, _)| pods.get(..*leaving)).unwrap_or(&pods);
+            if let Some(spare) = reliance::on_replica(view, &app, released) {
+                needs.reliances.extend(released.iter().map(|pod| (pod.row.key.clone(), spare.clone())));
+            }
+
+            if let Some((leaving, hold)) = verdict {
                 self.kept.extend((leaving == 0 && replicas.safe == 0).then(|| app.path()));
                 is_first_held = leaving == 0 && !hold.awaits_forecast();
                 self.held.insert(app.clone(), (keys(pods.get(leaving..).unwrap_or_default()), hold));

@@ -46,6 +46,8 @@ struct Request {
     evicted: BTreeSet<PodKey>,
     /// Whether the replacements of all those pods existed by then.
     was_at_rest: bool,
+    /// Whether the process has been suspended since.
+    is_outdated: bool,
 }
 
 /// The latest forecast, and the evictions that it may not reflect.
@@ -84,6 +86,14 @@ impl Forecasts {
         }
     }
 
+    /// Ends the validity of the forecasts so far, because the process was suspended.
+    pub(super) fn expire(&mut self) {
+        let latest = self.latest.as_mut().map(|(_, request, _)| request);
+        for request in latest.into_iter().chain(&mut self.in_flight) {
+            request.is_outdated = true;
+        }
+    }
+
     /// Returns the latest forecast, however old it is.
     pub(super) fn latest(&self, now: Instant) -> Option<LatestForecast<'_>> {
         let (forecast, request, valid_until) = self.latest.as_ref()?;
@@ -93,7 +103,7 @@ impl Forecasts {
             pods: &forecast.pods,
             is_tight: forecast.is_tight,
             is_node_coming: forecast.is_node_coming,
-            is_recent: now < *valid_until,
+            is_recent: now < *valid_until && !request.is_outdated,
             is_at_rest: request.was_at_rest && later_evictions.is_empty(),
             later_evictions,
         })
@@ -116,7 +126,8 @@ impl Forecasts {
         let recent = self.evicted.values().filter(|(row, at)| is_replaced(row) && now - *at < SETTLING_TIME);
         let just_evicted: Vec<PodRow> = recent.map(|(row, _)| row.clone()).collect();
         let evicted = self.evicted.keys().cloned().collect();
-        self.in_flight = Some(Request { at: now, evicted, was_at_rest: just_evicted.is_empty() });
+        let was_at_rest = just_evicted.is_empty();
+        self.in_flight = Some(Request { at: now, evicted, was_at_rest, is_outdated: false });
 
         let cluster = ctx.cluster().clone();
         let nodes: Vec<NodeName> = drains.iter().map(|drain| drain.node.clone()).collect();

@@ -1,7 +1,6 @@
-//! Inspects each pod for hazards shortly before its eviction, and reads which nodes other runs are draining then.
+//! Inspects each pod for hazards shortly before its eviction.
 
 use super::node_drain::NodeDrain;
-use super::other_runs;
 use super::pod_drain::PodDrain;
 use crate::context::StepContext;
 use crate::setup::webhook_turns::{Round, WebhookTurns};
@@ -12,8 +11,8 @@ use pitstop_backend::kube::MAX_INSPECTED_OWNERS;
 use pitstop_domain::cluster::inspection::{Hazard, Inspection};
 use pitstop_domain::cluster::webhook_cycle::AwaitedWebhook;
 use pitstop_domain::run::pod_holds::Inspected;
-use pitstop_domain::{NodeName, PodKey, PodRow};
-use std::collections::{BTreeMap, BTreeSet};
+use pitstop_domain::{PodKey, PodRow};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -26,7 +25,6 @@ pub(super) struct InspectionResult {
     /// The round in which the inspection began.
     round: Round,
     inspection: Inspection,
-    other_runs: BTreeSet<NodeName>,
 }
 
 /// What the inspection of a backend in a cycle of webhooks has found.
@@ -42,14 +40,15 @@ pub(super) struct Inspections {
     cycle_backends: BTreeMap<PodKey, CycleBackend>,
     /// The earliest time of the next inspection, or `None` while one is in flight.
     due: Option<Instant>,
-    pub(super) other_runs: BTreeSet<NodeName>,
+    /// Whether the inspection in flight began before a suspension.
+    is_request_outdated: bool,
     pub(super) error: Option<String>,
 }
 
 impl Inspections {
     pub(super) fn new(turns: WebhookTurns) -> Self {
-        let (results, cycle_backends, other_runs) = Default::default();
-        Self { turns, results, cycle_backends, other_runs, due: Some(Instant::now()), error: None }
+        let (results, cycle_backends, is_request_outdated) = Default::default();
+        Self { turns, results, cycle_backends, is_request_outdated, due: Some(Instant::now()), error: None }
     }
 
     pub(super) fn of(&self, pod: &PodKey, now: Instant) -> Option<Inspected<'_>> {
@@ -65,6 +64,12 @@ impl Inspections {
 
     pub(super) fn forget(&mut self, pod: &PodKey) {
         self.results.remove(pod);
+    }
+
+    /// Has every pod inspected again, because the process was suspended.
+    pub(super) fn forget_all(&mut self) {
+        self.results.clear();
+        self.is_request_outdated = self.due.is_none();
     }
 
     /// Has the backends in cycles of webhooks inspected again, if another one was evicted meanwhile.
@@ -102,28 +107,29 @@ impl Inspections {
         self.due = None;
         let cluster = ctx.cluster().clone();
         let round = self.turns.round();
-        let other_runs = other_runs::find_nodes(ctx.shared.clone()).boxed();
         let withdrawn = super::withdrawals::find(ctx, &pods).boxed();
         let request = async move {
-            let (mut inspection, other_runs, withdrawn) =
-                futures::try_join!(cluster.inspect_pods(&pods).boxed(), other_runs, withdrawn)?;
+            let (mut inspection, withdrawn) =
+                futures::try_join!(cluster.inspect_pods(&pods).boxed(), withdrawn)?;
             for (pod, hazard) in withdrawn {
                 inspection.add(&pod, hazard);
             }
-            Ok(InspectionResult { pods, round, inspection, other_runs })
+            Ok(InspectionResult { pods, round, inspection })
         };
         Some(request.boxed())
     }
 
     pub(super) fn store(&mut self, result: Result<InspectionResult, Error>, now: Instant) {
         self.error = result.as_ref().err().map(Error::to_string);
-        let Ok(InspectionResult { pods, round, mut inspection, other_runs }) = result else {
+        let Ok(InspectionResult { pods, round, mut inspection }) = result else {
             self.due = Some(now + RETRY_DELAY);
             return;
         };
 
         self.due = Some(now);
-        self.other_runs = other_runs;
+        if std::mem::take(&mut self.is_request_outdated) {
+            return;
+        }
         for pod in pods {
             self.cycle_backends.remove(&pod.key);
             if inspection.webhook_cycles.iter().any(|cycle| cycle.includes(&pod)) {

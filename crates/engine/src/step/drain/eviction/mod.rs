@@ -9,11 +9,13 @@
 //! `nodes` holds the main loop and `feeds` its watches. `node_drain` and `pod_drain` track a node's pods,
 //! `ledger` tracks the PDBs, and `response` interprets refusals. `replacement` finds the pods that replace
 //! evicted ones. `safeguards` has the domain decide which pods stay (`run/pod_holds`), from what `inspections`,
-//! `forecasts`, `new_nodes`, `surge` and `verification` have read. `estimate` and `progress` report progress.
+//! `forecasts`, `new_nodes`, `surge` and `verification` have read. `final_reads` confirms what lets a pod go.
+//! `estimate` and `progress` report progress.
 
 mod block_times;
 mod estimate;
 mod feeds;
+mod final_reads;
 mod forecasts;
 mod freshness;
 mod inspections;

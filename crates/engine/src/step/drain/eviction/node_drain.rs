@@ -330,6 +330,12 @@ impl NodeDrain {
         self.wave.is_none_or(|(current, _)| wave <= current)
     }
 
+    /// Returns the pods that wait for nothing but reads.
+    pub(super) fn next_to_leave(&self) -> impl Iterator<Item = (&PodKey, &PodDrain)> {
+        let is_read = |entry: &PodDrain| entry.sole_hold().is_some_and(|hold| hold.awaits.is_some());
+        self.targets().filter(move |(_, entry)| entry.is_next || (is_read(entry) && self.is_due(entry.wave)))
+    }
+
     /// Returns the pods that are being evicted or have left the node.
     pub(super) fn evicted_pods(&self) -> impl Iterator<Item = &PodKey> {
         let leaving = self.targets().filter(|(_, entry)| entry.wait().is_none()).map(|(key, _)| key);
@@ -385,6 +391,7 @@ impl NodeDrain {
         let first_unsent = unsent.map(|(_, entry)| entry.wave).min();
         let mut ready = Vec::new();
         for (key, entry) in &mut self.pods {
+            entry.is_next = false;
             if !entry.is_evictable()
                 || !matches!(&entry.state, EvictionState::Waiting(wait) if wait.reason.is_empty())
             {
@@ -399,6 +406,7 @@ impl NodeDrain {
                 continue;
             }
             if ready.len() >= limit {
+                entry.is_next = true;
                 entry.state = EvictionState::Waiting(Wait::new("queued"));
                 continue;
             }
@@ -411,6 +419,9 @@ impl NodeDrain {
                 }
             };
 
+            if entry.await_confirmation() {
+                continue;
+            }
             if !entry.take_turn() {
                 entry.state = EvictionState::Waiting(Wait::new("queued"));
                 continue;
@@ -432,6 +443,15 @@ impl NodeDrain {
         let first = ready.iter().filter(|key| self.pods.get(*key).is_some_and(|entry| entry.tries == 0));
         self.log.extend(first.map(|key| LogMessage::request(format!("{verb} pod {key}"))));
         ready
+    }
+
+    /// Takes back a pod that [`Self::take_ready`] has selected, and whose request was not sent.
+    pub(super) fn withdraw(&mut self, key: &PodKey, ledger: &mut Ledger) {
+        release_budget(ledger, self.in_flight.remove(key).as_ref());
+        if let Some(entry) = self.pods.get_mut(key) {
+            entry.turn = None;
+            entry.state = EvictionState::Waiting(Wait::default());
+        }
     }
 
     /// Re-evaluates every unsent pod against the ledger. A pod that could be evicted now gets an empty wait
@@ -554,6 +574,7 @@ impl NodeDrain {
             }
         };
 
+        entry.refusal = entry.wait().cloned();
         if tries == 0 {
             let verb = if self.options.disable_eviction { "deleting" } else { "evicting" };
             self.log.push(LogMessage::refusal(key, format_refusal(verb, key, error, &entry.state, now)));

@@ -4,7 +4,7 @@ use super::ledger::Wait;
 use crate::setup::webhook_turns::{Round, WebhookTurn, WebhookTurns};
 use pitstop_domain::base::time::format_duration;
 use pitstop_domain::forecast::wave::Wave;
-use pitstop_domain::run::pod_holds::{Obstacle, PodHold, Progress, Rule};
+use pitstop_domain::run::pod_holds::{Obstacle, PodHold, Progress, Reliance, Rule};
 use pitstop_domain::{PodClass, PodRow, Stamp};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -60,6 +60,13 @@ pub(super) struct PodDrain {
     pub(super) wave: Wave,
     pub(super) state: EvictionState,
     pub(super) hold: Option<PodHold>,
+    pub(super) reliance: Option<Reliance>,
+    /// The reason to wait, until a direct read has confirmed `reliance`.
+    pub(super) unconfirmed: Option<String>,
+    /// Whether only that read or a free slot is missing for its eviction.
+    pub(super) is_next: bool,
+    /// Why its last eviction was refused.
+    pub(super) refusal: Option<Wait>,
     /// Set for a backend of webhooks that need each other, with the round of its inspection.
     pub(super) needs_turn: Option<(WebhookTurns, Round)>,
     /// Held while the eviction of such a pod is in flight.
@@ -89,6 +96,10 @@ impl PodDrain {
             class,
             state,
             hold: None,
+            reliance: None,
+            unconfirmed: None,
+            is_next: false,
+            refusal: None,
             needs_turn: None,
             turn: None,
             denial: None,
@@ -96,6 +107,16 @@ impl PodDrain {
             is_bypassed: false,
             is_stuck_reported: false,
         }
+    }
+
+    /// Lets the pod wait if its reliance is unconfirmed, and returns whether it does.
+    pub(super) fn await_confirmation(&mut self) -> bool {
+        let Some(reason) = &self.unconfirmed else { return false };
+        // The read before a retry must not hide the refusal, which a timeout has to report.
+        let wait = self.refusal.clone().unwrap_or_else(|| Wait::new(reason));
+        self.state = EvictionState::Waiting(Wait { retry_at: None, ..wait });
+        self.is_next = true;
+        true
     }
 
     /// Takes the pod's turn among the backends of webhooks, if it needs one. Returns whether it may be evicted.

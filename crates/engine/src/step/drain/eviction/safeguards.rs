@@ -1,5 +1,6 @@
 //! Reads what the domain needs to decide which pods of a drain may leave, and applies that decision.
 
+use super::final_reads::{FinalReads, Response};
 use super::forecasts::{Forecasts, FreshForecast};
 use super::inspections::{InspectionResult, Inspections};
 use super::ledger::Ledger;
@@ -12,6 +13,7 @@ use super::verification::UpdatedNodes;
 use crate::check::autoscaling::{is_unschedulable, read_prospects};
 use crate::context::StepContext;
 use crate::setup::reservations::{BudgetReservation, ReservationPurpose};
+use crate::setup::since::Since;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -25,7 +27,7 @@ use pitstop_domain::run::planned_harm::PlannedHarm;
 use pitstop_domain::run::pod_holds::{
     Decision, DrainView, Memory, Needs, PodHold, Progress, Successor, Target, decide, known_pods,
 };
-use pitstop_domain::{BudgetKey, Failure, GateId, NodeName, PodKey, PodRow, TableKind, Text};
+use pitstop_domain::{BudgetKey, Failure, FailureKind, GateId, NodeName, PodKey, PodRow, TableKind, Text};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -34,10 +36,13 @@ use tokio::time::Instant;
 const SIZE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the roll's other drains may take to see an eviction.
 const RESERVATION_TIME: Duration = Duration::from_secs(4);
+/// The drain decides at least once a second, so after a longer gap than this it has been suspended or blocked.
+const MAX_GAP: Duration = Duration::from_secs(5);
 
 /// The response to a background request.
 pub(super) enum Fetched {
     Inspection(Result<Box<InspectionResult>, Error>),
+    FinalRead(Result<Response, Error>),
     /// The pods of the namespaces that were listed together.
     Pods(Vec<(Text, Result<Vec<PodRow>, Error>)>),
     /// The desired size of an application, if it could be read.
@@ -62,6 +67,7 @@ struct Moment<'m> {
 pub(super) struct Safeguards<'a> {
     ctx: &'a StepContext,
     started: Instant,
+    decided: Since,
     memory: Memory,
     baseline: Vec<AppBefore>,
     planned: BTreeMap<NodeName, PlannedHarm>,
@@ -74,6 +80,7 @@ pub(super) struct Safeguards<'a> {
 
     requests: FuturesUnordered<BoxFuture<'static, Fetched>>,
     inspections: Inspections,
+    final_reads: FinalReads,
     forecasts: Forecasts,
     pods: NamespacePods,
     /// When each application's desired size was last requested.
@@ -89,6 +96,7 @@ impl<'a> Safeguards<'a> {
         Self {
             ctx,
             started: Instant::now(),
+            decided: Since::now(),
             memory: Memory::new(&checkpoint.drain.node_requesters, checkpoint.forecast.unstartable),
             baseline: checkpoint.recovery.apps,
             needs_node: checkpoint.forecast.planned_harm.values().any(|planned| planned.needs_node),
@@ -97,6 +105,7 @@ impl<'a> Safeguards<'a> {
             reserved: BTreeMap::new(),
             requests: FuturesUnordered::new(),
             inspections: Inspections::new(ctx.backends().reserved.webhook_turns.clone()),
+            final_reads: FinalReads::default(),
             forecasts: Forecasts::default(),
             pods: NamespacePods::default(),
             sized_at: BTreeMap::new(),
@@ -125,6 +134,8 @@ impl<'a> Safeguards<'a> {
                 return Err(error.into());
             }
             Fetched::Inspection(result) => self.inspections.store(result.map(|found| *found), now),
+            Fetched::FinalRead(Err(error)) if is_denial(&error) => return Err(error.into()),
+            Fetched::FinalRead(result) => self.final_reads.store(self.ctx.cluster(), result),
             Fetched::Verification(result) => result?,
             Fetched::Prospects(prospects) => self.new_nodes.store(prospects, now),
             Fetched::Forecast(forecast) => {
@@ -164,6 +175,11 @@ impl<'a> Safeguards<'a> {
         ledger: &Ledger,
         now: Instant,
     ) {
+        if std::mem::replace(&mut self.decided, Since::now()).age() > MAX_GAP {
+            self.inspections.forget_all();
+            self.forecasts.expire();
+            self.ctx.cluster().reopen_watches();
+        }
         self.inspections.forget_outdated_backends();
         self.forecasts.observe(drains, now);
         self.reserved.retain(|_, (_, until)| now < *until);
@@ -176,7 +192,7 @@ impl<'a> Safeguards<'a> {
             decision = self.decide(moment, &successors);
         }
 
-        let Decision { mut holds, needs, timeout_finding, memory } = decision;
+        let Decision { mut holds, mut needs, timeout_finding, memory } = decision;
         self.memory = memory;
         *self.ctx.timeout_finding.lock() = timeout_finding;
         self.updated_nodes.verify_if(needs.verification);
@@ -187,6 +203,9 @@ impl<'a> Safeguards<'a> {
 
         for (key, entry) in drains.iter_mut().flat_map(|drain| &mut drain.pods) {
             entry.hold = holds.remove(key);
+            entry.reliance = needs.reliances.remove(key);
+            entry.unconfirmed =
+                entry.reliance.as_ref().and_then(|it| self.final_reads.describe_wait(key, it));
             entry.needs_turn = self.inspections.turn_of(key);
         }
     }
@@ -199,9 +218,10 @@ impl<'a> Safeguards<'a> {
             evicted: drains.iter().flat_map(NodeDrain::evicted_pods).collect(),
             nodes: drains.iter().map(|drain| &drain.node).collect(),
             siblings: self.ctx.shared.siblings(),
-            other_runs: &self.inspections.other_runs,
+            other_runs: &self.final_reads.nodes.other_runs,
             cluster: &ledger.cluster,
             polled: &self.pods.rows,
+            refuted: &self.final_reads.refuted,
             node_waits: self.new_nodes.states().collect(),
             forecast: self.forecasts.latest(now),
             forecast_error: self.forecasts.error.as_deref(),
@@ -272,8 +292,14 @@ impl<'a> Safeguards<'a> {
         has_changed
     }
 
-    /// Starts the inspection and the forecast, for the pods that wait for nothing else.
-    pub(super) fn read_if_due(&mut self, drains: &[NodeDrain], now: Instant) {
+    /// Starts the final read, the inspection and the forecast, for the pods that wait for nothing else.
+    pub(super) fn read_if_due(&mut self, drains: &[NodeDrain], ledger: &Ledger, now: Instant) {
+        let rows = &self.pods.rows;
+        let polled = |key: &PodKey| rows.get(&key.namespace)?.iter().find(|pod| pod.key == *key);
+        let watched = |key: &PodKey| ledger.cluster.pods().rows().get(key).or_else(|| polled(key));
+        let read = self.final_reads.request(self.ctx, drains, watched);
+        self.requests.extend(read.map(|read| read.map(Fetched::FinalRead).boxed()));
+
         let inspection = self.inspections.request(self.ctx, drains, now);
         let to_fetched = |result: Result<InspectionResult, Error>| Fetched::Inspection(result.map(Box::new));
         self.requests.extend(inspection.map(|inspection| inspection.map(to_fetched).boxed()));
@@ -371,4 +397,9 @@ impl<'a> Safeguards<'a> {
             self.requests.push(futures::future::join_all(lists).map(Fetched::Pods).boxed());
         }
     }
+}
+
+/// Returns whether repeating a read cannot help. Like an eviction, it is repeated after an internal error.
+fn is_denial(error: &Error) -> bool {
+    matches!(error.kind, FailureKind::Forbidden | FailureKind::Unauthorized | FailureKind::Identity)
 }

@@ -8,6 +8,7 @@ mod watch;
 
 use super::block_times::BlockTimes;
 use super::feeds::Feeds;
+use super::final_reads::Latency;
 use super::freshness::{PodFreshness, measure_clock_offset};
 use super::ledger::Ledger;
 use super::node_drain::{Daemonsets, DrainAction, NodeDrain};
@@ -19,6 +20,7 @@ use super::selection::{Selection, is_retryable};
 use super::surge::Surges;
 use super::{MAX_IN_FLIGHT, REMEDY_HINT, TICK, manifest};
 use crate::context::{StepContext, StepResult};
+use crate::setup::since::Since;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -26,7 +28,7 @@ use pitstop_backend::Error;
 use pitstop_backend::kube::Eviction;
 use pitstop_domain::base::text::join;
 use pitstop_domain::base::time::{format_duration, millis};
-use pitstop_domain::run::pod_holds::Obstacle;
+use pitstop_domain::run::pod_holds::{Obstacle, Reliance};
 use pitstop_domain::{Change, DrainOptions, Failure, GateId, Kind, NodeName, PodKey, Progress, RunChange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -78,6 +80,8 @@ pub(super) struct Drain<'a> {
     /// No requests are sent until this time, because the API server is shedding load.
     paused_until: Option<Instant>,
     has_started: bool,
+    /// How long it takes from the decision for an eviction until its intent is stored.
+    journal_latency: Latency,
     /// Describes the wait for a new node.
     node_wait: Option<String>,
     last_progress: Option<(Instant, Progress)>,
@@ -117,6 +121,7 @@ impl<'a> Drain<'a> {
             polled_sources: BTreeSet::new(),
             paused_until: None,
             has_started: false,
+            journal_latency: Latency::default(),
             node_wait: None,
             last_progress: None,
             is_progress_stale: false,
@@ -389,6 +394,7 @@ impl<'a> Drain<'a> {
         let active: Vec<usize> = (0..self.drains.len())
             .filter(|index| matches!(self.states[*index], NodeState::Active(_)))
             .collect();
+        let decided = Since::now();
         safeguards.update_holds(&mut self.drains, &active, &self.ledger, now);
         self.node_wait = safeguards.new_nodes.describe();
 
@@ -398,7 +404,11 @@ impl<'a> Drain<'a> {
             ready.extend(keys.into_iter().map(|key| (index, key)));
         }
 
-        safeguards.read_if_due(&self.drains, now);
+        safeguards.read_if_due(&self.drains, &self.ledger, now);
+        if ready.is_empty() {
+            return Ok(());
+        }
+
         for (index, key) in &ready {
             if self.drains[*index].pods.get(key).is_some_and(PodDrain::is_unmanaged) {
                 manifest::save(self.ctx, key).await;
@@ -408,14 +418,28 @@ impl<'a> Drain<'a> {
         let changes: Vec<Change> =
             ready.iter().map(|(index, key)| self.eviction_change(&self.drains[*index], key)).collect();
         self.ctx.begin_changes(&changes, crate::context::Direction::Apply).await?;
-        for (index, key) in ready {
-            in_flight.push(self.eviction_request(index, key));
+
+        // A Job waits here until the cluster has stored its journal, and the decision does not outlast such a wait.
+        let took = decided.age();
+        let is_outdated = took > self.journal_latency.observe(took);
+        for ((index, key), change) in ready.into_iter().zip(&changes) {
+            if is_outdated {
+                let unsent = failure!(Cancelled, "not sent, because the checks were outdated");
+                self.ctx.record_result_unsynced::<()>(change, &Err(unsent.into()));
+                self.drains[index].withdraw(&key, &mut self.ledger);
+            } else {
+                in_flight.push(self.eviction_request(index, key));
+            }
         }
         Ok(())
     }
 
     fn eviction_request(&self, index: usize, key: PodKey) -> BoxFuture<'static, EvictionResponse> {
-        let cluster = self.ctx.cluster().clone();
+        // A duplicate would reach the API server long after the final read, and only a PDB is checked again there.
+        let cluster = match self.drains[index].pods.get(&key).and_then(|entry| entry.reliance.as_ref()) {
+            Some(Reliance::Spare(_) | Reliance::Unready(_)) => self.ctx.cluster().removing_once(),
+            Some(Reliance::Budget(_)) | None => self.ctx.cluster().clone(),
+        };
         let permit = self.ctx.permit().clone();
         let node = self.nodes[index].clone();
         let grace = (self.options.grace_period >= 0).then_some(self.options.grace_period);
