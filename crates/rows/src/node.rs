@@ -9,6 +9,7 @@ use pitstop_domain::base::ids::NodeName;
 use pitstop_domain::base::time::Stamp;
 use pitstop_domain::cluster::mark::{self, NodeMark};
 use pitstop_domain::cluster::node::condition::NodeCondition;
+use pitstop_domain::cluster::node::drain_note::DrainNote;
 use pitstop_domain::cluster::node::load_balancer::{EXCLUDE_LABEL, EXCLUDED_BY_PITSTOP};
 use pitstop_domain::cluster::node::stated_config::StatedConfig;
 use pitstop_domain::cluster::node::{CordonNote, NodeRow, Readiness, annotation};
@@ -117,6 +118,7 @@ impl Wire for NodeWire {
         // A run can protect a node from autoscalers whoever has cordoned it.
         let has_cordon_note = annotation::OF_CORDON.iter().any(|key| self.annotation(key).is_some());
         let is_reboot_pending = self.is_reboot_pending();
+        let drain_note = self.annotation(annotation::DRAINING).and_then(DrainNote::parse);
         let Self { metadata, spec, status } = self;
         let ready = status.conditions.iter().find(|condition| condition.kind == "Ready");
         let internal = status.addresses.iter().find(|address| address.kind == "InternalIP");
@@ -136,6 +138,7 @@ impl Wire for NodeWire {
 
         Some(NodeRow {
             surges,
+            drain_note,
             has_stale_marks: !spec.unschedulable
                 && (has_own_metadata || conditions.iter().any(NodeCondition::is_own)),
             has_stale_annotations: is_foreign_cordon && has_cordon_note,
@@ -286,7 +289,9 @@ impl NodeWire {
 
     /// Returns whether the node has an annotation that pitstop sets with a cordon.
     pub fn has_cordon_annotations(&self) -> bool {
-        let mut keys = annotation::OF_CORDON.into_iter().chain([annotation::KEPT_FROM_AUTOSCALERS]);
+        let mut keys = annotation::OF_CORDON
+            .into_iter()
+            .chain([annotation::KEPT_FROM_AUTOSCALERS, annotation::DRAINING]);
         keys.any(|key| self.annotation(key).is_some())
     }
 

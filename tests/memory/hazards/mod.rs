@@ -12,6 +12,7 @@ mod surge_choice;
 mod surge_ownership;
 mod surge_records;
 mod surge_successors;
+mod turns;
 mod webhook_cycles;
 mod webhooks;
 

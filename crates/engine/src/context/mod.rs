@@ -6,6 +6,7 @@ pub(crate) mod doubts;
 pub mod host_access;
 pub(crate) mod journal_copy;
 pub(crate) mod output;
+mod presence;
 pub(crate) mod roll_context;
 pub(crate) mod run_state;
 mod step_clock;
@@ -93,6 +94,7 @@ pub struct RunContext {
     /// Set when the run begins to watch its impact. The token is cancelled once that has listed the pods.
     pub(crate) first_observation: Mutex<Option<CancellationToken>>,
     pub silencer: Silencer,
+    pub(crate) presence: presence::Presence,
     pub(crate) remedy_ticket: Mutex<RemedyTicket>,
     /// The last step whose intent a Job has stored in the cluster.
     pub(crate) stored_step: Mutex<Option<usize>>,
@@ -145,6 +147,7 @@ impl RunContext {
             clock_offset: OnceLock::new(),
             first_observation: Mutex::default(),
             silencer: Silencer::default(),
+            presence: presence::Presence::default(),
             stored_step: Mutex::default(),
             selection: Mutex::default(),
             checkpoint: Mutex::default(),

@@ -1,6 +1,7 @@
 //! The changes to nodes, pods and workloads. Each needs a permit.
 
 pub(super) mod cordon;
+mod drain_note;
 pub(super) mod evict;
 pub(super) mod load_balancers;
 pub(super) mod node_status;

@@ -2,6 +2,7 @@
 
 pub mod baseline;
 pub mod condition;
+pub mod drain_note;
 pub mod load_balancer;
 pub mod platform;
 pub mod pool;
@@ -32,6 +33,8 @@ pub mod annotation {
     pub const PRIOR: &str = "pitstop.dev/prior";
     /// The annotations that describe a cordon, and are set and removed with it.
     pub const OF_CORDON: [&str; 5] = [RUN, HOLDER, SINCE, REASON, PRIOR];
+    /// The run that is draining the node, and when it last renewed this, as JSON.
+    pub const DRAINING: &str = "pitstop.dev/draining";
     /// The reasons for a reboot that remained after the node rebooted, as JSON.
     pub const REBOOT_INEFFECTIVE: &str = "pitstop.dev/reboot-ineffective";
     /// The boot ID that the node had when its reboot was requested. The node counts as down while it still
@@ -129,6 +132,8 @@ pub struct NodeRow {
     /// The counts that runs have raised to drain the node.
     #[serde(skip)]
     pub surges: Vec<super::temporary_change::SurgeRecord>,
+    #[serde(skip)]
+    pub drain_note: Option<drain_note::DrainNote>,
     /// `status.nodeInfo.machineID`.
     pub machine_id: String,
     /// The first address of type `InternalIP`.

@@ -18,6 +18,8 @@ pub enum Rule {
     Autoscaler,
     /// The replicas of its application leave one after another.
     Pacing,
+    /// Another run is draining the nodes of its application's other replicas.
+    Turn,
     /// It is the last Ready pod of its application.
     LastPod,
     /// The replacements of other pods get capacity first.
@@ -30,6 +32,7 @@ pub enum Reading {
     Inspection,
     Forecast,
     Both,
+    OtherRuns,
 }
 
 /// The reason why a pod cannot be evicted until someone intervenes.
@@ -78,6 +81,10 @@ impl PodHold {
         matches!(self.awaits, Some(Reading::Forecast | Reading::Both))
     }
 
+    pub fn awaits_other_runs(&self) -> bool {
+        self.awaits == Some(Reading::OtherRuns)
+    }
+
     /// Returns whether it is the reason to show even while the pod's PDB refuses the eviction.
     pub fn precedes_pdb(&self) -> bool {
         matches!(self.rule, Rule::Successor | Rule::Pdb)
@@ -85,6 +92,6 @@ impl PodHold {
 
     /// Returns whether it lasts until another pod has started, which can take any time.
     pub fn awaits_other_pod(&self) -> bool {
-        matches!(self.rule, Rule::Successor | Rule::Pdb | Rule::Pinned | Rule::LastPod)
+        matches!(self.rule, Rule::Successor | Rule::Pdb | Rule::Pinned | Rule::Turn | Rule::LastPod)
     }
 }

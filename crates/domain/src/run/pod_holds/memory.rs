@@ -1,6 +1,5 @@
 //! What a drain carries from one decision to the next.
 
-use super::other_runs::Contest;
 use super::pacing::Pace;
 use super::replacement::AwaitedReplacement;
 use crate::base::ids::{PodKey, Text};
@@ -25,7 +24,6 @@ pub(super) struct AppMemory {
     pub pace: Option<Pace>,
     /// Whether its pods keep crashing, and the drain has made them leave one at a time.
     pub has_paced_flapping_pods: bool,
-    pub contest: Option<Contest>,
     /// Since when its last pod has been kept without any progress.
     pub stalled_since: Option<Duration>,
     /// Its last pod, while that waits for another pod to request a node.

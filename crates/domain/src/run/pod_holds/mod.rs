@@ -20,6 +20,7 @@ mod view;
 
 pub use hold::{Obstacle, PodHold, Reading, Rule};
 pub use memory::Memory;
+pub use other_runs::{OVERDUE_AFTER, OtherRun};
 pub use pacing::{FAILURE_TIMEOUT, Replicas, startup_timeout};
 pub use pinned::Verification;
 pub use reliance::{Evidence, Reliance};

@@ -88,7 +88,7 @@ fn choose_spare(view: &DrainView<'_>, pods: Vec<&PodRow>) -> Option<Reliance> {
         let node = pod.node.as_ref();
         (
             node.is_none_or(|node| view.is_drained(node)),
-            node.is_some_and(|node| view.other_runs.contains(node)),
+            node.is_some_and(|node| view.other_runs.contains_key(node)),
         )
     };
     spares.min_by_key(exposure).map(|pod| Reliance::Spare(pod.key.clone()))

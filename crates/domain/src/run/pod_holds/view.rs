@@ -1,6 +1,7 @@
 //! What a drain sees at one moment.
 
 use super::hold::PodHold;
+use super::other_runs::OtherRun;
 use super::pacing::Replicas;
 use super::pinned::Verification;
 use super::surge::Successor;
@@ -31,7 +32,10 @@ pub struct DrainView<'a> {
     /// The nodes that the other drains of the same roll have.
     pub siblings: BTreeSet<NodeName>,
     /// The nodes that other runs were draining at the last read.
-    pub other_runs: &'a BTreeSet<NodeName>,
+    pub other_runs: &'a BTreeMap<NodeName, OtherRun>,
+    /// For how long this run had been renewing its note on each node by then. Lacks those whose renewal is overdue.
+    pub renewed_for: BTreeMap<NodeName, Duration>,
+    pub renewal_error: Option<String>,
 
     /// Has the PDBs, and the pods unless there are too many to watch.
     pub cluster: &'a ClusterState,

@@ -38,6 +38,7 @@ impl Driver {
 
         let attempt = self.shared.events.with_step(index, |step| step.attempts) + 1;
         self.shared.events.emit(RunChange::StepStarted { step: index, attempt }).await;
+        self.drain_notes.update(&self.shared);
         if let Some(renewer) = self.shared.renewer() {
             renewer.set_step(ctx.step.kind.label());
         }
@@ -60,6 +61,7 @@ impl Driver {
         let caveat = ctx.caveat.lock().take();
         let change = RunChange::StepEnded { step: index, outcome: outcome.clone(), took_ms, caveat };
         self.shared.events.emit(change).await;
+        self.drain_notes.update(&self.shared);
         self.copy_outcome(&ctx, &outcome).await;
         stop.unwrap_or(Attempt::Ended(outcome))
     }

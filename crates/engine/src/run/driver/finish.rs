@@ -163,6 +163,7 @@ impl Driver {
             return shared.events.emit(end).await;
         }
 
+        self.drain_notes.finish(shared, end).boxed().await;
         self.end_silences().await;
         let unrecorded = self.end_record.confirm(shared, end).boxed().await;
         let is_recorded = unrecorded.is_none();
@@ -377,7 +378,7 @@ fn has_serviced(run: &RunView, node: &NodeName) -> bool {
 }
 
 /// Returns whether the run continues the work of another process.
-fn inherits(shared: &RunContext) -> bool {
+pub(super) fn inherits(shared: &RunContext) -> bool {
     let checkpoint = shared.checkpoint();
     let has_roll_taken_over = shared.roll.as_ref().is_some_and(|roll| roll.took_over.lock().is_some());
     shared.is_resumed

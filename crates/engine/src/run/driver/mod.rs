@@ -19,6 +19,7 @@ mod archives;
 mod attempt;
 mod commands;
 mod crowding;
+mod drain_notes;
 mod end_record;
 mod finish;
 mod goal;
@@ -242,6 +243,7 @@ pub(crate) struct Driver {
     /// waiting.
     alarm: Option<String>,
     status: status::StatusPublisher,
+    drain_notes: drain_notes::DrainNotes,
     pub(crate) impact: impact::ImpactWatch,
     goal: GoalReport,
     end_record: end_record::EndRecord,
@@ -265,6 +267,7 @@ impl Driver {
             probes: None,
             alarm: None,
             status: status::StatusPublisher::new(),
+            drain_notes: drain_notes::DrainNotes::default(),
             impact: impact::ImpactWatch::default(),
             goal: GoalReport::default(),
             end_record: end_record::EndRecord::default(),
@@ -437,6 +440,7 @@ impl Driver {
         }
         self.state = Some((state, automatic));
         self.shared.events.emit(RunChange::State { state, automatic }).await;
+        self.drain_notes.update(&self.shared);
         if state == RunState::Failed || self.shared.attendance.is_job() && state != RunState::Running {
             // Colleagues must see a failure, and a successor must know of a pause.
             self.shared.sync_journal_copy(0, false).await;

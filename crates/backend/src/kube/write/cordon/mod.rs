@@ -110,6 +110,9 @@ impl Cluster {
             let guards = remove_autoscaler_guards(&wire);
             annotations.retain(|key, _| !guards.contains_key(key));
         }
+        if wire.is_cordoned() {
+            annotations.remove(annotation::DRAINING);
+        }
         // The version keeps the patch from removing the marks of a run that cordons the node meanwhile.
         let mut body =
             json!({"metadata": {"resourceVersion": wire.resource_version(), "annotations": annotations}});
@@ -207,6 +210,7 @@ fn remove_cordon_annotations(node: &NodeWire) -> Map<String, Value> {
     // An uncordon does not cancel a reboot, so only an expired record goes.
     let is_expired = node.annotation(annotation::REBOOT_REQUESTED).is_some() && !node.is_reboot_pending();
     let keys = annotation::OF_CORDON.into_iter().chain(is_expired.then_some(annotation::REBOOT_REQUESTED));
+    let keys = keys.chain(node.annotation(annotation::DRAINING).map(|_| annotation::DRAINING));
     let own = keys.map(|key| (key.to_owned(), Value::Null));
     own.chain(remove_autoscaler_guards(node)).collect()
 }

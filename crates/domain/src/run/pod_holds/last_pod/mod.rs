@@ -131,7 +131,7 @@ impl LastPods {
                     .reliances
                     .extend(reliance::on_budget(view, pod.row).map(|it| (pod.row.key.clone(), it)));
             }
-        } else if let Some(hold) = other_runs::await_turn(view, memory, &app, first) {
+        } else if let Some(hold) = other_runs::await_turn(view, &app, &pods) {
             is_first_held = true;
             self.held.insert(app.clone(), (keys(&pods), hold));
         } else {
@@ -171,6 +171,12 @@ impl LastPods {
             let uncordon = cmd!("pitstop uncordon {}", ..view.nodes.iter().copied());
             let failure = finding(format!("{} is down, and its replacement has no node", app.path()));
             return Some(failure.with_hint(format!("an uncordon restores it ({uncordon})")));
+        }
+        if let Some((_, hold)) = self.held.values().find(|(_, hold)| hold.rule == Rule::Turn) {
+            let list = cmd!("pitstop runs list");
+            let hint =
+                format!("retry once that run has finished or was stopped ({list}), or raise --timeout");
+            return Some(Failure::new(FailureKind::Denied, hold.reason.clone()).with_hint(hint));
         }
         if self.kept.is_empty() {
             return None;

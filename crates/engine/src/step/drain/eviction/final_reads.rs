@@ -4,7 +4,7 @@
 //! waits for something else, and only for a moment, so that it never predates a suspension or a reconnect.
 
 use super::node_drain::NodeDrain;
-use super::other_runs::{self, CordonedNodes};
+use super::other_runs::{self, CordonedNodes, OtherRuns};
 use super::pod_drain::PodDrain;
 use crate::context::StepContext;
 use crate::setup::since::Since;
@@ -13,7 +13,7 @@ use futures::future::{BoxFuture, try_join_all};
 use pitstop_backend::clock::now;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::base::text::prefixed;
-use pitstop_domain::run::pod_holds::{Evidence, Reliance};
+use pitstop_domain::run::pod_holds::{Evidence, PodHold, Reliance};
 use pitstop_domain::{FailureKind, PodKey, PodRow};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,7 +22,7 @@ use std::time::Duration;
 const VALIDITY: Duration = Duration::from_secs(2);
 /// The most by which a slow link or disk extends that.
 const MAX_LATENCY: Duration = Duration::from_secs(15);
-/// The time between two reads, after an error or while the watch is behind.
+/// The time between two reads, after an error, while the watch is behind or while a pod waits for its turn.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The minimum time between two restarts of the watches.
 const RESTART_INTERVAL: Duration = Duration::from_secs(5);
@@ -71,7 +71,7 @@ pub(super) struct FinalReads {
     restarted: Option<Since>,
     /// The rows of the watch that show a spare which a read has not found.
     pub(super) refuted: BTreeMap<PodKey, PodRow>,
-    pub(super) nodes: CordonedNodes,
+    pub(super) other_runs: OtherRuns,
 }
 
 impl FinalReads {
@@ -117,7 +117,11 @@ impl FinalReads {
                 pods.insert(key.clone(), (entry.row.clone(), reliance.clone()));
             }
         }
-        if pods.is_empty() {
+        let mut holds =
+            drains.iter().flat_map(NodeDrain::targets).filter_map(|(_, entry)| entry.hold.as_ref());
+        let polls_runs =
+            holds.any(PodHold::awaits_other_runs) && self.other_runs.read_at.elapsed() >= RETRY_DELAY;
+        if pods.is_empty() && !polls_runs {
             return None;
         }
 
@@ -152,7 +156,7 @@ impl FinalReads {
             let validity = if is_confirmed { validity } else { took + RETRY_DELAY };
             self.reads.insert(key, Read { reliance, sent, validity, is_confirmed });
         }
-        self.nodes = nodes;
+        self.other_runs.update(&nodes);
 
         for spare in spares {
             let reliance = Reliance::Spare(spare.key.clone());

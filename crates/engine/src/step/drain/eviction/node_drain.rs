@@ -332,7 +332,9 @@ impl NodeDrain {
 
     /// Returns the pods that wait for nothing but reads.
     pub(super) fn next_to_leave(&self) -> impl Iterator<Item = (&PodKey, &PodDrain)> {
-        let is_read = |entry: &PodDrain| entry.sole_hold().is_some_and(|hold| hold.awaits.is_some());
+        let is_read = |entry: &PodDrain| {
+            entry.sole_hold().is_some_and(|hold| hold.awaits_inspection() || hold.awaits_forecast())
+        };
         self.targets().filter(move |(_, entry)| entry.is_next || (is_read(entry) && self.is_due(entry.wave)))
     }
 

@@ -195,6 +195,9 @@ impl<'a> Safeguards<'a> {
         let Decision { mut holds, mut needs, timeout_finding, memory } = decision;
         self.memory = memory;
         *self.ctx.timeout_finding.lock() = timeout_finding;
+        let is_contested = holds.values().any(PodHold::awaits_other_runs);
+        let active_nodes = || active.iter().map(|index| drains[*index].node.clone()).collect();
+        self.ctx.shared.presence.set_contest(is_contested.then(active_nodes));
         self.updated_nodes.verify_if(needs.verification);
         self.poll_pods(needs.namespaces.iter(), moment);
         for app in needs.sizes {
@@ -212,13 +215,15 @@ impl<'a> Safeguards<'a> {
 
     fn decide(&self, moment: Moment<'_>, successors: &BTreeMap<PodKey, Successor>) -> Decision {
         let Moment { drains, ledger, now, .. } = moment;
-        let plan = &self.ctx.shared.plan;
+        let (plan, presence) = (&self.ctx.shared.plan, &self.ctx.shared.presence);
         let view = DrainView {
             targets: self.list_targets(moment, successors),
             evicted: drains.iter().flat_map(NodeDrain::evicted_pods).collect(),
             nodes: drains.iter().map(|drain| &drain.node).collect(),
             siblings: self.ctx.shared.siblings(),
-            other_runs: &self.final_reads.nodes.other_runs,
+            other_runs: &self.final_reads.other_runs.runs,
+            renewed_for: presence.renewed_for(self.final_reads.other_runs.read_at),
+            renewal_error: presence.error(),
             cluster: &ledger.cluster,
             polled: &self.pods.rows,
             refuted: &self.final_reads.refuted,
@@ -396,6 +401,12 @@ impl<'a> Safeguards<'a> {
         if !lists.is_empty() {
             self.requests.push(futures::future::join_all(lists).map(Fetched::Pods).boxed());
         }
+    }
+}
+
+impl Drop for Safeguards<'_> {
+    fn drop(&mut self) {
+        self.ctx.shared.presence.set_contest(None);
     }
 }
 
