@@ -75,7 +75,7 @@ pub struct Judged {
     pub reached: Vec<&'static str>,
 }
 
-fn workload(kind: &str, namespace: &str, name: &str, fields: &str) -> String {
+pub fn workload(kind: &str, namespace: &str, name: &str, fields: &str) -> String {
     format!("[[workload]]\nkind = '{kind}'\nnamespace = '{namespace}'\nname = '{name}'\n{fields}\n")
 }
 
@@ -140,7 +140,7 @@ fn is_deleting(pod: &Value) -> bool {
     !pod["metadata"]["deletionTimestamp"].is_null()
 }
 
-fn is_ready(pod: &Value) -> bool {
+pub fn is_ready(pod: &Value) -> bool {
     let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
     !is_deleting(pod) && conditions.any(|it| it["type"] == "Ready" && it["status"] == "True")
 }

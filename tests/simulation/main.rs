@@ -29,6 +29,7 @@ mod outages;
 mod owner;
 mod refusals;
 mod remedies;
+mod spares;
 mod spreading;
 mod surges;
 mod twin;
@@ -57,6 +58,8 @@ const COMPARED_CASES: usize = 20;
 const COMPARED_PLANS: u64 = 30;
 /// On how many ordinary clusters it judges each eviction of a drain.
 const JUDGED_DRAINS: u64 = 40;
+/// On how many clusters it lets a spare leave during a drain.
+const JUDGED_SPARES: u64 = 24;
 /// On how many clusters it compares the node table with the plans.
 const COMPARED_TABLES: u64 = 12;
 /// On how many clusters it follows the advice of a refusal.
@@ -324,6 +327,22 @@ fn drains_keep_their_order_and_brakes() {
         (seeds.len() as u64) < JUDGED_DRAINS || reached.len() == 4,
         "only {reached:?}; adjust the generator"
     );
+}
+
+#[test]
+fn spare_is_seen() {
+    let first = option("SEED").unwrap_or(0);
+    let seeds: Vec<u64> = (first..first + option("SEEDS").unwrap_or(JUDGED_SPARES)).collect();
+    let results = in_parallel(&seeds, |seed| spares::play(*seed, option("HISTORY") == Some(true)));
+    let reached: Vec<&str> = results.iter().flat_map(|it| it.reached.clone()).collect();
+    let counts = spares::COMPARISONS.map(|name| (reached.iter().filter(|it| **it == name).count(), name));
+    for (count, name) in counts {
+        println!("{count} {name}");
+    }
+
+    let violations: Vec<String> = results.iter().flat_map(|it| it.violations.clone()).collect();
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+    assert!(counts.iter().all(|(count, _)| *count >= seeds.len() / 20), "adjust the generator");
 }
 
 #[test]
