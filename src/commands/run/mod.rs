@@ -202,13 +202,17 @@ pub(super) async fn run_with_rows(
 }
 
 async fn start_new(
-    backends: Backends,
+    mut backends: Backends,
     policy: &Policy,
     request: Request,
     options: &RunOptions,
     rows: Vec<(&'static str, String)>,
     mut prompt: LinePrompt,
 ) -> Result<Exit, Failure> {
+    // The run continues from the list of pods that its plan has made.
+    let pod_sharing = backends.cluster.share_pods();
+    pod_sharing.set_enabled(request.kind == Kind::Drain);
+
     let caller = options.caller();
     let prepared = Box::pin(prepare_selected(&backends, policy, &request, &caller)).await?;
     if policy.read_only || prepared.has_nothing_to_do() {

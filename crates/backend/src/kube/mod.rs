@@ -28,6 +28,7 @@ pub use own::run_status::StatusObject;
 pub use pitstop_rows::Attachment;
 pub use read::hazards::MAX_INSPECTED_OWNERS;
 pub use read::owners::BudgetDetail;
+pub use read::pod_mirror::PodSharing;
 pub use read::survey::{NotReadyCount, ReadyEndpoint};
 pub use write::evict::SentDryRuns;
 pub use write::node_status::{MaintenanceState, NodeEvent};
@@ -112,6 +113,7 @@ pub struct Cluster {
     target: Arc<CommandTarget>,
     /// Weak, so that a handle that outlives its run keeps no credentials on disk.
     run_kubeconfig: Weak<RunKubeconfig>,
+    pod_sharing: Weak<PodSharing>,
     sent_dry_runs: Option<SentDryRuns>,
     /// Whether an eviction or deletion fails on a stalled connection, instead of being sent again over another.
     removes_once: bool,
@@ -225,6 +227,7 @@ impl Cluster {
             configured_answers: Arc::default(),
             target: CommandTarget::current(),
             run_kubeconfig: Weak::new(),
+            pod_sharing: Weak::new(),
             sent_dry_runs: None,
             removes_once: false,
             address: route.cluster_address().into(),
@@ -475,10 +478,13 @@ impl Cluster {
         client::watch::spawn_watcher::<PodWire>(&self.inner, scope, None)
     }
 
-    /// Watches all pods, resuming from a recently cached list if there is one. A dead connection is detected
-    /// within 25 seconds.
+    /// Watches all pods, resuming from a shared or recently cached list if there is one. A dead connection is
+    /// detected within 25 seconds.
     pub fn watch_pods(&self) -> WatchStream<PodRow> {
-        let start = self.inner.cache.take_pods();
+        self.watch_mirrored_pods(|cluster| cluster.watch_all_pods(cluster.inner.cache.take_pods()))
+    }
+
+    fn watch_all_pods(&self, start: Option<(Vec<PodRow>, String)>) -> WatchStream<PodRow> {
         client::watch::spawn_watcher::<PodWire>(&self.inner, pods_scope().with_short_timeouts(), start)
     }
 

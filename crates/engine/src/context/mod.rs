@@ -27,6 +27,7 @@ use crate::store::lock::LeaseRenewer;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use pitstop_backend::clock::now;
+use pitstop_backend::kube::PodSharing;
 use pitstop_backend::local::RunKubeconfig;
 use pitstop_backend::{Cluster, Error};
 use pitstop_domain::base::text::join;
@@ -55,6 +56,8 @@ pub struct RunContext {
     pub backends: Backends,
     /// Keeps the kubeconfig of the run's commands. The run of a node shares that of its roll.
     _kubeconfig: Arc<RunKubeconfig>,
+    /// Enabled for the steps that share one list of all pods.
+    pub(crate) pod_sharing: Arc<PodSharing>,
     pub permit: Permit,
     pub attendance: Attendance,
     pub run: RunId,
@@ -124,6 +127,7 @@ impl RunContext {
             attendance: backends.settings.attendance(&permit),
             remedy_ticket: Mutex::new(backends.reserved.remedy_queues.ticket(&backends.settings.context)),
             _kubeconfig: backends.cluster.share_kubeconfig(),
+            pod_sharing: backends.cluster.share_pods(),
             backends,
             permit,
             run,

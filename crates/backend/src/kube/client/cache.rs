@@ -8,6 +8,7 @@
 //! Predictions are snapshots anyway, and share the cached nodes and admission webhooks.
 
 use crate::Result;
+use crate::kube::read::pod_mirror::PodMirror;
 use futures::future::{BoxFuture, WeakShared};
 use parking_lot::Mutex;
 use pitstop_domain::cluster::kept_answers::KeptAnswers;
@@ -15,7 +16,7 @@ use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::observe::impact::NodeReadiness;
 use pitstop_domain::{BudgetRow, NodeName, NodeRow, PodRow, Pods, Shared, Table, Text, WebhookBackends};
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -89,6 +90,8 @@ pub(in crate::kube) struct ListCache {
     pub watched_pods: Cached<Table<PodRow>>,
     /// The latest full list and when it was requested. Set only if lists are shared.
     pub shared_pods: OnceLock<tokio::sync::Mutex<Option<(Instant, Pods)>>>,
+    /// The pods that the drains of this process share. Locked while they are listed.
+    pub mirror: tokio::sync::Mutex<Weak<PodMirror>>,
     pub budgets: Cached<Snapshot<BudgetRow>>,
     /// The node that was just patched, and its resource version. An older one may have changed again.
     pub node: Cached<(NodeRow, String)>,
@@ -120,6 +123,7 @@ impl Default for ListCache {
             namespaces: Cached::new(NAMESPACES_TTL),
             watched_pods: Cached::new(NAMESPACES_TTL),
             shared_pods: OnceLock::new(),
+            mirror: tokio::sync::Mutex::default(),
             budgets: Cached::new(LIST_TTL),
             node: Cached::new(PATCHED_NODE_TTL),
             nodes: Cached::new(NODE_LIST_TTL),

@@ -17,6 +17,7 @@ pub(super) mod kured;
 pub(super) mod other_tools;
 pub(super) mod owners;
 pub(super) mod pod_addresses;
+pub(super) mod pod_mirror;
 pub(super) mod pods;
 pub(super) mod restarts;
 pub(super) mod sizes;

@@ -33,19 +33,19 @@ impl Cluster {
     /// Watches the pods of a namespace, or all pods, without using up the cached list that a drain starts
     /// from.
     pub fn observe_pods(&self, namespace: Option<&str>) -> crate::kube::WatchStream<PodRow> {
-        let (scope, start) = match namespace {
-            Some(namespace) => (crate::kube::namespace_pods_scope(namespace), None),
-            None => (pods_scope(), self.inner.cache.peek_pods()),
+        let Some(namespace) = namespace else {
+            return self
+                .watch_mirrored_pods(|cluster| cluster.watch_all_pods(cluster.inner.cache.peek_pods()));
         };
-        crate::kube::client::watch::spawn_watcher::<crate::kube::PodWire>(
-            &self.inner,
-            scope.with_short_timeouts(),
-            start,
-        )
+        let scope = namespace_pods_scope(namespace).with_short_timeouts();
+        crate::kube::client::watch::spawn_watcher::<crate::kube::PodWire>(&self.inner, scope, None)
     }
 
-    /// Lists all pods, using the result of `prefetch_pods` if one is pending.
+    /// Lists all pods, using the list of `share_pods`, or the result of `prefetch_pods` if one is pending.
     pub async fn list_pods(&self) -> Result<Pods> {
+        if let Some(pods) = self.list_mirrored_pods().boxed().await? {
+            return Ok(pods);
+        }
         match self.join_prefetch() {
             Some(prefetch) => prefetch.await,
             None => self.clone().fetch_all_pods().await,
@@ -77,7 +77,9 @@ impl Cluster {
     }
 
     async fn fetch_all_pods(self) -> Result<Pods> {
-        let Some(latest) = self.inner.cache.shared_pods.get() else { return self.download_all_pods().await };
+        let Some(latest) = self.inner.cache.shared_pods.get() else {
+            return Ok(self.download_all_pods().await?.0);
+        };
         let requested = Instant::now();
         let mut latest = latest.lock().await;
         match latest.take() {
@@ -89,17 +91,20 @@ impl Cluster {
         }
 
         let started = Instant::now();
-        let pods = self.download_all_pods().await?;
-        self.set_watched_pods(pods.rows());
+        let (pods, _) = self.download_all_pods().await?;
         Ok(latest.insert((started, pods)).1.clone())
     }
 
-    async fn download_all_pods(&self) -> Result<Pods> {
+    /// Also returns the resource version of the list.
+    pub(super) async fn download_all_pods(&self) -> Result<(Pods, String)> {
         let started = Instant::now();
         let (MeteredPods { pods, .. }, version) =
             self.inner.list_into::<SharedPodWire, _>(&pods_scope()).await?;
-        self.inner.cache.store_pods(started, pods.rows(), version);
-        Ok(pods)
+        self.inner.cache.store_pods(started, pods.rows(), version.clone());
+        if self.inner.cache.shared_pods.get().is_some() {
+            self.set_watched_pods(pods.rows());
+        }
+        Ok((pods, version))
     }
 
     /// Waits until any list turns out to have more than one page, which indicates a large cluster.

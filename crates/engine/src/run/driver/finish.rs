@@ -208,6 +208,7 @@ impl Driver {
         record_final_states(shared, &observed.nodes);
         self.goal.notes.extend(describe_guarded_volumes(shared, end, &observed.nodes));
         self.impact.finish(shared).await;
+        shared.pod_sharing.set_enabled(false);
 
         let (left, open) =
             leftovers.into_iter().map(|leftover| (leftover.description, leftover.change)).unzip();

@@ -67,8 +67,8 @@ use pitstop_domain::run::goal::GoalReport;
 use pitstop_domain::run::policy::{Abandoned, Control, RollEnding, Trigger};
 use pitstop_domain::run::resume::OnResume;
 use pitstop_domain::{
-    Failure, Hold, Mode, OpId, Outcome, Permit, Plan, RunChange, RunCommand, RunEvent, RunId, RunState,
-    RunView, StepKind, WindowState,
+    Failure, Hold, Kind, Mode, OpId, Outcome, Permit, Plan, RunChange, RunCommand, RunEvent, RunId, RunState,
+    RunView, Step, StepKind, WindowState,
 };
 use run_probes::RunProbes;
 use std::ops::ControlFlow;
@@ -183,6 +183,20 @@ fn journal_header(run: &RunId, plan: &Plan, backends: &Backends, permit: &Permit
         spec: None,
         origin: journal::Origin::LOCAL,
     }
+}
+
+/// Returns whether step `index` uses the one list of all pods that a drain makes. The checks around a reboot make their
+/// own.
+fn shares_pods(plan: &Plan, index: usize) -> bool {
+    if plan.kind == Kind::Drain {
+        return true;
+    }
+    if plan.roll.is_some() {
+        return false;
+    }
+    let is_planned = |step: &Step, kind| step.kind == kind && step.not_applicable.is_none();
+    let has_begun = plan.steps[..=index].iter().any(|step| is_planned(step, StepKind::Predict));
+    has_begun && plan.steps[index..].iter().any(|step| is_planned(step, StepKind::Drain))
 }
 
 struct RunStart {
@@ -305,6 +319,7 @@ impl Driver {
         let mut is_decided = false;
         let mut has_failed_node = false;
         while let Some(step) = self.shared.plan.steps.get(index).cloned() {
+            self.shared.pod_sharing.set_enabled(shares_pods(&self.shared.plan, index));
             if let Some(reason) = step.not_applicable {
                 self.skip_step(index, Outcome::not_needed(reason)).await;
                 index += 1;

@@ -6,6 +6,10 @@
 //! A watch that is idle for longer than the bookmark interval of
 //! about a minute is considered dead and is resumed. If watching is forbidden, the watcher polls instead.
 
+mod reopener;
+
+pub(in crate::kube) use reopener::Reopener;
+
 use super::api_error::{self, ApiStatus};
 use super::list::ListSnapshot;
 use super::request::ApiRequest;
@@ -16,6 +20,7 @@ use crate::kube::WatchStream;
 use crate::kube::rows::Wire;
 use crate::{Error, Result};
 use pitstop_domain::{Delta, FailureKind};
+use reopener::ReopenRequests;
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -115,6 +120,28 @@ pub(in crate::kube) fn spawn_watcher<W: Wire>(
     scope: ListScope,
     start: Option<ListSnapshot<W>>,
 ) -> WatchStream<W::Row> {
+    spawn::<W>(inner, scope, start.map(|(rows, version)| (Some(rows), version)), Reopener::new().1)
+}
+
+/// Spawns a watcher for the changes after `version`, for a caller that has the list and must know when it is current.
+pub(in crate::kube) fn spawn_reopenable<W: Wire>(
+    inner: &Arc<ClusterInner>,
+    scope: ListScope,
+    version: String,
+) -> (WatchStream<W::Row>, Reopener) {
+    let (reopener, requests) = Reopener::new();
+    (spawn::<W>(inner, scope, Some((None, version)), requests), reopener)
+}
+
+/// The rows to report first, if any, and the resource version to watch from.
+type Start<W> = (Option<Vec<<W as Wire>::Row>>, String);
+
+fn spawn<W: Wire>(
+    inner: &Arc<ClusterInner>,
+    scope: ListScope,
+    start: Option<Start<W>>,
+    reopening: ReopenRequests,
+) -> WatchStream<W::Row> {
     let (tx, rx) = mpsc::channel(CHANNEL_CAPACITY);
     let (inner, restarts) = (inner.clone(), inner.routes.subscribe_restarts());
     let watcher = Watcher::<W> {
@@ -122,6 +149,7 @@ pub(in crate::kube) fn spawn_watcher<W: Wire>(
         scope,
         tx: tx.clone(),
         restarts,
+        reopening,
         retries: 0,
         has_relisted: false,
         throttled_since: None,
@@ -142,6 +170,8 @@ pub(in crate::kube) fn spawn_watcher<W: Wire>(
 enum WatchEnd {
     /// The watch was closed or idle for too long. Resume from the last resource version.
     Resume,
+    /// The receiver has asked for a new connection. Resume at once.
+    Reopen,
     /// The resource version has expired. List again.
     Relist,
 }
@@ -151,6 +181,7 @@ struct Watcher<W: Wire> {
     scope: ListScope,
     tx: mpsc::Sender<Result<Delta<W::Row>>>,
     restarts: watch::Receiver<u64>,
+    reopening: ReopenRequests,
     retries: u32,
     /// Whether the last watch ended in a relist and no progress has been made since.
     has_relisted: bool,
@@ -162,9 +193,11 @@ struct Watcher<W: Wire> {
 
 impl<W: Wire> Watcher<W> {
     /// Lists and watches until the future is dropped.
-    async fn run(mut self, start: Option<ListSnapshot<W>>) {
+    async fn run(mut self, start: Option<Start<W>>) {
         if let Some((rows, version)) = start {
-            self.emit(Ok(Delta::Reset(rows))).await;
+            if let Some(rows) = rows {
+                self.emit(Ok(Delta::Reset(rows))).await;
+            }
             self.follow(version).await;
         }
         loop {
@@ -185,7 +218,9 @@ impl<W: Wire> Watcher<W> {
         loop {
             let started = Instant::now();
             match self.watch(&mut version).await {
+                Ok(WatchEnd::Reopen) => {}
                 Ok(WatchEnd::Relist) => {
+                    self.reopening.withdraw();
                     // Back off if the server keeps rejecting the version of its own fresh list.
                     if std::mem::replace(&mut self.has_relisted, true) {
                         self.back_off().await;
@@ -238,6 +273,7 @@ impl<W: Wire> Watcher<W> {
             .query("resourceVersion", version)
             .with_fixed_timeout(OPEN_TIMEOUT);
 
+        let sent = self.reopening.begin();
         let opened = async {
             let response = self.inner.send_request(&request).await?;
             if response.status().is_success() {
@@ -255,12 +291,17 @@ impl<W: Wire> Watcher<W> {
             return Ok(WatchEnd::Relist);
         }
 
+        // After a switch to another connection, the watch is about to be opened once more.
+        if !self.restarts.has_changed().unwrap_or(false) {
+            self.reopening.confirm(sent);
+        }
         let mut body = response.into_body();
         let mut lines = LineBuffer::default();
         loop {
             let chunk = tokio::select! {
                 biased;
                 () = wait_for_restart(&mut self.restarts) => return Ok(WatchEnd::Resume),
+                () = self.reopening.next() => return Ok(WatchEnd::Reopen),
                 chunk = tokio::time::timeout(self.scope.idle_timeout, next_chunk(&mut body)) => chunk,
             };
             let chunk =
