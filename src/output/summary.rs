@@ -230,8 +230,9 @@ fn describe_plan(plan: &Plan) -> String {
 }
 
 fn count_checks(prepared: &Prepared) -> Option<String> {
-    let count =
-        |wanted: fn(&Verdict) -> bool| prepared.checks.iter().filter(|gate| wanted(&gate.verdict)).count();
+    // Kept answers have a row of their own.
+    let checks = || prepared.checks.iter().filter(|gate| !gate.has_kept_answer);
+    let count = |wanted: fn(&Verdict) -> bool| checks().filter(|gate| wanted(&gate.verdict)).count();
     join_counts([
         (count(|verdict| *verdict == Verdict::Passed), "passed"),
         (count(|verdict| *verdict == Verdict::Failed), "failed"),

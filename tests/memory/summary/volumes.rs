@@ -148,7 +148,10 @@ async fn kept_answers_take_one_row_and_raise_no_warning() {
         "[cluster.sim.drain.accept]\n'emptydir:*' = 'reviewed'\n'emptydir:shop/db' = 'a copy'",
     );
     let (exit, plan) = execute(&env, "drain worker-1 --dry-run").await;
-    assert!(exit == Exit::Done && !plan.contains("Accepted") && !plan.contains("Erases"), "{plan}");
+    assert!(
+        exit == Exit::Done && !plan.to_lowercase().contains("accepted") && !plan.contains("Erases"),
+        "{plan}"
+    );
     assert!(
         plan.matches("\n  Kept ").count() == 1 && unwrapped(&plan).contains("StatefulSet shop/queue"),
         "{plan}"
