@@ -52,8 +52,7 @@ pub struct Stateless {
 impl Stateless {
     /// Returns what the table of operators says about a pod with these labels.
     pub fn of(labels: &Labels, has_claim: bool) -> Self {
-        let rule = Operator::from_labels(labels).and_then(|operator| operator.stateless);
-        rule.map(|rule| rule(labels, has_claim)).unwrap_or_default()
+        table::stateless(labels, has_claim)
     }
 }
 
@@ -72,8 +71,6 @@ pub struct Operator {
     pub loss: &'static str,
     /// Whether its pods can run again only on the same node, or only once that node is schedulable.
     pub is_node_bound: bool,
-    /// Takes the labels of a pod, and whether it has a claim.
-    stateless: Option<fn(&Labels, bool) -> Stateless>,
     /// Command templates, with the placeholders `{namespace}`, `{pod}`, `{node}`, `{cluster}` and
     /// `{standby}`.
     commands: &'static [&'static str],
@@ -293,6 +290,14 @@ mod tests {
             manager.allows == AllowsEviction::Conditionally && manager.description.contains("Broker b"),
             "{manager:?}"
         );
+    }
+
+    #[test]
+    fn rook_keeps_no_state_in_its_own_operator() {
+        for (app, expected) in [("rook-ceph-operator", true), ("rook-ceph-tools", true), ("operator", false)]
+        {
+            assert_eq!(Stateless::of(&labelled(&[("app", app)]).labels, false).empty_dirs, expected, "{app}");
+        }
     }
 
     #[test]

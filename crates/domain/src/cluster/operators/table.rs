@@ -15,7 +15,6 @@ pub(super) const OPERATORS: &[Operator] = &[
         when: "after the virtual machine has migrated; the rejected eviction triggers the live migration, if one is possible",
         loss: "the virtual machine is shut down instead of migrated",
         is_node_bound: false,
-        stateless: None,
         commands: &[
             "kubectl get virtualmachineinstancemigrations -n {namespace}  # named kubevirt-evacuation-*",
             "virtctl evacuate-cancel vmi {cluster} -n {namespace}  # cancels the migration; uncordoning does not",
@@ -29,7 +28,6 @@ pub(super) const OPERATORS: &[Operator] = &[
         when: "by restarting the broker when that is safe; without its Drain Cleaner, annotate the pod first",
         loss: "topics at their minimum replica count are unavailable until the broker is back",
         is_node_bound: false,
-        stateless: None,
         commands: &[
             "kubectl annotate pod {pod} -n {namespace} strimzi.io/manual-rolling-update=true  # after the cordon",
             "kubectl get kafka {cluster} -n {namespace} -o yaml  # the conditions show why it is waiting",
@@ -47,7 +45,6 @@ pub(super) const OPERATORS: &[Operator] = &[
         when: "after the cordon, once a replica on a schedulable node is promoted to primary",
         loss: "the instance stops without a switchover, and a failover can lose recent transactions",
         is_node_bound: false,
-        stateless: None,
         commands: &[
             "kubectl cnpg status -n {namespace} {cluster}",
             "kubectl cnpg promote -n {namespace} {cluster} {standby}  # if it does not switch over automatically",
@@ -61,7 +58,6 @@ pub(super) const OPERATORS: &[Operator] = &[
         when: "after the cordon, once the master runs on another node; it retries for 20 minutes",
         loss: "a failover instead of a switchover, so recent transactions may be lost",
         is_node_bound: false,
-        stateless: None,
         commands: &[
             "kubectl get pods -n {namespace} -l cluster-name={cluster} -L spilo-role -o wide",
             "kubectl exec -it -n {namespace} {pod} -- patronictl switchover --candidate {standby}",
@@ -75,7 +71,6 @@ pub(super) const OPERATORS: &[Operator] = &[
         when: "when cluster health is green; it then relaxes its PDB by one",
         loss: "indices without replicas are unavailable until the pod is back",
         is_node_bound: false,
-        stateless: None,
         commands: &["kubectl get elasticsearch {cluster} -n {namespace}"],
     },
     Operator {
@@ -86,7 +81,6 @@ pub(super) const OPERATORS: &[Operator] = &[
         when: "when all placement groups are active+clean and this node's failure domain is the one being drained",
         loss: "if replicas in another failure domain are also down, volumes become unavailable and data may be lost",
         is_node_bound: true,
-        stateless: Some(stateless_in_rook),
         commands: &[
             "kubectl get configmap rook-ceph-pdbstatemap -n {namespace} -o yaml  # see draining-failure-domain",
             "kubectl get cephcluster -n {namespace}",
@@ -100,7 +94,6 @@ pub(super) const OPERATORS: &[Operator] = &[
         when: "when the node's volumes are detached and none has its last healthy replica there; keep draining and wait",
         loss: "volumes in use lose their disks immediately, and this node may hold a volume's last healthy replica",
         is_node_bound: true,
-        stateless: None,
         commands: &[
             "kubectl get volumes.longhorn.io -n {namespace} -o wide  # check for volumes attached to {node}",
             "kubectl get replicas.longhorn.io -n {namespace} -o wide",
@@ -114,7 +107,6 @@ pub(super) const OPERATORS: &[Operator] = &[
         when: "after a tablet drain is requested",
         loss: "an unplanned failover of the shard",
         is_node_bound: false,
-        stateless: None,
         commands: &["kubectl annotate pod {pod} -n {namespace} drain.planetscale.com/started=maintenance"],
     },
     Operator {
@@ -125,22 +117,25 @@ pub(super) const OPERATORS: &[Operator] = &[
         when: "immediately, but the pod terminates only when no queue depends on it, which can take hours",
         loss: "queues that lose quorum become unavailable; never shorten the grace period",
         is_node_bound: false,
-        stateless: None,
         commands: &[
             "kubectl get rabbitmqcluster {cluster} -n {namespace} -o jsonpath='{.status.quorumStatus}'",
         ],
     },
 ];
 
-/// Only a monitor keeps state in an `emptyDir`; the other daemons fill theirs at each start. An OSD on a claim has
-/// only lock files on its host.
-fn stateless_in_rook(labels: &Labels, has_claim: bool) -> Stateless {
+/// Returns the local volumes in which a known operator keeps no state.
+///
+/// Of Rook's pods, only a monitor keeps state in an `emptyDir`; the others fill theirs at each start. An OSD on a
+/// claim has only lock files on its host.
+pub(super) fn stateless(labels: &Labels, has_claim: bool) -> Stateless {
     let is = |daemon: &str| {
         let app = labels.get("app").and_then(|app| app.strip_prefix("rook-ceph-"));
         labels.get("ceph_daemon_type") == Some(daemon)
             || app.and_then(|app| app.split('-').next()) == Some(daemon)
     };
-    if is("mon") {
+    // The operator's own pod and its toolbox belong to no cluster.
+    let is_rook = labels.contains_key("rook_cluster") || is("operator") || is("tools");
+    if !is_rook || is("mon") {
         return Stateless::default();
     }
 
