@@ -5,10 +5,11 @@ use super::{cluster_as, drain, pods_on};
 use pitstop::backend::clock::now;
 use pitstop::domain::{Kind, Request, RunState, StepKind};
 use pitstop::sim::api::faults::{Effect, RequestFilter, Rule};
-use pitstop::sim::store::resources::PODS;
+use pitstop::sim::store::DeleteOptions;
+use pitstop::sim::store::resources::{PODS, STATEFUL_SETS};
 use pitstop_testkit::User;
 use pitstop_testkit::env::TestEnv;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -91,5 +92,25 @@ async fn replica_counts_on_a_node_that_is_only_cordoned_or_whose_run_has_stopped
             assert!(started.elapsed() < Duration::from_secs(8), "{kind:?}");
         }
         assert_eq!((running.finish().await.0.state, pods_on(&env, "shop", "worker-1")), (RunState::Done, 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pod_between_two_crashes_does_not_vouch_for_its_revision() {
+    for is_crashing in [true, false] {
+        let set = "[[workload]]\nkind = 'StatefulSet'\nnamespace = 'shop'\nname = 'db'\nreplicas = 3\non_delete = true";
+        let env = cluster_as(None, set).await;
+        let store = env.sim.store();
+        let upgrade =
+            |set: &mut Value| set["spec"]["template"]["spec"]["containers"][0]["image"] = "db:2".into();
+        store.modify(&STATEFUL_SETS, "shop", "db", upgrade).unwrap();
+        store.delete(&PODS, "shop", "db-2", &DeleteOptions::default()).unwrap();
+        sleep(Duration::from_mins(1)).await;
+        if is_crashing {
+            restart_all(&env);
+        }
+
+        let is_stopped = super::run(&env, &super::with_new_revision()).await.is_err();
+        assert_eq!((is_stopped, pods_on(&env, "shop", "worker-1") >= 2), (is_crashing, is_crashing));
     }
 }

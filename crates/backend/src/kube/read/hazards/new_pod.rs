@@ -39,7 +39,7 @@ impl Inspector<'_> {
             .filter(|pod| pod.template_hash() == Some(name) && pod.node.is_some())
             .collect();
 
-        let has_ready_pod = updated.iter().any(|pod| pod.ready);
+        let has_ready_pod = updated.iter().any(|pod| pod.is_spare(now()));
         let failure = updated.iter().find_map(|pod| match predict_health(pod, None, now()) {
             Health::Stuck(why) if !has_ready_pod => {
                 Some(format!("it returns with revision {name}, with which {} is {why}", pod.key.name))

@@ -53,7 +53,7 @@ impl Search<'_> {
         let pods = || {
             self.diagnosis.facts.reachable_pods().filter(|pod| workload.owns(&pod.row) && pod.row.is_active())
         };
-        let ready = || pods().filter(|pod| pod.row.ready).map(|pod| &*pod.row);
+        let ready = || pods().filter(|pod| pod.row.is_spare(self.diagnosis.facts.now)).map(|pod| &*pod.row);
         let is_set = workload.key.kind == "StatefulSet";
         let numbers = &workload.rollout.revisions;
         let number_of = |pod: &PodRow| numbers.get(&pod.owner.as_ref()?.uid);
