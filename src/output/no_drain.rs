@@ -1,5 +1,6 @@
 //! Describes the impact of a reboot without a drain (`--no-drain`).
 
+use crate::backend::clock::now;
 use crate::domain::base::text::pluralize;
 use crate::domain::{Failure, PodRow, Request};
 use crate::engine::Backends;
@@ -16,7 +17,7 @@ pub(crate) async fn describe_impact(backends: &Backends, request: &Request) -> R
     let is_on_target = |pod: &&PodRow| pod.node.as_ref().is_some_and(|node| request.nodes.contains(node));
     let owner = |pod: &PodRow| pod.owner.as_ref().map(|owner| owner.uid.clone());
     let covered_owners: BTreeSet<_> =
-        pods.all().filter(|pod| !is_on_target(pod) && pod.ready).filter_map(owner).collect();
+        pods.all().filter(|pod| !is_on_target(pod) && pod.is_spare(now())).filter_map(owner).collect();
     let affected: Vec<_> = pods.all().filter(is_on_target).filter(|pod| pod.needs_eviction()).collect();
     let uncovered =
         affected.iter().filter(|pod| owner(pod).is_none_or(|owner| !covered_owners.contains(&owner)));

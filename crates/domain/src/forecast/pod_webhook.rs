@@ -48,7 +48,7 @@ impl PodWebhook {
     ) -> Option<Hazard> {
         let is_other_backend = |it: &&PodRow| it.key != pod.key && it.is_active() && self.is_served_by(it);
         let others: Vec<&PodRow> = neighbors.iter().filter(is_other_backend).collect();
-        if others.iter().any(|other| other.ready) {
+        if others.iter().any(|other| other.is_spare(now)) {
             return None;
         }
 

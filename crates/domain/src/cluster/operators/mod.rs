@@ -9,6 +9,7 @@ use super::pod::PodRow;
 use super::workload::member::Membership;
 use crate::base::command::{self, Argument};
 use crate::base::labels::Labels;
+use crate::base::time::Stamp;
 
 /// How an operator allows the eviction of a pod whose PDB allows no disruptions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -192,12 +193,13 @@ pub fn awaited_condition(pod: &PodRow) -> Option<String> {
 pub fn find_budget_manager<'a>(
     pod: &PodRow,
     neighbors: impl IntoIterator<Item = &'a PodRow>,
+    now: Stamp,
 ) -> Option<BudgetManager> {
     if let Some(operator) = Operator::from_labels(&pod.labels) {
         let others: Vec<&PodRow> =
             neighbors.into_iter().filter(|other| Membership::default().relates(pod, other, false)).collect();
         // A switchover requires all other instances to be Ready and on other nodes.
-        let can_switch_over = others.iter().all(|other| other.ready && other.node != pod.node);
+        let can_switch_over = others.iter().all(|other| other.is_spare(now) && other.node != pod.node);
         let allows = match operator.release {
             Release::ToReplica { .. } if others.is_empty() => AllowsEviction::Never,
             Release::AfterCordon | Release::ToReplica { .. } if can_switch_over => {
@@ -231,6 +233,8 @@ pub(crate) fn sample_labels() -> impl Iterator<Item = &'static [(&'static str, &
 mod tests {
     use super::*;
     use crate::cluster::pod::{Owner, sample};
+    use crate::cluster::workload::crash::Crash;
+    use std::time::Duration;
 
     fn labelled(labels: &[(&str, &str)]) -> PodRow {
         PodRow { labels: labels.iter().copied().collect::<Labels>().into(), ..sample("data", "db-0") }
@@ -275,7 +279,7 @@ mod tests {
     #[test]
     fn infers_unknown_operator_from_pod_owner() {
         let mut pod = sample("data", "db-0");
-        assert_eq!(find_budget_manager(&pod, []), None, "a ReplicaSet does not manage a PDB");
+        assert_eq!(find_budget_manager(&pod, [], Stamp(0)), None, "a ReplicaSet does not manage a PDB");
 
         let owner = Owner {
             api_version: "example.net/v1".into(),
@@ -285,7 +289,7 @@ mod tests {
         };
         pod.owner = Some(owner.into());
 
-        let manager = find_budget_manager(&pod, []).expect("a PDB manager");
+        let manager = find_budget_manager(&pod, [], Stamp(0)).expect("a PDB manager");
         assert!(
             manager.allows == AllowsEviction::Conditionally && manager.description.contains("Broker b"),
             "{manager:?}"
@@ -305,7 +309,24 @@ mod tests {
         let primary = labelled(&[("cnpg.io/cluster", "orders")]);
         let mut pooler = PodRow { owner: None, node: Some("another".into()), ..primary.clone() };
         pooler.key.name = "pooler".into();
-        assert_eq!(find_budget_manager(&primary, [&pooler]).map(|it| it.allows), Some(AllowsEviction::Never));
+        assert_eq!(
+            find_budget_manager(&primary, [&pooler], Stamp(0)).map(|it| it.allows),
+            Some(AllowsEviction::Never)
+        );
+    }
+
+    #[test]
+    fn instance_between_two_crashes_is_no_standby() {
+        let primary = labelled(&[("cnpg.io/cluster", "orders")]);
+        let mut standby = PodRow { node: Some("another".into()), ..primary.clone() };
+        standby.key.name = "db-1".into();
+        let allows =
+            |standby: &PodRow| find_budget_manager(&primary, [standby], Stamp(0)).map(|it| it.allows);
+        assert_eq!(allows(&standby), Some(AllowsEviction::Automatically));
+
+        let crash = Crash { ran: Duration::from_secs(4), restarted: Some(Stamp(0)), restarts: 9 };
+        (standby.restarts, standby.crash) = (9, Some(Box::new(crash)));
+        assert_eq!(allows(&standby), Some(AllowsEviction::Conditionally));
     }
 
     #[test]
@@ -322,7 +343,7 @@ mod tests {
                 other
             });
             let neighbors: Vec<PodRow> = neighbors.collect();
-            find_budget_manager(&labelled(labels), &neighbors).map(|manager| manager.allows)
+            find_budget_manager(&labelled(labels), &neighbors, Stamp(0)).map(|manager| manager.allows)
         };
 
         let cnpg = [("cnpg.io/cluster", "orders")];

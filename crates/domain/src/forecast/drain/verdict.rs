@@ -5,7 +5,7 @@ use super::simulation::{PodOutcome, SimulatedDrain, SimulatedPod};
 use super::{Expectation, Forecast, ForecastInput, Replacement};
 use crate::base::ids::{BudgetKey, NodeName, PodKey};
 use crate::base::text::{abbreviate, join, pluralize};
-use crate::base::time::format_duration;
+use crate::base::time::{Stamp, format_duration};
 use crate::cluster::inspection::EvictionAnswer;
 use crate::cluster::node::{OUT_OF_SERVICE, Readiness};
 use crate::cluster::operators::{AllowsEviction, BudgetManager, Operator, Release, find_budget_manager};
@@ -336,7 +336,7 @@ fn merge_expectations(input: &ForecastInput<'_>, scenarios: &[SimulatedPod<'_>])
 
     if let Some((block, awaited)) = refusals.first() {
         let budget = block.budget().cloned();
-        if let Some(expectation) = release_expectation(input.cluster, scenarios[0].row, block) {
+        if let Some(expectation) = release_expectation(input.cluster, scenarios[0].row, block, input.now) {
             return expectation;
         }
 
@@ -394,7 +394,7 @@ fn data_safety_expectation(scenarios: &[SimulatedPod<'_>], is_evicted: bool) -> 
 
 /// Returns the PDB that blocks `pod` wherever any replacement is scheduled, and why. This needs no
 /// simulation, so it is cheap enough for every pod of a cluster.
-pub fn permanent_block(cluster: &ClusterState, pod: &PodRow) -> Option<(BudgetKey, String)> {
+pub fn permanent_block(cluster: &ClusterState, pod: &PodRow, now: Stamp) -> Option<(BudgetKey, String)> {
     let assumption = super::simulation::Assumption { recovers: true, preference: super::PREFERENCES[0] };
     let facts = super::facts::ClusterFacts::new(cluster);
     let block = super::budgets::BudgetModel::new(&facts, &[pod], assumption)
@@ -403,7 +403,7 @@ pub fn permanent_block(cluster: &ClusterState, pod: &PodRow) -> Option<(BudgetKe
     let is_permanent = match block {
         BlockReason::MultipleBudgets(_) => true,
         BlockReason::Never(..) => {
-            matches!(release_expectation(cluster, pod, &block), None | Some(Expectation::Blocked { .. }))
+            matches!(release_expectation(cluster, pod, &block, now), None | Some(Expectation::Blocked { .. }))
         }
         BlockReason::Stale(_)
         | BlockReason::Exhausted(..)
@@ -420,7 +420,12 @@ pub(crate) fn drain_removes_unscalable<'a>(covered: impl Iterator<Item = &'a Pod
 }
 
 /// Returns what becomes of a PDB that never allows an eviction, if the drain or an operator changes that.
-fn release_expectation(cluster: &ClusterState, pod: &PodRow, block: &BlockReason) -> Option<Expectation> {
+fn release_expectation(
+    cluster: &ClusterState,
+    pod: &PodRow,
+    block: &BlockReason,
+    now: Stamp,
+) -> Option<Expectation> {
     let BlockReason::Never(key, _) = block else { return None };
     let covered = cluster.pods().covered_by(key).iter().map(|pod| &**pod);
     if cluster.budgets().get(key)?.sync_failed.is_some() && drain_removes_unscalable(covered, pod) {
@@ -429,7 +434,7 @@ fn release_expectation(cluster: &ClusterState, pod: &PodRow, block: &BlockReason
     }
 
     let neighbors = cluster.pods().in_namespace(&pod.key.namespace).map(|pod| &**pod);
-    let BudgetManager { allows, description: why, .. } = find_budget_manager(pod, neighbors)?;
+    let BudgetManager { allows, description: why, .. } = find_budget_manager(pod, neighbors, now)?;
     match allows {
         AllowsEviction::Automatically => Some(Expectation::Waits { budget: Some(key.clone()), why }),
         AllowsEviction::Conditionally => Some(Expectation::Unclear { budget: Some(key.clone()), why }),

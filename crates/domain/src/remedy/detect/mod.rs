@@ -99,7 +99,8 @@ fn adjust_for_operator(findings: &mut [BlockFinding]) {
 /// Whether the operator of the pods to move releases them, by the rule that the drain forecast uses.
 pub(super) fn release(facts: &BudgetFacts) -> Option<AllowsEviction> {
     let peers = || facts.peers.iter().map(|pod| &**pod);
-    let allows = relevant_pods(facts).find_map(|pod| find_budget_manager(&pod.row, peers()))?.allows;
+    let allows =
+        relevant_pods(facts).find_map(|pod| find_budget_manager(&pod.row, peers(), facts.now))?.allows;
     let is_in_doubt = allows == AllowsEviction::Automatically && overdue_switchover(facts).is_some();
     Some(if is_in_doubt { AllowsEviction::Conditionally } else { allows })
 }

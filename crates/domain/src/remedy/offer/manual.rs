@@ -106,7 +106,9 @@ fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
     });
 
     let is_schedulable = |other: &PodRow| diagnosis.facts.node_of(other).is_some_and(|node| !node.cordoned);
-    let can_take_over = |other: &&PodRow| other.ready && other.node != pod.row.node && is_schedulable(other);
+    let can_take_over = |other: &&PodRow| {
+        other.is_spare(diagnosis.facts.now) && other.node != pod.row.node && is_schedulable(other)
+    };
     let standby = diagnosis.standbys().into_iter().find(can_take_over);
     let standby = if primary_role(&pod.row.labels).is_some() { standby } else { None };
     let title =

@@ -134,7 +134,7 @@ fn pdb_is_not_broken_for_good_by_a_finished_pod_that_the_drain_removes() {
         job.owner.as_mut().unwrap().kind = "Job".into();
 
         let cluster = ClusterState::from_rows([node("worker-1", true)], [pod.clone(), job], [budget]);
-        assert_eq!(permanent_block(&cluster, &pod).is_some(), is_permanent);
+        assert_eq!(permanent_block(&cluster, &pod, crate::Stamp(0)).is_some(), is_permanent);
     }
 }
 

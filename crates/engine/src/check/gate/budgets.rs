@@ -4,7 +4,8 @@ use super::{GateInput, RuleResult, pass_if_empty};
 use pitstop_domain::base::text::{join, pluralize};
 use pitstop_domain::cluster::operators::{AllowsEviction, find_budget_manager};
 use pitstop_domain::{
-    BudgetKey, BudgetRow, ClusterState, Offender, OffenderKind, PodRow, TableKind, UnhealthyPolicy, cmd,
+    BudgetKey, BudgetRow, ClusterState, Offender, OffenderKind, PodRow, Stamp, TableKind, UnhealthyPolicy,
+    cmd,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,7 @@ pub(super) fn check_budgets(input: &GateInput) -> RuleResult {
     let budgets = input.cluster.require(TableKind::Budgets)?.budgets();
     let pods = input.pods()?;
     let mut offenders: Vec<Offender> =
-        budgets.values().filter_map(|budget| budget_offender(budget, &input.cluster)).collect();
+        budgets.values().filter_map(|budget| budget_offender(budget, &input.cluster, input.clock)).collect();
     for (overlapping, shared) in find_overlaps(pods.all(), &input.cluster) {
         let [first, others @ ..] = &overlapping[..] else { continue };
         let problem = format!(
@@ -55,14 +56,14 @@ fn pdb_offender<'a>(key: &BudgetKey, problem: String, pods: impl Iterator<Item =
     Offender::new(OffenderKind::Pdb, &key.name, problem).in_namespace(&key.namespace).with_owner(owners)
 }
 
-fn budget_offender(budget: &BudgetRow, cluster: &ClusterState) -> Option<Offender> {
+fn budget_offender(budget: &BudgetRow, cluster: &ClusterState, now: Stamp) -> Option<Offender> {
     let covered: Vec<&PodRow> = cluster.pods_covered_by(budget).collect();
     covered.first()?;
 
     let covered = covered.iter().copied();
     let in_namespace = || cluster.pods().in_namespace(&budget.key.namespace).map(|pod| &**pod);
     let operator_of =
-        |pod: &PodRow| find_budget_manager(pod, in_namespace().filter(|pod| !pod.is_finished()));
+        |pod: &PodRow| find_budget_manager(pod, in_namespace().filter(|pod| !pod.is_finished()), now);
     let is_released = |pod: &PodRow| {
         operator_of(pod).is_some_and(|operator| {
             operator.is_known

@@ -112,8 +112,7 @@ impl Inspector<'_> {
     /// because they still list a pod just after its eviction.
     async fn working_backends<'o>(&self, observed: &'o ObservedWebhook<'_>) -> Result<Vec<&'o PodRow>> {
         let PodWebhook { namespace, service, .. } = observed.webhook;
-        let mut backends: Vec<&PodRow> =
-            observed.backends().filter(|pod| pod.ready && pod.is_active()).collect();
+        let mut backends: Vec<&PodRow> = observed.backends().filter(|pod| pod.is_spare(now())).collect();
 
         match self.cluster.list_ready_endpoints(namespace).await {
             Ok(mut ready) => {

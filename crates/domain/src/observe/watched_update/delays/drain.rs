@@ -179,7 +179,7 @@ fn main_block(
     // One pod per PDB is enough to find the operator that manages it.
     let reason = |budget: &BudgetRow| {
         let (pod, ..) = blocked.iter().find(|(_, other, _)| other.key == budget.key)?;
-        crate::forecast::drain::permanent_block(cluster, pod).map(|(_, why)| why)
+        crate::forecast::drain::permanent_block(cluster, pod, now).map(|(_, why)| why)
     };
     let (_, budget, second) = blocked.iter().max_by_key(|(_, budget, _)| {
         let is_permanent = reason(budget).is_some();

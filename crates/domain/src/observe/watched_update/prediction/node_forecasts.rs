@@ -55,7 +55,7 @@ impl NodeForecasts {
         update: &WatchedUpdate,
         now: Stamp,
     ) -> BTreeMap<NodeName, Blocks> {
-        let Screening { mut blocks, mut suspects } = Screening::of(cluster);
+        let Screening { mut blocks, mut suspects } = Screening::of(cluster, now);
         let size = cluster.pods().rows().len() + 10 * cluster.nodes.len();
         let limit = (WORK_LIMIT / size.max(1)).max(1);
         suspects.extend(pending.iter().take(NEXT_NODES.min(limit - 1)));
@@ -162,7 +162,7 @@ struct Screening<'a> {
 }
 
 impl<'a> Screening<'a> {
-    fn of(cluster: &'a ClusterState) -> Self {
+    fn of(cluster: &'a ClusterState, now: Stamp) -> Self {
         let mut screening = Self::default();
         let mut covered = std::collections::HashSet::new();
         for budget in cluster.budgets().values() {
@@ -176,7 +176,7 @@ impl<'a> Screening<'a> {
                 if *count <= budget.allowed && !is_covered_twice {
                     continue;
                 }
-                if let Some((key, why)) = permanent_block(cluster, pod) {
+                if let Some((key, why)) = permanent_block(cluster, pod, now) {
                     screening.blocks.entry(node.clone()).or_default().insert(key, why);
                 } else {
                     screening.suspects.insert(node);

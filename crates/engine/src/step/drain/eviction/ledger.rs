@@ -260,7 +260,8 @@ impl Ledger {
         let pods = self.cluster.pods();
         // In a large cluster the drain does not follow all pods, and cannot see whether there is a standby.
         let manager = if pods.rows().contains_key(&pod.key) {
-            operators::find_budget_manager(pod, pods.in_namespace(&pod.key.namespace).map(|pod| &**pod))
+            let neighbors = pods.in_namespace(&pod.key.namespace).map(|pod| &**pod);
+            operators::find_budget_manager(pod, neighbors, pitstop_backend::clock::now())
         } else {
             None
         };
