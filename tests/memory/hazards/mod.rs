@@ -2,6 +2,7 @@
 
 mod abandoned;
 mod dead_watch;
+mod idle_budgets;
 mod lists;
 mod local_data;
 mod obstacles;

@@ -3,7 +3,7 @@
 use super::describe;
 use super::state::Subject;
 use crate::model::Model;
-use crate::panes::{block_reason, budget_nodes};
+use crate::panes::{block_reason, budget_nodes, lasting_block};
 use crate::widgets::fact::labeled_list;
 use crate::widgets::fact::{Fact, FactTone};
 use pitstop_domain::base::text::pluralize;
@@ -27,7 +27,7 @@ pub(super) fn facts(model: &Model, row: &BudgetRow) -> Vec<Fact> {
 
 /// Describes whether the PDB allows an eviction, and why not.
 pub(super) fn state_facts(model: &Model, row: &BudgetRow) -> Vec<Fact> {
-    let mut facts = vec![verdict_fact(row)];
+    let mut facts = vec![verdict_fact(model, row)];
     facts.extend(block_reason(model, row).map(|text| Fact::with_tone(FactTone::Attention, "blocked", text)));
     facts.extend([
         Fact::plain("policy", row.demand.to_string()),
@@ -64,8 +64,8 @@ pub(super) fn pod_facts(model: &Model, row: &BudgetRow) -> Vec<Fact> {
     facts
 }
 
-fn verdict_fact(row: &BudgetRow) -> Fact {
-    match (row.permanent_block_reason(), row.allowed) {
+fn verdict_fact(model: &Model, row: &BudgetRow) -> Fact {
+    match (lasting_block(model, row), row.allowed) {
         (Some(reason), _) => {
             Fact::with_tone(FactTone::Bad, "verdict", format!("Never allows eviction: {reason}"))
         }

@@ -4,9 +4,9 @@ use super::{Column, ColumnWidth, PaneSummary};
 use crate::model::Model;
 use crate::widgets::cell::{Cell, StatusBadge, Tone, text_cell, text_or_placeholder};
 use pitstop_domain::base::text::pluralize;
-use pitstop_domain::cluster::operators::Operator;
+use pitstop_domain::forecast::drain::always_blocks;
 use pitstop_domain::remedy::{BudgetFacts, short_summary};
-use pitstop_domain::{BudgetRow, NodeName, PodRow, Source, TableKind};
+use pitstop_domain::{BudgetRow, NodeName, Source, TableKind};
 use std::collections::BTreeMap;
 
 type PdbColumn = Column<BudgetRow>;
@@ -17,14 +17,14 @@ pub const COLUMNS: &[PdbColumn] = &[
         .filter_by(&["name"], |_, row| vec![row.key.name.to_string(), row.key.to_string()])
         .sort_by(|_, _| (0, String::new())),
     PdbColumn::new("DISRUPTIONS", ColumnWidth::fit_content(0), |model, row| allowed_badge(model, row).cell())
-        .filter_by(&["state"], |_, row| match urgency(row) {
+        .filter_by(&["state"], |model, row| match urgency(model, row) {
             0 => vec!["never".to_owned(), "blocked".to_owned()],
             1 => vec!["blocked".to_owned()],
             _ => vec!["free".to_owned()],
         })
         .sort_by(|model, row| {
             let is_in_the_way = model.blocking_pdbs.contains(&row.key);
-            (if is_in_the_way { -1 } else { urgency(row) }, String::new())
+            (if is_in_the_way { -1 } else { urgency(model, row) }, String::new())
         }),
     PdbColumn::new("HEALTHY", ColumnWidth::right_aligned(3), |_, row| {
         text_cell(status_tone(row), format!("{}/{}", row.healthy, row.expected))
@@ -52,8 +52,10 @@ pub const COLUMNS: &[PdbColumn] = &[
 pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
     let pdbs = model.known.cluster.budgets();
     let blocking = model.blocking_pdbs.len();
-    let never =
-        model.lists.budget_order.count(super::Tally::AlwaysBlocking, pdbs, |row| always_blocks(model, row));
+    let never = model
+        .lists
+        .budget_order
+        .count(super::Tally::AlwaysBlocking, pdbs, |row| lasting_block(model, row).is_some());
     let verb = |number: usize| if number == 1 { "blocks" } else { "block" };
     let has_run = model.open_run().is_some_and(|run| !run.state.is_terminal());
     // The run counts blocked pods, and a different number next to it would only confuse.
@@ -74,22 +76,19 @@ pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
     }
 }
 
-/// A PDB that never allows a disruption is normal if its pods finish, or if their operator moves them.
-fn always_blocks(model: &Model, row: &BudgetRow) -> bool {
-    let leaves_by_itself = |pod: &PodRow| {
-        pod.runs_to_completion()
-            || Operator::from_labels(&pod.labels).is_some_and(|it| it.release.is_automatic())
-    };
-    row.permanent_block_reason().is_some()
-        && !model.known.cluster.pods_covered_by(row).next().is_some_and(leaves_by_itself)
+/// Returns why the PDB blocks a drain for good, if it does.
+pub fn lasting_block(model: &Model, row: &BudgetRow) -> Option<String> {
+    always_blocks(&model.known.cluster, row, model.now)
 }
 
-/// Ranks a PDB: 0 if it never allows a disruption, 1 if it allows none now, and 2 otherwise.
-fn urgency(row: &BudgetRow) -> i64 {
-    match row.allowed {
-        _ if row.permanent_block_reason().is_some() => 0,
-        ..=0 => 1,
-        _ => 2,
+/// Ranks a PDB: 0 if it blocks a drain for good, 1 if it allows none of its pods a disruption now, and 2 otherwise.
+fn urgency(model: &Model, row: &BudgetRow) -> i64 {
+    if lasting_block(model, row).is_some() {
+        0
+    } else if row.allowed <= 0 && row.expected > 0 {
+        1
+    } else {
+        2
     }
 }
 
@@ -100,7 +99,7 @@ fn status_tone(row: &BudgetRow) -> Tone {
 
 fn allowed_badge(model: &Model, row: &BudgetRow) -> StatusBadge {
     let glyphs = model.glyphs();
-    if always_blocks(model, row) {
+    if lasting_block(model, row).is_some() {
         return StatusBadge::new(glyphs.bad, "0 allowed", Tone::Warn);
     }
     match row.allowed {
@@ -147,7 +146,7 @@ fn nodes_cell(model: &Model, row: &BudgetRow) -> Cell {
 /// Shows why the PDB blocks eviction, that its status is stale, or how many of its pods are being evicted.
 fn notes_cell(model: &Model, row: &BudgetRow) -> Cell {
     let tone = if model.blocking_pdbs.contains(&row.key) { Tone::Warn } else { Tone::Text };
-    if let Some(note) = block_reason(model, row).or_else(|| row.permanent_block_reason()) {
+    if let Some(note) = block_reason(model, row).or_else(|| lasting_block(model, row)) {
         text_cell(tone, note)
     } else if !row.is_current() {
         text_cell(Tone::Unknown, "status is out of date")

@@ -21,7 +21,7 @@ mod short_values;
 mod tests;
 pub(crate) mod watched_update;
 
-pub use budgets::{COLUMNS as BUDGETS, block_reason, budget_nodes};
+pub use budgets::{COLUMNS as BUDGETS, block_reason, budget_nodes, lasting_block};
 pub use column::{Column, ColumnWidth, SortKey, sortable_names};
 pub use etcd::{COLUMNS as MEMBERS, history_cell, row_count as etcd_row_count};
 pub use forecast_column::nodes_query_uses_forecasts;

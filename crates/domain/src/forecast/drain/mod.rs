@@ -16,6 +16,7 @@ mod health;
 mod last_pods;
 mod local_data;
 mod one_per_node;
+mod permanent;
 mod play;
 mod preemption;
 mod quota;
@@ -48,6 +49,7 @@ pub use hazards::{ClaimRow, needs_inspection, needs_replacement, persistent_clai
 pub use health::{Health, is_stranded, predict_health, running_job};
 pub use local_data::LeftBehind;
 pub(crate) use local_data::{Departure, has_own_directory};
+pub use permanent::{always_blocks, guarded_pods};
 pub use play::{RemedyForecast, RemedyStep, play};
 pub use preemption::Victim;
 pub(crate) use quota::quota_shortage;

@@ -400,17 +400,19 @@ pub fn permanent_block(cluster: &ClusterState, pod: &PodRow, now: Stamp) -> Opti
     let block = super::budgets::BudgetModel::new(&facts, &[pod], assumption)
         .try_evict(pod, pod.ready, false)
         .err()?;
-    let is_permanent = match block {
-        BlockReason::MultipleBudgets(_) => true,
-        BlockReason::Never(..) => {
-            matches!(release_expectation(cluster, pod, &block, now), None | Some(Expectation::Blocked { .. }))
-        }
+    let why = match block {
+        BlockReason::MultipleBudgets(_) => describe_block(&block, &[]),
+        BlockReason::Never(..) => match release_expectation(cluster, pod, &block, now) {
+            None => describe_block(&block, &[]),
+            Some(Expectation::Blocked { why, .. }) => why,
+            Some(_) => return None,
+        },
         BlockReason::Stale(_)
         | BlockReason::Exhausted(..)
         | BlockReason::Operator(..)
-        | BlockReason::Webhook(_) => false,
+        | BlockReason::Webhook(_) => return None,
     };
-    Some((block.budget().filter(|_| is_permanent)?.clone(), describe_block(&block, &[])))
+    Some((block.budget()?.clone(), why))
 }
 
 /// Returns whether some of the `covered` pods keep their PDB from being computed, and all leave with `pod`.

@@ -2,7 +2,7 @@
 
 use super::{GateInput, RuleResult, pass_if_empty};
 use pitstop_domain::base::text::{join, pluralize};
-use pitstop_domain::cluster::operators::{AllowsEviction, find_budget_manager};
+use pitstop_domain::forecast::drain::{always_blocks, guarded_pods};
 use pitstop_domain::{
     BudgetKey, BudgetRow, ClusterState, Offender, OffenderKind, PodRow, Stamp, TableKind, UnhealthyPolicy,
     cmd,
@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Checks that no PDB forbids all disruptions or is already violated, and that no pod is covered by two PDBs.
 ///
 /// A PDB that only temporarily allows no disruptions, as during an eviction or a rollout, passes because
-/// waiting helps. It fails if one of its pods is unschedulable. A PDB that an operator relaxes on its own
-/// during a drain also passes.
+/// waiting helps. It fails if one of its pods is unschedulable. A PDB also passes if an operator may relax it
+/// during a drain, or if it covers no pod that a drain would evict.
 pub(super) fn check_budgets(input: &GateInput) -> RuleResult {
     let budgets = input.cluster.require(TableKind::Budgets)?.budgets();
     let pods = input.pods()?;
@@ -35,13 +35,13 @@ pub(super) fn check_budgets(input: &GateInput) -> RuleResult {
 
 /// Finds the pods that more than one PDB covers, grouped by those PDBs in the order of their names.
 ///
-/// Finished pods are ignored, because evicting them bypasses PDBs.
+/// Finished pods are ignored, because evicting them bypasses PDBs, and so are those that drains skip.
 fn find_overlaps<'a>(
     pods: impl Iterator<Item = &'a PodRow>,
     cluster: &'a ClusterState,
 ) -> BTreeMap<Vec<&'a BudgetKey>, Vec<&'a PodRow>> {
     let mut overlaps: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for pod in pods.filter(|pod| !pod.is_finished()) {
+    for pod in pods.filter(|pod| pod.needs_eviction()) {
         let covering: Vec<&BudgetKey> = cluster.budgets_covering(pod).map(|budget| &budget.key).collect();
         if covering.len() > 1 {
             overlaps.entry(covering).or_default().push(pod);
@@ -57,27 +57,13 @@ fn pdb_offender<'a>(key: &BudgetKey, problem: String, pods: impl Iterator<Item =
 }
 
 fn budget_offender(budget: &BudgetRow, cluster: &ClusterState, now: Stamp) -> Option<Offender> {
-    let covered: Vec<&PodRow> = cluster.pods_covered_by(budget).collect();
-    covered.first()?;
+    let guarded = guarded_pods(cluster, budget);
+    if guarded.is_empty() {
+        return None;
+    }
 
-    let covered = covered.iter().copied();
-    let in_namespace = || cluster.pods().in_namespace(&budget.key.namespace).map(|pod| &**pod);
-    let operator_of =
-        |pod: &PodRow| find_budget_manager(pod, in_namespace().filter(|pod| !pod.is_finished()), now);
-    let is_released = |pod: &PodRow| {
-        operator_of(pod).is_some_and(|operator| {
-            operator.is_known
-                && matches!(operator.allows, AllowsEviction::Automatically | AllowsEviction::Conditionally)
-        })
-    };
-
-    let stuck =
-        covered.clone().filter_map(operator_of).find(|operator| operator.allows == AllowsEviction::Never);
     let problem = match budget.permanent_block_reason() {
-        Some(_) if budget.has_valid_status() && covered.clone().all(is_released) => return None,
-        Some(reason) => {
-            format!("never allows a disruption: {}", stuck.map_or(reason, |operator| operator.description))
-        }
+        Some(_) => format!("never allows a disruption: {}", always_blocks(cluster, budget, now)?),
         None if is_violated(budget) => {
             format!("is violated: {} of {} required pods are healthy", budget.healthy, budget.desired)
         }
@@ -86,7 +72,7 @@ fn budget_offender(budget: &BudgetRow, cluster: &ClusterState, now: Stamp) -> Op
         }
     };
     let hint = format!("to list remedies, run {}", cmd!("pitstop plan resolve {}", budget.key));
-    Some(pdb_offender(&budget.key, problem, covered).hint(hint))
+    Some(pdb_offender(&budget.key, problem, cluster.pods_covered_by(budget)).hint(hint))
 }
 
 /// Returns an unschedulable pod of a PDB that allows no disruptions. Waiting does not help in that case, unless
