@@ -1,5 +1,6 @@
 //! The plan, the refusal and the dialog of a run on the scenario `ordinary`.
 
+mod agents;
 mod dialog;
 mod refusal;
 mod volumes;

@@ -269,6 +269,11 @@ impl PodRow {
                 .is_some_and(|it| it.is_node_bound)
     }
 
+    /// Returns whether the pod serves only its own node, so that the node's maintenance does not degrade it.
+    pub fn is_node_agent(&self) -> bool {
+        self.owner_kind() == "DaemonSet" || self.runs_for_node()
+    }
+
     /// Returns `true` for an OpenShift guard pod, which has no owner but is recreated when its node is
     /// schedulable.
     pub fn is_guard(&self) -> bool {

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 /// Returns the application whose last pod the rule protects. A placeholder serves nothing, and the pod of a
 /// DaemonSet or of a storage operator serves only its node.
 pub fn protected_app(pod: &PodRow) -> Option<Application> {
-    if pod.is_placeholder() || pod.owner_kind() == "DaemonSet" || pod.runs_for_node() {
+    if pod.is_placeholder() || pod.is_node_agent() {
         return None;
     }
     Application::from_pod(pod)

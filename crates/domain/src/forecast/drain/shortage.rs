@@ -209,7 +209,7 @@ fn find_holders(resource: &Resource, rivals: &[&PodRow], unplaced: &[&PodRow]) -
     let mut by_app: BTreeMap<String, Holder> = BTreeMap::new();
     for pod in rivals {
         let is_infrastructure = pod.priority_class.starts_with("system-")
-            || pod.operator().is_some_and(|operator| operator.is_node_bound)
+            || pod.runs_for_node()
             || Importance::default().role(pod).is_some();
         let app = app_path(pod);
         if is_infrastructure || victims.contains(&app) {

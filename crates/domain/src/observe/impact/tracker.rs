@@ -183,9 +183,9 @@ impl ImpactTracker {
                 replica.relapses = recovery.relapses + u32::from(loss == Loss::Failed);
                 recovery.blame.clone()
             }
-            // The pod of a DaemonSet is expected to go down with its node, and to be replaced in a release.
+            // The agent of a node is expected to go down with its node, and to be replaced in a release.
             History::Unobserved | History::Flapping | History::Steady
-                if old.is_daemon() && (loss != Loss::Failed || is_out_of_service(&replica, sample)) =>
+                if old.is_node_agent() && (loss != Loss::Failed || is_out_of_service(&replica, sample)) =>
             {
                 return;
             }

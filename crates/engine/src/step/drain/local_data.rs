@@ -36,7 +36,7 @@ impl Cleared {
         }
 
         let erases = !self.may_erase && row.erased_volumes().next().is_some();
-        let is_node_bound = row.operator().is_some_and(|operator| operator.is_node_bound);
+        let is_node_bound = row.runs_for_node();
         let leaves_host = !self.may_leave_host && !is_node_bound && !row.host_volumes([]).is_empty();
         if erases || leaves_host {
             return PodClass::Refuse(vec![
