@@ -1,12 +1,13 @@
 //! The recommendation for everyday blocks.
 
 use super::fixture::{APP, Fixture, assert_done};
+use pitstop::backend::clock::now;
 use pitstop::domain::Remedy;
 use pitstop::domain::remedy::Recommendation;
 use pitstop::sim::store::DeleteOptions;
-use pitstop::sim::store::resources::{DEPLOYMENTS, REPLICA_SETS, RESOURCE_QUOTAS};
+use pitstop::sim::store::resources::{DEPLOYMENTS, NODES, REPLICA_SETS, RESOURCE_QUOTAS};
 use pitstop_testkit::env::TestEnv;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 const SINGLE: &str = "kind = 'Deployment', port = 80, budget = { min_available = 1 }";
@@ -57,14 +58,29 @@ async fn raises_a_quota_to_avoid_downtime() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn uncordons_a_node_only_if_the_pod_fits_there() {
+async fn uncordons_a_node_only_if_the_pod_fits_there_and_its_cordon_is_old() {
     let pinned = ", node_selector = { 'kubernetes.io/hostname' = 'worker-2' }";
-    for (fields, expected) in [("", Remedy::Capacity), (pinned, Remedy::Relax)] {
+    for (fields, minutes, expected, uncordons) in [
+        ("", Some(90), Remedy::Capacity, true),
+        ("", Some(30), Remedy::Capacity, false),
+        ("", None, Remedy::Capacity, false),
+        (pinned, Some(90), Remedy::Relax, false),
+    ] {
         let fixture = Fixture::with_app(&format!("{SINGLE}{fields}"));
-        (1..=4).for_each(|number| fixture.cordon(&format!("worker-{number}")));
+        for number in 1..=4 {
+            let node = format!("worker-{number}");
+            fixture.cordon(&node);
+            let Some(minutes) = minutes else { continue };
+            let time = jiff::Timestamp::from_second(now().0 / 1000 - (minutes + number) * 60).unwrap();
+            let written = json!([{ "manager": "kubectl-cordon", "operation": "Update", "time": time.to_string(),
+                "fieldsV1": { "f:spec": { "f:unschedulable": {} } } }]);
+            let date = |node: &mut Value| node["metadata"]["managedFields"] = written;
+            fixture.env.sim.store().modify(&NODES, "", &node, date).expect("the node");
+        }
+
         let recommended = recommend(&fixture).await;
-        assert_eq!(recommended.remedy, expected);
-        assert_eq!(recommended.commands[0].starts_with("kubectl uncordon"), expected == Remedy::Capacity);
+        let is_uncordon = recommended.commands[0].starts_with("kubectl uncordon");
+        assert_eq!((recommended.remedy, is_uncordon), (expected, uncordons), "{minutes:?} {fields}");
     }
 }
 

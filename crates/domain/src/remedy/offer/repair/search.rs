@@ -22,6 +22,8 @@ const MAX_TRIED_NODES: usize = 3;
 const SAME_COMMAND: Duration = Duration::from_secs(1);
 /// A drain that has cordoned a node more recently is probably still working on it.
 const MAINTENANCE_TIME: Duration = Duration::from_hours(2);
+/// A node that anyone has cordoned more recently may await its reboot, because many tools leave no other mark.
+const UNFINISHED_TIME: Duration = Duration::from_hours(1);
 
 /// Returns a repair that would make the `narrow` remedies less harmful, or unnecessary.
 pub(super) fn find(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Option<Repair> {
@@ -164,7 +166,7 @@ impl Search<'_> {
         })
     }
 
-    /// Advises to uncordon another node if a pending pod or a replacement would run there.
+    /// Advises to uncordon another node, or to wait for that, if a pending pod or a replacement would run there.
     fn uncordon(&self) -> Option<Repair> {
         let facts = self.diagnosis.facts;
         let cordoned_at = |node: &NodeRow| node.cordon.as_ref()?.since;
@@ -189,11 +191,26 @@ impl Search<'_> {
 
         let idle =
             self.cluster.nodes.values().filter(|node| node.cordoned && node.is_ready() && !is_in_use(node));
-        let node = &idle.take(MAX_TRIED_NODES).find(helps)?.name;
+        let may_be_unfinished =
+            |node: &NodeRow| cordoned_at(node).is_none_or(|since| facts.now.since(since) < UNFINISHED_TIME);
+        let mut idle: Vec<&NodeRow> = idle.collect();
+        idle.sort_by_key(|node| may_be_unfinished(node));
+        let node = idle.into_iter().take(MAX_TRIED_NODES).find(helps)?;
+
+        let (name, uncordon) = (&node.name, cmd!("kubectl uncordon {}", node.name));
+        if may_be_unfinished(node) {
+            return Some(Repair {
+                title: "wait until another node is back",
+                advice: format!(
+                    "a new pod fits on {name}, which may still be under maintenance; only if it is not, run {uncordon}"
+                ),
+                commands: vec![cmd!("kubectl get node {} --watch", name)],
+            });
+        }
         Some(Repair {
             title: "uncordon another node",
-            advice: format!("a new pod fits on {node}; check that its maintenance is over"),
-            commands: vec![cmd!("kubectl uncordon {}", node)],
+            advice: format!("a new pod fits on {name}; check that its maintenance is over"),
+            commands: vec![uncordon],
         })
     }
 }
