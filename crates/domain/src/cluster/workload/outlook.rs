@@ -8,7 +8,7 @@ use crate::cluster::pod::{PodPhase, PodRow};
 use std::time::Duration;
 
 /// How long a pod may take to start if nothing shows how long it usually does.
-const STARTUP_LIMIT: Duration = Duration::from_mins(10);
+pub(crate) const STARTUP_LIMIT: Duration = Duration::from_mins(10);
 /// A reboot restarts a container once.
 const HARMLESS_RESTARTS: u32 = 1;
 const FAILING_RESTARTS: u32 = 3;

@@ -8,6 +8,7 @@ use crate::base::time::{Stamp, format_duration};
 use crate::cluster::autoscaler::{Denial, NodeWaitState};
 use crate::cluster::pod::PodRow;
 use crate::cluster::workload::apps::{AppBefore, required_ready};
+use crate::cluster::workload::outlook::STARTUP_LIMIT;
 use crate::cluster::workload::replica::Replica;
 use crate::forecast::drain::{Health, predict_health};
 use std::collections::BTreeSet;
@@ -18,12 +19,10 @@ use std::time::Duration;
 pub(super) const UNSCHEDULABLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long to wait for a replacement that has failed or was not created.
 pub const FAILURE_TIMEOUT: Duration = Duration::from_mins(2);
-/// How long to wait for a replacement that is starting, unless the application is known to take longer.
-const STARTUP_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Returns how long to wait for a new pod of an application.
 pub fn startup_timeout(before: Option<&AppBefore>) -> Duration {
-    before.map_or(Duration::ZERO, |before| before.starts_in * 2).max(STARTUP_TIMEOUT)
+    before.map_or(Duration::ZERO, |before| before.starts_in * 2).max(STARTUP_LIMIT)
 }
 
 /// The pods of one application, by state.
@@ -103,7 +102,7 @@ impl Replicas {
     /// Returns whether replacements have failed or been starting for too long, and nothing else is in progress.
     pub(super) fn is_hopeless(&self) -> bool {
         let is_overdue =
-            if self.is_starting() { self.starting_for >= STARTUP_TIMEOUT } else { self.failure.is_some() };
+            if self.is_starting() { self.starting_for >= STARTUP_LIMIT } else { self.failure.is_some() };
         is_overdue && !self.is_stopping && self.unschedulable == 0
     }
 
