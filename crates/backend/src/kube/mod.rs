@@ -43,7 +43,6 @@ use client::request::{core_path, node_path};
 use client::watch::ListScope;
 use futures::stream::BoxStream;
 use pitstop_domain::cluster::scheduling::SlotRow;
-use pitstop_domain::cluster::state::infer_control_plane_roles;
 use pitstop_domain::cluster::workload::job::JobRow;
 use pitstop_domain::{
     BudgetRow, CommandTarget, Delta, LeaseRow, NodeName, NodeRow, PodRow, RunId, Stamp, VolumeRow,
@@ -325,7 +324,7 @@ impl Cluster {
     /// Lists all nodes without reading their Leases. Heartbeats come from the node status and may be minutes
     /// old.
     pub async fn list_node_objects(&self) -> Result<Vec<NodeRow>> {
-        let rows = self.infer_control_plane_roles(self.list_node_rows().await?).await;
+        let rows = self.list_nodes_with_roles().await?;
         self.inner.cache.store_nodes(&rows);
         Ok(rows)
     }
@@ -340,20 +339,6 @@ impl Cluster {
         let (rows, version) = self.inner.list::<NodeWire>(&nodes_scope()).await?;
         self.inner.cache.store_node_readiness(started, &rows, version);
         Ok(rows)
-    }
-
-    /// If no node is labeled as a control plane, infers the role from the API endpoints and control-plane
-    /// pods.
-    async fn infer_control_plane_roles(&self, mut rows: Vec<NodeRow>) -> Vec<NodeRow> {
-        if !rows.iter().any(NodeRow::is_control_plane) {
-            let scope = namespace_pods_scope("kube-system").labels("tier=control-plane");
-            let (addresses, pods) =
-                futures::join!(self.discover_endpoints(), self.inner.list::<PodWire>(&scope));
-            // Missing permissions are reported by the checks, so ignore errors here.
-            let pods = pods.map(|(pods, _)| pods).unwrap_or_default();
-            infer_control_plane_roles(&mut rows, &addresses.unwrap_or_default(), &pods);
-        }
-        rows
     }
 
     /// Like `list_node_objects`, but reuses a list that is at most two seconds old. Intended for predictions.
@@ -377,8 +362,8 @@ impl Cluster {
     pub async fn list_nodes_with_leases(&self) -> Result<(Vec<NodeRow>, Result<()>)> {
         let lease_scope = node_leases_scope();
         let (nodes, heartbeats) =
-            futures::join!(self.list_node_rows(), self.inner.list::<HeartbeatWire>(&lease_scope));
-        let mut rows = self.infer_control_plane_roles(nodes?).await;
+            futures::join!(self.list_nodes_with_roles(), self.inner.list::<HeartbeatWire>(&lease_scope));
+        let mut rows = nodes?;
         let lease_result = heartbeats.as_ref().map(drop).map_err(Error::clone);
 
         let heartbeats = heartbeats.into_iter().flat_map(|(heartbeats, _)| heartbeats);

@@ -16,6 +16,7 @@ use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::observe::impact::NodeReadiness;
 use pitstop_domain::{BudgetRow, NodeName, NodeRow, PodRow, Pods, Shared, Table, Text, WebhookBackends};
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -92,6 +93,8 @@ pub(in crate::kube) struct ListCache {
     pub shared_pods: OnceLock<tokio::sync::Mutex<Option<(Instant, Pods)>>>,
     /// The pods that the drains of this process share. Locked while they are listed.
     pub mirror: tokio::sync::Mutex<Weak<PodMirror>>,
+    /// Whether the latest list of nodes had none that is labeled as a control plane.
+    pub lacks_role_labels: AtomicBool,
     pub budgets: Cached<Snapshot<BudgetRow>>,
     /// The node that was just patched, and its resource version. An older one may have changed again.
     pub node: Cached<(NodeRow, String)>,
@@ -124,6 +127,7 @@ impl Default for ListCache {
             watched_pods: Cached::new(NAMESPACES_TTL),
             shared_pods: OnceLock::new(),
             mirror: tokio::sync::Mutex::default(),
+            lacks_role_labels: AtomicBool::default(),
             budgets: Cached::new(LIST_TTL),
             node: Cached::new(PATCHED_NODE_TTL),
             nodes: Cached::new(NODE_LIST_TTL),
