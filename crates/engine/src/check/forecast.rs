@@ -1,5 +1,6 @@
 //! Fetches the cluster state and predicts the outcome of a drain, without changing anything.
 
+use super::asides::{Asides, WantedAsides};
 use crate::setup::overrides::Overrides;
 use futures::{FutureExt, StreamExt};
 use pitstop_backend::clock::now;
@@ -53,6 +54,7 @@ pub struct DrainForecast {
     pub inspection: Inspection,
     pub webhooks: WebhookBackends,
     pub missing_daemonsets: BTreeSet<(String, String)>,
+    pub(crate) asides: Asides,
 }
 
 impl DrainForecast {
@@ -155,8 +157,7 @@ pub async fn forecast_in_waves(
     options: &DrainOptions,
 ) -> Result<DrainForecast, Error> {
     let nodes = waves.concat();
-    let depth = Depth { inspected: &nodes, next: nodes.first(), shows_sizes: true, ..Depth::default() };
-    Box::pin(forecast_inspecting(cluster, waves, depth, options)).await
+    Box::pin(forecast_inspecting(cluster, waves, Depth::of_plan(&nodes), options)).await
 }
 
 /// What a forecast asks the API server about the pods, besides listing them.
@@ -172,6 +173,14 @@ pub(crate) struct Depth<'a> {
     pub drain: Option<&'a InProgress>,
     /// A state that has just been read for the same decision. Its pods and volumes are not listed again.
     pub known: Option<&'a ClusterState>,
+    pub asides: WantedAsides<'a>,
+}
+
+impl<'a> Depth<'a> {
+    /// Returns the depth for a plan that drains `nodes` in this order.
+    pub(crate) fn of_plan(nodes: &'a [NodeName]) -> Self {
+        Self { inspected: nodes, next: nodes.first(), shows_sizes: true, ..Self::default() }
+    }
 }
 
 /// What a drain knows that the cluster does not show.
@@ -210,9 +219,10 @@ pub(crate) async fn forecast_later(
 pub(crate) async fn forecast_inspecting(
     cluster: &Cluster,
     waves: &[Vec<NodeName>],
-    Depth { inspected, next, shows_sizes, drain, known }: Depth<'_>,
+    depth: Depth<'_>,
     options: &DrainOptions,
 ) -> Result<DrainForecast, Error> {
+    let Depth { inspected, drain, known, .. } = depth;
     let targets: Vec<NodeName> = waves.concat();
     let pods = async {
         match known {
@@ -220,67 +230,51 @@ pub(crate) async fn forecast_inspecting(
             None => list_pods_and_inspect(cluster, inspected, options).boxed().await,
         }
     };
-    let (nodes, (pods, early), budgets, admission, attachments, autoscaling) = futures::join!(
+    let (nodes, (pods, early), budgets, attachments, autoscaling) = futures::join!(
         cluster.list_node_objects_cached(),
         pods,
         cluster.list_budgets(),
-        cluster.fetch_admission(),
         cluster.list_attachments(&targets),
         cluster.read_autoscaling(false).boxed()
     );
 
-    let nodes = nodes?;
+    let mut state = ClusterState::from_nodes(nodes?);
     let pods = pods?;
     let mut budgets = budgets?;
     let target_pods: Vec<&PodRow> =
         targets.iter().flat_map(|node| pods.on_node(node)).map(|pod| &**pod).collect();
-    let sizes = shows_sizes.then(|| cluster.measure_volumes(target_pods.iter().copied()));
+    let sizes = depth.shows_sizes.then(|| cluster.measure_volumes(target_pods.iter().copied()));
     if has_stale_budget(&budgets, &target_pods) {
         budgets = wait_for_budget_status(cluster, budgets, &target_pods).await;
     }
-
-    let mut notes = Vec::new();
-    let has_claims = target_pods.iter().any(|pod| !pod.claims.is_empty());
-    let mut state = ClusterState::from_nodes(nodes);
     state.autoscaling = Some(autoscaling?.into());
+    state.set_pods(pods.clone());
+    state.set_budgets(budgets);
+
+    let has_claims = target_pods.iter().any(|pod| !pod.claims.is_empty());
     // An autoscaler would also destroy a volume whose pod has left already.
     let needs_volumes = has_claims || state.find_autoscaler().is_some();
-    let note = "could not check volume node affinity";
-    let volumes = fetch_optional(needs_volumes, list_volumes(cluster, known), note, &mut notes).await?;
+    let has_jobs = target_pods.iter().any(|pod| pod.owner_kind() == "Job");
+    let (mut notes, mut job_notes) = (Vec::new(), Vec::new());
+    let (storage, jobs, lost_daemonsets, inspected_pods, asides) = futures::join!(
+        read_storage(cluster, needs_volumes, known, &mut notes).boxed(),
+        fetch_optional(has_jobs, cluster.list_jobs(), "could not check Job retry limits", &mut job_notes)
+            .boxed(),
+        find_missing_daemonsets(cluster, &target_pods).boxed(),
+        inspect_to_depth(cluster, &pods, early, depth, options).boxed(),
+        Asides::read(cluster, &state, depth.asides, options).boxed()
+    );
+    let jobs = jobs?.map(|rows| Observation::Jobs(Delta::Reset(rows)));
+    for observation in storage?.into_iter().chain(jobs) {
+        state.observe(observation);
+    }
+    let lost_daemonsets = lost_daemonsets?;
+    let (mut inspection, admission, inspection_notes) = inspected_pods?;
+
     let mut warnings = Vec::new();
     let sentences = if attachments.is_ok() { &mut warnings } else { &mut notes };
     let stuck_attachments = crate::check::attachments::note_stuck(attachments, has_claims, sentences);
-    let has_jobs = target_pods.iter().any(|pod| pod.owner.as_ref().is_some_and(|owner| owner.kind == "Job"));
-    let note = "could not check Job retry limits";
-    let jobs = fetch_optional(has_jobs, cluster.list_jobs(), note, &mut notes).await?;
-
-    let note = "could not identify admission webhook pods";
-    let admission = fetch_optional(true, async { admission }, note, &mut notes).await?.unwrap_or_default();
-    let lost_daemonsets = find_missing_daemonsets(cluster, &target_pods).await?;
-
-    let mut inspection = match early {
-        Some((rows, inspection)) if is_same_set(&rows, &pods_to_inspect(&pods, inspected, options)) => {
-            inspection
-        }
-        _ => inspect(cluster, &pods, inspected, options).await?,
-    };
-    cluster.inspect_namespaces(&mut inspection, &pods).boxed().await?;
-    if let Some(node) = next
-        && admission.covers_evictions
-    {
-        inspection.evictions = try_evictions(cluster, &pods, node, options).boxed().await?;
-    }
-    notes.extend(inspection.notes.iter().chain(&inspection.evictions.note).cloned());
-
-    state.set_pods(pods);
-    state.set_budgets(budgets);
-
-    if let Some(rows) = volumes {
-        add_volumes(cluster, &mut state, rows, &mut notes).boxed().await?;
-    }
-    if let Some(rows) = jobs {
-        state.observe(Observation::Jobs(Delta::Reset(rows)));
-    }
+    notes.extend(job_notes.into_iter().chain(inspection_notes));
 
     super::autoscaling::add_decisions(cluster, &mut state).boxed().await?;
     if options.surge {
@@ -324,7 +318,38 @@ pub(crate) async fn forecast_inspecting(
         inspection,
         webhooks,
         missing_daemonsets,
+        asides,
     })
+}
+
+/// Inspects the pods, unless `early` has done that. Also returns the webhooks, and a note for each gap.
+async fn inspect_to_depth(
+    cluster: &Cluster,
+    pods: &Pods,
+    early: Option<EarlyInspection>,
+    Depth { inspected, next, .. }: Depth<'_>,
+    options: &DrainOptions,
+) -> Result<(Inspection, WebhookBackends, Vec<String>), Error> {
+    let mut inspection = match early {
+        Some((rows, inspection)) if is_same_set(&rows, &pods_to_inspect(pods, inspected, options)) => {
+            inspection
+        }
+        _ => inspect(cluster, pods, inspected, options).await?,
+    };
+    cluster.inspect_namespaces(&mut inspection, pods).boxed().await?;
+
+    // The inspection has usually read the webhooks, which are cached.
+    let mut notes = Vec::new();
+    let note = "could not identify admission webhook pods";
+    let admission =
+        fetch_optional(true, cluster.fetch_admission(), note, &mut notes).await?.unwrap_or_default();
+    if let Some(node) = next
+        && admission.covers_evictions
+    {
+        inspection.evictions = try_evictions(cluster, pods, node, options).boxed().await?;
+    }
+    notes.extend(inspection.notes.iter().chain(&inspection.evictions.note).cloned());
+    Ok((inspection, admission, notes))
 }
 
 /// Reads the kept answers of the pods with a finding that neither `options` nor the configuration accept.
@@ -461,27 +486,30 @@ async fn wait_for_budget_status(
     table.values().cloned().collect()
 }
 
-async fn list_volumes(cluster: &Cluster, known: Option<&ClusterState>) -> Result<Vec<VolumeRow>, Error> {
-    match known.filter(|state| state.is_available(TableKind::Volumes)) {
-        Some(state) => Ok(state.volumes.values().cloned().collect()),
-        None => cluster.list_volumes().await,
-    }
-}
-
-/// Adds the volumes to `state`, and the nodes' limits if any volume counts toward one.
-async fn add_volumes(
+/// Reads the volumes if they are needed, and the nodes' limits if any volume counts toward one.
+async fn read_storage(
     cluster: &Cluster,
-    state: &mut ClusterState,
-    rows: Vec<VolumeRow>,
+    is_needed: bool,
+    known: Option<&ClusterState>,
     notes: &mut Vec<String>,
-) -> Result<(), Error> {
-    let are_attached = rows.iter().any(|volume| volume.driver.is_some());
-    state.observe(Observation::Volumes(Delta::Reset(rows)));
+) -> Result<Vec<Observation>, Error> {
+    let list = async {
+        match known.filter(|state| state.is_available(TableKind::Volumes)) {
+            Some(state) => Ok(state.volumes.values().cloned().collect()),
+            None => cluster.list_volumes().await,
+        }
+    };
+    let note = "could not check volume node affinity";
+    let Some(volumes) = fetch_optional::<Vec<VolumeRow>>(is_needed, list, note, notes).await? else {
+        return Ok(Vec::new());
+    };
+
+    let are_attached = volumes.iter().any(|volume| volume.driver.is_some());
     let note = "could not check node volume limits";
-    if let Some(rows) = fetch_optional(are_attached, cluster.list_csi_nodes(), note, notes).await? {
-        state.observe(Observation::Slots(Delta::Reset(rows)));
-    }
-    Ok(())
+    let slots = fetch_optional(are_attached, cluster.list_csi_nodes(), note, notes).await?;
+    let mut observations = vec![Observation::Volumes(Delta::Reset(volumes))];
+    observations.extend(slots.map(|rows| Observation::Slots(Delta::Reset(rows))));
+    Ok(observations)
 }
 
 /// Awaits `rows` if `is_needed` is set. If listing them is forbidden, adds a note and returns `None`.

@@ -1,6 +1,7 @@
 //! Reads the cluster and judges it, without changing a node. A new check belongs in `gate`.
 
 pub(crate) mod api_dependents;
+pub(crate) mod asides;
 pub(crate) mod attachments;
 pub(crate) mod autoscaling;
 pub mod checklist;

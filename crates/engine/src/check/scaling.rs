@@ -163,16 +163,26 @@ pub(crate) async fn read_all(
     futures::stream::iter(reads).buffer_unordered(MAX_CONCURRENT_READS).try_collect().await
 }
 
-/// Forecasts the drain of `waves` as if `--surge` were on. A failed read only costs the hint.
-pub(crate) async fn preview(
+/// Reads the workloads for [`preview`]. A failed read only costs the hint.
+pub(crate) async fn read_for_hint(
     cluster: &Cluster,
+    state: &ClusterState,
+    nodes: &[NodeName],
+    options: &DrainOptions,
+) -> BTreeMap<Text, Scaling> {
+    let mut scaling = read_all(cluster, state, nodes, options).await.unwrap_or_default();
+    // The hint offers only what this user can do.
+    scaling.retain(|_, it| it.denial.is_none());
+    scaling
+}
+
+/// Forecasts the drain of `waves` as if `--surge` were on.
+pub(crate) fn preview(
+    scaling: BTreeMap<Text, Scaling>,
     mut input: ForecastInput<'_>,
     waves: &[Vec<NodeName>],
     options: &DrainOptions,
 ) -> SurgePreview {
-    let mut scaling = read_all(cluster, input.cluster, &waves.concat(), options).await.unwrap_or_default();
-    // The hint offers only what this user can do.
-    scaling.retain(|_, it| it.denial.is_none());
     if scaling.values().all(|it| it.obstacle.is_some()) {
         return SurgePreview { scaling, ..SurgePreview::default() };
     }

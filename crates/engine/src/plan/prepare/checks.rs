@@ -3,7 +3,10 @@
 use super::limits::Unreached;
 use super::{Caller, Prepared};
 use crate::check::api_dependents::{self, ApiDependents};
-use crate::check::forecast::{DrainForecast, forecast, inspect, read_kept_answers, try_evictions};
+use crate::check::asides::WantedAsides;
+use crate::check::forecast::{
+    Depth, DrainForecast, forecast_inspecting, inspect, read_kept_answers, try_evictions,
+};
 use crate::check::gate::DetailCache;
 use crate::check::gate::hosts::patch_access;
 use crate::check::scaling::SurgePreview;
@@ -23,15 +26,15 @@ use crate::step::service::upgrade::check_upgrade;
 use futures::FutureExt;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::join;
-use pitstop_domain::cluster::inspection::{Hazard, Inspection, PodFindings};
+use pitstop_domain::cluster::inspection::{Hazard, Inspection, PodFindings, Scaling};
 use pitstop_domain::forecast::drain::ForecastInput;
 use pitstop_domain::health::drain_findings::{AppFinding, app_findings, describe_unstartable, findings};
 use pitstop_domain::health::owners::OwnerSurvey;
 use pitstop_domain::{
     ClusterState, Failure, FailureKind, Gate, GateId, Kind, NodeName, Plan, RollAction, Severity, StepKind,
-    Verdict,
+    Text, Verdict,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The hint at `--surge` takes a second forecast, which covers only this many nodes.
 const MAX_HINTED_NODES: usize = 20;
@@ -83,8 +86,9 @@ pub(super) async fn evaluate(
     if let Ok(Predicted { forecast: Some(forecast), .. }) = &mut predicted {
         prepared.evictions = forecast.inspection.evictions.clone();
         prepared.pod_findings = PodFindings::of(&forecast.inspection);
+        let known = forecast.asides.scaling.take();
         prepared.surge =
-            preview_surge(backends, &plan, &forecast.cluster, &forecast.inspection).boxed().await;
+            preview_surge(backends, &plan, &forecast.cluster, &forecast.inspection, known).boxed().await;
         super::summary::summarize(backends, prepared, forecast).boxed().await;
         record_findings(prepared, forecast, &accepted);
     }
@@ -112,9 +116,10 @@ pub(super) async fn evaluate(
     }
 
     // The estimate of a roll depends on its owners, and reads them.
-    if plan.kind.rules().drains && plan.roll_action().is_none() {
-        let state = prepared.forecast.as_ref().map_or(&prepared.facts.cluster, |forecast| &*forecast.cluster);
-        let state = (is_live || prepared.forecast.is_some()).then_some(state);
+    if let Some(owners) = prepared.forecast.as_mut().and_then(|forecast| forecast.asides.owners.take()) {
+        prepared.owners = owners;
+    } else if plan.kind.rules().drains && plan.roll_action().is_none() {
+        let state = is_live.then_some(&prepared.facts.cluster);
         prepared.owners = owners::of_nodes(&backends.cluster, &plan.nodes, state).boxed().await;
     }
     Ok(())
@@ -271,7 +276,8 @@ async fn inspect_watched(
     }
     prepared.gaps.extend(prepared.evictions.note.clone());
     if backends.cluster.inspect_namespaces(&mut inspection, pods).await.is_ok() {
-        prepared.surge = preview_surge(backends, plan, &prepared.facts.cluster, &inspection).boxed().await;
+        prepared.surge =
+            preview_surge(backends, plan, &prepared.facts.cluster, &inspection, None).boxed().await;
     }
 
     let state = &prepared.facts.cluster;
@@ -312,17 +318,26 @@ async fn preview_surge(
     plan: &Plan,
     state: &ClusterState,
     inspection: &Inspection,
+    known: Option<BTreeMap<Text, Scaling>>,
 ) -> SurgePreview {
     if plan.drain.surge {
         return SurgePreview { scaling: inspection.scaling.clone(), ..SurgePreview::default() };
     }
 
-    let nodes = &plan.nodes[..plan.nodes.len().min(MAX_HINTED_NODES)];
+    let nodes = hinted_nodes(plan);
+    let workloads = match known {
+        Some(workloads) => workloads,
+        None => scaling::read_for_hint(&backends.cluster, state, nodes, &plan.drain).await,
+    };
     let stay_cordoned = plan.roll_action().is_none_or(|action| *action == RollAction::DrainOnly);
     let waves: Vec<_> =
         nodes.chunks(if stay_cordoned { MAX_HINTED_NODES } else { 1 }).map(<[_]>::to_vec).collect();
     let input = ForecastInput { inspection: inspection.clone(), ..ForecastInput::from_state(state, now()) };
-    scaling::preview(&backends.cluster, input, &waves, &plan.drain).await
+    scaling::preview(workloads, input, &waves, &plan.drain)
+}
+
+fn hinted_nodes(plan: &Plan) -> &[NodeName] {
+    &plan.nodes[..plan.nodes.len().min(MAX_HINTED_NODES)]
 }
 
 async fn predict(backends: &Backends, plan: &Plan) -> Result<Predicted, Failure> {
@@ -330,11 +345,19 @@ async fn predict(backends: &Backends, plan: &Plan) -> Result<Predicted, Failure>
         return Ok(Predicted::default());
     }
 
-    let (forecast, estimate, owners) = match forecast_roll(backends, plan).await? {
-        Some(roll) => (roll.forecast, Some(roll.estimate), roll.owners),
-        None => (forecast(&backends.cluster, &plan.nodes, &plan.drain).await?, None, OwnerSurvey::default()),
-    };
-    Ok(Predicted { forecast: Some(forecast), estimate, owners })
+    if let Some(roll) = forecast_roll(backends, plan).await? {
+        return Ok(Predicted {
+            forecast: Some(roll.forecast),
+            estimate: Some(roll.estimate),
+            owners: roll.owners,
+        });
+    }
+
+    let asides = WantedAsides { owners: Some(&plan.nodes), surge_hint: Some(hinted_nodes(plan)) };
+    let depth = Depth { asides, ..Depth::of_plan(&plan.nodes) };
+    let waves = std::slice::from_ref(&plan.nodes);
+    let forecast = forecast_inspecting(&backends.cluster, waves, depth, &plan.drain).boxed().await?;
+    Ok(Predicted { forecast: Some(forecast), ..Predicted::default() })
 }
 
 /// Applies the rules of the forecast step: pods that need another flag refuse the run, and other findings

@@ -1,9 +1,9 @@
 //! The step that forecasts a drain before anything is changed.
 
+use crate::check::asides::WantedAsides;
 use crate::check::forecast::{
     Depth, DrainForecast, describe_pod, forecast_inspecting, format_pod_line, summarize_pods,
 };
-use crate::check::owners;
 use crate::check::scaling::{self, SurgePreview};
 use crate::context::Limit;
 use crate::context::{StepContext, StepResult};
@@ -17,6 +17,7 @@ use pitstop_domain::forecast::drain::{ForecastInput, WarningKind};
 use pitstop_domain::forecast::last_pod::Harm;
 use pitstop_domain::health::acceptance::Acceptances;
 use pitstop_domain::health::drain_findings::{AppFinding, app_findings, findings};
+use pitstop_domain::health::owners::OwnerSurvey;
 use pitstop_domain::remedy::budgets_blocking;
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::run::progress::ForecastBlock;
@@ -99,7 +100,10 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
     let mut wait = ctx.wait(Limit::Within(BUDGET_RECOVERY_GRACE)).every(interval);
     let waves = [targets.to_vec()];
     let next = (targets.first() == Some(node)).then_some(node);
-    let depth = Depth { inspected: std::slice::from_ref(node), next, ..Depth::default() };
+    let own = std::slice::from_ref(node);
+    let quotes_owners = plan.kind == Kind::Drain && plan.parent.is_none();
+    let asides = WantedAsides { owners: quotes_owners.then_some(own), surge_hint: Some(own) };
+    let depth = Depth { inspected: own, next, asides, ..Depth::default() };
     let mut lag = StatusLag::new();
     let mut prediction = loop {
         let read = || Box::pin(forecast_inspecting(cluster, &waves, depth, options));
@@ -131,17 +135,21 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
         wait.pause(message).await?;
     };
 
-    let surge = Box::pin(preview_surge(ctx, &prediction)).await;
+    let surge = preview_surge(&prediction, options);
     let stop = judge_apps(ctx, &prediction, &surge.covered).await;
     prediction.apply(&ctx.shared.accepted, options);
 
     let pods: Vec<&Forecast> = prediction.nodes.iter().flat_map(|node| &node.pods).collect();
     log_notes(ctx, &prediction).await;
-    if plan.kind == Kind::Drain && plan.parent.is_none() {
-        let survey = owners::of_nodes(cluster, std::slice::from_ref(node), Some(&prediction.cluster)).await;
-        for system in survey.faulty() {
-            ctx.warn(system.status().to_string()).await;
-        }
+    let faulty: Vec<String> = prediction
+        .asides
+        .owners
+        .iter()
+        .flat_map(OwnerSurvey::faulty)
+        .map(|it| it.status().to_string())
+        .collect();
+    for status in faulty {
+        ctx.warn(status).await;
     }
     log_pod_warnings(
         ctx,
@@ -189,17 +197,17 @@ pub(crate) async fn predict(ctx: &StepContext) -> StepResult {
 }
 
 /// Returns what `--surge` would do for the applications that go down without it.
-async fn preview_surge(ctx: &StepContext, prediction: &DrainForecast) -> SurgePreview {
-    let options = &ctx.shared.plan.drain;
-    if options.surge || prediction.pods().all(|pod| pod.warning(WarningKind::Outage).is_none()) {
+fn preview_surge(prediction: &DrainForecast, options: &DrainOptions) -> SurgePreview {
+    let has_outage = prediction.pods().any(|pod| pod.warning(WarningKind::Outage).is_some());
+    let Some(workloads) = prediction.asides.scaling.as_ref().filter(|_| has_outage) else {
         return SurgePreview::default();
-    }
+    };
     let nodes = prediction.nodes.iter().map(|node| node.node.clone()).collect();
     let input = ForecastInput {
         inspection: prediction.inspection.clone(),
         ..ForecastInput::from_state(&prediction.cluster, now())
     };
-    scaling::preview(ctx.cluster(), input, &[nodes], options).await
+    scaling::preview(workloads.clone(), input, &[nodes], options)
 }
 
 /// Reports the outages and losses of data that the drain would cause. Returns a failure for those that are not
