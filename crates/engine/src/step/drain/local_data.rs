@@ -63,7 +63,10 @@ pub(crate) async fn clear(
 
     let mut checked: BTreeSet<Text> = pods.iter().map(|pod| pod.key.uid.clone()).collect();
     if pods.iter().any(|pod| pod.needs_eviction() && pod.is_active() && pod.has_local_volumes(&volumes)) {
-        checked = Box::pin(judge(ctx, nodes)).await?;
+        // Only host data depends on where a replacement can run.
+        let has_host_data =
+            pods.iter().any(|pod| pod.needs_eviction() && !pod.host_volumes(&volumes).is_empty());
+        checked = Box::pin(judge(ctx, nodes, if has_host_data { nodes } else { &[] })).await?;
     }
 
     let is_accepted = |finding| ctx.shared.accepted.contains(finding, ctx.step.kind);
@@ -75,10 +78,14 @@ pub(crate) async fn clear(
 }
 
 /// Judges the volumes by a fresh forecast, and returns the UIDs of its pods.
-async fn judge(ctx: &StepContext, nodes: &[NodeName]) -> Result<BTreeSet<Text>, Failure> {
+async fn judge(
+    ctx: &StepContext,
+    nodes: &[NodeName],
+    inspected: &[NodeName],
+) -> Result<BTreeSet<Text>, Failure> {
     let options = DrainOptions { surge: false, ..ctx.shared.plan.drain.without_waits() };
     let waves = [nodes.to_vec()];
-    let depth = Depth { inspected: nodes, shows_sizes: true, ..Depth::default() };
+    let depth = Depth { inspected, shows_sizes: true, ..Depth::default() };
     let read = || Box::pin(forecast_inspecting(ctx.cluster(), &waves, depth, &options));
     let mut forecast = ctx.retry("reading the volumes of the pods", read).await?;
 
