@@ -6,6 +6,7 @@ pub(crate) mod attachments;
 pub(crate) mod autoscaling;
 pub mod checklist;
 pub mod forecast;
+mod forecast_text;
 pub mod gate;
 pub(crate) mod goal;
 pub(crate) mod lost_memory;
