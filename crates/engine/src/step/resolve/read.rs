@@ -28,17 +28,18 @@ pub async fn fetch_budget_facts(
     key: &BudgetKey,
     targets: &Targets,
 ) -> Result<BudgetFacts, Error> {
-    let detail = match cluster.fetch_budget(key).await {
+    let (detail, state, version, controller, terminating) = futures::join!(
+        cluster.fetch_budget(key).boxed(),
+        fetch_state(cluster, key).boxed(),
+        cluster.version().boxed(),
+        cluster.controller_lease_age().boxed(),
+        cluster.is_namespace_terminating(&key.namespace).boxed()
+    );
+    let detail = match detail {
         Err(error) if error.kind == FailureKind::NotFound => permissive_budget(key),
         detail => detail?,
     };
-
-    let (state, sight) = fetch_state(cluster, key).await?;
-    let (version, controller, terminating) = futures::join!(
-        cluster.version(),
-        cluster.controller_lease_age(),
-        cluster.is_namespace_terminating(&key.namespace)
-    );
+    let (state, sight) = state?;
 
     let mut facts = BudgetFacts {
         is_confined: sight.as_ref().is_err_and(|error| error.kind == FailureKind::Forbidden),
