@@ -109,7 +109,9 @@ impl Cluster {
 
                     let mut owners = metadata.owner_references.iter();
                     if let Some(parent) = owners.find(|owner| kind == "Job" && owner.kind == "CronJob") {
-                        apps.iter().for_each(|job| annotations.add_cron_job(job, &parent.name));
+                        for job in apps.iter() {
+                            annotations.add_cron_job(job, &parent.name);
+                        }
                         let cron_jobs = wanted.entry("CronJob".into()).or_default();
                         cron_jobs.entry((key.0, parent.name.clone())).or_default().extend_from_slice(apps);
                     }

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_stream::wrappers::UnboundedReceiverStream;
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 
 /// How long to wait for the reopened watch. That is enough to replace a dead connection.
@@ -27,6 +27,8 @@ const FIRST_CHANGE: Duration = Duration::from_millis(20);
 const LIVELY: Duration = Duration::from_secs(1);
 /// How long to wait for the end of the missed changes, which nothing marks, and which a busy cluster never reaches.
 const MAX_BACKLOG: Duration = Duration::from_secs(3);
+/// A subscriber that falls further behind than this many changes continues with a watch of its own.
+const MAX_QUEUED: usize = 4096;
 
 /// While this exists and is enabled, the handles that know it share one list of all pods.
 #[derive(Default)]
@@ -48,7 +50,7 @@ struct State {
     changed_at: Instant,
     /// Whether the watch has failed since its last list.
     is_broken: bool,
-    subscribers: Vec<mpsc::UnboundedSender<Result<Delta<PodRow>>>>,
+    subscribers: Vec<mpsc::Sender<Result<Delta<PodRow>>>>,
 }
 
 pub(in crate::kube) struct PodMirror {
@@ -111,21 +113,23 @@ impl PodMirror {
     }
 
     fn subscribe(self: Arc<Self>) -> WatchStream<PodRow> {
-        let (tx, rx) = mpsc::unbounded_channel();
+        let (tx, rx) = mpsc::channel(MAX_QUEUED);
         let mut state = self.state.lock();
-        drop(tx.send(Ok(Delta::Reset(state.cluster.pods().all().cloned().collect()))));
+        drop(tx.try_send(Ok(Delta::Reset(state.cluster.pods().all().cloned().collect()))));
         state.subscribers.push(tx);
         drop(state);
 
         // The stream owns the mirror, so that the watch lasts.
-        UnboundedReceiverStream::new(rx).scan(self, |_, change| std::future::ready(Some(change))).boxed()
+        ReceiverStream::new(rx).scan(self, |_, change| std::future::ready(Some(change))).boxed()
     }
 }
 
 async fn follow(mut changes: WatchStream<Shared<PodRow>>, state: Arc<Mutex<State>>) {
     while let Some(change) = changes.next().await {
         let mut state = state.lock();
-        state.subscribers.retain(|tx| tx.send(change.as_ref().map(unshare).map_err(Clone::clone)).is_ok());
+        state
+            .subscribers
+            .retain(|tx| tx.try_send(change.as_ref().map(unshare).map_err(Clone::clone)).is_ok());
         state.is_broken = change.is_err();
         match change {
             Ok(delta) => {
@@ -178,7 +182,10 @@ impl Cluster {
         let cluster = self.clone();
         let opening = tokio::spawn(async move {
             match cluster.current_mirror().await {
-                Ok(Some(mirror)) => mirror.subscribe(),
+                Ok(Some(mirror)) => {
+                    let own_watch = async move { open(&cluster) };
+                    mirror.subscribe().chain(own_watch.flatten_stream()).boxed()
+                }
                 Ok(None) => open(&cluster),
                 Err(error) => futures::stream::iter([Err(error)]).chain(open(&cluster)).boxed(),
             }
