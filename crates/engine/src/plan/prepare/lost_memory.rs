@@ -4,7 +4,7 @@ use super::{Caller, Prepared};
 use crate::check::lost_memory::LostMemory;
 use crate::setup::overrides::Overrides;
 use crate::setup::settings::Backends;
-use crate::step::drain::predict::refuse_findings;
+use crate::step::guard::consent::refuse_findings;
 use futures::future::try_join_all;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;

@@ -3,21 +3,20 @@
 //! The forecast step has asked already. But pods and annotations can change during a wait or before a resume, so
 //! each attempt of a drain checks again before its first eviction.
 
-use super::predict::judge_findings;
 use crate::check::forecast::{Depth, fetch_optional, forecast_inspecting};
-use crate::check::lost_memory::LostMemory;
 use crate::context::StepContext;
+use crate::step::guard::consent::{expect, judge_findings};
 use pitstop_backend::clock::now;
 use pitstop_domain::cluster::local_volume::Medium;
 use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::forecast::last_pod::Harm;
-use pitstop_domain::health::acceptance::{Acceptances, DataLoss};
+use pitstop_domain::health::acceptance::DataLoss;
 use pitstop_domain::health::drain_findings::AppFinding;
 use pitstop_domain::{
     DrainOptions, Failure, Forecast, Gate, GateId, NodeName, PodClass, PodRow, RunChange, StepKind, Text,
     Verdict,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// The pods that may leave their volumes. The default allows all, for a remedy that has its own consent.
 #[derive(Debug, Clone, Default)]
@@ -103,25 +102,6 @@ async fn judge(
     Ok(forecast.pods().map(|pod| pod.pod.uid.clone()).collect())
 }
 
-/// Fails unless the loss of the memory-backed volumes of `pods` is accepted. Their node is about to restart or to
-/// lose power.
-pub(crate) async fn clear_memory(ctx: &StepContext, pods: &[PodRow]) -> Result<(), Failure> {
-    let read = || Box::pin(LostMemory::read(ctx.cluster(), pods.iter().collect()));
-    let memory = ctx.retry("reading the volumes of the pods", read).await?;
-    let findings = memory.findings();
-    if findings.is_empty() {
-        return Ok(());
-    }
-
-    let overrides = &ctx.shared.accepted;
-    let accepted = overrides.acceptances(&ctx.shared.plan.drain, &memory.inspection.kept_answers);
-    overrides.grant(findings.clone(), &accepted);
-    match judge_findings(ctx, accepted.open(findings.clone()), &BTreeSet::new()).await {
-        Some(failure) => Err(failure),
-        None => expect(ctx, findings, &accepted),
-    }
-}
-
 /// Removes the applications whose annotation accepts an outage for a lack of room. `evicted` are their pods.
 pub(crate) async fn drop_accepted(ctx: &StepContext, homeless: &mut Vec<Harm>, mut evicted: Vec<&PodRow>) {
     evicted.retain(|pod| homeless.iter().any(|harm| harm.app == Application::owning(pod)));
@@ -140,25 +120,6 @@ pub(crate) async fn drop_accepted(ctx: &StepContext, homeless: &mut Vec<Harm>, m
             None => homeless.push(harm),
         }
     }
-}
-
-/// Journals what the pods of `findings` are about to lose, and what has accepted that.
-pub(crate) fn expect<'a>(
-    ctx: &StepContext,
-    findings: impl IntoIterator<Item = AppFinding<'a>>,
-    accepted: &Acceptances<'_>,
-) -> Result<(), Failure> {
-    let mut losses: BTreeMap<Text, Vec<DataLoss>> = BTreeMap::new();
-    for finding in findings {
-        let Some(pod) = &finding.harm.pod else { continue };
-        losses.entry(pod.uid.clone()).or_default().push(DataLoss::new(&finding, accepted));
-    }
-
-    let known = ctx.checkpoint().forecast.data_losses;
-    if losses.iter().all(|(pod, losses)| known.get(pod) == Some(losses)) {
-        return Ok(());
-    }
-    ctx.save(|checkpoint| checkpoint.forecast.data_losses.extend(losses))
 }
 
 /// Adds the losses that the step has caused to the run's result: those of the pods that have left and, once a node

@@ -7,6 +7,7 @@ use crate::check::forecast::{
 use crate::check::scaling::{self, SurgePreview};
 use crate::context::Limit;
 use crate::context::{StepContext, StepResult};
+use crate::step::guard::consent::judge_findings;
 use pitstop_backend::clock::now;
 use pitstop_domain::BudgetKey;
 use pitstop_domain::PodRow;
@@ -14,7 +15,6 @@ use pitstop_domain::base::text::{abbreviate, join, pluralize};
 use pitstop_domain::cluster::inspection::Hazard;
 use pitstop_domain::cluster::workload::outlook::is_newly_unready;
 use pitstop_domain::forecast::drain::{ForecastInput, WarningKind};
-use pitstop_domain::forecast::last_pod::Harm;
 use pitstop_domain::health::acceptance::Acceptances;
 use pitstop_domain::health::drain_findings::{AppFinding, app_findings, findings};
 use pitstop_domain::health::owners::OwnerSurvey;
@@ -24,8 +24,8 @@ use pitstop_domain::run::progress::ForecastBlock;
 use pitstop_domain::run::progress::PodForecast;
 use pitstop_domain::run::summary::describe_limit;
 use pitstop_domain::{
-    DrainOptions, DrainVerdict, Expectation, Failure, FailureKind, Forecast, GateId, Kind, NodeName, Outcome,
-    PodClass, PodKey, Progress, Replacement, Roll, RunChange, Severity, Step, StepKind, Text, cmd,
+    DrainOptions, DrainVerdict, Expectation, Failure, Forecast, GateId, Kind, NodeName, Outcome, PodClass,
+    PodKey, Progress, Replacement, Roll, RunChange, Severity, Step, StepKind, Text, cmd,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -55,7 +55,6 @@ pub(crate) fn plan_for_roll(nodes: &[NodeName], roll: &Roll, drain: &DrainOption
 }
 
 const MAX_LISTED: usize = 12;
-const MAX_NAMED_APPS: usize = 3;
 
 /// How long a node run waits for PDBs to recover from the roll's other drains.
 const BUDGET_RECOVERY_GRACE: Duration = Duration::from_secs(45);
@@ -233,38 +232,6 @@ pub(crate) fn erasures<'a>(prediction: &'a DrainForecast, options: &DrainOptions
     let mut found = app_findings(&prediction.nodes);
     found.retain(|finding| finding.id.general() == GateId::EmptyDir && !options.delete_emptydir_data);
     found
-}
-
-/// Reports each of `findings`, and returns a failure for those that are not accepted.
-pub(super) async fn judge_findings(
-    ctx: &StepContext,
-    findings: Vec<AppFinding<'_>>,
-    surgeable: &BTreeSet<String>,
-) -> Option<Failure> {
-    let mut open = Vec::new();
-    for finding in findings {
-        if !ctx.is_finding_accepted(&finding.id, &finding.harm.to_string()).await {
-            open.push(finding);
-        }
-    }
-    refuse_findings(&open, surgeable)
-}
-
-/// Returns the failure for the `open` findings, if there are any.
-pub(crate) fn refuse_findings(open: &[AppFinding<'_>], surgeable: &BTreeSet<String>) -> Option<Failure> {
-    let failure = match open {
-        [] => return None,
-        [only] => {
-            let Harm { app, effect, cause, .. } = only.harm;
-            Failure::new(FailureKind::Denied, format!("{} {effect}", app.path())).with_cause(cause)
-        }
-        _ => {
-            let apps: BTreeSet<_> = open.iter().map(|finding| finding.harm.app.path()).collect();
-            let failure = failure!(Denied, "the run would harm {}", abbreviate(apps, MAX_NAMED_APPS));
-            failure.with_causes(open.iter().take(MAX_LISTED).map(|finding| finding.harm.to_string()))
-        }
-    };
-    Some(failure.with_hint(AppFinding::hint_for_all(open, surgeable)))
 }
 
 fn has_other_findings(prediction: &DrainForecast) -> bool {

@@ -9,7 +9,6 @@ use crate::context::host_access::reach_etcd;
 use crate::context::{BeforeSend, StepContext};
 use crate::step::checks::workload_recovery::relapse;
 use crate::step::checks::{defrag as defrag_checks, gates, stable_peers};
-use crate::step::drain::local_data;
 use crate::step::node::node_check;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -212,7 +211,7 @@ async fn find_obstacle(ctx: &StepContext, disruption: Disruption<'_>) -> Result<
         let pods = pods?;
         residual::ensure_empty(ctx, &pods)?;
         if ctx.step.kind == StepKind::Reboot {
-            local_data::clear_memory(ctx, &pods).boxed().await?;
+            super::consent::clear_memory(ctx, &pods).boxed().await?;
         }
     }
 

@@ -1,9 +1,9 @@
 //! The final check before a machine's power is cut.
 
+use super::consent::clear_memory;
 use crate::context::Limit;
 use crate::context::StepContext;
 use crate::setup::backoff::backoff_delay;
-use crate::step::drain::local_data::clear_memory;
 use futures::FutureExt as _;
 use pitstop_backend::Error;
 use pitstop_backend::clock::now;

@@ -2,7 +2,7 @@
 
 use super::{fetch_budget_facts, planned_resolution, read};
 use crate::context::StepContext;
-use crate::step::drain::local_data;
+use crate::step::guard::consent;
 use futures::FutureExt;
 use pitstop_domain::health::acceptance::DataLoss;
 use pitstop_domain::remedy::{BudgetFacts, Consent, PodToMove, Targets, analyze};
@@ -51,7 +51,7 @@ async fn ensure_given(ctx: &StepContext, facts: &BudgetFacts, needs: &Consent) -
     let missing = needs.without(options, |finding| overrides.contains(finding, ctx.step.kind));
     missing.ensure_none(planned_resolution(ctx)?.remedy)?;
 
-    local_data::expect(ctx, needs.losses.iter().map(DataLoss::as_finding), &accepted)
+    consent::expect(ctx, needs.losses.iter().map(DataLoss::as_finding), &accepted)
 }
 
 /// Repeats the diagnosis just before `targets` are removed. The first one can be old, and a resumed run omits
