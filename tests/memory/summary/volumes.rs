@@ -175,7 +175,7 @@ async fn command_for_the_only_node_has_the_consent_for_its_memory() {
     );
     env.auditor = None;
     let to_memory = |it: &mut serde_json::Value| {
-        it["spec"]["template"]["spec"]["volumes"][0]["emptyDir"]["medium"] = "Memory".into()
+        it["spec"]["template"]["spec"]["volumes"][0]["emptyDir"]["medium"] = "Memory".into();
     };
     env.sim.store().modify(&pitstop::sim::store::resources::DEPLOYMENTS, "shop", "store", to_memory).unwrap();
     tokio::time::sleep(Duration::from_mins(1)).await;

@@ -33,13 +33,17 @@ async fn annotation_that_is_withdrawn_during_the_drain_keeps_the_other_pods() {
         for (value, expected, remaining) in [("", Exit::Findings, 1), ("emptydir, host-data", Exit::Done, 0)]
         {
             let env = with_db("StatefulSet", 2, mounting(empty_dir(), "/data")).await;
-            names.iter().for_each(|name| annotate(&env, resource, name, "emptydir"));
+            for name in names {
+                annotate(&env, resource, name, "emptydir");
+            }
 
             let edit = async {
                 while pods_on(&env, "shop", "worker-1") == 2 {
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
-                names.iter().for_each(|name| annotate(&env, resource, name, value));
+                for name in names {
+                    annotate(&env, resource, name, value);
+                }
             };
             let (exit, ()) = tokio::join!(with_yes(&env.backends, drain()), edit);
             assert_eq!((exit, pods_on(&env, "shop", "worker-1")), (expected, remaining), "{names:?} {value}");

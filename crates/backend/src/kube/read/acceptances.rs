@@ -109,7 +109,7 @@ impl Cluster {
 
                     let mut owners = metadata.owner_references.iter();
                     if let Some(parent) = owners.find(|owner| kind == "Job" && owner.kind == "CronJob") {
-                        for job in apps.iter() {
+                        for job in apps {
                             annotations.add_cron_job(job, &parent.name);
                         }
                         let cron_jobs = wanted.entry("CronJob".into()).or_default();
