@@ -179,7 +179,8 @@ fn describe_plan(request: &Request, facts: &PlanInput) -> String {
     let plan = plan(request, facts);
     let rules = request.kind.rules();
     // A plan stores these for every kind, and a roll plans the patch only when it reaches a node.
-    let drain = rules.drains.then_some(&plan.drain);
+    let erases_memory = rules.cuts_power && plan.drain.delete_emptydir_data;
+    let drain = (rules.drains.then_some(&plan.drain), erases_memory);
     let reason = (rules.drains || request.kind == Kind::Cordon).then_some(&plan.drain.reason);
     let lock = (rules.lock != pitstop::domain::LockUse::None).then_some(plan.lock);
     let accept = (!rules.only_schedulability).then_some(&plan.accept);

@@ -106,9 +106,9 @@ fn roll_has_the_options_and_the_forecast_of_a_single_node() {
     let model = with_console(&scenario, async |driver, _| {
         open_roll_of_workers(driver).await;
         let screen = driver.wait_for("Reboot 2 nodes").await;
-        assert!(screen.contains("[ ] Lose data"), "{screen}");
+        assert!(screen.contains("[ ] Erase files"), "{screen}");
         driver.type_text(" ").await;
-        driver.wait_for_dialog("[x] Lose data").await;
+        driver.wait_for_dialog("[x] Erase files").await;
         driver.wait_for("shop/web is down until a replacement is Ready").await;
         driver.type_line("2").await;
         driver.wait_for_dialog("A run all").await;

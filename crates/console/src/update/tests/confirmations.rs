@@ -132,7 +132,7 @@ fn drain_requires_the_decisions_that_its_pods_need() {
     type_keys(&mut model, "worker-2");
     assert!(enter(&mut model).is_empty());
     let notice = confirm_dialog(&model).notice.clone().unwrap_or_default();
-    assert!(notice.contains("\"Lose data\" first"), "{notice}");
+    assert!(notice.contains("\"Erase files\" first"), "{notice}");
 
     type_keys(&mut model, " ");
     assert!(confirm_dialog(&model).missing_options_hint().is_none());
