@@ -49,7 +49,7 @@ pub use hazards::{ClaimRow, needs_inspection, needs_replacement, persistent_clai
 pub use health::{Health, is_stranded, predict_health, running_job};
 pub use local_data::LeftBehind;
 pub(crate) use local_data::{Departure, has_own_directory};
-pub use permanent::{always_blocks, guarded_pods};
+pub use permanent::{always_blocks, guarded_pods, permanent_block};
 pub use play::{RemedyForecast, RemedyStep, play};
 pub use preemption::Victim;
 pub(crate) use quota::quota_shortage;
@@ -58,7 +58,7 @@ pub use shortage::{Holder, Resource, Shortage};
 use std::collections::BTreeSet;
 pub use surge_summary::SurgeSummary;
 pub use verdict::uncounted_ready_pods;
-pub use verdict::{DrainBlock, DrainVerdict, permanent_block};
+pub use verdict::{DrainBlock, DrainVerdict};
 pub use warnings::{PodWarning, WarningKind};
 
 /// The typical scheduler comes first, and then its opposite.

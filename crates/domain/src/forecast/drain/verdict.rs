@@ -392,29 +392,6 @@ fn data_safety_expectation(scenarios: &[SimulatedPod<'_>], is_evicted: bool) -> 
     Some(Expectation::Unclear { budget: Some(budget), why: operator.describe() })
 }
 
-/// Returns the PDB that blocks `pod` wherever any replacement is scheduled, and why. This needs no
-/// simulation, so it is cheap enough for every pod of a cluster.
-pub fn permanent_block(cluster: &ClusterState, pod: &PodRow, now: Stamp) -> Option<(BudgetKey, String)> {
-    let assumption = super::simulation::Assumption { recovers: true, preference: super::PREFERENCES[0] };
-    let facts = super::facts::ClusterFacts::new(cluster);
-    let block = super::budgets::BudgetModel::new(&facts, &[pod], assumption)
-        .try_evict(pod, pod.ready, false)
-        .err()?;
-    let why = match block {
-        BlockReason::MultipleBudgets(_) => describe_block(&block, &[]),
-        BlockReason::Never(..) => match release_expectation(cluster, pod, &block, now) {
-            None => describe_block(&block, &[]),
-            Some(Expectation::Blocked { why, .. }) => why,
-            Some(_) => return None,
-        },
-        BlockReason::Stale(_)
-        | BlockReason::Exhausted(..)
-        | BlockReason::Operator(..)
-        | BlockReason::Webhook(_) => return None,
-    };
-    Some((block.budget()?.clone(), why))
-}
-
 /// Returns whether some of the `covered` pods keep their PDB from being computed, and all leave with `pod`.
 pub(crate) fn drain_removes_unscalable<'a>(covered: impl Iterator<Item = &'a PodRow>, pod: &PodRow) -> bool {
     let mut unscalable = covered.filter(|other| other.has_unscalable_owner()).peekable();
@@ -422,7 +399,7 @@ pub(crate) fn drain_removes_unscalable<'a>(covered: impl Iterator<Item = &'a Pod
 }
 
 /// Returns what becomes of a PDB that never allows an eviction, if the drain or an operator changes that.
-fn release_expectation(
+pub(super) fn release_expectation(
     cluster: &ClusterState,
     pod: &PodRow,
     block: &BlockReason,
@@ -445,7 +422,7 @@ fn release_expectation(
     }
 }
 
-fn describe_block(block: &BlockReason, awaited: &[String]) -> String {
+pub(super) fn describe_block(block: &BlockReason, awaited: &[String]) -> String {
     match block {
         BlockReason::MultipleBudgets(keys) => {
             let names = join(keys.iter().map(|key| &key.name), ", ");
