@@ -30,7 +30,6 @@ pub fn send_first_reads(backends: &Backends, request: &Request, caller: &Caller)
     let is_unattended = matches!(caller, Caller::Unattended);
     let mut reads = Reads::default();
     reads.add(cluster.list_node_objects());
-    reads.add(cluster.read_role_evidence());
     reads.add(cluster.read_uid());
     reads.add(cluster.review_permissions(permissions_to_review(request, caller)));
     reads.add(cluster.fetch_lease(namespace));
@@ -43,6 +42,7 @@ pub fn send_first_reads(backends: &Backends, request: &Request, caller: &Caller)
         reads.add(cluster.fetch_lease(namespace));
     }
     if !(is_unattended && rules.only_schedulability) {
+        reads.add(cluster.read_role_evidence());
         reads.add(cluster.list_control_plane_pods());
         reads.add(cluster.discover_endpoints());
         reads.add(cluster.locate_control_plane_endpoint());
