@@ -9,9 +9,7 @@ use crate::base::time::Stamp;
 use crate::cluster::budget::BudgetRow;
 use crate::cluster::pod::{DisruptionMarker, PodRow};
 use crate::cluster::state::ClusterState;
-use crate::cluster::workload::outlook::{PodOutlook, Surroundings};
 use crate::forecast::eviction;
-use crate::observe::timing::POD_MOVE;
 use serde::{Deserialize, Serialize};
 
 const MAX_LISTED_PODS: usize = 5;
@@ -37,18 +35,9 @@ pub struct BlockingBudget {
     /// Whether the PDB waits for a pod that is to get a new node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_node: bool,
-    /// When the PDB last waited for a pod that was starting on time.
-    #[serde(skip)]
-    pub last_on_time: Unstored<Option<Stamp>>,
 }
 
 impl BlockingBudget {
-    /// Returns whether the block is expected to end by itself, however long it has lasted.
-    pub(crate) fn is_on_time(&self, now: Stamp) -> bool {
-        // No pod is starting between one replacement and the next eviction.
-        self.awaits_node || self.last_on_time.is_some_and(|at| now.since(at) <= POD_MOVE)
-    }
-
     /// Describes the block, such as `blocked by shop/web (requires 3, has 3)`.
     pub fn describe(&self) -> String {
         format!("blocked by {}", self.cause())
@@ -204,15 +193,7 @@ fn main_block(
         && cluster.pods_covered_by(budget).any(|pod| cluster.node_prospect(pod).is_awaited());
     // The pod's start begins only when its node has come.
     let is_continued = |it: &&BlockingBudget| it.budget == budget.key && (awaits_node || !it.awaits_node);
-    let previous = previous.filter(is_continued);
-    let since = previous.map_or(now, |previous| previous.since);
-
-    let is_starting = |pod: &PodRow| {
-        let around = Surroundings { node: cluster.node_of(pod), ..Surroundings::default() };
-        pod.is_active() && pod.node.is_some() && PodOutlook::of(pod, around, now).is_starting()
-    };
-    let awaits_start = permanent_reason.is_none() && cluster.pods_covered_by(budget).any(is_starting);
-    let last_on_time = if awaits_start { Some(now) } else { previous.and_then(|it| *it.last_on_time) };
+    let since = previous.filter(is_continued).map_or(now, |previous| previous.since);
     Some(BlockingBudget {
         budget: budget.key.clone(),
         second: second.map(|second| second.key.clone()),
@@ -223,6 +204,5 @@ fn main_block(
         since,
         permanent_reason,
         awaits_node,
-        last_on_time: Unstored(last_on_time),
     })
 }
