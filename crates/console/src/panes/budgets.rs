@@ -76,12 +76,12 @@ pub(super) fn summarize(model: &Model) -> PaneSummary<'_> {
     }
 }
 
-/// Returns why the PDB blocks a drain for good, if it does.
+/// Returns why the PDB always blocks a drain, if it does.
 pub fn lasting_block(model: &Model, row: &BudgetRow) -> Option<String> {
     always_blocks(&model.known.cluster, row, model.now)
 }
 
-/// Ranks a PDB: 0 if it blocks a drain for good, 1 if it allows none of its pods a disruption now, and 2 otherwise.
+/// Ranks a PDB: 0 if it always blocks a drain, 1 if it allows none of its pods a disruption now, and 2 otherwise.
 fn urgency(model: &Model, row: &BudgetRow) -> i64 {
     if lasting_block(model, row).is_some() {
         0

@@ -1,4 +1,4 @@
-//! One list of all pods and the watch that keeps it current, which stand in for every further list and watch.
+//! One list of all pods and the watch that keeps it current, which replace every further list and watch.
 //!
 //! Silence does not show that a watch is current. So before the pods are handed out, the watch is reopened where it left
 //! off, which costs one round trip and delivers whatever a dead connection has swallowed. If that fails, the caller lists

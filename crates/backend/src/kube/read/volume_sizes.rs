@@ -19,7 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 const TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_NODES: usize = 20;
 
-/// The sizes on each node that was asked. They are empty if it has not answered.
+/// The sizes on each node that was queried. They are empty if it has not answered.
 pub(in crate::kube) type SizesByNode = BTreeMap<NodeName, Arc<VolumeSizes>>;
 
 #[derive(Default, Deserialize)]
@@ -60,7 +60,7 @@ impl Cluster {
         let is_at_stake =
             |pod: &&PodRow| pod.erased_volumes().next().is_some() && pod.needs_eviction() && pod.is_active();
         let mut pods: Vec<&PodRow> = pods.into_iter().filter(is_at_stake).collect();
-        // If there are too many nodes, those with data are asked.
+        // If there are too many nodes, those with data are queried.
         pods.sort_by_key(|pod| !pod.erased_volumes().any(LocalVolume::is_data));
 
         let mut by_node: BTreeMap<NodeName, Vec<PodRow>> = BTreeMap::new();

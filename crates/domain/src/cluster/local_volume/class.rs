@@ -126,7 +126,7 @@ fn class_of(usage: &VolumeUse, mount: &Mount, backing: Backing<'_>) -> VolumeCla
 
     match backing {
         _ if usage.is_disposable => VolumeClass::Disposable,
-        // Someone has asked for storage that outlives the pod, so a claim is never plumbing or scratch space.
+        // Someone has requested storage that outlives the pod, so a claim is never plumbing or scratch space.
         Backing::Claim(path) if is_named_data || is_mounted_as_data || is_stored_as_data(path) => {
             VolumeClass::Data
         }

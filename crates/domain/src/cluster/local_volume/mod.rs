@@ -68,7 +68,7 @@ pub struct LocalVolume {
     pub path: Text,
     #[serde(skip_serializing_if = "Medium::is_disk")]
     pub medium: Medium,
-    /// What it holds, if the kubelet was asked. A pod's row never has this.
+    /// What it holds, if the kubelet was queried. A pod's row never has this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub used_bytes: Option<u64>,
 }

@@ -40,7 +40,7 @@ pub fn guarded_pods<'a>(cluster: &'a ClusterState, budget: &BudgetRow) -> Vec<&'
     cluster.pods_covered_by(budget).filter(is_guarded).collect()
 }
 
-/// Returns why `budget` blocks the drain of some node for good. Pods that finish, or that their operator may move,
+/// Returns why `budget` always blocks the drain of some node. Pods that finish, or that their operator may move,
 /// do not count.
 pub fn always_blocks(cluster: &ClusterState, budget: &BudgetRow, now: Stamp) -> Option<String> {
     let own_reason = budget.permanent_block_reason()?;

@@ -52,7 +52,7 @@ impl DrainNotes {
 
     fn start(&mut self, ctx: &StepContext, node: NodeName) {
         let previous = self.tasks.remove(&node);
-        // A new cordon stands in for the first renewal, so that a short drain needs none.
+        // A new cordon counts as the first renewal, so that a short drain needs none.
         let is_announced = previous.is_none()
             && !inherits(&ctx.shared)
             && ctx.changes().contains(&Change::Cordon(node.clone()));

@@ -170,7 +170,7 @@ fn spawn<W: Wire>(
 enum WatchEnd {
     /// The watch was closed or idle for too long. Resume from the last resource version.
     Resume,
-    /// The receiver has asked for a new connection. Resume at once.
+    /// The receiver has requested a new connection. Resume at once.
     Reopen,
     /// The resource version has expired. List again.
     Relist,

@@ -66,7 +66,7 @@ impl ReopenRequests {
         self.opened.send_replace(None);
     }
 
-    /// Completes at the next request. Never completes if nobody can make one.
+    /// Completes at the next request. Never completes once the sender is dropped.
     pub(super) async fn next(&mut self) {
         if self.requests.changed().await.is_err() {
             std::future::pending::<()>().await;
