@@ -71,7 +71,7 @@ cluster:
       ask_reboot_needed: boolean
       connect_timeout: string
       addresses: {NAME: string}
-    drain: {surge: boolean}
+    drain: {surge: boolean, accept: {NAME: string}}
     reboot:
       executor: string
       command: strings
