@@ -6,6 +6,7 @@ pub(super) mod late_arrival;
 mod partial;
 mod proof;
 pub(super) mod rolling_update;
+mod slow_start;
 mod status;
 
 use pitstop::commands::watch::{Detail, watch};

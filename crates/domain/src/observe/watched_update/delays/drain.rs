@@ -9,7 +9,9 @@ use crate::base::time::Stamp;
 use crate::cluster::budget::BudgetRow;
 use crate::cluster::pod::{DisruptionMarker, PodRow};
 use crate::cluster::state::ClusterState;
+use crate::cluster::workload::outlook::{PodOutlook, Surroundings};
 use crate::forecast::eviction;
+use crate::observe::timing::POD_MOVE;
 use serde::{Deserialize, Serialize};
 
 const MAX_LISTED_PODS: usize = 5;
@@ -35,9 +37,17 @@ pub struct BlockingBudget {
     /// Whether the PDB waits for a pod that is to get a new node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_node: bool,
+    /// Until when the pod that the PDB waits for is starting on time.
+    #[serde(skip)]
+    pub on_time_until: Unstored<Option<Stamp>>,
 }
 
 impl BlockingBudget {
+    /// Returns whether the block is expected to end by itself, however long it has lasted.
+    pub(crate) fn is_on_time(&self, now: Stamp) -> bool {
+        self.awaits_node || self.on_time_until.is_some_and(|until| now <= until)
+    }
+
     /// Describes the block, such as `blocked by shop/web (requires 3, has 3)`.
     pub fn describe(&self) -> String {
         format!("blocked by {}", self.cause())
@@ -168,6 +178,19 @@ impl DrainProgress {
     }
 }
 
+/// Returns until when a drain would wait for `pod`, if that is starting on a node.
+fn start_deadline(pod: &PodRow, cluster: &ClusterState, now: Stamp) -> Option<Stamp> {
+    if !pod.is_active() || pod.node.is_none() {
+        return None;
+    }
+
+    let around = Surroundings { node: cluster.node_of(pod), ..Surroundings::default() };
+    match PodOutlook::of(pod, around, now) {
+        PodOutlook::Starting { until } => Some(until),
+        PodOutlook::Ready | PodOutlook::Displaced | PodOutlook::Failing(_) | PodOutlook::Unexplained => None,
+    }
+}
+
 /// Selects the block to report, preferring permanent blocks and then the PDB that blocks the most pods.
 fn main_block(
     blocked: &[(&PodRow, &BudgetRow, Option<&BudgetRow>)],
@@ -193,7 +216,14 @@ fn main_block(
         && cluster.pods_covered_by(budget).any(|pod| cluster.node_prospect(pod).is_awaited());
     // The pod's start begins only when its node has come.
     let is_continued = |it: &&BlockingBudget| it.budget == budget.key && (awaits_node || !it.awaits_node);
-    let since = previous.filter(is_continued).map_or(now, |previous| previous.since);
+    let previous = previous.filter(is_continued);
+    let since = previous.map_or(now, |previous| previous.since);
+
+    // No pod is starting between one replacement and the next eviction.
+    let between_pods = previous.and_then(|it| *it.on_time_until).map(|until| until.min(now.plus(POD_MOVE)));
+    let start_deadline =
+        cluster.pods_covered_by(budget).filter_map(|pod| start_deadline(pod, cluster, now)).max();
+    let on_time_until = if permanent_reason.is_none() { start_deadline.or(between_pods) } else { None };
     Some(BlockingBudget {
         budget: budget.key.clone(),
         second: second.map(|second| second.key.clone()),
@@ -204,5 +234,6 @@ fn main_block(
         since,
         permanent_reason,
         awaits_node,
+        on_time_until: Unstored(on_time_until),
     })
 }

@@ -23,7 +23,7 @@ fn budget_stall(track: &NodeTracker, earlier: &BlockLog, now: Stamp) -> Option<S
         other.budget == block.budget && other.until < block.since && other.until.since(other.since) <= QUIET
     });
     let may_pass = block.permanent_reason.is_none() || has_passed_soon;
-    if block.awaits_node || may_pass && now.since(block.since) <= POD_MOVE {
+    if may_pass && (block.is_on_time(now) || now.since(block.since) <= POD_MOVE) {
         return None;
     }
 

@@ -141,7 +141,7 @@ impl<'a> StallFinder<'a> {
         standstill_since: Option<Stamp>,
         now: Stamp,
     ) -> Option<Stall> {
-        if is_in_drain_phase(track) && track.load.blocking().is_some_and(|block| block.awaits_node) {
+        if is_in_drain_phase(track) && track.load.blocking().is_some_and(|block| block.is_on_time(now)) {
             return None;
         }
 
