@@ -197,19 +197,6 @@ impl PodRow {
         !self.is_finished() && self.deleting.is_none()
     }
 
-    /// Returns `true` if the pod does work that ends, such as a Job or a pipeline step.
-    ///
-    /// The pods of some operators, such as virtual machines and Longhorn's instance managers, are never
-    /// restarted either, but they are services.
-    pub fn runs_to_completion(&self) -> bool {
-        let is_service = || {
-            matches!(self.owner_kind(), "VirtualMachineInstance" | "GameServer")
-                || self.is_runner_listener()
-                || self.operator().is_some()
-        };
-        self.owner_kind() == "Job" || self.may_exit && !is_service()
-    }
-
     /// Returns the annotation with which the pod asks not to be disrupted, unless that has expired.
     pub fn disruption_marker(&self, now: Stamp) -> Option<DisruptionMarker> {
         self.do_not_disrupt.filter(|_| self.marker_expiry().is_none_or(|expiry| now < expiry))
@@ -258,22 +245,6 @@ impl PodRow {
         crate::cluster::operators::Operator::from_labels(&self.labels)
     }
 
-    /// Returns whether an operator runs the pod for its node, as a storage system does for the node's disks.
-    pub fn runs_for_node(&self) -> bool {
-        let has_own_node = self.node_selector.contains_key("kubernetes.io/hostname")
-            || self.owner.as_ref().is_some_and(|owner| !owner.is_builtin());
-        // Rook pins its monitors too, but they form one service.
-        has_own_node
-            && self.labels.get("app") != Some("rook-ceph-mon")
-            && crate::cluster::operators::Operator::from_labels(&self.labels)
-                .is_some_and(|it| it.is_node_bound)
-    }
-
-    /// Returns whether the pod serves only its own node, so that the node's maintenance does not degrade it.
-    pub fn is_node_agent(&self) -> bool {
-        self.owner_kind() == "DaemonSet" || self.runs_for_node()
-    }
-
     /// Returns `true` for an OpenShift guard pod, which has no owner but is recreated when its node is
     /// schedulable.
     pub fn is_guard(&self) -> bool {
@@ -285,17 +256,6 @@ impl PodRow {
     /// Returns `true` if the pod runs to completion and is not known to be retried after an eviction.
     pub fn runs_once(&self) -> bool {
         self.runs_to_completion() && self.owner_kind() != "Job"
-    }
-
-    /// Returns `true` for a pod that only reserves capacity for an autoscaler, going by its priority and its
-    /// name.
-    pub fn is_placeholder(&self) -> bool {
-        const USUAL_NAMES: [&str; 6] =
-            ["overprovision", "placeholder", "balloon", "pause", "headroom", "capacity-res"];
-        self.priority < 0
-            && USUAL_NAMES
-                .iter()
-                .any(|word| self.key.name.contains(word) || self.priority_class.contains(word))
     }
 
     /// Returns `true` if only a readiness gate keeps the pod from being Ready.

@@ -7,5 +7,6 @@ pub mod job;
 pub mod member;
 pub mod outlook;
 pub mod replica;
+pub mod role;
 pub mod rollout;
 pub mod scaling;
