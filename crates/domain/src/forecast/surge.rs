@@ -3,6 +3,7 @@
 //! The forecast applies these rules to its simulated pods, and the drain to the pods that it observes.
 
 use super::drain::persistent_claims;
+use super::last_pod::protected_app;
 use super::options::DrainOptions;
 use super::size::extra_pods;
 use crate::base::ids::NodeName;
@@ -136,7 +137,7 @@ impl Need {
         cluster: &ClusterState,
         options: &DrainOptions,
     ) -> Option<Self> {
-        if pod.owner_kind() == "DaemonSet" || pod.is_placeholder() || Application::from_pod(pod).is_none() {
+        if protected_app(pod).is_none() {
             return None;
         }
 
@@ -162,9 +163,7 @@ impl Need {
     /// Returns whether the last of several replicas would get a successor, because all of them must leave.
     pub fn is_ahead(pod: &PodRow, names_node: bool, neighbors: &[Neighbor<'_>]) -> bool {
         let mut ready = neighbors.iter().filter(|it| it.is_ready && it.is_replica_of(pod));
-        let may_surge = Application::from_pod(pod).is_some()
-            && !pod.is_placeholder()
-            && overlap_reason(pod, names_node).is_none();
+        let may_surge = protected_app(pod).is_some() && overlap_reason(pod, names_node).is_none();
         may_surge && ready.all(|it| it.is_leaving)
     }
 

@@ -54,7 +54,7 @@ impl Forecast {
 
 /// Returns the replacement of a pod that its operator creates for one node.
 pub(super) fn bound_replacement(row: &PodRow) -> Option<Replacement> {
-    let is_bound = row.is_guard() || row.operator().is_some_and(|operator| operator.is_node_bound);
+    let is_bound = row.is_guard() || (row.is_node_agent() && row.operator().is_some());
     is_bound.then(|| Replacement::Nowhere {
         why: "its operator recreates it only on this node".to_owned(),
         tied_to: row.node.clone(),

@@ -84,7 +84,7 @@ impl LeftBehind {
 
         left.empty_dir = erasure(row, row.erased_volumes(), sizes);
 
-        let is_node_bound = row.runs_for_node();
+        let is_node_bound = row.is_node_agent();
         let is_replaced = row.owner.is_some() && !row.runs_once();
         if on_host.is_empty() || is_node_bound || !is_replaced {
             return left;

@@ -6,18 +6,17 @@ use crate::base::ids::{NodeName, PodKey};
 use crate::base::text::abbreviate;
 use crate::cluster::pod::PodRow;
 use crate::cluster::workload::apps::{AppPods, Application};
+use crate::cluster::workload::role::PodRole;
 use crate::forecast::last_pod::{Ruling, is_single};
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::PodClass;
 use crate::forecast::surge::Surge;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns whether a built-in controller keeps a fixed number of such pods running. A placeholder serves nothing,
-/// and a pod that runs for its node serves only that.
+/// Returns whether a built-in controller keeps a fixed number of such pods running. They serve clients.
 pub(super) fn is_replicated(pod: &PodRow) -> bool {
     matches!(pod.owner_kind(), "ReplicaSet" | "StatefulSet" | "ReplicationController")
-        && !pod.is_placeholder()
-        && !pod.runs_for_node()
+        && pod.role() == PodRole::Application
 }
 
 /// Returns whether a PDB keeps some of the pods that it covers.

@@ -209,7 +209,7 @@ fn find_holders(resource: &Resource, rivals: &[&PodRow], unplaced: &[&PodRow]) -
     let mut by_app: BTreeMap<String, Holder> = BTreeMap::new();
     for pod in rivals {
         let is_infrastructure = pod.priority_class.starts_with("system-")
-            || pod.runs_for_node()
+            || pod.is_node_agent()
             || Importance::default().role(pod).is_some();
         let app = app_path(pod);
         if is_infrastructure || victims.contains(&app) {

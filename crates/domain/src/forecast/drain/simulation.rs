@@ -316,7 +316,7 @@ impl<'a, 's> DrainSimulation<'a, 's> {
             let is_pinned = self.input.is_paced
                 && !pod.is_done
                 && pod.row.may_hold_data()
-                && (pod.row.runs_for_node() || self.space.pinned_node(pod.row).is_some());
+                && (pod.row.is_node_agent() || self.space.pinned_node(pod.row).is_some());
             (is_pinned, Wave::of(pod.row, &self.input.admission), pod.row.key.clone())
         });
         targets

@@ -68,7 +68,7 @@ fn is_pinned(view: &DrainView<'_>, target: &Target<'_>) -> bool {
     let row = target.row;
     let planned = row.node.as_ref().and_then(|node| view.planned.get(node));
     let has_no_place = || protected_app(row).zip(planned).is_some_and(|(app, it)| it.pinned.contains(&app));
-    !row.is_finished() && (row.runs_for_node() || has_no_place())
+    !row.is_finished() && (row.is_node_agent() || has_no_place())
 }
 
 /// Returns whether the pinned pods wait for `other`, even if it is kept or blocked.

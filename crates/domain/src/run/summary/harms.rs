@@ -161,7 +161,7 @@ fn degraded(findings: &Findings<'_>) -> Entry {
     let fails_job = |pod: &Forecast| matches!(pod.replacement, Replacement::FailsJob { .. });
     let mut pods = findings.select(|pod| stays_down(pod) && !pod.is_kept() && !fails_job(pod));
     // An operator's pod for a node serves only that node.
-    pods.retain(|(_, row)| !down.contains(&app_path(row)) && !row.runs_for_node());
+    pods.retain(|(_, row)| !down.contains(&app_path(row)) && !row.is_node_agent());
 
     let returns = |(pod, _): &Pod<'_>| {
         matches!(pod.replacement, Replacement::Nowhere { returns: true, .. } | Replacement::Unclear { .. })

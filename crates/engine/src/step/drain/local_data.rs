@@ -35,7 +35,7 @@ impl Cleared {
         }
 
         let erases = !self.may_erase && row.erased_volumes().next().is_some();
-        let is_node_bound = row.runs_for_node();
+        let is_node_bound = row.is_node_agent();
         let leaves_host = !self.may_leave_host && !is_node_bound && !row.host_volumes([]).is_empty();
         if erases || leaves_host {
             return PodClass::Refuse(vec![
