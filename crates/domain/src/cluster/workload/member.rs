@@ -18,6 +18,13 @@ pub struct Membership {
 }
 
 impl Membership {
+    /// Returns the membership of `pod`, whose system is the resource directly above its workload.
+    pub fn of(pod: &PodRow, parents: &BTreeMap<Application, Text>) -> Self {
+        let mut membership = Self { owners: BTreeSet::new(), parents: parents.clone() };
+        membership.owners = membership.parent_of(pod).cloned().into_iter().collect();
+        membership
+    }
+
     /// Returns whether `other`, a pod of the same namespace, is another member of the system of `pod`.
     pub fn relates(&self, pod: &PodRow, other: &PodRow, share_budget: bool) -> bool {
         if other.key == pod.key || other.is_finished() || other.owner_kind() == "Job" {

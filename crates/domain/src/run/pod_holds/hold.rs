@@ -18,6 +18,8 @@ pub enum Rule {
     Autoscaler,
     /// The replicas of its application leave one after another.
     Pacing,
+    /// Another member of its system is away.
+    Member,
     /// Another run is draining the nodes of its application's other replicas.
     Turn,
     /// It is the last Ready pod of its application.
@@ -92,6 +94,9 @@ impl PodHold {
 
     /// Returns whether it lasts until another pod has started, which can take any time.
     pub fn awaits_other_pod(&self) -> bool {
-        matches!(self.rule, Rule::Successor | Rule::Pdb | Rule::Pinned | Rule::Turn | Rule::LastPod)
+        matches!(
+            self.rule,
+            Rule::Successor | Rule::Pdb | Rule::Pinned | Rule::Member | Rule::Turn | Rule::LastPod
+        )
     }
 }

@@ -3,6 +3,7 @@
 use super::pacing::Pace;
 use super::replacement::AwaitedReplacement;
 use crate::base::ids::{PodKey, Text};
+use crate::cluster::pod::PodRow;
 use crate::cluster::workload::apps::Application;
 use crate::forecast::last_pod::Harm;
 use crate::forecast::wave::Wave;
@@ -22,6 +23,10 @@ pub struct Memory {
 #[derive(Debug, Clone, Default)]
 pub(super) struct AppMemory {
     pub pace: Option<Pace>,
+    /// One of its pods, if they are members of a system and have volumes.
+    pub member: Option<PodRow>,
+    /// The wait of the other members for its pods.
+    pub member_pace: Option<Pace>,
     /// Whether its pods keep crashing, and the drain has made them leave one at a time.
     pub has_paced_flapping_pods: bool,
     /// Since when its last pod has been kept without any progress.
@@ -80,7 +85,8 @@ impl Memory {
 
     /// Records the desired size of an application, which may have been scaled down.
     pub fn store_size(&mut self, app: &Application, desired: usize) {
-        if let Some(pace) = &mut self.app(app).pace {
+        let AppMemory { pace, member_pace, .. } = self.app(app);
+        for pace in [pace, member_pace].into_iter().flatten() {
             pace.limit_to(desired);
         }
     }

@@ -9,6 +9,7 @@ mod capacity;
 mod hazard;
 mod hold;
 mod last_pod;
+mod members;
 mod memory;
 mod other_runs;
 mod pacing;
@@ -32,6 +33,7 @@ use crate::base::failure::Failure;
 use crate::base::ids::{PodKey, Text};
 use crate::cluster::workload::apps::Application;
 use last_pod::LastPods;
+use members::Turns;
 use pinned::PinnedPods;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +41,7 @@ use std::collections::{BTreeMap, BTreeSet};
 type Check = fn(&Facts<'_>, &Target<'_>) -> Option<PodHold>;
 
 /// The rules, in order of precedence.
-const RULES: [Check; 9] = [
+const RULES: [Check; 10] = [
     // With `--surge`, the pod's successor does not serve yet.
     surge::await_successor,
     // Its PDB waits for a pod that will get no node.
@@ -57,6 +59,8 @@ const RULES: [Check; 9] = [
     last_pod::keep_serving,
     // Its replacement could take the capacity that such an application needs.
     capacity::keep_order,
+    // Another member of its system has left, and is not Ready again.
+    members::await_turn,
     // Its last inspection for hazards is too old.
     hazard::await_inspection,
 ];
@@ -67,6 +71,7 @@ struct Facts<'a> {
     memory: &'a Memory,
     pinned: PinnedPods,
     last_pods: LastPods,
+    turns: Turns,
 }
 
 /// What the engine must read or arrange for a later decision.
@@ -74,6 +79,8 @@ struct Facts<'a> {
 pub struct Needs {
     /// The namespaces whose pods must be known.
     pub namespaces: BTreeSet<Text>,
+    /// The namespaces in which the owners of the workloads must be read.
+    pub parents: BTreeSet<Text>,
     /// The applications whose desired size must be read, because they may have been scaled down.
     pub sizes: Vec<Application>,
     /// The applications to reserve among the drains of a roll, or to keep reserved.
@@ -101,9 +108,10 @@ pub fn decide(view: &DrainView<'_>, mut memory: Memory) -> Decision {
     let mut needs = Needs { verification: pinned.needs_verification, ..Needs::default() };
     hazard::remember_accepted(view, &mut memory);
     let last_pods = LastPods::judge(view, &pinned, &mut memory, &mut needs);
+    let turns = Turns::judge(view, &mut memory, &mut needs);
     let timeout_finding = last_pods.describe_timeout(view, &memory);
 
-    let facts = Facts { view, memory: &memory, pinned, last_pods };
+    let facts = Facts { view, memory: &memory, pinned, last_pods, turns };
     let mut holds = BTreeMap::new();
     for target in view.targets.iter().filter(|target| target.is_unsent()) {
         let Some(mut hold) = RULES.iter().find_map(|rule| rule(&facts, target)) else { continue };

@@ -25,6 +25,11 @@ pub fn startup_timeout(before: Option<&AppBefore>) -> Duration {
     before.map_or(Duration::ZERO, |before| before.starts_in * 2).max(STARTUP_LIMIT)
 }
 
+/// Returns how many of that many replicas may be down at a time.
+pub(super) fn max_down(replicas: usize) -> usize {
+    (replicas / 4).max(1)
+}
+
 /// The pods of one application, by state.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Replicas {
@@ -162,6 +167,24 @@ impl Pace {
         self.expected > 1
     }
 
+    /// Returns how many pods are missing, for as long as it is worth waiting for their replacements.
+    pub(super) fn count_returning(&mut self, replicas: &Replicas, now: Duration) -> usize {
+        self.expected = self.expected.max(replicas.ready);
+        let missing = self.expected - replicas.ready;
+        let is_node_awaited = replicas.node_wait.as_ref().is_some_and(NodeWaitState::is_open);
+        if missing == 0 || replicas.is_stopping || is_node_awaited {
+            self.waiting_since = now;
+            return missing;
+        }
+
+        let timeout = if replicas.is_starting() { self.startup_timeout } else { FAILURE_TIMEOUT };
+        if replicas.is_unschedulable() || now.saturating_sub(self.waiting_since) >= timeout {
+            self.expected = replicas.ready;
+            return 0;
+        }
+        missing
+    }
+
     pub(super) fn allowance(&mut self, replicas: &Replicas, now: Duration) -> Allowance {
         self.expected = self.expected.max(replicas.ready);
         let is_node_awaited = replicas.node_wait.as_ref().is_some_and(NodeWaitState::is_open);
@@ -181,7 +204,7 @@ impl Pace {
             return Allowance::All;
         }
 
-        let limit = if replicas.safe == 0 { 1 } else { (self.expected / 4).max(1) };
+        let limit = if replicas.safe == 0 { 1 } else { max_down(self.expected) };
         let available = limit.saturating_sub(self.expected - replicas.ready);
         let has_failed = replicas.failure.is_some() && replicas.safe > 0;
         if available > 0 || (replicas.is_stopping && !has_failed) || is_node_awaited {

@@ -64,7 +64,7 @@ impl PinnedPods {
 }
 
 /// Returns whether an operator runs the pod for this node, or the run's plan has recorded that it has no other place.
-fn is_pinned(view: &DrainView<'_>, target: &Target<'_>) -> bool {
+pub(super) fn is_pinned(view: &DrainView<'_>, target: &Target<'_>) -> bool {
     let row = target.row;
     let planned = row.node.as_ref().and_then(|node| view.planned.get(node));
     let has_no_place = || protected_app(row).zip(planned).is_some_and(|(app, it)| it.pinned.contains(&app));

@@ -43,6 +43,8 @@ pub struct DrainView<'a> {
     pub polled: &'a BTreeMap<Text, Vec<PodRow>>,
     /// The rows that a direct read has shown to be outdated. Such a pod counts as gone until its row changes.
     pub refuted: &'a BTreeMap<PodKey, PodRow>,
+    /// The UID of the owner of each workload that has one, in the namespaces that have been read.
+    pub parents: &'a BTreeMap<Text, BTreeMap<Application, Text>>,
     /// Whether a node is coming, for each application that has an unschedulable pod.
     pub node_waits: BTreeMap<&'a Application, &'a NodeWaitState>,
     pub forecast: Option<LatestForecast<'a>>,

@@ -58,13 +58,15 @@ impl Cluster {
 
     /// Returns the UID of the owner of each StatefulSet and Deployment that has one, if they can be listed.
     pub async fn list_workload_parents(&self, namespace: &str) -> Result<BTreeMap<Application, Text>> {
+        let list = |plural: &'static str| async move {
+            let url = path(&["apis", "apps", "v1", "namespaces", namespace, plural]);
+            ignore_permanent(self.fetch_items::<Value>(&ApiRequest::list("list workloads", url)).await)
+        };
+        let (sets, deployments) = futures::try_join!(list("statefulsets"), list("deployments"))?;
+
         let mut parents = BTreeMap::new();
-        for (kind, plural) in [("StatefulSet", "statefulsets"), ("Deployment", "deployments")] {
-            let request = ApiRequest::list(
-                "list workloads",
-                path(&["apis", "apps", "v1", "namespaces", namespace, plural]),
-            );
-            for object in ignore_permanent(self.fetch_items::<Value>(&request).await)?.unwrap_or_default() {
+        for (kind, objects) in [("StatefulSet", sets), ("Deployment", deployments)] {
+            for object in objects.unwrap_or_default() {
                 let Some(parent) = parent_of(&object) else { continue };
                 let name = string_or_empty(&object["metadata"]["name"]).into();
                 parents

@@ -27,6 +27,7 @@ mod new_nodes;
 mod node_drain;
 mod nodes;
 mod other_runs;
+mod parents;
 mod planned_harm;
 mod pod_drain;
 mod progress;

@@ -7,6 +7,7 @@ use super::ledger::Ledger;
 use super::namespace_pods::NamespacePods;
 use super::new_nodes::NewNodes;
 use super::node_drain::NodeDrain;
+use super::parents::{NamespaceParents, Parents};
 use super::pod_drain::PodDrain;
 use super::surge::Surges;
 use super::verification::UpdatedNodes;
@@ -47,6 +48,8 @@ pub(super) enum Fetched {
     Pods(Vec<(Text, Result<Vec<PodRow>, Error>)>),
     /// The desired size of an application, if it could be read.
     Size(Application, Option<usize>),
+    /// The owners of a namespace's workloads, if they could be read.
+    Parents(Text, Option<NamespaceParents>),
     Prospects(Result<Prospects, Error>),
     Forecast(Result<FreshForecast, Error>),
     /// A surge has reached another stage.
@@ -83,6 +86,7 @@ pub(super) struct Safeguards<'a> {
     final_reads: FinalReads,
     forecasts: Forecasts,
     pods: NamespacePods,
+    parents: Parents,
     /// When each application's desired size was last requested.
     sized_at: BTreeMap<Application, Instant>,
     surges: Option<Surges<'a>>,
@@ -108,6 +112,7 @@ impl<'a> Safeguards<'a> {
             final_reads: FinalReads::default(),
             forecasts: Forecasts::default(),
             pods: NamespacePods::default(),
+            parents: Parents::default(),
             sized_at: BTreeMap::new(),
             surges,
             updated_nodes: UpdatedNodes::new(ctx),
@@ -143,7 +148,10 @@ impl<'a> Safeguards<'a> {
                 self.forecasts.store(forecast, now);
             }
             Fetched::Size(app, Some(desired)) => self.memory.store_size(&app, desired),
-            Fetched::Surge | Fetched::Size(_, None) => {}
+            Fetched::Parents(namespace, Some(parents)) => {
+                self.parents.by_namespace.insert(namespace, parents);
+            }
+            Fetched::Surge | Fetched::Size(_, None) | Fetched::Parents(_, None) => {}
             Fetched::Pods(lists) => {
                 for (namespace, rows) in lists {
                     match rows {
@@ -200,6 +208,9 @@ impl<'a> Safeguards<'a> {
         self.ctx.shared.presence.set_contest(is_contested.then(active_nodes));
         self.updated_nodes.verify_if(needs.verification);
         self.poll_pods(needs.namespaces.iter(), moment);
+        for namespace in needs.parents {
+            self.read_parents(namespace, now);
+        }
         for app in needs.sizes {
             self.poll_size(app, now);
         }
@@ -227,6 +238,7 @@ impl<'a> Safeguards<'a> {
             cluster: &ledger.cluster,
             polled: &self.pods.rows,
             refuted: &self.final_reads.refuted,
+            parents: &self.parents.by_namespace,
             node_waits: self.new_nodes.states().collect(),
             forecast: self.forecasts.latest(now),
             forecast_error: self.forecasts.error.as_deref(),
@@ -377,6 +389,19 @@ impl<'a> Safeguards<'a> {
         let request = async move {
             let size = cluster.fetch_app_size(&app, None).await;
             Fetched::Size(app, size.ok().flatten().map(|size| size.desired))
+        };
+        self.requests.push(request.boxed());
+    }
+
+    fn read_parents(&mut self, namespace: Text, now: Instant) {
+        if !self.parents.begin_read(&namespace, now) {
+            return;
+        }
+
+        let cluster = self.ctx.cluster().clone();
+        let request = async move {
+            let parents = cluster.list_workload_parents(&namespace).await;
+            Fetched::Parents(namespace, parents.ok())
         };
         self.requests.push(request.boxed());
     }
