@@ -219,9 +219,10 @@ impl Forecast {
     /// Returns whether the drain leaves the pod's application without a Ready pod. A pod that its PDB or the
     /// drain keeps still serves.
     pub fn causes_downtime(&self) -> bool {
-        self.warning(WarningKind::Outage).is_some()
-            && !matches!(self.expectation, Expectation::Blocked { budget: Some(_), .. })
-            && self.avoided_outage().is_none()
+        // A remedy for its PDB may avoid the outage, unless the pod can run only on its node.
+        let awaits_remedy = matches!(self.expectation, Expectation::Blocked { budget: Some(_), .. })
+            && !matches!(self.replacement, Replacement::Nowhere { tied_to: Some(_), .. });
+        self.warning(WarningKind::Outage).is_some() && !awaits_remedy && self.avoided_outage().is_none()
     }
 
     /// Returns whether its replacement may find no capacity, although other nodes could run it.

@@ -2,12 +2,12 @@
 
 use super::replicas::is_replicated;
 use super::verdict::MergedPod;
-use super::{ForecastInput, has_daemonset};
+use super::{Expectation, ForecastInput, Replacement, has_daemonset};
 use crate::base::time::format_duration;
 use crate::cluster::inspection::Hazard;
 use crate::cluster::operators::Release;
 use crate::cluster::pod::PodRow;
-use crate::forecast::last_pod::is_single;
+use crate::forecast::last_pod::{is_single, protected_app};
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::PodClass;
 use crate::forecast::surge::{Surge, SurgeDetail};
@@ -91,7 +91,7 @@ pub(super) fn for_pod(
     warnings.extend(grace_period_warning(options, row).map(|text| WarningKind::Slow.with(text)));
     let has_successor = pod.surge.as_ref().is_some_and(Surge::protects_pod);
     if !has_successor && !row.is_placeholder() {
-        warnings.extend(owner_warning(input, row));
+        warnings.extend(owner_warning(input, row).or_else(|| outage_behind_pdb(input, pod)));
     }
     if pod.surge.as_ref().is_some_and(|surge| surge.has(SurgeDetail::NoProbe)) {
         warnings.push(
@@ -147,6 +147,18 @@ fn grace_period_warning(options: &DrainOptions, row: &PodRow) -> Option<String> 
         let timeout = format_duration(options.timeout);
         format!("may take up to {grace} to terminate, longer than --timeout ({timeout})")
     })
+}
+
+/// A pod that its PDB keeps gets no ruling as a last pod, but no remedy would give it another place.
+fn outage_behind_pdb(input: &ForecastInput<'_>, pod: &MergedPod<'_>) -> Option<PodWarning> {
+    let is_blocked = matches!(pod.expectation, Expectation::Blocked { budget: Some(_), .. });
+    if !is_blocked || !matches!(pod.replacement, Replacement::Nowhere { tied_to: Some(_), .. }) {
+        return None;
+    }
+
+    let is_only_pod =
+        protected_app(pod.row).is_some() && is_single(pod.row, input.cluster.pods().of_workload(pod.row));
+    is_only_pod.then(|| WarningKind::Outage.with("single replica, so it is down until its node is back"))
 }
 
 fn owner_warning(input: &ForecastInput<'_>, row: &PodRow) -> Option<PodWarning> {
