@@ -20,6 +20,7 @@ pub mod owner_status;
 pub mod pod;
 pub mod pod_network;
 pub mod scheduling;
+pub mod service;
 pub mod sighting;
 pub mod state;
 pub mod temporary_change;

@@ -10,7 +10,6 @@ use crate::base::ids::NodeName;
 use crate::base::time::Stamp;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
-use crate::cluster::workload::apps::Application;
 use crate::cluster::workload::scaling::{Scaling, SurgeMethod};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -1,5 +1,6 @@
 //! Reads the cluster and judges it, without changing a node. A new check belongs in `gate`.
 
+pub(crate) mod agents;
 pub(crate) mod api_dependents;
 pub(crate) mod asides;
 pub(crate) mod attachments;

@@ -21,6 +21,7 @@ pub(super) mod pod_addresses;
 pub(super) mod pod_mirror;
 pub(super) mod pods;
 pub(super) mod restarts;
+pub(super) mod services;
 pub(super) mod sizes;
 pub(super) mod survey;
 pub(super) mod versions;

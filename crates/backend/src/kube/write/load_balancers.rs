@@ -4,23 +4,13 @@ use crate::kube::Cluster;
 use crate::kube::client::request::{ApiRequest, node_path};
 use crate::kube::client::shapes::KubeObject;
 use crate::kube::client::transport::retry_on_conflict;
+use crate::kube::read::services::ServiceSpec;
 use crate::kube::rows::{NodeWire, Wire as _, sanitize_owned};
 use crate::{Error, Result};
 use pitstop_domain::cluster::node::load_balancer::{BalancedService, EXCLUDE_LABEL, EXCLUDED_BY_PITSTOP};
 use pitstop_domain::{Change, FailureKind, NodeRow, Permit};
-use serde::Deserialize;
 use serde_json::json;
 use std::collections::BTreeMap;
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct ServiceSpec {
-    #[serde(rename = "type")]
-    kind: String,
-    external_traffic_policy: String,
-    #[serde(deserialize_with = "pitstop_rows::nullable")]
-    selector: pitstop_domain::Labels,
-}
 
 impl Cluster {
     /// Lists the Services of type `LoadBalancer`.

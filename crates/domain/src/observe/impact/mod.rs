@@ -4,6 +4,7 @@
 //! such replica until its pod or a successor is Ready, and a [`Maintenance`] says whether it caused the loss.
 
 mod bystanders;
+mod daemons;
 mod incidents;
 mod inquiry;
 mod jobs;
@@ -39,6 +40,7 @@ use crate::base::ids::{NodeName, PodKey, Text};
 use crate::base::time::Stamp;
 use crate::cluster::node::Readiness;
 use crate::cluster::pod::PodRow;
+use crate::cluster::service::ServiceRow;
 use crate::cluster::state::ClusterState;
 use crate::cluster::workload::apps::Application;
 use crate::observe::timing::WATCH_LAG;
@@ -80,6 +82,11 @@ pub trait Maintenance {
     /// Returns whether the work may have moved the pod before it was observed.
     fn may_have_moved(&self, _pod: &PodRow) -> bool {
         false
+    }
+
+    /// Returns the Services that may select the pods of a DaemonSet.
+    fn services(&self) -> &[ServiceRow] {
+        &[]
     }
 
     /// Returns the nodes and volumes, if they are known.
@@ -149,6 +156,9 @@ pub struct Impact {
     /// The workloads, as `NAMESPACE/NAME`, whose pods run to completion and were removed before that.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub evicted_work: BTreeSet<String>,
+    /// The Services, as `NAMESPACE/NAME`, whose only Ready pods were the agents of a node that went down.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub agent_services: BTreeSet<String>,
     /// Whether the pods were not observed for a part of the run.
     pub has_gap: bool,
     pub nodes: BTreeMap<NodeName, FinalNodeState>,

@@ -5,7 +5,7 @@ use super::{
     AppOutage, AppRecord, Impact, NodeOutage, Prospect, QuorumOutage, describe_node_outages, whole_seconds,
 };
 use crate::base::ids::NodeName;
-use crate::base::text::{abbreviate, prefixed};
+use crate::base::text::{abbreviate, pluralize, prefixed};
 use crate::base::time::Stamp;
 use crate::observe::timing::{BLIP, WATCH_LAG};
 use serde::{Deserialize, Serialize};
@@ -104,6 +104,9 @@ pub struct OutageReport {
     /// The workloads whose pods were removed before they had run to completion.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub evicted_work: BTreeSet<String>,
+    /// The Services whose only Ready pods were the agents of a rebooted node.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub agent_services: BTreeSet<String>,
     /// Set for a reboot of its own, once the node is back: the time from its request until then.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reboot_seconds: Option<u64>,
@@ -131,6 +134,7 @@ impl OutageReport {
             quorum: impact.quorum_outages.clone(),
             unobserved: impact.unobserved.clone(),
             evicted_work: impact.evicted_work.clone(),
+            agent_services: impact.agent_services.clone(),
             reboot_seconds: None,
         };
         (report != Self::default()).then_some(report)
@@ -147,6 +151,11 @@ impl OutageReport {
         }
 
         let has_outage = self.is_truncated || self.applications.iter().any(AppOutage::is_down);
+        if !self.agent_services.is_empty() {
+            let services = pluralize(self.agent_services.len(), "Service");
+            return Some(format!("{line}; {services} of its agents had no Ready pod meanwhile"));
+        }
+
         let subject = if has_outage { "API" } else { "API or application" };
         Some(format!("{line}; no {subject} outage was observed"))
     }

@@ -1,6 +1,7 @@
 //! Follows the applications that have a pod on the nodes of a run, and the rest of the cluster beside them.
 
 use super::bystanders::{Bystanders, Source, keep_longest};
+use super::sample::is_serving;
 use super::{
     AppOutage, AppQuery, AppReading, Impact, ImpactTracker, Loss, Maintenance, NodeOutageTracker,
     NodeReadiness, OutageReport, WorkloadStatus,
@@ -10,6 +11,7 @@ use crate::base::table::Table;
 use crate::base::time::Stamp;
 use crate::cluster::feed::Delta;
 use crate::cluster::pod::{PodPhase, PodRow};
+use crate::cluster::service::ServiceRow;
 use crate::cluster::workload::apps::Application;
 use crate::forecast::importance::app_path;
 use std::collections::BTreeSet;
@@ -37,6 +39,9 @@ struct RunWork {
     is_remedy: bool,
     /// When the run began to reboot its nodes or to run a command for them.
     serviced_since: Option<Stamp>,
+    /// The Services in the namespaces of the nodes' agents, if the run stops those.
+    services: Vec<ServiceRow>,
+    stops_agents: bool,
 }
 
 impl Maintenance for RunWork {
@@ -51,6 +56,10 @@ impl Maintenance for RunWork {
             Loss::Failed => self.nodes.contains(node) && self.serviced_since.is_some_and(|since| at >= since),
             Loss::Preempted => false,
         }
+    }
+
+    fn services(&self) -> &[ServiceRow] {
+        &self.services
     }
 }
 
@@ -77,15 +86,48 @@ impl RunImpactTracker {
         let apps =
             earlier.apps.caused().chain(&earlier.apps.unrelated).map(|outage| outage.app.clone()).collect();
         Self {
-            work: RunWork { nodes, apps, is_remedy, serviced_since: None },
+            work: RunWork { nodes, apps, is_remedy, ..RunWork::default() },
             has_all_pods: source == Source::Pods,
             bystanders: has_bystanders.then(|| Bystanders::new(source, earlier.bystanders.clone())),
             ..Self::default()
         }
     }
 
+    /// Makes the tracker follow the agents of the nodes, which a reboot stops. `services` may select them.
+    pub fn follow_agents(&mut self, services: Vec<ServiceRow>) {
+        self.work.services = services;
+        self.work.stops_agents = true;
+    }
+
+    fn has_own_node(&self, pod: &PodRow) -> bool {
+        pod.node.as_ref().is_some_and(|node| self.work.nodes.contains(node))
+    }
+
+    /// Returns whether `pod` is on a node of the run, and belongs to an application that the run disrupts.
     fn is_on_own_node(&self, pod: &PodRow) -> bool {
-        pod.node.as_ref().is_some_and(|node| self.work.nodes.contains(node)) && pod.needs_eviction()
+        let is_stopped_daemon = || self.work.stops_agents && pod.is_exposed_daemon(&self.work.services);
+        self.has_own_node(pod) && (pod.needs_eviction() || is_stopped_daemon())
+    }
+
+    /// Returns the Services that lose their last Ready pod with the agents of the run's nodes.
+    fn find_agent_services(&self) -> BTreeSet<String> {
+        let is_own_agent = |pod: &PodRow| {
+            self.has_own_node(pod)
+                && (pod.is_node_agent() || pod.mirror)
+                && !pod.is_exposed_daemon(&self.work.services)
+        };
+
+        let mut names = BTreeSet::new();
+        for service in &self.work.services {
+            let first = PodKey { namespace: service.namespace.clone(), ..PodKey::default() };
+            let neighbors =
+                self.pods.starting_at(&first).take_while(|pod| pod.key.namespace == service.namespace);
+            let mut backends = neighbors.filter(|pod| is_serving(pod) && service.selects(pod)).peekable();
+            if backends.peek().is_some() && backends.all(|pod| is_own_agent(pod)) {
+                names.insert(format!("{}/{}", service.namespace, service.name));
+            }
+        }
+        names
     }
 
     /// Applies a change of the pods in `namespace`, or of all pods if that is `None`.
@@ -188,7 +230,9 @@ impl RunImpactTracker {
 
     /// Counts the pods that were not drained as down since the reboot began. A node is seen to be down only
     /// later, and the only one of a cluster only once it is back.
-    pub fn node_went_down(&mut self, now: Stamp) {
+    pub fn node_went_down(&mut self, now: Stamp, impact: &mut Impact) {
+        impact.agent_services.extend(self.find_agent_services());
+
         let since = *self.work.serviced_since.get_or_insert(now);
         self.stopped =
             self.pods.values().filter(|pod| self.is_on_own_node(pod)).map(|pod| pod.key.clone()).collect();
@@ -248,7 +292,10 @@ impl RunImpactTracker {
     }
 
     fn remove(&mut self, key: &PodKey, impact: &mut Impact) {
-        let Some(pod) = self.pods.remove(key).filter(|pod| self.is_on_own_node(pod)) else { return };
+        let Some(pod) = self.pods.remove(key).filter(|pod| self.has_own_node(pod) && pod.needs_eviction())
+        else {
+            return;
+        };
         impact.left.insert(key.clone());
 
         // A controller also deletes its pod once the work is done, but not while it is Running.

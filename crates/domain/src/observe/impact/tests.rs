@@ -107,7 +107,8 @@ fn outage_lasts_from_the_last_ready_pod_to_the_next() {
 fn pod_that_stays_on_its_node_is_down_until_it_restarts() {
     let till = pod("till-1", "worker-1");
     let mut case = Case::new(std::slice::from_ref(&till));
-    case.tracker.node_went_down(case.now());
+    let now = case.now();
+    case.tracker.node_went_down(now, &mut case.impact);
     case.set(till.clone());
     case.set(PodRow { started: Some(case.now()), ..till });
 
@@ -121,7 +122,8 @@ fn outage_on_a_node_that_was_not_drained_starts_with_its_reboot() {
     case.wait(10);
     case.tracker.begin_service(case.now());
     case.wait(30);
-    case.tracker.node_went_down(case.now());
+    let now = case.now();
+    case.tracker.node_went_down(now, &mut case.impact);
     case.set(till.clone());
     case.set(PodRow { started: Some(case.now()), ..till });
 

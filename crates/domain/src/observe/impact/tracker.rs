@@ -1,6 +1,7 @@
 //! Finds the pods that were lost between two versions of the pod table. Only their applications are followed,
 //! so the cost does not depend on the size of the cluster.
 
+use super::daemons::DaemonOutages;
 use super::replica::{Blame, LostReplica, PROBATION, Recovery};
 use super::sample::{Sample, is_serving};
 use super::shortfall::Shortfall;
@@ -10,6 +11,7 @@ use crate::base::table::Table;
 use crate::base::time::Stamp;
 use crate::cluster::pod::{PodPhase, PodRow};
 use crate::cluster::workload::apps::{Application, unready_since};
+use crate::cluster::workload::outlook::STARTUP_LIMIT;
 use crate::observe::timing::BLIP;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -51,6 +53,7 @@ pub struct ImpactTracker {
     /// The previous observation, which shares its rows with the caller's table.
     earlier: Option<(Stamp, Table<PodRow>)>,
     apps: BTreeMap<Application, Shortfall>,
+    daemons: DaemonOutages,
     /// The node whose maintenance has moved or restarted each pod, by UID, for as long as the pod exists.
     moved: BTreeMap<Text, NodeName>,
     /// The applications whose pods were all in a crash loop at the first observation.
@@ -103,6 +106,8 @@ impl ImpactTracker {
         }
 
         self.apps.retain(|_, shortfall| !shortfall.lost.is_empty() || !shortfall.recoveries.is_empty());
+        let apps = &self.apps;
+        self.daemons.update(&sample, record, |app| apps.get(app).is_some_and(|it| !it.lost.is_empty()));
         record.extend(now);
         self.earlier = Some((now, pods.clone()));
     }
@@ -187,6 +192,11 @@ impl ImpactTracker {
             History::Unobserved | History::Flapping | History::Steady
                 if old.is_node_agent() && (loss != Loss::Failed || is_out_of_service(&replica, sample)) =>
             {
+                if old.is_exposed_daemon(sample.maintenance.services())
+                    && let Some(node) = sample.cause_of(&replica)
+                {
+                    self.daemons.note_loss(old, node, replica.since);
+                }
                 return;
             }
             History::Unobserved => sample.cause_of(&replica).map_or(Blame::Suspected, Blame::Node),
@@ -319,7 +329,9 @@ impl ImpactTracker {
     /// Returns whether it is too early to judge work that ended at `ended`: a moved pod may still recover, or
     /// has only just become Ready.
     pub fn is_settling(&self, ended: Stamp, now: Stamp) -> bool {
-        self.apps.values().any(|shortfall| shortfall.is_settling(now.since(ended), now))
+        let elapsed = now.since(ended);
+        let awaits_daemon = self.daemons.is_any_down() && elapsed < STARTUP_LIMIT;
+        awaits_daemon || self.apps.values().any(|shortfall| shortfall.is_settling(elapsed, now))
     }
 
     /// Returns what should be read now, at a limited rate. Pass each answer to [`Self::apply_reading`].

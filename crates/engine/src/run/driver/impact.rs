@@ -4,12 +4,14 @@ use super::harm_notices::HarmNotices;
 use super::impact_feeds::{Feed, Feeds, Observed, choose_source};
 use super::impact_probe::record_silences;
 use super::quorum::record_losses;
+use crate::check::agents::Agents;
 use crate::context::RunContext;
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use pitstop_backend::clock::now;
 use pitstop_domain::observe::impact::{AppOutage, Impact, Prospect, RunImpactTracker, RunScope, Unobserved};
 use pitstop_domain::{RunView, Stamp, StepKind};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -59,7 +61,7 @@ impl ImpactWatch {
             .events
             .with_view(|view| view.steps[index].attempts == 0 && view.has_completed(StepKind::Down));
         if steps[index].kind == StepKind::Back && is_first_wait == Some(true) {
-            self.tracker.lock().node_went_down(now());
+            shared.with_impact(|impact| self.tracker.lock().node_went_down(now(), impact));
         }
     }
 
@@ -167,7 +169,16 @@ async fn follow(
         restart_tracker(&shared, &scope, &tracker);
     }
 
-    let mut feeds = Feeds::open(&shared, &scope).await;
+    let mut exposed = BTreeSet::new();
+    if !scope.nodes.is_empty() && shared.plan.steps.iter().any(|step| step.kind == StepKind::Down) {
+        let agents = Agents::read(cluster, &scope.nodes).boxed().await;
+        shared.with_impact(|impact| impact.has_gap |= agents.is_err());
+        let agents = agents.unwrap_or_default();
+        exposed = agents.exposed_namespaces();
+        tracker.lock().follow_agents(agents.services);
+    }
+
+    let mut feeds = Feeds::open(&shared, &scope, exposed).await;
     let mut readings = futures::stream::FuturesUnordered::new();
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

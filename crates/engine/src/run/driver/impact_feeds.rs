@@ -44,14 +44,15 @@ pub(super) struct Feeds {
 }
 
 impl Feeds {
-    pub(super) async fn open(shared: &RunContext, scope: &RunScope) -> Self {
+    /// `exposed` are the namespaces of the DaemonSets that are applications, and that the run disrupts.
+    pub(super) async fn open(shared: &RunContext, scope: &RunScope, exposed: BTreeSet<Text>) -> Self {
         let cluster = &shared.backends.cluster;
         let mut feeds =
             Self { events: SelectAll::new(), unlisted: BTreeSet::new(), failing: BTreeSet::new(), gap: None };
 
         let namespaces = match scope.source {
             Source::Pods => Ok([None].into()),
-            Source::Statuses => own_namespaces(shared, scope).await,
+            Source::Statuses => own_namespaces(shared, scope, exposed).await,
         };
         // The statuses then cover the run's own applications too.
         shared.with_impact(|impact| impact.has_gap |= namespaces.is_err());
@@ -120,7 +121,11 @@ impl Feeds {
 }
 
 /// Returns the namespaces of the applications that the run disrupts.
-async fn own_namespaces(shared: &RunContext, scope: &RunScope) -> Result<BTreeSet<Option<Text>>, Error> {
+async fn own_namespaces(
+    shared: &RunContext,
+    scope: &RunScope,
+    exposed: BTreeSet<Text>,
+) -> Result<BTreeSet<Option<Text>>, Error> {
     if let Some(resolution) = &shared.plan.resolve
         && resolution.remedy != Remedy::DisableEviction
     {
@@ -131,6 +136,7 @@ async fn own_namespaces(shared: &RunContext, scope: &RunScope) -> Result<BTreeSe
         let outages = impact.apps.caused().chain(&impact.apps.unrelated);
         outages.map(|outage| Some(outage.app.namespace.clone())).collect()
     });
+    namespaces.extend(exposed.into_iter().map(Some));
     for node in &scope.nodes {
         let pods = shared.backends.cluster.list_pods_on_node(node).await?;
         namespaces
