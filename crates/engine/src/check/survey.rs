@@ -42,8 +42,11 @@ async fn read_parts(cluster: &Cluster, state: &ClusterState, request: SurveyRequ
     };
     let load_balancers =
         async { if request.is_closing { None } else { cluster.list_load_balancers().boxed().await.ok() } };
-    let (load_balancers, daemon_sets, services, owners) = futures::join!(
+    let external_services =
+        async { if request.is_closing { None } else { cluster.list_external_services().boxed().await.ok() } };
+    let (load_balancers, external_services, daemon_sets, services, owners) = futures::join!(
         load_balancers,
+        external_services,
         cluster.list_daemonsets_and_locks().boxed(),
         cluster.list_service_endpoints().boxed(),
         owners
@@ -56,6 +59,7 @@ async fn read_parts(cluster: &Cluster, state: &ClusterState, request: SurveyRequ
         daemon_sets: daemon_sets.ok().map(|(rows, _)| rows),
         services: services.ok(),
         load_balancers,
+        external_services,
         faulty_owners: owners.faulty().map(|system| system.status().clone()).collect(),
         has_all_owners: owners.gap.is_none() && !owners.systems.iter().any(is_unreadable),
         doubt: None,

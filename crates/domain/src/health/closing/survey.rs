@@ -9,6 +9,7 @@ use crate::cluster::node::NodeRow;
 use crate::cluster::node::load_balancer::BalancedService;
 use crate::cluster::owner_status::OwnerStatus;
 use crate::cluster::pod::PodRow;
+use crate::cluster::service::ServiceRow;
 use crate::cluster::state::{ClusterState, Pods};
 use crate::cluster::workload::apps::Application;
 use crate::cluster::workload::daemon_set::DaemonPlacement;
@@ -44,6 +45,9 @@ pub struct Survey {
     /// Only the opening survey reads them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load_balancers: Option<Vec<BalancedService>>,
+    /// The Services that can make a DaemonSet an application. Only the opening survey reads them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external_services: Option<Vec<ServiceRow>>,
     pub faulty_owners: Vec<OwnerStatus>,
     pub has_all_owners: bool,
     /// Why a closing survey could not confirm that the watched nodes and pods are current.

@@ -5,6 +5,7 @@ use super::survey::{Survey, SurveyRequest};
 use crate::base::shared::Unstored;
 use crate::base::time::Stamp;
 use crate::cluster::node::load_balancer::BalancedService;
+use crate::cluster::service::ServiceRow;
 use crate::cluster::state::ClusterState;
 use crate::cluster::workload::apps::Application;
 use crate::health::record::ServiceKey;
@@ -62,10 +63,13 @@ impl Surveys {
                 taken.serving.get_or_insert_default().extend(survey.serving(cluster));
             }
             let load_balancers = survey.load_balancers.clone().or(taken.before.load_balancers.take());
+            let external_services =
+                survey.external_services.clone().or(taken.before.external_services.take());
             if survey.daemon_sets.is_some() {
                 taken.before = survey;
             }
             taken.before.load_balancers = load_balancers;
+            taken.before.external_services = external_services;
         } else if taken.closing_since.is_some_and(|since| since <= survey.request.at) {
             taken.after = Some(survey);
         }
@@ -121,6 +125,10 @@ impl Surveys {
     /// Returns the Services of type `LoadBalancer` that the opening survey has found.
     pub fn load_balancers(&self) -> &[BalancedService] {
         self.taken.before.load_balancers.as_deref().unwrap_or_default()
+    }
+
+    pub fn external_services(&self) -> &[ServiceRow] {
+        self.taken.before.external_services.as_deref().unwrap_or_default()
     }
 
     /// Returns the opening survey and the closing one.

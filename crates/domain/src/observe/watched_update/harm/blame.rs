@@ -5,6 +5,7 @@ use crate::base::time::Stamp;
 use crate::cluster::node::Readiness;
 use crate::cluster::pod::PodRow;
 use crate::cluster::scheduling::pinned_host;
+use crate::cluster::service::ServiceRow;
 use crate::cluster::state::ClusterState;
 use crate::cluster::workload::apps::{AppPods, Application};
 use crate::health::closing::{UpdatedNode, UpdatedNodes};
@@ -169,6 +170,10 @@ impl Maintenance for UpdateWork<'_> {
 
     fn may_have_moved(&self, pod: &PodRow) -> bool {
         self.update.coverage.missed.is_some_and(|missed| missed.may_have_moved(pod, self.cluster))
+    }
+
+    fn services(&self) -> &[ServiceRow] {
+        self.update.surveys.external_services()
     }
 
     fn cluster(&self) -> Option<&ClusterState> {
