@@ -10,7 +10,6 @@ pub(crate) mod closing;
 pub mod embedding;
 pub(crate) mod forecast;
 pub mod json_log;
-pub(crate) mod no_drain;
 pub(crate) mod notifications;
 pub(crate) mod preview;
 pub(crate) mod probes;

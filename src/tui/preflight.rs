@@ -1,6 +1,7 @@
 //! Runs the engine's preflight for the confirmation dialog.
 
 use crate::console::dialogs::confirm::preflight::{CheckReport, HostNotes, PreflightResult};
+use crate::domain::run::summary::Topic;
 use crate::domain::{ClusterState, GateId, Policy, Request, Verdict};
 use crate::engine::gate::failed_gates;
 use crate::engine::{Backends, Caller, Prepared, prepare};
@@ -50,6 +51,11 @@ fn report(prepared: &Prepared) -> CheckReport {
         scaling: prepared.surge.scaling.clone(),
         surge_would_help: prepared.surge.would_help.clone(),
         importance: prepared.importance.clone(),
+        stopped_daemons: prepared
+            .summary
+            .find(Topic::StoppedDaemon)
+            .map(|it| it.lines.clone())
+            .unwrap_or_default(),
         traffic: prepared.load_balancers.clone(),
         changed: boots().flat_map(|boot| boot.changed.clone()).collect(),
     }

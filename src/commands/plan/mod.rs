@@ -25,7 +25,7 @@ use crate::engine::{
 use crate::output::forecast::{self, ForecastJson};
 use crate::output::summary::Summary;
 use crate::output::text::{format_step, width, wrap_labeled};
-use crate::output::{Format, closing, no_drain, preview, print_json, print_line};
+use crate::output::{Format, closing, preview, print_json, print_line};
 use crate::setup::Environment;
 use page::Page;
 use serde::Serialize;
@@ -219,8 +219,7 @@ pub(crate) async fn print_prepared(
             let way = Box::pin(find_way(backends, policy, &prepared, caller)).await;
             // The checks that fail only for the lack of an option would hide those that matter.
             let checked = way.amended.as_deref().filter(|_| !is_verbose).unwrap_or(&prepared);
-            let mut details = details(backends, &prepared, is_verbose);
-            details.extend(no_drain::describe_impact(backends, request).await?);
+            let details = details(backends, &prepared, is_verbose);
 
             let mut overview = Summary::of_run(backends, checked, &way.summary, is_verbose);
             overview.add(

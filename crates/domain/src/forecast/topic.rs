@@ -29,6 +29,8 @@ enum_table! {
         NoCapacity => "No room",
         Downtime => "Downtime",
         Pinned => "Pinned",
+        /// A DaemonSet that is an application stops with its node.
+        StoppedDaemon => "Pinned",
         Preempts => "Preempts",
         Unknown => "Unknown",
         NewNode => "New node",

@@ -85,6 +85,9 @@ pub struct CheckReport {
     /// What the operators of the pods report, each with a label.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub owners: Vec<(String, String)>,
+    /// The DaemonSets that are applications, and that stop with their node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stopped_daemons: Vec<String>,
     /// What the run does about load balancers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub traffic: Option<String>,
@@ -109,7 +112,8 @@ pub struct CheckReport {
 
 impl CheckReport {
     fn facts(&self) -> Vec<Fact> {
-        let mut facts = labeled_list(FactTone::Plain, "traffic", self.traffic.clone());
+        let mut facts = labeled_list(FactTone::Attention, "pinned", self.stopped_daemons.clone());
+        facts.extend(labeled_list(FactTone::Plain, "traffic", self.traffic.clone()));
         for rows in self.owners.chunk_by(|first, second| first.0 == second.0) {
             facts.extend(labeled_list(
                 FactTone::Plain,

@@ -9,12 +9,14 @@ mod consent;
 mod decisions;
 mod harms;
 mod names;
+mod stopped;
 #[cfg(test)]
 mod tests;
 mod volumes;
 
 pub use blocks::describe_limit;
 pub use consent::Consent;
+pub use stopped::StoppedPods;
 
 use crate::base::ids::NodeName;
 use crate::base::text::pluralize;

@@ -2,6 +2,7 @@
 
 use super::{Findings, Pod};
 use crate::base::text::and_more;
+use crate::cluster::pod::PodRow;
 use crate::forecast::importance::app_path;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,7 +77,11 @@ impl Findings<'_> {
 
 /// Says when the nodes of `pods` can run them again.
 pub(super) fn until_back(pods: &[Pod<'_>]) -> String {
-    let nodes: BTreeSet<_> = pods.iter().filter_map(|(_, row)| row.node.as_ref()).collect();
+    until_nodes_are_back(pods.iter().map(|(_, row)| *row))
+}
+
+pub(super) fn until_nodes_are_back<'a>(pods: impl Iterator<Item = &'a PodRow>) -> String {
+    let nodes: BTreeSet<_> = pods.filter_map(|row| row.node.as_ref()).collect();
     match Vec::from_iter(nodes)[..] {
         [node] => format!("until {node} is back"),
         _ => "until their node is back".to_owned(),

@@ -68,7 +68,7 @@ pub(super) async fn record(
     Ok(())
 }
 
-fn restarts_hosts(backends: &Backends, plan: &Plan) -> bool {
+pub(super) fn restarts_hosts(backends: &Backends, plan: &Plan) -> bool {
     match plan.roll_action() {
         None => plan.kind == Kind::Reboot || plan.kind.rules().cuts_power,
         Some(RollAction::Reboot) => true,

@@ -16,6 +16,7 @@ mod first_node;
 mod first_reads;
 mod limits;
 mod lost_memory;
+mod stopped_pods;
 mod summary;
 mod way;
 
@@ -208,6 +209,7 @@ pub async fn prepare(
     // No step of the run forecasts this, so an unattended one would stop only at its final check.
     if !is_query {
         lost_memory::record(backends, &mut prepared, caller).boxed().await?;
+        stopped_pods::record(backends, &mut prepared, caller).boxed().await;
     }
 
     if prepared.confirmation.is_some() {
