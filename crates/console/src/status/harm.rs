@@ -27,7 +27,8 @@ pub fn current(model: &Model) -> Vec<Harm<'_>> {
     let record = update.applications();
     let unexplained =
         record.current_unexplained().into_iter().filter(|it| !was_broken_before(model, &it.app));
-    let outages = record.current().into_iter().chain(unexplained);
+    let caused = record.current().into_iter().filter(|it| !is_broken_in_baseline(model, &it.app));
+    let outages = caused.chain(unexplained);
     let mut harms: Vec<Harm<'_>> =
         outages.map(|outage| Harm { outage, urgency: urgency(model, outage) }).collect();
 
@@ -48,6 +49,10 @@ pub fn current(model: &Model) -> Vec<Harm<'_>> {
 /// A console that opens soon after other maintenance suspects that of every failure. That says nothing about work
 /// that starts later.
 pub fn was_broken_before(model: &Model, app: &Application) -> bool {
+    if is_broken_in_baseline(model, app) {
+        return true;
+    }
+
     let update = &model.watch.update;
     let mut periods = update.applications().unrelated.iter().filter(|outage| outage.app == *app);
     let Some(last) = periods.clone().next_back() else { return false };
@@ -56,6 +61,15 @@ pub fn was_broken_before(model: &Model, app: &Application) -> bool {
     let runs = model.runs.iter().filter(|run| run.kind.rules().drains).filter(is_current);
     let started = runs.map(|run| run.started).chain(update.began_from_rest()).min();
     last.is_earlier || periods.any(|outage| outage.is_suspected && Some(outage.from) < started)
+}
+
+/// Returns whether a current run has stored that `app` was down before it began. That outlasts a resume.
+pub fn is_broken_in_baseline(model: &Model, app: &Application) -> bool {
+    let began = model.watch.update.began();
+    let own = model.runs.iter().filter(|run| run.ended.is_none() || run.ended >= began);
+    let mut runs = own.chain(service::colleagues_run(model)).flat_map(service::with_node_runs);
+    let path = app.path();
+    runs.any(|run| run.broken_before.contains(&path))
 }
 
 fn urgency(model: &Model, outage: &AppOutage) -> Urgency {

@@ -157,7 +157,7 @@ fn is_older(model: &Model, problem: &Problem, began: Stamp) -> bool {
 
     // A crash loop renews the times of its pod, and an eviction replaces that, so the record decides if it can.
     let unrelated = &model.watch.update.applications().unrelated;
-    if unrelated.iter().any(|outage| outage.app == app) {
+    if harm::is_broken_in_baseline(model, &app) || unrelated.iter().any(|outage| outage.app == app) {
         return harm::was_broken_before(model, &app);
     }
     let pod = super::targets::offending_pod(model, offender);

@@ -46,6 +46,12 @@ impl AppBefore {
         self
     }
 
+    /// Returns whether the application had no serving pod, and not only because its pods were starting.
+    pub fn was_broken(&self) -> bool {
+        let has_broken_revision = self.origin.revisions.values().any(|is_healthy| !is_healthy);
+        self.ready == 0 && (has_broken_revision || !self.origin.failing.is_empty())
+    }
+
     /// Adds what a later node of a roll sees before its cordon. What the roll has broken must not become the
     /// normal state, but a release and other people's failures do.
     pub fn refresh(&mut self, pods: &AppPods<'_>, nodes: &RunNodes, now: Stamp) {

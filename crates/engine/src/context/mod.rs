@@ -297,6 +297,18 @@ impl RunContext {
         self.checkpoint.lock().baseline.clone()
     }
 
+    /// Returns the applications that were down before the run, as `NAMESPACE/NAME`.
+    pub fn broken_before(&self) -> Vec<String> {
+        let checkpoint = self.checkpoint.lock();
+        checkpoint
+            .recovery
+            .apps
+            .iter()
+            .filter(|before| before.was_broken())
+            .map(|before| before.app.path())
+            .collect()
+    }
+
     /// Applies `change` to the checkpoint and writes the result durably to the journal.
     pub fn save(&self, change: impl FnOnce(&mut Checkpoint)) -> Result<(), Failure> {
         let _in_order = self.saving.lock();

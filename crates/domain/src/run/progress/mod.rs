@@ -351,6 +351,9 @@ pub enum RunChange {
     /// The applications that the run has left without a Ready pod have changed. Not stored in the journal.
     Down {
         apps: Vec<String>,
+        /// Those that were down before the run, by its baseline.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        broken_before: Vec<String>,
     },
     /// Pods have left these volumes behind.
     DataLost {

@@ -62,6 +62,9 @@ pub struct RunView {
     /// The applications that the run has left without a Ready pod, as `NAMESPACE/NAME`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub down: Vec<String>,
+    /// The applications that were down before the run, in the same form.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub broken_before: Vec<String>,
     /// The reason why the run stopped advancing automatically. Cleared when the next step starts.
     pub held: Option<String>,
     #[serde(default, skip_serializing_if = "Unanswered::is_empty")]
@@ -156,6 +159,7 @@ impl RunView {
             temporary_changes: Vec::new(),
             lost_data: Vec::new(),
             down: Vec::new(),
+            broken_before: Vec::new(),
             blocks: BTreeMap::new(),
             recorded: RecordedChanges::default(),
             absence: Unstored::default(),
@@ -399,7 +403,10 @@ impl RunView {
             }
             RunChange::Forecast { blocks, .. } if self.roll.is_some() => self.blocks.clone_from(blocks),
             RunChange::Forecast { blocks, .. } => self.blocks.extend(blocks.clone()),
-            RunChange::Down { apps } => self.down.clone_from(apps),
+            RunChange::Down { apps, broken_before } => {
+                self.down.clone_from(apps);
+                self.broken_before.clone_from(broken_before);
+            }
             RunChange::DataLost { losses, .. } => self.lost_data.extend_from_slice(losses),
             RunChange::StepStarted { step, attempt } => {
                 self.held = None;

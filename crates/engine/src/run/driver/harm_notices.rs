@@ -14,14 +14,18 @@ const MAX_REPORTED: usize = 8;
 pub(super) struct HarmNotices {
     reported: BTreeSet<Application>,
     down: Vec<String>,
+    broken_before: Vec<String>,
 }
 
 impl HarmNotices {
     pub(super) async fn update(&mut self, shared: &RunContext) {
-        let (news, down) = shared.with_impact(|impact| (self.take_news(impact), list_down(impact)));
-        if down != self.down {
+        let broken_before = shared.broken_before();
+        let (news, down) =
+            shared.with_impact(|impact| (self.take_news(impact, &broken_before), list_down(impact)));
+        if down != self.down || broken_before != self.broken_before {
             self.down.clone_from(&down);
-            shared.events.emit(RunChange::Down { apps: down }).await;
+            self.broken_before.clone_from(&broken_before);
+            shared.events.emit(RunChange::Down { apps: down, broken_before }).await;
         }
 
         let Some(step) = shared.events.with_view(RunView::current).flatten() else { return };
@@ -30,7 +34,7 @@ impl HarmNotices {
         }
     }
 
-    fn take_news(&mut self, impact: &Impact) -> Vec<String> {
+    fn take_news(&mut self, impact: &Impact, broken_before: &[String]) -> Vec<String> {
         // The plan has shown the pods that are starting, or that wait for their node.
         let broken = impact.apps.current().into_iter().filter(|outage| outage.sign == Some(Sign::Fault));
         let is_news =
@@ -38,7 +42,7 @@ impl HarmNotices {
         let others = impact.apps.unrelated.iter().chain(&impact.bystanders).filter(is_news);
 
         let mut news = Vec::new();
-        for outage in broken.chain(others) {
+        for outage in broken.chain(others).filter(|it| !broken_before.contains(&it.app.path())) {
             if self.reported.len() < MAX_REPORTED && self.reported.insert(outage.app.clone()) {
                 news.push(outage.headline());
             }
