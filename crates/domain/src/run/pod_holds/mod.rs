@@ -17,6 +17,8 @@ mod pinned;
 mod reliance;
 mod replacement;
 mod surge;
+#[cfg(test)]
+mod tests;
 mod view;
 
 pub use hold::{Obstacle, PodHold, Reading, Rule};
