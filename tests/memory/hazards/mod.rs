@@ -5,6 +5,7 @@ mod dead_watch;
 mod idle_budgets;
 mod lists;
 mod local_data;
+mod members;
 mod obstacles;
 mod pinned;
 mod replicas;
