@@ -1,6 +1,7 @@
 //! Tests that a drain neither destroys data nor evicts a pod whose replacement could not start.
 
 mod abandoned;
+mod daemon_sets;
 mod dead_watch;
 mod idle_budgets;
 mod lists;
