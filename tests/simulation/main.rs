@@ -9,6 +9,7 @@
 mod admission;
 mod agreement;
 mod aim;
+mod answers;
 mod autoscaler;
 mod availability;
 mod banner;
@@ -58,6 +59,8 @@ const COMPARED_CASES: usize = 20;
 const COMPARED_PLANS: u64 = 30;
 /// On how many ordinary clusters it judges each eviction of a drain.
 const JUDGED_DRAINS: u64 = 40;
+/// On how many clusters it compares the answers of all commands.
+const COMPARED_ANSWERS: u64 = 10;
 /// On how many clusters it lets a spare leave during a drain.
 const JUDGED_SPARES: u64 = 24;
 /// On how many clusters it compares the node table with the plans.
@@ -327,6 +330,26 @@ fn drains_keep_their_order_and_brakes() {
         (seeds.len() as u64) < JUDGED_DRAINS || reached.len() == 4,
         "only {reached:?}; adjust the generator"
     );
+}
+
+#[test]
+fn answers_never_contradict_each_other() {
+    if let Some(kubeconfig) = std::env::var_os("PITSTOP_TEST_KUBECONFIG") {
+        let compared = answers::ask_cluster(kubeconfig.as_ref());
+        println!("{} comparisons", compared.reached.len());
+        return assert!(compared.disagreements.is_empty(), "{}", compared.disagreements.join("\n"));
+    }
+
+    let first = option("SEED").unwrap_or(0);
+    let seeds: Vec<u64> = (first..first + option("SEEDS").unwrap_or(COMPARED_ANSWERS)).collect();
+    let results = in_parallel(&seeds, |seed| answers::play(*seed));
+    let reached: Vec<&str> = results.iter().flat_map(|it| it.reached.clone()).collect();
+    let counts = answers::COMPARISONS.map(|name| (reached.iter().filter(|it| **it == name).count(), name));
+    println!("{counts:?}");
+
+    let disagreements: Vec<String> = results.iter().flat_map(|it| it.disagreements.clone()).collect();
+    assert!(disagreements.is_empty(), "{}", disagreements.join("\n"));
+    assert!(counts.iter().all(|(count, _)| *count >= seeds.len() / 4), "adjust the generator");
 }
 
 #[test]

@@ -2,8 +2,10 @@
 
 import argparse
 import functools
+import os
 import shlex
 import signal
+import subprocess
 import sys
 import tempfile
 from pathlib import Path
@@ -48,6 +50,12 @@ def serve(cluster: Cluster, directory: Path) -> bool:
     return True
 
 
+def run_first(command: list[str], cluster: Cluster, directory: Path) -> bool:
+    kubeconfig = str(directory / "kubeconfig")
+    variables = {"KUBECONFIG": kubeconfig, "PITSTOP_TEST_KUBECONFIG": kubeconfig, "PITSTOP_CONFIG": str(cluster.configuration)}
+    return subprocess.run(command, env=os.environ | variables, check=False).returncode == 0
+
+
 def run(file: Path, options: argparse.Namespace) -> bool:
     print(f"== {file.stem}", flush=True)
     logs = options.keep / file.stem
@@ -56,9 +64,10 @@ def run(file: Path, options: argparse.Namespace) -> bool:
         pitstop = Pitstop(options.pitstop, Path(name), configuration=cluster.configuration)
         if options.serve:
             return serve(cluster, Path(name))
+        has_passed = not options.first or run_first(options.first, cluster, Path(name))
         if options.roll:
-            return roll(pitstop, logs, options.flags)
-        return compare_drains(cluster, pitstop, logs, options.flags)
+            return roll(pitstop, logs, options.flags) and has_passed
+        return compare_drains(cluster, pitstop, logs, options.flags) and has_passed
 
 
 def main() -> int:
@@ -67,6 +76,7 @@ def main() -> int:
     parser.add_argument("directory", type=Path, metavar="DIR", help="a folder of JSON files, each a v1 List with its Nodes")
     parser.add_argument("names", nargs="*", metavar="NAME", help="the start of a file's name (default: all files)")
     parser.add_argument("--flags", type=shlex.split, default=[], help="further flags for pitstop, as in --flags=--surge")
+    parser.add_argument("--first", type=shlex.split, metavar="COMMAND", help="run a command against each cluster before the drains")
     parser.add_argument("--keep", type=Path, default=Path("target/ordinary"), metavar="DIR", help="where to save pitstop's output")
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--roll", action="store_true", help="roll the workers, with imitated reboots")

@@ -1,6 +1,6 @@
 //! The six panes, each with its columns and its drawing, and the layout, filters and keys that they share.
 
-mod budgets;
+pub mod budgets;
 mod chart;
 mod column;
 pub(crate) mod detail;
