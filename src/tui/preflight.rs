@@ -46,7 +46,7 @@ fn report(prepared: &Prepared) -> CheckReport {
             .map(|(label, text)| (label.to_lowercase(), text))
             .collect(),
         gaps: prepared.gaps.iter().chain(prepared.forecast.iter().flat_map(|it| &it.gaps)).cloned().collect(),
-        deferred: prepared.evictions.deferred(),
+        objections: prepared.evictions.objections(),
         pods: prepared.pod_findings.clone(),
         scaling: prepared.surge.scaling.clone(),
         surge_would_help: prepared.surge.would_help.clone(),

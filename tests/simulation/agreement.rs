@@ -131,7 +131,7 @@ async fn findings_of_dialog(env: &TestEnv, request: &Request, state: &ClusterSta
     let mut names: BTreeSet<String> = failing.map(|gate| gate.name.to_string()).collect();
 
     let mut input = ForecastInput::from_state(state, now());
-    input.inspection.evictions.defer(&prepared.evictions.deferred());
+    input.inspection.evictions.pods.extend(prepared.evictions.objections());
     prepared.pod_findings.add_to(&mut input.inspection, state.pods().rows());
     let live = forecast(&input, &request.nodes, &request.drain);
     let of_apps = app_findings(&live).into_iter().map(|finding| finding.id);

@@ -1,6 +1,7 @@
 //! What the API server reports about pods' owners, references, quotas and admission.
 
 use super::local_volume::VolumeSizes;
+use super::operators::{Operator, Release};
 use super::pod::PodRow;
 use super::scheduling::{NamespaceLabels, ResourceAmounts};
 use super::webhook_cycle::{AwaitedWebhook, WebhookCycle};
@@ -40,19 +41,75 @@ impl Hazard {
 }
 
 /// The response of admission control to the dry run of an eviction, in its own words.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum EvictionAnswer {
     Admitted,
-    /// A webhook responds with 429, which asks for a retry, or is known to have its operator move the pod.
-    Deferred(String),
+    /// A webhook responds with 429, which asks for a retry. Nothing shows whether that will succeed.
+    Postponed(String),
     Refused(String),
+    /// The pod's operator refuses the eviction, and reports that it cannot move the pod.
+    Immovable(String),
+    /// The pod's operator is known to move a pod whose eviction it refuses, and does not report that it cannot.
+    #[serde(untagged)]
+    OperatorMoves(String),
+}
+
+/// What KubeVirt reports about a virtual machine.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Machine {
+    pub name: Text,
+    /// The reason of the condition `LiveMigratable`, if that is false.
+    pub obstacle: Option<String>,
+    /// Whether its `evictionStrategy` is `External`, so that another controller decides.
+    pub is_external: bool,
+}
+
+/// A webhook's refusal of an eviction.
+pub struct WebhookRefusal<'a> {
+    pub webhook: &'a str,
+    pub message: &'a str,
+    /// Whether the status code is 429.
+    pub asks_to_retry: bool,
+    /// The pod and its virtual machine, as far as they could be read.
+    pub pod: Option<&'a PodRow>,
+    pub machine: Option<Machine>,
 }
 
 impl EvictionAnswer {
     pub fn refusal(&self) -> Option<&str> {
         match self {
             Self::Admitted => None,
-            Self::Deferred(text) | Self::Refused(text) => Some(text),
+            Self::Postponed(text)
+            | Self::Refused(text)
+            | Self::Immovable(text)
+            | Self::OperatorMoves(text) => Some(text),
+        }
+    }
+}
+
+impl From<WebhookRefusal<'_>> for EvictionAnswer {
+    fn from(WebhookRefusal { webhook, message, asks_to_retry, pod, machine }: WebhookRefusal<'_>) -> Self {
+        let asks_to_wait = format!("webhook {webhook} asks to wait: {message}");
+        match (machine, pod) {
+            (Some(Machine { is_external: true, .. }), _) => return Self::Postponed(asks_to_wait),
+            (Some(Machine { name, obstacle: Some(reason), .. }), Some(pod)) => {
+                let stop = crate::cmd!("virtctl stop {} -n {}", name, pod.key.namespace);
+                return Self::Immovable(format!(
+                    "its virtual machine cannot migrate ({reason}), so stop it ({stop})"
+                ));
+            }
+            _ => {}
+        }
+
+        let operator = pod.and_then(|pod| Operator::from_labels(&pod.labels));
+        let moves_on_request = operator.is_some_and(|operator| operator.release == Release::OnRequest);
+        if Operator::moves_refused_pods(webhook) || (asks_to_retry && moves_on_request) {
+            Self::OperatorMoves(asks_to_wait)
+        } else if asks_to_retry {
+            Self::Postponed(asks_to_wait)
+        } else {
+            Self::Refused(format!("webhook {webhook} refuses it: {message}"))
         }
     }
 }
@@ -66,20 +123,9 @@ pub struct EvictionAnswers {
 }
 
 impl EvictionAnswers {
-    /// Returns the pods that must wait, with the webhook's words.
-    pub fn deferred(&self) -> Vec<(PodKey, String)> {
-        let mut deferred = Vec::new();
-        for (pod, answer) in &self.pods {
-            if let EvictionAnswer::Deferred(why) = answer {
-                deferred.push((pod.clone(), why.clone()));
-            }
-        }
-        deferred
-    }
-
-    /// Adds answers from [`Self::deferred`].
-    pub fn defer(&mut self, pods: &[(PodKey, String)]) {
-        self.pods.extend(pods.iter().map(|(pod, why)| (pod.clone(), EvictionAnswer::Deferred(why.clone()))));
+    /// Returns the answers that do not admit their pod's eviction.
+    pub fn objections(&self) -> Vec<(PodKey, EvictionAnswer)> {
+        self.pods.clone().into_iter().filter(|(_, answer)| answer.refusal().is_some()).collect()
     }
 
     pub fn admit(&self, pod: &PodKey) -> bool {

@@ -14,6 +14,7 @@ pub(super) mod hazards;
 pub(super) mod host_paths;
 pub(super) mod identity;
 pub(super) mod kured;
+pub(super) mod machines;
 pub(super) mod node_roles;
 pub(super) mod other_tools;
 pub(super) mod owners;

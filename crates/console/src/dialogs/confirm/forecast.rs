@@ -309,7 +309,7 @@ fn summarize(
     let mut input = ForecastInput::from_state(&observed.cluster, model.now);
     let report = model.preflight.as_ref().and_then(|preflight| preflight.report.as_ref());
     if let Some(report) = report {
-        input.inspection.evictions.defer(&report.deferred);
+        input.inspection.evictions.pods.extend(report.objections.iter().cloned());
         report.pods.add_to(&mut input.inspection, observed.cluster.pods().rows());
         input.inspection.scaling.clone_from(&report.scaling);
     }

@@ -7,7 +7,7 @@ use crate::update::msg::Effect;
 use crate::widgets::fact::{Fact, FactTone, HINT, IMPACT, VERDICT, labeled_list};
 use crate::widgets::text::width;
 use pitstop_domain::base::text::{abbreviate, pluralize};
-use pitstop_domain::cluster::inspection::{PodFindings, Scaling};
+use pitstop_domain::cluster::inspection::{EvictionAnswer, PodFindings, Scaling};
 use pitstop_domain::forecast::importance::Importance;
 use pitstop_domain::{Failure, Gate, PodKey, Request, Stamp, Text};
 use serde::{Deserialize, Serialize};
@@ -94,9 +94,9 @@ pub struct CheckReport {
     /// What could not be checked this time, unlike the standing limits in `not_checked`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gaps: Vec<String>,
-    /// The pods whose eviction a webhook has put off, with its words. Their PDBs do not decide when they leave.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub deferred: Vec<(PodKey, String)>,
+    /// The pods whose eviction admission control has refused in a dry run.
+    #[serde(default, rename = "deferred", skip_serializing_if = "Vec::is_empty")]
+    pub objections: Vec<(PodKey, EvictionAnswer)>,
     #[serde(default, skip_serializing_if = "PodFindings::is_empty")]
     pub pods: PodFindings,
     /// Whether the workloads without a spare pod may be scaled up, by the UID of their pods' owner.
@@ -220,7 +220,9 @@ pub fn record_report(model: &mut Model, request: &Request, report: CheckReport) 
     let has_new_scaling = known.as_ref().is_none_or(|known| known.scaling != report.scaling);
     let is_first = known.is_none();
     let known = known.unwrap_or_default();
-    let has_new_findings = known.pods != report.pods || known.importance != report.importance;
+    let has_new_findings = known.pods != report.pods
+        || known.importance != report.importance
+        || known.objections != report.objections;
     let helps = report.surge_would_help.is_some();
     preflight.report = Some(report);
 

@@ -293,7 +293,14 @@ impl SimulatedPod<'_> {
 fn with_answer(expectation: Expectation, answer: Option<&EvictionAnswer>) -> Expectation {
     match (answer, expectation) {
         (None | Some(EvictionAnswer::Admitted), expectation) => expectation,
-        (Some(EvictionAnswer::Deferred(why)), _) => Expectation::Waits { budget: None, why: why.clone() },
+        (Some(EvictionAnswer::OperatorMoves(why)), _) => {
+            Expectation::Waits { budget: None, why: why.clone() }
+        }
+        (Some(EvictionAnswer::Immovable(why)), _) => {
+            Expectation::Blocked { budget: None, why: why.clone(), helps: None }
+        }
+        // An unknown operator may move the pod without an eviction, which its PDB would not prevent.
+        (Some(EvictionAnswer::Postponed(why)), _) => Expectation::Unclear { budget: None, why: why.clone() },
         (Some(EvictionAnswer::Refused(refusal)), Expectation::Blocked { budget, why, helps }) => {
             Expectation::Blocked { budget, why: format!("{why}; also, {refusal}"), helps }
         }

@@ -195,8 +195,13 @@ fn detect_recovering(facts: &BudgetFacts) -> Option<BlockFinding> {
 
 fn detect_webhook(facts: &BudgetFacts) -> Option<BlockFinding> {
     let answer = facts.interception()?;
-    let is_deferred = matches!(answer, EvictionAnswer::Deferred(_));
-    let waiting = if is_deferred { Waiting::Helps } else { Waiting::MayHelp };
+    let waiting = match answer {
+        EvictionAnswer::OperatorMoves(_) => Waiting::Helps,
+        EvictionAnswer::Immovable(_) => Waiting::Never,
+        EvictionAnswer::Admitted | EvictionAnswer::Postponed(_) | EvictionAnswer::Refused(_) => {
+            Waiting::MayHelp
+        }
+    };
     finding(BlockClass::Webhook, waiting, "refused by a webhook", vec![answer.refusal()?.to_owned()])
 }
 

@@ -31,10 +31,14 @@ const CONTROLLER_LABELS: [&str; 5] = [
 pub(super) fn safe_offers(diagnosis: &Diagnosis<'_>) -> Vec<Offer> {
     let is_wide = diagnosis.has_any(&[BlockClass::Overlap, BlockClass::WideSelector]);
     let mut offers = Vec::new();
-    if let Some(EvictionAnswer::Refused(_)) = diagnosis.facts.interception() {
-        offers.push(offer_webhook_review(diagnosis));
-    } else if diagnosis.has(BlockClass::OperatorOwned) {
-        offers.push(offer_handover(diagnosis));
+    match diagnosis.facts.interception() {
+        Some(EvictionAnswer::Refused(_) | EvictionAnswer::Postponed(_)) => {
+            offers.push(offer_webhook_review(diagnosis));
+        }
+        Some(EvictionAnswer::Immovable(_)) => offers.push(offer_machine_stop(diagnosis)),
+        Some(EvictionAnswer::Admitted | EvictionAnswer::OperatorMoves(_)) | None => {
+            offers.extend(diagnosis.has(BlockClass::OperatorOwned).then(|| offer_handover(diagnosis)));
+        }
     }
     offers.extend((is_wide || has_unscalable_pods(diagnosis)).then(|| offer_narrow(diagnosis)));
     offers
@@ -49,6 +53,17 @@ fn offer_webhook_review(diagnosis: &Diagnosis<'_>) -> Offer {
     offer
         .with_commands(diagnosis.facts.owner.as_ref().map(OwnerStatus::command))
         .with_command(cmd!("kubectl get validatingwebhookconfigurations,mutatingwebhookconfigurations"))
+}
+
+fn offer_machine_stop(diagnosis: &Diagnosis<'_>) -> Offer {
+    let stop =
+        |pod: &PodRow| Some(cmd!("virtctl stop {} -n {}", pod.owner.as_ref()?.name, pod.key.namespace));
+    let offer = Offer {
+        title: "stop the virtual machine".to_owned(),
+        advice: Some("it cannot migrate, and is down until you start it again".to_owned()),
+        ..Offer::new(Remedy::HandOver, "DOWNTIME: the machine shuts down")
+    };
+    offer.with_commands(diagnosis.targets().filter_map(|pod| stop(&pod.row)))
 }
 
 /// Leads to the custom resource. A known operator adds its procedure, with its release condition and commands.

@@ -7,8 +7,7 @@ use crate::kube::client::request::{ApiRequest, core_path};
 use crate::kube::{Cluster, RefusalClass};
 use futures::future::join_all;
 use parking_lot::Mutex;
-use pitstop_domain::cluster::inspection::{EvictionAnswer, EvictionAnswers};
-use pitstop_domain::cluster::operators::Operator;
+use pitstop_domain::cluster::inspection::{EvictionAnswer, EvictionAnswers, WebhookRefusal};
 use pitstop_domain::{FailureKind, PodKey};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -122,13 +121,17 @@ impl Cluster {
             Some(RefusalClass::Webhook { name, message }) if message.contains("does not support dry run") => {
                 Err(format!("webhook {name} does not support dry runs"))
             }
-            Some(RefusalClass::Webhook { name, message })
-                if error.code == Some(429) || Operator::moves_refused_pods(name) =>
-            {
-                Ok(Some(EvictionAnswer::Deferred(format!("webhook {name} asks to wait: {message}"))))
-            }
             Some(RefusalClass::Webhook { name, message }) => {
-                Ok(Some(EvictionAnswer::Refused(format!("webhook {name} refuses it: {message}"))))
+                let row = self.fetch_pod(&pod.namespace, &pod.name).await.ok().flatten().map(|(row, _)| row);
+                let machine = match &row {
+                    Some(row) => self.fetch_machine(row).await,
+                    None => None,
+                };
+                let asks_to_retry = error.code == Some(429);
+                Ok(Some(
+                    WebhookRefusal { webhook: name, message, asks_to_retry, pod: row.as_ref(), machine }
+                        .into(),
+                ))
             }
             Some(RefusalClass::Policy { name, message }) => {
                 Ok(Some(EvictionAnswer::Refused(format!("{name} refuses it: {message}"))))
