@@ -3,6 +3,7 @@
 
 pub mod drain;
 pub mod eviction;
+pub mod finishing_wait;
 pub mod importance;
 pub mod last_pod;
 pub mod options;

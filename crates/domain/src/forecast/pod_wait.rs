@@ -1,11 +1,14 @@
 //! Identifies the pods that lose work when they are evicted, and those that a run waits for
 //! (`--wait-for-pods`).
 
+use super::finishing_wait::FinishingWait;
 use super::options::DrainOptions;
 use super::pod_class::{PodClass, classify};
 use crate::base::selector;
+use crate::base::text::prefixed;
 use crate::base::time::{Stamp, format_duration};
 use crate::cluster::pod::PodRow;
+use crate::cluster::state::Pods;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -161,7 +164,7 @@ pub(crate) fn classify_before_wait(
 }
 
 /// Returns the warning for evicting a pod that runs to completion, is marked do-not-disrupt or is waited for.
-pub(crate) fn warning(pod: &PodRow, options: &DrainOptions, now: Stamp) -> Option<String> {
+pub(crate) fn warning(pod: &PodRow, pods: &Pods, options: &DrainOptions, now: Stamp) -> Option<String> {
     if let Some(expiry) = pod.marker_expiry().filter(|_| options.awaits_marked_pod(pod, now)) {
         let remaining = format_duration(expiry.since(now));
         return Some(format!(
@@ -182,5 +185,13 @@ pub(crate) fn warning(pod: &PodRow, options: &DrainOptions, now: Stamp) -> Optio
         (false, Some(marker)) => format!("is marked {marker}, which does not prevent this eviction"),
         (false, None) => return None,
     };
-    PodWait::auto().awaits(pod, now).then(|| format!("{reason}; to wait for it, add --wait-for-pods {AUTO}"))
+    if !PodWait::auto().awaits(pod, now) {
+        return None;
+    }
+    if !pod.runs_to_completion() {
+        return Some(reason);
+    }
+
+    let neighbors = pod.node.iter().flat_map(|node| pods.on_node(node)).map(|other| &**other);
+    Some(reason + &prefixed("; to wait for it, add ", FinishingWait::find(neighbors, now)))
 }

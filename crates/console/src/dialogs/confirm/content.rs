@@ -1,6 +1,6 @@
 //! Builds the dialog for a request: its targets, its impact and the confirmation that it needs.
 
-use super::forecast::{DrainSummary, summarize_drain, summarize_power_cut};
+use super::forecast::{DrainSummary, finishing_wait, summarize_drain, summarize_power_cut};
 use super::{Choice, ConfirmDialog, NodeSnapshot, Toggle, decisions, host};
 use crate::dialogs::etcd_facts;
 use crate::dialogs::prompt::Prompt;
@@ -489,6 +489,7 @@ fn choices(model: &Model, request: &Request, tally: &DrainSummary) -> Vec<Choice
     }
 
     let drain = &request.drain;
+    let wait = finishing_wait(model, &request.nodes).map(|wait| wait.to_string());
     let options = [
         (Toggle::IgnoreDaemonsets, "--ignore-daemonsets", drain.ignore_daemonsets),
         (Toggle::DeleteEmptydirData, "--delete-emptydir-data", drain.delete_emptydir_data),
@@ -496,11 +497,7 @@ fn choices(model: &Model, request: &Request, tally: &DrainSummary) -> Vec<Choice
         (Toggle::DisableEviction, "--disable-eviction", drain.disable_eviction),
     ]
     .into_iter()
-    .chain((tally.awaitable > 0).then_some((
-        Toggle::WaitForPods,
-        "--wait-for-pods auto",
-        drain.selected_wait().is_some(),
-    )))
+    .chain(wait.as_deref().map(|flag| (Toggle::WaitForPods, flag, drain.selected_wait().is_some())))
     .chain([(Toggle::Surge, "--surge", drain.surge)])
     .map(|(toggle, flag, on)| {
         let helps = toggle == Toggle::Surge && tally.surge_would_help;
@@ -548,8 +545,12 @@ pub fn with_option_toggled(
         Toggle::Surge => drain.surge ^= true,
         Toggle::DisableEviction => drain.disable_eviction ^= true,
         Toggle::WaitForPods => {
-            drain.wait =
-                drain.selected_wait().is_none().then(pitstop_domain::forecast::pod_wait::PodWait::auto);
+            let is_on = drain.selected_wait().is_some();
+            drain.wait = if is_on {
+                None
+            } else {
+                finishing_wait(model, &confirm.request.nodes).map(|it| it.to_wait())
+            };
         }
     }
 

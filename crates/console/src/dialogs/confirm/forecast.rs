@@ -10,6 +10,7 @@ use crate::widgets::fact::{Fact, FactTone, IMPACT, VERDICT, labeled_list};
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::cluster::inspection::Inspection;
 use pitstop_domain::forecast::drain::{ForecastInput, Forecaster, LeftBehind, NodeForecast, forecast};
+use pitstop_domain::forecast::finishing_wait::FinishingWait;
 use pitstop_domain::forecast::importance::Importance;
 use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::forecast::pod_wait::PodWait;
@@ -57,7 +58,7 @@ pub struct DrainSummary {
     pub local_data: usize,
     /// The number of pods without a controller.
     pub unmanaged: usize,
-    /// The number of pods that run to completion or are marked do-not-disrupt.
+    /// The number of pods that run to completion.
     pub awaitable: usize,
     /// The number of `DaemonSet` pods.
     pub daemonset_pods: usize,
@@ -178,7 +179,7 @@ impl DrainSummary {
             self.local_data += usize::from(pod.erased_volumes().next().is_some());
             self.unmanaged += usize::from(pod.owner.is_none());
         }
-        self.awaitable += usize::from(PodWait::auto().awaits(pod, now));
+        self.awaitable += usize::from(pod.runs_to_completion() && PodWait::auto().awaits(pod, now));
         self.daemonset_pods += usize::from(pod.is_daemon());
     }
 
@@ -224,6 +225,12 @@ fn tone_of(topic: Topic) -> FactTone {
 /// Forecasts a drain of `nodes` and aggregates the result.
 pub fn summarize_drain(model: &Model, nodes: &[NodeName], options: &DrainOptions) -> DrainSummary {
     summarize(model, options, false, |input| forecast(input, nodes, options))
+}
+
+/// Returns the wait that lets the finite work on `nodes` finish, if there is one.
+pub(super) fn finishing_wait(model: &Model, nodes: &[NodeName]) -> Option<FinishingWait> {
+    let pods = nodes.iter().flat_map(|node| model.known.cluster.pods().on_node(node));
+    FinishingWait::find(pods.map(|pod| &**pod), model.now)
 }
 
 /// Returns what the dialog's preflight has read about the pods.

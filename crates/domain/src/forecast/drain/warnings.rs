@@ -80,7 +80,7 @@ pub(super) fn for_pod(
 
     if matches!(pod.class, PodClass::Evict | PodClass::Refuse(_)) {
         warnings.extend(
-            crate::forecast::pod_wait::warning(row, options, input.now)
+            crate::forecast::pod_wait::warning(row, input.cluster.pods(), options, input.now)
                 .map(|text| WarningKind::Work.with(text)),
         );
     }

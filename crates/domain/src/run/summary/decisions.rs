@@ -103,7 +103,7 @@ fn failing_jobs(findings: &Findings<'_>) -> Entry {
         return Entry::new(Topic::JobFails, lines);
     }
 
-    lines.push("to let it finish instead, add --wait-for-pods auto".to_owned());
+    lines.extend(findings.finishing_wait().map(|wait| format!("to let it finish instead, add {wait}")));
     Entry::new(Topic::JobFails, lines).requiring(vec![Consent::accept(GateId::JobFails)])
 }
 

@@ -26,28 +26,45 @@ pub(super) fn entries(findings: &Findings<'_>) -> Vec<Entry> {
         dependents(findings),
         degraded(findings),
         returning(findings),
+        lost_work(findings),
         minor(findings),
     ]);
 
     let warned = [
         (WarningKind::HostPath, Topic::FilesLeft, "the hostPath of a replica of", "; another has its own"),
-        (WarningKind::Work, Topic::WorkLost, "interrupts", "; --wait-for-pods auto lets it finish"),
         (WarningKind::Bypass, Topic::Bypasses, "the PDBs of", ""),
     ];
     for (kind, topic, before, after) in warned {
         let mut pods = findings.select(|pod| pod.warning(kind).is_some());
         // A finding states the same with more weight.
-        pods.retain(|(pod, _)| match kind {
-            WarningKind::HostPath => pod.host_data.is_none(),
-            WarningKind::Work => !matches!(pod.replacement, Replacement::FailsJob { .. }),
-            _ => true,
-        });
+        pods.retain(|(pod, _)| kind != WarningKind::HostPath || pod.host_data.is_none());
         if !pods.is_empty() {
             let text = format!("{before} {}{after}", findings.name(&pods, SHORT));
             entries.push(Entry::new(topic, vec![text]).with_details(details(&pods, kind)));
         }
     }
     entries
+}
+
+/// Lists the work that is interrupted. Only work that ends is worth waiting for.
+fn lost_work(findings: &Findings<'_>) -> Entry {
+    // A Job that fails has a finding of its own.
+    let pods = findings.select(|pod| {
+        pod.warning(WarningKind::Work).is_some() && !matches!(pod.replacement, Replacement::FailsJob { .. })
+    });
+    let (work, services): (Vec<Pod<'_>>, Vec<Pod<'_>>) =
+        pods.iter().partition(|(_, row)| row.runs_to_completion());
+
+    let mut lines = Vec::new();
+    if !work.is_empty() {
+        let advice = findings.finishing_wait().map(|wait| format!("; {wait} lets it finish"));
+        lines.push(format!("interrupts {}{}", findings.name(&work, SHORT), advice.unwrap_or_default()));
+    }
+    if !services.is_empty() {
+        let names = findings.name(&services, SHORT);
+        lines.push(format!("interrupts {names}, which {} not run to completion", names.choose("does", "do")));
+    }
+    Entry::new(Topic::WorkLost, lines).with_details(details(&pods, WarningKind::Work))
 }
 
 fn details(pods: &[Pod<'_>], kind: WarningKind) -> Vec<String> {

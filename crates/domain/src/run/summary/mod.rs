@@ -23,6 +23,7 @@ use crate::base::text::pluralize;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 use crate::forecast::drain::{Expectation, Forecast, ForecastInput, Forecaster, NodeForecast, Shortage};
+use crate::forecast::finishing_wait::FinishingWait;
 use crate::forecast::importance::Importance;
 use crate::forecast::options::DrainOptions;
 use crate::forecast::pod_class::PodClass;
@@ -219,6 +220,11 @@ impl<'a> Findings<'a> {
 
     fn forecasts(&self) -> impl Iterator<Item = &'a Forecast> + use<'a> {
         self.drains.iter().flat_map(|drain| &drain.pods)
+    }
+
+    fn finishing_wait(&self) -> Option<FinishingWait> {
+        let pods = self.drains.iter().flat_map(|drain| self.cluster().pods().on_node(&drain.node));
+        FinishingWait::find(pods.map(|pod| &**pod), self.forecast.now)
     }
 
     /// Returns the pods that `selects` holds for, those of the most important applications first.

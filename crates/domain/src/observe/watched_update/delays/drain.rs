@@ -68,6 +68,7 @@ impl BlockingBudget {
 pub struct Holdout {
     pub pod: PodKey,
     pub marker: DisruptionMarker,
+    pub runs_to_completion: bool,
 }
 
 impl_display!(Holdout, |it| "{}, which is marked {}", it.pod, it.marker);
@@ -165,7 +166,11 @@ impl DrainProgress {
 
             progress.free += 1;
             if let Some(marker) = pod.disruption_marker(now) {
-                *progress.holdout = Some(Box::new(Holdout { pod: pod.key.clone(), marker }));
+                *progress.holdout = Some(Box::new(Holdout {
+                    pod: pod.key.clone(),
+                    marker,
+                    runs_to_completion: pod.runs_to_completion(),
+                }));
             }
         }
 

@@ -67,6 +67,7 @@ fn holdout_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
         return None;
     }
 
-    let why = format!("{} still runs {holdout}; let it finish, or remove that annotation", track.name);
+    let wait = if holdout.runs_to_completion { "let it finish, or " } else { "it does not finish, so " };
+    let why = format!("{} still runs {holdout}; {wait}remove that annotation", track.name);
     Some(Stall::of_node(track, track.moved, why))
 }
