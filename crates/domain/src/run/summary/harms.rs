@@ -102,7 +102,7 @@ fn outages(findings: &Findings<'_>) -> Vec<Entry> {
     }
 
     lasting.sort_by_key(|(pod, _)| !pod.replacement.is_lasting_loss());
-    let lines = findings.group(&lasting, |(pod, _)| Some(describe_absence(pod)));
+    let lines = findings.group(&lasting, |pod| Some(describe_absence(pod)));
     let mut entries = vec![
         Entry::new(Topic::Downtime, shorten(lines, MAX_DESCRIBED))
             .with_details(details(&lasting, WarningKind::Replacement)),
@@ -130,13 +130,16 @@ fn outages(findings: &Findings<'_>) -> Vec<Entry> {
 }
 
 /// Says for how long the pod is missing, which is longer than its replacement takes to start.
-fn describe_absence(pod: &Forecast) -> String {
+fn describe_absence((pod, row): Pod<'_>) -> String {
     match &pod.replacement {
         Replacement::Nowhere { returns: true, .. } => "down until its node is back".to_owned(),
         Replacement::NewNode if pod.ruling() == Some(Ruling::AwaitsNode) => {
             "down once a new node has joined; for longer if that one is full".to_owned()
         }
         Replacement::NewNode => "down until a new node is Ready".to_owned(),
+        Replacement::Unclear { .. } if row.tolerates_cordon => {
+            "tolerates the cordon, so it may return to its node".to_owned()
+        }
         Replacement::Unclear { .. } => "possibly down until its node is back".to_owned(),
         other => other.warning().unwrap_or_default(),
     }

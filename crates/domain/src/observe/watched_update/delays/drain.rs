@@ -3,6 +3,7 @@
 //! Kubernetes does not record refused evictions, so a block is inferred: the pod must be evicted, is not
 //! terminating, and the API server would refuse its eviction.
 
+use super::returning::ReturningPods;
 use crate::base::ids::{BudgetKey, NodeName, PodKey};
 use crate::base::shared::Unstored;
 use crate::base::time::Stamp;
@@ -100,6 +101,8 @@ pub struct DrainProgress {
     pub slowest: Unstored<Option<Box<PodKey>>>,
     #[serde(skip)]
     pub holdout: Unstored<Option<Box<Holdout>>>,
+    #[serde(skip)]
+    pub(super) returning: Unstored<ReturningPods>,
     /// Whether `block` stops the drain even if other pods can still be evicted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_held: bool,
@@ -174,6 +177,8 @@ impl DrainProgress {
             }
         }
 
+        progress.returning.clone_from(&self.returning);
+        progress.returning.observe(cluster.pods().on_node(node).iter().map(|pod| &**pod), now);
         progress.total = progress.total.max(progress.left);
         progress.block = main_block(&blocked, self.block.as_ref(), now, cluster);
         let blocks = self.blocking().zip(progress.block.as_ref());

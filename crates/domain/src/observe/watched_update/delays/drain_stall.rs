@@ -11,6 +11,7 @@ use crate::observe::watched_update::NodeTracker;
 
 pub(crate) fn drain_stall(track: &NodeTracker, earlier: &BlockLog, now: Stamp) -> Option<Stall> {
     budget_stall(track, earlier, now)
+        .or_else(|| returning_stall(track, now))
         .or_else(|| tool_pod_stall(track, now))
         .or_else(|| terminating_stall(track, now))
         .or_else(|| holdout_stall(track, now))
@@ -29,6 +30,15 @@ fn budget_stall(track: &NodeTracker, earlier: &BlockLog, now: Stamp) -> Option<S
 
     let why = format!("{} is {}, {}", track.name, track.phase, block.describe());
     Some(Stall::of_node(track, block.since, why).caused_by(block))
+}
+
+fn returning_stall(track: &NodeTracker, now: Stamp) -> Option<Stall> {
+    let returning = track.load.returning.find(now)?;
+    Some(Stall::of_node(
+        track,
+        returning.since,
+        format!("{} is draining, but {}", track.name, returning.text),
+    ))
 }
 
 /// Returns a stall if the pod with which the tool works on the node is failing.
