@@ -1,5 +1,5 @@
 //! Converts Events to log lines. Most node and PDB events are kept, but pod events only if they are warnings
-//! or concern scheduling and eviction.
+//! or explain why the pod or a container was stopped.
 
 use crate::{Meta, Wire, nullable, sanitize_owned, time};
 use pitstop_domain::base::log::{Level, LogLine, Origin};
@@ -7,9 +7,8 @@ use pitstop_domain::base::table::Row;
 use pitstop_domain::base::time::Stamp;
 use serde::Deserialize;
 
-/// The reasons of Normal pod events that are logged: the pod was scheduled, stopped or evicted.
-const LOGGED_POD_REASONS: &[&str] =
-    &["Scheduled", "Killing", "Evicted", "Preempted", "Preempting", "TaintManagerEviction"];
+/// The reasons of Normal pod events that are logged: something has removed the pod.
+const LOGGED_POD_REASONS: &[&str] = &["Evicted", "Preempted", "Preempting", "TaintManagerEviction"];
 
 /// A kubelet reports these on every start.
 const ROUTINE_NODE_REASONS: &[&str] = &["CgroupV1", "InvalidDiskCapacity", "NodeAllocatableEnforced"];
@@ -88,6 +87,16 @@ impl EventWire {
         self.kind == "Warning"
     }
 
+    /// Returns the kind of probe, such as `liveness`, if the kubelet reports that this has killed a container.
+    pub fn killing_probe(&self) -> Option<&'static str> {
+        if self.reason != "Killing" {
+            return None;
+        }
+        ["liveness", "startup"]
+            .into_iter()
+            .find(|probe| self.message.contains(&format!("failed {probe} probe")))
+    }
+
     /// Returns the time when the event was last observed.
     pub fn last_seen(&self) -> Option<Stamp> {
         let series_time = self.series.as_ref().and_then(|series| series.last_observed_time);
@@ -119,7 +128,11 @@ impl Wire for EventWire {
         let is_warning = self.is_warning();
         let is_logged = match self.involved_object.kind.as_str() {
             "Node" | "PodDisruptionBudget" => !ROUTINE_NODE_REASONS.contains(&self.reason.as_str()),
-            "Pod" => is_warning || LOGGED_POD_REASONS.contains(&self.reason.as_str()),
+            "Pod" => {
+                is_warning
+                    || self.killing_probe().is_some()
+                    || LOGGED_POD_REASONS.contains(&self.reason.as_str())
+            }
             _ => false,
         };
         // pitstop's own Events repeat its run log, and would hide the Event that explains a node's problem.
@@ -185,7 +198,8 @@ mod tests {
                 "eventTime": "2026-01-02T03:04:05.000000Z", "source": null}))
         };
         assert!(event("Normal", "Pulled").is_none());
-        assert_eq!(event("Normal", "Killing").unwrap().line.text, "Killing shop/web: m");
+        assert!(event("Normal", "Killing").is_none());
+        assert_eq!(event("Normal", "Preempted").unwrap().line.text, "Preempted shop/web: m");
         assert_eq!(event("Warning", "FailedMount").unwrap().line.level, Level::Warn);
     }
 }

@@ -6,11 +6,14 @@ use crate::kube::Cluster;
 use crate::kube::client::request::{ApiRequest, core_path};
 use crate::kube::rows::{EventWire, Wire as _};
 use pitstop_domain::base::secret::clean;
+use pitstop_domain::base::text::{pluralize, prefixed};
 use pitstop_domain::{Level, LogLine, PodPhase, PodRow};
 use std::time::Duration;
 
 /// The request timeout, kept short because the results are only informational.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// The kubelet limits the rate of a pod's Events, so that of a kill can be much older than the kill.
+const KILL_VALIDITY: Duration = Duration::from_mins(30);
 const MAX_LINE_CHARS: usize = 200;
 
 /// Drops the middle of a long chain of errors, whose cause is at its end.
@@ -24,15 +27,40 @@ fn without_wrappers(event: &str) -> String {
     redact_and_truncate(&parts.join(": "))
 }
 
+/// What an object's Events show.
+#[derive(Default)]
+struct LastEvents {
+    /// Why the kubelet or the kernel keeps killing a container of the pod.
+    kill: Option<String>,
+    newest: Option<String>,
+}
+
+/// Describes why a container of `pod` was last killed. Its exit status does not show that a probe did it.
+fn describe_kill(pod: &PodRow, events: &[EventWire]) -> Option<String> {
+    if pod.is_serving(crate::clock::now()) {
+        return None;
+    }
+    if pod.crash.is_some() && pod.last_termination.as_deref() == Some("OOMKilled") {
+        return Some(format!("ran out of memory, {}", pluralize(pod.restarts as usize, "restart")));
+    }
+
+    let newest = events.iter().filter_map(EventWire::last_seen).max()?;
+    let is_recent = |event: &&EventWire| event.last_seen().is_some_and(|at| newest.since(at) < KILL_VALIDITY);
+    let kills = events.iter().filter(is_recent).filter_map(|event| Some((event, event.killing_probe()?)));
+    let (event, probe) = kills.max_by_key(|(event, _)| event.last_seen())?;
+    Some(format!("killed by its {probe} probe, {}", pluralize(event.count() as usize, "time")))
+}
+
 impl Cluster {
     /// Fetches the newest Event for an object as one line, such as
     /// `BackOff shop/web-1: restarting failed container (x12)`. For pods, warnings take precedence, and
     /// Events about a state that the pod has left are skipped.
     pub async fn fetch_last_event(&self, kind: &str, namespace: &str, name: &str) -> Result<Option<String>> {
-        Ok(self.fetch_event_text(kind, namespace, name).await?.as_deref().map(redact_and_truncate))
+        let LastEvents { kill, newest } = self.fetch_last_events(kind, namespace, name).await?;
+        Ok(kill.or(newest).as_deref().map(redact_and_truncate))
     }
 
-    async fn fetch_event_text(&self, kind: &str, namespace: &str, name: &str) -> Result<Option<String>> {
+    async fn fetch_last_events(&self, kind: &str, namespace: &str, name: &str) -> Result<LastEvents> {
         let url =
             if namespace.is_empty() { "/api/v1/events".into() } else { core_path(namespace, &["events"]) };
         let request = ApiRequest::get("list events for", name, url)
@@ -44,12 +72,12 @@ impl Cluster {
         let mut events = events?;
         events.retain(|event| pod.as_ref().is_none_or(|(pod, _)| !is_outdated(event, pod)));
 
-        // `Scheduled` never explains why a pod is not starting, and a warning is more useful than normal
-        // startup Events.
-        let events = events.into_iter().filter(|event| event.reason != "Scheduled");
-        let lines = events.filter_map(EventWire::into_row).map(|row| row.line);
+        let kill = pod.and_then(|(pod, _)| describe_kill(&pod, &events));
+
+        let lines = events.into_iter().filter_map(EventWire::into_row).map(|row| row.line);
+        // A warning is more useful than the normal Events of a start.
         let priority = |line: &LogLine| (kind == "Pod" && line.level == Level::Warn, line.at);
-        Ok(lines.max_by_key(priority).map(|line| line.text))
+        Ok(LastEvents { kill, newest: lines.max_by_key(priority).map(|line| line.text) })
     }
 
     /// Returns how a pod's failing container last ended, and its latest Event. `origin` is the node that its
@@ -61,7 +89,7 @@ impl Cluster {
     ) -> Option<String> {
         let (detail, event) = futures::join!(
             self.fetch_pod_detail(pod),
-            self.fetch_event_text("Pod", &pod.namespace, &pod.name)
+            self.fetch_last_events("Pod", &pod.namespace, &pod.name)
         );
         let containers: Vec<_> = detail
             .into_iter()
@@ -78,7 +106,13 @@ impl Cluster {
             containers.iter().filter(|container| container.since.is_none() && container.last.is_none());
         let obstacle =
             never_started.find_map(|container| container.state.splitn(3, ": ").nth(2)).map(without_wrappers);
-        let event = event.ok().flatten().map(|text| without_wrappers(&text.replace(&format!(" {pod}"), "")));
+        let LastEvents { kill, newest } = event.unwrap_or_default();
+        // The other Events only show what follows from the kill.
+        if let Some(kill) = kill {
+            return Some(kill + &prefixed("; ", exit));
+        }
+
+        let event = newest.map(|text| without_wrappers(&text.replace(&format!(" {pod}"), "")));
 
         // The back-off that follows an exit adds nothing to it.
         let event = event.filter(|text| exit.is_none() || !text.starts_with("BackOff"));
