@@ -13,7 +13,7 @@ pub(in crate::kube) enum Denial {
     /// finish.
     Webhook { name: String, message: String },
     /// A required webhook could not be called.
-    WebhookUnavailable { name: String },
+    WebhookUnavailable { name: String, cause: String },
     /// An admission policy or a built-in admission plugin denied the request.
     Policy { name: String, message: String },
 }
@@ -25,8 +25,8 @@ impl Denial {
             let (_, rest) = message.split_once(prefix)?;
             rest.split_once(quote).map(|(name, rest)| (sanitize(name), rest))
         };
-        if let Some((name, _)) = quoted("failed calling webhook \"", '"') {
-            return Some(Self::WebhookUnavailable { name });
+        if let Some((name, rest)) = quoted("failed calling webhook \"", '"') {
+            return Some(Self::WebhookUnavailable { name, cause: root_cause(rest) });
         }
         if let Some((name, rest)) = quoted("admission webhook \"", '"') {
             return Some(Self::Webhook { name, message: extract_reason(rest) });
@@ -43,6 +43,22 @@ impl Denial {
         (!reason.starts_with("User \""))
             .then(|| Self::Policy { name: "the API server".to_owned(), message: sanitize(reason) })
     }
+}
+
+/// Returns the message about a pod that could not be created, without the API server's preambles.
+pub(in crate::kube) fn without_preambles(message: &str) -> String {
+    match Denial::parse(message) {
+        Some(Denial::WebhookUnavailable { name, cause }) => format!("webhook {name} fails ({cause})"),
+        Some(Denial::Webhook { name, message }) => format!("denied by webhook {name}: {message}"),
+        Some(Denial::Policy { message, .. }) => message,
+        None => message.replace("Internal error occurred: ", ""),
+    }
+}
+
+/// Returns the end of a chain of errors, where its cause is.
+fn root_cause(chain: &str) -> String {
+    let start = chain.rfind("x509: ").or_else(|| Some(chain.rfind(": ")? + 2));
+    sanitize(&chain[start.unwrap_or(0)..])
 }
 
 /// Extracts the reason that follows `denied the request: ` or a policy's `denied request: `.
@@ -87,7 +103,15 @@ mod tests {
     #[test]
     fn distinguishes_unavailable_webhooks_and_rbac_errors() {
         let unavailable = "Internal error occurred: failed calling webhook \"w.x\": failed to call webhook: Post \"https://a/\": EOF";
-        assert_eq!(Denial::parse(unavailable), Some(Denial::WebhookUnavailable { name: "w.x".into() }));
+        assert!(
+            matches!(Denial::parse(unavailable), Some(Denial::WebhookUnavailable { name, .. }) if name == "w.x")
+        );
+        let expired = "Internal error occurred: failed calling webhook \"w.x\": failed to call webhook: Post \"https://w:443\": \
+                       tls: failed to verify certificate: x509: certificate has expired: it is later";
+        assert_eq!(
+            without_preambles(expired),
+            "webhook w.x fails (x509: certificate has expired: it is later)"
+        );
         for message in [
             "pods \"db-0\" is forbidden: User \"ann\" cannot create resource \"pods/eviction\" in API group \"\" in the namespace \"shop\"",
             "Cannot evict pod as it would violate the pod's disruption budget.",

@@ -3,6 +3,7 @@
 
 use crate::Result;
 use crate::kube::Cluster;
+use crate::kube::client::denial::without_preambles;
 use crate::kube::client::request::{ApiRequest, core_path};
 use crate::kube::rows::{EventWire, Wire as _};
 use pitstop_domain::base::secret::clean;
@@ -138,7 +139,8 @@ impl Cluster {
         let Some(event) = events.into_iter().filter(is_relevant).max_by_key(EventWire::last_seen) else {
             return Ok(None);
         };
-        let text = format!("{} {}{}", event.reason, event.involved_object.name, event.message_suffix());
+        let text =
+            format!("{} {}: {}", event.reason, event.involved_object.name, without_preambles(&event.message));
         Ok(Some(redact_and_truncate(&text)))
     }
 

@@ -3,6 +3,7 @@
 use super::custom::CustomLocation;
 use crate::Result;
 use crate::kube::Cluster;
+use crate::kube::client::denial::without_preambles;
 use crate::kube::client::request::{ApiRequest, core_path, path};
 use crate::kube::client::shapes::{KubeObject, ObjectStatus};
 use crate::kube::rows::sanitize_owned;
@@ -37,7 +38,7 @@ fn total_size(app: Application, objects: &[SizeWire]) -> AppSize {
     AppSize {
         app,
         desired: live().map(desired).sum(),
-        failure: failure.map(|condition| sanitize_owned(condition.message.clone())),
+        failure: failure.map(|condition| sanitize_owned(without_preambles(&condition.message))),
     }
 }
 

@@ -111,7 +111,7 @@ fn classify(pod: &PodKey, permission: &str, status: &ApiStatus, error: &Error) -
         status.details.as_ref().is_some_and(|details| details.kind.starts_with("poddisruptionbudget"));
     match (status.code, Denial::parse(&status.message)) {
         (_, Some(Denial::Webhook { name, message })) => RefusalClass::Webhook { name, message },
-        (_, Some(Denial::WebhookUnavailable { name })) => RefusalClass::WebhookUnavailable(name),
+        (_, Some(Denial::WebhookUnavailable { name, .. })) => RefusalClass::WebhookUnavailable(name),
         (429, _) => match cause("DisruptionBudget") {
             Some(cause) => classify_budget_cause(pod, cause, error.retry_after.is_some()),
             None => RefusalClass::Throttled,

@@ -92,8 +92,8 @@ impl Inspector<'_> {
 
     async fn judge(&self, denial: Denial, template: &Template) -> Option<Hazard> {
         let (source, message) = match denial {
-            Denial::WebhookUnavailable { name } => {
-                return Some(Hazard::Transient(format!("admission webhook {name} is unavailable")));
+            Denial::WebhookUnavailable { name, cause } => {
+                return Some(Hazard::Transient(format!("admission webhook {name} is unavailable ({cause})")));
             }
             Denial::Policy { name, message } if !name.starts_with("policy ") => {
                 return builtin_hazard(message);

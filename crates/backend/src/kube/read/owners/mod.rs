@@ -10,6 +10,7 @@ pub(super) use template::{HASH_LABEL, without_restart};
 
 use crate::error::{ignore_not_found, ignore_permanent};
 use crate::kube::Cluster;
+use crate::kube::client::denial::without_preambles;
 use crate::kube::client::request::{ApiRequest, core_path, path};
 use crate::kube::rows::{BudgetWire, HeartbeatWire, PodWire, Wire as _, sanitize_owned};
 use crate::{Error, Result};
@@ -305,7 +306,7 @@ fn parse_rollout(object: &Value) -> Rollout {
             .map(|item| (item["status"] == "True", string_or_empty(&item["reason"]))),
         failure: condition("ReplicaFailure")
             .filter(|item| item["status"] == "True")
-            .map(|item| string_or_empty(&item["message"])),
+            .map(|item| without_preambles(&string_or_empty(&item["message"]))),
     }
 }
 
