@@ -79,6 +79,7 @@ fn judge(mut prepared: Prepared, request: &Request) -> PreflightResult {
         check.unacceptable(false).is_none() && !(is_control_plane && *check == GateId::StaticPods)
     };
     let may_override = (!failing.is_empty() || prepared.pod_refusal.is_some())
+        && !prepared.moves_no_pod
         && failing.iter().all(|gate| is_acceptable(&gate.name));
     let evidence_of = |name: GateId| {
         failing.iter().find(|gate| gate.name.general() == name).map(|gate| gate.evidence.clone())

@@ -7,6 +7,8 @@ enum_table! {
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
     #[serde(rename_all = "snake_case")]
     pub enum Topic {
+        /// One cause keeps the replacements of several applications from being created.
+        NoNewPods => "Blocked",
         /// No option allows the eviction.
         Refused => "Refused",
         Blocked => "Blocked",
@@ -55,6 +57,6 @@ enum_table! {
 impl Topic {
     /// Returns whether the cluster must be repaired first. No printed command leads around that.
     pub fn is_obstacle(self) -> bool {
-        matches!(self, Self::Refused | Self::Blocked | Self::LastPod)
+        matches!(self, Self::NoNewPods | Self::Refused | Self::Blocked | Self::LastPod)
     }
 }

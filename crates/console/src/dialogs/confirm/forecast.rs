@@ -7,9 +7,11 @@ use super::Toggle;
 use super::decisions::is_decision;
 use crate::model::Model;
 use crate::widgets::fact::{Fact, FactTone, IMPACT, VERDICT, labeled_list};
-use pitstop_domain::base::text::pluralize;
+use pitstop_domain::base::text::{capitalize, pluralize};
 use pitstop_domain::cluster::inspection::Inspection;
-use pitstop_domain::forecast::drain::{ForecastInput, Forecaster, LeftBehind, NodeForecast, forecast};
+use pitstop_domain::forecast::drain::{
+    CommonCause, ForecastInput, Forecaster, LeftBehind, NodeForecast, forecast,
+};
 use pitstop_domain::forecast::finishing_wait::FinishingWait;
 use pitstop_domain::forecast::importance::Importance;
 use pitstop_domain::forecast::pod_class::classify;
@@ -36,6 +38,8 @@ pub struct DrainSummary {
     /// Whether the pods have not been listed yet, in which case the other fields are meaningless.
     pub is_unknown: bool,
     pub verdict: DrainVerdict,
+    /// The cause that explains the other findings, and so stands for the verdict.
+    pub cause: Option<CommonCause>,
     /// Whether a known obstacle would stop the drain.
     pub has_blockers: bool,
     /// Whether one of them has no checkbox.
@@ -94,6 +98,12 @@ impl DrainSummary {
     /// Returns the dialog line that states whether the drain will finish, or `None` if the pods are not
     /// loaded.
     pub fn verdict_fact(&self) -> Option<Fact> {
+        if let Some(cause) = &self.cause {
+            // The preflight refuses a drain that can move no pod, with the same words.
+            let headline = Fact::with_tone(FactTone::Bad, VERDICT, capitalize(&cause.headline()));
+            return (!cause.holds_every_pod).then_some(headline);
+        }
+
         let tone = match (&self.verdict, self.is_unknown) {
             (_, true) => return None,
             (DrainVerdict::Finishes | DrainVerdict::Waits { .. }, _) if self.later_nodes > 0 => return None,
@@ -202,6 +212,13 @@ impl DrainSummary {
         let details = entry.details.iter().take(MAX_DETAILS).cloned();
         if entry.topic == Topic::Impact {
             self.impact = entry.lines.concat();
+        } else if entry.topic == Topic::NoNewPods {
+            // Its first line is the verdict.
+            self.digest.extend(labeled_list(
+                FactTone::Attention,
+                &label,
+                entry.lines.iter().skip(1).cloned(),
+            ));
         } else if is_decision(entry) {
             self.decisions.push(entry.clone());
             self.digest.extend(labeled_list(FactTone::Dim, &label, details));
@@ -345,6 +362,7 @@ fn summarize(
     let has_no_checkbox = |id: &GateId| !matches!(id, GateId::Scoped(_) | GateId::JobFails);
     let mut summary = DrainSummary {
         verdict: DrainVerdict::combine(forecasts.iter().map(|node| &node.verdict)),
+        cause: CommonCause::find(&input, &forecasts),
         has_blockers,
         is_unsafe: findings(&forecasts)
             .iter()

@@ -9,6 +9,7 @@ mod awaited;
 mod blocked;
 mod budgets;
 
+mod common_cause;
 mod facts;
 mod forecaster;
 mod hazards;
@@ -44,6 +45,7 @@ use crate::cluster::inspection::Inspection;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
 
+pub use common_cause::CommonCause;
 pub use forecaster::Forecaster;
 pub use hazards::{ClaimRow, needs_inspection, needs_replacement, persistent_claims};
 pub use health::{Health, is_stranded, predict_health, running_job};

@@ -23,10 +23,11 @@ pub(super) fn entries(findings: &Findings<'_>) -> Vec<Entry> {
 
     let verdict = DrainVerdict::combine(findings.drains.iter().map(|node| &node.verdict));
     let mut by = if let DrainVerdict::Blocked { by } = &verdict { by.clone() } else { Vec::new() };
-    by.retain(|block| !decided.contains(&block.pod));
+    by.retain(|block| !decided.contains(&block.pod) && !findings.is_explained(&block.pod));
     let (refused, blocks): (Vec<_>, Vec<_>) = by.into_iter().partition(|block| block.refused);
 
     vec![
+        common_cause(findings),
         Entry::new(Topic::Refused, shorten(DrainBlock::lines(&refused), MAX_DESCRIBED)),
         Entry::new(Topic::Blocked, blocked_lines(&blocks)).with_details(DrainBlock::lines(&blocks)),
         Entry::new(Topic::Remedies, remedies(&blocks, findings.drains, findings.cluster())),
@@ -34,6 +35,13 @@ pub(super) fn entries(findings: &Findings<'_>) -> Vec<Entry> {
         Entry::new(Topic::NewNode, Vec::from_iter(describe_growth(&pods, findings.cluster()))),
         Entry::new(Topic::WaitsFor, waits(findings)),
     ]
+}
+
+fn common_cause(findings: &Findings<'_>) -> Entry {
+    let Some(cause) = &findings.cause else { return Entry::new(Topic::NoNewPods, Vec::new()) };
+    let symptoms = format!("the drain keeps {} until you fix that", abbreviate(&cause.apps, 2));
+    Entry::new(Topic::NoNewPods, vec![cause.headline(), symptoms])
+        .with_details(Vec::from_iter(cause.apps.clone()))
 }
 
 /// Returns the commands that diagnose the blocking PDBs.

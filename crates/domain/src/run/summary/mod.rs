@@ -18,11 +18,13 @@ pub use blocks::describe_limit;
 pub use consent::Consent;
 pub use stopped::StoppedPods;
 
-use crate::base::ids::NodeName;
+use crate::base::ids::{NodeName, PodKey};
 use crate::base::text::pluralize;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
-use crate::forecast::drain::{Expectation, Forecast, ForecastInput, Forecaster, NodeForecast, Shortage};
+use crate::forecast::drain::{
+    CommonCause, Expectation, Forecast, ForecastInput, Forecaster, NodeForecast, Shortage,
+};
 use crate::forecast::finishing_wait::FinishingWait;
 use crate::forecast::importance::Importance;
 use crate::forecast::options::DrainOptions;
@@ -99,7 +101,9 @@ impl RunSummary {
     /// Summarizes `drains`, in which no last pod has been released.
     pub fn of(forecast: &ForecastInput<'_>, drains: &[NodeForecast], input: SummaryInput<'_>) -> Self {
         let shortage = measure_shortage(forecast, drains, input);
-        Self::build(&Findings { forecast, drains, input, shortage })
+        let is_accepted = input.accept.contains_key(GateId::CannotStart.as_str());
+        let cause = if is_accepted { None } else { CommonCause::find(forecast, drains) };
+        Self::build(&Findings { forecast, drains, input, shortage, cause })
     }
 
     fn build(findings: &Findings<'_>) -> Self {
@@ -164,8 +168,13 @@ pub fn survey_node(
         is_sequential: false,
     };
     let shortage = forecaster.measure_shortage(&drains).map(|shortage| (shortage, None));
-    let summary =
-        RunSummary::build(&Findings { forecast: forecaster.input(), drains: &drains, input, shortage });
+    let summary = RunSummary::build(&Findings {
+        forecast: forecaster.input(),
+        drains: &drains,
+        input,
+        shortage,
+        cause: None,
+    });
 
     // The pane has keys for the remedies, and lists the pods.
     let shown = summary.entries.into_iter().filter(|it| !matches!(it.topic, Topic::Remedies | Topic::Impact));
@@ -211,6 +220,8 @@ struct Findings<'a> {
     drains: &'a [NodeForecast],
     input: SummaryInput<'a>,
     shortage: Option<NodeShortage>,
+    /// Its pods appear in no other entry, unless they need a decision.
+    cause: Option<CommonCause>,
 }
 
 impl<'a> Findings<'a> {
@@ -218,8 +229,12 @@ impl<'a> Findings<'a> {
         self.forecast.cluster
     }
 
-    fn forecasts(&self) -> impl Iterator<Item = &'a Forecast> + use<'a> {
-        self.drains.iter().flat_map(|drain| &drain.pods)
+    fn forecasts(&self) -> impl Iterator<Item = &'a Forecast> {
+        self.drains.iter().flat_map(|drain| &drain.pods).filter(|pod| !self.is_explained(&pod.pod))
+    }
+
+    fn is_explained(&self, pod: &PodKey) -> bool {
+        self.cause.as_ref().is_some_and(|cause| cause.pods.contains(pod))
     }
 
     fn finishing_wait(&self) -> Option<FinishingWait> {
@@ -238,7 +253,8 @@ impl<'a> Findings<'a> {
 }
 
 fn count_pods(findings: &Findings<'_>) -> String {
-    let (mut evicted, mut skipped, mut blocked) = (0, 0, 0);
+    let (mut evicted, mut skipped) = (0, 0);
+    let mut blocked = findings.cause.as_ref().map_or(0, |cause| cause.pods.len());
     for pod in findings.forecasts() {
         // A pod that waits for a decision is counted as what that decision makes of it.
         let awaits_decision = pod.avoided_outage().is_some() || decisions::needs_option(findings, pod);

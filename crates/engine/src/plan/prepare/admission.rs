@@ -48,6 +48,7 @@ pub(super) async fn admit(
         unchecked: Vec::new(),
         left_to_job: Vec::new(),
         pod_refusal: None,
+        moves_no_pod: false,
         pod_findings: pitstop_domain::cluster::inspection::PodFindings::default(),
         evictions: pitstop_domain::cluster::inspection::EvictionAnswers::default(),
         surge: crate::check::scaling::SurgePreview::default(),

@@ -27,6 +27,7 @@ use futures::FutureExt;
 use pitstop_backend::clock::now;
 use pitstop_domain::base::text::join;
 use pitstop_domain::cluster::inspection::{Hazard, Inspection, PodFindings, Scaling};
+use pitstop_domain::forecast::drain::CommonCause;
 use pitstop_domain::forecast::drain::ForecastInput;
 use pitstop_domain::health::drain_findings::{AppFinding, app_findings, describe_unstartable, findings};
 use pitstop_domain::health::owners::OwnerSurvey;
@@ -286,6 +287,11 @@ async fn inspect_watched(
     inspection.kept_answers =
         read_kept_answers(&backends.cluster, state, &nodes, &plan.drain).boxed().await?;
     prepared.warnings.extend(inspection.kept_answers.notes.iter().cloned());
+    if let Some(cause) = CommonCause::find(&input, &nodes).filter(|cause| cause.holds_every_pod) {
+        prepared.moves_no_pod = true;
+        let failure = Failure::new(FailureKind::Denied, cause.headline());
+        prepared.refusals.insert(0, failure.with_hint("the drain would keep every pod, so fix that first"));
+    }
 
     inspection.volume_sizes = sizes.await;
     prepared.pod_findings = PodFindings::of(&inspection);

@@ -109,6 +109,8 @@ pub struct Prepared {
     pub left_to_job: Vec<GateId>,
     /// The index in `refusals` of the one that lists the pods that the drain cannot move.
     pub pod_refusal: Option<usize>,
+    /// Whether the console has found one cause for which the drain would keep every pod.
+    pub moves_no_pod: bool,
     /// What webhooks responded to dry runs. The console's own forecast cannot ask them.
     pub evictions: pitstop_domain::cluster::inspection::EvictionAnswers,
     /// What the API server has reported about the pods to evict.

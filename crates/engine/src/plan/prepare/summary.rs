@@ -73,6 +73,7 @@ impl Prepared {
     pub(super) fn note_summarized(&mut self, finding: &GateId, failure: &Failure) {
         let is_summarized = match finding.general() {
             GateId::PodsRefused => self.summary.find(Topic::Refused).is_none(),
+            GateId::CannotStart => self.summary.find(Topic::NoNewPods).is_some(),
             GateId::DrainBlocked
             | GateId::LastReplica
             | GateId::HostData
