@@ -106,7 +106,7 @@ fn remedy_facts(model: &Model, request: &Request) -> Vec<Fact> {
     {
         let tone = if offer.downtime { FactTone::Bad } else { FactTone::Plain };
         facts.push(Fact::with_tone(tone, "", format!("  {}", offer.effect)));
-        if let Some(warning) = offer.traps.first().filter(|_| offer.remedy.weakens_protection()) {
+        for warning in &offer.traps {
             facts.push(Fact::with_tone(FactTone::Attention, "", format!("  {warning}")));
         }
     }
