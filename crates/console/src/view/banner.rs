@@ -13,7 +13,7 @@ use crate::status::ranking::{self, Rank};
 use crate::widgets::cell::Tone;
 use crate::widgets::labels;
 use crate::widgets::style::FrameStyle;
-use crate::widgets::text::{shorten_uuids, width};
+use crate::widgets::text::{shorten_uuids, width, wrap};
 use pitstop_domain::base::text::and_more;
 use pitstop_domain::base::text::pluralize;
 use pitstop_domain::base::time::{format_age, format_timer};
@@ -39,11 +39,13 @@ pub struct Banner {
     abort: Option<String>,
     /// Follows the text, if that leaves space.
     remark: Option<String>,
+    /// Whether the text continues in a second row instead of being cut.
+    may_wrap: bool,
 }
 
 impl Banner {
     fn new(tone: Tone, text: impl Into<String>, keys: Vec<String>) -> Self {
-        Self { urgent: false, tone, text: text.into(), keys, abort: None, remark: None }
+        Self { urgent: false, tone, text: text.into(), keys, abort: None, remark: None, may_wrap: false }
     }
 
     fn urgent(self) -> Self {
@@ -64,12 +66,13 @@ impl Banner {
 
 /// Returns the banners to show, worst first. An active run's banner is never left out, unless the run needs
 /// no attention and its pane is on screen, or its pane holds the question.
-pub fn collect(style: &FrameStyle, model: &Model, single_pane: Option<Pane>) -> Vec<Banner> {
+pub fn collect(style: &FrameStyle, model: &Model, single_pane: Option<Pane>, columns: u16) -> Vec<Banner> {
     let ranked = ranking::problems(model);
     let problem = lead(model, &ranked).map(|TopProblem { is_critical, text, keys }| {
         let (tone, glyph) =
             if is_critical { (Tone::Bad, style.glyphs.bad) } else { (Tone::Warn, style.glyphs.warn) };
-        Banner::new(tone, format!("{glyph} {text}"), keys.into_iter().map(str::to_owned).collect())
+        let keys = keys.into_iter().map(str::to_owned).collect();
+        Banner { may_wrap: true, ..Banner::new(tone, format!("{glyph} {text}"), keys) }
     });
 
     let shown = model.open.filter(|_| single_pane.is_none_or(|pane| pane == Pane::Run));
@@ -103,7 +106,26 @@ pub fn collect(style: &FrameStyle, model: &Model, single_pane: Option<Pane>) -> 
             banner.abort = None;
         }
     }
+    wrap_problem(&mut banners, columns.into());
     banners
+}
+
+/// Gives the first problem a second row if it needs one, because its cause is at its end.
+fn wrap_problem(banners: &mut Vec<Banner>, columns: usize) {
+    let Some(index) = banners.iter().position(|banner| banner.may_wrap) else { return };
+    let banner = &mut banners[index];
+    let first_key = banner.keys.first().map_or(0, |key| width(key) + 2);
+    let rows = wrap(&shorten_uuids(&banner.text), columns.saturating_sub(first_key + 3));
+    let [first, rest @ ..] = &rows[..] else { return };
+    if rest.is_empty() {
+        return;
+    }
+
+    banner.text.clone_from(first);
+    banner.keys.truncate(1);
+    let continuation = Banner::new(banner.tone, format!("  {}", rest.join(" ")), Vec::new());
+    let continuation = Banner { remark: banner.remark.take(), ..continuation };
+    banners.insert(index + 1, continuation);
 }
 
 /// Counts the applications that were broken before the maintenance, beside the last banner or in place of one.

@@ -64,7 +64,7 @@ fn draw_with_style(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Re
     }
 
     let single_pane = input.single_pane(area);
-    let banners = banner::collect(style, model, single_pane);
+    let banners = banner::collect(style, model, single_pane, area.width);
     let status = header::status_line(style, model, single_pane, area.width.into());
     let input =
         LayoutInput { banners: text::saturating_u16(banners.len()), has_status: status.is_some(), ..input };
