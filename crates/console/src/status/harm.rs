@@ -10,7 +10,7 @@ use pitstop_domain::health::assessment::{Problem, ProblemKind, Service, Urgency}
 use pitstop_domain::observe::impact::{AppOutage, Sign};
 use pitstop_domain::observe::timing::BLIP;
 use pitstop_domain::observe::verdict::{Judge, UpdateVerdict};
-use pitstop_domain::{NodeName, RunState, RunView};
+use pitstop_domain::{NodeName, Resolution, RunState, RunView};
 
 /// Each frame ranks them, so the rest are left to the update's pane.
 const MAX_LISTED: usize = 20;
@@ -80,7 +80,14 @@ fn urgency(model: &Model, outage: &AppOutage) -> Urgency {
 
     let judge = Judge { update: &model.watch.update, cluster: &model.known.cluster, now: model.now };
     let mut runs = model.live_runs().chain(service::colleagues_run(model));
-    let Some(run) = runs.find(|run| run.nodes.contains(node)) else {
+    // A remedy has announced only what happens in the namespace of its PDB, and only from its start.
+    let has_planned = |run: &&RunView| {
+        let is_of_remedy = |remedy: &Resolution| {
+            remedy.budget.namespace == outage.app.namespace && outage.from >= run.started
+        };
+        run.nodes.contains(node) && run.resolve.as_ref().is_none_or(is_of_remedy)
+    };
+    let Some(run) = runs.find(has_planned) else {
         return match judge.weigh(outage) {
             Some(UpdateVerdict::Failing) => alarm,
             Some(UpdateVerdict::Slow) if outage.is_down() => Urgency::Warning,

@@ -106,7 +106,10 @@ pub fn collect(style: &FrameStyle, model: &Model, single_pane: Option<Pane>, col
             banner.abort = None;
         }
     }
-    wrap_problem(&mut banners, columns.into());
+    // A prompt needs the row for what to do next.
+    if model.step_prompt().is_none() {
+        wrap_problem(&mut banners, columns.into());
+    }
     banners
 }
 
@@ -213,8 +216,9 @@ fn unfinished_banner(style: &FrameStyle, model: &Model) -> Option<Banner> {
 /// dismissed. Its own pane shows only that it is stuck.
 pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner> {
     // A surge that is kept for the update lasts about as long as the update does.
-    if featured_run(model).is_some_and(|run| !run.keeps_surge() || is_urgent(model, run)) {
-        return None;
+    if let Some(run) = featured_run(model).filter(|run| !run.keeps_surge() || is_urgent(model, run)) {
+        // A remedy ends a block, and not the outage beside it.
+        return run.resolve.as_ref().and_then(|_| outage_banner(style, model, Vec::new()));
     }
 
     let roll = &model.watch.update;
@@ -237,15 +241,11 @@ pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner
         return Some(Banner::new(Tone::Warn, text, key_hints(model, &hints)));
     }
 
-    // An alarm is in the banner of the problems.
-    let has_alarm = || crate::status::harm::current(model).iter().any(|harm| harm.is_alarm());
-    if let Some(outage) = model.watch.outage().filter(|_| message.is_some() && !has_alarm()) {
-        let (tone, glyph) =
-            if outage.is_down() { (Tone::Bad, style.glyphs.bad) } else { (Tone::Warn, style.glyphs.warn) };
-        let text = format!("{glyph} {} {}", outage.app.path(), outage.status());
-        return Some(Banner::new(tone, text, key_hints(model, &hints)));
+    if message.is_some()
+        && let Some(banner) = outage_banner(style, model, key_hints(model, &hints))
+    {
+        return Some(banner);
     }
-
     if let Some(loss) = model.watch.lasting_loss().filter(|_| message.is_some()) {
         return Some(Banner::new(
             Tone::Warn,
@@ -272,6 +272,18 @@ pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner
         _ => Tone::Busy,
     };
     Some(Banner::new(tone, message?, key_hints(model, &hints)))
+}
+
+/// Builds the banner for the update's worst outage, unless that is in the banner of the problems.
+fn outage_banner(style: &FrameStyle, model: &Model, keys: Vec<String>) -> Option<Banner> {
+    let outage = model.watch.outage()?;
+    if crate::status::harm::current(model).iter().any(|harm| harm.is_alarm()) {
+        return None;
+    }
+
+    let (tone, glyph) =
+        if outage.is_down() { (Tone::Bad, style.glyphs.bad) } else { (Tone::Warn, style.glyphs.warn) };
+    Some(Banner::new(tone, format!("{glyph} {} {}", outage.app.path(), outage.status()), keys))
 }
 
 /// Builds the banner for an active run. There is none if the run is progressing normally and its pane
