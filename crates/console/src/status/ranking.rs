@@ -6,6 +6,10 @@ use pitstop_domain::base::offender::OffenderKind;
 use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::health::assessment::{Problem, ProblemKind, Urgency};
 use pitstop_domain::{NodeName, Stamp};
+use std::time::Duration;
+
+/// After this time, an application's failure is only counted in the banner.
+const OLD_FAILURE: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rank {
@@ -20,7 +24,7 @@ pub enum Rank {
     New,
     /// What is planned, or likely to pass.
     NoAlarm,
-    /// An application that was broken before the maintenance.
+    /// An application that was broken before the maintenance, or for more than a day.
     Older,
 }
 
@@ -45,7 +49,11 @@ impl Ranked {
 pub fn problems(model: &Model) -> Vec<Ranked> {
     let mut assessed = alarm::problems(model);
     let Some(began) = maintenance_start(model) else {
-        return assessed.into_iter().map(|problem| Ranked::new(Rank::Cluster, problem)).collect();
+        let rank =
+            |problem: &Problem| if is_long_broken(model, problem) { Rank::Older } else { Rank::Cluster };
+        let mut ranked: Vec<Ranked> = assessed.into_iter().map(|it| Ranked::new(rank(&it), it)).collect();
+        ranked.sort_by_key(|entry| entry.rank);
+        return ranked;
     };
 
     let harms = harm::current(model);
@@ -163,6 +171,15 @@ fn is_older(model: &Model, problem: &Problem, began: Stamp) -> bool {
     let pod = super::targets::offending_pod(model, offender);
     let is_old_loop = pod.is_some_and(|pod| pod.has_crashed_repeatedly() && pod.created < Some(began));
     is_old_loop || offender.since.is_some_and(|since| since < began)
+}
+
+/// Returns whether every failing pod of the problem's application has been failing for so long that it is no news.
+fn is_long_broken(model: &Model, problem: &Problem) -> bool {
+    let Some(app) = application_of(model, problem) else { return false };
+    let pods = model.known.cluster.pods().in_namespace(&app.namespace);
+    let own = pods.filter(|pod| pod.is_active() && Application::owning(pod) == app);
+    let mut failing = own.filter(|pod| !pod.is_serving(model.now)).peekable();
+    failing.peek().is_some() && failing.all(|pod| pod.has_failed_for(OLD_FAILURE, model.now))
 }
 
 /// Returns the application that `problem` is about, if any.

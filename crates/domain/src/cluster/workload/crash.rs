@@ -9,6 +9,8 @@ use std::time::Duration;
 pub const STABLE_RUN: Duration = Duration::from_mins(10);
 /// A longer run may have ended with a reboot, and its successor would take too long to prove itself.
 pub const BRIEF_RUN: Duration = Duration::from_mins(1);
+/// The longest that the kubelet waits before a restart.
+const MAX_BACK_OFF: Duration = Duration::from_mins(5);
 const LOOP_RESTARTS: u32 = 3;
 /// The runs of a container that crashes differ in length.
 const MARGIN: Duration = Duration::from_secs(10);
@@ -41,6 +43,21 @@ impl PodRow {
     /// Returns whether a container has restarted several times, and its last run was short.
     pub fn has_crashed_repeatedly(&self) -> bool {
         self.crash.as_ref().is_some_and(|crash| crash.restarts >= LOOP_RESTARTS && crash.ran < STABLE_RUN)
+    }
+
+    /// Returns whether the pod has not served for longer than `span`.
+    pub fn has_failed_for(&self, span: Duration, now: Stamp) -> bool {
+        if self.is_serving(now) || self.created.is_none_or(|created| now.since(created) <= span) {
+            return false;
+        }
+
+        match &self.crash {
+            // Each restart renews the pod's times, so only the number of restarts shows the age of a loop.
+            Some(crash) if self.has_crashed_repeatedly() => {
+                (crash.ran + MAX_BACK_OFF) * crash.restarts > span
+            }
+            Some(_) | None => super::apps::unready_since(self).is_some_and(|since| now.since(since) > span),
+        }
     }
 
     /// Returns whether a container has exited or restarted, but not yet as in a crash loop.
