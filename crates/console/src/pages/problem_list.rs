@@ -43,6 +43,12 @@ impl ProblemRows {
         for (index, entry) in list.iter().enumerate() {
             let first = out.rows.len();
             headline(&mut out, model, &entry.problem);
+            // Only the first problem is an alarm. The others keep their glyph.
+            for (tone, _) in out.rows[first..].iter_mut().flatten() {
+                if index > 0 && matches!(tone, Tone::Bad | Tone::Warn) {
+                    *tone = Tone::Text;
+                }
+            }
             if explains_all || index == selected {
                 let limit = if entry.problem.kind == ProblemKind::Update { usize::MAX } else { MAX_DETAILS };
                 explain(&mut out, model, entry, limit);

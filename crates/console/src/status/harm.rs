@@ -116,7 +116,12 @@ fn is_on_time(model: &Model, run: &RunView, node: &NodeName) -> bool {
         && service::of(model, node) != Some(Service::Overdue)
 }
 
-impl Harm<'_> {
+impl<'m> Harm<'m> {
+    /// Returns why no pod of the application can be created. Such a cause can affect many applications.
+    pub fn shared_cause(self) -> Option<&'m str> {
+        if self.has_fault() && self.outage.pod.is_none() { self.outage.why.as_deref() } else { None }
+    }
+
     pub fn is_alarm(self) -> bool {
         self.urgency <= Urgency::Warning
     }

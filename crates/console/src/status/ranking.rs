@@ -3,9 +3,11 @@
 use super::{alarm, harm, update_problems};
 use crate::model::Model;
 use pitstop_domain::base::offender::OffenderKind;
+use pitstop_domain::base::text::abbreviate;
 use pitstop_domain::cluster::workload::apps::Application;
 use pitstop_domain::health::assessment::{Problem, ProblemKind, Urgency};
 use pitstop_domain::{NodeName, Stamp};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// After this time, an application's failure is only counted in the banner.
@@ -58,6 +60,7 @@ pub fn problems(model: &Model) -> Vec<Ranked> {
 
     let harms = harm::current(model);
     let mut of_apps = Vec::new();
+    let mut listed_causes = BTreeSet::new();
     for harm in &harms {
         let mut problem = harm.to_problem(model, &harms);
         // The checks report the same application later, and without its history.
@@ -66,6 +69,19 @@ pub fn problems(model: &Model) -> Vec<Ranked> {
             problem.next_steps = known.next_steps;
         }
 
+        if let Some(cause) = harm.shared_cause() {
+            if !listed_causes.insert(cause) {
+                continue;
+            }
+
+            let others = harms
+                .iter()
+                .filter(|it| it.shared_cause() == Some(cause) && it.outage.app != harm.outage.app);
+            let others: Vec<String> = others.map(|it| it.outage.app.path()).collect();
+            if !others.is_empty() {
+                problem.text += &format!("; the same for {}", abbreviate(others, 2));
+            }
+        }
         let rank = match (&harm.outage.node, harm.outage.is_down()) {
             (Some(_), _) => Rank::Broken,
             (None, true) => Rank::Down,
