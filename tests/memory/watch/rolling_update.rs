@@ -277,7 +277,7 @@ fn update_of_one_pool_completes_without_the_other() {
 #[test]
 fn console_shows_cordons_as_cordons() {
     let screen = screens::frame_text(&screens::render_frame(&screens::rolling_update::cordoned(), 80, 24));
-    assert!(screen.contains("individual nodes only") && screen.contains("cp-2 cordoned"), "{screen}");
+    assert!(!screen.contains("0 of") && screen.contains("cp-2 cordoned"), "{screen}");
     assert!(!screen.contains("rolling") && !screen.contains("stuck") && !screen.contains("next"), "{screen}");
 }
 

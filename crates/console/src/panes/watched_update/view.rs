@@ -137,9 +137,7 @@ fn title<'a>(style: &FrameStyle, model: &Model, judgment: &Judgment) -> Title<'a
     let (done, total) = rolling_update.progress();
     match rolling_update.stage {
         UpdateStage::Idle => {}
-        UpdateStage::Rolling { .. } if !rolling_update.is_recognized() => {
-            after.push(style.span(Tone::Text, "individual nodes only"));
-        }
+        UpdateStage::Rolling { .. } if !rolling_update.is_recognized() => {}
         UpdateStage::Rolling { .. } => {
             after.push(style.span(tone_of(judgment.verdict), judgment.verdict.label()));
             after.push(style.span(Tone::Busy, format!("{done} of {total}")));
