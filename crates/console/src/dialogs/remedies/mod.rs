@@ -94,6 +94,21 @@ pub(super) fn unresolved_budgets(model: &Model) -> Vec<BudgetKey> {
     pdbs.into_iter().filter(|budget| !in_progress.contains(&budget)).collect()
 }
 
+/// Discards the diagnoses of pods that are gone. Their remedies could no longer be applied.
+fn forget_outdated(model: &mut Model) {
+    let cluster = &model.known.cluster;
+    if !cluster.was_listed(pitstop_domain::TableKind::Pods) {
+        return;
+    }
+
+    // A diagnosis may be ahead of the watch for a moment.
+    let is_outdated = |analysis: &Analysis| {
+        let is_gone = analysis.targets.iter().any(|target| !cluster.pods().rows().contains_key(&target.pod));
+        is_gone && model.now.since(analysis.at) > DIAGNOSIS_INTERVAL
+    };
+    model.analyses.retain(|_, result| !result.as_ref().is_ok_and(is_outdated));
+}
+
 /// Requests a new diagnosis for the open remedy page if the last one is stale.
 pub(crate) fn refresh(model: &mut Model) -> Vec<Effect> {
     let shown = model.dialogs.iter().rev().find_map(|dialog| match dialog {
@@ -101,6 +116,7 @@ pub(crate) fn refresh(model: &mut Model) -> Vec<Effect> {
         _ => None,
     });
     let Some(budget) = shown else { return Vec::new() };
+    forget_outdated(model);
     if is_recently_diagnosed(model, &budget) {
         return Vec::new();
     }
