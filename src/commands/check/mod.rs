@@ -233,7 +233,19 @@ pub async fn check(backends: &Backends, hosts: HostDetail, format: Format) -> Re
     if let Some(message) = backends.cluster.stall_warning() {
         print_notice(&message);
     }
+    if with_hosts && format == Format::Text && exit != Exit::Done {
+        print_notice(describe_host_setup(&gates));
+    }
     Ok(exit)
+}
+
+/// Answers the question of `--hosts`, which findings about applications would otherwise bury.
+fn describe_host_setup(gates: &[Gate]) -> &'static str {
+    match gates.iter().find(|gate| gate.name == GateId::HostAccess).map(|gate| &gate.verdict) {
+        Some(Verdict::Passed) => "host access works",
+        Some(Verdict::Failed) => "host access does not work; fix the findings about hosts above",
+        _ => "host access was not checked",
+    }
 }
 
 fn unknown_checks(gates: &[Gate]) -> impl Iterator<Item = &Gate> {
