@@ -144,25 +144,22 @@ async fn upgrades_single_control_plane_node_if_outage_is_accepted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn upgrade_to_1_38_needs_containerd_2() {
-    for (runtime, state, version) in [
-        ("containerd://1.7.28", RunState::Failed, "v1.37.2"),
-        ("containerd://2.1.5", RunState::Done, "v1.38.1"),
-    ] {
+async fn containerd_1_is_only_a_warning_for_1_38() {
+    for (runtime, expected) in [("containerd://1.7.28", 1), ("containerd://2.1.5", 0)] {
         let env = TestEnv::new(&format!(
             "cluster = {{ version = 'v1.37.2', etcd = '3.7.0', runtime = '{runtime}' }}\n\
              size = {{ control_planes = 3, workers = 0 }}"
         ));
-        let roll = WatchedRoll::start(
-            &env,
-            &["cp-1", "cp-2", "cp-3"],
-            upgrade_options("v1.38.1"),
-            flag_confirmation(),
-        );
-        let (view, _) = roll.await.finish().await;
+        let (nodes, target) = (["cp-1".into()], "v1.38.1".parse().unwrap());
+        let plan = Box::pin(pitstop::engine::plan_upgrade(&env.backends, &nodes, target)).await.unwrap();
 
-        assert_eq!(view.state, state, "{}", describe_run(&view));
-        assert_eq!(component_versions(&env).0, [version; 3]);
+        assert_eq!(plan.warnings.iter().filter(|text| text.contains("containerd")).count(), expected);
+        if expected > 0 {
+            let nodes = ["cp-1", "cp-2", "cp-3"];
+            let roll = WatchedRoll::start(&env, &nodes, upgrade_options("v1.38.1"), flag_confirmation());
+            let (view, _) = roll.await.finish().await;
+            assert_eq!(view.state, RunState::Done, "{}", describe_run(&view));
+        }
     }
 }
 

@@ -91,7 +91,6 @@ impl Hosts {
                 .flat_map(|(file, line)| KubeletFlag::find_all(&sanitize(file), &sanitize(line)))
                 .collect(),
             id_ranges: ranges.stdout.lines().filter_map(|line| IdRange::parse(&sanitize(line))).collect(),
-            runtime: None,
         })
     }
 

@@ -33,7 +33,7 @@ const PACKAGES: [&str; 3] = ["kubeadm", "kubelet", "kubectl"];
 const RELATED_PACKAGES: [&str; 2] = ["kubernetes-cni", "cri-tools"];
 /// The first minor version whose kubelet does not start on a cgroup v1 host.
 const CGROUP_V2_MIN_MINOR: u32 = 35;
-/// The first minor version whose kubelet needs the CRI call `RuntimeConfig`, which containerd 1.x lacks (KEP-4033).
+/// The first minor version for which the end of containerd 1.x was announced (KEP-4033). Its kubelet still accepts it.
 pub const RUNTIME_CONFIG_MIN_MINOR: u32 = 38;
 /// The first minor version whose kubelet rejects a subordinate ID range that reaches the invalid ID, `u32::MAX`.
 const STRICT_ID_RANGE_MIN_MINOR: u32 = 38;
@@ -99,8 +99,6 @@ pub struct HostSoftware {
     pub kubelet_flags: Vec<KubeletFlag>,
     /// The subordinate user and group IDs of the account `kubelet`.
     pub id_ranges: Vec<IdRange>,
-    /// The node's `containerRuntimeVersion`, if the target depends on it.
-    pub runtime: Option<String>,
 }
 
 /// An entry of `/etc/subuid` or `/etc/subgid`.
@@ -290,15 +288,6 @@ impl HostSoftware {
             ));
         }
 
-        let old_containerd = self.runtime.as_deref().filter(|runtime| runtime.starts_with("containerd://1."));
-        if let Some(runtime) = old_containerd
-            && to.minor >= RUNTIME_CONFIG_MIN_MINOR
-        {
-            blockers.push(format!(
-                "the node runs {runtime}, which kubelet 1.{RUNTIME_CONFIG_MIN_MINOR} or later does not support; \
-                 upgrade to containerd 2 first"
-            ));
-        }
         if to.minor >= STRICT_ID_RANGE_MIN_MINOR {
             for IdRange { file, last } in self.id_ranges.iter().filter(|range| range.last >= u32::MAX.into())
             {
@@ -428,23 +417,18 @@ mod tests {
     }
 
     #[test]
-    fn kubelet_1_38_needs_containerd_2_and_valid_id_ranges() {
-        for (runtime, range, to, count) in [
-            ("containerd://1.7.28", "", "v1.38.0", 1),
-            ("containerd://1.7.28", "", "v1.37.3", 0),
-            ("containerd://2.0.0", "", "v1.38.0", 0),
-            ("cri-o://1.37.1", "", "v1.38.0", 0),
-            ("", "/etc/subuid:kubelet:65536:4294901760", "v1.38.0", 1),
-            ("", "/etc/subuid:kubelet:65536:4294901760", "v1.37.3", 0),
-            ("", "/etc/subgid:kubelet:65536:4294836224", "v1.38.0", 0),
+    fn kubelet_1_38_needs_valid_id_ranges() {
+        for (range, to, count) in [
+            ("/etc/subuid:kubelet:65536:4294901760", "v1.38.0", 1),
+            ("/etc/subuid:kubelet:65536:4294901760", "v1.37.3", 0),
+            ("/etc/subgid:kubelet:65536:4294836224", "v1.38.0", 0),
         ] {
             let host = HostSoftware {
-                runtime: Some(runtime.to_owned()),
                 id_ranges: IdRange::parse(range).into_iter().collect(),
                 ..software(PackageManager::Apt)
             };
             let blockers = host.upgrade_blockers(to.parse().unwrap(), false);
-            assert_eq!(blockers.len(), count, "{runtime} {range} {to}: {blockers:?}");
+            assert_eq!(blockers.len(), count, "{range} {to}: {blockers:?}");
         }
     }
 

@@ -7,16 +7,16 @@ use crate::step::checks::gates::checks_failure;
 use futures::StreamExt;
 use pitstop_backend::clock::now;
 use pitstop_backend::{Error, Etcd, Hosts};
-use pitstop_domain::base::text::{pluralize, sanitize};
+use pitstop_domain::base::text::{abbreviate, pluralize, sanitize};
 use pitstop_domain::base::version::parse_version;
 use pitstop_domain::health::drift::differences;
 use pitstop_domain::health::gate::GateGroup;
+use pitstop_domain::health::upgrade::RUNTIME_CONFIG_MIN_MINOR;
 use pitstop_domain::health::upgrade::removed_flags::etcd_that_rejects;
 use pitstop_domain::health::upgrade::{
     EtcdMember, Image, VersionChange, Versions, evaluate_rules, evaluate_version_skew, summarize_changes,
     version_changes,
 };
-use pitstop_domain::health::upgrade::{HostSoftware, RUNTIME_CONFIG_MIN_MINOR};
 use pitstop_domain::run::plan::SHORT_TIMEOUT;
 use pitstop_domain::{
     EtcdView, Failure, FailureKind, Gate, GateId, MemberRow, NodeName, NodeRow, Offender, Outcome, Plan,
@@ -71,6 +71,17 @@ fn extra_flags(config: &str, component: &str) -> Vec<String> {
         }
         _ => Vec::new(),
     }
+}
+
+/// Names the `nodes` that run containerd 1.x, for which a later kubelet will end its support.
+fn old_containerd(runtimes: &BTreeMap<String, String>, nodes: &[NodeName]) -> Option<String> {
+    let is_old =
+        |node: &&NodeName| runtimes.get(node.as_str()).is_some_and(|it| it.starts_with("containerd://1."));
+    let old: Vec<&NodeName> = nodes.iter().filter(is_old).collect();
+    if old.is_empty() {
+        return None;
+    }
+    Some(format!("containerd 1.x on {} is deprecated; plan the upgrade to containerd 2", abbreviate(old, 3)))
 }
 
 /// Names the extra flags of the control plane. Nothing here knows whether a new minor version still has them.
@@ -136,6 +147,10 @@ pub async fn plan_upgrade(
     let config = backends.cluster.fetch_config_map("kube-system", "kubeadm-config").await?;
     let config = config.and_then(|mut map| map.remove("ClusterConfiguration")).unwrap_or_default();
     warnings.extend(unchecked_flags(&config, target));
+    if target.minor >= RUNTIME_CONFIG_MIN_MINOR {
+        let runtimes = backends.cluster.list_container_runtimes().await?;
+        warnings.extend(old_containerd(&runtimes, nodes));
+    }
 
     let mut gates = evaluate_rules(&versions, nodes, target, now());
     let mut removed = removed_etcd_flags(&config, target);
@@ -290,14 +305,7 @@ async fn check_hosts(
     };
     let rows =
         backends.cluster.list_node_objects().await?.into_iter().filter(|row| nodes.contains(&row.name));
-    let mut runtimes = BTreeMap::new();
-    if target.minor >= RUNTIME_CONFIG_MIN_MINOR {
-        runtimes = backends.cluster.list_container_runtimes().await?;
-    }
-    let query = |row: NodeRow| {
-        let runtime = runtimes.remove(row.name.as_str());
-        host_offenders(hosts.clone(), row, runtime, target, allows_v1)
-    };
+    let query = |row: NodeRow| host_offenders(hosts.clone(), row, target, allows_v1);
     let queries: Vec<_> = rows.map(query).collect();
     let per_host: Vec<Vec<Offender>> =
         futures::stream::iter(queries).buffered(HOST_CONCURRENCY).collect().await;
@@ -309,15 +317,9 @@ fn allows_cgroup_v1(kubelet_config: &str) -> bool {
     yaml_field(kubelet_config, "/failCgroupV1") == Some(Value::Bool(false))
 }
 
-async fn host_offenders(
-    hosts: Hosts,
-    row: NodeRow,
-    runtime: Option<String>,
-    target: Version,
-    allows_v1: bool,
-) -> Vec<Offender> {
+async fn host_offenders(hosts: Hosts, row: NodeRow, target: Version, allows_v1: bool) -> Vec<Offender> {
     let problems = match hosts.fetch_software(&row).await {
-        Ok(software) => HostSoftware { runtime, ..software }.upgrade_blockers(target, allows_v1),
+        Ok(software) => software.upgrade_blockers(target, allows_v1),
         Err(error) => vec![Failure::from(error).to_line()],
     };
     let offender = |problem| Offender::new("Host", row.name.as_str(), problem).on_node(Some(&row.name));
