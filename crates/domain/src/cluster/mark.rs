@@ -212,6 +212,7 @@ const MARKS: &[KnownMark] = &[
     ),
     KnownMark("Karpenter", "disrupted", AtWork, Taint("karpenter.sh/disrupted")),
     KnownMark("Karpenter", "disrupted", AtWork, Taint("karpenter.sh/disruption")),
+    KnownMark("Karpenter", "rebooting", AtWork, Taint("karpenter.sh/rebooting")),
     KnownMark("Cluster API", "outdated revision", Wanted, Taint("node.cluster.x-k8s.io/outdated-revision")),
     KnownMark("Cluster API", "not initialised", AtWork, Taint("node.cluster.x-k8s.io/uninitialized")),
     KnownMark("Cluster API", "paused", Noted, Annotation("cluster.x-k8s.io/paused")),
@@ -396,6 +397,7 @@ mod tests {
         for key in [
             "ToBeDeletedByClusterAutoscaler",
             "karpenter.sh/disrupted",
+            "karpenter.sh/rebooting",
             "kops.k8s.io/scheduled-for-update",
             "aws-node-termination-handler/spot-itn",
             "aws-node-termination-handler/rebalance-recommendation",
