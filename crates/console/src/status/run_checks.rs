@@ -4,7 +4,7 @@ use super::service::{colleagues_run, with_node_runs};
 use crate::model::Model;
 use pitstop_domain::health::assessment::{Problem, ProblemKind, Urgency};
 use pitstop_domain::health::gate::STARTUP_GRACE;
-use pitstop_domain::{Gate, GateId, OffenderKind, RunState, RunView, Verdict};
+use pitstop_domain::{Gate, GateId, Offender, OffenderKind, RunState, RunView, Verdict};
 
 pub fn problems(model: &Model) -> impl Iterator<Item = Problem> {
     model.live_runs().chain(colleagues_run(model)).flat_map(|run| problems_of(model, run))
@@ -37,11 +37,24 @@ pub fn problems_of(model: &Model, run: &RunView) -> Vec<Problem> {
 
             problems.push(Problem {
                 details,
-                offender: of_pod.cloned(),
+                offender: of_pod
+                    .cloned()
+                    .or_else(|| gate.offenders.iter().find_map(|it| agent_of(model, it))),
                 next_steps: Vec::from_iter(gate.offenders.iter().find_map(|offender| offender.hint.clone())),
                 ..Problem::new(ProblemKind::Other, urgency, gate.evidence.clone())
             });
         }
     }
     problems
+}
+
+/// Returns the pod of the node's agent that `offender` points to, whose log the problem's keys then open.
+fn agent_of(model: &Model, offender: &Offender) -> Option<Offender> {
+    let (node, agent) = (offender.node.as_ref()?, offender.agent.as_deref()?);
+    let pod = model.known.cluster.pods().on_node(node).iter().find(|pod| pod.workload() == Some(agent))?;
+    Some(
+        Offender::new(OffenderKind::Pod, pod.key.name.as_str(), "")
+            .in_namespace(&pod.key.namespace)
+            .on_node(Some(node)),
+    )
 }

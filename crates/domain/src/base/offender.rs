@@ -114,6 +114,9 @@ pub struct Offender {
     /// The node that the object is on. If that node is down, this problem is treated as a consequence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeName>,
+    /// The DaemonSet whose pod on that node is likely to explain the fault, if the cluster has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agent: Option<String>,
 }
 
 impl Offender {

@@ -300,5 +300,7 @@ fn offender(node: &NodeName, Probe { path, address, reach }: &Probe) -> Offender
              sysctl net.ipv4.ip_forward; iptables-save; nft list ruleset"
         ),
     };
-    Offender::new("PodNetwork", path.from.as_str(), what).hint(hint).on_node(Some(node))
+    let is_of_service = matches!(path.direction(node), Direction::Dns | Direction::Services);
+    let offender = Offender::new("PodNetwork", path.from.as_str(), what).hint(hint).on_node(Some(node));
+    Offender { agent: is_of_service.then(|| "kube-proxy".to_owned()), ..offender }
 }
