@@ -193,7 +193,7 @@ fn count_pods(capture: &Capture) -> PodCounts {
         let ready = pods.each.iter().filter(|pod| {
             let status = pod.3.as_ref().map(|unusual| &unusual.status).filter(|status| !status.is_null());
             status.is_none_or(|status| {
-                pod_row(&serde_json::json!({ "status": status })).is_some_and(|row| row.ready)
+                pod_row(&serde_json::json!({ "status": status })).is_some_and(|row| row.has_ready_condition)
             })
         });
         *count = (count.0 + ready.count(), count.1 + pods.each.len());

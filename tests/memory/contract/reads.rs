@@ -78,7 +78,7 @@ fn converts_pod_to_row() {
         let pods = fixture.own_pods(fixture.cluster.list_pods_on_node(&fixture.node_name()).await.unwrap());
         let [pod] = &pods[..] else { panic!("{pods:?}") };
         assert_eq!(pod.key, key);
-        assert_eq!((pod.ready, pod.grace_secs, pod.mirror), (true, 30, false));
+        assert_eq!((pod.has_ready_condition, pod.grace_secs, pod.mirror), (true, 30, false));
         assert_eq!((pod.owner.as_ref(), pod.deleting), (None, None));
         assert!(pod.created.is_some());
         assert_eq!(pod.labels.get("app"), Some("contract"));

@@ -54,7 +54,7 @@ pub fn ready_carts_on(env: &TestEnv, node: &str) -> usize {
     let pods = env.sim.store().list(&PODS, Some("shop"));
     let rows = pods.iter().filter_map(|pod| pitstop::backend::kube::pod_row(pod));
     let carts = rows.filter(|row| row.key.name.starts_with("cart") && row.node == Some(node.into()));
-    carts.filter(|row| row.ready && row.deleting.is_none()).count()
+    carts.filter(|row| row.has_ready_condition && row.deleting.is_none()).count()
 }
 
 #[tokio::test(start_paused = true)]

@@ -52,7 +52,7 @@ async fn webhooks(scopes: Scopes, fields: &str) -> TestEnv {
 fn is_down(env: &TestEnv, namespace: &str) -> bool {
     let pods = env.sim.store().list(&PODS, Some(namespace));
     let mut rows = pods.iter().filter_map(|pod| pitstop::backend::kube::pod_row(pod));
-    !rows.any(|pod| pod.ready && pod.is_active())
+    !rows.any(|pod| pod.has_ready_condition && pod.is_active())
 }
 
 /// Awaits `work`, and also returns the most webhooks that had no backend at the same time.

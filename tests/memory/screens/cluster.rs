@@ -110,7 +110,7 @@ fn pods() -> Vec<PodRow> {
             nodes.iter().enumerate().map(|(number, node_name)| {
                 // The node controller marks pods as not ready when their node is not Ready.
                 let ready = !matches!(*node_name, "worker-4" | "worker-5");
-                PodRow { ready, ..pod(namespace, app, number, node_name) }
+                PodRow { has_ready_condition: ready, ..pod(namespace, app, number, node_name) }
             })
         })
         .collect()

@@ -88,7 +88,7 @@ impl Etcd {
         if let Ok(Some((pod, server_time))) = pod {
             // Unless a restart explains the pod's state, the member may have hung until a moment ago.
             let is_starting = returned.is_some_and(|started| started > clock::ago(PROBE_DELAY));
-            if !pod.ready && !is_starting {
+            if !pod.has_ready_condition && !is_starting {
                 return;
             }
             if let Some(time) = pod.ready_changed.max(pod.started) {

@@ -55,10 +55,10 @@ pub(super) fn state_facts(model: &Model, row: &BudgetRow) -> Vec<Fact> {
 /// Describes each pod, starting with those that are not Ready.
 pub(super) fn pod_facts(model: &Model, row: &BudgetRow) -> Vec<Fact> {
     let mut pods: Vec<&PodRow> = model.known.cluster.pods_covered_by(row).collect();
-    pods.sort_by_key(|pod| pod.ready);
+    pods.sort_by_key(|pod| pod.has_ready_condition);
 
     let mut facts = labeled_list(FactTone::Plain, "selects", pods.iter().map(|pod| describe_pod(pod)));
-    for (fact, _) in facts.iter_mut().zip(pods).filter(|(_, pod)| !pod.ready) {
+    for (fact, _) in facts.iter_mut().zip(pods).filter(|(_, pod)| !pod.has_ready_condition) {
         fact.tone = FactTone::Attention;
     }
     facts
@@ -90,7 +90,7 @@ fn unhealthy_policy_fact(row: &BudgetRow) -> Fact {
 
 fn describe_pod(pod: &PodRow) -> String {
     let node = pod.node.as_ref().map_or("<none>", |node| node.as_str());
-    let ready = if pod.ready { "Ready" } else { "not Ready" };
+    let ready = if pod.has_ready_condition { "Ready" } else { "not Ready" };
     let waiting = pod.waiting.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
     format!("{} on {node}: {ready}{waiting}", pod.key.name)
 }

@@ -142,7 +142,7 @@ fn changes(out: &mut Rows, model: &Model, targets: &Targets) {
         changes.push((pod.created, format!("the pod was created{}", describe_template(model, pod))));
         changes.push((
             pod.ready_changed.filter(|at| Some(*at) > pod.created),
-            format!("the pod {}", readiness(pod.ready)),
+            format!("the pod {}", readiness(pod.has_ready_condition)),
         ));
     }
     if let Some(row) = targets.node.as_ref().and_then(|node| cluster.nodes.get(node)) {
@@ -167,7 +167,9 @@ fn changes(out: &mut Rows, model: &Model, targets: &Targets) {
 fn describe_template(model: &Model, pod: &PodRow) -> String {
     let others = model.known.cluster.pods().in_namespace(&pod.key.namespace);
     let differing = others.filter(|it| {
-        it.ready && it.application() == pod.application() && it.template_hash() != pod.template_hash()
+        it.has_ready_condition
+            && it.application() == pod.application()
+            && it.template_hash() != pod.template_hash()
     });
     match differing.count() {
         0 => String::new(),

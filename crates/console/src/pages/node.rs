@@ -284,7 +284,7 @@ fn pod_facts(model: &Model, row: &NodeRow) -> Vec<Fact> {
     let mut facts = vec![Fact::plain("pods", format!("{number}{capacity}"))];
     for pod in model.known.cluster.pods().on_node(&row.name) {
         facts.push(Fact::with_tone(
-            if pod.ready { FactTone::Plain } else { FactTone::Attention },
+            if pod.has_ready_condition { FactTone::Plain } else { FactTone::Attention },
             "",
             describe_pod(model, pod),
         ));

@@ -15,7 +15,7 @@ pub fn unhealthy_pod<'m>(model: &'m Model, budget: &BudgetKey) -> Option<&'m Pod
 }
 
 fn least_healthy<'m>(pods: impl Iterator<Item = &'m PodRow>) -> Option<&'m PodRow> {
-    let unready = pods.filter(|pod| !pod.ready && pod.is_active());
+    let unready = pods.filter(|pod| !pod.has_ready_condition && pod.is_active());
     unready.min_by_key(|pod| (pod.container_error().is_none(), pod.restarts == 0, pod.created))
 }
 
@@ -58,7 +58,7 @@ pub(super) fn of_run<'m>(model: &'m Model, run: &'m RunView) -> Option<&'m PodKe
 /// Returns the replica for which a drain keeps the Ready pod `kept`.
 fn unhealthy_sibling<'m>(model: &'m Model, kept: &PodKey) -> Option<&'m PodKey> {
     let pods = model.known.cluster.pods().rows();
-    let kept = pods.get(kept).filter(|pod| pod.ready && pod.is_active())?;
+    let kept = pods.get(kept).filter(|pod| pod.has_ready_condition && pod.is_active())?;
     least_healthy(pods_of(kept, pods).into_iter()).map(|pod| &pod.key)
 }
 
@@ -71,7 +71,8 @@ mod tests {
     #[test]
     fn kept_pod_is_explained_by_the_replica_that_is_not_ready() {
         let kept = samples::pod("shop", "web", 1, "worker-1");
-        let unready = |app: &str| PodRow { ready: false, ..samples::pod("shop", app, 2, "worker-2") };
+        let unready =
+            |app: &str| PodRow { has_ready_condition: false, ..samples::pod("shop", app, 2, "worker-2") };
         for (other, explains) in [(unready("web"), true), (unready("cart"), false)] {
             let mut model = samples::model();
             let mut pods = Pods::default();

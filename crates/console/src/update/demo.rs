@@ -57,8 +57,11 @@ pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
     let cluster = &model.known.cluster;
     let budget = blocking_budget();
     let is_counted = cluster.budgets().get(&budget).is_some_and(|row| row.healthy > 0);
-    let pod =
-        cluster.pods().covered_by(&budget).iter().find(|pod| pod.ready && pod.is_active() && is_counted);
+    let pod = cluster
+        .pods()
+        .covered_by(&budget)
+        .iter()
+        .find(|pod| pod.has_ready_condition && pod.is_active() && is_counted);
     let Some(node) = pod.and_then(|pod| pod.node.clone()) else {
         if !is_setting_up(model) {
             model.demo = DemoState::default();

@@ -127,8 +127,15 @@ fn open_log(model: &mut Model, node: &NodeName) -> Option<Vec<Effect>> {
     }
     // The API server gets a log from the kubelet.
     model.known.cluster.nodes.get(node).filter(|row| row.is_ready())?;
-    let pod =
-        model.known.cluster.pods().on_node(node).iter().find(|pod| pod.mirror && !pod.ready)?.key.clone();
+    let pod = model
+        .known
+        .cluster
+        .pods()
+        .on_node(node)
+        .iter()
+        .find(|pod| pod.mirror && !pod.has_ready_condition)?
+        .key
+        .clone();
     Some(pods::open_cause(model, pod))
 }
 

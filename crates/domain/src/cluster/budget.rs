@@ -120,7 +120,7 @@ impl BudgetRow {
     /// Returns `true` if `pod` counts toward `status.currentHealthy`.
     pub fn counts_as_healthy(&self, pod: &PodRow) -> bool {
         let is_disrupted = || self.disrupted.iter().any(|name| pod.key.name == *name);
-        self.covers(pod) && pod.ready && pod.deleting.is_none() && !is_disrupted()
+        self.covers(pod) && pod.has_ready_condition && pod.deleting.is_none() && !is_disrupted()
     }
 
     /// Returns the reason why this PDB will never allow an eviction.

@@ -76,7 +76,10 @@ pub struct PodRow {
     pub key: PodKey,
     pub node: Option<NodeName>,
     pub phase: PodPhase,
-    pub ready: bool,
+    /// The condition `Ready`, as PDBs and endpoints count it. It is also true between two crashes, so use `Replica`
+    /// to judge whether the pod can take over. `tests/architecture/readiness.rs` lists the files that may read it.
+    #[serde(rename = "ready")]
+    pub has_ready_condition: bool,
     /// The time of the last change in readiness.
     pub ready_changed: Option<Stamp>,
     /// The `deletionTimestamp` of a terminating pod, which marks the end of its grace period.
@@ -426,7 +429,7 @@ pub fn sample(namespace: &str, name: &str) -> PodRow {
         key: PodKey { namespace: namespace.into(), name: name.into(), uid },
         node: Some("worker-1".into()),
         phase: PodPhase::Running,
-        ready: true,
+        has_ready_condition: true,
         owner: Some(owner.into()),
         spec: PodSpecRow { grace_secs: 30, ..PodSpecRow::default() }.into(),
         ..PodRow::default()

@@ -59,7 +59,9 @@ pub fn check(pod: &PodRow, covering: &[&BudgetRow]) -> Result<(), Refusal> {
     match covering {
         _ if !is_subject_to_budgets(pod) => Ok(()),
         [] => Ok(()),
-        [budget] => check_budget(budget, BudgetCounts::from_status(budget), pod.ready).map(drop),
+        [budget] => {
+            check_budget(budget, BudgetCounts::from_status(budget), pod.has_ready_condition).map(drop)
+        }
         _ => Err(Refusal::MultipleBudgets),
     }
 }
@@ -77,7 +79,7 @@ mod tests {
         };
 
         let pod = crate::cluster::pod::sample("shop", "web-1");
-        let unready = PodRow { ready: false, ..pod.clone() };
+        let unready = PodRow { has_ready_condition: false, ..pod.clone() };
         assert_eq!(check(&pod, &[]), Ok(()));
         assert_eq!(check(&pod, &[&budget(1)]), Ok(()));
         assert_eq!(check(&pod, &[&budget(0)]), Err(Refusal::Exhausted));

@@ -43,7 +43,8 @@ pub fn is_single<'a>(pod: &PodRow, neighbors: impl Iterator<Item = &'a PodRow>) 
         |other: &PodRow| other.is_active() || (!other.is_finished() && other.owner_kind() == "StatefulSet");
     let mut others =
         neighbors.filter(|other| other.key != pod.key && is_counted(other) && is_replica_of(other, pod));
-    others.next().is_none_or(|other| other.owner != pod.owner && !other.ready) && others.next().is_none()
+    others.next().is_none_or(|other| other.owner != pod.owner && !other.has_ready_condition)
+        && others.next().is_none()
 }
 
 /// Returns whether a PDB answers for the application of the Ready `pod`, so that the rule does not apply.
@@ -59,7 +60,7 @@ pub fn is_left_to_budget<'a, I: Iterator<Item = &'a PodRow>>(
     cluster.budgets_covering(pod).any(|budget| {
         // A PDB counts a pod that keeps crashing whenever that is Ready, and then lets a healthy one go.
         let is_miscounted = |other: &PodRow| {
-            (other.ready || budget.allowed > 0)
+            (other.has_ready_condition || budget.allowed > 0)
                 && Replica::of(other, now) == Replica::Flapping
                 && budget.covers(other)
         };
@@ -268,7 +269,7 @@ mod tests {
     #[test]
     fn only_another_replica_of_its_own_makes_a_pod_one_of_several() {
         let pod = sample_of("shop", "web", "a");
-        let replica = || PodRow { ready: false, ..sample_of("shop", "web", "b") };
+        let replica = || PodRow { has_ready_condition: false, ..sample_of("shop", "web", "b") };
         let of_rollout = || {
             let mut pod = replica();
             pod.owner.as_mut().unwrap().uid = "newer".into();
@@ -280,7 +281,7 @@ mod tests {
             (vec![PodRow { deleting: Some(Stamp(0)), ..replica() }], true),
             (vec![sample_of("shop", "other", "b")], true),
             (vec![of_rollout()], true),
-            (vec![PodRow { ready: true, ..of_rollout() }], false),
+            (vec![PodRow { has_ready_condition: true, ..of_rollout() }], false),
             (vec![of_rollout(), of_rollout()], false),
         ];
         for (others, expected) in cases {
@@ -291,7 +292,7 @@ mod tests {
     #[test]
     fn pdb_answers_for_its_only_application_and_for_a_single_replica_among_pods_that_stay() {
         let pod = sample_of("shop", "web", "a");
-        let replica = PodRow { ready: false, ..sample_of("shop", "web", "b") };
+        let replica = PodRow { has_ready_condition: false, ..sample_of("shop", "web", "b") };
         let stranger = |node: &str| {
             let mut row = PodRow { node: Some(node.into()), ..sample_of("shop", "other", "c") };
             row.labels = pod.labels.clone();
@@ -304,7 +305,7 @@ mod tests {
             (1, vec![], true, false),
             (1, vec![stranger("worker-2")], false, true),
             (1, vec![stranger("worker-1")], false, false),
-            (0, vec![PodRow { ready: false, ..stranger("worker-2") }], false, false),
+            (0, vec![PodRow { has_ready_condition: false, ..stranger("worker-2") }], false, false),
             (1, vec![stranger("worker-2"), replica], false, false),
         ];
         for (index, (minimum, mut pods, disable_eviction, expected)) in cases.into_iter().enumerate() {

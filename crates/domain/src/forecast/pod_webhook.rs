@@ -146,7 +146,7 @@ mod tests {
     }
 
     fn waiting(reason: &str) -> PodRow {
-        PodRow { ready: false, waiting: Some(reason.to_owned()), ..backend("b") }
+        PodRow { has_ready_condition: false, waiting: Some(reason.to_owned()), ..backend("b") }
     }
 
     fn terminating(deadline: Stamp) -> PodRow {
@@ -164,7 +164,7 @@ mod tests {
             terminating(Stamp(2000)),
             waiting("CrashLoopBackOff"),
             PodRow { node: None, ..waiting("Unschedulable") },
-            PodRow { ready: false, phase: PodPhase::Failed, ..backend("b") },
+            PodRow { has_ready_condition: false, phase: PodPhase::Failed, ..backend("b") },
             sample_of("policy", "other", "b"),
             sample_of("other", "policy", "b"),
         ];

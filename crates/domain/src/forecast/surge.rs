@@ -136,9 +136,7 @@ impl Need {
         cluster: &ClusterState,
         options: &DrainOptions,
     ) -> Option<Self> {
-        if protected_app(pod).is_none() {
-            return None;
-        }
+        protected_app(pod)?;
 
         let ready: Vec<_> = neighbors.iter().filter(|it| it.is_ready && it.is_replica_of(pod)).collect();
         // Of several replicas, the drain evicts the last only after the first has a Ready replacement.
@@ -297,7 +295,7 @@ mod tests {
         let pod = web("a");
         let neighbors = [
             Neighbor { row: &pod, is_ready: true, is_leaving: true },
-            Neighbor { row: other, is_ready: other.ready, is_leaving: false },
+            Neighbor { row: other, is_ready: other.has_ready_condition, is_leaving: false },
         ];
         let budget = min_available
             .map(|min| budget::sample(BudgetConstraint::MinAvailable(Amount::Pods(min)), 2, min, 2));
@@ -309,7 +307,7 @@ mod tests {
     fn only_a_ready_pod_of_the_same_workload_spares_a_successor() {
         let last = |is_whole| Some(Need { ready: 1, is_last: true, is_whole, extra: Ok(1) });
         assert_eq!(need_with(&web("b"), None), None);
-        assert_eq!(need_with(&PodRow { ready: false, ..web("b") }, None), last(false));
+        assert_eq!(need_with(&PodRow { has_ready_condition: false, ..web("b") }, None), last(false));
         assert_eq!(need_with(&sample_of("shop", "other", "b"), None), last(true));
         assert_eq!(need_with(&namesake(), None), last(true));
     }
@@ -318,7 +316,9 @@ mod tests {
     fn surge_does_not_make_up_for_another_workload_of_the_pdb() {
         assert_eq!(need_with(&web("b"), Some(1)), None);
         assert_eq!(need_with(&namesake(), Some(2)).unwrap().extra, Ok(1));
-        assert!(need_with(&PodRow { ready: false, ..namesake() }, Some(2)).unwrap().extra.is_err());
+        assert!(
+            need_with(&PodRow { has_ready_condition: false, ..namesake() }, Some(2)).unwrap().extra.is_err()
+        );
     }
 
     #[test]

@@ -111,7 +111,10 @@ pub fn count_components(
     components.extend(count_system_workloads(pods));
     components.sort_by(|a, b| a.name.cmp(&b.name));
     components.extend(specs.iter().map(|spec| {
-        let ready = pods.iter().filter(|pod| pod.is_active() && pod.ready && matches_spec(spec, pod)).count();
+        let ready = pods
+            .iter()
+            .filter(|pod| pod.is_active() && pod.has_ready_condition && matches_spec(spec, pod))
+            .count();
         let expected = match spec.expected {
             ExpectedCount::Nodes => count_eligible_nodes(spec, nodes, pods, daemons),
             ExpectedCount::ControlPlanes => control_planes,
@@ -159,7 +162,7 @@ fn count_static_pods(
         let suffix = format!("-{}", row.name);
         let Some(name) = pod.key.name.strip_suffix(&suffix) else { continue };
         let counts = by_name.entry(qualified_name(&pod.key.namespace, name)).or_default();
-        counts.0 += usize::from(pod.ready);
+        counts.0 += usize::from(pod.has_ready_condition);
         counts.1 += 1;
     }
 
@@ -179,7 +182,7 @@ fn count_daemon_sets(pods: &[&PodRow], daemons: &[DaemonRow], nodes: usize) -> V
             let owned = |pod: &&PodRow| pod.is_active() && daemon.owns(pod);
             let owned: Vec<&PodRow> = pods.iter().copied().filter(owned).collect();
             let existing = owned.len();
-            let ready = owned.iter().filter(|pod| pod.ready).count();
+            let ready = owned.iter().filter(|pod| pod.has_ready_condition).count();
             // The status of a new DaemonSet briefly lags behind its pods.
             let expected =
                 daemon.desired.map_or(existing, |desired| desired.max(existing)).min(nodes.max(existing));
@@ -216,7 +219,7 @@ fn count_system_workloads(pods: &[&PodRow]) -> Vec<ExpectedComponent> {
     }
 
     let to_component = |(name, pods): (String, Vec<&PodRow>)| {
-        let ready = pods.iter().filter(|pod| pod.ready).count();
+        let ready = pods.iter().filter(|pod| pod.has_ready_condition).count();
         let component = ExpectedComponent::new(name, ready, pods.len());
         ExpectedComponent { is_counted: true, template: newest_template(&pods), ..component }
     };
@@ -357,7 +360,10 @@ mod tests {
 
         let mut later = pods();
         later.retain(|pod| pod.key.name != "coredns-6f-b" && pod.key.name != "etcd-cp-3");
-        later.iter_mut().filter(|pod| pod.key.name == "proxy-w").for_each(|pod| pod.ready = false);
+        later
+            .iter_mut()
+            .filter(|pod| pod.key.name == "proxy-w")
+            .for_each(|pod| pod.has_ready_condition = false);
 
         let after = compare(&before, tally(specs, &nodes(), &later, &[daemon("kube-proxy", 4)]));
         assert_eq!(

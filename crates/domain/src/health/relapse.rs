@@ -114,7 +114,7 @@ impl AppBefore {
     /// Returns a failing pod that the run answers for, preferably one on an updated node.
     pub fn find_relapse<'a>(&self, pods: &AppPods<'a>, nodes: &RunNodes, now: Stamp) -> Option<Relapse<'a>> {
         let mut failing = self.unexcused(pods, nodes, |pod| has_failed(pod, self.usual_startup(), now));
-        failing.sort_by_key(|pod| pod.ready);
+        failing.sort_by_key(|pod| pod.has_ready_condition);
         if let Some(pod) = failing.iter().find(|pod| is_on(&nodes.updated, pod)) {
             return Some(Relapse { pod, is_on_updated_node: true });
         }
@@ -137,7 +137,7 @@ impl AppBefore {
         };
         let is_on_trial = |pod: &PodRow| {
             let may_prove = is_on(&nodes.updated, pod) || is_being_placed(pod);
-            !pod.ready && is_newer(pod, self.origin.newest) && may_prove
+            !pod.has_ready_condition && is_newer(pod, self.origin.newest) && may_prove
         };
         let pod =
             self.unexcused(pods, nodes, is_on_trial).into_iter().max_by_key(|pod| pod.node.is_some())?;
@@ -200,7 +200,7 @@ fn is_newer(pod: &PodRow, newest: Option<Stamp>) -> bool {
 
 impl Relapse<'_> {
     pub fn to_offender(self, before: &AppBefore, pods: &AppPods<'_>) -> Offender {
-        let others = pods.all().filter(|pod| pod.ready && pod.key != self.pod.key);
+        let others = pods.all().filter(|pod| pod.has_ready_condition && pod.key != self.pod.key);
         let shown = AppPods { ready: others.collect(), unready: vec![self.pod] };
         let mut offender = under_replicated(&before.app, &shown, pods.all().count(), None);
         offender.what += &prefixed(" on ", self.pod.node.as_ref());
@@ -252,7 +252,7 @@ mod tests {
             PodRow {
                 node: Some(node.into()),
                 created: Some(Stamp(NOW.0 - 10_000 + name[1..].parse::<i64>().unwrap() * 1000)),
-                ready: state == "+",
+                has_ready_condition: state == "+",
                 waiting: (state == "-").then(|| "CrashLoopBackOff".to_owned()),
                 ..pod
             }

@@ -313,12 +313,12 @@ impl BudgetFacts {
         if owners.any(|owner| matches!(owner.rollout.progressing, Some((false, _)))) {
             return Some(Duration::ZERO);
         }
-        if pod.ready || pod.started.is_none() {
+        if pod.has_ready_condition || pod.started.is_none() {
             return None;
         }
 
         let rows = self.pods.iter().map(|other| &*other.row);
-        let ready = rows.filter(|other| other.ready && other.owner == pod.owner).collect();
+        let ready = rows.filter(|other| other.has_ready_condition && other.owner == pod.owner).collect();
         Some(AppPods { ready, unready: Vec::new() }.startup_time()).filter(|usual| !usual.is_zero())
     }
 

@@ -116,7 +116,7 @@ pub fn facts(demand: BudgetConstraint, replicas: i32) -> BudgetFacts {
 /// Puts the pod at `index` into `CrashLoopBackOff`.
 pub fn crash_pod(facts: &mut BudgetFacts, index: usize) {
     let row = &mut facts.pods[index].row;
-    row.ready = false;
+    row.has_ready_condition = false;
     row.restarts = 17;
     row.waiting = Some("CrashLoopBackOff".into());
     facts.budget.healthy -= 1;
@@ -126,7 +126,7 @@ pub fn crash_pod(facts: &mut BudgetFacts, index: usize) {
 /// Makes the pod at `index` pending and unschedulable.
 pub fn make_unschedulable(facts: &mut BudgetFacts, index: usize) {
     let row = &mut facts.pods[index].row;
-    row.ready = false;
+    row.has_ready_condition = false;
     row.node = None;
     row.phase = PodPhase::Pending;
     row.waiting = Some("Unschedulable: 0/3 nodes are available".into());

@@ -64,7 +64,8 @@ pub(super) fn causes_downtime(
         })
     };
     // A pod that keeps crashing is no survivor, but still serves while it is Ready.
-    pods.iter().any(|pod| pod.ready && pod.deleting.is_none() && removed(pod) && !has_survivor(pod))
+    pods.iter()
+        .any(|pod| pod.has_ready_condition && pod.deleting.is_none() && removed(pod) && !has_survivor(pod))
 }
 
 /// Adds the findings that the user must accept before the `removed` pods go at once, despite their PDB.
@@ -76,7 +77,7 @@ pub(super) fn add_risks(needs: &mut Consent, facts: &BudgetFacts, removed: &[&Po
         }
         // A member that is not Ready may still vote, or have the latest data. A mere copy has nothing to
         // lose.
-        if (pod.ready || !is_interchangeable(pod))
+        if (pod.has_ready_condition || !is_interchangeable(pod))
             && !pod.runs_to_completion()
             && !Copies::of(facts, pod).is_some_and(|copies| copies.can_spare(removed.len()))
             && let Some(evidence) = other_members_down(facts, pod)

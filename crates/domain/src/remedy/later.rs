@@ -74,7 +74,7 @@ impl<'a> LaterBlock<'a> {
         let to_move = |block: &&DrainBlock| PodToMove {
             pod: block.pod.clone(),
             node: self.node.clone(),
-            is_ready: self.cluster.pods().rows().get(&block.pod).is_some_and(|row| row.ready),
+            is_ready: self.cluster.pods().rows().get(&block.pod).is_some_and(|row| row.has_ready_condition),
         };
 
         analysis.is_blocked = true;

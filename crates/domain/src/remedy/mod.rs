@@ -405,7 +405,11 @@ pub fn short_summary(facts: &BudgetFacts) -> Option<String> {
 pub fn analyze(facts: &BudgetFacts) -> Analysis {
     let findings = detect(facts);
     let to_move = |pod: &facts::CoveredPod| {
-        Some(PodToMove { pod: pod.row.key.clone(), node: pod.row.node.clone()?, is_ready: pod.row.ready })
+        Some(PodToMove {
+            pod: pod.row.key.clone(),
+            node: pod.row.node.clone()?,
+            is_ready: pod.row.has_ready_condition,
+        })
     };
     let dead_node = facts.dead_node().map(|node| &node.name);
 

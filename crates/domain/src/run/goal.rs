@@ -317,7 +317,9 @@ mod tests {
         let terminating = PodRow { deleting: Some(Stamp(0)), ..web("a") };
         let mut namesake = web("skipped");
         namesake.key.uid = "new".into();
-        for left in [web("a"), PodRow { ready: false, ..web("a") }, terminating.clone(), namesake] {
+        for left in
+            [web("a"), PodRow { has_ready_condition: false, ..web("a") }, terminating.clone(), namesake]
+        {
             assert!(!is_empty(&[&staying[..], std::slice::from_ref(&left)].concat(), &usual), "{left:?}");
         }
 

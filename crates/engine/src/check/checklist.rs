@@ -17,7 +17,7 @@ pub fn count_from_input(input: &GateInput) -> Result<Vec<ExpectedComponent>, Fai
     let (crashing, mut pods): (Vec<&PodRow>, Vec<&PodRow>) =
         input.pods()?.all().partition(|pod| !pod.mirror && pod.is_unstable(input.clock));
     let unready: Vec<PodRow> =
-        crashing.into_iter().map(|pod| PodRow { ready: false, ..pod.clone() }).collect();
+        crashing.into_iter().map(|pod| PodRow { has_ready_condition: false, ..pod.clone() }).collect();
     pods.extend(&unready);
 
     let nodes = input.nodes()?;

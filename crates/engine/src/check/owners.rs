@@ -242,7 +242,7 @@ fn add_to_system(systems: &mut Vec<OwnedSystem>, report: OwnerReport, workload: 
     }
     for pod in &workload.pods {
         system.nodes.extend(pod.node.clone());
-        if kind == MemberKind::Data && pod.ready && pod.is_active() {
+        if kind == MemberKind::Data && pod.has_ready_condition && pod.is_active() {
             system.ready_on.extend(pod.node.clone());
         }
     }

@@ -227,7 +227,7 @@ impl Wire for PodWire {
         Some(PodRow {
             node: spec.node_name.take().filter(|node| !node.is_empty()).map(sanitize_owned),
             phase: parse_phase(&status.phase),
-            ready: ready.is_some_and(|condition| condition.status == "True"),
+            has_ready_condition: ready.is_some_and(|condition| condition.status == "True"),
             ready_changed: ready.and_then(|condition| condition.last_transition_time),
             deleting: metadata.deletion_timestamp,
             owner: owner.map(|wire| convert_owner(wire).into()),

@@ -42,7 +42,7 @@ fn typical_pod() -> Value {
 fn parses_pod_from_api_json() {
     let pod = parse_row(typical_pod());
     assert_eq!(pod.node, Some("worker-1".into()));
-    assert_eq!((pod.phase, pod.ready, pod.restarts), (PodPhase::Running, true, 5));
+    assert_eq!((pod.phase, pod.has_ready_condition, pod.restarts), (PodPhase::Running, true, 5));
     assert_eq!(
         (pod.empty_dirs.iter().map(|volume| volume.name.to_string()).collect(), pod.claims.clone()),
         (vec!["tmp".into()], vec!["d0".into(), "web-7d9c5b6f4-x2x9z-scratch".into()])

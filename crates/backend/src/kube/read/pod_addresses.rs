@@ -94,7 +94,7 @@ fn host_port_address(object: &Value) -> Option<PodAddress> {
 fn address_of(object: &Value, addresses: Vec<SocketAddr>) -> Option<PodAddress> {
     let row = crate::kube::pod_row(object)?;
     let stays = row.is_active() && !row.runs_to_completion() && !row.is_pitstop();
-    if !row.ready || !stays {
+    if !row.has_ready_condition || !stays {
         return None;
     }
     Some(PodAddress {

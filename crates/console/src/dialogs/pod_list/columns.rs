@@ -76,7 +76,7 @@ pub fn pod_status(pod: &PodRow) -> (Health, &str) {
         (_, Some(reason), PodPhase::Running) => (Health::Broken, reason),
         (_, Some(_), PodPhase::Pending) => (Health::Broken, "Pending"),
         (_, None, PodPhase::Pending) => (Health::Changing, "Pending"),
-        (_, None, PodPhase::Running) if pod.ready => (Health::Ready, "Ready"),
+        (_, None, PodPhase::Running) if pod.has_ready_condition => (Health::Ready, "Ready"),
         (_, None, PodPhase::Running) => (Health::Broken, "not Ready"),
     }
 }

@@ -50,7 +50,7 @@ fn unchanged_cluster_is_not_forecast_again() {
 #[test]
 fn change_of_a_pod_outdates_the_nodes_of_its_siblings() {
     let mut model = forecast_model();
-    let failing = PodRow { ready: false, ..samples::pod("team-b", "web", 3, "cp-1") };
+    let failing = PodRow { has_ready_condition: false, ..samples::pod("team-b", "web", 3, "cp-1") };
     observe(&mut model, Observation::Pods(vec![Delta::Upsert(failing.into())]));
 
     let requested = tick(&mut model, 1);

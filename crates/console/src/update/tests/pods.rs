@@ -46,7 +46,7 @@ fn send_details(model: &mut Model, key: &PodKey, detail: PodDetail) -> Vec<Effec
 fn enter_on_node_lists_unhealthy_pods_first() {
     let mut model = samples::model();
     let broken = PodRow {
-        ready: false,
+        has_ready_condition: false,
         waiting: Some("CrashLoopBackOff".into()),
         ..pod("team-b", "web", 1, "worker-1")
     };

@@ -220,7 +220,7 @@ fn drain_reports_problems_until_replacements_are_ready() {
     let problems = |model: &Model| summarize_run(model, &model.runs[0]).problems;
     assert_eq!(problems(&model), ["2 pods have no Ready replacement yet"]);
 
-    let pending = PodRow { node: None, ready: false, ..pod("team-a", "api", 6, "") };
+    let pending = PodRow { node: None, has_ready_condition: false, ..pod("team-a", "api", 6, "") };
     let name = pending.key.clone();
     observe(&mut model, Observation::Pods(vec![Delta::Upsert(pending.into())]));
     advance_secs(&mut model, 1);

@@ -17,7 +17,13 @@ fn ago(seconds: i64) -> Stamp {
 
 fn pending(age: i64) -> PodRow {
     let waiting = Some("Unschedulable: 0/3 nodes are available".to_owned());
-    PodRow { node: None, ready: false, waiting, created: Some(ago(age)), ..sample("shop", "web-1") }
+    PodRow {
+        node: None,
+        has_ready_condition: false,
+        waiting,
+        created: Some(ago(age)),
+        ..sample("shop", "web-1")
+    }
 }
 
 fn status(age: i64, scale_up: ScaleUp) -> Autoscaling {

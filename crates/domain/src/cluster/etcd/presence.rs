@@ -52,7 +52,7 @@ impl MemberRow {
         }
 
         let mut pods = cluster.pods().on_node(&node.name).iter();
-        pods.any(|pod| pod.mirror && !pod.ready && pod.key.name.starts_with("etcd-"))
+        pods.any(|pod| pod.mirror && !pod.has_ready_condition && pod.key.name.starts_with("etcd-"))
     }
 }
 

@@ -39,7 +39,10 @@ impl NodeBaseline {
             conditions: node.conditions.clone(),
             pressure: node.pressure.clone(),
             taints: node.blocking_taints().map(|taint| taint_key(taint).to_owned()).collect(),
-            daemon_sets: pods.filter(|pod| pod.ready && pod.is_active()).filter_map(daemon_set_of).collect(),
+            daemon_sets: pods
+                .filter(|pod| pod.has_ready_condition && pod.is_active())
+                .filter_map(daemon_set_of)
+                .collect(),
         }
     }
 

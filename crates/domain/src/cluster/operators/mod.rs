@@ -335,7 +335,7 @@ mod tests {
             let neighbors = others.iter().map(|(cluster, ready)| {
                 let mut other = labelled(labels);
                 other.key.name = format!("{cluster}-{ready}").into();
-                other.ready = *ready;
+                other.has_ready_condition = *ready;
                 other.node = Some("another".into());
                 if *cluster != "orders" {
                     other.owner.as_mut().unwrap().name = (*cluster).into();

@@ -216,7 +216,7 @@ impl Pods {
             }
         }
 
-        let unready = new.filter(|pod| !pod.ready && pod.is_active());
+        let unready = new.filter(|pod| !pod.has_ready_condition && pod.is_active());
         let repelling = new.filter(|pod| pod.repels_other_namespaces());
         for (table, member) in
             [(&mut self.cross_namespace_anti_affinity, repelling), (&mut self.unready, unready)]

@@ -201,14 +201,16 @@ pub fn under_replicated(
     failure: Option<&str>,
 ) -> Offender {
     // A pod that is Ready between two crashes does not count as healthy, but the count must match kubectl's.
-    let ready = pods.ready.len() + pods.unready.iter().filter(|pod| pod.ready).count();
+    let ready = pods.ready.len() + pods.unready.iter().filter(|pod| pod.has_ready_condition).count();
     let ready_summary = format!("has {ready}/{desired} pods Ready");
     let offender = |message: String| {
         Offender::new(app.kind.as_str(), app.name.as_str(), message).in_namespace(&app.namespace)
     };
     let namespace = &app.namespace;
     // Prefer a pod with a waiting reason over one that is only starting.
-    let rank = |pod: &&&PodRow| (!pod.ready, pod.waiting.is_some() || pod.crash.is_some(), pod.restarts);
+    let rank = |pod: &&&PodRow| {
+        (!pod.has_ready_condition, pod.waiting.is_some() || pod.crash.is_some(), pod.restarts)
+    };
     let Some(pod) = pods.unready.iter().max_by_key(rank) else {
         let reason = failure.unwrap_or("the remaining pods were not created");
         let hint = crate::cmd!("kubectl -n {} describe {} {}", namespace, app.kind.to_lowercase(), app.name);
@@ -217,7 +219,7 @@ pub fn under_replicated(
 
     // A container that crashes has a waiting reason for only a part of each cycle.
     let has_crashed = pod.waiting.is_none() && pod.crash.is_some();
-    let has_restarted = has_crashed && pod.ready;
+    let has_restarted = has_crashed && pod.has_ready_condition;
     let default_reason = match pod.phase {
         _ if has_crashed => "crashing",
         PodPhase::Pending => "not started",
@@ -270,7 +272,11 @@ mod tests {
             (true, "has 1/1 pods Ready, but web-1 has just restarted after a crash"),
             (false, "has 0/1 pods Ready: crashing (web-1)"),
         ] {
-            let pod = PodRow { ready, crash: Some(Box::new(crash)), ..sample("shop", "web-1") };
+            let pod = PodRow {
+                has_ready_condition: ready,
+                crash: Some(Box::new(crash)),
+                ..sample("shop", "web-1")
+            };
             let app = Application::from_pod(&pod).unwrap();
             let pods = AppPods { ready: Vec::new(), unready: vec![&pod] };
             assert_eq!(under_replicated(&app, &pods, 1, None).what, expected);
@@ -308,7 +314,7 @@ mod tests {
     #[test]
     fn under_replicated_reports_workload_and_waiting_reason() {
         let waiting_pod = |name: &str, reason: Option<&str>| PodRow {
-            ready: false,
+            has_ready_condition: false,
             waiting: reason.map(str::to_owned),
             ..sample("shop", name)
         };
@@ -340,9 +346,9 @@ mod tests {
     fn terminating_and_finished_pods_are_no_replicas() {
         let pods = [
             sample("shop", "ready"),
-            PodRow { ready: false, ..sample("shop", "starting") },
+            PodRow { has_ready_condition: false, ..sample("shop", "starting") },
             PodRow { deleting: Some(Stamp(0)), ..sample("shop", "terminating") },
-            PodRow { ready: false, phase: PodPhase::Failed, ..sample("shop", "evicted") },
+            PodRow { has_ready_condition: false, phase: PodPhase::Failed, ..sample("shop", "evicted") },
             sample("other", "namesake"),
         ];
         let counts: Vec<_> =

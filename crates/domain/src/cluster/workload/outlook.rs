@@ -50,7 +50,7 @@ pub struct Surroundings<'a> {
 
 impl<'a> PodOutlook<'a> {
     pub fn of(pod: &'a PodRow, around: Surroundings<'a>, now: Stamp) -> Self {
-        if pod.ready {
+        if pod.has_ready_condition {
             return Self::Ready;
         }
         match Fault::of(pod, around.node, now) {
@@ -113,7 +113,7 @@ pub fn has_failed(pod: &PodRow, usual_startup: Option<Duration>, now: Stamp) -> 
     if pod.is_crashing(now) {
         return true;
     }
-    if pod.ready || pod.node.is_none() {
+    if pod.has_ready_condition || pod.node.is_none() {
         return false;
     }
 
@@ -127,7 +127,9 @@ pub fn has_lost_readiness(pod: &PodRow) -> bool {
     // The condition of a pod that was never Ready is older than its containers. The times have whole seconds.
     let ran_first = |(lost, started): (Stamp, Stamp)| lost.since(started).as_secs() > 1;
     // If one of several containers restarts, the others are older than the loss.
-    !pod.ready && pod.crash.is_none() && pod.ready_changed.zip(pod.started).is_some_and(ran_first)
+    !pod.has_ready_condition
+        && pod.crash.is_none()
+        && pod.ready_changed.zip(pod.started).is_some_and(ran_first)
 }
 
 /// Returns whether a starting pod may be waiting for a person, so that its recovery must not be promised.

@@ -27,7 +27,7 @@ impl Replica {
             Self::Leaving
         } else if pod.keeps_crashing(now) {
             Self::Flapping
-        } else if pod.ready {
+        } else if pod.has_ready_condition {
             if pod.is_crashing(now) { Self::Restarted } else { Self::Serving }
         } else if pod.unschedulable_reason().is_some() {
             Self::Unschedulable
@@ -48,7 +48,7 @@ impl PodRow {
     /// Returns whether the pod is Ready, and has no recent crash that it could repeat. Only such a pod counts toward
     /// a baseline or a recovery.
     pub fn is_serving(&self, now: Stamp) -> bool {
-        self.ready && Replica::of(self, now) == Replica::Serving
+        self.has_ready_condition && Replica::of(self, now) == Replica::Serving
     }
 
     /// Returns whether a container is down after a crash, or may be about to crash again.
@@ -58,7 +58,7 @@ impl PodRow {
 
     /// Returns whether the pod is Ready, and can be expected to stay so.
     pub fn is_spare(&self, now: Stamp) -> bool {
-        self.ready && Replica::of(self, now).is_spare()
+        self.has_ready_condition && Replica::of(self, now).is_spare()
     }
 }
 
@@ -106,7 +106,13 @@ mod tests {
             (20, 1, Replica::Stuck),
         ] {
             let (started, ready_changed) = (Some(ago(100)), Some(ago(unready)));
-            let pod = PodRow { ready: false, restarts, started, ready_changed, ..sample("shop", "web") };
+            let pod = PodRow {
+                has_ready_condition: false,
+                restarts,
+                started,
+                ready_changed,
+                ..sample("shop", "web")
+            };
             assert_eq!(Replica::of(&pod, NOW), expected, "{unready}s, {restarts} restarts");
         }
     }

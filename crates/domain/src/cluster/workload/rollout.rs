@@ -78,7 +78,7 @@ impl WorkloadTemplates {
         }
 
         let total = pluralize(pods.len(), "pod");
-        let is_healthy = |pod: &PodRow| pod.ready && pod.deleting.is_none();
+        let is_healthy = |pod: &PodRow| pod.has_ready_condition && pod.deleting.is_none();
         let first_template = pods.first().map(|(template, _)| *template);
         let is_steady =
             pods.iter().all(|(template, pod)| Some(*template) == first_template && is_healthy(pod));
@@ -143,7 +143,7 @@ mod tests {
         PodRow {
             owner: Some(owner.into()),
             labels: labels.into(),
-            ready,
+            has_ready_condition: ready,
             created: Some(Stamp(number)),
             ..sample(NAMESPACE, &format!("coredns-{template}-{number}"))
         }

@@ -120,7 +120,7 @@ impl<'a, 's> BudgetModel<'a, 's> {
         is_admitted: bool,
     ) -> Result<(), BlockReason> {
         // A pod that became Ready during the simulation is no longer Pending.
-        let has_started = is_ready && !pod.ready && pod.is_active();
+        let has_started = is_ready && !pod.has_ready_condition && pod.is_active();
         if !is_subject_to_budgets(pod) && !has_started {
             return Ok(());
         }

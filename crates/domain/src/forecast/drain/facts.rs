@@ -81,8 +81,9 @@ impl<'a> ClusterFacts<'a> {
             let alive = covered().filter(|pod| counts_all || is_alive(pod)).count();
 
             let is_troubled = |pod: &&PodRow| {
-                self.node_of(pod)
-                    .is_some_and(|node| !pod.ready || pod.deleting.is_some() || is_stranded(pod, node))
+                self.node_of(pod).is_some_and(|node| {
+                    !pod.has_ready_condition || pod.deleting.is_some() || is_stranded(pod, node)
+                })
             };
             Rc::new(BudgetGaps {
                 missing: budget.expected.saturating_sub(i32::try_from(alive).unwrap_or(i32::MAX)).max(0),

@@ -25,7 +25,7 @@ pub fn needs_replacement(pod: &PodRow, now: Stamp) -> bool {
         && !pod.runs_once()
         && !pod.is_finished()
         && pod.phase != PodPhase::Pending
-        && (pod.ready || !matches!(predict_health(pod, None, now), Health::Stuck(_)))
+        && (pod.has_ready_condition || !matches!(predict_health(pod, None, now), Health::Stuck(_)))
 }
 
 /// The fields of a PersistentVolumeClaim that pitstop uses.

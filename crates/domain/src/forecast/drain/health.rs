@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn distinguishes_stuck_pods_from_starting_pods() {
-        let unready = PodRow { ready: false, ..sample("shop", "a") };
+        let unready = PodRow { has_ready_condition: false, ..sample("shop", "a") };
         let predict = |pod: &PodRow| predict_health(pod, None, Stamp(3_600_000));
         assert_eq!(predict(&sample("shop", "a")), Health::Ready);
         assert_eq!(predict(&unready), Health::Ready);
@@ -84,7 +84,8 @@ mod tests {
     #[test]
     fn recovery_is_not_promised_for_a_container_that_runs_without_becoming_ready() {
         let sample = crate::cluster::pod::sample_of("data", "db", "db-0");
-        let pod = PodRow { ready: false, created: Some(Stamp(0)), started: Some(Stamp(0)), ..sample };
+        let pod =
+            PodRow { has_ready_condition: false, created: Some(Stamp(0)), started: Some(Stamp(0)), ..sample };
         assert_eq!(predict_health(&pod, None, Stamp(20_000)), Health::Ready);
         assert!(matches!(predict_health(&pod, None, Stamp(180_000)), Health::Uncertain(_)));
     }

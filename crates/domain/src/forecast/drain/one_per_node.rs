@@ -17,7 +17,7 @@ pub(super) fn runs_once_per_node<'a>(pod: &'a PodRow, space: &SchedulingModel<'a
                 && other.row.owner_kind() == pod.owner_kind()
         })
     };
-    if !replicas().any(|replica| replica.row.ready) {
+    if !replicas().any(|replica| replica.row.has_ready_condition) {
         return false;
     }
 

@@ -16,7 +16,7 @@ pub fn permanent_block(cluster: &ClusterState, pod: &PodRow, now: Stamp) -> Opti
     let assumption = super::simulation::Assumption { recovers: true, preference: super::PREFERENCES[0] };
     let facts = super::facts::ClusterFacts::new(cluster);
     let block = super::budgets::BudgetModel::new(&facts, &[pod], assumption)
-        .try_evict(pod, pod.ready, false)
+        .try_evict(pod, pod.has_ready_condition, false)
         .err()?;
     let why = match block {
         BlockReason::MultipleBudgets(_) => describe_block(&block, &[]),

@@ -63,8 +63,9 @@ pub fn play(input: &ForecastInput<'_>, budget: &BudgetRow, steps: &[RemedyStep<'
 
     let mut forecaster = Forecaster::new(input);
     let options = DrainOptions::default();
-    let before =
-        count(input.cluster.pods_covered_by(budget).filter(|pod| pod.ready && pod.deleting.is_none()));
+    let before = count(
+        input.cluster.pods_covered_by(budget).filter(|pod| pod.has_ready_condition && pod.deleting.is_none()),
+    );
     let mut worst = RemedyForecast {
         ready_before: before,
         lowest_ready: before,

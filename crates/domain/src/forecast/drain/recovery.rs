@@ -21,7 +21,11 @@ impl<'a> DrainSimulation<'a, '_> {
         for budget in self.budgets.rows() {
             let gaps = self.facts.gaps(budget);
             unready.extend(
-                gaps.troubled.iter().copied().filter(|pod| is_staying(pod) && !pod.ready).map(by_key),
+                gaps.troubled
+                    .iter()
+                    .copied()
+                    .filter(|pod| is_staying(pod) && !pod.has_ready_condition)
+                    .map(by_key),
             );
             unbound.extend(gaps.unbound.iter().copied().filter(is_staying).map(by_key));
             // Pods whose eviction was accepted but that are not deleted yet will soon be gone or counted again.

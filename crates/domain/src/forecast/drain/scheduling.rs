@@ -223,7 +223,7 @@ impl<'a> DrainSimulation<'a, '_> {
             return None;
         }
         let running = self.input.cluster.pods().rows().get(&row.key)?;
-        (running.ready && running.requests == row.requests).then_some(own)
+        (running.has_ready_condition && running.requests == row.requests).then_some(own)
     }
 
     /// Adds a node for a pod that fits none, if an autoscaler is expected to do so.

@@ -219,7 +219,7 @@ fn find_holders(resource: &Resource, rivals: &[&PodRow], unplaced: &[&PodRow]) -
         let empty = || Holder { app: app.clone(), amount: 0, is_ready: false, pods: BTreeSet::new() };
         let holder = by_app.entry(app.clone()).or_insert_with(empty);
         holder.amount += resource.requested_by(pod);
-        holder.is_ready |= pod.ready;
+        holder.is_ready |= pod.has_ready_condition;
         holder.pods.insert(pod.key.clone());
     }
 

@@ -208,7 +208,7 @@ impl<'a, 's> DrainSimulation<'a, 's> {
     /// Returns `true` if the pod is Ready in the simulation.
     pub(super) fn is_ready(&self, id: usize) -> bool {
         let Some(pod) = self.space.pod(id) else { return false };
-        self.ready.get(&id).copied().unwrap_or(pod.row.ready && pod.row.deleting.is_none())
+        self.ready.get(&id).copied().unwrap_or(pod.row.has_ready_condition && pod.row.deleting.is_none())
     }
 
     /// Returns whether the pod is Ready in the simulation, and not only between two crashes.

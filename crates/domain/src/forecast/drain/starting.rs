@@ -72,7 +72,7 @@ impl<'a> DrainSimulation<'a, '_> {
                 self.space.pods_with_claim(pod.row, claim).filter(|(id, _)| *id != pod.id).collect();
 
             // Some drivers do not enforce the access mode, which pods that run on several nodes prove.
-            let mut serving = users.iter().filter(|(_, other)| other.row.ready);
+            let mut serving = users.iter().filter(|(_, other)| other.row.has_ready_condition);
             if serving.any(|(_, other)| other.row.node != pod.row.node) {
                 continue;
             }

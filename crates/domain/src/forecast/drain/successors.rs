@@ -241,7 +241,8 @@ impl<'a: 's, 's> DrainSimulation<'a, 's> {
         let is_replica =
             |other: &PodRow| other.workload() == row.workload() && other.owner_kind() == row.owner_kind();
         let others = cluster.pods().of_workload(row);
-        let unready = others.filter(|other| is_replica(other) && other.is_active() && !other.ready);
+        let unready =
+            others.filter(|other| is_replica(other) && other.is_active() && !other.has_ready_condition);
 
         let mut why = "its other replicas do not become Ready".to_owned();
         for other in unready {

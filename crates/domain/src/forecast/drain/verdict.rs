@@ -299,13 +299,14 @@ fn with_answer(expectation: Expectation, answer: Option<&EvictionAnswer>) -> Exp
         (Some(EvictionAnswer::Immovable(why)), _) => {
             Expectation::Blocked { budget: None, why: why.clone(), helps: None }
         }
-        // An unknown operator may move the pod without an eviction, which its PDB would not prevent.
-        (Some(EvictionAnswer::Postponed(why)), _) => Expectation::Unclear { budget: None, why: why.clone() },
         (Some(EvictionAnswer::Refused(refusal)), Expectation::Blocked { budget, why, helps }) => {
             Expectation::Blocked { budget, why: format!("{why}; also, {refusal}"), helps }
         }
-        // The refusal may be temporary, so the drain still tries.
-        (Some(EvictionAnswer::Refused(why)), _) => Expectation::Unclear { budget: None, why: why.clone() },
+        // The refusal may be temporary, so the drain still tries. After a 429, an unknown operator may also move the
+        // pod without an eviction, which its PDB would not prevent.
+        (Some(EvictionAnswer::Refused(why) | EvictionAnswer::Postponed(why)), _) => {
+            Expectation::Unclear { budget: None, why: why.clone() }
+        }
     }
 }
 
@@ -324,7 +325,10 @@ pub fn uncounted_ready_pods(
     cluster: &ClusterState,
     budget: &crate::cluster::budget::BudgetRow,
 ) -> Option<i32> {
-    let ready = cluster.pods_covered_by(budget).filter(|pod| pod.ready && pod.deleting.is_none()).count();
+    let ready = cluster
+        .pods_covered_by(budget)
+        .filter(|pod| pod.has_ready_condition && pod.deleting.is_none())
+        .count();
     i32::try_from(ready).ok().filter(|ready| *ready > budget.healthy.max(budget.desired))
 }
 

@@ -169,7 +169,7 @@ fn owner_warning(input: &ForecastInput<'_>, row: &PodRow) -> Option<PodWarning> 
         return Some(WarningKind::NotRecreated.with("will not be recreated; its DaemonSet no longer exists"));
     }
 
-    let is_broken = !row.ready && row.container_error().is_some();
+    let is_broken = !row.has_ready_condition && row.container_error().is_some();
     let neighbors = input.cluster.pods().of_workload(row);
     (is_replicated(row) && !is_broken && is_single(row, neighbors))
         .then(|| WarningKind::Outage.with("single replica, so it is down until its replacement is Ready"))

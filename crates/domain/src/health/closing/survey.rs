@@ -65,7 +65,7 @@ pub fn is_outdated(watched: &ClusterState, nodes: &[NodeRow], pods: &Pods, at: S
     let is_pod_missed = |pod: &PodRow| match watched.pods().rows().get(&pod.key) {
         // Each crash of a loop renews the time in the pod's condition.
         Some(known) if pod.restarts > known.restarts + 1 => true,
-        Some(known) => known.ready != pod.ready && is_overdue(pod.ready_changed),
+        Some(known) => known.has_ready_condition != pod.has_ready_condition && is_overdue(pod.ready_changed),
         None => is_overdue(pod.created),
     };
 

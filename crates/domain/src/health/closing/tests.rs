@@ -26,7 +26,7 @@ fn cluster() -> ClusterState {
 }
 
 fn pod(kind: &str, node: &str, ready: bool) -> PodRow {
-    let mut pod = PodRow { node: Some(node.into()), ready, ..sample("shop", node) };
+    let mut pod = PodRow { node: Some(node.into()), has_ready_condition: ready, ..sample("shop", node) };
     pod.owner.as_mut().unwrap().kind = kind.into();
     pod
 }
@@ -160,8 +160,8 @@ fn watched_state_is_outdated_unless_the_missing_change_is_recent() {
     let ago = |seconds: i64| Some(Stamp(NOW.0 - seconds * 1000));
     for (listed, expected) in [
         (web.clone(), false),
-        (PodRow { ready: false, ready_changed: ago(2), ..web.clone() }, false),
-        (PodRow { ready: false, ready_changed: ago(30), ..web.clone() }, true),
+        (PodRow { has_ready_condition: false, ready_changed: ago(2), ..web.clone() }, false),
+        (PodRow { has_ready_condition: false, ready_changed: ago(30), ..web.clone() }, true),
         (PodRow { restarts: 3, ready_changed: ago(2), ..web.clone() }, true),
         (PodRow { created: ago(2), ..pod("ReplicaSet", "x", false) }, false),
         (PodRow { created: ago(30), ..pod("ReplicaSet", "x", false) }, true),

@@ -31,7 +31,7 @@ fn stateful_set_pod_may_not_restart_behind_crashing_pod() {
     assert_eq!(findings(&predict(stateful_pod("pg-0", "worker-2"))), []);
 
     let waiting = Some("CrashLoopBackOff".into());
-    let crashes = predict(PodRow { ready: false, waiting, ..stateful_pod("pg-0", "worker-2") });
+    let crashes = predict(PodRow { has_ready_condition: false, waiting, ..stateful_pod("pg-0", "worker-2") });
     assert_eq!(findings(&crashes)[0].0, "behind-another");
 
     let expected = "may not restart: earlier pod pg-0 is not Ready (CrashLoopBackOff)";

@@ -143,7 +143,9 @@ impl NodeReports {
         let pods = if is_current && node.is_ready() { cluster.pods().on_node(&node.name) } else { &[] };
         let is_pod_ready = |name: &str| {
             Answer::from(
-                pods.iter().find(|pod| pod.mirror && pod.key.name.starts_with(name)).map(|pod| pod.ready),
+                pods.iter()
+                    .find(|pod| pod.mirror && pod.key.name.starts_with(name))
+                    .map(|pod| pod.has_ready_condition),
             )
         };
         let is_api_server_ready = is_pod_ready("kube-apiserver-");

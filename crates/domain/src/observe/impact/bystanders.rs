@@ -113,7 +113,7 @@ fn has_ready_pod(pods: &Table<PodRow>, app: &Application) -> bool {
     let first = PodKey { namespace: app.namespace.clone(), ..PodKey::default() };
     pods.starting_at(&first)
         .take_while(|pod| pod.key.namespace == app.namespace)
-        .any(|pod| pod.ready && pod.is_active() && workload_of(pod).as_ref() == Some(app))
+        .any(|pod| pod.has_ready_condition && pod.is_active() && workload_of(pod).as_ref() == Some(app))
 }
 
 /// Drops the shortest finished outages beyond `capacity`, and returns their number.

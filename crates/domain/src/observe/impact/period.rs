@@ -49,7 +49,10 @@ impl Moment<'_> {
         // The status of a PDB lags behind its pods.
         let mut budgets = self.pods.iter().flat_map(|pod| cluster.budgets_covering(pod));
         let is_allowed = budgets.any(|budget| {
-            let ready = cluster.pods_covered_by(budget).filter(|pod| pod.ready && pod.is_active()).count();
+            let ready = cluster
+                .pods_covered_by(budget)
+                .filter(|pod| pod.has_ready_condition && pod.is_active())
+                .count();
             budget.has_valid_status() && usize::try_from(budget.desired).is_ok_and(|desired| ready >= desired)
         });
         if is_allowed { Majority::Kept } else { Majority::Lost }
@@ -162,7 +165,8 @@ impl Moment<'_> {
         }
 
         // A StatefulSet creates its pods in order.
-        let unready = self.pods.iter().find(|pod| !pod.ready && self.shortfall.app.kind == "StatefulSet");
+        let unready =
+            self.pods.iter().find(|pod| !pod.has_ready_condition && self.shortfall.app.kind == "StatefulSet");
         let obstacle = prefixed(", and ", unready.map(|pod| format!("{} is not Ready", pod.key.name)));
         (Prospect::Starting, format!("no replacement has been created{obstacle}"))
     }

@@ -113,10 +113,11 @@ impl LostReplica {
 
     /// Returns whether `pod`, which no other replica awaits, was created in place of the lost one.
     pub fn is_succeeded_by(&self, pod: &PodRow, sample: &Sample<'_>) -> bool {
-        let Some(original) = &self.original else { return !pod.ready };
+        let Some(original) = &self.original else { return !pod.has_ready_condition };
 
         // A rollout creates the new pod just before it deletes the old one.
-        let is_surge = !pod.ready && pod.created.is_some_and(|at| self.since.since(at) <= WATCH_LAG);
+        let is_surge =
+            !pod.has_ready_condition && pod.created.is_some_and(|at| self.since.since(at) <= WATCH_LAG);
         pod.succeeds(original, sample.is_new(pod) || is_surge)
     }
 

@@ -238,7 +238,7 @@ impl RunImpactTracker {
             self.pods.values().filter(|pod| self.is_on_own_node(pod)).map(|pod| pod.key.clone()).collect();
         for key in &self.stopped {
             if let Some(pod) = self.pods.get_mut(key) {
-                pod.ready = false;
+                pod.has_ready_condition = false;
                 pod.ready_changed = Some(since);
             }
         }
@@ -265,11 +265,11 @@ impl RunImpactTracker {
 
     fn upsert(&mut self, mut pod: PodRow) {
         if let Some(known) = self.pods.get(&pod.key) {
-            if known.started != pod.started || !pod.ready {
+            if known.started != pod.started || !pod.has_ready_condition {
                 self.stopped.remove(&pod.key);
             }
             if self.stopped.contains(&pod.key) {
-                pod.ready = false;
+                pod.has_ready_condition = false;
                 pod.ready_changed = known.ready_changed;
             }
             // A terminating pod gets a final phase just before it disappears, but has not finished its work.

@@ -69,5 +69,5 @@ impl Sample<'_> {
 /// Returns whether the pod does its work or, for a Job, has done it.
 pub(super) fn is_serving(pod: &PodRow) -> bool {
     let is_complete = pod.phase == PodPhase::Succeeded && pod.owner_kind() == "Job";
-    pod.deleting.is_none() && (pod.ready && !pod.is_finished() || is_complete)
+    pod.deleting.is_none() && (pod.has_ready_condition && !pod.is_finished() || is_complete)
 }

@@ -82,7 +82,7 @@ impl Shortfall {
     }
 
     pub fn add(&mut self, replica: LostReplica, now: Stamp) {
-        if let Some(pod) = replica.original.as_ref().filter(|pod| pod.ready) {
+        if let Some(pod) = replica.original.as_ref().filter(|pod| pod.has_ready_condition) {
             let took = AppPods { ready: vec![pod], unready: Vec::new() }.startup_time();
             self.startup_time = self.startup_time.max(took);
         }
@@ -178,7 +178,7 @@ impl Shortfall {
             let Some(original) = &replica.original else { return true };
             let has_taken_over = |pod: &&PodRow| {
                 pod.created > original.created
-                    && pod.ready
+                    && pod.has_ready_condition
                     && pod
                         .ready_changed
                         .is_some_and(|at| at <= replica.seen && replica.seen.since(at) <= POD_MOVE)
@@ -291,7 +291,8 @@ impl Shortfall {
     fn end_of_surplus(&self, replica: &LostReplica, pods: &[&PodRow], now: Stamp) -> Stamp {
         // It has recovered while no process was watching.
         if replica.original.is_none() {
-            let last_ready = pods.iter().filter(|pod| pod.ready).filter_map(|pod| pod.ready_changed).max();
+            let last_ready =
+                pods.iter().filter(|pod| pod.has_ready_condition).filter_map(|pod| pod.ready_changed).max();
             return last_ready.filter(|at| *at > self.changed_at).map_or(now, |at| at.min(now));
         }
 

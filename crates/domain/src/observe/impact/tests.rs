@@ -18,7 +18,7 @@ fn pod(name: &str, node: &str) -> PodRow {
 }
 
 fn unready(name: &str) -> PodRow {
-    PodRow { ready: false, ..pod(name, "worker-2") }
+    PodRow { has_ready_condition: false, ..pod(name, "worker-2") }
 }
 
 /// Returns each period as its start and, if it is over, its end.
@@ -84,7 +84,7 @@ fn outage_is_kept_if_a_kubelet_restores_an_old_ready_condition() {
     let steady = PodRow { ready_changed: Some(Stamp(0)), ..pod("web-2", "worker-2") };
     let mut case = Case::new(&[pod("web-1", "worker-1"), steady.clone()]);
     case.replace("web-1", unready("web-3"));
-    case.set(PodRow { ready: false, ready_changed: Some(case.now()), ..steady.clone() });
+    case.set(PodRow { has_ready_condition: false, ready_changed: Some(case.now()), ..steady.clone() });
     case.set(steady);
 
     assert_eq!(spans(&case.impact.apps.outages), [(20, Some(30))]);
@@ -134,7 +134,11 @@ fn outage_on_a_node_that_was_not_drained_starts_with_its_reboot() {
 fn result_names_the_work_that_was_evicted_and_not_that_which_had_ended() {
     let work = |name: &str| PodRow { owner: None, may_exit: true, ..pod(name, "worker-1") };
     let mut case = Case::new(&[work("export"), work("import"), pod("web-1", "worker-1")]);
-    case.set(PodRow { phase: crate::cluster::pod::PodPhase::Succeeded, ready: false, ..work("import") });
+    case.set(PodRow {
+        phase: crate::cluster::pod::PodPhase::Succeeded,
+        has_ready_condition: false,
+        ..work("import")
+    });
     for name in ["export", "import", "web-1"] {
         case.apply(Delta::Remove(pod(name, "worker-1")));
     }
@@ -353,11 +357,11 @@ fn later_pod_does_not_replace_one_whose_successor_came_first() {
 #[test]
 fn application_that_was_down_at_the_start_is_reported_if_it_recovers_and_fails_anew() {
     for (restarts, expected) in [(0, vec![(30, None)]), (9, vec![])] {
-        let mut case = Case::new(&[PodRow { ready: false, ..pod("web-1", "worker-1") }]);
+        let mut case = Case::new(&[PodRow { has_ready_condition: false, ..pod("web-1", "worker-1") }]);
         let successor = PodRow { restarts, ..pod("web-2", "worker-2") };
         case.replace("web-1", successor.clone());
         case.wait(10);
-        case.set(PodRow { ready: false, ..successor });
+        case.set(PodRow { has_ready_condition: false, ..successor });
 
         let reported = OutageReport::of(&case.impact).unwrap_or_default();
         assert_eq!(spans(&reported.applications), expected, "{restarts} restarts");

@@ -140,7 +140,7 @@ impl ImpactTracker {
             }
 
             let Some(old) = old else { continue };
-            let is_lost = old.is_active() && old.ready && !new.is_some_and(is_serving);
+            let is_lost = old.is_active() && old.has_ready_condition && !new.is_some_and(is_serving);
             if is_lost && (!self.is_closed || self.is_unstable(old)) {
                 self.lose(old, new, sample, record);
             }

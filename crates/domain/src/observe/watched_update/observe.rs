@@ -163,7 +163,11 @@ impl WatchedUpdate {
 
         // Pods outlive their Node by a minute at most, so an update in progress has deleted it.
         if self.coverage.missed.is_some() {
-            let nodes = cluster.pods().all().filter(|pod| pod.ready).filter_map(|pod| pod.node.as_ref());
+            let nodes = cluster
+                .pods()
+                .all()
+                .filter(|pod| pod.has_ready_condition)
+                .filter_map(|pod| pod.node.as_ref());
             for node in nodes.filter(|node| !cluster.nodes.contains_key(node)) {
                 self.deleted.add(node.clone(), now, true);
             }

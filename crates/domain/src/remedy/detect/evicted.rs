@@ -25,7 +25,7 @@ pub(super) fn name_evicted_pod(facts: &BudgetFacts, findings: &mut [BlockFinding
 fn describe_evicted_pod(facts: &BudgetFacts) -> Option<String> {
     // A pod that has only just started may need nothing but time.
     let is_in_trouble = |pod: &&PodRow| {
-        let is_placed = pod.node.is_some() && pod.is_active() && !pod.ready;
+        let is_placed = pod.node.is_some() && pod.is_active() && !pod.has_ready_condition;
         is_placed && (facts.outlook(pod).is_broken() || is_start_in_doubt(pod, facts.now))
     };
     let failed_at =

@@ -256,7 +256,7 @@ fn detect_structural_zero(facts: &BudgetFacts) -> Option<BlockFinding> {
 fn detect_unhealthy(facts: &BudgetFacts) -> Option<BlockFinding> {
     // With `AlwaysAllow`, the PDB only blocks the eviction of Ready pods.
     let blocks_unready = facts.budget.unhealthy == UnhealthyPolicy::IfHealthyBudget;
-    if !relevant_pods(facts).any(|pod| pod.row.ready || blocks_unready) {
+    if !relevant_pods(facts).any(|pod| pod.row.has_ready_condition || blocks_unready) {
         return None;
     }
 

@@ -67,7 +67,7 @@ fn detects_structural_zero() {
 #[test]
 fn detects_starting_pods_and_rollouts() {
     let mut facts = facts(MaxUnavailable(Pods(1)), 3);
-    facts.pods[2].row.ready = false;
+    facts.pods[2].row.has_ready_condition = false;
     facts.pods[2].row.created = Some(Stamp(NOW.0 - 12_000));
     facts.budget.healthy = 2;
     recompute_allowed(&mut facts);
@@ -89,7 +89,7 @@ fn detects_unhealthy_application() {
     assert!(evidence(&facts, BlockClass::AppUnhealthy).starts_with("web-1: CrashLoopBackOff, 17 restarts"));
     facts.budget.unhealthy = UnhealthyPolicy::AlwaysAllow;
     assert!(!classes(&facts).contains(&BlockClass::AppUnhealthy), "AlwaysAllow permits the eviction");
-    facts.pods[0].row.ready = true;
+    facts.pods[0].row.has_ready_condition = true;
     facts.budget.healthy = 1;
     recompute_allowed(&mut facts);
     assert!(classes(&facts).contains(&BlockClass::AppUnhealthy), "the unready pod blocks the Ready one");
@@ -98,7 +98,7 @@ fn detects_unhealthy_application() {
 #[test]
 fn old_unready_pod_is_unhealthy_not_starting() {
     let mut facts = facts(MaxUnavailable(Pods(1)), 3);
-    facts.pods[2].row.ready = false;
+    facts.pods[2].row.has_ready_condition = false;
     facts.budget.healthy = 2;
     recompute_allowed(&mut facts);
     assert_eq!(classes(&facts), [BlockClass::AppUnhealthy]);

@@ -490,7 +490,7 @@ impl<'a> Diagnosis<'a> {
     }
 
     fn first_target(&self, ready: bool) -> Option<&'a CoveredPod> {
-        self.targets().find(|pod| pod.row.ready == ready)
+        self.targets().find(|pod| pod.row.has_ready_condition == ready)
     }
 
     /// Returns the workload that owns the target pods, or `None` if there are several. Falls back to the

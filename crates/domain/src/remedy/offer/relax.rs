@@ -29,7 +29,7 @@ pub(super) fn offer_allow_unhealthy(diagnosis: &Diagnosis<'_>) -> Option<Offer> 
 
     let patched = BudgetSpec { unhealthy: Some(UnhealthyPolicy::AlwaysAllow), ..facts.spec };
     let (apply, revert) = kubectl::patch(facts, patched);
-    let unready: Vec<_> = diagnosis.targets().filter(|pod| !pod.row.ready).collect();
+    let unready: Vec<_> = diagnosis.targets().filter(|pod| !pod.row.has_ready_condition).collect();
     let first = unready.first().map_or("all are Ready", |pod| &pod.row.key.name);
 
     let supports = |minor: &u32| (*minor >= UNHEALTHY_POLICY_MIN_MINOR, format!("1.{minor}"));
@@ -76,7 +76,7 @@ pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
             )
         });
 
-    let left = facts.healthy() - i32::from(target.is_none_or(|pod| pod.row.ready));
+    let left = facts.healthy() - i32::from(target.is_none_or(|pod| pod.row.has_ready_condition));
     let mut offer = diagnosis
         .eviction_offer(
             Remedy::Relax,
@@ -94,7 +94,7 @@ pub(super) fn offer_relax(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
     offer.conditions.extend(operator_condition(diagnosis));
     offer.relaxed = Some(relaxed);
     offer = match target {
-        Some(pod) if pod.row.ready => offer.removing_one(diagnosis, &pod.row),
+        Some(pod) if pod.row.has_ready_condition => offer.removing_one(diagnosis, &pod.row),
         Some(pod) => offer.removing(diagnosis, &[&pod.row]),
         None => offer,
     };

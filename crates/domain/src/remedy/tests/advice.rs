@@ -118,7 +118,7 @@ fn switchover_names_the_standby_or_has_it_repaired() {
     let commands = analyze(&facts).offer(Remedy::HandOver).unwrap().commands.clone();
     assert!(commands.iter().any(|it| it.contains("promote -n shop orders web-2")), "{commands:?}");
 
-    facts.peers[0].ready = false;
+    facts.peers[0].has_ready_condition = false;
     facts.peers[0].restarts = 4;
     facts.peers[0].waiting = Some("CrashLoopBackOff".into());
     assert_recommends(&facts, Remedy::Capacity, "logs web-2");
@@ -261,7 +261,7 @@ fn procedure_for_an_only_instance_restores_its_protection() {
 #[test]
 fn pod_that_has_just_got_a_node_is_starting_however_old_it_is() {
     let mut facts = facts(MaxUnavailable(Pods(1)), 3);
-    facts.pods[1].row.ready = false;
+    facts.pods[1].row.has_ready_condition = false;
     facts.budget.allowed = 0;
     assert_recommends(&facts, Remedy::Capacity, "describe pod web-2");
 
@@ -319,7 +319,7 @@ fn pdb_that_an_operator_keeps_per_member_depends_on_the_other_members() {
         facts.peers.push(other);
         assert!(!analyze(&facts).recommendation().unwrap().remedy.moves_pods());
 
-        facts.peers[0].ready = false;
+        facts.peers[0].has_ready_condition = false;
         facts.peers[0].waiting = Some("CrashLoopBackOff".into());
         assert_recommends(&facts, Remedy::Capacity, "describe pod web-2");
         assert!(!analyze(&facts).offer(Remedy::DeleteHealthy).unwrap().needs.risks.is_empty());

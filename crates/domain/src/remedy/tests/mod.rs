@@ -249,7 +249,7 @@ fn remedy_names_round_trip() {
 #[test]
 fn deleting_starting_pod_is_uncertain() {
     let mut young = facts(MinAvailable(Pods(2)), 2);
-    young.pods[0].row.ready = false;
+    young.pods[0].row.has_ready_condition = false;
     young.pods[0].row.created = Some(Stamp(young.now.0 - 20_000));
     young.budget.healthy = 1;
     recompute_allowed(&mut young);

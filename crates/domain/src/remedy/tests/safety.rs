@@ -77,7 +77,7 @@ fn disable_eviction_considers_every_pdb_on_the_node() {
 
         let pod = |on: &&str| PodRow {
             node: Some((*on).into()),
-            ready: *on != "worker-3",
+            has_ready_condition: *on != "worker-3",
             ..sample_of("shop", "db", &format!("db-{on}"))
         };
         let cluster = ClusterState::from_rows(
@@ -129,7 +129,7 @@ fn waiting_helps_a_primary_only_if_it_has_a_standby() {
             let mut pod = facts.pods[0].row.clone();
             pod.key.name = "web-2".into();
             pod.node = Some("worker-2".into());
-            pod.ready = ready;
+            pod.has_ready_condition = ready;
             pod
         }));
         detect(&facts).iter().map(|finding| finding.waiting).collect::<Vec<_>>()
@@ -178,7 +178,8 @@ fn finished_pod_does_not_hide_the_remedies() {
     let usual = runnable(&facts);
     assert!(usual.contains(&Remedy::Surge) && usual.contains(&Remedy::Relax), "{usual:?}");
 
-    let finished = PodRow { phase: PodPhase::Failed, ready: false, ..sample_of("shop", "web", "web-old") };
+    let finished =
+        PodRow { phase: PodPhase::Failed, has_ready_condition: false, ..sample_of("shop", "web", "web-old") };
     facts.finished_pods.push(finished.into());
     facts.budget.expected = 2;
     assert_eq!(runnable(&facts), usual);

@@ -69,8 +69,12 @@ fn downtime_waits_for_another_pdb_that_holds_the_node() {
         budget.selector.labels.insert("app".into(), "db".into());
         let mut here = sample_of("shop", "db", "db-0");
         here.owner.as_mut().unwrap().kind = "StatefulSet".into();
-        let mut there =
-            PodRow { node: Some("worker-2".into()), ready: is_ready, restarts: 9, ..here.clone() };
+        let mut there = PodRow {
+            node: Some("worker-2".into()),
+            has_ready_condition: is_ready,
+            restarts: 9,
+            ..here.clone()
+        };
         there.key.name = "db-1".into();
 
         let nodes = [node("worker-1", true), node("worker-2", false)];
@@ -142,7 +146,8 @@ fn pdb_is_not_broken_for_good_by_a_finished_pod_that_the_drain_removes() {
 fn exporter_under_the_same_pdb_is_no_member() {
     let mut facts = pin(facts(MaxUnavailable(Pods(0)), 3), 1, "StatefulSet");
     let mut exporter = facts.pods[1].clone();
-    exporter.row = PodRow { ready: false, ..sample_of("shop", "exporter", "exporter-1") }.into();
+    exporter.row =
+        PodRow { has_ready_condition: false, ..sample_of("shop", "exporter", "exporter-1") }.into();
     facts.pods.push(exporter);
     assert_eq!(analyze(&facts).offer(Remedy::DeleteHealthy).unwrap().needs.risks, []);
 }

@@ -59,7 +59,10 @@ pub(super) fn report_pdb_without_node(facts: &Facts<'_>, target: &Target<'_>) ->
     let view = facts.view;
     view.first_denial()?;
     // Whoever has accepted a block is going to resolve it while the drain waits.
-    if !target.row.ready || view.options.disable_eviction || (view.is_accepted)(&GateId::DrainBlocked) {
+    if !target.row.has_ready_condition
+        || view.options.disable_eviction
+        || (view.is_accepted)(&GateId::DrainBlocked)
+    {
         return None;
     }
 
@@ -82,7 +85,7 @@ fn find_missing_node<'a>(
     let mut ready = 0;
     let mut cause = None;
     for pod in pods.iter().filter(|pod| budget.covers(pod) && pod.is_active()) {
-        if pod.ready {
+        if pod.has_ready_condition {
             ready += 1;
             continue;
         }
@@ -108,8 +111,13 @@ mod tests {
     #[test]
     fn pdb_ends_the_drain_only_if_it_waits_for_nothing_but_a_missing_node() {
         let web = |name: &str| sample_of("shop", "web", name);
-        let starting = || PodRow { ready: false, ..web("c") };
-        let homeless = PodRow { node: None, ready: false, waiting: Some("Unschedulable".into()), ..web("b") };
+        let starting = || PodRow { has_ready_condition: false, ..web("c") };
+        let homeless = PodRow {
+            node: None,
+            has_ready_condition: false,
+            waiting: Some("Unschedulable".into()),
+            ..web("b")
+        };
         let budget = budget::sample(BudgetConstraint::MinAvailable(Amount::Pods(1)), 1, 1, 2);
         let in_vain = || NodeWaitState::in_vain(String::new());
 

@@ -265,7 +265,11 @@ mod tests {
 
         let now = Stamp(1000);
         let elsewhere = || PodRow { node: Some("worker-2".into()), ..sample("shop", "web") };
-        let waiting = |reason: &str| PodRow { ready: false, waiting: Some(reason.to_owned()), ..elsewhere() };
+        let waiting = |reason: &str| PodRow {
+            has_ready_condition: false,
+            waiting: Some(reason.to_owned()),
+            ..elsewhere()
+        };
         let count = |pod: &PodRow, is_evicted: bool| {
             let evicted = is_evicted.then_some(&pod.key).into_iter().collect();
             Replicas::count([pod].into_iter(), &evicted, |node| node.as_str() == "worker-1", now)

@@ -51,7 +51,7 @@ fn pod(app: &str, name: &str, node: &str) -> PodRow {
 }
 
 fn unready(pod: PodRow) -> PodRow {
-    PodRow { ready: false, phase: PodPhase::Pending, created: Some(NOW), ..pod }
+    PodRow { has_ready_condition: false, phase: PodPhase::Pending, created: Some(NOW), ..pod }
 }
 
 fn guarded(mut pod: PodRow) -> PodRow {
@@ -89,7 +89,7 @@ fn cluster_with(causes: &[Cause], db: &PodRow, web: &PodRow, unplaced: &PodRow) 
     cluster
 }
 
-fn target<'a>(row: &'a PodRow) -> Target<'a> {
+fn target(row: &PodRow) -> Target<'_> {
     Target {
         row,
         class: &PodClass::Evict,

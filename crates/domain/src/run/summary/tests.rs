@@ -136,7 +136,7 @@ fn roll_accepts_for_the_pods_that_its_first_drain_has_placed() {
 fn outage_that_a_broken_replica_causes_is_not_advised() {
     let crashing = PodRow {
         node: Some("worker-2".into()),
-        ready: false,
+        has_ready_condition: false,
         waiting: Some("CrashLoopBackOff".into()),
         ..pod("web-1", "web")
     };

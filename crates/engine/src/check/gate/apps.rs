@@ -51,7 +51,7 @@ fn app_offender(
     let is_under_replicated = WorkloadHealth::of(app, pods, Some(desired)).is_under_replicated()
         && (failure.is_some()
             || pods.unready.is_empty()
-            || pods.unready.iter().any(|pod| !pod.ready && is_stuck(pod, input.clock)));
+            || pods.unready.iter().any(|pod| !pod.has_ready_condition && is_stuck(pod, input.clock)));
     if !is_under_replicated {
         return None;
     }

@@ -163,7 +163,7 @@ fn is_ready_per_kubelet(input: &GateInput, address: &str) -> bool {
         && input.cluster.pods().on_node(&row.name).iter().any(|pod| {
             let is_server = pod.key.name.starts_with("kube-apiserver")
                 || pod.labels.get("component").is_some_and(|component| component == "kube-apiserver");
-            (pod.mirror || pod.key.namespace == "kube-system") && is_server && pod.ready
+            (pod.mirror || pod.key.namespace == "kube-system") && is_server && pod.has_ready_condition
         })
 }
 

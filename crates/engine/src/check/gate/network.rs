@@ -89,7 +89,7 @@ fn cni_offender(input: &GateInput, daemon: &DaemonRow, row: &NodeRow, pods: &Pod
                 .hint(cmd!("kubectl -n {} describe daemonset {}", daemon.namespace, daemon.name))
         });
     };
-    (!pod.ready && !pods::is_starting(input, pod)).then(|| pods::unhealthy_pod_offender(pod))
+    (!pod.has_ready_condition && !pods::is_starting(input, pod)).then(|| pods::unhealthy_pod_offender(pod))
 }
 
 /// Checks that cluster DNS has a ready endpoint, and that any node-local DNS cache on the target node is
@@ -117,7 +117,9 @@ pub(super) fn check_dns(input: &GateInput) -> RuleResult {
 
     if let Some(node) = &input.node {
         let is_cache = |pod: &&Shared<PodRow>| pod.is_daemon() && pod.key.name.starts_with("node-local-dns");
-        for pod in input.cluster.pods().on_node(node).iter().filter(is_cache).filter(|pod| !pod.ready) {
+        for pod in
+            input.cluster.pods().on_node(node).iter().filter(is_cache).filter(|pod| !pod.has_ready_condition)
+        {
             let offender = Offender::new(OffenderKind::Pod, &pod.key.name, "is not Ready");
             offenders.push(offender.in_namespace(&pod.key.namespace).on_node(Some(node)));
         }

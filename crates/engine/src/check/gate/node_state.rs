@@ -40,7 +40,7 @@ pub fn node_regressions(
     for key @ (namespace, name) in &before.daemon_sets {
         let own_pods = pods.iter().filter(|pod| pod.is_active() && daemon_set_of(pod).as_ref() == Some(key));
         // During a surge update, a DaemonSet has two pods on the node, and one Ready pod is enough.
-        if let Some(pod) = own_pods.max_by_key(|pod| pod.ready) {
+        if let Some(pod) = own_pods.max_by_key(|pod| pod.has_ready_condition) {
             offenders.extend(daemon_pod_offender(input, pod));
             continue;
         }
@@ -65,7 +65,7 @@ fn daemon_pod_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
     if is_critical(pod) {
         return None;
     }
-    if pod.ready {
+    if pod.has_ready_condition {
         return stale(input, pod).or_else(|| restart_offender(input, pod));
     }
     let offender = unhealthy_pod_offender(pod);

@@ -22,7 +22,11 @@ pub(super) fn is_critical(pod: &PodRow) -> bool {
 
 /// Returns whether the pod is scheduled and should be running, but is not Ready.
 pub(super) fn is_unready(pod: &PodRow) -> bool {
-    pod.node.is_some() && !pod.ready && !pod.is_finished() && pod.deleting.is_none() && !pod.is_pitstop()
+    pod.node.is_some()
+        && !pod.has_ready_condition
+        && !pod.is_finished()
+        && pod.deleting.is_none()
+        && !pod.is_pitstop()
 }
 
 /// Returns whether the pod should be running but has not been scheduled.
@@ -173,7 +177,7 @@ fn missing_component_offender(input: &GateInput, row: &NodeRow, name: &str) -> O
 }
 
 fn static_pod_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
-    if !pod.ready {
+    if !pod.has_ready_condition {
         return Some(pod_offender(pod, format!("is not Ready{}", status_suffix(pod))));
     }
     if let Some((before, current)) = changed_hash(input, pod)
@@ -189,7 +193,7 @@ fn static_pod_offender(input: &GateInput, pod: &PodRow) -> Option<Offender> {
 pub(super) fn stale(input: &GateInput, pod: &PodRow) -> Option<Offender> {
     let before = input.checkpoint()?.boot.containers_before.as_ref()?;
     let node = input.target()?;
-    let is_stale = node.boot_id != before.boot_id && pod.ready && before.is_unchanged(pod);
+    let is_stale = node.boot_id != before.boot_id && pod.has_ready_condition && before.is_unchanged(pod);
     is_stale.then(|| {
         pod_offender(pod, "has not been reported as started since the reboot".to_owned())
             .hint(format!("check the kubelet on {}", node.name))
@@ -238,7 +242,7 @@ pub(super) fn check_critical_pods(input: &GateInput) -> RuleResult {
         if is_unready(pod) || (include_unscheduled && is_unscheduled(pod)) {
             failing.push(pod);
         }
-        if pod.ready && !pod.mirror {
+        if pod.has_ready_condition && !pod.mirror {
             restarted.extend(restart_offender(input, pod));
         }
     }

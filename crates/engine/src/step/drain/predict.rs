@@ -271,7 +271,10 @@ fn is_anything_moving(ctx: &StepContext, prediction: &DrainForecast) -> bool {
     let verdict = prediction.verdict();
     let mut covered = verdict.blocking_budgets().into_iter().flat_map(|budget| pods.covered_by(budget));
     let is_recovering = |pod: &PodRow| {
-        !pod.ready && pod.is_active() && is_newly_unready(pod, now) && !pod.has_crashed_repeatedly()
+        !pod.has_ready_condition
+            && pod.is_active()
+            && is_newly_unready(pod, now)
+            && !pod.has_crashed_repeatedly()
     };
 
     !ctx.shared.siblings().is_empty()

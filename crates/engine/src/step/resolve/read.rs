@@ -167,7 +167,7 @@ pub(super) async fn inspect_replacements(cluster: &Cluster, facts: &mut BudgetFa
 
     let pods: Vec<PodRow> = facts.pods.iter().map(|pod| PodRow::clone(&pod.row)).collect();
     let runs_unready = |pod: &&PodRow| {
-        !pod.ready && pod.is_active() && pod.node.is_some() && pod.container_error().is_none()
+        !pod.has_ready_condition && pod.is_active() && pod.node.is_some() && pod.container_error().is_none()
     };
     if let Some(pod) = pods.iter().find(runs_unready) {
         let report = Box::pin(cluster.explain_unready(&pod.key, None)).await;
@@ -241,7 +241,7 @@ async fn fetch_state(cluster: &Cluster, key: &BudgetKey) -> Result<(ClusterState
 
 /// Refreshes the unready targets and records their resource versions for use as deletion preconditions.
 async fn fetch_resource_versions(cluster: &Cluster, facts: &mut BudgetFacts) -> Result<(), Error> {
-    for pod in facts.pods.iter_mut().filter(|pod| pod.is_target && !pod.row.ready) {
+    for pod in facts.pods.iter_mut().filter(|pod| pod.is_target && !pod.row.has_ready_condition) {
         if let Some((row, version)) = cluster.fetch_pod_by_uid(&pod.row.key).await? {
             pod.row = row.into();
             pod.resource_version = version;

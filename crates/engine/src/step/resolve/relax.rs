@@ -64,8 +64,9 @@ async fn evict_with_relaxed_budget(ctx: &StepContext, target: &PodToMove) -> Res
 pub(super) async fn allow_unhealthy(ctx: &StepContext) -> StepResult {
     let original = fetch_budget(ctx).await?;
     let facts = fetch_facts(ctx).await?;
-    let is_unready =
-        |pod: &PodKey| facts.pod(pod).is_some_and(|pod| !pod.row.ready && pod.row.deleting.is_none());
+    let is_unready = |pod: &PodKey| {
+        facts.pod(pod).is_some_and(|pod| !pod.row.has_ready_condition && pod.row.deleting.is_none())
+    };
     let mut unready = planned_resolution(ctx)?.targets.clone();
     unready.retain(|target| is_unready(&target.pod));
 
@@ -81,7 +82,7 @@ pub(super) async fn allow_unhealthy(ctx: &StepContext) -> StepResult {
         // Skip a pod that has become Ready: the policy no longer applies, so evicting it would count against
         // the PDB.
         let current = ctx.cluster().fetch_pod_by_uid(&target.pod).await.map_err(Failure::from)?;
-        if current.is_some_and(|(row, _)| row.ready) {
+        if current.is_some_and(|(row, _)| row.has_ready_condition) {
             messages.push(format!("{} is now Ready and was not evicted", target.pod));
             continue;
         }

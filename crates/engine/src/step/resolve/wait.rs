@@ -184,7 +184,9 @@ async fn list_covered_pods(ctx: &StepContext) -> Option<Vec<PodRow>> {
 async fn find_cause(ctx: &StepContext, pods: &[PodRow]) -> Option<String> {
     let cluster = ctx.cluster();
     let key = &planned_resolution(ctx).ok()?.budget;
-    if let Some(pod) = pods.iter().filter(|pod| pod.is_active() && !pod.ready).max_by_key(|pod| pod.created) {
+    if let Some(pod) =
+        pods.iter().filter(|pod| pod.is_active() && !pod.has_ready_condition).max_by_key(|pod| pod.created)
+    {
         let event = cluster.fetch_last_event("Pod", &key.namespace, &pod.key.name).await.ok().flatten();
         return event
             .or_else(|| Some(format!("{}: {}", pod.key, pod.waiting.as_deref().unwrap_or("not Ready"))));

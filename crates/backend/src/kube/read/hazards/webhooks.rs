@@ -28,7 +28,7 @@ impl Inspector<'_> {
     pub(super) async fn check_webhooks(&self, pods: &[PodRow]) -> Result<WebhookFindings> {
         let mut findings = WebhookFindings::default();
         let mut serving: Vec<&PodRow> =
-            pods.iter().filter(|pod| pod.ready && needs_replacement(pod, now())).collect();
+            pods.iter().filter(|pod| pod.has_ready_condition && needs_replacement(pod, now())).collect();
         if serving.is_empty() {
             return Ok(findings);
         }

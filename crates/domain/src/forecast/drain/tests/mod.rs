@@ -81,7 +81,7 @@ fn waiting_helps_if_the_status_of_a_budget_lags_behind_its_pods() {
 #[test]
 fn follows_api_server_budget_rules() {
     let exhausted = budget("web", 0, 2, 2, 3);
-    let unready = PodRow { ready: false, ..pod("a", "web") };
+    let unready = PodRow { has_ready_condition: false, ..pod("a", "web") };
     let expect = |pod: &PodRow, budget: &BudgetRow| {
         forecast_for(std::slice::from_ref(pod), std::slice::from_ref(budget), &DrainOptions::default())[0]
             .expectation
@@ -171,7 +171,7 @@ fn reference_evictions(pods: &[PodRow], budgets: &[BudgetRow]) -> Vec<bool> {
                 [] => true,
                 [i] => {
                     let b = &budgets[i];
-                    let free = !pod.ready
+                    let free = !pod.has_ready_condition
                         && (b.unhealthy == UnhealthyPolicy::AlwaysAllow
                             || (b.healthy >= b.desired && b.desired > 0));
                     if free {
@@ -198,7 +198,7 @@ proptest! {
         let pods: Vec<PodRow> = pods.iter().enumerate().map(|(i, &(app, phase, ready, deleting))| {
             let phase = [PodPhase::Running, PodPhase::Running, PodPhase::Pending, PodPhase::Succeeded, PodPhase::Unknown][usize::from(phase)];
             let deleting = (deleting && i % 4 == 0).then_some(NOW);
-            PodRow { phase, ready, deleting, ..pod(&format!("p{i:02}"), &app.to_string()) }
+            PodRow { phase, has_ready_condition: ready, deleting, ..pod(&format!("p{i:02}"), &app.to_string()) }
         }).collect();
         let budgets: Vec<BudgetRow> = budgets.iter().enumerate().map(|(i, &(app, desired, healthy, expected, always, lag))| {
             let allowed = if expected > 0 { (healthy - desired).max(0) } else { 0 };
@@ -320,8 +320,12 @@ fn placement_order_can_make_forecast_unclear() {
 #[test]
 fn stuck_pod_keeps_budget_exhausted() {
     let mut pods = replicas_on("web", "worker-1", &["a"]);
-    let crash =
-        PodRow { ready: false, restarts: 9, waiting: Some("CrashLoopBackOff".into()), ..pod("z", "web") };
+    let crash = PodRow {
+        has_ready_condition: false,
+        restarts: 9,
+        waiting: Some("CrashLoopBackOff".into()),
+        ..pod("z", "web")
+    };
     pods.push(PodRow { node: Some("worker-2".into()), ..crash.clone() });
 
     let nodes = [node("worker-1"), node("worker-2")];
@@ -332,7 +336,7 @@ fn stuck_pod_keeps_budget_exhausted() {
     assert!(line.contains("waiting helps only if it becomes Ready"), "{line}");
 
     // A pod that is only starting does not block the drain.
-    pods[1] = PodRow { ready: false, ..pods[1].clone() };
+    pods[1] = PodRow { has_ready_condition: false, ..pods[1].clone() };
     pods[1].waiting = Some("ContainerCreating".into());
     pods[1].restarts = 0;
 
@@ -535,7 +539,7 @@ fn later_wave_starts_from_earlier_results() {
 fn majority_counts_every_member_that_leaves_with_the_node() {
     let member = |ordinal: usize, node: &str| {
         let mut member = PodRow { node: Some(node.into()), ..pod(&format!("db-{ordinal}"), "db") };
-        member.ready = ordinal != 4;
+        member.has_ready_condition = ordinal != 4;
         member.owner.as_mut().unwrap().kind = "StatefulSet".into();
         member
     };

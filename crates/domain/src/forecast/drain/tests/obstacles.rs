@@ -86,7 +86,7 @@ fn replica_that_runs_once_per_node_is_no_lack_of_capacity() {
         pods[0].empty_dirs.push("cache".into());
         assert_eq!(kinds(&with_third(reserved(), &pods)), [ObstacleKind::Refused, ObstacleKind::OnePerNode]);
 
-        pods[1].ready = false;
+        pods[1].has_ready_condition = false;
         assert!(with_third(reserved(), &pods).has(ObstacleKind::Capacity), "no other replica serves");
     }
 }

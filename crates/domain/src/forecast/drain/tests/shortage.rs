@@ -32,7 +32,7 @@ fn three_of(cpu_milli: u64) -> Vec<PodRow> {
 
 #[test]
 fn states_what_is_requested_and_what_is_left_after_the_other_pods() {
-    let broken = PodRow { ready: false, ..requesting("importer", "worker-2", 600) };
+    let broken = PodRow { has_ready_condition: false, ..requesting("importer", "worker-2", 600) };
     let pods = [three_of(300), vec![broken, requesting("search", "worker-2", 950)]].concat();
     let shortage = shortage_of(&pods).expect("a shortage");
 
@@ -44,7 +44,7 @@ fn states_what_is_requested_and_what_is_left_after_the_other_pods() {
 
 #[test]
 fn second_holder_is_named_only_if_the_first_is_not_enough() {
-    let broken = PodRow { ready: false, ..requesting("importer", "worker-2", 100) };
+    let broken = PodRow { has_ready_condition: false, ..requesting("importer", "worker-2", 100) };
     let pods = [three_of(300), vec![broken, requesting("search", "worker-2", 1450)]].concat();
     let shortage = shortage_of(&pods).expect("a shortage");
     assert_eq!(

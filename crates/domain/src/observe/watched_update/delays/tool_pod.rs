@@ -65,7 +65,7 @@ impl NodeTracker {
 }
 
 fn failure_reason(pod: &PodRow) -> Option<&str> {
-    if pod.ready || !pod.is_active() {
+    if pod.has_ready_condition || !pod.is_active() {
         return None;
     }
     pod.container_error().or(pod.unschedulable_reason())

@@ -93,6 +93,7 @@ impl MissedPeriod {
         if pod.is_daemon() && !has_returned {
             return false;
         }
-        self.contains(pod.created) || (has_returned && !pod.ready && self.contains(unready_since(pod)))
+        self.contains(pod.created)
+            || (has_returned && !pod.has_ready_condition && self.contains(unready_since(pod)))
     }
 }

@@ -74,7 +74,7 @@ impl Applications {
     /// Returns whether `app` has fewer Ready pods than before the update.
     pub fn is_short(&self, app: &Application, cluster: &ClusterState) -> bool {
         let is_serving = |pod: &PodRow| {
-            pod.ready
+            pod.has_ready_condition
                 && pod.is_active()
                 && pod.key.namespace == app.namespace
                 && Application::from_pod(pod).as_ref() == Some(app)

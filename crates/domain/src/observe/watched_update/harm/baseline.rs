@@ -31,9 +31,9 @@ fn counted_apps<'a>(
     now: Stamp,
 ) -> BTreeMap<Application, AppPods<'a>> {
     let founded = work.cluster.nodes.values().filter_map(|row| row.created).min();
-    let counted = pods
-        .values()
-        .filter(|pod| !pod.is_daemon() || pod.ready || is_earlier_failure(pod, work, founded, now));
+    let counted = pods.values().filter(|pod| {
+        !pod.is_daemon() || pod.has_ready_condition || is_earlier_failure(pod, work, founded, now)
+    });
     group_by_app(counted, now)
 }
 

@@ -149,7 +149,7 @@ impl Maintenance for UpdateWork<'_> {
         let was_draining =
             |track: &&NodeTracker| track.had_cordon && track.entered.is_some_and(|at| at <= created);
         // A pod that crashes may have done so on its old node too.
-        if !pod.ready
+        if !pod.has_ready_condition
             && pod.container_error().is_none()
             && let Some(track) =
                 self.update.fleet.tracks.unfinished().filter(was_draining).max_by_key(|track| track.entered)

@@ -54,10 +54,13 @@ impl Components<'_> {
                 || pod.key.namespace == "kube-system"
                 || specs.iter().any(|spec| pod.key.namespace == spec.namespace)
         };
-        let (excused, mut pods): (Vec<&PodRow>, Vec<&PodRow>) =
-            cluster.pods().all().filter(is_system_pod).partition(|pod| !pod.ready && is_excused(pod));
+        let (excused, mut pods): (Vec<&PodRow>, Vec<&PodRow>) = cluster
+            .pods()
+            .all()
+            .filter(is_system_pod)
+            .partition(|pod| !pod.has_ready_condition && is_excused(pod));
         let excused: Vec<PodRow> =
-            excused.into_iter().map(|pod| PodRow { ready: true, ..pod.clone() }).collect();
+            excused.into_iter().map(|pod| PodRow { has_ready_condition: true, ..pod.clone() }).collect();
         pods.extend(&excused);
 
         let mut components = count_components(specs, &cluster.nodes, &pods, &[]);

@@ -81,7 +81,7 @@ fn with_current_pods(surveyed: &BalancedService, cluster: &ClusterState) -> Bala
     if service.local_nodes.is_some() && !service.selector.is_empty() {
         let namespace = service.name.split('/').next().unwrap_or_default().into();
         let pods = cluster.pods().in_namespace(&namespace);
-        let serving = pods.filter(|pod| pod.ready && pod.is_active() && surveyed.selects(pod));
+        let serving = pods.filter(|pod| pod.has_ready_condition && pod.is_active() && surveyed.selects(pod));
         service.local_nodes = Some(serving.filter_map(|pod| pod.node.clone()).collect());
     }
     service

@@ -93,7 +93,7 @@ impl PodCounts {
             }
 
             let state = match pod.phase {
-                PodPhase::Running if pod.ready => &mut counts.running,
+                PodPhase::Running if pod.has_ready_condition => &mut counts.running,
                 PodPhase::Running => &mut counts.not_ready,
                 PodPhase::Pending => &mut counts.pending,
                 PodPhase::Failed => &mut counts.failed,
@@ -102,7 +102,7 @@ impl PodCounts {
             };
             *state += 1;
 
-            let is_waiting = pod.waiting.is_some() && !pod.ready;
+            let is_waiting = pod.waiting.is_some() && !pod.has_ready_condition;
             if counts.troubled.len() < MAX_LISTED_PODS
                 && (is_waiting || matches!(pod.phase, PodPhase::Failed))
             {

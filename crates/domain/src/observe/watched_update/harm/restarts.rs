@@ -67,7 +67,7 @@ impl RestartCounter {
 
     fn follow(&mut self, old: &PodRow, new: &PodRow, round: &mut Round<'_>) {
         let has_restarted = new.restarts > old.restarts;
-        if !has_restarted && (new.ready || !old.ready) {
+        if !has_restarted && (new.has_ready_condition || !old.has_ready_condition) {
             return;
         }
         let Some(app) = Application::from_pod(new) else { return };
@@ -87,7 +87,8 @@ impl RestartCounter {
         }
 
         // A pod may crash at its start until its dependencies are back.
-        let had_settled = old.ready && old.ready_changed.is_none_or(|at| round.now.since(at) >= BLIP);
+        let had_settled =
+            old.has_ready_condition && old.ready_changed.is_none_or(|at| round.now.since(at) >= BLIP);
         if had_settled {
             let suspect = Suspect { explained: old.restarts, origin, first_restart: None };
             self.suspects.entry(new.key.uid.clone()).or_insert(suspect);

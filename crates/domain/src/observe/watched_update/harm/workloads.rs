@@ -109,7 +109,10 @@ impl<'a> Comparison<'a> {
     fn follow_relapse(&mut self, app: &Application, pods: &AppPods<'_>, check: &WorkloadCheck<'_>) {
         let origins = &mut self.baseline.origins;
         let relapse = origins.find_relapse(app, pods, &self.work.nodes_of(pods, self.now), self.now);
-        let Some(Relapse { pod, is_on_updated_node }) = relapse.filter(|it| !it.pod.ready) else { return };
+        let Some(Relapse { pod, is_on_updated_node }) = relapse.filter(|it| !it.pod.has_ready_condition)
+        else {
+            return;
+        };
 
         let drained = origins.drained_from(app);
         let mut earlier_nodes = self.placements.get(app).into_iter().flatten();

@@ -50,10 +50,10 @@ impl DeletedNodes {
                     // Nothing replaces it, so it is as good as deleted.
                     pod.deleting = Some(deletion.at);
                     pod.grace_secs = 0;
-                } else if pod.ready {
+                } else if pod.has_ready_condition {
                     pod.ready_changed = Some(deletion.at);
                 }
-                pod.ready = false;
+                pod.has_ready_condition = false;
                 pods.insert(pod);
             }
         }
@@ -65,7 +65,8 @@ impl DeletedNodes {
         let mut forced = Vec::new();
         for (node, deletion) in self.0.iter_mut().filter(|(_, it)| it.is_by_update && !it.is_reported) {
             deletion.is_reported = true;
-            let is_lost = |pod: &PodRow| pod.needs_eviction() && pod.deleting.is_none() && pod.ready;
+            let is_lost =
+                |pod: &PodRow| pod.needs_eviction() && pod.deleting.is_none() && pod.has_ready_condition;
             let lost: Vec<_> = cluster.pods().on_node(node).iter().filter(|pod| is_lost(pod)).collect();
             if lost.is_empty() {
                 continue;

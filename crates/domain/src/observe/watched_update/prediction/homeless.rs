@@ -80,7 +80,7 @@ pub(super) fn expected_loss(
         .pods()
         .rows()
         .get(&forecast.pod)
-        .filter(|pod| pod.ready && pod.needs_eviction() && !pod.is_placeholder())?;
+        .filter(|pod| pod.has_ready_condition && pod.needs_eviction() && !pod.is_placeholder())?;
     let node = pod.node.clone()?;
     let lasting = |app, why| ExpectedLoss { app, node: node.clone(), is_lasting: true, is_brief: false, why };
     if pod.owner.is_none() && !pod.is_guard() {

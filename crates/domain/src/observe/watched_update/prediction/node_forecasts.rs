@@ -197,7 +197,7 @@ fn is_unsettled(cluster: &ClusterState, budget: &BudgetRow, active: &[&NodeTrack
 fn is_displaced(pod: &PodRow, active: &[&NodeTracker]) -> bool {
     let is_affected =
         |track: &&NodeTracker| pod.node.as_ref() == Some(&track.name) || pod.created >= track.entered;
-    (!pod.ready || pod.deleting.is_some())
+    (!pod.has_ready_condition || pod.deleting.is_some())
         && pod.container_error().is_none()
         && active.iter().any(is_affected)
 }

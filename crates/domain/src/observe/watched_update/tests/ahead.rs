@@ -38,8 +38,13 @@ fn pdb_that_requires_all_pods_is_forecast_and_qualifies_the_estimate() {
 #[test]
 fn exhausted_pdb_is_forecast_only_while_a_pod_is_failing() {
     let mut sim = roll_in_progress();
-    let ready =
-        sim.cluster.pods().rows().values().filter(|pod| pod.ready && pod.key.name.starts_with("web")).count();
+    let ready = sim
+        .cluster
+        .pods()
+        .rows()
+        .values()
+        .filter(|pod| pod.has_ready_condition && pod.key.name.starts_with("web"))
+        .count();
     let ready = i32::try_from(ready).unwrap();
     sim.cluster.observe(Observation::Budgets(Delta::Upsert(BudgetRow {
         expected: ready + 1,
@@ -48,8 +53,11 @@ fn exhausted_pdb_is_forecast_only_while_a_pod_is_failing() {
     sim.advance(30);
     assert!(blocked_nodes(&sim).is_empty());
 
-    let crashing =
-        PodRow { ready: false, waiting: Some("CrashLoopBackOff".to_owned()), ..web_pod("worker-1", 0) };
+    let crashing = PodRow {
+        has_ready_condition: false,
+        waiting: Some("CrashLoopBackOff".to_owned()),
+        ..web_pod("worker-1", 0)
+    };
     sim.cluster.observe(Observation::Pods(vec![Delta::Upsert(crashing.into())]));
     sim.advance(15);
     assert_eq!(blocked_nodes(&sim), ["worker-3", "worker-4", "worker-5"]);

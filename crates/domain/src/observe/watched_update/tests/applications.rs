@@ -14,7 +14,7 @@ impl Simulation {
         let created = Some(self.now);
         PodRow {
             node: None,
-            ready: false,
+            has_ready_condition: false,
             phase: PodPhase::Pending,
             waiting,
             created,
@@ -26,7 +26,7 @@ impl Simulation {
     pub(crate) fn crashing_agent(&self, node: &str) -> PodRow {
         let pod = super::comparison::agent(node);
         let waiting = Some("CrashLoopBackOff".to_owned());
-        PodRow { ready: false, ready_changed: Some(self.now), waiting, ..pod }
+        PodRow { has_ready_condition: false, ready_changed: Some(self.now), waiting, ..pod }
     }
 }
 
@@ -87,7 +87,7 @@ fn pod_on_a_node_that_crashes_is_not_the_updates_fault() {
     let mut sim = Simulation::new(0, 3);
     sim.reboot("worker-1", "kubectl");
     sim.set_unreachable("worker-3");
-    sim.put(PodRow { ready: false, ..web_pod("worker-3", 0) });
+    sim.put(PodRow { has_ready_condition: false, ..web_pod("worker-3", 0) });
     sim.advance(5);
     sim.change_boot_id("worker-3");
     sim.advance(5);

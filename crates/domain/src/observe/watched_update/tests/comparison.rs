@@ -73,7 +73,7 @@ impl Simulation {
         let waiting = Some("Unschedulable: 0/2 nodes are available: 1 Insufficient cpu".to_owned());
         PodRow {
             node: None,
-            ready: false,
+            has_ready_condition: false,
             phase: PodPhase::Pending,
             waiting,
             created: Some(self.now),
@@ -88,11 +88,11 @@ impl Simulation {
     }
 
     fn crash(&mut self, pod: &mut PodRow) {
-        (pod.ready, pod.ready_changed) = (false, Some(self.now));
+        (pod.has_ready_condition, pod.ready_changed) = (false, Some(self.now));
         self.put(pod.clone());
         self.advance(5);
 
-        (pod.ready, pod.ready_changed) = (true, Some(self.now));
+        (pod.has_ready_condition, pod.ready_changed) = (true, Some(self.now));
         pod.restarts += 1;
         pod.last_termination = Some("OOMKilled".into());
         self.put(pod.clone());
@@ -191,8 +191,11 @@ fn daemon_set_that_has_lost_the_pods_of_updated_nodes_passes_only_if_someone_has
 #[test]
 fn daemon_set_that_is_as_broken_as_before_holds_nothing() {
     for broken in [1, 2] {
-        let crashing =
-            |node: &str| PodRow { ready: false, waiting: Some("CrashLoopBackOff".to_owned()), ..agent(node) };
+        let crashing = |node: &str| PodRow {
+            has_ready_condition: false,
+            waiting: Some("CrashLoopBackOff".to_owned()),
+            ..agent(node)
+        };
         let mut sim = Simulation::with_agents(2);
         for number in 1..=broken {
             sim.put(crashing(&format!("worker-{number}")));
@@ -308,7 +311,7 @@ fn result_lists_a_daemon_set_that_failed_beside_the_update() {
     let mut sim = Simulation::new(1, 2);
     sim.put(agent("cp-1"));
     sim.reboot("worker-1", "kubectl");
-    sim.put(PodRow { ready: false, ..agent("cp-1") });
+    sim.put(PodRow { has_ready_condition: false, ..agent("cp-1") });
     sim.advance(30);
     sim.put(agent("cp-1"));
     sim.reboot("worker-2", "kubectl");
@@ -341,7 +344,7 @@ fn static_pod_that_the_update_breaks_fails_it() {
     sim.advance(5);
 
     sim.reboot("cp-1", "kubectl");
-    sim.put(PodRow { ready: false, ready_changed: Some(sim.now), ..scheduler("cp-1") });
+    sim.put(PodRow { has_ready_condition: false, ready_changed: Some(sim.now), ..scheduler("cp-1") });
     sim.reboot("cp-2", "kubectl");
     sim.put(scheduler("cp-2"));
     sim.advance(100);
@@ -409,7 +412,7 @@ fn late_failure_of_a_moved_pod_counts_unless_it_belongs_to_a_later_release() {
         sim.advance(120);
         let waiting = Some("CrashLoopBackOff".to_owned());
         sim.put(PodRow {
-            ready: false,
+            has_ready_condition: false,
             ready_changed: Some(sim.now),
             waiting,
             ..of(failing, "jvm-0", "worker-1")

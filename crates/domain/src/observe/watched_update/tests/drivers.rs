@@ -310,7 +310,7 @@ fn reports_unready_critical_pod_as_delay() {
 
     let mut pod = crate::cluster::pod::sample("kube-system", "dns-controller-1");
     pod.priority_class = "system-cluster-critical".into();
-    pod.ready = false;
+    pod.has_ready_condition = false;
     pod.node = Some("worker-2".into());
     pod.waiting = Some("CrashLoopBackOff".into());
     sim.cluster.observe(Observation::Pods(vec![Delta::Upsert(pod.into())]));

@@ -206,7 +206,12 @@ fn watch_that_starts_after_the_last_node_still_has_a_result() {
         let mut sim = Simulation::with_nodes(vec![node("worker-1"), last], WatchArgs::default());
         if is_pod_broken {
             let waiting = Some("CrashLoopBackOff".to_owned());
-            sim.put(PodRow { ready: false, created: recent, waiting, ..web_pod("worker-1", 7) });
+            sim.put(PodRow {
+                has_ready_condition: false,
+                created: recent,
+                waiting,
+                ..web_pod("worker-1", 7)
+            });
         }
 
         sim.rolling_update = WatchedUpdate::new(to_old_version());

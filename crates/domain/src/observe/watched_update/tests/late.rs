@@ -52,7 +52,7 @@ fn failing_pod_of_a_tool_is_the_cause_of_the_stall() {
         node: Some("worker-1".into()),
         owner: Some(owner.into()),
         phase: PodPhase::Pending,
-        ready: false,
+        has_ready_condition: false,
         ready_changed: Some(LAST_NIGHT),
         waiting: Some("ImagePullBackOff".to_owned()),
         ..sample

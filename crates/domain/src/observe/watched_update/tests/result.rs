@@ -53,7 +53,13 @@ fn failure_after_a_missed_start_is_unknown_unless_its_pod_is_older() {
         let mut sim = Simulation::new(0, 2);
         let created = Some(Stamp(START.0 - minutes * 60_000));
         let waiting = Some("CrashLoopBackOff".to_owned());
-        sim.put(PodRow { ready: false, node: None, created, waiting, ..sample_of("data", "db", "db-0") });
+        sim.put(PodRow {
+            has_ready_condition: false,
+            node: None,
+            created,
+            waiting,
+            ..sample_of("data", "db", "db-0")
+        });
         sim.cordon("worker-1", "kubectl");
         sim.rolling_update = WatchedUpdate::default();
 

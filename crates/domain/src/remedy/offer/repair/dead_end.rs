@@ -17,7 +17,8 @@ pub(super) fn find(diagnosis: &Diagnosis<'_>, best: &Offer) -> Option<Repair> {
 
 /// Plays the removal of all the PDB's Ready pods on the node.
 fn later_pods(diagnosis: &Diagnosis<'_>, best: &Offer) -> Option<Repair> {
-    let pods: Vec<&PodRow> = diagnosis.targets().map(|pod| &*pod.row).filter(|pod| pod.ready).collect();
+    let pods: Vec<&PodRow> =
+        diagnosis.targets().map(|pod| &*pod.row).filter(|pod| pod.has_ready_condition).collect();
     let [first, _, ..] = pods[..] else { return None };
     let steps: Vec<_> = pods.iter().map(|pod| RemedyStep::Remove(vec![pod])).collect();
     let end = diagnosis.play(&steps).ok()?;
@@ -52,7 +53,8 @@ fn other_budget(diagnosis: &Diagnosis<'_>) -> Option<Repair> {
     let obstacle = |key: &BudgetKey| {
         let mut other = BudgetFacts::from_state(cluster.budgets().get(key)?, cluster, facts.now);
         other.select(&Targets::OnNode(node.clone()));
-        let member = other.targets().find(|pod| pod.row.ready && !pod.row.runs_to_completion())?;
+        let member =
+            other.targets().find(|pod| pod.row.has_ready_condition && !pod.row.runs_to_completion())?;
         let can_run_short = is_stateless(&member.row) && (other.healthy() - 1) * 2 >= other.expected();
         let has_broken =
             other.pods.iter().any(|pod| pod.row.is_active() && other.outlook(&pod.row).is_broken());

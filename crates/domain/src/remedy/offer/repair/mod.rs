@@ -213,7 +213,7 @@ fn investigate(diagnosis: &Diagnosis<'_>, narrow: &[Offer]) -> Offer {
     let facts = diagnosis.facts;
     let namespace = &facts.budget.key.namespace;
     let mut down = members(facts);
-    down.retain(|pod| !pod.ready && (pod.deleting.is_none() || !is_interchangeable(pod)));
+    down.retain(|pod| !pod.has_ready_condition && (pod.deleting.is_none() || !is_interchangeable(pod)));
 
     let mut offer =
         Offer::new(Remedy::Capacity, "The PDB stays in force; review the remedies again afterward");

@@ -79,7 +79,7 @@ impl LastPods {
                 }
                 // A pod that cannot start again has a finding of its own.
                 None if hazard::has_hazard(target) || hazard::is_unstartable(memory, target) => {}
-                None if target.row.ready => apps.entry(app).or_default().push(target),
+                None if target.row.has_ready_condition => apps.entry(app).or_default().push(target),
                 None if target.row.is_active() => {
                     let key = &target.row.key;
                     needs.reliances.insert(key.clone(), Reliance::Unready(key.clone()));

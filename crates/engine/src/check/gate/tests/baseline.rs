@@ -20,11 +20,11 @@ fn dns_pod(name: &str, ready: bool) -> PodRow {
         name: "coredns-6f".into(),
         ..Owner::clone(&pod("x", "cp-1", false).owner.unwrap())
     };
-    PodRow { owner: Some(owner.into()), ready, ..pod(name, "cp-1", false) }
+    PodRow { owner: Some(owner.into()), has_ready_condition: ready, ..pod(name, "cp-1", false) }
 }
 
 fn proxy_pod(node: &str, ready: bool) -> PodRow {
-    PodRow { ready, ..pod(&format!("proxy-{node}-{ready}"), node, false) }
+    PodRow { has_ready_condition: ready, ..pod(&format!("proxy-{node}-{ready}"), node, false) }
 }
 
 fn with_pods(mut input: GateInput, pods: Vec<PodRow>) -> GateInput {

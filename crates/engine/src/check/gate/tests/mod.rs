@@ -357,7 +357,7 @@ fn reports_missing_permission() {
 #[test]
 fn static_pods_must_be_ready_on_every_control_plane() {
     let mut down = healthy_input();
-    set_pods(&mut down, |pods| pods[0].ready = false);
+    set_pods(&mut down, |pods| pods[0].has_ready_condition = false);
     set_pods(&mut down, |pods| pods[0].waiting = Some("CrashLoopBackOff".into()));
     assert_fails(&down, "static-pods", "kube-apiserver-cp-1 is not Ready (CrashLoopBackOff)");
     let mut missing = healthy_input();
@@ -372,7 +372,7 @@ fn static_pods_must_be_ready_on_every_control_plane() {
 fn ignores_critical_pods_that_already_failed() {
     let with_failing_pod = |checkpoint| {
         let mut input = rebooted_input(checkpoint);
-        set_pods(&mut input, |pods| pods[3].ready = false);
+        set_pods(&mut input, |pods| pods[3].has_ready_condition = false);
         at_final_check(input)
     };
     assert_fails(

@@ -179,7 +179,10 @@ fn clock_skew_affects_only_its_own_node() {
 fn network_check_ignores_node_that_was_already_down() {
     let mut input = healthy_input();
     let flannel = |node_name: &str, ready: bool| {
-        let mut pod = PodRow { ready, ..pod(&format!("kube-flannel-{node_name}"), node_name, false) };
+        let mut pod = PodRow {
+            has_ready_condition: ready,
+            ..pod(&format!("kube-flannel-{node_name}"), node_name, false)
+        };
         pod.owner =
             pod.owner.map(|owner| Owner { name: "kube-flannel".into(), ..Owner::clone(&owner) }.into());
         pod

@@ -293,7 +293,7 @@ pub(crate) fn mark_stale_pods(ctx: &StepContext, pods: &mut [PodRow]) {
     {
         for pod in pods {
             if containers.is_unchanged(pod) {
-                pod.ready = false;
+                pod.has_ready_condition = false;
             }
         }
     }

@@ -164,7 +164,8 @@ impl Relapses {
         let displaced = (reach == Reach::Proof).then(|| Displaced::new(ctx));
 
         // Grouping all pods of a large cluster would take long, and most namespaces have nothing to find.
-        let unhealthy = pods.iter().filter(|pod| pod.is_active() && (!pod.ready || pod.crash.is_some()));
+        let unhealthy =
+            pods.iter().filter(|pod| pod.is_active() && (!pod.has_ready_condition || pod.crash.is_some()));
         let mut namespaces: BTreeSet<Text> = unhealthy.map(|pod| pod.key.namespace.clone()).collect();
         namespaces.extend(displaced.iter().flat_map(Displaced::namespaces).cloned());
         pods.retain(|pod| namespaces.contains(&pod.key.namespace));

@@ -172,7 +172,7 @@ impl Ledger {
         };
 
         let is_met = budget.desired > 0 && budget.healthy >= budget.desired;
-        if !pod.ready && (budget.unhealthy == UnhealthyPolicy::AlwaysAllow || is_met) {
+        if !pod.has_ready_condition && (budget.unhealthy == UnhealthyPolicy::AlwaysAllow || is_met) {
             return EvictionDecision::Now(None);
         }
 

@@ -78,7 +78,7 @@ impl Replacements {
     pub(super) fn has_ready_sibling(&self, cluster: &ClusterState, pod: &PodRow) -> bool {
         let Some(owner) = &pod.owner else { return false };
         self.pods_elsewhere(cluster, &pod.key.namespace).any(|other| {
-            other.ready
+            other.has_ready_condition
                 && other.deleting.is_none()
                 && other.owner.as_ref().is_some_and(|candidate| candidate.uid == owner.uid)
         })
@@ -139,7 +139,7 @@ fn describe_replacement(row: &PodRow) -> (String, bool) {
     match &row.node {
         _ if row.is_finished() => ("has finished".to_owned(), true),
         None => (format!("is Pending{reason}"), false),
-        Some(node) if row.ready => (format!("is Ready on {node}"), true),
+        Some(node) if row.has_ready_condition => (format!("is Ready on {node}"), true),
         Some(node) if row.phase == PodPhase::Pending => (format!("is starting on {node}{reason}"), false),
         Some(node) => (format!("is running on {node}, not Ready yet{reason}"), false),
     }
@@ -179,7 +179,7 @@ mod tests {
         replacements.apply(&mut cluster, Delta::Upsert(pod_on("w2", "d")));
         let pending = PodRow {
             node: None,
-            ready: false,
+            has_ready_condition: false,
             phase: PodPhase::Pending,
             waiting: Some("Unschedulable: 0/2 nodes are available".into()),
             ..sample("shop", "e")
@@ -228,7 +228,7 @@ mod tests {
         let cases = [
             (pod_on("w2", "b"), true),
             (pod_on("w1", "b"), false),
-            (PodRow { ready: false, ..pod_on("w2", "b") }, false),
+            (PodRow { has_ready_condition: false, ..pod_on("w2", "b") }, false),
             (PodRow { deleting: Some(Stamp(0)), ..pod_on("w2", "b") }, false),
             (sample_of("shop", "other", "b"), false),
         ];

@@ -334,7 +334,7 @@ impl<'a> Safeguards<'a> {
     fn follow_new_nodes(&mut self, drains: &mut [NodeDrain], ledger: &Ledger, now: Instant) {
         if self.needs_node {
             let pods = drains.iter_mut().flat_map(|drain| drain.pods.values_mut());
-            pods.filter(|entry| entry.row.ready && is_autoscaler(&entry.row))
+            pods.filter(|entry| entry.row.has_ready_condition && is_autoscaler(&entry.row))
                 .for_each(|entry| entry.wave = Wave::Autoscaler);
         }
 

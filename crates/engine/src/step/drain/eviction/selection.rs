@@ -64,7 +64,7 @@ impl Selection {
         }
 
         let Some((row, version)) = cluster.fetch_pod_by_uid(pod).await? else { return Ok(Eviction::Gone) };
-        if row.ready {
+        if row.has_ready_condition {
             return Err(failure!(Refused, "{pod} is now Ready and was not deleted")
                 .with_hint("diagnose its PDB again")
                 .into());

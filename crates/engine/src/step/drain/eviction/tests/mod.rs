@@ -279,7 +279,7 @@ async fn ledger_predicts_api_server_decision() {
     };
 
     let web = pod("a");
-    let unready = PodRow { ready: false, ..pod("a") };
+    let unready = PodRow { has_ready_condition: false, ..pod("a") };
     assert_eq!(
         decide(&web, vec![budget("one", 1), budget("two", 1)]),
         EvictionDecision::Now(None),
@@ -503,7 +503,8 @@ async fn pauses_when_server_is_throttling() {
 
 #[tokio::test(start_paused = true)]
 async fn delays_retry_of_refused_unready_pod() {
-    let mut fixture = Fixture::new(vec![PodRow { ready: false, ..pod("a") }], vec![budget("web", 0)]);
+    let mut fixture =
+        Fixture::new(vec![PodRow { has_ready_condition: false, ..pod("a") }], vec![budget("web", 0)]);
     let now = Instant::now();
     let sent = fixture.take_ready(16, now);
     assert_eq!(names(&sent), ["a"], "the PDB is satisfied without it");
