@@ -167,7 +167,7 @@ fn changes(out: &mut Rows, model: &Model, targets: &Targets) {
 fn describe_template(model: &Model, pod: &PodRow) -> String {
     let others = model.known.cluster.pods().in_namespace(&pod.key.namespace);
     let differing = others.filter(|it| {
-        it.has_ready_condition
+        it.is_spare(model.now)
             && it.application() == pod.application()
             && it.template_hash() != pod.template_hash()
     });

@@ -73,13 +73,12 @@ impl Replacements {
         pods.filter(move |row| !row.is_daemon() && !is_drained(row))
     }
 
-    /// Returns whether a Ready pod with the same owner runs on another node, so that the workload stays
+    /// Returns whether a spare with the same owner runs on another node, so that the workload stays
     /// available without `pod`.
     pub(super) fn has_ready_sibling(&self, cluster: &ClusterState, pod: &PodRow) -> bool {
         let Some(owner) = &pod.owner else { return false };
         self.pods_elsewhere(cluster, &pod.key.namespace).any(|other| {
-            other.has_ready_condition
-                && other.deleting.is_none()
+            other.is_spare(pitstop_backend::clock::now())
                 && other.owner.as_ref().is_some_and(|candidate| candidate.uid == owner.uid)
         })
     }
