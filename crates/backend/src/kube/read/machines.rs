@@ -7,9 +7,11 @@ use pitstop_domain::PodRow;
 use pitstop_domain::cluster::inspection::Machine;
 use serde_json::Value;
 
+const NOT_MIGRATABLE: &str = "not live-migratable";
+
 impl Cluster {
-    /// Returns the virtual machine that runs in `pod`, if it has one and that can be read.
-    pub(in crate::kube) async fn fetch_machine(&self, pod: &PodRow) -> Option<Machine> {
+    /// Returns the virtual machine that runs in `pod`, if it has one. `refusal` is the response to its eviction.
+    pub(in crate::kube) async fn fetch_machine(&self, pod: &PodRow, refusal: &str) -> Option<Machine> {
         let owner = pod.owner.as_ref().filter(|owner| owner.kind == "VirtualMachineInstance")?;
         let namespace = &pod.key.namespace;
         let url = path(&[
@@ -21,7 +23,12 @@ impl Cluster {
             "virtualmachineinstances",
             &owner.name,
         ]);
-        let object: Value = self.get_opt("read the virtual machine", &owner.name, url).await.ok()??;
+        let Ok(Some(object)) = self.get_opt::<Value>("read the virtual machine", &owner.name, url).await
+        else {
+            // The shipped roles cannot read it, but KubeVirt's refusal says the same.
+            let obstacle = refusal.contains(NOT_MIGRATABLE).then(|| NOT_MIGRATABLE.to_owned());
+            return Some(Machine { name: owner.name.clone(), obstacle, is_external: false });
+        };
 
         let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
         let obstacle = conditions.find(|it| it["type"] == "LiveMigratable" && it["status"] == "False");

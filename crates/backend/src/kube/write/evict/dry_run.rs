@@ -124,7 +124,7 @@ impl Cluster {
             Some(RefusalClass::Webhook { name, message }) => {
                 let row = self.fetch_pod(&pod.namespace, &pod.name).await.ok().flatten().map(|(row, _)| row);
                 let machine = match &row {
-                    Some(row) => self.fetch_machine(row).await,
+                    Some(row) => self.fetch_machine(row, message).await,
                     None => None,
                 };
                 let asks_to_retry = error.code == Some(429);
