@@ -108,7 +108,7 @@ resources:
   limits:
     memory: 512Mi
 
-# Do not tolerate every taint: the cordon and pitstop.dev/scheduled keep a successor off the nodes that have yet to be
+# Do not tolerate every taint: the cordon and pitstop.dev/scheduled keep a Job's next pod off the nodes that have yet to be
 # serviced. This list replaces the default.
 tolerations:
   - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}

@@ -15,7 +15,7 @@ pub struct DrainFlags {
     #[arg(long, action = ArgAction::Set, default_value_t = true, num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_name = "BOOL", value_parser = super::parse::parse_bool)]
     pub ignore_daemonsets: bool,
-    /// Allow erasing the data in emptyDir volumes
+    /// Erase all emptyDir volumes; scratch space is erased without it
     #[arg(long)]
     pub delete_emptydir_data: bool,
     /// Evict pods that have no controller; they will not be recreated
