@@ -6,6 +6,7 @@ mod commands;
 mod files;
 mod kinds;
 mod layers;
+mod readiness;
 mod source;
 mod wording;
 
