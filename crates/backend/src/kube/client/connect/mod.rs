@@ -5,6 +5,7 @@ mod document;
 mod files;
 mod identity;
 mod impersonation;
+mod kuberc;
 mod login;
 mod oidc;
 mod overrides;

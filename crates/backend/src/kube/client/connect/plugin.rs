@@ -171,6 +171,10 @@ async fn run_plugin(exec: &ExecConfig, sender: Option<mpsc::Sender<String>>) -> 
         .as_deref()
         .filter(|name| !name.is_empty())
         .ok_or_else(|| Error::local(OP, "", "exec.command is not set for the kubeconfig user"))?;
+    super::kuberc::check_plugin(name).map_err(|reason| {
+        let message = format!("the credential plugin {} is not allowed by {reason}", sanitize(name));
+        Error::local(OP, "", message).hint("if you trust that program, allow it in that file")
+    })?;
     let failure = |message: &str| Error::new(FailureKind::Unauthorized, OP, format!("with {name}"), message);
 
     let mode = exec.interactive_mode.as_ref();
