@@ -9,6 +9,7 @@ mod local_data;
 mod members;
 mod obstacles;
 mod pinned;
+mod promises;
 mod replicas;
 pub mod spares;
 mod surge;
