@@ -194,6 +194,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn probe_that_kills_a_container_is_its_cause() {
+        let event = |reason: &str, message: &str, minute: u32| {
+            let at = format!("2026-01-02T03:{minute:02}:00Z");
+            let event =
+                serde_json::json!({"reason": reason, "message": message, "count": 3, "lastTimestamp": at});
+            serde_json::from_str::<EventWire>(&event.to_string()).unwrap()
+        };
+        let mut pod = pitstop_domain::cluster::pod::sample("data", "db");
+        pod.has_ready_condition = false;
+        let cause = |message: &str, minute| {
+            describe_kill(
+                &pod,
+                &[event("Killing", message, minute), event("Unhealthy", "Readiness probe failed", 50)],
+            )
+        };
+
+        let killed = "Container db failed liveness probe, will be restarted";
+        assert_eq!(cause(killed, 48).as_deref(), Some("killed by its liveness probe, 3 times"));
+        assert_eq!(cause(killed, 10), None, "long ago");
+        assert_eq!(cause("Stopping container db", 48), None);
+    }
+
+    #[test]
     fn skips_events_about_states_that_the_pod_has_left() {
         let event = |reason: &str, uid: &str, time: &str| -> EventWire {
             let time = format!("2026-01-02T{time}:00Z");
