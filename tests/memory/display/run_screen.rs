@@ -200,7 +200,7 @@ fn worst_news_comes_first() {
     }];
 
     let failed = screen(&model);
-    assert_eq!(["payments/ledger is down", "T retry"].map(|text| line_of(&failed, text)), [1, 2], "{failed}");
+    assert_eq!(["payments/ledger is down", "T retry"].map(|text| line_of(&failed, text)), [1, 3], "{failed}");
 
     let mut model = rolling_update::stuck();
     let mut finished = runs::finished().runs.remove(0);

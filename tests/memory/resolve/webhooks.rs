@@ -32,8 +32,8 @@ async fn forecast_follows_the_dry_run_unless_it_is_read_only() {
 
         let asked = forecast(cluster, &nodes, &DrainOptions::default()).await.expect("a forecast");
         match (asked.verdict(), message, app) {
-            (DrainVerdict::Waits { .. }, MOVING, _) | (DrainVerdict::Finishes, _, "another") => {}
-            (DrainVerdict::Unclear { why }, REFUSED, "app") => assert!(why[0].contains(REFUSED), "{why:?}"),
+            (DrainVerdict::Finishes, _, "another") => {}
+            (DrainVerdict::Unclear { why }, _, "app") => assert!(why[0].contains(message), "{why:?}"),
             other => panic!("{other:?}"),
         }
         assert_eq!(asked.first_blocker(), None);
@@ -65,7 +65,8 @@ async fn refusal_with_another_code_is_a_wait_only_from_a_webhook_that_is_known_t
 async fn waiting_is_recommended_only_if_the_operator_moves_the_pod() {
     let machine = "budget = { min_available = 2 }, labels = { 'kubevirt.io' = 'virt-launcher' }";
     for fields in ["port = 80", "budget = { min_available = 2 }", machine] {
-        for (message, remedy) in [(MOVING, Remedy::Wait), (REFUSED, Remedy::HandOver)] {
+        for message in [MOVING, REFUSED] {
+            let remedy = if (fields, message) == (machine, MOVING) { Remedy::Wait } else { Remedy::HandOver };
             let (fixture, _) = intercepted(fields, message, "app");
             let analysis = fixture.diagnose(APP).await;
             assert_eq!(analysis.recommendation().map(|it| it.remedy), Some(remedy), "{fields}");
