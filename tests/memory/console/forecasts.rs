@@ -127,7 +127,7 @@ fn dialog_knows_that_a_replacement_would_not_be_admitted() {
 }
 
 #[test]
-fn dialog_knows_that_a_denied_replacement_exhausts_the_pdb() {
+fn dialog_leads_with_a_policy_that_denies_every_pod_and_starts_no_drain() {
     let scenario = "size = { control_planes = 1, workers = 2 }\n\
         [[workload]]\nkind = 'Deployment'\nnamespace = 'shop'\nname = 'web'\nreplicas = 4\nbudget = { max_unavailable = 1 }\n\
         [[webhook]]\nname = 'registries'\npolicy = true\ncode = 403\nmessage = 'unknown registry'\n\
@@ -135,8 +135,8 @@ fn dialog_knows_that_a_denied_replacement_exhausts_the_pdb() {
     with_console_sized((120, 40), scenario, async |console, _| {
         console.wait_for("3 pods move").await;
         console.type_line(":drain worker-1").await;
-        let screen = console.wait_for("This drain will not finish").await;
-        assert!(screen.contains("shop/web") && screen.contains("unknown registry"), "{screen}");
+        let screen = console.wait_for("no pod can be created: denied by policy registries").await;
+        assert!(screen.contains("cannot drain now") && !screen.contains("by PDB"), "{screen}");
         console.hang_up();
     });
 }
