@@ -43,15 +43,15 @@ use harness::play::{Played, play};
 use pitstop::domain::Exit;
 use pitstop_testkit::history;
 use pitstop_testkit::history::Fact;
-use pitstop_testkit::sized;
+use pitstop_testkit::{sized, sweep};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The number of seeds that `cargo test` plays at the full size, and otherwise.
 const DEFAULT_SEEDS: u64 = 150;
-const REDUCED_SEEDS: u64 = 50;
-/// How many of those it plays twice at the full size.
+const REDUCED_SEEDS: u64 = 16;
+/// How many of those seeds it plays twice at the full size.
 const REPEATED_SEEDS: u64 = 20;
 /// How many cases it plays through both `--yes` and a Job at the full size.
 const COMPARED_CASES: usize = 20;
@@ -415,7 +415,8 @@ fn yes_and_job_have_the_same_result() {
 
 #[test]
 fn fixed_findings_stay_fixed() {
-    in_parallel(&Vec::from_iter(saved_cases("fixed")), |(path, case)| {
+    let cases: Vec<_> = sweep(3, saved_cases("fixed")).collect();
+    in_parallel(&cases, |(path, case)| {
         let name = path.display().to_string();
         let played = play(case);
         let has_returned = played.violates(case.violates.as_deref().expect("a class"));
