@@ -1,6 +1,7 @@
 //! Tests for `pitstop watch` on the simulated cluster.
 
 mod closing;
+mod daemon_sets;
 mod facts;
 pub(super) mod late_arrival;
 mod partial;

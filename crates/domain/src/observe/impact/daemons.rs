@@ -22,13 +22,20 @@ struct LostDaemon {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct DaemonOutages(BTreeMap<Application, LostDaemon>);
+pub(super) struct DaemonOutages {
+    lost: BTreeMap<Application, LostDaemon>,
+    /// The most pods that each DaemonSet had at a loss. It wants fewer with each deleted Node, which excuses nothing.
+    sizes: BTreeMap<Application, usize>,
+}
 
 impl DaemonOutages {
-    pub fn note_loss(&mut self, pod: &PodRow, node: NodeName, since: Stamp) {
+    pub fn note_loss(&mut self, pod: &PodRow, node: NodeName, since: Stamp, sample: &Sample<'_>) {
         let Some(app) = workload_of(pod) else { return };
-        let is_recorded = self.0.get(&app).is_some_and(|known| known.is_recorded);
-        self.0.insert(app, LostDaemon { pod: pod.clone(), node, since, is_recorded });
+        let size = self.sizes.entry(app.clone()).or_default();
+        *size = pods_of(pod, sample.earlier).iter().filter(|pod| pod.is_active()).count().max(*size);
+
+        let is_recorded = self.lost.get(&app).is_some_and(|known| known.is_recorded);
+        self.lost.insert(app, LostDaemon { pod: pod.clone(), node, since, is_recorded });
     }
 
     /// Starts and ends the outages. Those that `is_followed` selects have lost a pod in another way too, and are
@@ -39,7 +46,7 @@ impl DaemonOutages {
         record: &mut AppRecord,
         is_followed: impl Fn(&Application) -> bool,
     ) {
-        self.0.retain(|app, lost| {
+        self.lost.retain(|app, lost| {
             let pods = pods_of(&lost.pod, sample.pods);
             let first_ready = pods.iter().filter(|pod| is_serving(pod)).min_by_key(|pod| pod.ready_changed);
             if is_followed(app) {
@@ -55,7 +62,7 @@ impl DaemonOutages {
 
             let outage = AppOutage {
                 until: sample.now,
-                desired: pods.iter().filter(|pod| pod.is_active()).count().max(1),
+                desired: self.sizes.get(app).copied().unwrap_or(1),
                 displaced: 1,
                 node: Some(lost.node.clone()),
                 sign: Some(Sign::NoNode),
@@ -69,6 +76,6 @@ impl DaemonOutages {
     }
 
     pub fn is_any_down(&self) -> bool {
-        !self.0.is_empty()
+        !self.lost.is_empty()
     }
 }

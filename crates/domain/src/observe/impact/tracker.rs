@@ -195,7 +195,7 @@ impl ImpactTracker {
                 if old.is_exposed_daemon(sample.maintenance.services())
                     && let Some(node) = sample.cause_of(&replica)
                 {
-                    self.daemons.note_loss(old, node, replica.since);
+                    self.daemons.note_loss(old, node, replica.since, sample);
                 }
                 return;
             }
