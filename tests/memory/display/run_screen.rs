@@ -202,6 +202,11 @@ fn worst_news_comes_first() {
     let failed = screen(&model);
     assert_eq!(["payments/ledger is down", "T retry"].map(|text| line_of(&failed, text)), [1, 3], "{failed}");
 
+    // A console that has resumed the run knows only from its baseline what was broken before.
+    model.runs[0].broken_before = vec!["payments/ledger".to_owned()];
+    let resumed = screen(&model);
+    assert!(!resumed.contains("payments/ledger is down"), "{resumed}");
+
     let mut model = rolling_update::stuck();
     let mut finished = runs::finished().runs.remove(0);
     finished.ended = Some(model.now);
