@@ -6,9 +6,10 @@
 
 use crate::domain::base::text::capitalize;
 use crate::domain::base::typo::{did_you_mean, is_equivalent};
+use crate::domain::health::gate::check_label;
 use crate::domain::health::gate::{GateGroup, Persistence, Unacceptable};
 use crate::domain::{Exit, Failure, FailureKind, GateId, Remedy, Severity};
-use crate::output::text::{check_label, width, wrap_labeled};
+use crate::output::text::{width, wrap_labeled};
 use crate::output::{Format, print_json, print_line};
 use serde::Serialize;
 

@@ -1,9 +1,10 @@
 //! Formats a roll forecast as text: its node groups, blockers and version changes.
 
-use super::text::{check_label, width, wrap_labeled};
+use super::text::{width, wrap_labeled};
 use crate::backend::clock::now;
 use crate::domain::base::text::{abbreviate, pluralize};
 use crate::domain::cluster::etcd::discovery::Distribution;
+use crate::domain::health::gate::check_label;
 use crate::domain::health::upgrade::{describe_previous_upgrade, summarize_changes};
 use crate::domain::{Expectation, NodeName, Plan, PodClass, Replacement, RollAction, RollGroup, RollNode};
 use crate::engine::forecast::format_pod_line;

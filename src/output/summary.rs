@@ -1,24 +1,20 @@
 //! Builds the summary that precedes a confirmation and a plan: what the run does, what it affects and how
 //! long it takes.
 
-use super::text::{check_label, width, wrap_labeled};
-use crate::domain::base::text::{abbreviate, pluralize, prefixed};
+use super::text::{width, wrap_labeled};
+use crate::domain::base::text::prefixed;
 
 use crate::domain::health::upgrade::summarize_changes;
 use crate::domain::run::guard::causes_outage;
 use crate::domain::run::progress::TypicalDurations;
-use crate::domain::run::summary::{RunSummary, Topic};
+use crate::domain::run::summary::{RunSummary, Topic, describe_accepted, name_nodes};
 use crate::domain::{
-    BudgetKey, Gate, GateId, Kind, NodeName, Plan, PodClass, RollAction, RunView, Step, StepKind, Verdict,
+    BudgetKey, GateId, Kind, NodeName, Plan, PodClass, RollAction, RunView, Step, StepKind, Verdict,
 };
 use crate::engine::outage::describe_outage;
 use crate::engine::{Backends, DrainForecast, Prepared, Settings, journal, safeguards};
 
-use std::collections::BTreeMap;
-
-const MAX_NAMED_NODES: usize = 4;
 const MAX_NAMED_OWNERS: usize = 1;
-const MAX_NAMED_OBJECTS: usize = 2;
 const MAX_PAST_RUNS: usize = 50;
 
 /// A title and a list of labeled rows.
@@ -203,14 +199,6 @@ pub(crate) fn remedy_command(budget: &BudgetKey) -> String {
     crate::cmd!("pitstop plan resolve {}", budget)
 }
 
-/// Names a list of nodes, or counts them if there are many.
-pub(crate) fn name_nodes(nodes: &[NodeName]) -> String {
-    if nodes.len() > MAX_NAMED_NODES {
-        return pluralize(nodes.len(), "node");
-    }
-    nodes.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ")
-}
-
 /// Describes a plan as an instruction, such as `Reboot cp-2` or `Upgrade 6 nodes to v1.36.3`.
 fn describe_plan(plan: &Plan) -> String {
     let action = plan.kind.rules().prompt;
@@ -239,30 +227,6 @@ fn count_checks(prepared: &Prepared) -> Option<String> {
         (count(|verdict| *verdict == Verdict::Unknown), "unknown"),
         (count(|verdict| matches!(verdict, Verdict::Accepted(_))), "accepted"),
     ])
-}
-
-/// Describes the accepted checks. Unless `is_verbose`, those of one finding and one reason share a line, and
-/// kept answers are left to their own row.
-pub(crate) fn describe_accepted<'a>(
-    gates: impl IntoIterator<Item = &'a Gate>,
-    is_verbose: bool,
-) -> Vec<String> {
-    let mut groups: BTreeMap<(GateId, &String), Vec<&Gate>> = BTreeMap::new();
-    for gate in gates.into_iter().filter(|gate| is_verbose || !gate.has_kept_answer) {
-        if let Verdict::Accepted(reason) = &gate.verdict {
-            let name = if is_verbose { gate.name.clone() } else { gate.name.general() };
-            groups.entry((name, reason)).or_default().push(gate);
-        }
-    }
-
-    let describe = |((name, reason), gates): (&(GateId, &String), &Vec<&Gate>)| match gates[..] {
-        [only] => format!("{} ({reason}): {}", check_label(&only.name), only.evidence),
-        _ => {
-            let objects = gates.iter().map(|gate| gate.name.as_str().rsplit(':').next().unwrap_or_default());
-            format!("{} ({reason}) for {}", check_label(name), abbreviate(objects, MAX_NAMED_OBJECTS))
-        }
-    };
-    groups.iter().map(describe).collect()
 }
 
 fn join_counts<const N: usize>(counts: [(usize, &str); N]) -> Option<String> {

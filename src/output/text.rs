@@ -1,7 +1,8 @@
 //! Human-readable formatting of errors, times, checks and plan steps.
 
 use crate::domain::base::time::format_duration;
-use crate::domain::{Failure, Gate, GateId, Stamp, Step, StepKind, Verdict};
+use crate::domain::health::gate::check_label;
+use crate::domain::{Failure, Gate, Stamp, Step, StepKind, Verdict};
 use std::fmt::Write;
 use textwrap::core::Word;
 use textwrap::{Options, WordSeparator, WordSplitter};
@@ -41,14 +42,6 @@ pub fn format_gate(gate: &Gate) -> String {
         Verdict::Accepted(reason) => ("ok", format!(" (accepted: {reason})")),
     };
     format!("{mark:<3}{:<16} {}{note}", check_label(&gate.name), gate.evidence)
-}
-
-/// Returns a check's name without the rule code that some stored names start with, such as `V7-`.
-pub fn check_label(id: &GateId) -> &str {
-    match id.as_str().split_once('-') {
-        Some((code, name)) if code.starts_with(|ch: char| ch.is_ascii_uppercase()) => name,
-        _ => id.as_str(),
-    }
 }
 
 /// Returns the line width: that of the terminal, up to 120 columns, or 80 if stdout is not a terminal.
@@ -270,10 +263,5 @@ mod tests {
         let rows =
             ["a/b: blocked; waiting will not help", "to fix it: kubectl get 'a; b'; kubectl get c", "done"];
         assert_eq!(split_clauses(&rows.join("; ")), rows);
-    }
-
-    #[test]
-    fn check_labels_omit_rule_codes() {
-        assert_eq!([&GateId::OneMinor, &GateId::EtcdQuorum].map(check_label), ["one-minor", "etcd-quorum"]);
     }
 }

@@ -4,6 +4,7 @@ use crate::domain::base::text::join;
 use crate::domain::cluster::temporary_change::{RecordSite, SurgeRecord};
 use crate::domain::health::finding::Finding;
 use crate::domain::run::resume::resume_blocker;
+use crate::domain::run::summary::name_nodes;
 use crate::domain::{
     Change, ClusterState, Gate, GateId, LeftoverChange, LeftoverState, NodeName, Offender, OffenderKind,
     RunId, RunView, Stamp, Verdict,
@@ -11,7 +12,6 @@ use crate::domain::{
 use crate::engine::leftovers::LeftBehind;
 use crate::engine::surge_records::{self, RaisedCount};
 use crate::engine::{Backends, GateInput, Record};
-use crate::output::summary::name_nodes;
 
 /// Returns the check `leftovers`, unless there are none. `notify` is called before a wait.
 pub(crate) async fn check_edits(

@@ -8,12 +8,12 @@ use crate::domain::run::progress::phase::describe_activity;
 use crate::domain::run::progress::text::step_name;
 use crate::domain::run::remote::Contact;
 use crate::domain::run::result::Departure;
+use crate::domain::run::summary::name_nodes;
 use crate::domain::{
     Attendance, Exit, Failure, FailureKind, OpId, Outcome, RunChange, RunCommand, RunEvent, RunId, RunResult,
     RunState, RunView, StepState,
 };
 use crate::engine::{Backends, attach};
-use crate::output::summary::name_nodes;
 use crate::output::{Format, is_stdout_closed, print_line, print_notice, status};
 use crate::signals::Signals;
 use std::collections::BTreeMap;

@@ -4,6 +4,7 @@ use crate::commands::run::{RunOptions, attached};
 use crate::domain::run::guard::{grant_control, required_control_level};
 use crate::domain::run::policy::effect;
 use crate::domain::run::result::Departure;
+use crate::domain::run::summary::name_nodes;
 use crate::domain::run::undo::plan_undo;
 use crate::domain::{
     Attendance, ConfirmLevel, Confirmation, Exit, Failure, FailureKind, Permit, Policy, RunCommand,
@@ -11,7 +12,7 @@ use crate::domain::{
 };
 use crate::engine::{Backends, attach};
 use crate::output::prompt::{self, LinePrompt};
-use crate::output::summary::{Summary, name_nodes};
+use crate::output::summary::Summary;
 use crate::output::{Format, print_json, print_line};
 
 /// Confirms `command`, sends it for the step that `view` shows, and reports the run's answer.

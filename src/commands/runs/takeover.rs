@@ -5,13 +5,14 @@ use crate::backend::clock::now;
 use crate::commands::run::{RunOptions, confirm, follow};
 use crate::domain::base::time::format_age;
 use crate::domain::run::progress::text::step_name;
+use crate::domain::run::summary::name_nodes;
 use crate::domain::run::undo::{UndoPlan, plan_undo};
 use crate::domain::{CommandTarget, Exit, Failure, FailureKind, Permit, Policy, RunState, RunView};
 use crate::engine::session::{self, Admitted, Launch, Proposal};
 use crate::engine::{Backends, Record, verified_plan};
 use crate::output::print_notice;
 use crate::output::prompt::{self, LinePrompt};
-use crate::output::summary::{Summary, name_nodes};
+use crate::output::summary::Summary;
 
 /// Shows what comes from the in-cluster copy, and obtains approval for commands that are not configured
 /// locally. `--yes` does not approve them.

@@ -6,19 +6,21 @@
 use super::progress::{elapsed, node_run, running_steps, step_label};
 use crate::domain::base::text::{and_more, capitalize};
 use crate::domain::base::time::format_timer;
+use crate::domain::health::gate::check_label;
 use crate::domain::run::progress::note::NoteTopic;
 use crate::domain::run::progress::phase::{RunPhase, describe_activity};
 use crate::domain::run::progress::text::{LogEntry, log_entries};
 use crate::domain::run::progress::{BudgetWait, SkipReason};
 use crate::domain::run::result::RunResult;
+use crate::domain::run::summary::describe_accepted;
 use crate::domain::run::undo::describe_deleted_pods;
 use crate::domain::{
     BudgetKey, FailureKind, Gate, GateId, Kind, Level, Outcome, PodKey, ProbeReading, ReportTrigger,
     RunChange, RunEvent, RunId, RunState, RunView, Stamp, StepKind, StepView, Verdict, Waiting,
 };
 use crate::output::status::{Line, Mark};
-use crate::output::summary::{describe_accepted, remedy_command};
-use crate::output::text::{check_label, split_clauses};
+use crate::output::summary::remedy_command;
+use crate::output::text::split_clauses;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

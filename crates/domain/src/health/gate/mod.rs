@@ -1,8 +1,10 @@
 //! Checks that must pass on fresh data before a run does anything irreversible.
 
 mod id;
+mod label;
 
 pub use id::{GateGroup, GateId, Persistence};
+pub use label::check_label;
 
 use crate::base::offender::{Offender, OffenderKind};
 use crate::base::time::Stamp;

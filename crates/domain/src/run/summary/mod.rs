@@ -7,6 +7,7 @@
 mod blocks;
 mod consent;
 mod decisions;
+mod facts;
 mod harms;
 mod names;
 mod stopped;
@@ -16,6 +17,7 @@ mod volumes;
 
 pub use blocks::describe_limit;
 pub use consent::Consent;
+pub use facts::{describe_accepted, name_nodes};
 pub use stopped::StoppedPods;
 
 use crate::base::ids::{NodeName, PodKey};
