@@ -43,7 +43,7 @@ fn report(prepared: &Prepared) -> CheckReport {
             .owners
             .rows(prepared.plan.roll.is_some(), MAX_OWNERS)
             .into_iter()
-            .map(|(label, text)| (label.to_lowercase(), text))
+            .map(|(topic, text)| (topic.label().to_lowercase(), text))
             .collect(),
         gaps: prepared.gaps.iter().chain(prepared.forecast.iter().flat_map(|it| &it.gaps)).cloned().collect(),
         objections: prepared.evictions.objections(),

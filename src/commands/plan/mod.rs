@@ -11,12 +11,14 @@ use crate::cli::{Action, GlobalFlags, PlanArgs};
 use crate::domain::cluster::owner_status::OwnerStatus;
 use crate::domain::health::checklist::summary;
 use crate::domain::health::gate::explain_hint;
+use crate::domain::run::summary::Topic;
 use crate::domain::{
     ConfirmLevel, Exit, ExpectedComponent, Failure, Gate, GateId, Kind, LockChoice, NodeName, NodeScope,
     Plan, Policy, Request, Verdict,
 };
 use crate::engine::plan::estimate::RollEstimate;
 use crate::engine::plan::select::prepare_selected;
+use crate::engine::prepare::Occasion;
 use crate::engine::prepare::{Readiness, WayToStart, find_way};
 use crate::engine::simulations::annotate_plan;
 use crate::engine::{
@@ -221,9 +223,9 @@ pub(crate) async fn print_prepared(
             let checked = way.amended.as_deref().filter(|_| !is_verbose).unwrap_or(&prepared);
             let details = details(backends, &prepared, is_verbose);
 
-            let mut overview = Summary::of_run(backends, checked, &way.summary, is_verbose);
+            let mut overview = Summary::of_run(backends, checked, &way.summary, Occasion::Plan, is_verbose);
             overview.add(
-                "Components",
+                Topic::Components.label(),
                 components
                     .filter(|list| is_verbose || !list.iter().all(ExpectedComponent::is_complete))
                     .map(|list| summary(&list)),

@@ -1,6 +1,7 @@
 //! Lays out the text of a plan, so that one which needs a decision fits a screen.
 
 use crate::domain::Plan;
+use crate::domain::run::summary::Topic;
 use crate::output::summary::Summary;
 use crate::output::text::width;
 
@@ -8,7 +9,8 @@ const MAX_ROWS: usize = 22;
 const MAX_ROLL_ROWS: usize = 35;
 
 /// The rows that bear on no decision, least important first. The run's own summary has them again.
-const DEFERRABLE: [&str; 6] = ["Checks", "Owners", "Unchecked", "Safeguards", "Traffic", "Time"];
+const DEFERRABLE: [Topic; 6] =
+    [Topic::Checks, Topic::Owners, Topic::Unchecked, Topic::Safeguards, Topic::Traffic, Topic::Time];
 
 /// The sections of a plan, in their order.
 pub(super) struct Page {
@@ -39,9 +41,9 @@ impl Page {
 
         self.next.clear();
         self.summary.extend_title(" (--verbose shows more)");
-        for label in DEFERRABLE {
+        for topic in DEFERRABLE {
             if !fits(self) {
-                self.summary.remove(label);
+                self.summary.defer(topic);
             }
         }
 

@@ -30,6 +30,7 @@ use crate::domain::{
 };
 use crate::engine::plan::repeat::Executor;
 use crate::engine::plan::select::prepare_selected;
+use crate::engine::prepare::Occasion;
 use crate::engine::session::{self, Admitted, Launch, Proposal};
 use crate::engine::{
     Backends, Caller, Prepared, Run, fetch_available_upgrades, journal, node_cache, remote_runs,
@@ -229,8 +230,8 @@ async fn start_new(
         return Box::pin(refusal.report(failure, &prepared)).await;
     }
 
-    let mut summary = Summary::of_run(&backends, &prepared, &prepared.summary, options.is_verbose)
-        .with_details(&backends, &prepared);
+    let mut summary =
+        Summary::of_run(&backends, &prepared, &prepared.summary, Occasion::Prompt, options.is_verbose);
     for (label, text) in rows {
         summary.add(label, [text]);
     }
@@ -275,10 +276,8 @@ pub(crate) async fn confirm_detached(
     options: &RunOptions,
 ) -> Result<Permit, Failure> {
     let proposal = Proposal::begin(prepared)?;
-    let mut summary = Summary::of_run(backends, prepared, &prepared.summary, options.is_verbose)
-        .with_details(backends, prepared);
-    // The Job's configuration decides where the snapshot is stored.
-    summary.remove("Backup");
+    let mut summary =
+        Summary::of_run(backends, prepared, &prepared.summary, Occasion::JobPrompt, options.is_verbose);
     for (label, text) in rows {
         summary.add(label, [text]);
     }

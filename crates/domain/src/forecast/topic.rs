@@ -7,6 +7,8 @@ enum_table! {
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
     #[serde(rename_all = "snake_case")]
     pub enum Topic {
+        /// Which nodes a roll selects.
+        Nodes => "Nodes",
         /// One cause keeps the replacements of several applications from being created.
         NoNewPods => "Blocked",
         /// No option allows the eviction.
@@ -49,6 +51,36 @@ enum_table! {
         Kept => "Kept",
         Warning => "Warning",
         Impact => "Impact",
+        Autoscaler => "Autoscaler",
+        Hint => "Hint",
+        /// The operators' reports that the run waits for.
+        AwaitedOwners => "Waits for",
+        Owners => "Owners",
+        /// The systems whose health no operator reports.
+        Unchecked => "Unchecked",
+        Checks => "Checks",
+        NextBoot => "Next boot",
+        Safeguards => "Safeguards",
+        Accepted => "Accepted",
+        Wait => "Wait",
+        Traffic => "Traffic",
+        Cleanup => "Cleanup",
+        /// The pods that a remedy moves.
+        Pods => "Pods",
+        Quorum => "etcd",
+        AcceptedOutage => "Outage",
+        Time => "Time",
+        Window => "Window",
+        /// A risk of the run that the forecast does not show.
+        Risk => "Warning",
+        Versions => "Versions",
+        History => "History",
+        /// Where the snapshot is stored.
+        Snapshot => "Backup",
+        Excluded => "Excluded",
+        Components => "Components",
+        /// What was not checked.
+        Note => "Note",
     }
 
     pub fn label(self) -> &'static str;

@@ -10,6 +10,7 @@ use crate::base::text::abbreviate;
 use crate::base::time::Stamp;
 use crate::cluster::owner_status::{Level, OwnerContent, OwnerHealth, OwnerReport, OwnerStatus, Scope};
 use crate::cluster::workload::apps::Application;
+use crate::forecast::topic::Topic;
 use std::collections::BTreeSet;
 
 const MAX_NAMED: usize = 3;
@@ -173,7 +174,7 @@ impl OwnerSurvey {
 
     /// Returns labeled rows with up to `limit` owners each. If the run `waits`, they state for which systems.
     /// The faults of other systems are omitted, because they are warnings.
-    pub fn rows(&self, waits: bool, limit: usize) -> Vec<(&'static str, String)> {
+    pub fn rows(&self, waits: bool, limit: usize) -> Vec<(Topic, String)> {
         let mut awaited = Vec::new();
         let mut others = Vec::new();
         for system in &self.systems {
@@ -189,22 +190,25 @@ impl OwnerSurvey {
             }
         }
 
-        let mut rows = labeled("Waits for", awaited, limit);
-        rows.extend(labeled("Owners", others, limit));
+        let mut rows = labeled(Topic::AwaitedOwners, awaited, limit);
+        rows.extend(labeled(Topic::Owners, others, limit));
         if waits && !self.unowned.is_empty() {
             let names = abbreviate(&self.unowned, limit);
-            rows.push(("Unchecked", format!("the members' own health in {names}: no operator reports it")));
+            rows.push((
+                Topic::Unchecked,
+                format!("the members' own health in {names}: no operator reports it"),
+            ));
         }
         rows
     }
 }
 
-fn labeled(label: &'static str, mut texts: Vec<String>, limit: usize) -> Vec<(&'static str, String)> {
+fn labeled(topic: Topic, mut texts: Vec<String>, limit: usize) -> Vec<(Topic, String)> {
     if texts.len() > limit {
         let more = texts.split_off(limit).len();
         texts.push(format!("and {more} more"));
     }
-    texts.into_iter().map(|text| (label, text)).collect()
+    texts.into_iter().map(|text| (topic, text)).collect()
 }
 
 #[cfg(test)]
@@ -224,7 +228,7 @@ mod tests {
                 is_single: false,
             };
             let survey = OwnerSurvey { systems: vec![system], ..OwnerSurvey::default() };
-            assert_eq!(survey.rows(true, 1)[0].0, label);
+            assert_eq!(survey.rows(true, 1)[0].0.label(), label);
         }
     }
 }

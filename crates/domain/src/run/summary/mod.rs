@@ -17,7 +17,7 @@ mod volumes;
 
 pub use blocks::describe_limit;
 pub use consent::Consent;
-pub use facts::{describe_accepted, name_nodes};
+pub use facts::{RunFacts, describe_accepted, name_nodes};
 pub use stopped::StoppedPods;
 
 use crate::base::ids::{NodeName, PodKey};

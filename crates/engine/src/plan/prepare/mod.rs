@@ -16,6 +16,7 @@ mod first_node;
 mod first_reads;
 mod limits;
 mod lost_memory;
+mod rows;
 mod stopped_pods;
 mod summary;
 mod way;
@@ -24,6 +25,7 @@ pub use admission::lock_holder;
 pub use detached::find_later_obstacles;
 pub use first_node::find_first_stop;
 pub use first_reads::send_first_reads;
+pub use rows::Occasion;
 pub use way::{WayToStart, find_way, needs_outage};
 
 use super::estimate::RollEstimate;
