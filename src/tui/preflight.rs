@@ -121,12 +121,6 @@ fn judge(mut prepared: Prepared, request: &Request) -> PreflightResult {
                 .chain(prepared.warnings)
                 .collect(),
             block,
-            intercepted: prepared
-                .evictions
-                .pods
-                .iter()
-                .filter_map(|(pod, answer)| Some(format!("{pod}: {}", answer.refusal()?)))
-                .collect(),
             hosts,
         },
     }

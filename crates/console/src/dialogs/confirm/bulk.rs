@@ -62,6 +62,7 @@ pub fn build_all(model: &Model, node: &NodeName, plan: RemedyPlan) -> Result<Con
         short_name: super::short_name::find(model, &level),
         level,
         title,
+        headlines: Vec::new(),
         facts,
         choices,
         at: None,

@@ -66,6 +66,11 @@ pub fn build(model: &Model, mut request: Request) -> Result<ConfirmDialog, Failu
         short_name: super::short_name::find(model, &level),
         level,
         title: title(&request),
+        headlines: if request.kind.rules().drains && request.resolve.is_none() {
+            tally.headlines()
+        } else {
+            Vec::new()
+        },
         facts: facts(model, &request, &tally),
         choices: choices(model, &request, &tally),
         at: None,
@@ -333,7 +338,6 @@ fn uncordon_facts(model: &Model, request: &Request, _: &DrainSummary, facts: &mu
 
 fn drain_facts(model: &Model, request: &Request, tally: &DrainSummary, facts: &mut Vec<Fact>) {
     facts.push(tally.impact_fact());
-    facts.extend(tally.verdict_fact());
 
     let is_cordoned = |node: &&NodeName| model.known.cluster.nodes.get(*node).is_some_and(|row| row.cordoned);
     let (cordoned, schedulable): (Vec<&NodeName>, Vec<&NodeName>) =
@@ -361,7 +365,6 @@ fn drain_facts(model: &Model, request: &Request, tally: &DrainSummary, facts: &m
 
 fn reboot_facts(model: &Model, request: &Request, tally: &DrainSummary, facts: &mut Vec<Fact>) {
     facts.push(tally.impact_fact());
-    facts.extend(tally.verdict_fact());
     facts.extend(request.nodes.iter().filter_map(|node| host::unreachable_fact(model, node)));
     facts.extend(outage_fact(request));
 

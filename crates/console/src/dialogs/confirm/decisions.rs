@@ -14,11 +14,6 @@ pub(super) const REASON: &str = "accepted in the console";
 /// The columns of the cursor and the checkbox.
 const INDENT: usize = 5;
 
-/// Returns whether `entry` gets a checkbox of its own. The drain options have theirs anyway.
-pub(super) fn is_decision(entry: &Entry) -> bool {
-    matches!(entry.consents.first(), Some(Consent::Accept { .. }))
-}
-
 fn label(topic: Topic) -> &'static str {
     match topic {
         Topic::DataLost => "Erase data",

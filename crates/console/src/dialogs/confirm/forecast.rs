@@ -4,10 +4,9 @@
 //! It uses the console's cached rows. The run's own forecast step fetches fresh and more detailed data.
 
 use super::Toggle;
-use super::decisions::is_decision;
 use crate::model::Model;
-use crate::widgets::fact::{Fact, FactTone, IMPACT, VERDICT, labeled_list};
-use pitstop_domain::base::text::{capitalize, pluralize};
+use crate::widgets::fact::{Fact, FactTone, IMPACT, labeled_list};
+use pitstop_domain::base::text::pluralize;
 use pitstop_domain::cluster::inspection::Inspection;
 use pitstop_domain::forecast::drain::{
     CommonCause, ForecastInput, Forecaster, LeftBehind, NodeForecast, forecast,
@@ -17,12 +16,9 @@ use pitstop_domain::forecast::importance::Importance;
 use pitstop_domain::forecast::pod_class::classify;
 use pitstop_domain::forecast::pod_wait::PodWait;
 use pitstop_domain::health::acceptance::Acceptances;
-use pitstop_domain::health::drain_findings::{app_findings, blocking_findings, findings};
-use pitstop_domain::run::summary::{Entry, RunSummary, SummaryInput, Topic};
-use pitstop_domain::{
-    DrainOptions, DrainVerdict, Expectation, Forecast, GateId, NodeName, PodClass, PodRow, Severity,
-    TableKind,
-};
+use pitstop_domain::health::drain_findings::{app_findings, blocking_findings};
+use pitstop_domain::run::summary::{DecidedDrain, Entry, Headline, RunSummary, SummaryInput, Topic, Weight};
+use pitstop_domain::{DrainOptions, DrainVerdict, GateId, NodeName, PodClass, PodRow, TableKind};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The forecast of a node reads all pods of the cluster. This limit on their total lets a roll's dialog open
@@ -38,22 +34,16 @@ pub struct DrainSummary {
     /// Whether the pods have not been listed yet, in which case the other fields are meaningless.
     pub is_unknown: bool,
     pub verdict: DrainVerdict,
-    /// The cause that explains the other findings, and so stands for the verdict.
-    pub cause: Option<CommonCause>,
+    /// What the forecast says about the drain that starts.
+    pub outlook: Option<Headline>,
     /// Whether a known obstacle would stop the drain.
     pub has_blockers: bool,
-    /// Whether one of them has no checkbox.
-    pub is_unsafe: bool,
     /// The numbers of evicted, skipped and blocked pods.
     pub impact: String,
     /// The entries of the summary that have a checkbox.
     pub decisions: Vec<Entry>,
     /// How many of those checkboxes are required and not checked.
     pub undecided: usize,
-    /// The number of pods that are blocked or refused.
-    pub blocked: usize,
-    /// Whether some blocked pod stays blocked however long the drain waits.
-    pub needs_intervention: bool,
     /// The other entries.
     pub digest: Vec<Fact>,
     /// Whether `--surge` is off, and would avoid downtime or a block.
@@ -95,50 +85,19 @@ impl DrainSummary {
         Fact::plain(IMPACT, text)
     }
 
-    /// Returns the dialog line that states whether the drain will finish, or `None` if the pods are not
-    /// loaded.
-    pub fn verdict_fact(&self) -> Option<Fact> {
-        if let Some(cause) = &self.cause {
-            // The preflight refuses a drain that can move no pod, with the same words.
-            let headline = Fact::with_tone(FactTone::Bad, VERDICT, capitalize(&cause.headline()));
-            return (!cause.holds_every_pod).then_some(headline);
+    /// Returns the rows on which the dialog's verdict depends, apart from those of the preflight.
+    pub fn headlines(&self) -> Vec<Headline> {
+        // The forecast of a large roll covers only its first nodes.
+        let outlook = self.outlook.clone().filter(|row| self.later_nodes == 0 || !row.is_promise());
+        if self.undecided == 0 || outlook.as_ref().is_some_and(|row| row.weight == Weight::Stop) {
+            return Vec::from_iter(outlook);
         }
 
-        let tone = match (&self.verdict, self.is_unknown) {
-            (_, true) => return None,
-            (DrainVerdict::Finishes | DrainVerdict::Waits { .. }, _) if self.later_nodes > 0 => return None,
-            (DrainVerdict::Finishes, _) if self.is_unsafe || !self.decisions.is_empty() => {
-                FactTone::Attention
-            }
-            (DrainVerdict::Finishes, _) => FactTone::Plain,
-            (DrainVerdict::Waits { .. } | DrainVerdict::Unclear { .. }, _) => FactTone::Attention,
-            (DrainVerdict::Blocked { .. }, _) => FactTone::Bad,
-        };
-
-        let is = if self.blocked == 1 { "is" } else { "are" };
-        let text = match &self.verdict {
-            DrainVerdict::Blocked { .. } => {
-                let suffix = if self.needs_intervention { ". Waiting will not help" } else { "" };
-                format!("This drain will not finish: {} {is} blocked{suffix}", pluralize(self.blocked, "pod"))
-            }
-            _ if self.undecided > 0 => {
-                format!(
-                    "This drain needs {}: Space accepts, Esc cancels",
-                    pluralize(self.undecided, "decision")
-                )
-            }
-            DrainVerdict::Unclear { .. } => "This drain may not finish".to_owned(),
-            DrainVerdict::Waits { .. } | DrainVerdict::Finishes if self.is_unsafe => {
-                "This drain would finish, but is not safe".to_owned()
-            }
-            DrainVerdict::Waits { new_node: true, .. } => "This drain needs a new node".to_owned(),
-            DrainVerdict::Waits { .. } => "This drain will finish after a delay".to_owned(),
-            DrainVerdict::Finishes if !self.decisions.is_empty() => {
-                "This drain will finish, but does harm".to_owned()
-            }
-            DrainVerdict::Finishes => "This drain will finish: no pods are blocked".to_owned(),
-        };
-        Some(Fact::with_tone(tone, VERDICT, text))
+        let decisions = pluralize(self.undecided, "decision");
+        vec![Headline::doubt(
+            Weight::Caution,
+            format!("This drain needs {decisions}: Space accepts, Esc cancels"),
+        )]
     }
 
     /// Describes the effect of `toggle` on this drain.
@@ -193,20 +152,6 @@ impl DrainSummary {
         self.daemonset_pods += usize::from(pod.is_daemon());
     }
 
-    fn add_pod(
-        &mut self,
-        pod: &PodRow,
-        expected: &Forecast,
-        options: &DrainOptions,
-        now: pitstop_domain::Stamp,
-    ) {
-        self.count_for_options(pod, &expected.class, options, now);
-        if let Expectation::Blocked { helps, .. } = &expected.expectation {
-            self.blocked += 1;
-            self.needs_intervention |= helps.is_none();
-        }
-    }
-
     fn add_entry(&mut self, entry: &Entry) {
         let label = entry.topic.label().to_lowercase();
         let details = entry.details.iter().take(MAX_DETAILS).cloned();
@@ -219,7 +164,7 @@ impl DrainSummary {
                 &label,
                 entry.lines.iter().skip(1).cloned(),
             ));
-        } else if is_decision(entry) {
+        } else if entry.has_acceptance() {
             self.decisions.push(entry.clone());
             self.digest.extend(labeled_list(FactTone::Dim, &label, details));
         } else {
@@ -359,14 +304,11 @@ fn summarize(
     for node in &mut forecasts {
         node.apply(&accepted);
     }
-    let has_no_checkbox = |id: &GateId| !matches!(id, GateId::Scoped(_) | GateId::JobFails);
+    let cause = CommonCause::find(&input, &forecasts);
     let mut summary = DrainSummary {
         verdict: DrainVerdict::combine(forecasts.iter().map(|node| &node.verdict)),
-        cause: CommonCause::find(&input, &forecasts),
+        outlook: Headline::of_drain(DecidedDrain { drains: &forecasts, summary: &entries, cause }),
         has_blockers,
-        is_unsafe: findings(&forecasts)
-            .iter()
-            .any(|(id, _)| id.weight() > Severity::Advisory && has_no_checkbox(id)),
         surge_would_help: report.is_some_and(|report| report.surge_would_help.is_some()),
         ..DrainSummary::default()
     };
@@ -376,7 +318,7 @@ fn summarize(
 
     for pod_forecast in forecasts.iter().flat_map(|node| &node.pods) {
         if let Some(pod) = observed.cluster.pods().rows().get(&pod_forecast.pod) {
-            summary.add_pod(pod, pod_forecast, options, model.now);
+            summary.count_for_options(pod, &pod_forecast.class, options, model.now);
         }
     }
     summary

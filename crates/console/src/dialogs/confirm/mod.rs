@@ -26,7 +26,7 @@ use crate::update::flash;
 use crate::widgets::fact::Fact;
 use content::build_request;
 use pitstop_domain::run::kinds::Kind;
-use pitstop_domain::run::summary::{Consent, Topic};
+use pitstop_domain::run::summary::{Consent, Headline, Topic};
 use pitstop_domain::{
     ConfirmLevel, Confirmation, DrainOptions, Failure, Level, NodeName, NodeScope, Request, RollAction,
     RunId, Upgrade, Version,
@@ -126,6 +126,9 @@ pub struct ConfirmDialog {
     pub short_name: Option<String>,
     /// The title, such as `Drain worker-1?`.
     pub title: String,
+    /// What the forecast contributes to the verdict.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub headlines: Vec<Headline>,
     /// The targets, impact and equivalent command.
     pub facts: Vec<Fact>,
     /// The decisions, followed by the drain options. Empty for other kinds of run.

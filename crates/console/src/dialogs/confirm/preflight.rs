@@ -6,9 +6,10 @@ use crate::model::Model;
 use crate::update::msg::Effect;
 use crate::widgets::fact::{Fact, FactTone, HINT, IMPACT, VERDICT, labeled_list};
 use crate::widgets::text::width;
-use pitstop_domain::base::text::{abbreviate, pluralize};
+use pitstop_domain::base::text::pluralize;
 use pitstop_domain::cluster::inspection::{EvictionAnswer, PodFindings, Scaling};
 use pitstop_domain::forecast::importance::Importance;
+use pitstop_domain::run::summary::{Headline, Weight};
 use pitstop_domain::{Failure, Gate, PodKey, Request, Stamp, Text};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -32,9 +33,6 @@ pub enum PreflightResult {
         /// Why a drain will not finish, which the dialog's own forecast usually shows too.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         block: Option<String>,
-        /// The pods whose eviction a webhook has refused in a dry run, each with the response.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        intercepted: Vec<String>,
         #[serde(default)]
         hosts: HostNotes,
     },
@@ -250,16 +248,6 @@ fn forecast_again(model: &Model, shown: &ConfirmDialog, is_first: bool) -> Optio
     Some(ConfirmDialog { prompt, targets: shown.targets.clone(), ..fresh })
 }
 
-/// Replaces a favorable forecast, which knows only the PDBs.
-fn correct_by_webhooks(intercepted: &[String], facts: &mut Vec<Fact>) {
-    if intercepted.is_empty() {
-        return;
-    }
-    facts.retain(|fact| fact.label != VERDICT || fact.tone == FactTone::Bad);
-    let text = format!("This drain depends on a webhook: {}", abbreviate(intercepted, 2));
-    facts.insert(0, Fact::with_tone(FactTone::Attention, VERDICT, text));
-}
-
 /// Adds the preflight result to the facts of a dialog. A favorable drain forecast is shown only after the
 /// preflight has passed.
 ///
@@ -288,48 +276,68 @@ pub fn annotate(model: &Model, confirm: &ConfirmDialog, suspected: Option<String
     }
 }
 
+/// Returns the rows that the preflight contributes to the verdict. Until it has passed, they cast doubt on the forecast.
+fn headlines(
+    result: Option<&PreflightResult>,
+    suspected: Option<String>,
+    confirm: &ConfirmDialog,
+) -> Vec<Headline> {
+    let failed = |reason: &str| Headline::doubt(Weight::Stop, format!("Preflight failed: {reason}"));
+    match result {
+        Some(PreflightResult::Passed { warnings, block, .. }) => {
+            let is_shown = confirm.headlines.iter().any(|row| row.weight == Weight::Stop);
+            let block =
+                block.iter().filter(|_| !is_shown).map(|block| Headline::doubt(Weight::Caution, block));
+            block.chain(warnings.iter().map(Headline::warning)).collect()
+        }
+        Some(PreflightResult::Refused(failure) | PreflightResult::Blocked(failure)) => {
+            vec![failed(&failure.message)]
+        }
+        Some(PreflightResult::WillNotReturn { verdict, faults, warnings, .. }) => {
+            let mut rows = vec![failed(verdict)];
+            rows.extend(faults.iter().map(|fault| Headline::doubt(Weight::Stop, fault)));
+            rows.extend(warnings.iter().map(Headline::warning));
+            rows
+        }
+        Some(PreflightResult::Unknown(failure)) => {
+            vec![Headline::doubt(Weight::Caution, format!("Preflight result unknown: {}", failure.to_line()))]
+        }
+        None if let Some(reason) = suspected => vec![failed(&reason)],
+        None if confirm.request.kind.rules().confirms_each_step
+            || confirm.headlines.iter().any(Headline::is_promise) =>
+        {
+            vec![Headline::doubt(Weight::Pending, "Running preflight checks")]
+        }
+        None => Vec::new(),
+    }
+}
+
+pub(super) fn tone_of(weight: Weight) -> FactTone {
+    match weight {
+        Weight::Good | Weight::Pending => FactTone::Plain,
+        Weight::Caution => FactTone::Attention,
+        Weight::Stop => FactTone::Bad,
+    }
+}
+
 fn add_result(model: &Model, confirm: &ConfirmDialog, suspected: Option<String>, facts: &mut Vec<Fact>) {
-    let preflight = of(model, confirm);
-    let (tone, text, hint) = match (preflight.and_then(|preflight| preflight.result.as_ref()), suspected) {
-        (Some(PreflightResult::Passed { checks, warnings, block, intercepted, hosts }), _) => {
-            correct_by_webhooks(intercepted, facts);
-            if block.is_some() {
-                facts.retain(|fact| fact.label != VERDICT || fact.tone != FactTone::Plain);
-            }
-            let shows_block = facts.iter().any(|fact| fact.label == VERDICT && fact.tone == FactTone::Bad);
-            let warnings = block.iter().filter(|_| !shows_block).chain(warnings);
-            facts.extend(warnings.map(|warning| Fact::with_tone(FactTone::Attention, VERDICT, warning)));
+    let result = of(model, confirm).and_then(|preflight| preflight.result.as_ref());
+    let rows =
+        Headline::rank(headlines(result, suspected, confirm).into_iter().chain(confirm.headlines.clone()));
+
+    let mut top: Vec<Fact> =
+        rows.into_iter().map(|row| Fact::with_tone(tone_of(row.weight), VERDICT, row.text)).collect();
+    match result {
+        Some(PreflightResult::Passed { checks, hosts, .. }) => {
             let passed = format!("{} passed", pluralize(*checks, "check"));
             facts.extend((*checks > 0).then(|| Fact::with_tone(FactTone::Good, "preflight", passed)));
             facts.extend(hosts.facts());
-            return;
         }
-        (Some(PreflightResult::Refused(failure) | PreflightResult::Blocked(failure)), _) => {
-            (FactTone::Bad, format!("Preflight failed: {}", failure.message), failure.hint.clone())
+        Some(PreflightResult::WillNotReturn { hosts, .. }) => facts.extend(hosts.facts()),
+        Some(PreflightResult::Refused(failure) | PreflightResult::Blocked(failure)) => {
+            top.extend(failure.hint.iter().map(|hint| Fact::with_tone(FactTone::Attention, HINT, hint)));
         }
-        (Some(PreflightResult::WillNotReturn { verdict, faults, warnings, hosts }), _) => {
-            facts.retain(|fact| fact.label != VERDICT || fact.tone == FactTone::Bad);
-            let mut lines =
-                vec![Fact::with_tone(FactTone::Bad, VERDICT, format!("Preflight failed: {verdict}"))];
-            lines.extend(faults.iter().map(|fault| Fact::with_tone(FactTone::Bad, VERDICT, fault)));
-            lines.extend(
-                warnings.iter().map(|warning| Fact::with_tone(FactTone::Attention, VERDICT, warning)),
-            );
-            facts.splice(0..0, lines);
-            facts.extend(hosts.facts());
-            return;
-        }
-        (Some(PreflightResult::Unknown(failure)), _) => {
-            (FactTone::Attention, format!("Preflight result unknown: {}", failure.to_line()), None)
-        }
-        (None, Some(reason)) => (FactTone::Bad, format!("Preflight failed: {reason}"), None),
-        (None, None) if confirm.request.kind.rules().confirms_each_step => {
-            (FactTone::Plain, "Running preflight checks".to_owned(), None)
-        }
-        (None, None) => return,
-    };
-
-    facts.retain(|fact| fact.label != VERDICT || fact.tone == FactTone::Bad);
-    let hint = hint.map(|hint| Fact::with_tone(FactTone::Attention, HINT, hint));
-    facts.splice(0..0, std::iter::once(Fact::with_tone(tone, VERDICT, text)).chain(hint));
+        Some(PreflightResult::Unknown(_)) | None => {}
+    }
+    facts.splice(0..0, top);
 }

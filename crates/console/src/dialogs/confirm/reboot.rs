@@ -5,8 +5,9 @@ use super::ConfirmDialog;
 use super::preflight::{self, CheckReport, PreflightResult};
 use crate::dialogs::etcd_facts;
 use crate::model::Model;
-use crate::widgets::fact::{ANSWER, Fact, FactTone, HINT, VERDICT};
-use pitstop_domain::base::text::{abbreviate, capitalize, join, pluralize};
+use crate::widgets::fact::{ANSWER, Fact, FactTone, HINT};
+use pitstop_domain::base::text::{capitalize, join, pluralize};
+use pitstop_domain::run::summary::{Headline, Weight};
 use pitstop_domain::{Gate, GateId, Kind, NodeName, Verdict};
 
 /// Returns the node, if the dialog starts a new reboot.
@@ -25,6 +26,8 @@ pub(super) struct Answers<'a> {
     /// `None` until the first preflight has ended.
     result: Option<&'a PreflightResult>,
     report: Option<&'a CheckReport>,
+    /// What the console's own forecast says about the drain.
+    forecast: Option<&'a Headline>,
 }
 
 impl<'a> Answers<'a> {
@@ -32,16 +35,16 @@ impl<'a> Answers<'a> {
         let preflight = preflight::of(model, confirm);
         Some(Self {
             model,
+            forecast: confirm.headlines.first(),
             node: node_of(confirm)?,
             result: preflight.and_then(|it| it.result.as_ref()),
             report: preflight.and_then(|it| it.report.as_ref()),
         })
     }
 
-    /// Replaces the drain's verdict in `facts`. `suspected` is a failure that the watches already show.
+    /// Puts the answers before `facts`. `suspected` is a failure that the watches already show.
     pub(super) fn annotate(&self, suspected: Option<String>, facts: &mut Vec<Fact>) {
-        let forecast = facts.extract_if(.., |fact| fact.label == VERDICT).last();
-        let mut answers = vec![self.quorum(), self.next_boot(), self.drain(forecast)];
+        let mut answers = vec![self.quorum(), self.next_boot(), self.drain()];
 
         let failed = |reason: &str| answer(FactTone::Bad, format!("Preflight failed: {reason}"));
         match self.result {
@@ -173,22 +176,21 @@ impl<'a> Answers<'a> {
         answer(tone, lines.join("\n"))
     }
 
-    /// `forecast` is the console's own, which has seen only the pods and their PDBs.
-    fn drain(&self, forecast: Option<Fact>) -> Fact {
-        match (forecast, self.result) {
-            (Some(forecast), _) if forecast.tone == FactTone::Bad => answer(FactTone::Bad, forecast.text),
+    fn drain(&self) -> Fact {
+        match (self.forecast, self.result) {
+            (Some(forecast), _) if forecast.weight == Weight::Stop => answer(FactTone::Bad, &forecast.text),
             (_, Some(PreflightResult::Passed { block: Some(block), .. })) => {
                 answer(FactTone::Bad, format!("Drain: {block}"))
             }
-            (_, Some(PreflightResult::Passed { intercepted, .. })) if !intercepted.is_empty() => answer(
-                FactTone::Attention,
-                format!("This drain depends on a webhook: {}", abbreviate(intercepted, 2)),
-            ),
             (Some(forecast), Some(PreflightResult::Passed { .. })) => {
-                let tone = if forecast.tone == FactTone::Plain { FactTone::Good } else { forecast.tone };
-                answer(tone, forecast.text)
+                let tone = if forecast.weight == Weight::Good {
+                    FactTone::Good
+                } else {
+                    preflight::tone_of(forecast.weight)
+                };
+                answer(tone, &forecast.text)
             }
-            (Some(forecast), Some(_)) if forecast.tone == FactTone::Plain => answer(
+            (Some(forecast), Some(_)) if forecast.weight == Weight::Good => answer(
                 FactTone::Plain,
                 "Drain: no PDB blocks it; the rest is checked once the preflight passes",
             ),

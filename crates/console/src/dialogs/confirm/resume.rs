@@ -103,6 +103,7 @@ pub fn build(model: &Model, run: &UnfinishedRun, aborts: bool) -> Result<Confirm
         short_name: super::short_name::find(model, &level),
         level,
         title,
+        headlines: Vec::new(),
         facts: facts(run, aborts),
         choices: Vec::new(),
         at: None,

@@ -82,7 +82,6 @@ pub(super) fn facts(model: &Model, request: &Request, tally: &DrainSummary) -> V
 
     facts.extend(super::content::outage_fact(request));
     facts.push(Fact { label: "pods".to_owned(), ..tally.impact_fact() });
-    facts.extend(tally.verdict_fact());
     facts.extend_from_slice(&tally.digest);
 
     let impact = match options.action {

@@ -9,6 +9,7 @@ mod consent;
 mod decisions;
 mod facts;
 mod harms;
+mod headline;
 mod names;
 mod stopped;
 #[cfg(test)]
@@ -18,6 +19,7 @@ mod volumes;
 pub use blocks::describe_limit;
 pub use consent::Consent;
 pub use facts::{RunFacts, describe_accepted, name_nodes};
+pub use headline::{DecidedDrain, Headline, Weight};
 pub use stopped::StoppedPods;
 
 use crate::base::ids::{NodeName, PodKey};
@@ -72,6 +74,11 @@ impl Entry {
     #[must_use]
     pub fn requiring(self, consents: Vec<Consent>) -> Self {
         Self { is_required: !consents.is_empty(), consents, ..self }
+    }
+
+    /// Returns whether its decision is an acceptance, and not an option of the drain.
+    pub fn has_acceptance(&self) -> bool {
+        matches!(self.consents.first(), Some(Consent::Accept { .. }))
     }
 
     #[must_use]
