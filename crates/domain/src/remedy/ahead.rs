@@ -7,6 +7,7 @@ use super::{Analysis, Condition, Met, Remedy};
 use crate::base::ids::NodeName;
 use crate::base::text::short_boot_id;
 use crate::cluster::node::NodeRow;
+use crate::remedy::promise::NoDowntime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -48,7 +49,8 @@ impl Analysis {
         for offer in &mut self.offers {
             if offer.remedy == Remedy::Surge {
                 offer.title = "scale up until the update has passed its pods".to_owned();
-                offer.effect = "Adds pods until the update has passed this PDB; no downtime".to_owned();
+                offer.effect =
+                    NoDowntime::SuccessorFirst.describe("Adds pods until the update has passed this PDB");
                 offer.restores =
                     "the workload is scaled back down when none of its pods is on a pending node".to_owned();
                 offer.traps.push("pitstop must keep running until then".to_owned());

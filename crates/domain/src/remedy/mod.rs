@@ -21,6 +21,7 @@ pub mod managers;
 mod offer;
 pub mod ownership;
 pub mod placement;
+mod promise;
 mod recommend;
 pub mod reconciler;
 pub mod scaling;

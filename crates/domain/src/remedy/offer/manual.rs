@@ -15,6 +15,7 @@ use crate::remedy::class::BlockClass;
 use crate::remedy::detect::{known_operator, overdue_switchover, release};
 use crate::remedy::facts::BudgetFacts;
 use crate::remedy::managers::primary_role;
+use crate::remedy::promise::NoDowntime;
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -74,12 +75,13 @@ fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
             .with_commands(diagnosis.facts.owner.as_ref().map(OwnerStatus::command));
     };
 
+    let when_safe = NoDowntime::OperatorDecides.describe("the operator waits until it is safe");
     let effect = match operator.release {
         Release::AfterCordon if diagnosis.standbys().is_empty() => {
             "DOWNTIME: the operator restarts its only instance on another node"
         }
         Release::AfterCordon | Release::ToReplica { .. } => "Brief interruption; another pod takes over",
-        other if other.is_automatic() => "No downtime; the operator waits until it is safe",
+        other if other.is_automatic() => &when_safe,
         _ => "One member is down until it restarts",
     };
 
@@ -93,7 +95,10 @@ fn offer_handover(diagnosis: &Diagnosis<'_>) -> Offer {
         return Offer {
             title,
             advice,
-            ..Offer::new(Remedy::HandOver, "No downtime, once the data is replicated")
+            ..Offer::new(
+                Remedy::HandOver,
+                &NoDowntime::OperatorDecides.describe("the data is replicated first"),
+            )
         }
         .with_commands(diagnosis.facts.owner.as_ref().map(OwnerStatus::command));
     }
@@ -154,7 +159,7 @@ fn offer_exclusion(diagnosis: &Diagnosis<'_>) -> Offer {
     let owners = facts.unscalable_pods().filter_map(|pod| pod.owner.as_ref());
     let owners: BTreeSet<String> = owners.map(|owner| format!("{} {}", owner.kind, owner.name)).collect();
     let owners = abbreviate(owners, 2);
-    let mut offer = Offer::new(Remedy::Narrow, "No downtime; the PDB works again")
+    let mut offer = Offer::new(Remedy::Narrow, &NoDowntime::OnlyPdbChanges.describe("the PDB works again"))
         .require("the PDB covers pods with no replica count", true, &owners)
         .with_warning("also update the source manifests, or the next such pod will break the PDB again");
 
@@ -216,7 +221,7 @@ fn offer_narrow(diagnosis: &Diagnosis<'_>) -> Offer {
     if others.is_empty() {
         return Offer::new(
             Remedy::Narrow,
-            "No downtime; pods that it no longer selects lose their protection",
+            &NoDowntime::OnlyPdbChanges.describe("pods that it no longer selects lose their protection"),
         )
         .require("the PDB covers multiple workloads", true, "use one PDB per workload")
         .with_command(cmd!("kubectl -n {} edit pdb {}", key.namespace, key.name));
@@ -224,7 +229,7 @@ fn offer_narrow(diagnosis: &Diagnosis<'_>) -> Offer {
 
     let condition = Condition::check("another PDB covers the same pods", true, others.join(", "));
     let names = [key.name.as_str()].into_iter().chain(others);
-    Offer::new(Remedy::Narrow, "No downtime; the other PDB still protects the pods")
+    Offer::new(Remedy::Narrow, &NoDowntime::OnlyPdbChanges.describe("the other PDB still protects the pods"))
         .with_condition(condition)
         .with_commands(names.map(|name| cmd!("kubectl -n {} edit pdb {}", key.namespace, name)))
         .with_warning("compare both PDBs first; removing the stricter one weakens protection")

@@ -9,6 +9,7 @@ use crate::forecast::drain::RemedyStep;
 use crate::forecast::surge::overlap_reason;
 use crate::remedy::class::BlockClass;
 use crate::remedy::facts::{Autoscaler, Workload};
+use crate::remedy::promise::NoDowntime;
 use crate::remedy::scaling::Fit;
 use crate::remedy::{Remedy, kubectl};
 
@@ -21,7 +22,10 @@ pub(super) fn offer_surge(diagnosis: &Diagnosis<'_>, notes: &mut Vec<String>) ->
     let delta = surge_size(diagnosis.facts, notes)?;
     let extra = if delta == 1 { "a pod".to_owned() } else { format!("{delta} pods") };
     let mut offer = diagnosis
-        .eviction_offer(Remedy::Surge, &format!("Temporarily adds {extra}; no downtime"))
+        .eviction_offer(
+            Remedy::Surge,
+            &NoDowntime::SuccessorFirst.describe(&format!("Temporarily adds {extra}")),
+        )
         .with_condition(check_single_workload(diagnosis));
     offer.surge = Some(delta);
     let Ok(Some(workload)) = diagnosis.workload() else { return Some(offer) };
@@ -197,7 +201,7 @@ pub(super) fn offer_restart(diagnosis: &Diagnosis<'_>) -> Option<Offer> {
         diagnosis.facts.pods.iter().map(|pod| &*pod.row).filter(|pod| workload.owns(pod)).collect();
     let namespace = &workload.key.namespace;
     let offer = diagnosis
-        .eviction_offer(Remedy::Restart, "Rolling restart; no downtime if readiness probes work")
+        .eviction_offer(Remedy::Restart, &NoDowntime::RollingRestart.describe("Rolling restart"))
         .with_requirements(diagnosis, workload, SurgeMethod::Restart, 0)
         .adding_pods(diagnosis, steps.as_slice(), &replaced)
         .with_command(crate::cmd!("kubectl -n {} rollout restart {}", namespace, workload.kubectl_name()))
