@@ -49,18 +49,18 @@ pub fn describe_pod(pod: &Forecast) -> String {
     }
 }
 
-/// Summarizes a node's pods by predicted outcome, such as `4 pods: 3 can go now, 1 blocked`.
+/// Summarizes the pods that must leave a node by predicted outcome, such as `4 pods: 3 can go now, 1 blocked`.
 pub fn summarize_pods<'a>(pods: impl IntoIterator<Item = &'a Forecast>) -> String {
     let mut counts =
-        ["evictable", "waiting", "blocked", "unknown", "staying", "finishing first"].map(|label| (0, label));
+        ["evictable", "waiting", "blocked", "unknown", "finishing first"].map(|label| (0, label));
     for pod in pods {
         let index = match pod.expectation {
-            Expectation::Moves if pod.class == PodClass::Awaited => 5,
+            Expectation::Moves if pod.class == PodClass::Awaited => 4,
             Expectation::Moves => 0,
             Expectation::Waits { .. } => 1,
             Expectation::Blocked { .. } => 2,
             Expectation::Unclear { .. } => 3,
-            Expectation::Stays => 4,
+            Expectation::Stays => continue,
         };
         counts[index].0 += 1;
     }
