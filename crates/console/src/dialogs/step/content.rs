@@ -312,7 +312,11 @@ fn impact_facts(model: &Model, run: &RunView, view: &StepView, is_irreversible: 
             facts.extend((run.kind == Kind::Defrag).then(|| etcd_facts::compaction(model)));
         }
         (StepKind::Defragment, Some(_)) => facts.extend(etcd_facts::defragmentation(model, node)),
-        (StepKind::Cordon | StepKind::Drain, _) => facts.extend(forecast_facts(run)),
+        // The prompt of the drain follows, and has the rest.
+        (StepKind::Cordon, _) => {
+            facts.extend(forecast_facts(run).into_iter().filter(|fact| fact.tone != FactTone::Plain));
+        }
+        (StepKind::Drain, _) => facts.extend(forecast_facts(run)),
         (StepKind::NodeRun, Some(node)) => {
             let budgets = run.blocks.get(node).into_iter().flatten().map(|block| &block.budget);
             let warn = |budget| {
