@@ -9,7 +9,7 @@ use pitstop_domain::NodeRow;
 use pitstop_domain::health::drain_obstacles::ObstacleKind;
 
 pub(super) const NAME: &str = "drain";
-const MAX_WIDTH: u16 = 40;
+const MAX_WIDTH: u16 = 80;
 /// The filter values that are not a kind of obstacle.
 const QUORUM: &str = "quorum";
 const BLOCKED: &str = "blocked";
@@ -96,22 +96,11 @@ fn cell(model: &Model, row: &NodeRow) -> Cell {
     join_phrases(phrases)
 }
 
-/// Joins as many phrases as the column can hold, and counts the others.
+/// Joins the phrases, most serious first. The table cuts what its column cannot hold.
 fn join_phrases(phrases: Vec<(Tone, String)>) -> Cell {
-    const COUNT_WIDTH: usize = " +9".len();
-
-    let total = phrases.len();
     let mut cell = Cell::new();
-    let mut used = 0;
     for (index, (tone, phrase)) in phrases.into_iter().enumerate() {
-        let text = if index == 0 { phrase } else { format!(", {phrase}") };
-        let reserved = if index + 1 < total { COUNT_WIDTH } else { 0 };
-        used += text.len();
-        if index > 0 && used + reserved > usize::from(MAX_WIDTH) {
-            cell.push((Tone::Muted, format!(" +{}", total - index)));
-            break;
-        }
-        cell.push((tone, text));
+        cell.push((tone, if index == 0 { phrase } else { format!(", {phrase}") }));
     }
     cell
 }
