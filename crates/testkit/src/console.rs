@@ -23,6 +23,9 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
+/// A little more than half of the longest time for which a dialog ignores its confirmation.
+pub(crate) const ARMING_TIME: Duration = Duration::from_millis(450);
+
 /// How much virtual time to wait for the screen to reach an expected state.
 const WAIT_TIMEOUT: Duration = Duration::from_hours(1);
 
@@ -81,10 +84,11 @@ impl ConsoleDriver {
 
     /// Waits until a dialog containing `text` accepts confirmation.
     pub async fn wait_for_dialog(&mut self, text: &str) {
-        self.wait_until(&format!("{text:?} is armed"), |screen| {
-            screen.contains(text) && !screen.contains(" (wait)")
-        })
-        .await;
+        // A dialog that is rebuilt meanwhile starts its delay again.
+        for _ in 0..2 {
+            self.wait_for(text).await;
+            tokio::time::sleep(ARMING_TIME).await;
+        }
     }
 
     pub async fn wait_until_gone(&mut self, text: &str) {

@@ -134,9 +134,8 @@ impl Terminal {
 
     /// Waits until a dialog that contains `text` accepts confirmation.
     pub fn wait_for_armed_dialog(&self, text: &str) {
-        self.wait_until(&format!("{text:?} is armed"), |screen| {
-            screen.contains(text) && !screen.contains(" (wait)")
-        });
+        self.wait_until(&format!("{text:?} is shown"), |screen| screen.contains(text));
+        std::thread::sleep(crate::console::ARMING_TIME * 2);
     }
 
     /// Resizes the terminal.

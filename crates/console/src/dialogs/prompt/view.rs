@@ -182,7 +182,7 @@ pub(crate) fn button_line<'a>(
         spans.push(style.span(Tone::Accent, key.to_owned()));
         spans.push(style.span(Tone::Text, format!(" {action}")));
     } else {
-        spans.push(style.span(Tone::Faint, format!("{key} {action} (wait)")));
+        spans.push(style.span(Tone::Faint, format!("{key} {action}")));
     }
     Line::from(spans)
 }

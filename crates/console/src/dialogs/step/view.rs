@@ -98,7 +98,7 @@ fn confirming_key<'a>(style: &FrameStyle, model: &Model, prompt: &StepDialog) ->
     if prompt.is_withdrawn {
         style.span(Tone::Faint, format!("cannot {} now", prompt.verb))
     } else if !prompt.prompt.is_armed(model.now) {
-        style.span(Tone::Faint, format!("{label} (wait)"))
+        style.span(Tone::Faint, label)
     } else if prompt.is_irreversible {
         Span::styled(format!(" {label} now "), style.theme.danger())
     } else {
