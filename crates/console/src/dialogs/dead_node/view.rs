@@ -28,7 +28,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, men
             None => (Some(entry.risk), entry.effect.to_owned()),
             Some(reason) => (None, format!("unavailable: {reason}")),
         };
-        bottom.push(menu_line(style, (key, entry.name), risk, &text, index == menu.at, max_width));
+        bottom.push(menu_line(style, (Some(key), entry.name), risk, &text, index == menu.at, max_width));
     }
     bottom.extend([Line::default(), style.line(Tone::Muted, "1-5 or Enter select   Esc close")]);
 

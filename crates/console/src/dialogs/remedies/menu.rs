@@ -1,7 +1,7 @@
 //! Draws the remedies: the recommendation first, then the alternatives, with the harmful and the unavailable
 //! ones folded into a line each.
 
-use crate::dialogs::confirm::resolve::{risk, shortcut_key};
+use crate::dialogs::confirm::resolve::risk;
 use crate::widgets::cell::Tone;
 use crate::widgets::fact::FactTone;
 use crate::widgets::style::FrameStyle;
@@ -88,13 +88,12 @@ impl<'a> Menu<'a> {
     }
 
     fn add_row(&mut self, offer: &Offer, text: &str, index: usize, selected: usize) {
-        let key = shortcut_key(offer.remedy).unwrap_or(' ');
         let size = offer.surge.map(|delta| format!(" +{delta}")).unwrap_or_default();
         let name = format!("{}{size}", offer.remedy);
         let risk = offer.is_runnable().then(|| risk(offer));
 
         self.rows.push((self.lines.len(), index));
-        self.lines.push(menu_line(self.style, (key, &name), risk, text, index == selected, self.max_width));
+        self.lines.push(menu_line(self.style, (None, &name), risk, text, index == selected, self.max_width));
     }
 
     fn add_recommendation(&mut self, advice: &Recommendation, offer: &Offer, index: usize, selected: usize) {
@@ -116,12 +115,8 @@ impl<'a> Menu<'a> {
     }
 
     fn add_folded(&mut self, section: Section, offers: &[Offer]) {
-        let with_key = |offer: &Offer| match shortcut_key(offer.remedy) {
-            Some(key) => format!("{key} {}", offer.remedy),
-            None => offer.remedy.to_string(),
-        };
         let text = if section == Section::Harmful {
-            format!("Harmful: {}", join(offers.iter().map(with_key), ", "))
+            format!("Harmful: {}", join(offers.iter().map(|offer| offer.remedy), ", "))
         } else {
             format!("Not possible now: {}", join(offers.iter().map(|offer| offer.remedy), ", "))
         };
@@ -167,7 +162,7 @@ fn describe(analysis: &Analysis, offer: &Offer) -> String {
 /// dimmed.
 pub(crate) fn menu_line<'a>(
     style: &FrameStyle,
-    (key, name): (char, &str),
+    (key, name): (Option<char>, &str),
     risk: Option<FactTone>,
     text: &str,
     is_selected: bool,
@@ -181,7 +176,8 @@ pub(crate) fn menu_line<'a>(
         Some(_) => (glyphs.good, Tone::Good, Tone::Text),
     };
 
-    let cursor = format!("{} {key} ", if is_selected { glyphs.selected } else { " " });
+    let key = key.map(|key| format!("{key} ")).unwrap_or_default();
+    let cursor = format!("{} {key}", if is_selected { glyphs.selected } else { " " });
     let head = format!("{glyph} {name:<17}");
     let rest = max_width.saturating_sub(width(&cursor) + width(&head));
     Line::from(vec![

@@ -92,7 +92,7 @@ fn key_hints(model: &Model, page: &RemedyMenu, max_width: usize) -> String {
     if undrained.is_some() {
         keys.push("D drain first");
     } else if analysis.is_some() {
-        keys.push(if max_width >= 70 { "Enter or number select" } else { "Enter select" });
+        keys.push("Enter select");
     }
 
     if page.budgets(model).iter().any(|other| *other != page.budget) {
