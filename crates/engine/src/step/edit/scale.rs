@@ -41,6 +41,15 @@ pub(crate) async fn find_undoing(
     Ok((count < *ours).then(|| format!("set {object} to {count}")))
 }
 
+/// Returns the count for which the surge was sized. A newer reading could include another run's surge, and this
+/// one would add to it.
+async fn judged_count(ctx: &StepContext, workload: &Workload) -> Result<i32, Failure> {
+    if let Some(replicas) = workload.replicas {
+        return Ok(replicas);
+    }
+    Ok(ctx.retry("reading the replica count", || ctx.cluster().fetch_scale(&workload.key)).await?.replicas)
+}
+
 /// Temporarily adds `delta` replicas to the workload.
 async fn scale_up(
     ctx: &StepContext,
@@ -50,8 +59,8 @@ async fn scale_up(
 ) -> Result<TemporaryChange, Failure> {
     let cluster = ctx.cluster();
     let owner = &workload.key;
-    let original = ctx.retry("reading the replica count", || cluster.fetch_scale(owner)).await?;
-    let (before, surged) = (original.replicas, original.replicas + delta);
+    let before = judged_count(ctx, workload).await?;
+    let surged = before + delta;
     let change = TemporaryChange::OwnerScaled { owner: owner.clone(), before, ours: surged, trace };
     let change = prepare(ctx, change).await?;
 
@@ -82,8 +91,7 @@ async fn raise_min_replicas(
 ) -> Result<TemporaryChange, Failure> {
     let cluster = ctx.cluster();
     let key = &autoscaler.key;
-    let replicas =
-        ctx.retry("reading the replica count", || cluster.fetch_scale(&workload.key)).await?.replicas;
+    let replicas = judged_count(ctx, workload).await?;
     let original = ctx.retry("reading the autoscaler", || cluster.fetch_min_replicas(key)).await?;
     let surged = replicas + delta;
     trace.target = Some((workload.key.clone(), replicas));

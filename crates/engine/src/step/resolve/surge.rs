@@ -28,6 +28,14 @@ pub(super) async fn surge(ctx: &StepContext) -> StepResult {
         return Ok(Outcome::Done("the pods were already deleted".to_owned()));
     }
     let workload = target_workload(&facts)?;
+    // All pods were healthy at the confirmation, so a higher count is someone else's surge. It serves this one too.
+    let confirmed = planned_resolution(ctx)?;
+    let is_raised = workload.replicas.zip(confirmed.healthy).is_some_and(|(now, before)| now > before);
+    if is_raised && confirmed.pending.is_empty() {
+        ctx.note(format!("{} has been scaled up meanwhile", workload.key)).await;
+        return Box::pin(eviction::remove_all(ctx, Removal::Evict)).await;
+    }
+
     let delta = analyze(&facts).offer(Remedy::Surge).and_then(|offer| offer.surge);
     let delta = delta.ok_or_else(|| failure!(Denied, "scaling up would no longer help"))?;
     let node = facts.targets().find_map(|pod| pod.row.node.clone());
