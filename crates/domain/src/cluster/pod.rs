@@ -80,6 +80,9 @@ pub struct PodRow {
     /// to judge whether the pod can take over. `tests/architecture/readiness.rs` lists the files that may read it.
     #[serde(rename = "ready")]
     pub has_ready_condition: bool,
+    /// Whether the Eviction API is removing the pod, as opposed to a rollout or a deletion.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_evicted: bool,
     /// The time of the last change in readiness.
     pub ready_changed: Option<Stamp>,
     /// The `deletionTimestamp` of a terminating pod, which marks the end of its grace period.

@@ -228,6 +228,11 @@ impl Wire for PodWire {
             node: spec.node_name.take().filter(|node| !node.is_empty()).map(sanitize_owned),
             phase: parse_phase(&status.phase),
             has_ready_condition: ready.is_some_and(|condition| condition.status == "True"),
+            is_evicted: status.conditions.iter().any(|condition| {
+                condition.kind == "DisruptionTarget"
+                    && condition.status == "True"
+                    && condition.reason == "EvictionByEvictionAPI"
+            }),
             ready_changed: ready.and_then(|condition| condition.last_transition_time),
             deleting: metadata.deletion_timestamp,
             owner: owner.map(|wire| convert_owner(wire).into()),

@@ -101,6 +101,9 @@ pub struct DrainProgress {
     pub slowest: Unstored<Option<Box<PodKey>>>,
     #[serde(skip)]
     pub holdout: Unstored<Option<Box<Holdout>>>,
+    /// When a pod of the node was last seen leaving through the Eviction API.
+    #[serde(skip)]
+    pub(crate) last_eviction: Unstored<Option<Stamp>>,
     #[serde(skip)]
     pub(super) returning: Unstored<ReturningPods>,
     /// Whether `block` stops the drain even if other pods can still be evicted.
@@ -177,6 +180,9 @@ impl DrainProgress {
             }
         }
 
+        let is_evicting =
+            cluster.pods().on_node(node).iter().any(|pod| pod.is_evicted && pod.deleting.is_some());
+        *progress.last_eviction = if is_evicting { Some(now) } else { *self.last_eviction };
         progress.returning.clone_from(&self.returning);
         progress.returning.observe(cluster.pods().on_node(node).iter().map(|pod| &**pod), now);
         progress.total = progress.total.max(progress.left);
