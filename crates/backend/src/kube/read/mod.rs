@@ -22,6 +22,7 @@ pub(super) mod pod_addresses;
 pub(super) mod pod_mirror;
 pub(super) mod pods;
 pub(super) mod restarts;
+pub(super) mod server_metrics;
 pub(super) mod services;
 pub(super) mod sizes;
 pub(super) mod survey;

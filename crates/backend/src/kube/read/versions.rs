@@ -7,7 +7,6 @@ use crate::kube::client::shapes::{
     ConfigMapWire, ConfigurationWire, ContainerWire, KubeObject, PodObject, WebhookRule, WebhookWire,
     WorkloadObject,
 };
-use crate::kube::client::transport::ApiResponse;
 use crate::kube::rows::sanitize_owned;
 use pitstop_domain::health::upgrade::{Component, DeprecatedApi, KubeadmConfig, Versions};
 use pitstop_domain::{FailureKind, NodeRow};
@@ -19,7 +18,6 @@ use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 const SYSTEM_NAMESPACE: &str = "kube-system";
-const METRICS_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -172,33 +170,8 @@ impl Cluster {
 
     /// Returns the deprecated APIs that clients have requested, and the number of API servers that could not
     /// be queried.
-    ///
-    /// Each server only counts its own requests since it started. Behind a load balancer, new connections are
-    /// used to reach the other servers.
     async fn fetch_deprecated_apis(&self) -> Result<(Vec<DeprecatedApi>, usize)> {
-        let request = ApiRequest::get("read API server metrics", "", "/metrics".to_owned())
-            .with_fixed_timeout(METRICS_TIMEOUT);
-        let count = self.discover_endpoints().await.map_or(1, |listed| listed.len().max(1));
-        let inner = &self.inner;
-
-        let mut by_server = BTreeMap::new();
-        let mut record = |response: ApiResponse| {
-            let text = String::from_utf8_lossy(&response.body).into_owned();
-            let start = text.lines().find(|line| line.starts_with("process_start_time_seconds"));
-            by_server.insert(start.unwrap_or_default().to_owned(), parse_deprecated_apis(&text));
-            by_server.len() >= count
-        };
-
-        let mut is_complete = record(inner.execute(&request).await?);
-        for route in inner.routes.reachable().await {
-            is_complete |= !is_complete && inner.execute_on(&request, &route).await.is_ok_and(&mut record);
-        }
-        for _ in 0..count * 2 {
-            is_complete |=
-                !is_complete && inner.execute_on_new_connection(&request).await.is_ok_and(&mut record);
-        }
-
-        let unreached = count.saturating_sub(by_server.len());
+        let (by_server, unreached) = self.read_server_metrics(parse_deprecated_apis).await?;
         Ok((by_server.into_values().flatten().collect::<BTreeSet<_>>().into_iter().collect(), unreached))
     }
 }
