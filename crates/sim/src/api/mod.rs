@@ -31,6 +31,7 @@ mod watch;
 pub mod writes;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use axum::Router;
@@ -102,6 +103,8 @@ pub struct Api {
     list_snapshots: Arc<paging::ListSnapshots>,
     list_cache: Arc<list_cache::ListCache>,
     tally: Arc<request_counter::RequestCounter>,
+    /// The evictions that a PDB has refused, without dry runs.
+    refused_evictions: Arc<AtomicU64>,
 }
 
 impl Api {
@@ -113,6 +116,7 @@ impl Api {
             list_snapshots: Arc::default(),
             list_cache: Arc::default(),
             tally: Arc::default(),
+            refused_evictions: Arc::default(),
         }
     }
 
@@ -224,7 +228,10 @@ async fn respond(api: &Api, call: &Call) -> Result<Response, Rejection> {
         Route::Unknown if call.path == "/metrics" => {
             api.faults.authorize(call)?;
             let start: u32 = call.server.node.bytes().map(u32::from).sum();
-            return Ok(response::text(200, format!("{METRICS}process_start_time_seconds {start}\n")));
+            let refused = api.refused_evictions.load(Ordering::Relaxed);
+            let labels = r#"code="429",dry_run="",resource="pods",subresource="eviction""#;
+            let text = format!("{METRICS}apiserver_request_total{{{labels}}} {refused}\n");
+            return Ok(response::text(200, format!("{text}process_start_time_seconds {start}\n")));
         }
         Route::NodeMetrics if api.options.metrics => {
             api.faults.authorize(call)?;

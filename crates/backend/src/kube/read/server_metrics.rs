@@ -10,6 +10,11 @@ use std::time::Duration;
 const METRICS_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Cluster {
+    /// Returns how many evictions each API server has refused since it started. No object records a refusal.
+    pub async fn count_refused_evictions(&self) -> Result<BTreeMap<String, u64>> {
+        Ok(self.read_server_metrics(parse_refused_evictions).await?.0)
+    }
+
     /// Returns what `parse` finds in the metrics of each API server, by the server's start time, and the number of
     /// servers that could not be queried.
     ///
@@ -43,5 +48,27 @@ impl Cluster {
 
         let unreached = count.saturating_sub(by_server.len());
         Ok((by_server, unreached))
+    }
+}
+
+fn parse_refused_evictions(metrics: &str) -> u64 {
+    const LABELS: [&str; 3] = [r#"subresource="eviction""#, r#"code="429""#, r#"dry_run="""#];
+    let series =
+        metrics.lines().filter_map(|line| line.strip_prefix("apiserver_request_total{")?.split_once('}'));
+    let refusals = series.filter(|(labels, _)| LABELS.iter().all(|label| labels.contains(label)));
+    refusals.filter_map(|(_, value)| value.trim().parse::<u64>().ok()).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse_refused_evictions;
+
+    #[test]
+    fn counts_neither_dry_runs_nor_accepted_evictions() {
+        let metrics = r#"apiserver_request_total{code="429",dry_run="",resource="pods",subresource="eviction"} 7
+apiserver_request_total{code="429",dry_run="All",resource="pods",subresource="eviction"} 20
+apiserver_request_total{code="201",dry_run="",resource="pods",subresource="eviction"} 300
+apiserver_request_total{code="429",dry_run="",resource="pods",subresource=""} 4000"#;
+        assert_eq!(parse_refused_evictions(metrics), 7);
     }
 }

@@ -33,7 +33,11 @@ pub(in crate::api) async fn create(api: &Api, call: &Call, target: &Target) -> R
     admission::check_namespace(api, target, target.namespace(), target.name())?;
     webhook::admit(api, call, target, options.dry_run)?;
     if !try_delete_without_budget(api, target, &options).await? {
-        evict(&api.store, target, &options)?;
+        let result = evict(&api.store, target, &options);
+        if !options.dry_run && result.as_ref().is_err_and(|status| status.code == 429) {
+            api.refused_evictions.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        }
+        result?;
     }
     Ok(response::success(201, None))
 }
