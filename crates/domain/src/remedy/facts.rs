@@ -370,6 +370,14 @@ impl BudgetFacts {
         }
     }
 
+    /// Returns the workload that owns the targets, or the PDB's only workload.
+    pub fn target_workload(&self) -> Option<&Workload> {
+        let workloads = self.workloads.as_ref().ok()?;
+        let of_target =
+            self.targets().find_map(|pod| workloads.iter().find(|workload| workload.owns(&pod.row)));
+        of_target.or_else(|| self.single_workload())
+    }
+
     /// Returns the other PDBs that also select `pod`.
     pub fn overlapping<'a>(&'a self, pod: &'a PodRow) -> impl Iterator<Item = &'a BudgetRow> {
         self.other_budgets.iter().filter(move |other| other.covers(pod))

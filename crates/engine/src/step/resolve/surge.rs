@@ -14,11 +14,8 @@ use pitstop_domain::{Failure, FailureKind, Outcome, Remedy, Resolution, Temporar
 
 /// Returns the workload that owns the targets, or the PDB's only workload.
 pub(super) fn target_workload(facts: &BudgetFacts) -> Result<Workload, Failure> {
-    let workloads =
-        facts.workloads.as_ref().map_err(|reason| Failure::new(FailureKind::Unexpected, reason))?;
-    let of_target = facts.targets().find_map(|pod| workloads.iter().find(|workload| workload.owns(&pod.row)));
-    let workload = of_target.or_else(|| facts.single_workload()).cloned();
-    workload.ok_or_else(|| failure!(Denied, "the pods have no scalable workload"))
+    facts.workloads.as_ref().map_err(|reason| Failure::new(FailureKind::Unexpected, reason))?;
+    facts.target_workload().cloned().ok_or_else(|| failure!(Denied, "the pods have no scalable workload"))
 }
 
 /// Scales up, evicts the targets and waits until their replacements are Ready. The caller scales back down.
