@@ -25,6 +25,7 @@ mod promise;
 mod recommend;
 pub mod reconciler;
 pub mod scaling;
+mod successor;
 
 pub use ahead::PendingNodes;
 pub use block::{Block, NodeChoice, Targets, budgets_blocking, find_blocks, find_possible_blocks};
@@ -34,6 +35,7 @@ pub use detect::{detect, is_blocking};
 pub use facts::BudgetFacts;
 pub use offer::{Condition, Met, Offer};
 pub use recommend::{Harm, Recommendation};
+pub use successor::SuccessorRemedy;
 
 use crate::base::failure::{Failure, FailureKind};
 use crate::base::ids::{BudgetKey, NodeName, PodKey};
