@@ -9,6 +9,7 @@ mod node_run;
 mod outage;
 mod reboot;
 mod request;
+mod standing;
 mod unlocked;
 
 use super::change::Change;
@@ -35,6 +36,7 @@ pub use outage::{
 pub(crate) use reboot::{deny_if_other_control_plane_down, deny_unsafe_reboot};
 pub use request::Request;
 use serde::{Deserialize, Serialize};
+pub use standing::{StandingPermit, required_standing_level};
 use unlocked::without_lock;
 
 /// The confirmation that a request needs, ordered from weakest to strongest.
