@@ -109,12 +109,16 @@ fn log_timeline(model: &mut Model) {
             | TimelineEvent::PodLost
             | TimelineEvent::JobFailed
             | TimelineEvent::Stuck
+            | TimelineEvent::RemedyFailed
+            | TimelineEvent::RemedyDeclined
             | TimelineEvent::Failed
             | TimelineEvent::Unwatched => Level::Warn,
             TimelineEvent::Began
             | TimelineEvent::Target
             | TimelineEvent::Driver
             | TimelineEvent::Unblocked
+            | TimelineEvent::RemedyStarted
+            | TimelineEvent::RemedyCompleted
             | TimelineEvent::WillInterrupt
             | TimelineEvent::WillNotBlock
             | TimelineEvent::AppRecovered

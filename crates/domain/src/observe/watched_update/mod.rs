@@ -25,9 +25,11 @@
 //! | `Surveys` | What was read before and after it |
 //! | `Outlook` | What will go wrong at the pending nodes |
 //! | `Quotes` | What the nodes report while it stands still |
+//! | `Assistance` | The blocks that the watch resolves, if the user has confirmed that |
 //!
 //! `observe` advances the parts. `StallFinder`, `Estimator` and `Ending` judge them without changing them.
 
+pub mod assistance;
 mod batching;
 mod coverage;
 mod delays;
@@ -166,6 +168,8 @@ pub struct WatchedUpdate {
     /// The components that the configuration adds to the built-in ones.
     #[serde(skip)]
     pub components: Unstored<Vec<ComponentSpec>>,
+    #[serde(skip)]
+    pub assistance: Unstored<assistance::Assistance>,
     pub stage: UpdateStage,
     #[serde(rename = "aim")]
     pub target: UpdateTarget,

@@ -201,6 +201,8 @@ impl WatchedUpdate {
 
     fn end_if_finished(&mut self, now: Stamp, cluster: &ClusterState) {
         match self.stage {
+            // The result says whether the remedy has restored its count.
+            UpdateStage::Rolling { .. } if self.assistance.has_running_remedy() => {}
             UpdateStage::Rolling { began } => {
                 let Some(how) = Ending::new(self).due_end(began, now) else { return self.surveys.reopen() };
                 // Any other result stands, even if it lacks the latest changes.
@@ -230,7 +232,8 @@ impl WatchedUpdate {
     pub fn restore(&mut self, saved: Self) {
         let args = std::mem::take(&mut self.args);
         let components = std::mem::take(&mut self.components);
-        *self = Self { components, ..saved };
+        let assistance = std::mem::take(&mut self.assistance);
+        *self = Self { components, assistance, ..saved };
         self.coverage.resume();
         if args.is_explicit() {
             self.args = args;
@@ -315,6 +318,7 @@ impl WatchedUpdate {
         self.stage = UpdateStage::Rolling { began };
         self.census.before.clone_from(&self.census.current);
         self.timeline = super::Timeline::default();
+        self.assistance.begin_update();
         self.apps.reset();
         self.node_health.reset();
         self.blocks = crate::observe::block_log::BlockLog::default();
@@ -498,6 +502,7 @@ impl WatchedUpdate {
                 args,
                 selector,
                 components: self.components.clone(),
+                assistance: std::mem::take(&mut self.assistance),
                 coverage: self.coverage.restarted(),
                 ..Self::default()
             };

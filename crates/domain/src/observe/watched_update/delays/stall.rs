@@ -116,7 +116,7 @@ impl<'a> StallFinder<'a> {
         if is_in_drain_phase(track)
             && let Some(stall) = drain_stall(track, &self.update.blocks, now)
         {
-            return Some(stall);
+            return self.update.assistance.review(stall, now);
         }
         flapping_stall(track).or_else(|| self.overdue_stall(track, standstill_since, now))
     }

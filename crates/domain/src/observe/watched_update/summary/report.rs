@@ -129,6 +129,9 @@ pub struct WatchReport {
     pub faults: Vec<crate::health::closing::Fault>,
     pub unobserved: Vec<crate::observe::watched_update::UnobservedPeriod>,
     pub not_compared: Vec<&'static str>,
+    /// What `--resolve` has done about each block.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub remedies: Vec<crate::observe::watched_update::assistance::Attempt>,
     pub pods_before: Option<PodCounts>,
     pub pods: Option<PodCounts>,
 }
@@ -223,6 +226,7 @@ impl WatchedUpdate {
             faults: self.faults().cloned().collect(),
             unobserved: self.unobserved_periods(),
             not_compared: self.surveys.not_compared(),
+            remedies: self.assistance.attempts().cloned().collect(),
             skipped: self.skipped_nodes().map(|track| track.name.clone()).collect(),
             pods_before: self.census.before.clone(),
             pods: self.census.current.clone(),

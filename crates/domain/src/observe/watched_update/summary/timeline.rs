@@ -34,6 +34,12 @@ pub enum TimelineEvent {
     Removed,
     Blocked,
     Unblocked,
+    /// The watch has started a successor for a blocked pod.
+    RemedyStarted,
+    RemedyCompleted,
+    RemedyFailed,
+    /// The watch leaves a block to the user.
+    RemedyDeclined,
     /// A PDB will block nodes that the update has not reached.
     WillBlock,
     WillNotBlock,
@@ -63,6 +69,13 @@ pub enum TimelineEvent {
 }
 
 impl TimelineEvent {
+    pub fn is_remedy(self) -> bool {
+        matches!(
+            self,
+            Self::RemedyStarted | Self::RemedyCompleted | Self::RemedyFailed | Self::RemedyDeclined
+        )
+    }
+
     /// Returns whether the event is about the effect on an application, which matters from the first drain
     /// on.
     pub fn is_impact(self) -> bool {
