@@ -28,9 +28,22 @@ pub async fn fetch_budget_facts(
     key: &BudgetKey,
     targets: &Targets,
 ) -> Result<BudgetFacts, Error> {
+    Box::pin(fetch_facts_with(cluster, key, targets, fetch_state(cluster, &key.namespace).boxed())).await
+}
+
+/// The cluster's state, and whether it includes the nodes and the pods of all namespaces.
+pub(super) type SightedState = (ClusterState, Result<(), Error>);
+
+/// Like [`fetch_budget_facts`], with a `state` that several diagnoses can share.
+pub(super) async fn fetch_facts_with(
+    cluster: &Cluster,
+    key: &BudgetKey,
+    targets: &Targets,
+    state: futures::future::BoxFuture<'_, Result<SightedState, Error>>,
+) -> Result<BudgetFacts, Error> {
     let (detail, state, version, controller, terminating) = futures::join!(
         cluster.fetch_budget(key).boxed(),
-        fetch_state(cluster, key).boxed(),
+        state,
         cluster.version().boxed(),
         cluster.controller_lease_age().boxed(),
         cluster.is_namespace_terminating(&key.namespace).boxed()
@@ -208,10 +221,8 @@ pub(super) async fn inspect_replacements(cluster: &Cluster, facts: &mut BudgetFa
     Ok(())
 }
 
-/// Fetches the cluster state, and reports whether it includes the nodes and the pods of all namespaces.
-///
-/// What cannot be listed in the whole cluster is listed in the PDB's namespace.
-async fn fetch_state(cluster: &Cluster, key: &BudgetKey) -> Result<(ClusterState, Result<(), Error>), Error> {
+/// Fetches the cluster state. What cannot be listed in the whole cluster is listed in `namespace`.
+pub(super) async fn fetch_state(cluster: &Cluster, namespace: &str) -> Result<SightedState, Error> {
     let (nodes, pods, budgets, volumes, slots) = futures::join!(
         cluster.list_nodes().boxed(),
         cluster.list_pods().boxed(),
@@ -226,14 +237,14 @@ async fn fetch_state(cluster: &Cluster, key: &BudgetKey) -> Result<(ClusterState
     state.store_result(TableKind::Slots, slots, |state, rows| state.slots = rows.into_iter().collect());
     state.set_budgets(match budgets {
         Err(error) if error.kind == FailureKind::Forbidden => {
-            cluster.list_budgets_in_namespace(&key.namespace).await?
+            cluster.list_budgets_in_namespace(namespace).await?
         }
         budgets => budgets?,
     });
 
     state.set_pods(match pods {
         Ok(pods) => pods,
-        Err(_) => cluster.list_pods_in_namespace(&key.namespace).await?.into_iter().collect(),
+        Err(_) => cluster.list_pods_in_namespace(namespace).await?.into_iter().collect(),
     });
     crate::check::autoscaling::add_limits_and_decisions(cluster, &mut state).await?;
     Ok((state, sight))
