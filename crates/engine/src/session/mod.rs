@@ -6,6 +6,7 @@
 //! 3. An [`Attendant`] follows the run, makes the decisions of `--yes` or of a Job, and determines the exit
 //!    status.
 
+pub mod assistant;
 mod attendant;
 pub mod job;
 mod proposal;

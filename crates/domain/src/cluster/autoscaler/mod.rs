@@ -62,7 +62,7 @@ impl NodeAutoscaler {
     }
 
     /// Returns whether the node itself shows that this autoscaler has created it.
-    fn has_created(self, node: &NodeRow) -> bool {
+    pub fn has_created(self, node: &NodeRow) -> bool {
         match self {
             Self::ClusterAutoscaler => node.platform() == Some(Platform::Autopilot),
             Self::Karpenter => node.labels.contains_key(KARPENTER_LABEL),

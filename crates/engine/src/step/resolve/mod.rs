@@ -19,6 +19,7 @@ mod relax;
 pub mod remote;
 mod restart;
 mod skip_node;
+pub(crate) mod successors;
 mod surge;
 mod wait;
 mod waiting_drains;
