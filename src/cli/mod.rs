@@ -227,6 +227,12 @@ pub enum CliCommand {
         /// day or cluster
         #[arg(long, value_name = "FILE")]
         baseline: Option<PathBuf>,
+        /// When a PDB blocks a drain, start a successor for its pod if that causes no downtime
+        #[arg(long)]
+        resolve: bool,
+        /// With --resolve, do not prompt, and cover every eligible workload
+        #[arg(short, long, requires = "resolve")]
+        yes: bool,
         /// Output format; json prints one event per line
         #[arg(short, long, value_enum, default_value_t)]
         output: Output,

@@ -130,8 +130,9 @@ async fn run_command(global: &GlobalFlags, command: CliCommand) -> Result<Exit, 
         CliCommand::Snapshot { nodes, to, output } => {
             Box::pin(snapshot::execute(global, &nodes, to, output)).await
         }
-        CliCommand::Watch { selector, to_version, since, baseline, output } => {
-            watch::execute(global, selector, to_version, since, baseline, output).await
+        CliCommand::Watch { selector, to_version, since, baseline, resolve, yes, output } => {
+            let flags = watch::WatchFlags { selector, to_version, since, baseline, resolve, yes, output };
+            Box::pin(watch::execute(global, flags)).await
         }
         CliCommand::Runs { command } => Box::pin(runs::execute(global, command)).await,
         CliCommand::Runner { command } => Box::pin(runner::run(global, command)).await,

@@ -1,6 +1,6 @@
 //! Interactive prompts on the terminal. An empty line never confirms a change.
 
-use crate::domain::{Failure, FailureKind};
+use crate::domain::{ConfirmLevel, Failure, FailureKind};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use std::io::{IsTerminal, Write};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines, Stdin};
@@ -107,5 +107,14 @@ impl Drop for EchoGuard {
         if let Err(error) = tcsetattr(std::io::stdin(), OptionalActions::Flush, &self.0) {
             tracing::warn!(%error, "could not restore the terminal");
         }
+    }
+}
+
+/// Returns the line that asks for a confirmation of `level`.
+pub(crate) fn question_for(level: &ConfirmLevel) -> String {
+    match level {
+        ConfirmLevel::Key => "Type y to continue:".to_owned(),
+        ConfirmLevel::TypeName(name) => format!("Type {name} to continue:"),
+        ConfirmLevel::TypeContext(context) => format!("Type the context name ({context}) to continue:"),
     }
 }

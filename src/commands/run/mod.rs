@@ -346,11 +346,7 @@ pub(super) async fn confirm<Subject>(
     }
 
     // The summary above the prompt names the action and the context.
-    let question = match &level {
-        ConfirmLevel::Key => "Type y to continue:".to_owned(),
-        ConfirmLevel::TypeName(name) => format!("Type {name} to continue:"),
-        ConfirmLevel::TypeContext(context) => format!("Type the context name ({context}) to continue:"),
-    };
+    let question = prompt::question_for(&level);
     let response = prompt.read_line(&question).await?.unwrap_or_default();
     if level == ConfirmLevel::Key && response != "y" {
         return Err(Failure::new(FailureKind::Cancelled, format!("{kind} was not confirmed")));

@@ -30,6 +30,7 @@ pub(super) fn print_result(
     ];
 
     print_line(&format!("{} {}", format_time(at), report.text))?;
+    update.describe_remedies().iter().try_for_each(|line| print_line(&format!("  {line}")))?;
     for mut lines in lists {
         if !is_verbose && lines.len() > MAX_LINES {
             let omitted = lines.split_off(MAX_LINES - 1).len();

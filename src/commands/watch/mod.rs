@@ -1,4 +1,5 @@
-//! `pitstop watch`: follows a rolling update driven by any tool until it ends, without changing anything.
+//! `pitstop watch`: follows a rolling update driven by any tool until it ends. Without `--resolve`, it changes
+//! nothing.
 //!
 //! The text is a status line and the result, and with `--verbose` the timeline too.
 //!
@@ -16,13 +17,17 @@
 //! - `workload`, with `text`: the progress of a rollout in `kube-system`.
 //! - `suggestion`, with `text`: a longer pause between nodes or a remedy may help.
 //! - `components`, with `text`: some components are incomplete at the end.
+//! - `covered`: what `--resolve` was confirmed for, with the fields of `AssistanceOffer`.
+//! - `leftover`, with `text`: a remedy has left an edit in effect.
 //! - `account`: the last line, with `verdict` and the fields of `WatchReport`. Node durations are in seconds.
 
 mod ending;
 mod probes;
+mod resolving;
 mod selection;
 mod status_line;
 
+pub use resolving::Resolving;
 pub use selection::NodeSelection;
 
 use super::connect;
@@ -40,15 +45,17 @@ use crate::domain::observe::watched_update::{
     TimelineEntry, TimelineEvent, WatchArgs, WatchStatus, describe_down_applications,
 };
 use crate::domain::{
-    Actor, ClusterState, Exit, Failure, Generation, Liveness, Observation, Stamp, TableKind, UpdateEnd,
-    UpdatePace, WatchedUpdate,
+    Actor, ClusterState, Confirmation, Exit, Failure, Generation, Liveness, Observation, Stamp, TableKind,
+    UpdateEnd, UpdatePace, WatchedUpdate,
 };
+use crate::engine::session::assistant;
 use crate::engine::{Backends, survey, watched_updates};
 use crate::output::text::format_time;
 use crate::output::{Format, is_stdout_closed, print_json, print_line, print_notice};
 use crate::setup::Environment;
 use crate::signals::Signals;
 use probes::Probes;
+use resolving::Errands;
 use serde::Serialize;
 use status_line::StatusLines;
 use std::path::PathBuf;
@@ -63,15 +70,19 @@ const ACTOR_POLL_INTERVAL: Duration = Duration::from_secs(10);
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_LISTED_APPS: usize = 5;
 
+pub(super) struct WatchFlags {
+    pub selector: Option<String>,
+    pub to_version: Option<String>,
+    pub since: Option<StartTime>,
+    pub baseline: Option<PathBuf>,
+    pub resolve: bool,
+    pub yes: bool,
+    pub output: Output,
+}
+
 /// Implements `pitstop watch`.
-pub(super) async fn execute(
-    global: &GlobalFlags,
-    selector: Option<String>,
-    to_version: Option<String>,
-    since: Option<StartTime>,
-    baseline: Option<PathBuf>,
-    output: Output,
-) -> Result<Exit, Failure> {
+pub(super) async fn execute(global: &GlobalFlags, flags: WatchFlags) -> Result<Exit, Failure> {
+    let WatchFlags { selector, to_version, since, baseline, resolve, yes, output } = flags;
     let selection = NodeSelection::parse(selector)?;
     let environment = Environment::new(global)?;
     let backends = connect(&environment).await?;
@@ -89,7 +100,14 @@ pub(super) async fn execute(
         Format::Text if global.verbose => Detail::Timeline,
         Format::Text => Detail::Status,
     };
-    watch(&backends, watch_args, selection, baseline, detail).await
+    let mut resolving = None;
+    if resolve {
+        let policy = environment.policy(&backends.cluster);
+        let flag = yes.then(|| Confirmation::Flag { context: global.context.clone() });
+        resolving =
+            Some(Box::pin(Resolving::confirm(&backends, policy, selection.as_ref(), flag, detail)).await?);
+    }
+    Box::pin(watch(&backends, watch_args, selection, baseline, detail, resolving)).await
 }
 
 /// What a watch prints.
@@ -113,8 +131,28 @@ pub async fn watch(
     selection: Option<NodeSelection>,
     baseline: Option<PathBuf>,
     detail: Detail,
+    resolving: Option<Resolving>,
 ) -> Result<Exit, Failure> {
     let mut signals = Signals::new()?;
+    let probes = Probes::start(&backends.probes, baseline)?;
+    let mut watcher = Watcher::new(backends, args, selection, probes, detail);
+    let mut errands = Errands::new(backends, resolving, &mut watcher.rolling_update);
+    for (_, text) in Box::pin(assistant::find_leftovers(backends)).await {
+        watcher.emit("leftover", &text)?;
+    }
+
+    let result = Box::pin(follow(backends, &mut watcher, &mut errands, &mut signals)).await;
+    let has_left_edits = Box::pin(errands.finish(&mut watcher, &mut signals)).await;
+    watcher.save(true);
+    if has_left_edits { result.and(Ok(Exit::Findings)) } else { result }
+}
+
+async fn follow(
+    backends: &Backends,
+    watcher: &mut Watcher,
+    errands: &mut Errands,
+    signals: &mut Signals,
+) -> Result<Exit, Failure> {
     let cancel = CancellationToken::new();
     let _cancel_guard = cancel.clone().drop_guard();
 
@@ -127,13 +165,12 @@ pub async fn watch(
     let mut tick = interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
-    let probes = Probes::start(&backends.probes, baseline)?;
-    let mut watcher = Watcher::new(backends, args, selection, probes, detail);
     loop {
         let changed = tokio::select! {
-            () = signals.next() => {
-                watcher.save(true);
-                return Ok(Exit::Interrupted);
+            () = signals.next() => return Ok(Exit::Interrupted),
+            Some(news) = errands.next_news() => {
+                watcher.rolling_update.apply_errand_news(news, now());
+                true
             }
             Some(observation) = observations.recv() => watcher.apply(observation)?,
             Some(detected) = actors.recv() => {
@@ -163,8 +200,10 @@ pub async fn watch(
         };
 
         if changed && let Some(exit) = watcher.refresh()? {
-            watcher.save(true);
             return Ok(exit);
+        }
+        if changed {
+            errands.start(watcher.rolling_update.take_due_errands(now(), &watcher.cluster));
         }
 
         for query in watcher.rolling_update.take_queries(now()) {
@@ -186,7 +225,6 @@ pub async fn watch(
             surveys.spawn(async move { survey::read(&cluster, &state, request).await });
         }
         if is_stdout_closed() {
-            watcher.save(true);
             return Ok(Exit::Done);
         }
     }
@@ -409,7 +447,9 @@ impl Watcher {
         let mut will_block = false;
         for (entry, index) in timeline.since(self.cursor.1).zip(self.cursor.1.max(timeline.dropped())..) {
             // Text that waited for the recognition would be printed out of order.
-            let is_early = entry.event.is_impact() || (self.detail != Detail::Json && entry.node.is_some());
+            let is_early = entry.event.is_impact()
+                || entry.event.is_remedy()
+                || (self.detail != Detail::Json && entry.node.is_some());
             let is_due = if is_early { index >= self.impact_cursor } else { is_recognized };
             if is_due {
                 self.emit_entry(entry)?;
@@ -493,7 +533,7 @@ impl Watcher {
             // The result covers the end.
             Detail::Timeline => entry.event != TimelineEvent::Ended,
             // Nodes are quoted only if nothing else explains a standstill.
-            Detail::Status => entry.event == TimelineEvent::Evidence,
+            Detail::Status => entry.event == TimelineEvent::Evidence || entry.event.is_remedy(),
         };
         if is_printed { print_line(&format!("{} {}", format_time(entry.at), entry.text)) } else { Ok(()) }
     }

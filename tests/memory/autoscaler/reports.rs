@@ -56,7 +56,7 @@ async fn watch_states_the_prospect_of_an_evicted_replica() {
     let actor = "[[actor]]\nkind = 'hand'\nat = '20s'\nnodes = ['worker-1']\n";
     for (autoscaler, expected) in CASES {
         let env = cluster(autoscaler, &(app("web", GUARDED) + actor)).await;
-        let watching = watch(&env.backends, WatchArgs::default(), None, None, Detail::Timeline);
+        let watching = watch(&env.backends, WatchArgs::default(), None, None, Detail::Timeline, None);
         let (ended, lines) = printed(timeout(Duration::from_secs(210), watching)).await;
         assert_eq!((ended.is_ok(), prospect(&lines)), (false, expected), "{autoscaler:?}: {lines:#?}");
     }

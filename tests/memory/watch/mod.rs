@@ -59,7 +59,7 @@ impl Watched {
         console::block_on_paused(async {
             let env = TestEnv::new(scenario);
             let terminal = Arc::new(Terminal::default());
-            let command = Box::pin(watch(&env.backends, args, None, None, detail));
+            let command = Box::pin(watch(&env.backends, args, None, None, detail, None));
             let watching = tokio::time::timeout(timeout, embed(terminal.clone(), command));
 
             let (exit, ()) = tokio::join!(watching, meanwhile(&env));

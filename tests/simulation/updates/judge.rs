@@ -141,8 +141,15 @@ pub fn play(seed: u64) -> Option<String> {
 
             let command = async {
                 if !is_roll {
-                    return Box::pin(watch(&env.backends, WatchArgs::default(), None, None, Detail::Json))
-                        .await;
+                    return Box::pin(watch(
+                        &env.backends,
+                        WatchArgs::default(),
+                        None,
+                        None,
+                        Detail::Json,
+                        None,
+                    ))
+                    .await;
                 }
                 let nodes = vec!["worker-1".into(), "worker-2".into()];
                 let request = Request {

@@ -278,7 +278,7 @@ pub fn play(seed: u64, prints_history: bool) -> Vec<String> {
         let command = Box::pin(async {
             course.before_watch(&env, prefix).await;
             watched_from.set(now().0);
-            watch(&env.backends, WatchArgs::default(), None, None, Detail::Json).await
+            watch(&env.backends, WatchArgs::default(), None, None, Detail::Json, None).await
         });
 
         let exit = tokio::select! {

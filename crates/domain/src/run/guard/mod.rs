@@ -53,7 +53,7 @@ pub enum ConfirmLevel {
 
 impl ConfirmLevel {
     /// Returns the text that the user must type, if any.
-    fn text(&self) -> Option<&str> {
+    pub fn text(&self) -> Option<&str> {
         match self {
             Self::Key => None,
             Self::TypeName(text) | Self::TypeContext(text) => Some(text),
