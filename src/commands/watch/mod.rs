@@ -40,7 +40,7 @@ use crate::domain::cluster::workload::rollout::WorkloadRollouts;
 use crate::domain::health::closing::FaultKind;
 use crate::domain::health::probe::suggest_longer_interval;
 use crate::domain::observe::timing::WATCH_LAG;
-use crate::domain::observe::verdict::{Judgment, UpdateVerdict};
+use crate::domain::observe::verdict::{Judge, Judgment, UpdateVerdict};
 use crate::domain::observe::watched_update::{
     TimelineEntry, TimelineEvent, WatchArgs, WatchStatus, describe_down_applications,
 };
@@ -574,9 +574,13 @@ impl Watcher {
     }
 
     fn suggest_remedies(&self, at: Stamp) -> Result<(), Failure> {
-        let Some(block) = self.rolling_update.expected_blocks().first() else { return Ok(()) };
-        let command = crate::cmd!("pitstop plan resolve {} --ahead", block.budget);
-        self.emit_at(at, "suggestion", &format!("to prevent the block, run {command}"))
+        let update = &self.rolling_update;
+        let is_covered = |budget| update.assistance.mandate.as_ref().is_some_and(|it| it.lists(budget));
+        let Some(block) = update.expected_blocks().iter().find(|it| !is_covered(&it.budget)) else {
+            return Ok(());
+        };
+        let advice = Judge { update, cluster: &self.cluster, now: at }.advise_on(block);
+        self.emit_at(at, "suggestion", &format!("to prevent the block, {advice}"))
     }
 
     /// Suggests a longer pause between nodes, once, if the probes are worse than before the roll.

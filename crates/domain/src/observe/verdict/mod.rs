@@ -4,12 +4,14 @@
 
 use super::impact::{AppOutage, Prospect};
 use super::timing::{POD_MOVE, QUIET};
+use super::watched_update::assistance::KARPENTER_LIMIT;
 use super::watched_update::{
     ExpectedBlock, NodePhase, NodeTracker, UpdateEnd, UpdatePace, UpdateStage, WatchedUpdate,
 };
 use crate::base::ids::{BudgetKey, NodeName};
 use crate::base::text::prefixed;
 use crate::base::time::{Stamp, format_duration};
+use crate::cluster::autoscaler::NodeAutoscaler;
 use crate::cluster::node::NodeRow;
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
@@ -296,7 +298,9 @@ impl Judge<'_> {
         // The look-ahead lags behind a drain that has just reached its block.
         let is_pending = |node: &NodeName| self.update.track(node).is_some_and(NodeTracker::is_pending);
         let expected = self.update.expected_blocks().iter();
-        let ahead = expected.filter(move |block| block.nodes.iter().any(is_pending));
+        let mandate = self.update.assistance.mandate.as_ref();
+        let is_covered = move |block: &ExpectedBlock| mandate.is_some_and(|it| it.lists(&block.budget));
+        let ahead = expected.filter(move |block| block.nodes.iter().any(is_pending) && !is_covered(block));
         let blocks = ahead.map(|block| (block.budget.to_string(), self.describe_block(block)));
         let losses = self.update.expected_losses().iter().filter(|loss| loss.is_lasting);
         let forecasts = losses.map(|loss| (loss.app.to_string(), loss.to_string())).chain(blocks);
@@ -322,8 +326,20 @@ impl Judge<'_> {
             }
         }
 
-        let command = crate::cmd!("pitstop plan resolve {} --ahead", block.budget);
-        format!("{}; to prevent that, run {command}", block.headline(self.now))
+        format!("{}; to prevent that, {}", block.headline(self.now), self.advise_on(block))
+    }
+
+    /// Says how to get past a block that the update has not reached.
+    pub fn advise_on(&self, block: &ExpectedBlock) -> String {
+        let advice = format!("run {}", crate::cmd!("pitstop plan resolve {} --ahead", block.budget));
+        let mut nodes = block.nodes.iter().filter_map(|node| self.cluster.nodes.get(node));
+        if nodes.any(|row| NodeAutoscaler::Karpenter.has_created(row)) {
+            format!("{advice} ({KARPENTER_LIMIT})")
+        } else if self.update.assistance.mandate.is_none() {
+            format!("{advice}, or watch with --resolve")
+        } else {
+            advice
+        }
     }
 }
 
