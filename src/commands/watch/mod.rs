@@ -575,10 +575,7 @@ impl Watcher {
 
     fn suggest_remedies(&self, at: Stamp) -> Result<(), Failure> {
         let update = &self.rolling_update;
-        let is_covered = |budget| update.assistance.mandate.as_ref().is_some_and(|it| it.lists(budget));
-        let Some(block) = update.expected_blocks().iter().find(|it| !is_covered(&it.budget)) else {
-            return Ok(());
-        };
+        let Some(block) = update.unassisted_blocks().next() else { return Ok(()) };
         let advice = Judge { update, cluster: &self.cluster, now: at }.advise_on(block);
         self.emit_at(at, "suggestion", &format!("to prevent the block, {advice}"))
     }

@@ -1,6 +1,7 @@
 //! Executes the effects returned by `update`: connecting, starting runs, forwarding commands and shutting
 //! down.
 
+mod assistance;
 mod attached;
 mod hosts;
 mod takeover;
@@ -79,6 +80,9 @@ pub(super) struct Executor {
     warnings: BTreeMap<OpId, Vec<String>>,
     /// The tasks that follow runs of other processes.
     attached: Vec<AbortOnDropHandle<()>>,
+    /// The errands of the watch, and the token that undoes their remedies.
+    errands: JoinSet<()>,
+    stop_errands: CancellationToken,
     shutdown_deadline: Option<Instant>,
     timeline_store: TimelineStore,
     pod_reader: PodReader,
@@ -105,6 +109,8 @@ impl Executor {
             runs: BTreeMap::new(),
             warnings: BTreeMap::new(),
             attached: Vec::new(),
+            errands: JoinSet::new(),
+            stop_errands: CancellationToken::new(),
             shutdown_deadline: None,
             timeline_store: TimelineStore::new(options.state_dir.clone()),
             pod_reader: PodReader::default(),
@@ -273,6 +279,8 @@ impl Executor {
                 None
             }
             Effect::Prepare(request) => self.prepare(request, model),
+            Effect::OfferAssistance => self.offer_assistance(model),
+            Effect::Errand(errand) => self.perform_errand(*errand, model),
             Effect::Demo(job) => {
                 let error = self.demo.as_ref()?.start(job).err()?;
                 Some(log_message(Level::Error, None, error.to_string()))
@@ -469,6 +477,7 @@ impl Executor {
         for run in self.runs.values() {
             run.cancel.cancel();
         }
+        self.stop_errands.cancel();
         self.shutdown_deadline = Some(Instant::now() + SHUTDOWN_GRACE_PERIOD);
     }
 
@@ -492,7 +501,8 @@ impl Executor {
                 connection.verify_unfinished_runs(&model.known.unfinished, &self.tx);
             }
         }
-        let is_idle = self.runs.is_empty() && self.journal_tasks.is_empty();
+        while self.errands.try_join_next().is_some() {}
+        let is_idle = self.runs.is_empty() && self.journal_tasks.is_empty() && self.errands.is_empty();
         self.shutdown_deadline.is_some_and(|deadline| is_idle || Instant::now() >= deadline)
     }
 }

@@ -2,9 +2,9 @@
 
 use super::prompt::body::Detail;
 use super::prompt::view::{Question, WIDTH, button_line, name_field_lines, notice_lines, register_buttons};
-use super::prompt::{Prompt, accept_confirm_key, handle_yes_no_key};
+use super::prompt::{Prompt, handle_level_key};
 use super::{Dialog, Reply};
-use crate::input::keymap::{Code, Key};
+use crate::input::keymap::Key;
 use crate::model::Model;
 use crate::update::msg::Effect;
 use crate::update::{feeds, flash, probes};
@@ -90,32 +90,7 @@ impl HostKeyDialog {
     }
 
     pub(super) fn on_key(&mut self, key: Key, now: Stamp) -> Reply {
-        if key.repeat && key.code != Code::Backspace {
-            return Reply::Stay;
-        }
-
-        let name = match &self.level {
-            ConfirmLevel::Key => return handle_yes_no_key(&mut self.prompt, &mut self.notice, key, now),
-            ConfirmLevel::TypeName(name) | ConfirmLevel::TypeContext(name) => name,
-        };
-
-        match key.code {
-            Code::Esc => return Reply::Close,
-            Code::Enter if name != self.prompt.typed.as_str() => {
-                self.notice = Some(format!("Type exactly {name}, or Esc to cancel"));
-            }
-            Code::Enter => {
-                if accept_confirm_key(&mut self.prompt, &mut self.notice, key, now) {
-                    return Reply::Act(());
-                }
-            }
-            _ => {
-                if self.prompt.typed.edit(key) {
-                    self.notice = None;
-                }
-            }
-        }
-        Reply::Stay
+        handle_level_key(&mut self.prompt, &mut self.notice, &self.level, key, now)
     }
 }
 

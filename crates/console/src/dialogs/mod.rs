@@ -7,6 +7,7 @@
 //! that can make changes accepts confirmation only after an arming delay, which restarts when its text
 //! changes. It starts with Cancel focused, and neither Enter alone nor a repeating key confirms it.
 
+pub mod assist;
 pub mod confirm;
 pub mod container_log;
 pub mod dead_node;
@@ -67,6 +68,7 @@ pub enum Dialog {
     ContainerLog(Box<LogViewer>),
     Message(Message),
     Quit(QuitDialog),
+    Assist(Box<assist::AssistDialog>),
     Passphrase(passphrase::PassphraseDialog),
     #[serde(rename = "trust")]
     HostKey(Box<host_key::HostKeyDialog>),
@@ -80,6 +82,7 @@ impl Dialog {
             Self::Step(step) => Some(&step.prompt),
             Self::TextInput(entry) => Some(&entry.prompt),
             Self::Quit(quit) => Some(&quit.prompt),
+            Self::Assist(assist) => Some(&assist.prompt),
             Self::HostKey(trust) => Some(&trust.prompt),
             Self::Passphrase(_)
             | Self::Help(_)
@@ -100,6 +103,7 @@ impl Dialog {
             Self::Step(step) => Some(&mut step.prompt),
             Self::TextInput(entry) => Some(&mut entry.prompt),
             Self::Quit(quit) => Some(&mut quit.prompt),
+            Self::Assist(assist) => Some(&mut assist.prompt),
             Self::HostKey(trust) => Some(&mut trust.prompt),
             Self::Passphrase(_)
             | Self::Help(_)
@@ -117,6 +121,7 @@ impl Dialog {
     pub fn accepts_text(&self) -> bool {
         match self {
             Self::Confirm(confirm) => confirm.confirmation_name().is_some(),
+            Self::Assist(assist) => assist.level != ConfirmLevel::Key,
             Self::HostKey(trust) => trust.level != ConfirmLevel::Key,
             Self::TextInput(_) | Self::Palette(_) | Self::Passphrase(_) => true,
             Self::PodList(browser) => browser.is_typing,
@@ -160,6 +165,7 @@ pub(crate) fn handle_key(model: &mut Model, key: Key) -> Vec<Effect> {
         }
         Dialog::Message(_) => message::on_key(key).apply(model, no_action),
         Dialog::Quit(dialog) => dialog.on_key(key, now).apply(model, quit::act),
+        Dialog::Assist(dialog) => dialog.on_key(key, now).apply(model, assist::act),
         Dialog::Passphrase(dialog) => dialog.on_key(key).apply(model, passphrase::act),
         Dialog::HostKey(dialog) => dialog.on_key(key, now).apply(model, host_key::act),
     }
@@ -174,6 +180,7 @@ pub(crate) fn handle_paste(model: &mut Model, text: &str) {
         Dialog::Confirm(dialog) => dialog.on_paste(text),
         Dialog::TextInput(dialog) => dialog.prompt.typed.insert(text),
         Dialog::HostKey(dialog) => dialog.prompt.typed.insert(text),
+        Dialog::Assist(dialog) => dialog.prompt.typed.insert(text),
         Dialog::Palette(palette) => palette.text.insert(text),
         Dialog::ContainerLog(viewer) => viewer.filter.insert(text),
         Dialog::PodList(list) => {
@@ -208,6 +215,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect) {
         Dialog::Step(_) => {}
         Dialog::TextInput(entry) => text_input::view::draw(style, model, buf, area, entry),
         Dialog::Quit(quit) => quit::draw(style, model, buf, area, quit),
+        Dialog::Assist(dialog) => assist::draw(style, model, buf, area, dialog),
         Dialog::Help(scroll) => help::draw(style, model, buf, area, *scroll),
         Dialog::Palette(palette) => palette::view::draw(style, model, buf, area, palette),
         Dialog::Page(page) => pages::view::draw(style, model, buf, area, page),

@@ -84,6 +84,8 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: Rect, qui
     }
     facts.extend(model.starting.values().map(|request| Fact::plain(&request.kind.to_string(), "starting")));
 
+    let remedies = model.watch.update.assistance.running();
+    facts.extend(remedies.map(|text| Fact::plain("remedy", format!("{text}; it is undone"))));
     let text = if model.setup.demo.is_some() {
         "The simulated cluster is deleted"
     } else if model.live_runs().flat_map(|run| &run.temporary_changes).any(TemporaryChange::is_surge) {

@@ -521,6 +521,7 @@ impl Model {
     pub fn has_active_runs(&self) -> bool {
         self.own_live_runs().next().is_some()
             || !self.starting.is_empty()
+            || self.watch.update.assistance.has_running_remedy()
             || self.background_runs.iter().any(|away| away.is_live() && away.run.contact.is_none())
     }
 

@@ -3,8 +3,10 @@
 //! The domain infers the update from the cluster. This module tracks how far the console has passed it on to
 //! three places, so that nothing is repeated: the banner, the log pane and the state directory.
 
+use pitstop_domain::base::shared::Unstored;
 use pitstop_domain::observe::impact::AppOutage;
 use pitstop_domain::observe::watched_update::{ExpectedLoss, UpdateTarget};
+use pitstop_domain::run::guard::StandingPermit;
 use pitstop_domain::{ClusterState, Failure, Stamp, UpdatePace, UpdateStage, WatchedUpdate};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -43,6 +45,9 @@ pub struct UpdateWatch {
     /// Whether the cluster has changed since then, in a way that can affect the update.
     #[serde(default, rename = "is_news")]
     pub has_pending_changes: bool,
+    /// The confirmation for the remedies of the update's mandate.
+    #[serde(skip)]
+    pub permit: Unstored<Option<StandingPermit>>,
 }
 
 /// The most recent write of the update to disk. Recordings store it as a pair.
@@ -89,8 +94,12 @@ pub enum Announcement {
 impl UpdateWatch {
     /// Returns whether a tick evaluates the cluster. An idle or large cluster is evaluated less often.
     pub fn is_evaluation_due(&self, cluster: &ClusterState, now: Stamp) -> bool {
-        let is_idle =
-            self.update.stage == UpdateStage::Idle && !self.has_pending_changes && cluster.is_live();
+        // A node with an old cordon can be drained at any time.
+        let is_resolving = self.update.assistance.mandate.is_some();
+        let is_idle = self.update.stage == UpdateStage::Idle
+            && !self.has_pending_changes
+            && cluster.is_live()
+            && !is_resolving;
         let interval = if is_idle {
             IDLE_INTERVAL
         } else if self.update.batching(cluster).is_active() {
@@ -151,7 +160,7 @@ impl UpdateWatch {
                     Announcement::Stuck
                 } else if self.outage().is_some() {
                     Announcement::Harmful
-                } else if update.expected_blocks().is_empty() && self.lasting_loss().is_none() {
+                } else if update.unassisted_blocks().next().is_none() && self.lasting_loss().is_none() {
                     Announcement::Found
                 } else {
                     Announcement::WillBlock

@@ -203,6 +203,7 @@ pub(super) fn mask_model(model: &mut Model) {
             Dialog::HostKey(dialog) if !dialog.expects("") => {
                 dialog.prompt.typed = mask_text(&dialog.prompt.typed).into();
             }
+            Dialog::Assist(dialog) => dialog.prompt.typed = mask_text(&dialog.prompt.typed).into(),
             Dialog::ContainerLog(tail) => tail.filter = mask_text(&tail.filter).into(),
             Dialog::Palette(palette) if !is_known_command(model, &palette.text) => {
                 palette.text = mask_text(&palette.text).into();

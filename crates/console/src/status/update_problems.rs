@@ -64,10 +64,15 @@ pub fn problems(model: &Model) -> Vec<Problem> {
         next_steps: vec![format!("pause the update before it reaches {}", loss.node)],
         ..warning(loss.to_string())
     }));
-    for block in update.expected_blocks().iter().take(MAX_OF_A_KIND) {
+    for block in update.unassisted_blocks().take(MAX_OF_A_KIND) {
         let problem = Problem { details: vec![block.why.clone()], ..warning(block.headline(model.now)) };
-        problems.push(of_budget(problem, Some(&block.budget)));
+        let mut problem = of_budget(problem, Some(&block.budget));
+        if update.assistance.mandate.is_none() {
+            problem.next_steps.push("or press 6 and F to start a successor whenever a PDB blocks".to_owned());
+        }
+        problems.push(problem);
     }
+    problems.extend(update.assistance.unrestored().map(|edit| warning(format!("Not restored: {edit}"))));
     problems
 }
 

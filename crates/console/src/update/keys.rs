@@ -111,7 +111,7 @@ fn handle_other_pane_key(model: &mut Model, key: Key) -> Vec<Effect> {
     }
 
     let (object, pane) = match command {
-        C::Timeline => ("the rolling update", 6),
+        C::Timeline | C::Assist => ("the rolling update", 6),
         _ if targets_node || matches!(command, C::Mark | C::Needs | C::RollNeeded | C::Power | C::Shell) => {
             ("a node", 1)
         }
@@ -223,6 +223,7 @@ pub(crate) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
         }
         C::Record => return vec![Effect::Record],
         C::Timeline => pages::open(model, Subject::Timeline),
+        C::Assist => return dialogs::assist::toggle(model),
         C::Lock => pages::open(model, Subject::Lock),
         C::Runs => pages::open(model, Subject::Runs),
         C::Zoom => model.is_zoomed ^= true,

@@ -72,6 +72,10 @@ fn dispatch(model: &mut Model, msg: Msg) -> Vec<Effect> {
         }
         Msg::Components(specs) => watch::handle_components(model, specs),
         Msg::UpdateLoaded(context, saved) => watch::handle_loaded(model, &context, saved),
+        Msg::AssistanceOffered(generation, result) => {
+            when_current(model, generation, |model| dialogs::assist::handle_offer(model, *result))
+        }
+        Msg::ErrandNews(context, news) => watch::handle_errand_news(model, &context, news),
         Msg::Etcd(generation, view) => {
             when_current(model, generation, |model| feeds::apply_etcd_status(model, view))
         }

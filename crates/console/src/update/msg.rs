@@ -13,6 +13,7 @@ use pitstop_domain::cluster::host::power::PowerReading;
 use pitstop_domain::cluster::usage::UsageReading;
 use pitstop_domain::health::drain_obstacles::DrainObstacles;
 use pitstop_domain::health::finding::Finding;
+use pitstop_domain::observe::watched_update::assistance::{AssistanceOffer, Errand, ErrandNews};
 use pitstop_domain::run::access::AccessReview;
 use pitstop_domain::run::remote::RunPosition;
 use pitstop_domain::run::review::TakeoverReviews;
@@ -194,6 +195,9 @@ pub enum Msg {
     /// The saved rolling update for the given context was loaded.
     #[serde(rename = "recalled")]
     UpdateLoaded(String, Box<WatchedUpdate>),
+    AssistanceOffered(Generation, Box<Result<AssistanceOffer, Failure>>),
+    /// The news of an errand in the given context. An errand outlasts a reconnect.
+    ErrandNews(String, ErrandNews),
     Log(LogLine),
     LogDropped(u64),
     ShellEnded(NodeName, Result<(), Failure>),
@@ -255,6 +259,9 @@ pub enum Effect {
     #[serde(rename = "recall_rollout")]
     LoadUpdate(String),
     Diagnose(BudgetKey),
+    /// Finds the blocks that the console could resolve for another tool.
+    OfferAssistance,
+    Errand(Box<Errand>),
     /// Forecasts the drain of each node alone, without a request to the cluster.
     Forecast(Vec<NodeName>),
     InspectAhead(Vec<pitstop_domain::PodRow>),

@@ -10,6 +10,7 @@ use pitstop_domain::health::checklist::ComponentSpec;
 use pitstop_domain::health::closing::Survey;
 use pitstop_domain::observe::impact::AppReading;
 use pitstop_domain::observe::watched_update::TimelineEvent;
+use pitstop_domain::observe::watched_update::assistance::{AttemptState, ErrandNews};
 use pitstop_domain::run::notice::Cause;
 use pitstop_domain::{
     Actor, Failure, Level, Notice, Observation, TableKind, UpdateEnd, UpdateStage, WatchedUpdate,
@@ -57,7 +58,28 @@ pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
     }
     model.watch.evaluate(&model.known.cluster, model.now);
     log_timeline(model);
-    announce(model)
+    let mut effects = announce(model);
+    if !model.is_quitting {
+        let errands = model.watch.update.take_due_errands(model.now, &model.known.cluster);
+        effects.extend(errands.into_iter().map(|errand| Effect::Errand(Box::new(errand))));
+    }
+    effects
+}
+
+pub(super) fn handle_errand_news(model: &mut Model, context: &str, news: ErrandNews) -> Vec<Effect> {
+    // The user must learn of this even after a switch to another context.
+    if let ErrandNews::Attempt { state: AttemptState::Failed { unrestored, .. }, .. } = &news {
+        for edit in unrestored {
+            let text = format!("not restored in {context}: {edit}");
+            push_log(model, Level::Error, None, text.clone());
+            super::flash(model, Level::Error, text);
+        }
+    }
+    if context != model.setup.policy.context {
+        return Vec::new();
+    }
+    model.watch.update.apply_errand_news(news, model.now);
+    refresh(model)
 }
 
 /// Stores the tools that are working on the cluster, and refreshes if they changed.

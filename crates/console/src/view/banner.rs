@@ -254,7 +254,7 @@ pub fn rolling_update_banner(style: &FrameStyle, model: &Model) -> Option<Banner
         ));
     }
 
-    if let Some(block) = roll.expected_blocks().first().filter(|_| is_open || message.is_some()) {
+    if let Some(block) = roll.unassisted_blocks().next().filter(|_| is_open || message.is_some()) {
         let text = format!("{} {}", style.glyphs.warn, block.headline(model.now));
         let others = hints.into_iter().filter(|_| !is_open);
         let hints: Vec<_> = std::iter::once((Command::Block, "resolve")).chain(others).collect();

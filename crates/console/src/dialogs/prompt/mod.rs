@@ -6,7 +6,7 @@ pub mod view;
 use super::Reply;
 use crate::input::keymap::{Code, Key};
 use crate::input::typing::TextField;
-use pitstop_domain::Stamp;
+use pitstop_domain::{ConfirmLevel, Stamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -57,6 +57,38 @@ pub(super) fn handle_yes_no_key(
         Code::Char('y') if accept_confirm_key(prompt, notice, key, now) => Reply::Act(()),
         _ => Reply::Stay,
     }
+}
+
+/// Interprets a key in a prompt that has no options, and is confirmed as `level` requires.
+pub(super) fn handle_level_key(
+    prompt: &mut Prompt,
+    notice: &mut Option<String>,
+    level: &ConfirmLevel,
+    key: Key,
+    now: Stamp,
+) -> Reply {
+    if key.repeat && key.code != Code::Backspace {
+        return Reply::Stay;
+    }
+    let Some(name) = level.text() else { return handle_yes_no_key(prompt, notice, key, now) };
+
+    match key.code {
+        Code::Esc => return Reply::Close,
+        Code::Enter if name != prompt.typed.as_str() => {
+            *notice = Some(format!("Type exactly {name}, or Esc to cancel"));
+        }
+        Code::Enter => {
+            if accept_confirm_key(prompt, notice, key, now) {
+                return Reply::Act(());
+            }
+        }
+        _ => {
+            if prompt.typed.edit(key) {
+                *notice = None;
+            }
+        }
+    }
+    Reply::Stay
 }
 
 /// Returns `true` if a confirming key counts.

@@ -145,6 +145,13 @@ const COMMON: &[Binding] = &[
     ),
     bind(&[Key::char('t')], C::Timeline, ROLLING_UPDATE, "events", "list the rolling update's events"),
     bind(
+        &[Key::char('F')],
+        C::Assist,
+        ROLLING_UPDATE,
+        "unblock",
+        "start successors when a PDB blocks; again to stop",
+    ),
+    bind(
         &[Key::new(Code::Enter)],
         C::Details,
         Everywhere,

@@ -181,6 +181,8 @@ pub enum Command {
     Why,
     #[serde(rename = "story")]
     Timeline,
+    /// Switches the resolving of another tool's blocks on or off.
+    Assist,
     #[serde(rename = "orphans")]
     Unfinished,
     /// Opens a pending SSH prompt.

@@ -67,7 +67,7 @@ pub fn draw(style: &FrameStyle, model: &Model, buf: &mut Buffer, area: PaneArea)
     let enter = if applications::can_open(model) { "Enter pod   " } else { "" };
     if has_chart {
         draw_chart(style, model, buf, below);
-        frame::draw_hint(style, buf, area, &format!("{enter}j table   t events   Esc back"));
+        frame::draw_hint(style, buf, area, &format!("{enter}j table   t events   F unblock   Esc back"));
     } else {
         draw_table(style, model, buf, below);
         if rolling_update.is_recognized() && model.lists.rolling_update.selected.is_some() {
@@ -152,6 +152,9 @@ fn title<'a>(style: &FrameStyle, model: &Model, judgment: &Judgment) -> Title<'a
         UpdateStage::Ended { how: UpdateEnd::Stopped, .. } => after.push(style.span(Tone::Warn, "stopped")),
     }
 
+    if rolling_update.assistance.mandate.is_some() {
+        after.push(style.span(Tone::Accent, "resolving blocks"));
+    }
     if rolling_update.is_recognized() {
         after.push(style.span(Tone::Text, rolling_update.target.describe()));
         after.extend(rolling_update.driver().map(|driver| style.span(Tone::Text, format!("by {driver}"))));
@@ -221,7 +224,16 @@ fn summary<'a>(
         UpdatePace::Moving | UpdatePace::Idle => {}
     }
 
-    if let [block, others @ ..] = rolling_update.expected_blocks() {
+    let remedies = if rolling_update.is_rolling() {
+        rolling_update.assistance.running().map(str::to_owned).collect()
+    } else {
+        rolling_update.describe_remedies()
+    };
+    if !remedies.is_empty() {
+        push_line("remedy", Tone::Text, remedies.join("; "));
+    }
+    let blocks: Vec<_> = rolling_update.unassisted_blocks().collect();
+    if let [block, others @ ..] = &blocks[..] {
         let more = if others.is_empty() { String::new() } else { format!(" (+{} more)", others.len()) };
         push_line("ahead", Tone::Warn, format!("{}{more}", block.describe(now)));
     }
@@ -351,11 +363,16 @@ fn timeline_line<'a>(style: &FrameStyle, line: &TimelineEntry) -> Line<'a> {
         | TimelineEvent::ForcedDeletion
         | TimelineEvent::PodLost
         | TimelineEvent::Stuck
+        | TimelineEvent::RemedyDeclined
         | TimelineEvent::Unwatched
         | TimelineEvent::Flapped
         | TimelineEvent::GivenUp => (style.glyphs.warn, Tone::Warn),
-        TimelineEvent::Failed | TimelineEvent::AppDown => (style.glyphs.bad, Tone::Bad),
-        TimelineEvent::Done | TimelineEvent::AppRecovered => (style.glyphs.good, Tone::Good),
+        TimelineEvent::Failed | TimelineEvent::AppDown | TimelineEvent::RemedyFailed => {
+            (style.glyphs.bad, Tone::Bad)
+        }
+        TimelineEvent::Done | TimelineEvent::AppRecovered | TimelineEvent::RemedyCompleted => {
+            (style.glyphs.good, Tone::Good)
+        }
         _ => (" ", Tone::Muted),
     };
 

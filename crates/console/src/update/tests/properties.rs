@@ -103,6 +103,8 @@ fn assert_effect_allowed(effect: &Effect, key: Key, before: &BeforeKey) {
         | Effect::Unlock(_)
         | Effect::CheckRebootNeeded(_)
         | Effect::Diagnose(_)
+        | Effect::OfferAssistance
+        | Effect::Errand(_)
         | Effect::Forecast(_)
         | Effect::InspectAhead(_)
         | Effect::ReadApps(_)

@@ -297,10 +297,7 @@ impl Judge<'_> {
     fn of_forecasts(&self) -> impl Iterator<Item = Cause> {
         // The look-ahead lags behind a drain that has just reached its block.
         let is_pending = |node: &NodeName| self.update.track(node).is_some_and(NodeTracker::is_pending);
-        let expected = self.update.expected_blocks().iter();
-        let mandate = self.update.assistance.mandate.as_ref();
-        let is_covered = move |block: &ExpectedBlock| mandate.is_some_and(|it| it.lists(&block.budget));
-        let ahead = expected.filter(move |block| block.nodes.iter().any(is_pending) && !is_covered(block));
+        let ahead = self.update.unassisted_blocks().filter(move |block| block.nodes.iter().any(is_pending));
         let blocks = ahead.map(|block| (block.budget.to_string(), self.describe_block(block)));
         let losses = self.update.expected_losses().iter().filter(|loss| loss.is_lasting);
         let forecasts = losses.map(|loss| (loss.app.to_string(), loss.to_string())).chain(blocks);

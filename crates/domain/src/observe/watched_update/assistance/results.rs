@@ -4,7 +4,7 @@ use super::{Assistance, Attempt, AttemptState};
 use crate::base::text::join;
 use crate::base::time::Stamp;
 use crate::observe::timing::QUIET;
-use crate::observe::watched_update::{Stall, WatchedUpdate};
+use crate::observe::watched_update::{ExpectedBlock, Stall, WatchedUpdate};
 
 impl Assistance {
     /// Returns `None` for a block that is being resolved, and otherwise adds why it is not.
@@ -49,6 +49,12 @@ impl Assistance {
 }
 
 impl WatchedUpdate {
+    /// Returns the expected blocks that the watch will not resolve by itself.
+    pub fn unassisted_blocks(&self) -> impl Iterator<Item = &ExpectedBlock> {
+        let mandate = self.assistance.mandate.as_ref();
+        self.expected_blocks().iter().filter(move |block| mandate.is_none_or(|it| !it.lists(&block.budget)))
+    }
+
     /// Says which blocks the watch has ended, which it has not, and what it has left behind.
     pub fn describe_remedies(&self) -> Vec<String> {
         let mut ended = Vec::new();
