@@ -31,6 +31,11 @@ pub(super) fn handle_key(model: &mut Model, key: Key) -> Option<Vec<Effect>> {
             // The nodes of the earlier jobs would count as the start of this update.
             model.watch = UpdateWatch::default();
             keys::focus(model, Pane::WatchedUpdate);
+            flash(
+                model,
+                Level::Info,
+                "A PDB will block this update; press F to let pitstop resolve it, or B later",
+            );
         }
         DemoJob::BlockedDrain => {
             keys::focus(model, Pane::Nodes);
