@@ -20,7 +20,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -31,14 +31,14 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 data:
   config.toml: |
     [cluster]
       [cluster."*"]
         [cluster."*".hosts]
           access = "pod"
-          image = "pitstop:0.11.0"
+          image = "pitstop:0.12.0"
           namespace = "pitstop"
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -49,7 +49,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 rules:
   - apiGroups: [""]
     resources: ["nodes", "pods", "events", "services", "persistentvolumes", "persistentvolumeclaims"]
@@ -168,7 +168,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -188,7 +188,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 rules:
   # the Job's template, the Job, and the reason if its pod does not start
   - apiGroups: ["batch"]
@@ -213,7 +213,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 rules:
   - apiGroups: ["coordination.k8s.io"]
     resources: ["leases"]
@@ -245,7 +245,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 rules:
   # the copy of the configuration that all pods of one Job use, and the record of an alarm about a Job
   - apiGroups: [""]
@@ -261,7 +261,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 rules:
   # connections to etcd
   - apiGroups: [""]
@@ -277,7 +277,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 rules:
   - apiGroups: [""]
     resources: ["pods"]
@@ -300,7 +300,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 rules:
   # marks the pod of a lost runner as failed
   - apiGroups: [""]
@@ -316,7 +316,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -335,7 +335,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -354,7 +354,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -373,7 +373,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -392,7 +392,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -412,7 +412,7 @@ metadata:
     app.kubernetes.io/component: runner
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 spec:
   suspend: true
   schedule: "0 2 * * *"
@@ -427,7 +427,7 @@ spec:
         app.kubernetes.io/component: runner
         app.kubernetes.io/instance: pitstop
         app.kubernetes.io/name: pitstop
-        app.kubernetes.io/version: 0.11.0
+        app.kubernetes.io/version: 0.12.0
     spec:
       backoffLimit: 4
       ttlSecondsAfterFinished: 259200
@@ -451,7 +451,7 @@ spec:
             app.kubernetes.io/component: runner
             app.kubernetes.io/instance: pitstop
             app.kubernetes.io/name: pitstop
-            app.kubernetes.io/version: 0.11.0
+            app.kubernetes.io/version: 0.12.0
           annotations:
             cluster-autoscaler.kubernetes.io/safe-to-evict: "false"
             karpenter.sh/do-not-disrupt: "true"
@@ -480,7 +480,7 @@ spec:
               operator: Exists
           containers:
             - name: runner
-              image: "pitstop:0.11.0"
+              image: "pitstop:0.12.0"
               imagePullPolicy: IfNotPresent
               args: ["runner","roll","--all","--if-needed"]
               terminationMessagePolicy: FallbackToLogsOnError
@@ -535,7 +535,7 @@ metadata:
     app.kubernetes.io/component: watchdog
     app.kubernetes.io/instance: pitstop
     app.kubernetes.io/name: pitstop-watchdog
-    app.kubernetes.io/version: 0.11.0
+    app.kubernetes.io/version: 0.12.0
 spec:
   schedule: "*/5 * * * *"
   # Its own pod can be lost with a node, too.
@@ -549,7 +549,7 @@ spec:
         app.kubernetes.io/component: watchdog
         app.kubernetes.io/instance: pitstop
         app.kubernetes.io/name: pitstop-watchdog
-        app.kubernetes.io/version: 0.11.0
+        app.kubernetes.io/version: 0.12.0
     spec:
       backoffLimit: 0
       # One failure, such as during an API outage, must not raise an alert for failed Jobs.
@@ -560,7 +560,7 @@ spec:
             app.kubernetes.io/component: runner
             app.kubernetes.io/instance: pitstop
             app.kubernetes.io/name: pitstop
-            app.kubernetes.io/version: 0.11.0
+            app.kubernetes.io/version: 0.12.0
             pitstop.dev/watchdog: "true"
           annotations:
             cluster-autoscaler.kubernetes.io/safe-to-evict: "false"
@@ -604,7 +604,7 @@ spec:
               operator: Exists
           containers:
             - name: watchdog
-              image: "pitstop:0.11.0"
+              image: "pitstop:0.12.0"
               imagePullPolicy: IfNotPresent
               args: ["runner","watchdog"]
               terminationMessagePolicy: FallbackToLogsOnError
