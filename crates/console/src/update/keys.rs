@@ -180,7 +180,7 @@ pub(crate) fn execute(model: &mut Model, command: Command, target: Option<NodeNa
 
     match command {
         C::Unfinished => open_unfinished(model),
-        C::Focus(Pane::Run) if model.shows_unfinished() => open_unfinished(model),
+        C::Focus(Pane::Run) if model.shows_unfinished() => open_resume(model),
         C::Focus(Pane::Run) if model.shows_colleagues_run() => pages::open(model, Subject::Lock),
         C::Focus(Pane::Run) if model.runs.is_empty() => return super::background_runs::switch_back(model),
         C::Focus(pane) => focus(model, pane),
@@ -277,6 +277,18 @@ fn default_run(model: &Model) -> Option<OpId> {
 fn open_unfinished(model: &mut Model) {
     model.shows_unfinished_banner = false;
     model.dialogs.push(Dialog::Page(Page { subject: Subject::Unfinished, scroll: 0 }));
+}
+
+/// Like [`open_unfinished`], but goes straight to the confirmation if there is only one run, which can be resumed.
+fn open_resume(model: &mut Model) {
+    open_unfinished(model);
+    if let [run] = &model.known.unfinished[..]
+        && !run.is_reverted()
+        && let Ok(dialog) = confirm::resume::build(model, run, false)
+    {
+        let notice = Some("X undoes the run instead, and Esc shows its details".to_owned());
+        confirm::show(model, Ok(confirm::ConfirmDialog { notice, ..dialog }));
+    }
 }
 
 /// Focuses the next or previous pane, skipping the run and rolling update panes if they are empty.

@@ -104,7 +104,7 @@ fn announce_handover(model: &mut Model, event: &RunEvent) {
         "To resume it from any machine, run:".to_owned(),
         crate::status::handover::resume_command(run),
         String::new(),
-        "Or press 5, then N, in any console connected to this cluster.".to_owned(),
+        "Or press 5 in any console connected to this cluster.".to_owned(),
     ];
     let changes = summarize_changes(run);
     lines.extend((!changes.is_empty()).then(|| format!("Until it is resumed: {changes}.")));

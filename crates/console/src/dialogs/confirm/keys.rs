@@ -12,6 +12,7 @@ use pitstop_domain::{ConfirmLevel, Request, Stamp};
 pub(crate) enum Action {
     Submit,
     ListChecks,
+    UndoInstead,
     Toggle(Option<Toggle>),
     /// Declines the offer to resume, in favor of this request.
     StartAnew(Box<Request>),
@@ -37,7 +38,16 @@ impl ConfirmDialog {
             return Reply::Act(Action::StartAnew(request));
         }
 
+        let offers_undo =
+            self.earlier.as_ref().is_some_and(|earlier| !earlier.aborts && earlier.instead_of.is_none());
+        let is_page_key = |letter: &str| {
+            offers_undo && self.prompt.typed.is_empty() && self.name_starting_with(letter).is_none()
+        };
+
         match key.code {
+            // These are the keys of the page of unfinished runs, which lies below.
+            Code::Char('X') if is_page_key("X") => return Reply::Act(Action::UndoInstead),
+            Code::Char('N') if is_page_key("N") => {}
             Code::Esc => return Reply::Close,
             Code::Enter => return self.on_enter(key, now),
             // The confirmation of a run without the lock has two words.
@@ -173,6 +183,10 @@ impl ConfirmDialog {
 pub(crate) fn act(model: &mut Model, action: Action) -> Vec<Effect> {
     match action {
         Action::Submit => return submit::submit(model),
+        Action::UndoInstead => {
+            model.dialogs.pop();
+            super::open_takeover(model, true);
+        }
         Action::ListChecks => crate::pages::open(model, crate::Subject::Preflight),
         Action::StartAnew(request) => {
             model.dialogs.pop();

@@ -246,6 +246,8 @@ fn unfinished_run_alerts_until_viewed() {
     assert!(model.shows_unfinished_banner, "neither time nor another key dismisses it");
 
     type_keys(&mut model, "5");
+    assert!(matches!(model.dialog(), Some(Dialog::Confirm(shown)) if shown.earlier.is_some()));
+    model.dialogs.pop();
     let page = Subject::Unfinished;
     assert!(matches!(model.dialog(), Some(Dialog::Page(shown)) if shown.subject == page));
 
