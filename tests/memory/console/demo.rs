@@ -27,8 +27,6 @@ fn blocked_drain_and_update_need_no_restart() {
         see(console, "8 Resolve", 10).await;
         let start = Instant::now();
         console.type_text("8").await;
-        see(console, "will not finish", 5).await;
-        console.type_line("").await;
         see(console, "B resolve", 60).await;
 
         console.type_text("B").await;

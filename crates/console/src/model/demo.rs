@@ -30,7 +30,7 @@ pub struct DemoScenario {
 pub struct DemoState {
     /// When the last job was requested.
     pub requested: Option<Stamp>,
-    /// Whether the dialog of the blocked drain waits for its application.
+    /// Whether the blocked drain waits for its application.
     pub awaits_block: bool,
 }
 

@@ -2,8 +2,8 @@
 
 use super::msg::Effect;
 use super::{flash, keys};
-use crate::dialogs::Dialog;
-use crate::input::keymap::{Command, Key};
+use crate::dialogs::{Dialog, confirm};
+use crate::input::keymap::Key;
 use crate::model::demo::{DemoJob, DemoState, blocking_budget};
 use crate::model::watch::UpdateWatch;
 use crate::model::{Model, Pane};
@@ -31,11 +31,7 @@ pub(super) fn handle_key(model: &mut Model, key: Key) -> Option<Vec<Effect>> {
             // The nodes of the earlier jobs would count as the start of this update.
             model.watch = UpdateWatch::default();
             keys::focus(model, Pane::WatchedUpdate);
-            flash(
-                model,
-                Level::Info,
-                "A PDB will block this update; press F to let pitstop resolve it, or B later",
-            );
+            flash(model, Level::Info, "Press F to have this update's block resolved, or B once it is stuck");
         }
         DemoJob::BlockedDrain => {
             keys::focus(model, Pane::Nodes);
@@ -53,7 +49,7 @@ fn is_setting_up(model: &Model) -> bool {
     model.demo.requested.is_some_and(|at| model.now.since(at) < SETUP_TIME)
 }
 
-/// Opens the dialog of the blocked drain once its pod is Ready.
+/// Starts the blocked drain once its pod is Ready.
 pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
     if !model.demo.awaits_block || !model.dialogs.is_empty() || model.editing.is_some() {
         return Vec::new();
@@ -78,13 +74,13 @@ pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
     model.demo = DemoState::default();
     model.flash = None;
     model.lists.nodes.selected = Some(node.clone());
-    let effects = keys::execute(model, Command::Run(Kind::Drain), Some(node));
+    confirm::open(model, Kind::Drain, Some(node));
 
-    // The demo has chosen the node, so it also types the name.
-    if let Some(Dialog::Confirm(confirm)) = model.dialogs.last_mut() {
-        confirm.prompt.typed = confirm.name_starting_with("").unwrap_or_default().into();
-        confirm.notice =
-            Some("Demo: press Enter to start anyway, and B once the drain is blocked".to_owned());
-    }
-    effects
+    // The key has asked for a blocked drain, so the demo confirms it. A refusal stays on the screen.
+    let Some(Dialog::Confirm(mut dialog)) = model.dialogs.pop_if(|it| matches!(it, Dialog::Confirm(_)))
+    else {
+        return Vec::new();
+    };
+    dialog.prompt.typed = dialog.name_starting_with("").unwrap_or_default().into();
+    confirm::submit::start(model, *dialog)
 }

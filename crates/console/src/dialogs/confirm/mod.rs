@@ -14,7 +14,7 @@ pub mod resolve;
 pub mod resume;
 pub mod roll;
 mod short_name;
-mod submit;
+pub(crate) mod submit;
 pub(super) mod view;
 
 use super::Dialog;

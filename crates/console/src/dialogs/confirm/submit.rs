@@ -143,7 +143,7 @@ fn start_all(model: &mut Model, confirm: ConfirmDialog) -> Vec<Effect> {
     requests.into_iter().zip(permits).map(start).collect()
 }
 
-fn start(model: &mut Model, confirm: ConfirmDialog) -> Vec<Effect> {
+pub(crate) fn start(model: &mut Model, confirm: ConfirmDialog) -> Vec<Effect> {
     if confirm.is_bulk_resolve() {
         return start_all(model, confirm);
     }
