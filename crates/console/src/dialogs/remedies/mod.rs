@@ -120,6 +120,14 @@ pub(crate) fn refresh(model: &mut Model) -> Vec<Effect> {
     if is_recently_diagnosed(model, &budget) {
         return Vec::new();
     }
+    // The error of an outage must not outlast it, however long the next diagnosis takes.
+    let has_old_error = model
+        .analyses
+        .get(&budget)
+        .is_some_and(|it| it.as_ref().is_err_and(|error| error.kind.is_transient()));
+    if has_old_error && model.known.cluster.is_live() {
+        model.analyses.remove(&budget);
+    }
     model.diagnosing.insert(budget.clone(), model.now);
     vec![Effect::Diagnose(budget)]
 }
