@@ -4,7 +4,7 @@ use crate::host::{CommandOutput, HostTarget, Hosts};
 use crate::{Error, Result};
 use pitstop_domain::base::secret::clean;
 use pitstop_domain::base::text::sanitize;
-use pitstop_domain::health::upgrade::removed_flags::{KUBEADM_FLAGS_FILE, KubeletFlag};
+use pitstop_domain::health::upgrade::removed_flags::{KUBEADM_FLAGS_FILE, KUBELET_CONFIG_FILE, KubeletFlag};
 use pitstop_domain::health::upgrade::{
     HostSoftware, IdRange, Image, PACKAGE_MANAGERS, PackageManager, RepositoryFile,
 };
@@ -13,8 +13,9 @@ use pitstop_domain::{FailureKind, NodeRow, Version};
 const REPOSITORY_PATHS: [&str; 4] =
     ["/etc/apt/sources.list", "/etc/apt/sources.list.d", "/etc/yum.repos.d", "/etc/zypp/repos.d"];
 /// The locations where kubelet flags may be set.
-const KUBELET_FLAG_PATHS: [&str; 8] = [
+const KUBELET_FLAG_PATHS: [&str; 9] = [
     KUBEADM_FLAGS_FILE,
+    KUBELET_CONFIG_FILE,
     "/etc/kubernetes/kubelet.env",
     "/usr/lib/systemd/system/kubelet.service",
     "/etc/default/kubelet",
@@ -54,7 +55,9 @@ impl Hosts {
 
         let query = manager.query_command();
         let sources = [&["grep", "-rsE", r"/v1\.[0-9]+/(deb|rpm)"], &REPOSITORY_PATHS[..]].concat();
-        let flags = [&["grep", "-rHsE", "^[^#]*--[a-z]"], &KUBELET_FLAG_PATHS[..]].concat();
+        // In the kubelet's configuration, only the key of a feature gate begins with a capital.
+        let pattern = "^[^#]*--[a-z]|^ +[A-Z][A-Za-z0-9]+:|^featureGates:";
+        let flags = [&["grep", "-rHsE", pattern], &KUBELET_FLAG_PATHS[..]].concat();
         let flags = self.as_root(&target, &flags).await?;
         let etcd = self.as_root(&target, &["du", "-sk", "/var/lib/etcd"]).await?;
         let socket =

@@ -449,6 +449,26 @@ mod tests {
         assert_eq!(broken.upgrade_blockers(to, false).len(), 5, "{:?}", broken.upgrade_blockers(to, false));
         assert_eq!(broken.upgrade_blockers(to, true).len(), 4);
 
+        for (file, line, to, blocks) in [
+            (
+                "/etc/default/kubelet",
+                "KUBELET_EXTRA_ARGS=--feature-gates=A=true,MemoryManager=true",
+                "v1.36.1",
+                true,
+            ),
+            ("/var/lib/kubelet/config.yaml", "  MemoryManager: true", "v1.36.1", true),
+            ("/var/lib/kubelet/config.yaml", "  NodeSwap: true", "v1.36.1", false),
+            ("/var/lib/kubelet/config.yaml", "  NodeSwap: true", "v1.38.0", true),
+            ("/etc/default/kubelet", "KUBELET_EXTRA_ARGS=--node-labels=MemoryManager=true", "v1.36.1", false),
+        ] {
+            let host = HostSoftware {
+                kubelet_flags: KubeletFlag::find_all(file, line),
+                ..software(PackageManager::Apt)
+            };
+            let blockers = host.upgrade_blockers(to.parse().unwrap(), false);
+            assert_eq!(blockers.iter().any(|it| it.starts_with(file)), blocks, "{line} {to}");
+        }
+
         let large = HostSoftware { etcd: Some(5 << 20), ..software(PackageManager::Apt) };
         assert!(
             large.upgrade_blockers(to, false)[0].contains("10.0 GiB required"),

@@ -6,6 +6,7 @@ mod failures;
 mod history;
 mod host;
 pub mod removed_flags;
+pub mod removed_gates;
 mod rules;
 #[cfg(test)]
 mod tests;

@@ -3,6 +3,7 @@
 //! Sources: the Kubernetes changelogs for 1.24 to 1.37, and etcd's changelogs and upgrade guides for 3.6 and
 //! 3.7.
 
+use super::removed_gates::RemovedGate;
 use crate::base::text::matches_glob;
 use crate::base::version::Version;
 
@@ -48,10 +49,15 @@ pub const KUBEADM_FLAGS_FILE: &str = "/var/lib/kubelet/kubeadm-flags.env";
 pub struct KubeletFlag {
     pub file: String,
     pub name: String,
+    /// The gate that `--feature-gates`, or the same field of the kubelet's configuration, sets.
+    gate: Option<RemovedGate>,
 }
 
+pub const KUBELET_CONFIG_FILE: &str = "/var/lib/kubelet/config.yaml";
+const GATES_FLAG: &str = "feature-gates";
+
 impl KubeletFlag {
-    /// Returns the flags in a line of a unit or of an environment file.
+    /// Returns the flags in a line of a unit, of an environment file or of the kubelet's configuration.
     pub fn find_all(file: &str, line: &str) -> Vec<Self> {
         // Other commands of the unit have their own flags.
         let key = line.split('=').next().unwrap_or_default().trim();
@@ -59,12 +65,24 @@ impl KubeletFlag {
             return Vec::new();
         }
         let names = line.split([' ', '\t', '"', '\'', '=']).filter_map(|word| word.strip_prefix("--"));
-        names.map(|name| Self { file: file.to_owned(), name: name.replace('_', "-") }).collect()
+        let flag = |name: &str, gate| Self { file: file.to_owned(), name: name.replace('_', "-"), gate };
+        let mut flags: Vec<Self> = names.map(|name| flag(name, None)).collect();
+        if file == KUBELET_CONFIG_FILE || flags.iter().any(|flag| flag.name == GATES_FLAG) {
+            flags.extend(RemovedGate::find_all(line).into_iter().map(|gate| flag(GATES_FLAG, Some(gate))));
+        }
+        flags
     }
 
     /// Describes the problem if kubelet `to` rejects the flag, and kubelet `from` does not.
     pub(super) fn obstacle(&self, from: Option<Version>, to: Version) -> Option<String> {
-        let Self { file, name } = self;
+        let Self { file, name, gate } = self;
+        if let Some(gate) = gate {
+            let is_used = from.is_none_or(|from| from.minor < gate.minor || gate.minor == to.minor);
+            return gate
+                .obstacle("kubelet", to)
+                .filter(|_| is_used)
+                .map(|problem| format!("{file} {problem}"));
+        }
         let (minor, _) = KUBELET.iter().find(|(_, flags)| lists(flags, name))?;
         let is_migrated = file == KUBEADM_FLAGS_FILE && name == SANDBOX_IMAGE;
         // A flag that the installed kubelet would reject too is in a file that is not used.

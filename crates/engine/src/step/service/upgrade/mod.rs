@@ -4,6 +4,7 @@
 //! Each step inspects the current state to find out what is already done, so it can be retried by this or
 //! another process.
 
+mod feature_gates;
 mod fetch;
 mod node;
 mod offers;

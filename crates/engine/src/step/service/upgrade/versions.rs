@@ -126,7 +126,7 @@ fn removed_etcd_flags(config: &str, target: Version) -> Vec<Offender> {
 }
 
 /// Returns the value at a JSON pointer in a YAML document.
-fn yaml_field(document: &str, pointer: &str) -> Option<Value> {
+pub(super) fn yaml_field(document: &str, pointer: &str) -> Option<Value> {
     serde_saphyr::from_str::<Value>(document).ok()?.pointer(pointer).cloned()
 }
 
@@ -182,7 +182,15 @@ pub(crate) async fn check_upgrade(
         }
         kubelet => kubelet?.unwrap_or_default().values().any(|config| allows_cgroup_v1(config)),
     };
-    upgrade.gates.push(check_hosts(backends, &pending, target, allows_v1).await?);
+    let (mut removed, unread) =
+        Box::pin(super::feature_gates::find_removed(&backends.cluster, target)).await?;
+    upgrade.warnings.extend(unread);
+    let mut hosts = check_hosts(backends, &pending, target, allows_v1).await?;
+    if !removed.is_empty() {
+        removed.append(&mut hosts.offenders);
+        hosts = GateId::UpgradeHosts.failed(removed, hosts.at);
+    }
+    upgrade.gates.push(hosts);
     Ok(upgrade)
 }
 
