@@ -81,6 +81,33 @@ async fn assert_survives(env: &TestEnv) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_node_with_a_volume_is_kept_from_repair_and_only_our_annotation_is_removed() {
+    const KEY: &str = "karpenter.sh/do-not-repair";
+    for (kind, workload, is_foreign) in [
+        (Kind::Drain, LOCAL, false),
+        (Kind::Drain, LOCAL, true),
+        (Kind::Reboot, LOCAL, false),
+        (Kind::Reboot, "", false),
+    ] {
+        let env = cluster(Some(EAGER), workload).await;
+        let is_set =
+            || env.sim.store().get(&NODES, "", "worker-1").unwrap()["metadata"]["annotations"][KEY] == "true";
+        if is_foreign {
+            let annotate = |node: &mut Value| node["metadata"]["annotations"][KEY] = "true".into();
+            env.sim.store().modify(&NODES, "", "worker-1", annotate).unwrap();
+        }
+
+        let mut run = User::new(&env.backends).automatic(true).begin(&request(kind)).await;
+        run.wait_for_step(pitstop::domain::StepKind::Drain).await;
+        assert_eq!(is_set(), workload == LOCAL, "{kind}");
+        run.abandon();
+        run.wait_for_end().await;
+        with_yes(&env.backends, request(Kind::Uncordon)).await;
+        assert_eq!(is_set(), is_foreign, "{kind}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn drain_protects_a_volume_whose_pod_has_left_already() {
     let env = cluster(Some(EAGER), &(LOCAL.to_owned() + &app("web", "").replace("7Gi", "1Gi"))).await;
     set_cordon(&env, true);

@@ -44,6 +44,9 @@ pub mod annotation {
     /// it returns.
     pub const AUTOSCALER_GUARDS: [&str; 2] =
         ["cluster-autoscaler.kubernetes.io/scale-down-disabled", "karpenter.sh/do-not-disrupt"];
+    /// Keeps Karpenter from replacing a node that stays down, which its other annotation does not. Only a node with
+    /// data gets it, because the repair of any other is welcome.
+    pub const DO_NOT_REPAIR: &str = "karpenter.sh/do-not-repair";
     /// The comma-separated keys of the autoscaler annotations that pitstop added to the node.
     pub const KEPT_FROM_AUTOSCALERS: &str = "pitstop.dev/kept-from-autoscalers";
 }

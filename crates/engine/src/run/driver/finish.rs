@@ -19,6 +19,7 @@ use pitstop_backend::clock::now;
 use pitstop_backend::{Error, Etcd};
 use pitstop_domain::base::text::sanitize;
 use pitstop_domain::cluster::etcd::discovery::control_plane_paths;
+use pitstop_domain::cluster::node::annotation::DO_NOT_REPAIR;
 use pitstop_domain::observe::impact::{FinalNodeState, OutageReport};
 use pitstop_domain::run::goal::GoalReport;
 use pitstop_domain::run::policy::Trigger;
@@ -222,19 +223,24 @@ impl Driver {
     }
 }
 
-/// An abort leaves the protection of a node's volumes in place, for as long as someone else's cordon stays.
+/// A failure or an abort leaves the protection of a node's volumes in place, for as long as the cordon stays.
 fn describe_guarded_volumes(
     shared: &RunContext,
     end: RunState,
     nodes: &Reading<Vec<NodeRow>>,
 ) -> Vec<String> {
-    let (RunState::Aborted, Reading::Known(rows)) = (end, nodes) else { return Vec::new() };
+    let (RunState::Aborted | RunState::Failed, Reading::Known(rows)) = (end, nodes) else {
+        return Vec::new();
+    };
     let guarded = shared.checkpoint().forecast.guarded_nodes;
     let kept =
         rows.iter().filter(|row| row.cordoned && !row.kept_from.is_empty() && guarded.contains(&row.name));
     kept.map(|NodeRow { name, .. }| {
         let uncordon = cmd!("pitstop uncordon {}", name);
-        format!("{name} has local volumes, and stays protected from autoscalers until you run {uncordon}")
+        format!(
+            "{name} has local volumes, and stays protected from autoscalers and their repair ({DO_NOT_REPAIR}) until you \
+             run {uncordon}"
+        )
     })
     .collect()
 }

@@ -81,6 +81,7 @@ pub(in crate::step) async fn protect(ctx: &StepContext, nodes: &[NodeRow]) -> Re
     for row in nodes {
         let node = &row.name;
         annotate(ctx, row, &Change::GuardVolumes(node.clone())).await?;
+        ctx.save(|checkpoint| checkpoint.forecast.guarded_nodes.extend([node.clone()]))?;
         ctx.note(format!("{node} is protected from autoscalers until its uncordon, because of its volumes"))
             .await;
     }
@@ -88,7 +89,7 @@ pub(in crate::step) async fn protect(ctx: &StepContext, nodes: &[NodeRow]) -> Re
 }
 
 async fn annotate(ctx: &StepContext, row: &NodeRow, change: &Change) -> Result<(), Failure> {
-    if row.kept_from == NodeAutoscaler::ALL {
+    if row.kept_from == NodeAutoscaler::ALL && !matches!(change, Change::GuardVolumes(_)) {
         return Ok(());
     }
     let annotate = || ctx.apply_change(change, ctx.cluster().set_autoscaler_guard(row, change, ctx.permit()));

@@ -37,7 +37,8 @@ impl Cluster {
         });
 
         let annotations = |wire: &NodeWire| {
-            let guards = if permit.kind() == Kind::Reboot { add_autoscaler_guards(wire) } else { Map::new() };
+            let guards =
+                if permit.kind() == Kind::Reboot { add_autoscaler_guards(wire, false) } else { Map::new() };
             merged(&cordon_annotations, guards)
         };
         retry_on_conflict(|| self.patch_cordon(node, true, annotations, cancel)).await
@@ -58,20 +59,25 @@ impl Cluster {
     /// Sets pitstop's annotations for autoscalers, or removes them if `change` is `Unguard`. One that someone
     /// else has set is left alone.
     pub async fn set_autoscaler_guard(&self, node: &NodeRow, change: &Change, permit: &Permit) -> Result<()> {
-        let present = match change {
-            Change::Guard(name) | Change::GuardVolumes(name) if *name == node.name => true,
-            Change::Unguard(name) if *name == node.name => false,
+        let annotations: fn(&NodeWire) -> Map<String, Value> = match change {
+            Change::Guard(name) if *name == node.name => |wire| add_autoscaler_guards(wire, false),
+            Change::GuardVolumes(name) if *name == node.name => |wire| add_autoscaler_guards(wire, true),
+            Change::Unguard(name) if *name == node.name => remove_autoscaler_guards,
             _ => return Err(Error::new(FailureKind::Unexpected, "annotate", &node.name, change.describe())),
         };
         permit.check(change)?;
-        retry_on_conflict(|| self.patch_autoscaler_guard(node, present)).await
+        retry_on_conflict(|| self.patch_autoscaler_guard(node, annotations)).await
     }
 
-    async fn patch_autoscaler_guard(&self, node: &NodeRow, present: bool) -> Result<()> {
+    async fn patch_autoscaler_guard(
+        &self,
+        node: &NodeRow,
+        annotations: fn(&NodeWire) -> Map<String, Value>,
+    ) -> Result<()> {
         let (op, name) = ("annotate", &node.name);
         let wire: NodeWire = self.get(op, name, node_path(name)).await?;
-        let annotations =
-            if present { add_autoscaler_guards(&wire) } else { remove_autoscaler_guards(&wire) };
+        let mut annotations = annotations(&wire);
+        annotations.retain(|key, value| wire.annotation(key) != value.as_str());
         if annotations.is_empty() {
             return Ok(());
         }
@@ -192,11 +198,13 @@ fn merged(annotations: &Value, guards: Map<String, Value>) -> Map<String, Value>
 }
 
 /// Returns the annotations that disable autoscaler disruption, leaving alone any that someone else has set.
-fn add_autoscaler_guards(node: &NodeWire) -> Map<String, Value> {
+fn add_autoscaler_guards(node: &NodeWire, has_data: bool) -> Map<String, Value> {
     let owned_keys = node.annotation(annotation::KEPT_FROM_AUTOSCALERS).unwrap_or_default();
-    let is_owned =
-        |key: &&str| node.annotation(key).is_none() || owned_keys.split(',').any(|owned| owned == *key);
-    let keys: Vec<&str> = annotation::AUTOSCALER_GUARDS.into_iter().filter(is_owned).collect();
+    let was_added = |key: &str| owned_keys.split(',').any(|owned| owned == key);
+    let against_repair =
+        (has_data || was_added(annotation::DO_NOT_REPAIR)).then_some(annotation::DO_NOT_REPAIR);
+    let wanted = annotation::AUTOSCALER_GUARDS.into_iter().chain(against_repair);
+    let keys: Vec<&str> = wanted.filter(|key| node.annotation(key).is_none() || was_added(key)).collect();
     let mut annotations: Map<String, Value> =
         keys.iter().map(|key| ((*key).to_owned(), json!("true"))).collect();
     if !keys.is_empty() {
@@ -220,7 +228,8 @@ fn remove_autoscaler_guards(node: &NodeWire) -> Map<String, Value> {
     let Some(owned_keys) = node.annotation(annotation::KEPT_FROM_AUTOSCALERS) else { return Map::new() };
     let is_owned = |key: &&str| owned_keys.split(',').any(|owned| owned == *key);
     let is_set = |key: &&str| node.annotation(key) == Some("true");
-    let keys = annotation::AUTOSCALER_GUARDS.into_iter().filter(is_owned).filter(is_set);
+    let keys = annotation::AUTOSCALER_GUARDS.into_iter().chain([annotation::DO_NOT_REPAIR]);
+    let keys = keys.filter(is_owned).filter(is_set);
     keys.chain([annotation::KEPT_FROM_AUTOSCALERS]).map(|key| (key.to_owned(), Value::Null)).collect()
 }
 
