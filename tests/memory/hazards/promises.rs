@@ -54,3 +54,21 @@ async fn webhook_that_denies_every_pod_replaces_its_symptoms() {
         assert!(!topics.contains(&symptom), "{topics:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn pod_with_a_scheduling_group_or_an_eviction_responder_is_unclear() {
+    for (field, value, is_unclear) in [
+        ("schedulingGroup", serde_json::json!({"podGroupName": "gang"}), true),
+        ("evictionResponders", serde_json::json!([{"name": "example.org/mover"}]), true),
+        ("evictionResponders", serde_json::json!([]), false),
+    ] {
+        let env = cluster_as(None, &app("cart", "")).await;
+        let store = env.sim.store();
+        let pods = &pitstop::sim::store::resources::PODS;
+        let name = store.list(pods, Some("shop"))[0]["metadata"]["name"].as_str().unwrap().to_owned();
+        store.modify(pods, "shop", &name, |pod| pod["spec"][field] = value).unwrap();
+
+        let verdict = plan(&env).await.forecast.unwrap().verdict();
+        assert_eq!(matches!(verdict, DrainVerdict::Unclear { .. }), is_unclear, "{field}: {verdict:?}");
+    }
+}

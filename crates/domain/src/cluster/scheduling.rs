@@ -100,6 +100,12 @@ pub struct SchedulingRules {
     /// The names of the pod's device claims (`spec.resourceClaims`).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<String>,
+    /// Whether the pod is scheduled only together with others (`spec.schedulingGroup`).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_group: bool,
+    /// Whether controllers take part in the pod's eviction (`spec.evictionResponders`).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_responders: bool,
     /// The writable `hostPath` volumes that hold data, or may.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub host_paths: Vec<super::local_volume::LocalVolume>,

@@ -60,6 +60,9 @@ struct RunningPodSpec {
     resources: Resources,
     #[serde(deserialize_with = "nullable")]
     resource_claims: Vec<Device>,
+    scheduling_group: Option<IgnoredAny>,
+    #[serde(deserialize_with = "nullable")]
+    eviction_responders: Vec<IgnoredAny>,
 }
 
 /// An entry of `spec.resourceClaims`.
@@ -361,6 +364,8 @@ impl RunningPodSpec {
         SchedulingRules {
             ports: self.host_ports(),
             devices: sanitize_all(self.resource_claims.iter().map(|device| device.name.clone())),
+            has_group: self.scheduling_group.is_some(),
+            has_responders: !self.eviction_responders.is_empty(),
             ephemeral: sanitize_all(ephemeral.map(|volume| volume.name.clone())),
             ..SchedulingRules::default()
         }

@@ -105,6 +105,8 @@ impl<'a> ForecastInput<'a> {
             Some("the volume limits of the other nodes are unknown")
         } else if pod.rules.as_ref().is_some_and(|rules| !rules.devices.is_empty()) {
             Some("could not check if another node has the device it claims")
+        } else if pod.rules.as_ref().is_some_and(|rules| rules.has_group) {
+            Some("could not check if its scheduling group fits")
         } else if pod.owner_kind() == "Job" && !has(TableKind::Jobs) {
             Some("could not check if its Job will retry")
         } else {

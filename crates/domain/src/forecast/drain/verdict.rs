@@ -477,7 +477,7 @@ pub(super) fn common_replacement(evicted: &[&Replacement]) -> Replacement {
 }
 
 /// Predicts whether a finalizer, an unready node or an overdue termination keeps a deleted pod from going
-/// away.
+/// away, or whether its move depends on something that is not forecast.
 fn termination_expectation(
     input: &ForecastInput<'_>,
     options: &DrainOptions,
@@ -527,6 +527,11 @@ fn termination_expectation(
         Some(Readiness::NotReady) => {
             unclear("its node is not Ready, so the pod may not terminate".to_owned())
         }
+        _ if pod.deleting.is_none() => match pod.rules.as_deref()? {
+            rules if rules.has_responders => unclear("its eviction responders may delay it".to_owned()),
+            rules if rules.has_group => unclear("it is scheduled only together with its group".to_owned()),
+            _ => None,
+        },
         _ => unclear(format!("still Terminating {} after its grace period", overdue?)),
     }
 }
