@@ -234,6 +234,18 @@ async fn host_path_volume_without_an_affinity_is_host_data() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn host_path_claim_is_not_attached() {
+    let env = cluster_as(None, IDLE).await;
+    add_db(&env, "Deployment", 2, mounting(add_host_claim(&env, "/mnt/data"), "/srv")).await;
+    let once = |it: &mut Value| it["spec"]["accessModes"] = json!(["ReadWriteOnce"]);
+    env.sim.store().modify(&PERSISTENT_VOLUME_CLAIMS, "shop", "db", once).unwrap();
+    env.sim.store().modify(&PERSISTENT_VOLUMES, "", "db", once).unwrap();
+
+    // The second replica leaves only once the first one's replacement runs on another node.
+    assert_drains(&env, accepting("host-data:shop/db")).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn surge_and_every_remedy_need_the_consent_of_a_drain() {
     use Remedy::{DeleteHealthy, DisableEviction, Relax, Restart, Surge};
     let cases =

@@ -68,6 +68,14 @@ impl<'a> DrainSimulation<'a, '_> {
                 continue;
             }
 
+            // Nothing attaches a host's directory, so its access mode limits nothing.
+            let is_own =
+                |(namespace, name): &(String, String)| pod.row.key.namespace == *namespace && name == claim;
+            let mut volumes = self.input.cluster.volumes.values();
+            if volumes.any(|volume| volume.host_path.is_some() && volume.claim.as_ref().is_some_and(is_own)) {
+                continue;
+            }
+
             let users: Vec<_> =
                 self.space.pods_with_claim(pod.row, claim).filter(|(id, _)| *id != pod.id).collect();
 

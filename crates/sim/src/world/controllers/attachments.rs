@@ -81,6 +81,11 @@ pub fn blocked_claim(context: &Context, pod: &Value) -> Option<(String, String)>
             return None;
         }
 
+        let volume = context.get(&PERSISTENT_VOLUMES, &Key::cluster(text(&claim, "/spec/volumeName")));
+        if volume.is_some_and(|volume| volume["spec"]["hostPath"].is_object()) {
+            return None;
+        }
+
         let mut others = context
             .index
             .pods_in(namespace)
