@@ -194,3 +194,22 @@ async fn runs_of_several_nodes_do_not_wait_for_each_other_forever() {
     let runs = tokio::join!(Box::pin(begin(&env, &link, &first)), Box::pin(begin(&env, &link, &second)));
     finish_without_outage(&env, runs.into()).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn third_replica_that_is_no_spare_gives_no_turn() {
+    for is_terminating in [false, true] {
+        let env = cart_with("replicas = 3\nready = '20s'\nstop = '25s'").await;
+        let third = pod_on(&env, "worker-3");
+        if is_terminating {
+            let options = pitstop::sim::store::DeleteOptions::default();
+            env.sim.store().delete(&PODS, "shop", &third, &options).unwrap();
+        } else {
+            restart(&env, &third);
+        }
+
+        refuse_eviction(&env, "worker-1");
+        let mut runs = begin_both(&env, &Link::new(ROUND_TRIP), &drain_of("worker-2")).await;
+        follow_for(&mut runs, 15).await;
+        assert_eq!(ready_carts_on(&env, "worker-2"), 1, "terminating: {is_terminating}");
+    }
+}

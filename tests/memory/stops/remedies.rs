@@ -65,6 +65,32 @@ async fn node_that_returns_is_not_marked_out_of_service() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn typed_name_does_not_overrule_a_machine_that_responds() {
+    let fixture = Fixture::with_app(
+        "kind = 'StatefulSet', replicas = 2, spread = true, budget = { max_unavailable = 1 }",
+    );
+    let node = fixture.cordon_node_of("shop", "app");
+    fixture.env.sim.act(Action::MachineOff { node: node.clone() }).await;
+    sleep(Duration::from_mins(7)).await;
+    let request = Request::from_resolution(fixture.choose(APP, Remedy::OutOfService).await);
+
+    let dead_kubelet = serde_json::from_value(serde_json::json!({"component": "kubelet"})).expect("a fault");
+    fixture.env.sim.host(&node).expect("a host").update_faults(|faults| faults.breaks_at_boot = dead_kubelet);
+    fixture.env.sim.act(Action::MachineOn { node: node.clone() }).await;
+    sleep(Duration::from_mins(1)).await;
+
+    let user =
+        User::new(&fixture.env.backends).confirming(pitstop::domain::Confirmation::Typed(node.clone()));
+    assert_stop(
+        &user.automatic(true).begin(&request).await.finish().await.0,
+        StepKind::Remedy,
+        FailureKind::Identity,
+    );
+    let node = fixture.env.sim.store().get(&NODES, "", &node).expect("the node");
+    assert!(!node["spec"]["taints"].to_string().contains("out-of-service"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn eviction_that_is_rejected_reverts_the_relaxed_pdb() {
     for code in [401, 429] {
         let fixture = Fixture::with_app(STRICT);

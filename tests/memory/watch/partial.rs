@@ -84,6 +84,38 @@ fn load_balancer_without_an_eligible_node_is_failing() {
     }
 }
 
+#[test]
+fn backend_that_is_not_ready_does_not_serve_a_load_balancer() {
+    let scenario = format!(
+        "size = {{ control_planes = 1, workers = 3 }}\nnode = [{NEWER}]\n\
+         workload = [{{ kind = 'Deployment', namespace = 'shop', name = 'gateway', port = 80, \
+         node_selector = {{ 'kubernetes.io/hostname' = 'worker-2' }} }}, \
+         {{ kind = 'Deployment', namespace = 'shop', name = 'canary', crash = true, \
+         node_selector = {{ 'kubernetes.io/hostname' = 'worker-3' }} }}]\n\
+         actor = [{{ kind = 'hand', work = 'upgrade', at = '20s', interval = '60s', version = 'v1.34.3', nodes = ['worker-1'] }}]"
+    );
+    let watched = Watched::run(&scenario, WatchArgs::default(), Detail::Json, HOUR / 30, async |env| {
+        let store = env.sim.store();
+        for pod in store.list(&PODS, Some("shop")) {
+            let label = |pod: &mut Value| pod["metadata"]["labels"]["edge"] = "yes".into();
+            store
+                .modify(&PODS, "shop", pod["metadata"]["name"].as_str().expect("a name"), label)
+                .expect("the pod");
+        }
+        let balance = |service: &mut Value| {
+            service["spec"]["type"] = "LoadBalancer".into();
+            service["spec"]["externalTrafficPolicy"] = "Local".into();
+            service["spec"]["selector"] = json!({"edge": "yes"});
+        };
+        store.modify(&SERVICES, "shop", "gateway", balance).expect("the Service");
+        after(30).await;
+        store
+            .modify(&NODES, "", "worker-2", |node| node["metadata"]["labels"][EXCLUDED] = "true".into())
+            .expect("the node");
+    });
+    assert!(watched.was_failing(), "{:#?}", watched.lines);
+}
+
 /// Starts a Job on the first new node, and lets its pod exit with 1.
 async fn fail_job_on_new_node(env: &TestEnv) {
     let store = env.sim.store();

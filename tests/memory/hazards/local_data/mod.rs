@@ -316,3 +316,36 @@ async fn annotation_releases_neither_cluster_dns_nor_an_untested_revision() {
     assert_eq!(with_yes(&env.backends, drain()).await, Exit::Findings);
     assert_eq!(pods_on(&env, "data", "worker-1"), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn annotation_accepts_no_outage_while_the_webhooks_cannot_be_read() {
+    let env = without_room("").await;
+    annotate_db(&env, "last-replica");
+    let matching =
+        RequestFilter { resource: Some("validatingwebhookconfigurations".into()), ..Default::default() };
+    env.sim.faults().add(Rule::always(matching, Effect::Fail(403)));
+    assert_stops(&env, drain()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn consent_to_erase_covers_no_host_path_that_arrives_after_the_check() {
+    for (source, stays) in [(host("/srv/db"), true), (empty_dir(), false)] {
+        let env = cluster_as(None, &surge::app("slow", "stop = '25s'")).await;
+        let mut request = drain();
+        (request.drain.delete_emptydir_data, request.drain.force) = (true, true);
+        let mut run = User::new(&env.backends).automatic(true).begin(&request).await;
+        run.wait_for_step(StepKind::Drain).await;
+        run.follow_for(Duration::from_secs(5)).await;
+
+        let mut spec = mounting(source, "/data");
+        spec["nodeName"] = "worker-1".into();
+        env.sim
+            .store()
+            .create(&PODS, json!({"metadata": {"name": "late", "namespace": "shop"}, "spec": spec}))
+            .unwrap();
+        run.abandon();
+        run.wait_for_end().await;
+        let pod = env.sim.store().get(&PODS, "shop", "late");
+        assert_eq!(pod.is_some_and(|pod| pod["metadata"]["deletionTimestamp"].is_null()), stays);
+    }
+}
