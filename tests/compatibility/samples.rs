@@ -6,9 +6,9 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 /// The commits whose files are kept, oldest first.
-pub const RELEASES: [&str; 11] = [
+pub const RELEASES: [&str; 12] = [
     "8add88d", "cf1ae59", "98f078c9", "71f80293", "865df790", "1fc9d51c", "d02d2162", "0012ab1a", "0b279fdd",
-    "32f3b929", "62297b6f",
+    "32f3b929", "62297b6f", "3c0c9780",
 ];
 
 /// A file that a released version wrote or shipped.
