@@ -6,6 +6,7 @@ mod facts;
 pub(super) mod late_arrival;
 mod partial;
 mod proof;
+mod resolving;
 pub(super) mod rolling_update;
 mod slow_start;
 mod status;
