@@ -275,6 +275,15 @@ fn watched_outages_are_judged_as_in_a_roll() {
 }
 
 #[test]
+fn watched_outages_are_not_caused_by_a_guest() {
+    let first = option("SEED").unwrap_or(0);
+    let count = option("SEEDS").unwrap_or(updates::guest::Mishap::ALL.len() as u64);
+    let seeds: Vec<u64> = (first..first + count).collect();
+    let violations = in_parallel(&seeds, |seed| updates::guest::play(*seed)).concat();
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+#[test]
 fn node_table_agrees_with_the_plans() {
     let first = option("SEED").unwrap_or(0);
     let seeds: Vec<u64> = (first..first + option("SEEDS").unwrap_or(COMPARED_TABLES)).collect();

@@ -2,6 +2,7 @@
 //! The outages that it reports, and its exit code, are compared with the cluster's history.
 
 pub(super) mod course;
+pub(super) mod guest;
 pub(super) mod judge;
 pub(super) mod nodes;
 
