@@ -7,6 +7,7 @@
 #![expect(clippy::print_stdout, reason = "tests/simulate prints its results")]
 
 mod admission;
+mod advice;
 mod agreement;
 mod aim;
 mod answers;
@@ -359,6 +360,21 @@ fn answers_never_contradict_each_other() {
     let disagreements: Vec<String> = results.iter().flat_map(|it| it.disagreements.clone()).collect();
     assert!(disagreements.is_empty(), "{}", disagreements.join("\n"));
     assert!(counts.iter().all(|(count, _)| *count >= seeds.len() / 4), "adjust the generator");
+}
+
+#[test]
+fn advice_ends_as_promised() {
+    const FOLLOWED_ADVICE: u64 = 12;
+    let first = option("SEED").unwrap_or(0);
+    let seeds: Vec<u64> = (first..first + option("SEEDS").unwrap_or(FOLLOWED_ADVICE)).collect();
+    let results = in_parallel(&seeds, |seed| advice::play(*seed));
+    let reached: Vec<&str> = results.iter().flat_map(|it| it.reached.clone()).collect();
+    let counts = advice::KINDS.map(|name| (reached.iter().filter(|it| **it == name).count(), name));
+    println!("{counts:?}");
+
+    let violations: Vec<String> = results.iter().flat_map(|it| it.violations.clone()).collect();
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+    assert!(counts.iter().all(|(count, _)| *count >= seeds.len() / 12), "adjust the generator");
 }
 
 #[test]
