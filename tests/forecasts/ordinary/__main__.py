@@ -13,6 +13,7 @@ from pathlib import Path
 from ..product import Pitstop
 from .cluster import Cluster, replay
 from .drains import all_output, compare, count_rows
+from .provider import replace_workers
 
 WORKERS = "!node-role.kubernetes.io/control-plane"
 HEADER = """| Node | Plan rows | pitstop | Seconds | Interrupted | Down | Rows | kubectl | Seconds | Interrupted | Down | Rows |
@@ -65,6 +66,10 @@ def run(file: Path, options: argparse.Namespace) -> bool:
         if options.serve:
             return serve(cluster, Path(name))
         has_passed = not options.first or run_first(options.first, cluster, Path(name))
+        if options.replace:
+            has_passed = replace_workers(cluster, pitstop) and has_passed
+            log(logs, "workers", "watch", all_output(pitstop))
+            return has_passed
         if options.roll:
             return roll(pitstop, logs, options.flags) and has_passed
         return compare_drains(cluster, pitstop, logs, options.flags) and has_passed
@@ -80,6 +85,7 @@ def main() -> int:
     parser.add_argument("--keep", type=Path, default=Path("target/ordinary"), metavar="DIR", help="where to save pitstop's output")
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--roll", action="store_true", help="roll the workers, with imitated reboots")
+    mode.add_argument("--replace", action="store_true", help="replace the workers as a provider does, beside watch --resolve")
     mode.add_argument("--serve", action="store_true", help="run until interrupted, and print the variables that select the cluster")
     options = parser.parse_args()
 
