@@ -1,6 +1,6 @@
 //! Runs probes during a watch and prints their results whenever a verdict changes and at the end.
 
-use super::WatchLine;
+use super::watcher::WatchLine;
 use crate::backend::input_file;
 use crate::domain::run::progress::text;
 use crate::domain::{Failure, FailureKind, ProbeReading, ReportTrigger, Stamp};

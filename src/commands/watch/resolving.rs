@@ -1,6 +1,7 @@
 //! `pitstop watch --resolve`: its confirmation, and the tasks that perform its errands.
 
-use super::{Detail, NodeSelection, WatchLine, Watcher};
+use super::watcher::{WatchLine, Watcher};
+use super::{Detail, NodeSelection};
 use crate::backend::clock::now;
 use crate::domain::observe::watched_update::assistance::{Errand, ErrandNews, Mandate};
 use crate::domain::run::guard::{StandingPermit, required_standing_level};
