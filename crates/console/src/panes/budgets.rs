@@ -44,7 +44,7 @@ pub const COLUMNS: &[PdbColumn] = &[
         .filter_by(&["node"], |model, row| {
             budget_nodes(model, row).into_keys().map(|node| node.0.into()).collect()
         }),
-    PdbColumn::new("NOTES", ColumnWidth::flexible(1, 26, 60).steady(60), notes_cell)
+    PdbColumn::new("NOTES", ColumnWidth::flexible(1, 26, 60).steady(60).wrapping(), notes_cell)
         .filter_by(&["namespace", "ns"], |_, row| vec![row.key.namespace.to_string()]),
 ];
 

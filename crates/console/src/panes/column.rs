@@ -19,6 +19,8 @@ pub struct ColumnWidth {
     pub is_featured: bool,
     /// Whether it grows to its content before the other minor columns are placed.
     pub grows_first: bool,
+    /// Whether a text that is too long continues on the lines that the table has to spare.
+    pub wraps: bool,
     /// The width that it keeps during a run whatever its cells hold, so that the columns stay in place.
     pub steady: Option<u16>,
 }
@@ -35,6 +37,7 @@ impl ColumnWidth {
             is_major: drop_order <= 1,
             is_featured: false,
             grows_first: false,
+            wraps: false,
             steady: None,
         }
     }
@@ -58,6 +61,11 @@ impl ColumnWidth {
     #[must_use]
     pub const fn growing_first(self) -> Self {
         Self { grows_first: true, ..self }
+    }
+
+    #[must_use]
+    pub const fn wrapping(self) -> Self {
+        Self { wraps: true, ..self }
     }
 
     #[must_use]

@@ -27,6 +27,7 @@ const TALL_HEIGHT: u16 = 40;
 /// From this terminal width, the detail pane is beside the tables unless a run is open.
 const DETAIL_MIN_COLUMNS: u16 = 140;
 const DETAIL_MAX_WIDTH: u16 = 80;
+const NOTE_ROWS: u16 = 4;
 
 /// The layout class for a terminal size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -355,6 +356,9 @@ fn stack_beside_detail(body: Rect, [nodes, etcd, pdbs, log]: [Heights; 4]) -> ([
 
     let detail_width = (body.width * 3 / 8).min(DETAIL_MAX_WIDTH);
     let (tables, detail) = split_left(upper, body.width - detail_width);
+    // The nodes' notes can use some of the rows that no table needs.
+    let unused = tables.height.saturating_sub(nodes.1.saturating_add(etcd.1).saturating_add(pdbs.1));
+    let nodes = (nodes.0, nodes.1 + (unused / 2).min(NOTE_ROWS));
     let [nodes, etcd, pdbs] = stack(tables, [nodes, etcd, pdbs], &[0, 0, 0, 0, 2]);
     ([nodes, etcd, pdbs, log], detail)
 }

@@ -196,9 +196,9 @@ impl<'l, R> TablePane<'l, R> {
         let sort_column =
             columns.iter().find(|column| column.name() == query.sort).filter(|_| !query.is_default());
         let sort_column = sort_column.map(|column| (column.title, query.descending));
-        table::draw(style, buf, area, &headers, &table_rows, has_headers, sort_column);
+        let areas = table::draw(style, buf, area, &headers, &table_rows, has_headers, sort_column);
 
-        for (rect, index) in crate::panes::layout::rows(area).skip(has_headers.into()).zip(range) {
+        for (rect, index) in areas.into_iter().zip(range) {
             style.add_click_target(rect, MouseTarget::Row(self.pane, index));
         }
     }

@@ -82,7 +82,7 @@ const fn columns(cpu_title: &'static str, memory_title: &'static str) -> [NodeCo
         .filter_by(&["boot"], |_, _| Vec::new())
         .sort_by(|model, row| newest_first_key(boot_time(model, row))),
         NodeColumn::new("REBOOT", ColumnWidth::fit_content(3), reboot_needed_cell),
-        NodeColumn::new("NOTES", ColumnWidth::flexible(3, 16, 90).major().steady(90), notes_cell)
+        NodeColumn::new("NOTES", ColumnWidth::flexible(3, 16, 90).major().steady(90).wrapping(), notes_cell)
             .filter_by(&["pressure"], |_, row| row.pressure.clone()),
         // Left blank because it would seem to contradict BOOTED. The node's page shows the age.
         NodeColumn::new("AGE", ColumnWidth::right_aligned(8), |_, _| Cell::new())

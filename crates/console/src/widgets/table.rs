@@ -2,12 +2,12 @@
 
 use super::cell::Tone;
 use super::style::FrameStyle;
-use super::text::{line_width, saturating_u16, width};
+use super::text::{line_width, saturating_u16, width, wrap};
 use crate::panes::ColumnWidth;
 use crate::panes::layout::{rows, split_top};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
-use ratatui::text::Line;
+use ratatui::text::{Line, Span};
 
 /// The number of blank cells between columns.
 const GAP: u16 = 2;
@@ -97,7 +97,7 @@ impl ColumnLayout<'_> {
 
 /// Draws the visible rows, below the column headers if `has_headers` is set.
 /// `sorted` holds the title of the sort column and whether the order is
-/// descending.
+/// descending. Returns the area of each row.
 pub fn draw(
     style: &FrameStyle,
     buf: &mut Buffer,
@@ -106,7 +106,7 @@ pub fn draw(
     body: &[TableRow<'_>],
     has_headers: bool,
     sorted: Option<(&str, bool)>,
-) {
+) -> Vec<Rect> {
     let title = |(name, _): &ColumnHeader| match sorted {
         Some((title, false)) if title == *name => format!("{title}{}", style.glyphs.down),
         Some((title, true)) if title == *name => format!("{title}{}", style.glyphs.up),
@@ -135,16 +135,58 @@ pub fn draw(
     let (heading, below) = split_top(area, has_headers.into());
     let titles: Vec<Line<'_>> = headers.iter().map(|column| style.line(Tone::Muted, title(column))).collect();
     draw_cells(style, buf, heading, headers, &widths, &titles);
-    for (rect, row) in rows(below).zip(body) {
-        draw_cells(style, buf, rect, headers, &widths, &row.cells);
+    let notes = headers.iter().position(|(_, fit)| fit.wraps).and_then(|index| Some((index, widths[index]?)));
+    let mut spare_lines = usize::from(below.height).saturating_sub(body.len());
+    let mut rest = below;
+    let mut areas = Vec::new();
+    for row in body {
+        let lines = lines_of(style, row, notes, spare_lines);
+        spare_lines -= lines.len() - 1;
+        let row_area;
+        (row_area, rest) = split_top(rest, saturating_u16(lines.len()));
+        areas.push(row_area);
+
+        for (rect, cells) in rows(row_area).zip(&lines) {
+            draw_cells(style, buf, rect, headers, &widths, cells);
+        }
         let cursor = if row.selected { style.glyphs.selected } else { " " };
         let mark = if row.marked { style.glyphs.marked } else { " " };
         let gutter = Line::from(vec![style.span(Tone::Accent, cursor), style.span(Tone::Warn, mark)]);
-        style.draw_line(buf, Rect { width: GUTTER_WIDTH.min(rect.width), ..rect }, gutter);
+        for rect in rows(row_area).take(1) {
+            style.draw_line(buf, Rect { width: GUTTER_WIDTH.min(rect.width), ..rect }, gutter.clone());
+        }
         if row.selected {
-            style.highlight_row(buf, rect);
+            rows(row_area).for_each(|rect| style.highlight_row(buf, rect));
         }
     }
+    areas
+}
+
+/// Returns the cells of each line of `row`. `notes` is the index and width of the column whose text may continue on
+/// up to `spare` more lines.
+fn lines_of<'a>(
+    style: &FrameStyle,
+    row: &TableRow<'a>,
+    notes: Option<(usize, u16)>,
+    spare: usize,
+) -> Vec<Vec<Line<'a>>> {
+    let mut lines = vec![row.cells.clone()];
+    let Some((index, column_width)) = notes.filter(|_| spare > 0) else { return lines };
+    let Some(cell) = row.cells.get(index) else { return lines };
+    let cell = style.shorten_names(cell.clone(), column_width.into());
+    let Some(first) = cell.spans.first().filter(|_| line_width(&cell) > column_width.into()) else {
+        return lines;
+    };
+
+    let mut parts = wrap(&cell.to_string(), column_width.into());
+    // The last line has the rest, so that it ends with an ellipsis if that is still too long.
+    let last = parts.split_off(parts.len().saturating_sub(1).min(spare)).join(" ");
+    parts.push(last);
+    lines.resize(parts.len(), vec![Line::default(); row.cells.len()]);
+    for (cells, text) in lines.iter_mut().zip(parts) {
+        cells[index] = Line::from(Span::styled(text, first.style));
+    }
+    lines
 }
 
 /// Returns the width of the widest cell of a column, or 0 if an optional column has only placeholders.
