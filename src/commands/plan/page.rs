@@ -9,8 +9,15 @@ const MAX_ROWS: usize = 22;
 const MAX_ROLL_ROWS: usize = 35;
 
 /// The rows that bear on no decision, least important first. The run's own summary has them again.
-const DEFERRABLE: [Topic; 6] =
-    [Topic::Checks, Topic::Owners, Topic::Unchecked, Topic::Safeguards, Topic::Traffic, Topic::Time];
+const DEFERRABLE: [Topic; 7] = [
+    Topic::Checks,
+    Topic::Hint,
+    Topic::Owners,
+    Topic::Unchecked,
+    Topic::Safeguards,
+    Topic::Traffic,
+    Topic::Time,
+];
 
 /// The sections of a plan, in their order.
 pub(super) struct Page {
@@ -53,6 +60,9 @@ impl Page {
         }
         if !fits(self) {
             self.pointers.clear();
+        }
+        if !fits(self) {
+            self.summary.defer(Topic::Impact);
         }
     }
 
