@@ -183,6 +183,26 @@ fn prompt_covers_only_what_it_has_listed() {
 }
 
 #[test]
+fn watch_that_begins_during_an_update_covers_the_nodes_that_follow() {
+    block_on_paused(async {
+        let env = TestEnv::new(&scenario("", ""));
+        after(1).await;
+        env.sim
+            .store()
+            .modify(&NODES, "", "worker-2", |it| it["spec"]["unschedulable"] = true.into())
+            .unwrap();
+        let covered = async || {
+            let watched = resolve(&env.backends, &Arc::default(), YES, 1).await;
+            watched.events("covered")[0]["covered"].as_array().unwrap().len()
+        };
+        assert_eq!(covered().await, 1);
+
+        cordon(&env);
+        assert_eq!(covered().await, 0, "no node takes a successor while both are cordoned");
+    });
+}
+
+#[test]
 fn closed_window_only_reports() {
     block_on_paused(async {
         let mut env = TestEnv::new(&scenario("", KURED));

@@ -67,7 +67,12 @@ async fn forecast_block(
     node: &NodeName,
 ) -> Result<SuccessorRemedy, String> {
     let mut later = state.clone();
-    let cordon = |row: &NodeRow| NodeRow { cordoned: row.cordoned || row.name == *node, ..row.clone() };
+    // The nodes that the tool is updating now are back, or replaced, before it turns to another one.
+    let is_later_turn = state.nodes.get(node).is_some_and(|row| !row.cordoned);
+    let cordon = |row: &NodeRow| {
+        let is_back = is_later_turn && row.is_held_by_other_tool();
+        NodeRow { cordoned: row.name == *node || (row.cordoned && !is_back), ..row.clone() }
+    };
     later.nodes = state.nodes.values().map(cordon).collect();
 
     let cluster = &backends.cluster;
