@@ -52,7 +52,7 @@ impl Resolving {
 
         let permit = match given {
             Some(given) => StandingPermit::grant(&policy, given)?,
-            None => ask(&policy, &level).await?,
+            None => prompt_for_permit(&policy, &level).await?,
         };
         if detail == Detail::Json {
             print_json(&WatchLine { event: "covered", at: now(), rest: &offer })?;
@@ -62,7 +62,7 @@ impl Resolving {
     }
 }
 
-async fn ask(policy: &Policy, level: &ConfirmLevel) -> Result<StandingPermit, Failure> {
+async fn prompt_for_permit(policy: &Policy, level: &ConfirmLevel) -> Result<StandingPermit, Failure> {
     let response = LinePrompt::new().read_line(&prompt::question_for(level)).await?.unwrap_or_default();
     if response != level.text().unwrap_or("y") {
         return Err(Failure::new(FailureKind::Cancelled, "--resolve was not confirmed"));

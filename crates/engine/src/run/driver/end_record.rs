@@ -147,14 +147,14 @@ impl EndRecord {
         }
     }
 
-    /// Writes the copy. Succeeds without that if nobody could continue the run from the cluster.
+    /// Writes the copy. Succeeds without that if no one could continue the run from the cluster.
     async fn store(&self, shared: &RunContext) -> Result<(), Error> {
         if shared.started_copier().is_none() && !self.may_have_earlier_copy(shared).await {
             return Ok(());
         }
 
         let (copier, renewer) = (shared.copier(), shared.renewer());
-        // A lock that is lost for good must not keep the abort from the copy, unless someone has resumed the run.
+        // A permanently lost lock must not keep the abort from the copy, unless someone has resumed the run.
         let renewer = renewer.filter(|renewer| renewer.permanent_loss_reason().is_none());
         let stored = timeout(ATTEMPT_TIMEOUT, copier.store(renewer.as_deref()).boxed()).await;
         let stored =

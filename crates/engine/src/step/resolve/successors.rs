@@ -22,7 +22,7 @@ async fn analyze(backends: &Backends, facts: &BudgetFacts) -> Analysis {
     analysis
 }
 
-/// Diagnoses each PDB that would block a selected node for good.
+/// Diagnoses each PDB that would permanently block a selected node.
 pub(crate) async fn forecast(
     backends: &Backends,
     selector: Option<&Selector>,

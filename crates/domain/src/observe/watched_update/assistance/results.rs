@@ -49,7 +49,7 @@ impl Assistance {
 }
 
 impl WatchedUpdate {
-    /// Returns the expected blocks that the watch will not resolve by itself.
+    /// Returns the expected blocks that the watch leaves to the user.
     pub fn unassisted_blocks(&self) -> impl Iterator<Item = &ExpectedBlock> {
         let mandate = self.assistance.mandate.as_ref();
         self.expected_blocks().iter().filter(move |block| mandate.is_none_or(|it| !it.lists(&block.budget)))
