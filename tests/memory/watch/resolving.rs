@@ -149,6 +149,35 @@ fn cordon_is_no_drain_even_if_other_pods_are_deleted() {
 }
 
 #[test]
+fn refused_eviction_proves_no_drain_of_a_node_whose_pods_were_only_replaced() {
+    block_on_paused(async {
+        let others = "[[workload]]\nkind = 'Deployment'\nnamespace = 'web'\nname = 'front'\nreplicas = 6\n\
+                      [[workload]]\nkind = 'Deployment'\nnamespace = 'web'\nname = 'stays'";
+        let env = TestEnv::new(&scenario("", others));
+        let meanwhile = async {
+            after(20).await;
+            cordon(&env);
+            after(20).await;
+            let (cluster, node) = (&env.backends.cluster, "worker-1".into());
+            let permit = pitstop_testkit::permits::permit(Kind::Drain, &["worker-1"]);
+            let pods = cluster.list_pods_on_node(&node).await.unwrap();
+            for pod in pods.iter().filter(|pod| pod.key.name.starts_with("front")) {
+                let options = pitstop::sim::store::DeleteOptions::default();
+                env.sim.store().delete(&PODS, "web", &pod.key.name, &options).unwrap();
+            }
+            let held = pods.iter().find(|pod| pod.key.name.starts_with("cart")).unwrap();
+            for _ in 0..30 {
+                after(5).await;
+                cluster.evict(&held.key, &node, None, &permit).await.unwrap_err();
+            }
+        };
+        let terminal = Arc::default();
+        tokio::join!(resolve(&env.backends, &terminal, YES, 4), meanwhile);
+        assert!(is_untouched(&env));
+    });
+}
+
+#[test]
 fn drain_of_pitstop_is_not_helped() {
     block_on_paused(async {
         let env = TestEnv::new(&scenario("", ""));

@@ -59,9 +59,11 @@ fn drain_sign(track: &NodeTracker, now: Stamp) -> DrainSign {
     let is_marked = track.marks.at_work.is_some() || track.is_claimed;
     // A drain that has given up leaves its cordon, so old evictions prove nothing.
     let has_just_evicted = track.load.last_eviction.is_some_and(|at| now.since(at) < NODE_PHASE);
+    // Pods also leave a cordoned node when their workloads are updated, but they are not evicted.
+    let was_drained = track.has_evidence && track.load.last_eviction.is_some();
     if track.may_be_draining() && (is_marked || (has_just_evicted && track.load.is_mostly_evicted())) {
         DrainSign::Evident
-    } else if track.load.free == 0 || track.has_evidence {
+    } else if track.load.free == 0 || was_drained {
         DrainSign::Possible
     } else {
         DrainSign::Absent
