@@ -19,6 +19,8 @@ const MAX_LISTED: usize = 20;
 pub struct Harm<'m> {
     pub outage: &'m AppOutage,
     pub urgency: Urgency,
+    /// Whether this failure of a system component may explain an outage that counts as the maintenance's.
+    pub is_likely_cause: bool,
 }
 
 /// Returns what the maintenance has caused, and then what has failed meanwhile. Causes precede their symptoms.
@@ -28,20 +30,31 @@ pub fn current(model: &Model) -> Vec<Harm<'_>> {
     let unexplained =
         record.current_unexplained().into_iter().filter(|it| !was_broken_before(model, &it.app));
     let caused = record.current().into_iter().filter(|it| !is_broken_in_baseline(model, &it.app));
-    let outages = caused.chain(unexplained);
-    let mut harms: Vec<Harm<'_>> =
-        outages.map(|outage| Harm { outage, urgency: urgency(model, outage) }).collect();
+    let outages: Vec<&AppOutage> = caused.chain(unexplained).collect();
+    let mut harms = Vec::new();
+    for &outage in &outages {
+        let is_likely_cause =
+            update.is_system(&outage.app) && outages.iter().any(|other| may_follow_from(other, outage));
+        harms.push(Harm { outage, urgency: urgency(model, outage), is_likely_cause });
+    }
 
-    harms.sort_by_key(|Harm { outage, urgency }| {
+    harms.sort_by_key(|Harm { outage, urgency, is_likely_cause }| {
         // Nothing shows what depends on what. A pod that only waits, a client and a later failure are the likelier
         // symptoms.
         let is_waiting = matches!(outage.sign, Some(Sign::Starting | Sign::LostReadiness));
         let likelihood =
             (is_waiting, !update.is_system(&outage.app), !outage.is_down(), outage.app.kind != "StatefulSet");
-        ((*urgency).max(Urgency::Warning), outage.node.is_none(), likelihood, outage.from)
+        let is_aside = outage.node.is_none() && !is_likely_cause;
+        ((*urgency).max(Urgency::Warning), is_aside, likelihood, outage.from)
     });
     harms.truncate(MAX_LISTED);
     harms
+}
+
+/// Returns whether an application that the maintenance has moved only stopped being Ready after `cause` had failed.
+fn may_follow_from(symptom: &AppOutage, cause: &AppOutage) -> bool {
+    let has_failed_first = cause.is_down() && cause.sign == Some(Sign::Fault) && cause.from <= symptom.from;
+    has_failed_first && symptom.node.is_some() && symptom.sign == Some(Sign::LostReadiness)
 }
 
 /// Returns whether `app` has been failing since before the maintenance.
@@ -141,8 +154,10 @@ impl<'m> Harm<'m> {
         let offender = Offender::new(app.kind.as_str(), app.name.as_str(), "").in_namespace(&app.namespace);
         let log = self.last_line(model).map(|line| format!("log: {line}"));
         let text = self.as_symptom(all).unwrap_or_else(|| self.outage.short_headline());
+        let is_explained = all.iter().any(|it| it.is_likely_cause && may_follow_from(self.outage, it.outage));
+        let start = self.outage.describe_start().filter(|_| !is_explained);
         Problem {
-            details: log.into_iter().chain(self.outage.describe_start()).collect(),
+            details: log.into_iter().chain(start).collect(),
             offender: Some(Offender { pod: pod.as_ref().map(|pod| pod.name.to_string()), ..offender }),
             ..Problem::new(ProblemKind::Other, self.urgency, text)
         }
@@ -168,5 +183,27 @@ impl<'m> Harm<'m> {
                 planned.outage.app.path()
             )
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pitstop_domain::Stamp;
+
+    #[test]
+    fn lost_readiness_follows_only_from_an_earlier_fault() {
+        let outage = |sign, from| AppOutage {
+            from: Stamp(from),
+            desired: 2,
+            node: Some("worker-1".into()),
+            sign: Some(sign),
+            ..AppOutage::default()
+        };
+        let dns = AppOutage { node: None, ..outage(Sign::Fault, 10) };
+        assert!(may_follow_from(&outage(Sign::LostReadiness, 20), &dns));
+        assert!(!may_follow_from(&outage(Sign::LostReadiness, 5), &dns));
+        assert!(!may_follow_from(&outage(Sign::Fault, 20), &dns));
+        assert!(!may_follow_from(&outage(Sign::LostReadiness, 20), &AppOutage { ready: 1, ..dns }));
     }
 }

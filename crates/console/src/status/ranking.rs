@@ -84,6 +84,7 @@ pub fn problems(model: &Model) -> Vec<Ranked> {
         }
         let rank = match (&harm.outage.node, harm.outage.is_down()) {
             (Some(_), _) => Rank::Broken,
+            (None, true) if harm.is_likely_cause => Rank::Broken,
             (None, true) => Rank::Down,
             (None, false) => Rank::New,
         };
@@ -96,7 +97,7 @@ pub fn problems(model: &Model) -> Vec<Ranked> {
         let is_listed = harms.iter().any(|harm| harm.outage.app == outage.app)
             || assessed.iter().any(|known| application_of(model, known).as_ref() == Some(&outage.app));
         if !is_listed && harm::was_broken_before(model, &outage.app) {
-            let old = harm::Harm { outage, urgency: Urgency::Pending };
+            let old = harm::Harm { outage, urgency: Urgency::Pending, is_likely_cause: false };
             of_apps.push(Ranked::new(Rank::Older, old.to_problem(model, &[])));
         }
     }
