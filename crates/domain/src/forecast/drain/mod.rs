@@ -29,6 +29,7 @@ mod simulation;
 mod starting;
 mod successors;
 mod surge_summary;
+mod termination;
 pub(crate) mod verdict;
 pub(crate) mod warnings;
 

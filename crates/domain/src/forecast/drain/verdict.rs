@@ -2,12 +2,12 @@
 
 use super::budgets::BlockReason;
 use super::simulation::{PodOutcome, SimulatedDrain, SimulatedPod};
+use super::termination::termination_expectation;
 use super::{Expectation, Forecast, ForecastInput, Replacement};
 use crate::base::ids::{BudgetKey, NodeName, PodKey};
 use crate::base::text::{abbreviate, join, pluralize};
-use crate::base::time::{Stamp, format_duration};
+use crate::base::time::Stamp;
 use crate::cluster::inspection::EvictionAnswer;
-use crate::cluster::node::{OUT_OF_SERVICE, Readiness};
 use crate::cluster::operators::{AllowsEviction, BudgetManager, Operator, Release, find_budget_manager};
 use crate::cluster::pod::PodRow;
 use crate::cluster::state::ClusterState;
@@ -18,10 +18,6 @@ use crate::forecast::pod_class::PodClass;
 use crate::forecast::surge::Surge;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
-/// How long past its grace period a terminating pod must be to count as stuck.
-const OVERDUE: Duration = Duration::from_mins(1);
 
 /// A pod that prevents a drain from finishing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -474,66 +470,6 @@ pub(super) fn common_replacement(evicted: &[&Replacement]) -> Replacement {
         return Replacement::NewNode;
     }
     Replacement::Unclear { why: evicted.iter().find_map(|other| other.why()).unwrap_or_default().to_owned() }
-}
-
-/// Predicts whether a finalizer, an unready node or an overdue termination keeps a deleted pod from going
-/// away, or whether its move depends on something that is not forecast.
-fn termination_expectation(
-    input: &ForecastInput<'_>,
-    options: &DrainOptions,
-    pod: &PodRow,
-    class: &PodClass,
-) -> Option<Expectation> {
-    if matches!(class, PodClass::Skip(_) | PodClass::Refuse(_)) {
-        return None;
-    }
-
-    let blocked = |why: String, helps: &str| {
-        Some(Expectation::Blocked { budget: None, why, helps: Some(helps.to_owned()) })
-    };
-    let unclear = |why: String| Some(Expectation::Unclear { budget: None, why });
-
-    let overdue = pod.deleting.map(|deadline| input.now.since(deadline)).filter(|delay| *delay > OVERDUE);
-    let overdue = overdue.map(format_duration);
-    let finalizers = pod.custom_finalizers();
-    if !finalizers.is_empty() {
-        let finalizers = finalizers.join(", ");
-        return match overdue {
-            Some(delay) => blocked(
-                format!("blocked by finalizer {finalizers}, {delay} past its grace period"),
-                "the finalizer's controller removes it",
-            ),
-            None => unclear(format!("not deleted until its controller removes finalizer {finalizers}")),
-        };
-    }
-
-    if pod.is_finished() {
-        return None;
-    }
-
-    let node = pod.node.as_ref().and_then(|node| input.cluster.nodes.get(node));
-    match node.map(|node| node.readiness) {
-        // The drain does not wait for the pod beyond that time.
-        Some(Readiness::Unknown) if !options.skip_wait_for_delete.is_zero() => None,
-        Some(Readiness::Unknown) => {
-            let name = pod.node.as_ref().map_or("", |node| node.as_str());
-            let condition = format!(
-                "the node recovers. If it is permanently off, run {} or {}",
-                crate::cmd!("kubectl taint node {} {}=nodeshutdown:NoExecute", name, OUT_OF_SERVICE),
-                crate::cmd!("pitstop replace {}", name)
-            );
-            blocked("its node is down, so the pod cannot terminate".to_owned(), &condition)
-        }
-        Some(Readiness::NotReady) => {
-            unclear("its node is not Ready, so the pod may not terminate".to_owned())
-        }
-        _ if pod.deleting.is_none() => match pod.rules.as_deref()? {
-            rules if rules.has_responders => unclear("its eviction responders may delay it".to_owned()),
-            rules if rules.has_group => unclear("it is scheduled only together with its group".to_owned()),
-            _ => None,
-        },
-        _ => unclear(format!("still Terminating {} after its grace period", overdue?)),
-    }
 }
 
 /// Derives the verdict for one node from the forecasts of its pods.
