@@ -254,6 +254,9 @@ pub fn play(seed: u64) -> Vec<String> {
                 sleep(Duration::from_secs(5)).await;
             }
             sleep(Duration::from_mins(2)).await;
+            while raised(&case.env).next().is_some() {
+                sleep(Duration::from_secs(5)).await;
+            }
         };
         let mut is_killed = false;
         let exit = tokio::select! {
