@@ -273,7 +273,8 @@ pub fn play(seed: u64) -> Vec<String> {
         let mut violations = case.violations.take();
         let named = if is_killed { Box::pin(case.ask_next_watch(&backends)).await } else { Vec::new() };
         for name in raised(&case.env).filter(|name| !named.iter().any(|text| text.contains(name))) {
-            violations.insert(format!("guest/left: {name}"));
+            violations
+                .insert(format!("guest/left: {name}, {exit:?} after {:#?}", case.terminal.texts("remedy")));
         }
         let periods = availability.periods(now().0).into_iter();
         for period in periods.filter(|it| it.is_down && !case.struck.borrow().contains(&it.app)) {
