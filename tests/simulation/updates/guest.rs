@@ -248,7 +248,7 @@ pub fn play(seed: u64) -> Vec<String> {
             };
             tokio::join!(Box::pin(resolve(&backends, &case.terminal)), Box::pin(twin)).0
         };
-        // A watch may go on to wait for the nodes that the tool leaves out.
+        // A watch may keep waiting for the nodes that the tool leaves out.
         let update = async {
             while !first_boots.is_disjoint(&boots(&case.env)) {
                 sleep(Duration::from_secs(5)).await;

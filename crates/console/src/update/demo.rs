@@ -76,7 +76,7 @@ pub(super) fn refresh(model: &mut Model) -> Vec<Effect> {
     model.lists.nodes.selected = Some(node.clone());
     confirm::open(model, Kind::Drain, Some(node));
 
-    // The key has asked for a blocked drain, so the demo confirms it. A refusal stays on the screen.
+    // The key has requested a blocked drain, so the demo confirms it. A refusal stays on the screen.
     let Some(Dialog::Confirm(mut dialog)) = model.dialogs.pop_if(|it| matches!(it, Dialog::Confirm(_)))
     else {
         return Vec::new();

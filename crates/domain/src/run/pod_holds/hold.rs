@@ -18,7 +18,7 @@ pub enum Rule {
     Autoscaler,
     /// The replicas of its application leave one after another.
     Pacing,
-    /// Another member of its system is away.
+    /// Another member of its system is unavailable.
     Member,
     /// Another run is draining the nodes of its application's other replicas.
     Turn,

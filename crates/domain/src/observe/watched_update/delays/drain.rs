@@ -44,7 +44,7 @@ pub struct BlockingBudget {
 }
 
 impl BlockingBudget {
-    /// Returns whether the block is expected to end by itself, however long it has lasted.
+    /// Returns whether the block is expected to end without help, however long it has lasted.
     pub(crate) fn is_on_time(&self, now: Stamp) -> bool {
         self.awaits_node || self.on_time_until.is_some_and(|until| now <= until)
     }
